@@ -156,7 +156,7 @@ def main() -> None:
         for generation in range(restores + 1):
             with drave_cluster(work / str(generation), *flags) as cluster:
                 if generation:
-                    cluster.run("remote", "restore", "--adopt", "--yes")
+                    cluster.run("remote", "restore", "--adopt", "--consistent", "--yes")
                 else:
                     create = ["topic", "create", f"--partitions={len(PARTITIONS)}"]
                     cluster.run(*create, INPUT, REPARTITION)

@@ -6,6 +6,53 @@ use crate::mirror_api::OpenTransaction;
 pub use crate::state::remote::{Request, Step};
 pub use crate::state::restore_gaps::{Cause, Gap, Options};
 
+/// The operator's choices that only the plan of a restore needs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Choice {
+    /// Whether the consistent point is accepted, however old it is.
+    pub consistent: bool,
+    /// Whether to read the last catalog of the bucket's previous owner.
+    pub before_adoption: bool,
+}
+
+/// The state of a broker's count of what a restore of the whole cluster would discard.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Preview {
+    /// The backup has no transactions, or the cluster is not empty.
+    NoChoice,
+    /// The next query continues the count.
+    Reading,
+    /// The count has ended.
+    Ready(Discarded),
+}
+
+/// What each choice of point discards.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Discarded {
+    /// The time of the newest catalog, in ms since 1970.
+    pub backup_at_ms: i64,
+    /// The time of its consistent point, if it has one.
+    pub point_at_ms: Option<i64>,
+    /// The committed records that only `--latest` restores.
+    pub committed: Count,
+    /// The records without a marker in their partition, which both choices abort.
+    pub open: Count,
+    /// The number of offsets that groups skip after a restore to the point, because they are deleted.
+    pub deleted_input_at_point: u64,
+    /// The same for `--latest`.
+    pub deleted_input_at_end: u64,
+}
+
+/// A number of records, and of their transactions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Count {
+    /// The number of records.
+    pub records: u64,
+    /// A lower bound, because markers do not identify a transaction across partitions.
+    pub transactions: u64,
+}
+
 /// The current or last restore.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Progress {

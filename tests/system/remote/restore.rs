@@ -461,13 +461,16 @@ fn a_transaction_is_restored_with_its_offsets_or_not_at_all() {
         topics.find(|it| has_all(&it.partitions[0]))
     });
     source.kill();
-    for (flags, start, offset) in [("", 0, 1), ("--latest", 2, 2)] {
+    for (flags, start, offset) in [("--consistent", 0, 1), ("--latest", 2, 2)] {
         let site = Site::start(&[]);
         let report = site.run(&format!(
             "remote restore --from {} {flags}",
             source.bucket.url()
         ));
-        assert_eq!(report.contains("not a consistent point"), !flags.is_empty());
+        assert_eq!(
+            report.contains("not a consistent point"),
+            flags == "--latest"
+        );
         // Two records are readable: the plain record, and that of the first or second transaction.
         assert_eq!(site.topic(names[0]).offset(EARLIEST), start);
         assert_eq!(

@@ -1,6 +1,7 @@
 //! `drave remote`: tiered storage, backup and restore.
 
 mod check;
+mod preview;
 mod restore;
 mod session;
 mod status;

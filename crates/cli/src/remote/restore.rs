@@ -10,12 +10,13 @@ use clap::Args;
 use drave_admin::inspect::times;
 use drave_metadata::remote_api::{Action, Query};
 use drave_metadata::restore_api::{
-    Backup, Options, PartitionProgress, Progress, Request, Restored, Step,
+    Backup, Choice, Options, PartitionProgress, Progress, Request, Restored, Step,
 };
 use indicatif::HumanBytes;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
+use super::preview;
 use super::session::{POLL_INTERVAL, RemoteArgs, Session};
 use crate::confirm::confirm;
 use crate::mirror::session::progress_bar;
@@ -69,6 +70,9 @@ pub struct RestoreArgs {
     /// Restore all other records if some are missing, and list the gaps
     #[arg(long)]
     skip_missing: bool,
+    /// Restore the last consistent point even if it is old, and abort all later transactions
+    #[arg(long, conflicts_with_all = ["topic", "latest"])]
+    consistent: bool,
     /// Also restore the transactions and group offsets from after the last consistent point; a
     /// transaction can then be restored in part
     #[arg(long, conflicts_with = "topic")]
@@ -76,11 +80,14 @@ pub struct RestoreArgs {
     /// Take the bucket over from the original cluster, which must be stopped permanently
     #[arg(long, conflicts_with = "topic")]
     adopt: bool,
+    /// Restore the last backup of the cluster that owned the bucket before its adoption
+    #[arg(long, conflicts_with_all = ["topic", "adopt"])]
+    before_adoption: bool,
     /// Do not ask for confirmation of --adopt on a terminal
     #[arg(long)]
     yes: bool,
     /// Stop the restore that is in progress, and delete its topics
-    #[arg(long, conflicts_with_all = ["from", "topic", "download", "adopt", "skip_missing", "latest"])]
+    #[arg(long, conflicts_with_all = ["from", "topic", "download", "adopt", "skip_missing", "consistent", "latest", "before_adoption"])]
     cancel: bool,
     #[command(flatten)]
     remote: RemoteArgs,
@@ -133,6 +140,14 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<()> {
             json!({ "cancelled": is_cancelled }),
         );
     }
+    let query = Query::Preview {
+        from: args.from.clone(),
+        before_adoption: args.before_adoption,
+    };
+    let discarded = match args.topic {
+        Some(_) => None,
+        None => preview::show(&session, query).await?,
+    };
     if args.adopt && !args.yes {
         confirm("Take the bucket over? The original cluster can then no longer use it.")?;
     }
@@ -149,7 +164,13 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<()> {
         skip_missing: args.skip_missing,
         latest: args.latest,
     };
-    let action = if options == Options::default() {
+    let choice = Choice {
+        consistent: args.consistent,
+        before_adoption: args.before_adoption,
+    };
+    let action = if choice != Choice::default() {
+        Action::RestoreChosen(request.clone(), options, choice)
+    } else if options == Options::default() {
         Action::Restore(request.clone())
     } else {
         Action::RestoreWith(request.clone(), options)
@@ -183,6 +204,8 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<()> {
             progress.url
         ));
     }
+    let losses = discarded.and_then(|it| preview::warning(&it, options.latest));
+    progress.warnings.extend(losses);
     print_report(&session, &progress)?;
     if request.adopt && !progress.owns_source {
         bail!(UnsafeChange(format!(
@@ -308,7 +331,7 @@ fn print_report(session: &Session, progress: &Progress) -> anyhow::Result<()> {
         "START",
         "END",
         "ATTACHED",
-        "ABORTED TRANSACTIONS",
+        "OPEN TRANSACTIONS",
         "COMPLETE UP TO",
     ];
     print_line(&table(&header, rows).trim_fmt())?;

@@ -6,14 +6,15 @@
 
 use std::time::Duration;
 
-use drave_metadata::state::names::kafka_uuid;
-use drave_metadata::state::remote::{RemoteChange, Source};
-use drave_object_store::StoreError;
+use drave_metadata::state::names::{kafka_uuid, uuid_of};
+use drave_metadata::state::remote::{CatalogId, RemoteChange, Source};
+use drave_object_store::{Store, StoreError};
 
+use super::refused;
 use crate::Remote;
-use crate::bucket::{confirm_owner, newest_catalog};
+use crate::bucket::{confirm_owner, newest_catalog, read_catalog};
 use crate::error::RemoteError;
-use crate::format::Key;
+use crate::format::{CATALOG_FOLDER, Key, origin_of};
 
 /// Returns the remaining time within which the original cluster would write a catalog if it were
 /// still running.
@@ -68,6 +69,43 @@ pub(super) async fn adopt(remote: &Remote, source: &Source) -> Result<Option<Str
         remote.change(RemoteChange::Adopt).await?;
     }
     Ok(reason)
+}
+
+/// Whether the source's catalog is from an earlier owner of the bucket.
+pub(super) fn is_from_earlier_owner(source: &Source) -> bool {
+    let owner = source.owner.as_deref().and_then(uuid_of);
+    owner.is_some_and(|it| !source.origins.contains(&origin_of(it)))
+}
+
+/// Finds the last catalog that the bucket's `owner` has not written, by a binary search.
+pub(super) async fn last_catalog_before(
+    store: &Store,
+    owner: Option<&str>,
+) -> Result<CatalogId, RemoteError> {
+    let (mut ids, mut found) = (Vec::new(), None);
+    let listing = store.list(CATALOG_FOLDER, |it| {
+        if let Some(Key::Catalog(id)) = Key::parse(&it.key) {
+            ids.push(id);
+        }
+    });
+    listing.await?;
+    ids.sort_unstable();
+    while !ids.is_empty() {
+        let middle = ids.len() / 2;
+        match read_catalog(store, ids[middle]).await {
+            Ok(it) if Some(&*kafka_uuid(it.cluster_id)) == owner => ids.truncate(middle),
+            Ok(it) => (found, ids) = (Some(it.id), ids.split_off(middle + 1)),
+            // The owner deletes its own old catalogs meanwhile.
+            Err(error) if error.is_corruption() => drop(ids.remove(middle)),
+            Err(error) => return Err(error),
+        }
+    }
+    found.ok_or_else(|| {
+        refused(
+            "the bucket has no backup from before an adoption: such a backup is kept for \
+             remote.deleted.topic.retention.ms",
+        )
+    })
 }
 
 /// Returns the metadata change that records this cluster's marker: `Adopt` if the cluster was

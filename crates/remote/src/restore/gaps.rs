@@ -14,7 +14,7 @@ pub(super) fn is_skipped(gap: &Gap) -> bool {
 }
 
 /// Whether the gap is data loss. Records that were written and deleted after the consistent point
-/// are not needed.
+/// are usually the output of aborted transactions, so the preview only counts them.
 pub(super) fn is_loss(gap: &Gap, point_end: i64) -> bool {
     gap.cause != Cause::Deleted || gap.offsets.start < point_end
 }

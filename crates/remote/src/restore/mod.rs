@@ -1,5 +1,7 @@
 //! Restores a cluster or a topic from a catalog.
 //!
+//! A [`preview`] counts what each choice of point discards, and changes nothing.
+//!
 //! A request becomes a [`plan`], which is one record in the metadata. The controller takes it
 //! through its steps ([`control`]), and the partitions' leaders import the [`records`]. Every step
 //! can be repeated, so a restore survives the failure of any broker and of the client. Only an
@@ -12,12 +14,16 @@ pub(crate) mod adoption;
 mod audit;
 mod control;
 mod gaps;
+mod history;
 mod markers;
 mod plan;
+mod preview;
 pub(crate) mod progress;
 mod records;
+mod retention;
 mod schemas;
 mod survey;
+mod tally;
 mod until;
 mod walk;
 mod warnings;
@@ -27,7 +33,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use drave_metadata::SUBMIT_TIMEOUT;
-use drave_metadata::restore_api::{Backup, Options, Progress};
+use drave_metadata::restore_api::{Backup, Choice, Options, Preview, Progress};
 use drave_metadata::state::command::Refusal;
 use drave_metadata::state::feature_level::REMOTE_STORAGE;
 use drave_metadata::state::image::Image;
@@ -58,6 +64,8 @@ pub(crate) struct Local {
     catalog: tokio::sync::Mutex<Option<(Uuid, Arc<Catalog>)>>,
     /// The size of each object that a survey has found, by the first 8 bytes of its nonce.
     found_objects: Mutex<BTreeMap<u64, u64>>,
+    /// The preview that a client is waiting for.
+    preview: tokio::sync::Mutex<Option<preview::Scan>>,
     /// The last outcome by partition. The controller's outcome uses the metadata group's id.
     outcomes: Mutex<BTreeMap<GroupId, Result<(), RemoteError>>>,
 }
@@ -68,8 +76,18 @@ impl Remote {
         &self,
         request: Request,
         options: Options,
+        choice: Choice,
     ) -> BoxFuture<'_, Result<(), RemoteError>> {
-        Box::pin(plan::begin(self, request, options))
+        Box::pin(plan::begin(self, request, options, choice))
+    }
+
+    /// Continues to count what a restore of the whole cluster would discard.
+    pub fn preview_restore(
+        &self,
+        from: Option<String>,
+        before_adoption: bool,
+    ) -> BoxFuture<'_, Result<Preview, RemoteError>> {
+        Box::pin(preview::describe(self, from, before_adoption))
     }
 
     /// Describes the current or last restore.
@@ -129,10 +147,28 @@ pub(crate) async fn run(remote: Arc<Remote>) {
     }
 }
 
-/// Whether to restore to the consistent point. A single-topic restore does not use that point,
-/// because the topic must match the live topics.
-fn is_to_point(request: &Request, options: Options) -> bool {
-    request.topic.is_none() && !options.latest
+/// Sets the catalog to the state that is restored. Returns the topics whose retention is raised.
+///
+/// A single-topic restore does not use the consistent point, because the topic must match the live
+/// topics.
+fn select_state(
+    remote: &Remote,
+    catalog: &mut Catalog,
+    request: &Request,
+    options: Options,
+) -> Vec<String> {
+    let raised = match request.topic {
+        Some(_) => Vec::new(),
+        None => retention::protect_input(catalog, !options.latest, remote.partitions.now_ms()),
+    };
+    catalog.rewind(request.topic.is_none() && !options.latest);
+    raised
+}
+
+/// The entries that a restore of the whole cluster reads.
+fn restored_ids(catalog: &Catalog) -> Vec<Uuid> {
+    let existing = (catalog.topics.iter()).filter(|(_, it)| it.deleted_at_ms.is_none());
+    existing.map(|(id, _)| catalog.restorable(*id)).collect()
 }
 
 /// The catalog, with the state of each partition that is to be restored.
@@ -143,10 +179,8 @@ async fn catalog_of(remote: &Remote, restore: &Restore) -> Result<Arc<Catalog>, 
     }
     let store = remote.bucket.open(&source.url).await?;
     let mut catalog = read_catalog(&store, source.catalog.id).await?;
-    catalog.rewind(is_to_point(
-        &restore.request,
-        remote.metadata.image().remote.losses.options,
-    ));
+    let options = remote.metadata.image().remote.losses.options;
+    select_state(remote, &mut catalog, &restore.request, options);
     Ok(known.insert((restore.id, Arc::new(catalog))).1.clone())
 }
 

@@ -8,7 +8,7 @@ use drave_config::remote::Location;
 use drave_config::{AuthorizerMode, Config};
 use drave_metadata::audit_topic::AUDIT_TOPIC;
 use drave_metadata::protected_topics::{Protected, check_creation};
-use drave_metadata::restore_api::{Backup, BackupTopic, Options};
+use drave_metadata::restore_api::{Backup, BackupTopic, Choice, Options};
 use drave_metadata::state::feature_level::CONSISTENT_BACKUPS;
 use drave_metadata::state::image::Image;
 use drave_metadata::state::names::{
@@ -22,12 +22,12 @@ use tokio::time::sleep;
 use uuid::Uuid;
 
 use super::{
-    CLOCK_SKEW_MS_MAX, adoption, current_image, is_to_point, refused, schemas, unavailable,
-    warnings,
+    CLOCK_SKEW_MS_MAX, adoption, current_image, history, refused, schemas, select_state,
+    unavailable, warnings,
 };
 use crate::Remote;
 use crate::bucket::{confirm_owner, newest_catalog, read_catalog};
-use crate::catalog::{Catalog, PartitionBackup};
+use crate::catalog::{Catalog, PartitionBackup, Transactions};
 use crate::error::RemoteError;
 use crate::format::{origin_of, split_region};
 
@@ -35,11 +35,14 @@ use crate::format::{origin_of, split_region};
 const ATTEMPTS_MAX: usize = 16;
 /// Lower bound on the time without a new catalog before the original cluster counts as stopped.
 const SILENCE_MS_MIN: u64 = 3_000;
+/// The operator must choose if the consistent point is more backup intervals older than the backup.
+const POINT_AGE_INTERVALS_MAX: u64 = 3;
 
 pub(super) async fn begin(
     remote: &Remote,
     mut request: Request,
     options: Options,
+    choice: Choice,
 ) -> Result<(), RemoteError> {
     let url = source_url(remote, request.from.as_deref())?;
     request.from = Some(url.clone());
@@ -53,10 +56,18 @@ pub(super) async fn begin(
             "--adopt needs a restore of the whole cluster from its own remote.log.storage.url",
         ));
     }
+    if (choice != Choice::default() && request.topic.is_some())
+        || (choice.consistent && options.latest)
+        || (choice.before_adoption && request.adopt)
+    {
+        return Err(refused(
+            "--consistent excludes --latest, --before-adoption excludes --adopt, and both exclude --topic",
+        ));
+    }
     let version = |it: &Image| (it.remote.catalog_id(), it.remote.restore_id());
     for _ in 0..ATTEMPTS_MAX {
         let image = current_image(remote).await?;
-        let outcome = attempt(remote, &image, &request, options, &url).await;
+        let outcome = attempt(remote, &image, &request, options, choice, &url).await;
         if outcome.is_ok() || version(&*current_image(remote).await?) == version(&image) {
             return outcome;
         }
@@ -71,6 +82,7 @@ async fn attempt(
     image: &Image,
     request: &Request,
     options: Options,
+    choice: Choice,
     url: &str,
 ) -> Result<(), RemoteError> {
     let state = &image.remote;
@@ -80,8 +92,11 @@ async fn attempt(
             "--skip-missing, --latest and ?region= need a finalized upgrade: see `drave cluster upgrade`",
         ));
     }
-    let is_repeated =
-        |it: &Restore| it.request == *request && state.losses.options.latest == options.latest;
+    let is_repeated = |it: &Restore| {
+        it.request == *request
+            && state.losses.options.latest == options.latest
+            && (!choice.before_adoption || adoption::is_from_earlier_owner(&it.source))
+    };
     if let Some(active) = state.active_restore() {
         if !is_repeated(active) {
             return Err(refused(
@@ -104,7 +119,7 @@ async fn attempt(
     {
         return Ok(());
     }
-    let (source, mut catalog) = locate(remote, image, url).await?;
+    let (source, mut catalog) = locate(remote, image, url, choice.before_adoption).await?;
     if request.adopt && state.is_claimed && !source.is_own {
         return Err(refused(format!(
             "cannot adopt {url}: this cluster has already claimed a bucket"
@@ -112,6 +127,12 @@ async fn attempt(
     }
     if request.topic.is_none() {
         check_authorizer(&remote.bucket.settings(), &catalog)?;
+        if !options.latest {
+            check_point(&catalog, choice)?;
+        }
+    }
+    if request.adopt && !source.is_own {
+        history::check(remote, image, &catalog)?;
     }
     let mut restore = Restore {
         id: Uuid::new_v4(),
@@ -142,7 +163,13 @@ async fn attempt(
         None => schemas::check_cluster(&catalog, options.skip_missing).map_err(refused)?,
     };
     restore.warnings.extend(lacking);
-    catalog.rewind(is_to_point(request, options));
+    if request.topic.is_none() && !restore.source.is_own {
+        restore
+            .warnings
+            .extend(history::warning(remote, image, &catalog));
+    }
+    let raised = select_state(remote, &mut catalog, request, options);
+    restore.warnings.extend(warnings::raised_retention(raised));
     add_sources(&mut restore, image, &catalog)?;
     let selected = match &request.topic {
         Some(name) => vec![select_topic(remote, &mut restore, &catalog, name)?],
@@ -157,6 +184,23 @@ async fn attempt(
         RemoteChange::BeginRestore(previous, restore)
     };
     remote.change(change).await
+}
+
+fn check_point(catalog: &Catalog, choice: Choice) -> Result<(), RemoteError> {
+    if choice.consistent && catalog.transactions == Transactions::Unknown {
+        return Err(refused(
+            "the backup has no consistent point: restore its newest transactions with --latest",
+        ));
+    }
+    let age_ms = catalog.taken_at_ms.abs_diff(catalog.point_at_ms());
+    if !choice.consistent && age_ms > catalog.interval_ms.saturating_mul(POINT_AGE_INTERVALS_MAX) {
+        return Err(refused(format!(
+            "the consistent point is {} s older than the backup: choose --consistent to abort all \
+             later transactions and rewind the groups, or --latest to restore them, possibly in part",
+            age_ms.div_ceil(1_000)
+        )));
+    }
+    Ok(())
 }
 
 /// Without authentication, restored ACLs would lock out every client, including the operator.
@@ -191,12 +235,21 @@ async fn adopt_later(remote: &Remote, image: &Image, source: &Source) -> Result<
         )));
     }
     sleep(wait).await;
+    if let Some(reason) = adoption::refusal_reason(remote, source).await? {
+        return Err(refused(reason));
+    }
+    let store = remote.bucket.open(&source.url).await?;
+    history::check(
+        remote,
+        image,
+        &read_catalog(&store, source.catalog.id).await?,
+    )?;
     adoption::adopt(remote, source)
         .await?
         .map_or(Ok(()), |it| Err(refused(it)))
 }
 
-fn source_url(remote: &Remote, from: Option<&str>) -> Result<String, RemoteError> {
+pub(super) fn source_url(remote: &Remote, from: Option<&str>) -> Result<String, RemoteError> {
     let own = remote.bucket.url()?;
     let ((url, region), scheme) = (
         split_region(from.unwrap_or(own)),
@@ -215,16 +268,24 @@ fn source_url(remote: &Remote, from: Option<&str>) -> Result<String, RemoteError
     Ok(region.map_or_else(|| url.to_owned(), |it| format!("{url}?region={it}")))
 }
 
-/// Reads a bucket's newest catalog. The marker identifies the cluster's own bucket under any URL.
-async fn locate(
+/// Reads a bucket's newest catalog, or that of its previous owner. The marker identifies the
+/// cluster's own bucket under any URL.
+pub(super) async fn locate(
     remote: &Remote,
     image: &Image,
     url: &str,
+    before_adoption: bool,
 ) -> Result<(Source, Catalog), RemoteError> {
     let store = remote.bucket.open(url).await?;
     let owner = confirm_owner(&store).await?;
     let is_own = owner == Some(kafka_uuid(image.cluster_id));
-    let id = if is_own {
+    let id = if before_adoption && is_own {
+        return Err(refused(
+            "--before-adoption needs a new cluster with another remote.log.storage.url",
+        ));
+    } else if before_adoption {
+        Some(adoption::last_catalog_before(&store, owner.as_deref()).await?)
+    } else if is_own {
         image.remote.catalog_id()
     } else {
         newest_catalog(&store).await?
@@ -398,7 +459,7 @@ fn add_topics(
 
 pub(super) async fn list(remote: &Remote, from: Option<String>) -> Result<Backup, RemoteError> {
     let url = source_url(remote, from.as_deref())?;
-    let (source, catalog) = locate(remote, &*current_image(remote).await?, &url).await?;
+    let (source, catalog) = locate(remote, &*current_image(remote).await?, &url, false).await?;
     let bytes = |PartitionBackup { manifest, .. }: &PartitionBackup| {
         let of = |kind| manifest.chain(kind).bytes_from(manifest.start(kind));
         of(ChainKind::Stable) + of(ChainKind::Unstable)

@@ -9,8 +9,8 @@ const LACKING: &str = "the newest records may lack their schemas, because the up
 
 /// Returns the topics that a whole-cluster restore reads.
 fn restored(catalog: &Catalog) -> impl Iterator<Item = &TopicBackup> {
-    let existing = (catalog.topics.iter()).filter(|(_, it)| it.deleted_at_ms.is_none());
-    existing.map(move |(id, _)| &catalog.topics[&catalog.restorable(*id)])
+    let ids = super::restored_ids(catalog).into_iter();
+    ids.map(move |id| &catalog.topics[&id])
 }
 
 fn registry(catalog: &Catalog) -> Option<&TopicBackup> {

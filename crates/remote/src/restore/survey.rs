@@ -15,6 +15,7 @@ use super::gaps;
 use super::until::Until;
 use super::walk::{Part, Walk, or_gap};
 use crate::Remote;
+use crate::backup::repeated_input;
 use crate::catalog::PartitionBackup;
 use crate::error::RemoteError;
 use crate::format::Key;
@@ -53,8 +54,7 @@ impl<'a> Subject<'a> {
         let manifests = backup
             .history
             .since(until_ms)
-            .chain(point.and_then(|it| it.manifest.as_ref()))
-            .chain([&backup.manifest]);
+            .chain(repeated_input::manifests(backup, true));
         let manifests: Vec<&Manifest> = manifests.map(|it| &**it).collect();
         let (mut start, end) = (
             manifests[0].start_offset,

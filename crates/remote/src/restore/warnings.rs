@@ -14,7 +14,7 @@ use crate::Remote;
 use crate::backup::state::extended_retention_ms;
 use crate::catalog::{Catalog, Transactions};
 
-/// Maximum number of deleted topics that are listed by name.
+/// Maximum number of topics that a warning lists by name.
 const NAMES_MAX: usize = 50;
 
 pub(super) fn add(remote: &Remote, restore: &mut Restore, options: Options, catalog: &Catalog) {
@@ -24,6 +24,9 @@ pub(super) fn add(remote: &Remote, restore: &mut Restore, options: Options, cata
     add_for_topics(restore, catalog, remote.partitions.now_ms());
     if restore.request.topic.is_none() {
         restore.warnings.extend(transactions(options, catalog));
+        restore
+            .warnings
+            .extend(other_choice(remote, restore, options, catalog));
         restore.warnings.extend(deleted_topics(remote, catalog));
     }
     if restore.request.until_ms.is_some()
@@ -41,11 +44,49 @@ fn transactions(options: Options, catalog: &Catalog) -> Option<String> {
         Transactions::Unused => None,
         Transactions::ConsistentAt(_) if !options.latest => (age_ms > catalog.interval_ms).then(|| format!(
             "transactions and group offsets are from the last consistent point, which is {} s older \
-             than the backup: a restore with --latest has the later ones, possibly in part",
+             than the backup",
             age_ms.div_ceil(1_000)
         )),
         _ => Some("this is not a consistent point: the last transactions can be restored in part".to_owned()),
     }
+}
+
+/// Explains how to restore to the other point, if the two differ by more than an interval.
+fn other_choice(
+    remote: &Remote,
+    restore: &Restore,
+    options: Options,
+    catalog: &Catalog,
+) -> Option<String> {
+    let is_old = catalog.taken_at_ms.abs_diff(catalog.point_at_ms()) > catalog.interval_ms;
+    let other = if options.latest {
+        "--consistent"
+    } else {
+        "--latest"
+    };
+    (is_old && !restore.source.is_own).then(|| {
+        format!(
+            "another new cluster can still be restored with {other}; after an adoption, add \
+         --before-adoption, within {} s (remote.deleted.topic.retention.ms)",
+            deleted_retention_ms(remote, catalog) / 1_000
+        )
+    })
+}
+
+/// Lists the topics whose retention is raised, with their original configs.
+pub(super) fn raised_retention(mut topics: Vec<String>) -> Option<String> {
+    topics.sort();
+    if topics.len() > NAMES_MAX {
+        let more = topics.drain(NAMES_MAX..).count();
+        topics.push(format!("and {more} more"));
+    }
+    (!topics.is_empty()).then(|| {
+        format!(
+            "retention is raised, so that groups can read their remaining input; set these configs \
+         again when the groups have caught up: {}",
+            topics.join(", ")
+        )
+    })
 }
 
 fn deleted_topics(remote: &Remote, catalog: &Catalog) -> Option<String> {
@@ -114,6 +155,15 @@ fn add_for_topics(restore: &mut Restore, catalog: &Catalog, now_ms: i64) {
         restore.warnings.push(format!(
 "the upload of these topics had not caught up, so their newest records are missing, and \
              groups may not repeat the input of those: {names}"));
+    }
+    let mirrored = topics
+        .clone()
+        .filter(|it| it.partitions.iter().any(|it| it.is_mirrored));
+    if let (1.., names) = summarize(mirrored.map(|it| it.name.clone())) {
+        restore.warnings.push(format!(
+            "these topics were being mirrored, so the source's last transactions can be restored in \
+             part, and group offsets may not match them: {names}"
+        ));
     }
     let successors = (catalog.topics.iter())
         .filter(|(_, it)| it.predecessor.is_some_and(|(id, _)| ids.contains(&id)));

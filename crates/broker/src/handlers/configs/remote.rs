@@ -58,11 +58,16 @@ pub(super) async fn act(broker: &Broker, tags: &Tags) -> Result<(), Refusal> {
     match message(tags)? {
         Action::Restore(request) => Ok(broker
             .remote
-            .begin_restore(request, Default::default())
+            .begin_restore(request, Default::default(), Default::default())
             .await?),
-        Action::RestoreWith(request, options) => {
-            Ok(broker.remote.begin_restore(request, options).await?)
-        }
+        Action::RestoreWith(request, options) => Ok(broker
+            .remote
+            .begin_restore(request, options, Default::default())
+            .await?),
+        Action::RestoreChosen(request, options, choice) => Ok(broker
+            .remote
+            .begin_restore(request, options, choice)
+            .await?),
         Action::CancelRestore => Ok(broker.remote.cancel_restore().await?),
         Action::Check { id, quick } => broker.remote.begin_check(id, quick),
     }
@@ -87,6 +92,10 @@ pub(super) async fn query(
             serde_json::to_vec(&remote.status(topic, partitions).await)
         }
         Query::Restore => serde_json::to_vec(&remote.restore_progress().await?),
+        Query::Preview {
+            from,
+            before_adoption,
+        } => serde_json::to_vec(&remote.preview_restore(from, before_adoption).await?),
         Query::List { from } => serde_json::to_vec(&remote.list_backup(from).await?),
         Query::Check { id } => serde_json::to_vec(&remote.check_report(id)?),
     };

@@ -28,7 +28,7 @@ pub(super) const GROUP: &str = "readers";
 /// Each transactional id commits offsets for the group of the same name.
 pub(super) const TRANSACTORS: [&str; 2] = ["short", "long"];
 pub(super) const LATEST: i64 = -1;
-const EARLIEST: i64 = -2;
+pub(super) const EARLIEST: i64 = -2;
 /// An upper bound on the size of a record header plus a batch header.
 const OVERHEAD_BYTES: u64 = 100;
 /// Long enough that no transaction times out.

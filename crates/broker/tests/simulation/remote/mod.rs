@@ -1,12 +1,15 @@
 //! The remote storage scenario: three brokers tier and back up their topics to a faulty object
-//! store. Then all brokers are destroyed, and a new cluster is restored from the bucket.
+//! store. Then all brokers are destroyed, and a new cluster is restored from the bucket. The
+//! upper half of the seeds checks the [`exactness`] of an application across such a restore.
 //!
 //! `SIM_LOG=simulation=info,simulation::store=debug` also prints every call to the store.
 
+mod application;
 mod checker;
 mod claims;
 mod clients;
 mod driver;
+mod exactness;
 pub(crate) mod history;
 mod model;
 mod operator;
@@ -32,6 +35,8 @@ use crate::trace::{self, now_ms};
 
 /// Seeds above this value run the remote storage scenario.
 pub(crate) const SEED_BASE: u64 = 2_000_000;
+/// The number of seeds of each of the two scenarios.
+const SEED_SPAN: u64 = 500_000;
 const FAULTS_MS: u64 = 12_000;
 /// Maximum delay of a held response. Less than the default `remote.log.storage.timeout.ms`.
 const HOLD_MS_MAX: u64 = 18_000;
@@ -60,6 +65,11 @@ pub(crate) fn run(seed: u64) -> (String, Option<String>) {
         .remote_storage
         .get_or_init(|| Box::new(move |node, config| shared.configure(node, config)));
     let mut driver = Driver::new(run, scenario.clone());
+    let drive = if seed > SEED_BASE + SEED_SPAN {
+        exactness::drive
+    } else {
+        drive
+    };
     let violation = drive(&mut driver, seed)
         .err()
         .map(|error| format!("{error:#}"));

@@ -34,6 +34,7 @@ pub(super) const TEMPORARY: TopicPartition = ("temporary", 0);
 pub(super) const LOCAL_BYTES: u64 = 2_000;
 pub(super) const RETENTION_BYTES: u64 = 16_000;
 pub(super) const RETENTION_MS: u64 = 5_000;
+pub(super) const BACKUP_INTERVAL_MS: u64 = 3_000;
 pub(super) const COLLECTOR_MS: u64 = 700;
 
 /// The state that the driver, the clients and the store share.
@@ -130,7 +131,7 @@ impl Scenario {
         config.remote_log_storage_url = Some(self.model().url.to_owned());
         config.remote_log_manager_task_interval_ms = 1_000;
         config.remote_log_collector_interval_ms = COLLECTOR_MS;
-        config.remote_backup_interval_ms = 3_000;
+        config.remote_backup_interval_ms = BACKUP_INTERVAL_MS;
         config.remote_backup_history_ms = self.choose(&[0, 3_000]);
         // The smaller cache holds only a part of the records.
         config.memory_max_bytes = Some(self.choose(&[8 << 20, 1 << 30]));

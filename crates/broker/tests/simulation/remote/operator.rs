@@ -75,30 +75,46 @@ pub(super) async fn create_topics(scenario: Arc<Scenario>) -> Result<()> {
         (TOGGLED, String::new()),
     ];
     for (place, configs) in topics {
-        let configs = pairs(&configs).map(|(name, value)| {
-            CreatableTopicConfig::default()
-                .with_name(str_bytes(name))
-                .with_value(Some(str_bytes(value)))
-        });
-        let topic = CreatableTopic::default()
-            .with_name(topic_name(place.0))
-            .with_num_partitions(if place == BUSY { 2 } else { 1 })
-            .with_replication_factor(3)
-            .with_configs(configs.collect());
-        let request = CreateTopicsRequest::default()
-            .with_topics(vec![topic])
-            .with_timeout_ms(TIMEOUT_MS);
-        let reply = client
-            .request(To::Any, 5, &request, |it| it.topics[0].error_code)
-            .await;
-        ensure!(
-            matches!(reply.error, None | Some(ResponseError::TopicAlreadyExists)),
-            "{:?}",
-            reply.response
-        );
+        let partitions = if place == BUSY { 2 } else { 1 };
+        create_topic(client, place.0, (partitions, 3), &configs).await?;
     }
     scenario.model().logs.insert(TEMPORARY, Log::default());
     Ok(())
+}
+
+pub(super) async fn create_topic(
+    client: &mut Client,
+    topic: &'static str,
+    (partitions, replicas): (i32, i16),
+    configs: &str,
+) -> Result<()> {
+    let configs = pairs(configs).map(|(name, value)| {
+        CreatableTopicConfig::default()
+            .with_name(str_bytes(name))
+            .with_value(Some(str_bytes(value)))
+    });
+    let topic = CreatableTopic::default()
+        .with_name(topic_name(topic))
+        .with_num_partitions(partitions)
+        .with_replication_factor(replicas)
+        .with_configs(configs.collect());
+    let request = CreateTopicsRequest::default()
+        .with_topics(vec![topic])
+        .with_timeout_ms(TIMEOUT_MS);
+    let reply = client
+        .request(To::Any, 5, &request, |it| it.topics[0].error_code)
+        .await;
+    ensure!(
+        matches!(reply.error, None | Some(ResponseError::TopicAlreadyExists)),
+        "{:?}",
+        reply.response
+    );
+    Ok(())
+}
+
+/// Sets a history that is longer than that of any original cluster.
+pub(super) async fn extend_history(client: &mut Client) -> Result<()> {
+    alter(client, ALL_BROKERS, "remote.backup.history.ms=6000").await
 }
 
 pub(super) async fn enable_tiering(scenario: Arc<Scenario>) -> Result<()> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
 use drave_metadata::remote_api::{Action, Query};
-use drave_metadata::restore_api::{self, Progress, Request};
+use drave_metadata::restore_api::{self, Choice, Options, Progress, Request};
 use drave_partition::tiers::manifest::ChainKind;
 use drave_protocol::extensions::{REMOTE, RESOURCE_MESSAGE};
 use drave_remote::catalog::{Catalog, Transactions};
@@ -14,6 +14,7 @@ use futures_util::future::try_join_all;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
 use kafka_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
+use serde::de::DeserializeOwned;
 use tokio::time::sleep;
 use tracing::{debug, info};
 
@@ -22,7 +23,7 @@ use super::claims::Restored;
 use super::clients::{GROUP, LATEST, TRANSACTORS, list_offset, read_log};
 use super::driver::Driver;
 use super::model::{BY_SIZE, LEDGER, Log, Model, Scenario, Sent, TEMPORARY};
-use super::operator::{POLL, delete_topic};
+use super::operator::{POLL, delete_topic, extend_history};
 use super::store::Method::{Get, List, Put};
 use super::store::Moment::{AfterResponse, BeforeEffect, BeforeResponse};
 use super::store::{ORIGINAL, SEPARATE, Step};
@@ -60,7 +61,7 @@ pub(super) async fn restore_topics(scenario: &Scenario) -> Result<()> {
     if scenario.model().has_backup_gap {
         return Ok(());
     }
-    let at_ms = restore(client, request).await?.partitions[0]
+    let at_ms = restore(client, request).await?.0.partitions[0]
         .complete_at_ms
         .context("backup is off")?;
     let (start, records) = read_log(client, COPY).await?;
@@ -113,39 +114,52 @@ fn latest_catalog(scenario: &Scenario) -> Option<Catalog> {
     read_catalog(bucket, &Key::Catalog(id).to_string())
 }
 
-/// Repeats the command after every failure, as an operator would, until the restore is done.
-async fn restore(client: &mut Client, request: Request) -> Result<Progress> {
-    let action = AlterConfigsResource::default()
+pub(super) async fn query<T: DeserializeOwned>(client: &mut Client, query: &Query) -> Result<T> {
+    let resource = DescribeConfigsResource::default()
         .with_resource_type(REMOTE)
-        .with_unknown_tagged_field(
-            RESOURCE_MESSAGE,
-            serde_json::to_vec(&Action::Restore(request.clone()))?.into(),
-        );
-    let action = IncrementalAlterConfigsRequest::default().with_resources(vec![action]);
-    let query = DescribeConfigsResource::default()
+        .with_unknown_tagged_field(RESOURCE_MESSAGE, serde_json::to_vec(query)?.into());
+    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+    let reply = client
+        .request(To::Any, 4, &request, |it| it.results[0].error_code)
+        .await;
+    ensure!(reply.error.is_none(), "{:?}", reply.response);
+    let fields = &reply.response.results[0].unknown_tagged_fields;
+    Ok(serde_json::from_slice(&fields[&RESOURCE_MESSAGE])?)
+}
+
+/// Returns the error message, which is empty after a success.
+async fn act(client: &mut Client, action: &Action) -> Result<String> {
+    let resource = AlterConfigsResource::default()
         .with_resource_type(REMOTE)
-        .with_unknown_tagged_field(
-            RESOURCE_MESSAGE,
-            serde_json::to_vec(&Query::Restore)?.into(),
-        );
-    let query = DescribeConfigsRequest::default().with_resources(vec![query]);
+        .with_unknown_tagged_field(RESOURCE_MESSAGE, serde_json::to_vec(action)?.into());
+    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+    let reply = client
+        .request(To::Any, 1, &request, |it| it.responses[0].error_code)
+        .await;
+    let message = reply.response.responses[0].error_message.as_deref();
+    Ok(message.unwrap_or_default().to_owned())
+}
+
+/// Repeats the command after every failure, as an operator would, until the restore is done. Also
+/// returns whether the operator had to choose the consistent point.
+pub(super) async fn restore(client: &mut Client, request: Request) -> Result<(Progress, bool)> {
+    let mut choice = Choice::default();
     loop {
-        let reply = client
-            .request(To::Any, 4, &query, |it| it.results[0].error_code)
-            .await;
-        ensure!(reply.error.is_none(), "{:?}", reply.response);
-        let progress: Option<Progress> = serde_json::from_slice(
-            &reply.response.results[0].unknown_tagged_fields[&RESOURCE_MESSAGE],
-        )?;
+        let progress: Option<Progress> = query(client, &Query::Restore).await?;
         debug!(target: "simulation::remote", ?progress, "described");
         match progress.filter(|it| it.request.topic == request.topic) {
-            Some(progress) if progress.step == restore_api::Step::Done => return Ok(progress),
+            Some(progress) if progress.step == restore_api::Step::Done => {
+                return Ok((progress, choice.consistent));
+            }
             Some(progress) if progress.step.is_active() => {}
             _ => {
-                let reply = client
-                    .request(To::Any, 1, &action, |it| it.responses[0].error_code)
-                    .await;
-                info!(target: "simulation", error = ?reply.response.responses[0].error_message, "restore requested");
+                let action = Action::RestoreChosen(request.clone(), Options::default(), choice);
+                let error = act(client, &action).await?;
+                info!(target: "simulation", error, "restore requested");
+                choice.consistent |= error.contains("choose --consistent");
+                if error.contains("set remote.backup.history.ms") {
+                    extend_history(client).await?;
+                }
             }
         }
         sleep(POLL * 2).await;
@@ -191,7 +205,7 @@ pub(super) fn recover_from_disaster(
         ..Request::default()
     };
     let mut client = Client::new(&scenario.cluster);
-    let progress = driver.stage(
+    let (progress, _) = driver.stage(
         "restore",
         async move { restore(&mut client, request).await },
     )?;
@@ -224,7 +238,7 @@ pub(super) fn recover_from_disaster(
 }
 
 /// Replaces all brokers. Returns the model of the old cluster and its latest catalog.
-fn destroy(driver: &mut Driver<'_>, adopt: bool) -> (Model, Option<Catalog>) {
+pub(super) fn destroy(driver: &mut Driver<'_>, adopt: bool) -> (Model, Option<Catalog>) {
     let scenario = driver.scenario.clone();
     driver.inject(0, 0);
     for node in 0..scenario.cluster.shape.nodes {

@@ -1,8 +1,8 @@
 //! The tests that run seeds of the remote storage scenario.
 
-use super::SEED_BASE;
 use super::store::FAULTS;
-use crate::seeds::{assert_all_pass, assert_deterministic, number};
+use super::{SEED_BASE, SEED_SPAN};
+use crate::seeds::{assert_deterministic, assert_range_passes, number};
 
 const SEEDS: u64 = 4;
 /// The seeds that CI runs must together cover all of these events.
@@ -22,7 +22,7 @@ const EVENTS: [&str; 11] = [
 
 #[test]
 fn tiered_storage_and_backups_lose_no_records() {
-    let outcomes = assert_all_pass(SEED_BASE, SEEDS);
+    let outcomes = assert_range_passes(SEED_BASE, SEED_SPAN, SEEDS);
     if number("SIM_SEEDS").or(number("SIM_FIRST")).is_none() {
         let faults = FAULTS.map(|it| format!("{it:?}"));
         for event in EVENTS.map(|it| format!("{it:?}")).iter().chain(&faults) {
@@ -32,6 +32,34 @@ fn tiered_storage_and_backups_lose_no_records() {
             );
         }
     }
+}
+
+#[test]
+fn an_application_is_exact_after_a_restore() {
+    let outcomes = assert_range_passes(SEED_BASE + SEED_SPAN, SEED_SPAN, 8);
+    if number("SIM_SEEDS").or(number("SIM_FIRST")).is_none() {
+        for event in ["fresh-point", "exact-after-old-point"] {
+            assert!(
+                outcomes.contains(event),
+                "no seed reaches {event}: {outcomes}"
+            );
+        }
+    }
+}
+
+#[test]
+#[cfg(feature = "planted-bugs")]
+fn the_application_finds_input_that_expires_after_a_restore() {
+    let (test, bug) = (
+        "an_application_is_exact_after_a_restore",
+        "expire-restored-input",
+    );
+    assert!(crate::seeds::finds_bug(
+        test,
+        bug,
+        "is never processed",
+        &[("SIM_SEEDS", "8")]
+    ));
 }
 
 #[test]

@@ -1,0 +1,181 @@
+//! A restore shows what it discards, and keeps the input and the alternatives that are still needed.
+
+use drave_admin::inspect::times;
+use drave_remote::catalog::{Catalog, Transactions};
+
+use super::TRANSACTION_TIMEOUT_MS;
+use super::fixture::Site;
+use super::restore::{assert_contains, lose};
+use super::topic::EARLIEST;
+use crate::cluster::batch::now_ms;
+use crate::cluster::groups::committed;
+use crate::cluster::isolation::read_committed;
+use crate::cluster::kafka::{code, eventually};
+use crate::cluster::reassignments::{start_reassignment, wait_reassigned};
+use crate::cluster::transactions::{Producer, Protocol};
+use crate::mirror::exists;
+use crate::mirror::operator::Mirror;
+
+const HISTORY: &str = "remote.backup.history.ms";
+
+fn wait_catalog(site: &Site, what: &str, is_wanted: impl Fn(&Catalog) -> bool) {
+    eventually(what, || site.bucket.catalogs().into_iter().find(&is_wanted));
+}
+
+/// Whether the catalog has the first partition of a topic from `start` to `end`.
+fn has_log(catalog: &Catalog, name: &str, start: i64, end: i64) -> bool {
+    let topics = catalog.topics.values().filter(|it| it.name == name);
+    let mut manifests = topics.map(|it| &it.partitions[0].manifest);
+    manifests.any(|it| it.start_offset == start && it.stable.end(start) == end)
+}
+
+/// Returns a destroyed cluster that has billed 4 orders, and has deleted all but the last one. An
+/// unrelated partition went offline after the first invoice, which stalled the consistent point.
+fn lose_with_old_point() -> Site {
+    let mut source = Site::prepared(3, &[]);
+    source.restart();
+    let orders = source.create("orders", &[("retention.bytes", "20000")]);
+    source.create("invoices", &[]);
+    source.create("scratch", &[("min.insync.replicas", "1")]);
+    start_reassignment(&source.kafka, "scratch", 1, &[3]);
+    wait_reassigned(&source.kafka, "scratch");
+    let mut producer = Producer::start(&source.kafka, Protocol::Two, "id", TRANSACTION_TIMEOUT_MS);
+    for end in 1..=4 {
+        orders.write_batches(1, 15_000);
+        assert_eq!(producer.produce("invoices", 0, "invoice"), code::NONE);
+        assert_eq!(producer.commit_offset("billing", "orders", end), code::NONE);
+        assert_eq!(producer.end(true), code::NONE);
+        if end == 1 {
+            source.wait_backup();
+            source.cluster.node_mut(3).kill();
+        }
+        wait_catalog(&source, "the order", |it| {
+            (0..end).any(|start| has_log(it, "orders", start, end))
+        });
+        assert_eq!(source.kafka.delete_before("orders", end - 1).0, code::NONE);
+    }
+    wait_catalog(&source, "an old point", |it| {
+        let is_old = matches!(it.transactions, Transactions::ConsistentAt(ms) if it.taken_at_ms - ms > 3_000);
+        is_old && has_log(it, "orders", 3, 4) && has_log(it, "invoices", 0, 8)
+    });
+    source.kill();
+    source
+}
+
+#[test]
+fn an_old_point_needs_a_choice_and_keeps_its_input_and_the_alternative() {
+    let source = lose_with_old_point();
+    let site = Site::start_on(&source.bucket);
+    let discarded = "discards 3 records of at least 3 committed transactions";
+    assert_contains(
+        &site.fails("remote restore --adopt --yes"),
+        &[discarded, "discards 0 records", "choose --consistent"],
+    );
+    assert!(!exists(&site.kafka, "orders"));
+
+    assert_contains(
+        &site.run("remote restore --adopt --yes --consistent"),
+        &[
+            &format!("this restore {discarded}"),
+            "orders (retention.bytes=20000)",
+            "--before-adoption",
+        ],
+    );
+    site.wait_backup();
+    site.wait_round();
+    site.bucket.wait_collection();
+    assert_eq!(read_committed(&site.kafka, "invoices").len(), 1);
+    assert_eq!(committed(&site.kafka, "orders", "billing").0, 1);
+    let log = site.topic("orders").log();
+    let offsets = log.iter().map(|it| it.0.clone()).filter(|it| it.start > 0);
+    assert_eq!(Vec::from_iter(offsets), [1..2, 2..3, 3..4]);
+    assert!(site.topic("orders").bytes_from(1, 1 << 20).len() > 3 * 15_000);
+
+    let other = Site::start(&[]);
+    let restore = format!(
+        "remote restore --from {} --before-adoption --latest --download",
+        source.bucket.url()
+    );
+    other.run(&restore);
+    assert_eq!(read_committed(&other.kafka, "invoices").len(), 4);
+    assert_eq!(other.topic("orders").offset(EARLIEST), 3);
+}
+
+#[test]
+fn the_backup_from_before_an_adoption_expires_with_the_deleted_topics() {
+    let mut source = Site::start(&[]);
+    source.create("orders", &[]).write(1);
+    let restore = lose(&mut source);
+    let (site, other) = (Site::start_on(&source.bucket), Site::start(&[]));
+    let earlier = format!("{restore} --before-adoption");
+    assert_contains(&other.fails(&earlier), &["no backup from before"]);
+    site.run(&format!("{restore} --adopt"));
+    site.set("remote.deleted.topic.retention.ms", "0");
+    site.wait_backup();
+    eventually("the deletion of the original's catalogs", || {
+        let catalogs = site.bucket.catalogs();
+        catalogs
+            .iter()
+            .all(|it| it.origins.len() == 2)
+            .then_some(())
+    });
+    assert_contains(&other.fails(&earlier), &["no backup from before"]);
+}
+
+#[test]
+fn an_adoption_keeps_the_history_or_is_refused() {
+    let mut source = Site::start(&["--remote-backup-history-ms=3600000"]);
+    let written = source.create("orders", &[]).write(3);
+    let until = (now_ms() / 1000 + 1) * 1000;
+    eventually("a later time", || (now_ms() > until).then_some(()));
+    source.wait_backup();
+    assert_eq!(source.kafka.delete_before("orders", 3).0, code::NONE);
+    let restore = lose(&mut source);
+
+    let site = Site::start_on(&source.bucket);
+    let adopt = format!("{restore} --adopt");
+    assert_contains(&site.fails(&adopt), &[HISTORY]);
+    assert_contains(&site.run(&restore), &["remote.backup.history.ms=0"]);
+    assert_contains(&site.fails(&adopt), &[HISTORY]);
+    site.set(HISTORY, "3600000");
+    site.set("remote.deleted.topic.retention.ms", "0");
+    site.run(&adopt);
+    site.wait_backup();
+    site.bucket.wait_collection();
+    let until = times::utc(until).trim_end_matches(" UTC").replace(' ', "T");
+    site.run(&format!(
+        "remote restore --topic orders --as earlier --until {until}"
+    ));
+    assert_eq!(site.topic("earlier").log(), written);
+}
+
+#[test]
+fn a_restore_warns_about_the_transactions_of_a_mirror_until_its_promotion() {
+    let (source, copy) = (Site::start(&[]), Site::start(&[]));
+    source.create("orders", &[]);
+    let mut producer = Producer::start(&source.kafka, Protocol::Two, "id", TRANSACTION_TIMEOUT_MS);
+    assert_eq!(producer.produce("orders", 0, "order"), code::NONE);
+    assert_eq!(producer.end(true), code::NONE);
+    let mirror = Mirror::create(&copy.cluster, &source.cluster.bootstrap(), "");
+    mirror.wait_copied("orders", 2);
+    // The catalog that is being restored must not be collected.
+    copy.set("remote.log.collector.interval.ms", "3600000");
+    for is_promoted in [false, true] {
+        if is_promoted {
+            mirror.run("promote --now");
+        }
+        copy.wait_backup();
+        let report = Site::start(&[]).run(&format!("remote restore --from {}", copy.bucket.url()));
+        assert_eq!(report.contains("being mirrored"), !is_promoted, "{report}");
+    }
+}
+
+#[test]
+fn a_consistent_restore_is_refused_without_a_consistent_point() {
+    let mut source = Site::start(&["--remote-backup-commit-pause-max-ms=0"]);
+    source.create("orders", &[]).write(1);
+    let (restore, site) = (lose(&mut source), Site::start(&[]));
+    let refusal = site.fails(&format!("{restore} --consistent"));
+    assert_contains(&refusal, &["has no consistent point"]);
+    assert_contains(&site.run(&restore), &["not a consistent point"]);
+}
