@@ -79,6 +79,8 @@ pub const LEAK_INTO_SNAPSHOT: PlantedBug = PlantedBug::named("leak-into-snapshot
 pub const EXPIRE_PINNED: PlantedBug = PlantedBug::named("expire-pinned");
 /// A backup takes its consistent snapshot of offsets without pausing transaction commits.
 pub const SKIP_COMMIT_PAUSE: PlantedBug = PlantedBug::named("skip-commit-pause");
+/// A restore leaves the input that groups have yet to read to the topic's usual retention.
+pub const EXPIRE_RESTORED_INPUT: PlantedBug = PlantedBug::named("expire-restored-input");
 /// The newest catalog is selected from the bucket listing alone.
 pub const TRUST_LISTING: PlantedBug = PlantedBug::named("trust-listing");
 
@@ -157,6 +159,7 @@ pub fn check(others: &[PlantedBug]) -> anyhow::Result<()> {
         LEAK_INTO_SNAPSHOT,
         EXPIRE_PINNED,
         SKIP_COMMIT_PAUSE,
+        EXPIRE_RESTORED_INPUT,
         TRUST_LISTING,
     ];
     let all = [others, &bugs[..], &last_step::ALL[..]].concat();

@@ -24,6 +24,12 @@ pub enum Action {
     Restore(crate::restore_api::Request),
     /// Like `Restore`, but with options. A release that does not support them refuses the action.
     RestoreWith(crate::restore_api::Request, crate::restore_api::Options),
+    /// Like `RestoreWith`, but with the operator's choice of point.
+    RestoreChosen(
+        crate::restore_api::Request,
+        crate::restore_api::Options,
+        crate::restore_api::Choice,
+    ),
     /// Cancels the restore that is in progress.
     CancelRestore,
 }
@@ -46,6 +52,13 @@ pub enum Query {
     },
     /// Returns the [`Progress`](crate::restore_api::Progress) of the last restore, or null.
     Restore,
+    /// Returns the [`Preview`](crate::restore_api::Preview) of a restore of the whole cluster.
+    Preview {
+        /// `None` selects the cluster's own URL.
+        from: Option<String>,
+        /// See [`Choice::before_adoption`](crate::restore_api::Choice::before_adoption).
+        before_adoption: bool,
+    },
     /// Returns the newest [`Backup`](crate::restore_api::Backup) in a bucket.
     List {
         /// `None` selects the cluster's own URL.

@@ -66,6 +66,14 @@ impl Bucket {
         })
     }
 
+    /// Access to a backup before a restore has recorded the URLs of its origins.
+    pub(crate) fn with_sources(&self, sources: BTreeMap<u64, String>) -> Arc<Bucket> {
+        let mut image = Image::clone(&self.image());
+        Arc::make_mut(&mut image.remote).sources = sources;
+        let images = watch::channel(Arc::new(image)).1;
+        Bucket::new(self.config.clone(), images, self.connector.clone())
+    }
+
     /// The broker's settings, with the dynamic configs applied.
     pub fn settings(&self) -> Arc<Config> {
         let (image, mut known) = (self.image(), self.in_force.lock().unpoisoned());

@@ -11,6 +11,7 @@ mod point;
 mod reads;
 mod replicas;
 mod restore;
+mod restore_choice;
 mod restore_gaps;
 mod restore_topic;
 mod retention;

@@ -33,7 +33,7 @@ pub(crate) const SHARED: TopicPartition = (LEDGER, 0);
 const GROUP: &str = "sharers";
 /// Kafka's config resource type of groups.
 const GROUP_RESOURCE: i8 = 32;
-const ACCEPT: i8 = 1;
+pub(crate) const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
 const RECORDS_MAX: i32 = 20;
 /// A member abandons its records after 1 in `FORGETTING` fetches, and releases them after 1 in
@@ -87,7 +87,7 @@ impl ShareHistory {
     }
 }
 
-struct ShareConsumer {
+pub(crate) struct ShareConsumer {
     client: Client,
     member: StrBytes,
     topic: Uuid,
@@ -168,7 +168,7 @@ pub(crate) async fn accept_the_rest(cluster: &Arc<Cluster>) {
 }
 
 impl ShareConsumer {
-    async fn new(cluster: &Arc<Cluster>, member: &str) -> ShareConsumer {
+    pub(crate) async fn new(cluster: &Arc<Cluster>, member: &str) -> ShareConsumer {
         let mut client = Client::new(cluster);
         let named = MetadataRequestTopic::default().with_name(Some(topic_name(SHARED.0)));
         let request = MetadataRequest::default().with_topics(Some(vec![named]));
@@ -184,7 +184,7 @@ impl ShareConsumer {
 
     /// Acquires records, and returns their first and last offsets. Returns `None` on an error or
     /// without a response.
-    async fn fetch(&mut self) -> Option<Vec<(i64, i64)>> {
+    pub(crate) async fn fetch(&mut self) -> Option<Vec<(i64, i64)>> {
         let partition = FetchPartition::default().with_partition_index(SHARED.1);
         let topic = FetchTopic::default()
             .with_topic_id(self.topic)
@@ -229,7 +229,7 @@ impl ShareConsumer {
     }
 
     /// Accepts or releases records. Returns whether the broker has confirmed it.
-    async fn acknowledge(&mut self, acquired: &[(i64, i64)], kind: i8) -> bool {
+    pub(crate) async fn acknowledge(&mut self, acquired: &[(i64, i64)], kind: i8) -> bool {
         let batches = acquired.iter().map(|(first, last)| {
             AcknowledgementBatch::default()
                 .with_first_offset(*first)

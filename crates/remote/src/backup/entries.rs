@@ -136,6 +136,9 @@ impl<'a> Entries<'a> {
                 self.note_origin(&mut entry, topic, index, report);
                 self.update(&mut entry, report);
                 entry.group = placement.group;
+                entry.is_mirrored = report.markers.imported_end
+                    > report.manifest.end(ChainKind::Unstable)
+                    && (entry.is_mirrored || image.mirrors.phase(&topic.name, topic.id).is_some());
             }
             entry
         });

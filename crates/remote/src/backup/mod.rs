@@ -18,6 +18,7 @@ mod obstacle;
 pub(crate) mod offsets;
 mod points;
 mod purges;
+pub(crate) mod repeated_input;
 pub(crate) mod schemas;
 pub(crate) mod state;
 
@@ -227,6 +228,12 @@ impl Publisher {
         };
         if let Some(previous) = previous {
             self.keep_deleted(&mut catalog, &image, previous);
+            repeated_input::keep(
+                &mut catalog,
+                previous,
+                remote.partitions.now_ms(),
+                remote.history_ms(),
+            );
         }
         let (id, base) = (catalog.id, known.intact_base(&store).await);
         let level = image.feature_level;

@@ -36,8 +36,8 @@ const WINDOW_LOG_MAX: u32 = REMOTE_CATALOG_BYTES_MAX.ilog2() + 1;
 /// The record of version 2. The list has an item for each partition.
 type Extended = (Catalog, Transactions, Vec<(Option<Point>, History)>);
 /// The record of version 4: [`Catalog::may_lack_schemas`], and each partition's
-/// [`PartitionBackup::group`] and [`History::replaced_at_ms`].
-type Identified = (Extended, bool, Vec<(u64, i64)>);
+/// [`PartitionBackup::group`], [`History::replaced_at_ms`] and [`PartitionBackup::is_mirrored`].
+type Identified = (Extended, bool, Vec<(u64, i64, bool)>);
 
 /// A full catalog in the bucket.
 #[derive(Clone)]
@@ -101,7 +101,7 @@ impl Catalog {
             if it.complete_at_ms == self.taken_at_ms {
                 it.complete_at_ms = CURRENT_MS;
             }
-            logs.push((it.group, it.history.replaced_at_ms));
+            logs.push((it.group, it.history.replaced_at_ms, it.is_mirrored));
             added.push((it.point.take(), std::mem::take(&mut it.history)));
         }
         let extended = (plain, self.transactions, added);
@@ -189,7 +189,7 @@ fn parse(record: &[u8]) -> Result<Catalog, FormatError> {
         (it.point, it.history) = added
             .next()
             .unwrap_or((None, History::unknown_before(now_ms)));
-        (it.group, it.history.replaced_at_ms) = logs.next().unwrap_or_default();
+        (it.group, it.history.replaced_at_ms, it.is_mirrored) = logs.next().unwrap_or_default();
         // Earlier versions can have a time of compaction for a log that was never compacted.
         if version < IDENTIFIED_VERSION && round_of(&it.manifest) == 0 {
             it.history.compacted_at_ms = 0;
@@ -345,9 +345,9 @@ mod tests {
     fn version_4_appends_the_logs_to_the_record_of_version_2() {
         let mut catalog = catalog(2, 0..80);
         let it = catalog.partitions_mut().next().unwrap();
-        (it.group, it.history.replaced_at_ms) = (7, 8);
+        (it.group, it.history.replaced_at_ms, it.is_mirrored) = (7, 8, true);
         let older = catalog.record(FeatureLevel(12));
-        let expected = [&[4], &older[1..], &[0, 2, 7, 16, 0, 0]].concat();
+        let expected = [&[4], &older[1..], &[0, 2, 7, 16, 1, 0, 0, 0]].concat();
         assert_eq!(catalog.record(LOG_IDENTITIES), expected);
     }
 

@@ -159,6 +159,9 @@ pub struct PartitionBackup {
     /// The Raft group of the log, or 0 until its leader has reported.
     #[serde(skip)]
     pub group: u64,
+    /// Whether the manifest ends within the copy of a mirror, which has no consistent point.
+    #[serde(skip)]
+    pub is_mirrored: bool,
 }
 
 /// The last round of compaction that can have removed records from the stable chain.

@@ -17,6 +17,7 @@
 //! search's catalog or a newer one, so it never refers to a doomed object. Attached objects are
 //! then kept by the restored topic's manifest, also after the original topic has expired.
 
+mod adopted;
 mod deletion;
 mod ledger;
 mod losses;
@@ -198,7 +199,9 @@ impl Collector<'_> {
         let published = self.publisher.publish().await?;
         let (before, after) = (&before.remote, remote.metadata.image().remote.clone());
         let in_use = after.active_restore().map(|it| it.source.catalog.id);
-        catalogs.retain(|it| !published.catalog.needs(*it, in_use));
+        for kept in [in_use, adopted::kept_catalog(&published.catalog, &after)] {
+            catalogs.retain(|it| !published.catalog.needs(*it, kept));
+        }
         let is_restoring =
             before.active_restore().is_some() || before.restore_id() != after.restore_id();
         if published.unreported > 0 && !is_restoring {
