@@ -54,7 +54,7 @@ fn assert_incomplete(site: &Site, until: &impl Fn(&str) -> String, cause: &str) 
     assert_eq!(progress.partitions[0].complete_at_ms, None);
 }
 
-/// Writes a value, and has compaction remove it from the log and the backup after the returned time.
+/// Writes a value that compaction removes from the log and the backup after the returned time.
 fn overwrite(site: &Site) -> impl Fn(&str) -> String + use<> {
     let topic = site.create("orders", &COMPACT);
     let put = |value| {

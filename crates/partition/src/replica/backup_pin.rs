@@ -51,7 +51,7 @@ impl BackupPin {
         self.wait_while(|it| offset > it.unconsumed_offset).await;
     }
 
-    /// Like [`BackupPin::wait_to_delete`], for retention, which does not wait on a nearly full disk.
+    /// Like [`BackupPin::wait_to_delete`], for retention, which does not wait if a disk is low.
     pub async fn wait_to_expire(&self, offset: i64, is_disk_low: impl Fn() -> bool) {
         if !EXPIRE_PINNED.is_planted() {
             self.wait_while(|it| offset > it.unconsumed_offset && !is_disk_low())

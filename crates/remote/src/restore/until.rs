@@ -1,5 +1,5 @@
-//! Finds the entry that a point-in-time restore reads, and, from unordered timestamps, the offset at
-//! which the restore ends. Pure.
+//! Finds the entry that a point-in-time restore reads, and, from unordered timestamps, the offset
+//! at which the restore ends. Pure.
 
 use std::ops::Range;
 
