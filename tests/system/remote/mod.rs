@@ -3,12 +3,15 @@
 mod bucket;
 mod faults;
 mod fixture;
+mod history;
 pub(crate) mod levels;
 mod maintenance;
 mod operations;
+mod point;
 mod reads;
 mod replicas;
 mod restore;
+mod restore_choice;
 mod restore_gaps;
 mod restore_topic;
 mod retention;
