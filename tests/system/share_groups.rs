@@ -14,8 +14,8 @@ use kafka_protocol::messages::GroupId;
 use kafka_protocol::messages::ShareGroupHeartbeatRequest as Heartbeat;
 
 use self::java::Members;
-use self::requests::{Acknowledgement, alter, beat, delete, forget, join};
-pub(crate) use self::requests::{Caller, start_offset};
+use self::requests::{Acknowledgement, beat, delete, forget, join};
+pub(crate) use self::requests::{Caller, alter, start_offset};
 use crate::clients::install;
 use crate::cluster::batch::{self, Batch};
 use crate::cluster::groups::{configure, coordinator, wait_for_feature};
@@ -72,7 +72,7 @@ fn member(kafka: &Kafka, name: &str) -> (String, Caller) {
 }
 
 /// Adds a member to the group, which is named after its topic.
-fn another(kafka: &Kafka, topic: &str, name: &str) -> Caller {
+pub(crate) fn another(kafka: &Kafka, topic: &str, name: &str) -> Caller {
     // Kafka initializes a share partition before it assigns the partition.
     eventually("an assignment", || {
         let joined = join(kafka, topic, topic);

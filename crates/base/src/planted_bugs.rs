@@ -59,6 +59,12 @@ pub const RESET_EPOCH_AT_RESYNC: PlantedBug = PlantedBug::named("reset-epoch-at-
 pub const RESTART_COMPLETE_COPY: PlantedBug = PlantedBug::named("restart-complete-copy");
 /// A promoted partition remembers the source's producers.
 pub const KEEP_IMPORTED_PRODUCERS: PlantedBug = PlantedBug::named("keep-imported-producers");
+/// A promotion takes the source's high watermark for the end of its log.
+pub const IGNORE_SOURCE_LOG_END: PlantedBug = PlantedBug::named("ignore-source-log-end");
+/// A mirror ignores the offsets that groups commit in the source for a promoted topic.
+pub const IGNORE_LATE_COMMITS: PlantedBug = PlantedBug::named("ignore-late-commits");
+/// A mirror ignores the source's share groups.
+pub const IGNORE_SHARE_GROUPS: PlantedBug = PlantedBug::named("ignore-share-groups");
 
 /// Local records are deleted when their upload has only been prepared.
 pub const EVICT_BEFORE_COMMIT: PlantedBug = PlantedBug::named("evict-before-commit");
@@ -140,6 +146,9 @@ pub fn check(others: &[PlantedBug]) -> anyhow::Result<()> {
         RESET_EPOCH_AT_RESYNC,
         RESTART_COMPLETE_COPY,
         KEEP_IMPORTED_PRODUCERS,
+        IGNORE_SOURCE_LOG_END,
+        IGNORE_LATE_COMMITS,
+        IGNORE_SHARE_GROUPS,
         EVICT_BEFORE_COMMIT,
         COMMIT_LATE_UPLOAD,
         REPACK_KEEPS_STAMPS,

@@ -97,6 +97,10 @@ pub enum Service {
     ConditionalRecords = 61,
     /// Fetches the time of the controller's latest copy of a mirror's schemas.
     MirrorSchemas = 53,
+    /// Stores the start offsets that a mirror has read from a share group of its source.
+    MirrorShareOffsets = 80,
+    /// Queries a leader for a share group's start offsets in mirrored partitions.
+    MirrorShareStarts = 81,
     /// Queries whether a broker's requests use the configs of a metadata entry.
     IsServed = 62,
     /// Describes a running broker's replicas to `drave recover`.

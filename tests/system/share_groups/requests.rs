@@ -209,7 +209,7 @@ pub(crate) fn start_offset(kafka: &Kafka, group: &str, topic: &str) -> i64 {
 }
 
 /// Sets the start offset of partition 0. Returns the request's error, or else the partition's.
-pub(super) fn alter(kafka: &Kafka, group: &str, topic: &str, offset: i64) -> i16 {
+pub(crate) fn alter(kafka: &Kafka, group: &str, topic: &str, offset: i64) -> i16 {
     use kafka_protocol::messages::alter_share_group_offsets_request::{
         AlterShareGroupOffsetsRequestPartition as Partition,
         AlterShareGroupOffsetsRequestTopic as Topic,

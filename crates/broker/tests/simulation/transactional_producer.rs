@@ -141,6 +141,14 @@ impl Transactor<'_> {
     }
 
     pub(crate) async fn commit_offsets(&mut self, of: Offsets<'_>) -> Result<(), ResponseError> {
+        self.commit_offsets_of(LEDGER, of).await
+    }
+
+    pub(crate) async fn commit_offsets_of(
+        &mut self,
+        topic: &'static str,
+        of: Offsets<'_>,
+    ) -> Result<(), ResponseError> {
         let group_id = GroupId(StrBytes::from_string(of.group.to_owned()));
         if self.protocol == Protocol::One {
             let request = AddOffsetsToTxnRequest::default()
@@ -157,7 +165,7 @@ impl Transactor<'_> {
                 .with_committed_offset(offset)
         });
         let topic = TxnOffsetCommitRequestTopic::default()
-            .with_name(topic_name(LEDGER))
+            .with_name(topic_name(topic))
             .with_partitions(partitions.collect());
         let request = TxnOffsetCommitRequest::default()
             .with_transactional_id(self.transactional_id())

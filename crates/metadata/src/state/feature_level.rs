@@ -23,7 +23,7 @@
 //! | 10 | tiered storage, backup and restore |
 //! | 11 | disabled group protocols; markers that name their transaction; shared topic lists, assignment epochs, downgrades and per-commit retention in groups; repacking and repair of remote objects; tickets, initial partition counts and disabled lock renewal in share groups; durable stops, resyncs, armed promotions, ACL owners and named secrets of mirrors; catalogs of version 2; the gaps of a restore |
 //! | 12 | conditional append; the schema registry, schema validation and the mirroring of schemas |
-//! | 13 | planned reassignments that name their premises |
+//! | 13 | planned reassignments that name their premises; mirrors that follow group offsets after a promotion, and skip schema ids |
 
 use drave_raft::Levels;
 use serde::{Deserialize, Serialize};
@@ -87,6 +87,9 @@ pub(crate) const RECOVERY_LAG: FeatureLevel = FeatureLevel(11);
 pub const MIRRORS: FeatureLevel = FeatureLevel(9);
 /// From this level on, the metadata has the state of each mirrored partition, and ACL owners.
 pub const MIRROR_COPIES: FeatureLevel = FeatureLevel(11);
+/// From this level on, a mirror copies group offsets of promoted topics, and the registry skips ids
+/// whenever a mirror stops copying schemas.
+pub const MIRROR_CUTOVERS: FeatureLevel = FeatureLevel(13);
 /// From this level on catalogs have version 2, and a restore records its gaps.
 pub const CONSISTENT_BACKUPS: FeatureLevel = FeatureLevel(11);
 /// From this level on brokers use remote storage.
