@@ -36,6 +36,8 @@ use crate::handlers::lookup::{self, Readable};
 
 /// Isolation level of read_committed consumers.
 const READ_COMMITTED: i8 = 1;
+/// Kafka's debugging replica id, for which the latest offset is the log end offset.
+const DEBUGGING_REPLICA: i32 = -2;
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
@@ -69,7 +71,8 @@ pub(crate) async fn list_offsets(
     // As in Kafka, the client's timeout (from version 10 on) applies only to tiered topics.
     let timeout_ms = u64::try_from(request.timeout_ms).ok().filter(|ms| *ms > 0);
     let client_deadline = timeout_ms.map(|ms| Instant::now() + Duration::from_millis(ms));
-    let isolation = Isolation::of(request.isolation_level == READ_COMMITTED);
+    let isolation = (*request.replica_id != DEBUGGING_REPLICA)
+        .then(|| Isolation::of(request.isolation_level == READ_COMMITTED));
     let duplicates = duplicates(request.topics.iter().flat_map(|topic| {
         let partitions = topic.partitions.iter();
         partitions.map(|requested| (topic.name.clone(), requested.partition_index))
@@ -170,12 +173,13 @@ fn confirmed_leader(
     (is_confirmed.then_some(found)).ok_or(ResponseError::NotLeaderOrFollower)
 }
 
+/// Without an `isolation`, the records above the high watermark are visible.
 async fn find(
     (partitions, remote, deadline): (&Partitions, &Arc<Reader>, Instant),
     (registry, confirmed): (&Registry, &BTreeSet<GroupId>),
     topic: &str,
     version: i16,
-    isolation: Isolation,
+    isolation: Option<Isolation>,
     requested: &ListOffsetsPartition,
 ) -> Result<TimestampAndOffset, ResponseError> {
     if !is_supported(version, requested.timestamp) {
@@ -197,8 +201,9 @@ async fn find(
         timestamp: -1,
         leader_epoch,
     };
+    let end_offset = || isolation.map_or_else(|| view.log_end(), |it| view.end_offset(it));
     let timestamp = match requested.timestamp {
-        LATEST => return Ok(at(view.end_offset(isolation), epoch)),
+        LATEST => return Ok(at(end_offset(), epoch)),
         EARLIEST | EARLIEST_LOCAL | LATEST_TIERED | EARLIEST_PENDING_UPLOAD => {
             let is_tiered = registry
                 .by_name(topic)
@@ -225,7 +230,7 @@ async fn find(
         .find_by_timestamp(partitions, &replica, timestamp, deadline)
         .await;
     let found = found.map_err(|error| code_of_remote(&replica, &error))?;
-    let readable = found.filter(|found| found.offset < view.end_offset(isolation));
+    let readable = found.filter(|found| found.offset < end_offset());
     Ok(readable.unwrap_or(NOT_FOUND))
 }
 
