@@ -130,7 +130,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
         "drave mirror promote old --dry-run",
         "drave mirror promote old",
         "drave mirror promote old --arm",
-        "drave mirror promote old --topics 'orders.*' --quiet-period 30",
+        "drave mirror promote old --topics 'orders.*' --quiet-period 120",
         "drave mirror promote primary --now",
     ]),
     ("mirror resync", &["drave mirror resync old", "drave mirror resync old --topics orders --partitions 0,3"]),

@@ -161,6 +161,8 @@ pub(super) fn run(shell: &Shell, example: &Example) {
     } else if words.starts_with("drave consume") && !words.contains("--timeout-ms") {
         // A timeout ends the command in place of Ctrl-C.
         line = line.replacen("drave consume", "drave consume --timeout-ms 3000", 1);
+    } else if words == "drave mirror promote old" {
+        line += " --quiet-period 1";
     } else if words.starts_with("drave txn describe") {
         let kafka = shell.kafka();
         let mut open = Producer::start(&kafka, Protocol::One, "payments", 600_000);

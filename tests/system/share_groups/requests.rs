@@ -92,7 +92,7 @@ impl Caller {
     }
 
     /// Offsets and delivery counts of the records that a fetch gets.
-    pub(super) fn acquire(&mut self, wait_ms: i32) -> Vec<(i64, i64, i16)> {
+    pub(crate) fn acquire(&mut self, wait_ms: i32) -> Vec<(i64, i64, i16)> {
         // The first fetch gets a retriable error if the leader does not serve yet, or if a broker
         // config changes while the leader chooses the group's start offset.
         let is_first = self.epoch == 0;
