@@ -5,8 +5,7 @@ use crate::state::image::Image;
 
 /// Returns the schema history id, which is initially 0. The id changes whenever acknowledged
 /// records of `__schemas` may have been lost: when a cluster restore completes, and before a broker
-/// registers after `drave recover`. The id also changes when the operator stops a mirror from
-/// copying schemas.
+/// registers after `drave recover`. The id also changes when a mirror stops copying schemas.
 pub fn history(image: &Image) -> u128 {
     image.schema_history.as_u128()
 }

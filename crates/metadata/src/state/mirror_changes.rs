@@ -411,6 +411,7 @@ impl Image {
         if count > 0 {
             return Err(MirrorError::HasTopics(names));
         }
+        self.end_schema_copy(&mirror);
         self.release_mirrored_acls(name, mirror);
         for (topic, _) in self.mirrors.clone().topics_of(name) {
             self.mirrors.topics.remove(topic);

@@ -1,13 +1,15 @@
 //! The mirror that copies a schema registry, from feature level 12 on.
 //!
-//! Two registries must not assign ids at the same time. The local one is therefore read-only until
-//! the mirror's last topic is promoted, and the copying never resumes without the operator.
+//! Two registries must not assign the same id. The local one is therefore read-only until the
+//! mirror's last topic is promoted, and skips ids when the copying ends, because the source's
+//! registry can stay in use. The copying never resumes without the operator.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use uuid::Uuid;
 
+use super::feature_level::MIRROR_CUTOVERS;
 use super::image::Image;
 use super::mirror_changes::MirrorError;
 use super::mirrors::{Mirror, Mirrors, Phase, SchemaSource};
@@ -77,7 +79,8 @@ impl Image {
         if url.is_none() && mirror.copied_registry().is_some() {
             // Mirrored records can refer to schema ids that were not copied. A new history id makes
             // the registry skip ahead, so that it does not reuse those ids.
-            self.schema_history = Uuid::from_u128(self.schema_history.as_u128().wrapping_add(1));
+            self.advance_schema_history(1);
+            self.end_schema_copy(mirror);
         }
         mirror.schemas = url.map(|url| SchemaSource {
             url,
@@ -89,13 +92,33 @@ impl Image {
 
     /// Records that the topics with these ids are promoted. Stops copying schemas once the last
     /// topic is promoted.
-    pub(super) fn complete_schemas(&self, name: &str, mirror: &mut Mirror, ids: &BTreeSet<Uuid>) {
+    pub(super) fn complete_schemas(
+        &mut self,
+        name: &str,
+        mirror: &mut Mirror,
+        ids: &BTreeSet<Uuid>,
+    ) {
+        let is_last = (self.mirrors.topics_of(name))
+            .all(|(_, it)| it.phase == Phase::Promoted || !self.topic_names.contains_key(&it.id));
+        if is_last {
+            self.end_schema_copy(mirror);
+        }
         if let Some(source) = &mut mirror.schemas {
             source.forced.retain(|it| !ids.contains(it));
-            source.is_finished |= (self.mirrors.topics_of(name)).all(|(_, it)| {
-                it.phase == Phase::Promoted || !self.topic_names.contains_key(&it.id)
-            });
+            source.is_finished |= is_last;
         }
+    }
+
+    /// Makes the registry skip ids if `mirror` has copied schemas until now. The mirror's random id
+    /// determines the distance, so that two copies of one registry do not skip to the same id.
+    pub(super) fn end_schema_copy(&mut self, mirror: &Mirror) {
+        if self.feature_level >= MIRROR_CUTOVERS && mirror.copied_registry().is_some() {
+            self.advance_schema_history(mirror.id.as_u128());
+        }
+    }
+
+    fn advance_schema_history(&mut self, step: u128) {
+        self.schema_history = Uuid::from_u128(self.schema_history.as_u128().wrapping_add(step));
     }
 }
 

@@ -354,6 +354,27 @@ fn stopping_schema_mirroring_before_promotion_bumps_the_schema_history() {
 }
 
 #[test]
+fn every_end_of_a_schema_copy_changes_the_schema_history_once_from_level_13_on() {
+    let delete = |bench: &mut Bench| {
+        assert!(bench.change(1, MirrorChange::DeleteWithTopics(vec![TOPIC.into()])));
+    };
+    let ends: [fn(&mut Bench); 2] = [|bench| bench.promote(), delete];
+    for (level, copies, changes) in [(13, true, true), (13, false, false), (12, true, false)] {
+        for end in ends {
+            let mut bench = Bench::at_level(level);
+            bench.copy_schemas(1, copies.then_some("http://a"));
+            assert!(!bench.change(1, MirrorChange::Delete));
+            assert_eq!(history(&bench.image()), 0);
+            end(&mut bench);
+            let after = history(&bench.image());
+            assert_eq!(after != 0, changes, "level {level}");
+            assert!(bench.change(1, MirrorChange::Delete));
+            assert_eq!(history(&bench.image()), after);
+        }
+    }
+}
+
+#[test]
 fn a_new_topic_does_not_resume_the_copying_of_schemas() {
     let mut bench = Bench::at_level(12);
     bench.copy_schemas(1, Some("http://a"));

@@ -5,7 +5,8 @@
 //!
 //! A source reuses version numbers after a permanent deletion. A mirror copies the reused number,
 //! because drave keeps the id of a replaced version readable. The mirror replaces a live version
-//! only if the registries have another version in common, which shows that the target is a copy.
+//! only if the registries have another version in common, which shows that the target is a copy. It
+//! never replaces a live version that was registered in the target.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,7 +39,7 @@ pub(super) async fn check(
     warnings: &mut Warnings,
 ) -> anyhow::Result<()> {
     let (source_ids, target_ids) = (by_id(source), by_id(target));
-    let is_copy = source.overlaps(target);
+    let (is_copy, first_own_id) = (source.overlaps(target), source.first_foreign_id());
     let mut conflicts: Vec<String> = Vec::new();
     for (key, entry) in &source.versions {
         if conflicts.len() > EXAMPLES_MAX {
@@ -47,7 +48,8 @@ pub(super) async fn check(
         let id = entry.id;
         if let Some(existing) = target.versions.get(key)
             && existing.id != id
-            && !(mode == Mode::Mirror && (is_copy || existing.is_deleted()))
+            && !(mode == Mode::Mirror
+                && ((is_copy && existing.id < first_own_id) || existing.is_deleted()))
         {
             let other = existing.id;
             conflicts.push(format!(

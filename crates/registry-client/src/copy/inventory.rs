@@ -19,6 +19,9 @@ use crate::model::{ALIAS, Config, Definition, Reference, Version};
 pub(super) const CONCURRENT_READS: usize = 8;
 /// The start of a subject's name outside the default context, as in `:.staging:orders-value`.
 const CONTEXT_PREFIX: &str = ":.";
+/// drave skips at least 100,000 ids when a mirror stops copying. The source can use half of them
+/// before the target's own ids become indistinguishable from copied ones.
+const OWN_IDS_DISTANCE: u32 = 50_000;
 
 /// Names a version of a subject.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -242,6 +245,13 @@ impl Inventory {
             deleted: entry.deleted,
             definition,
         })
+    }
+
+    /// The ids from this one on were not copied from this registry: a target has assigned them
+    /// after an earlier mirror.
+    pub(super) fn first_foreign_id(&self) -> u32 {
+        let highest = self.versions.values().map(|it| it.id).max();
+        highest.unwrap_or(0).saturating_add(OWN_IDS_DISTANCE)
     }
 
     /// Whether some version has the same id in both registries.

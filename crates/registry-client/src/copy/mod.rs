@@ -25,7 +25,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 use futures_util::future::BoxFuture;
 use serde::Serialize;
 
-use self::inventory::{Inventory, Key, read_config};
+use self::inventory::{Inventory, Key, if_drave, read_config};
 use self::modes::Modes;
 use self::plan::{Plan, Step};
 use self::warnings::Warnings;
@@ -108,6 +108,31 @@ pub fn copy_until<'a>(
             (Ok(_), Err(error)) => Err(error.context(unrestored)),
             (Err(error), Err(_)) => Err(anyhow!("{error:#}; {unrestored}")),
         }
+    })
+}
+
+/// Names the live versions of `source` that `target` lacks, or has with another schema. Omits those
+/// that were permanently deleted in `target`. Writes nothing.
+pub fn missing<'a>(
+    source: &'a Client,
+    target: &'a Client,
+) -> BoxFuture<'a, anyhow::Result<Vec<String>>> {
+    Box::pin(async move {
+        let theirs = Inventory::read(source).await;
+        let mut theirs = theirs.context("cannot read the source registry")?.versions;
+        let ours = Inventory::read(target).await;
+        let ours = ours.context("cannot read the target registry")?.versions;
+        let mut deleted_ids = if_drave(target.taken_ids().await)?.unwrap_or_default();
+        for entry in ours.values() {
+            deleted_ids.remove(&entry.id);
+        }
+        theirs.retain(|key, entry| {
+            let copy = ours.get(key).map(|it| (it.id, it.fingerprint));
+            !entry.is_deleted()
+                && copy != Some((entry.id, entry.fingerprint))
+                && !deleted_ids.contains(&entry.id)
+        });
+        Ok(theirs.keys().map(Key::to_string).collect())
     })
 }
 

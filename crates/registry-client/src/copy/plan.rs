@@ -62,10 +62,13 @@ impl Plan {
     }
 
     /// Soft-deletes the versions that the source has permanently deleted since the last copy. A
-    /// subject that the source does not list is kept, because an ACL may hide it.
+    /// subject that the source does not list is kept, because an ACL may hide it. So is a version
+    /// that was registered in the target.
     fn hide_removed_versions(&mut self, source: &Inventory, target: &Inventory) {
+        let first_own_id = source.first_foreign_id();
         for (key, entry) in &target.versions {
             if !entry.is_deleted()
+                && entry.id < first_own_id
                 && !source.versions.contains_key(key)
                 && source.listed.contains(&key.subject)
             {

@@ -8,7 +8,7 @@ use drave_schema::{SchemaId, SchemaType};
 use http::Method;
 use serde_json::{Value, json};
 
-use super::{Mode, copy, copy_until};
+use super::{Mode, copy, copy_until, missing};
 use crate::testing::{client, intercepted, reference, registry, response};
 use crate::{COMPATIBILITY_LEVEL, Client, Config, Definition, Deleted, Deletion, Version};
 
@@ -547,4 +547,36 @@ async fn subjects_named_dot_or_dot_dot_are_skipped_with_a_warning() {
         let report = copy(&from, &to, Mode::Import).await.unwrap();
         assert!(report.warnings.concat().contains("`.`, `..`"), "{report:?}");
     }
+}
+
+#[tokio::test]
+async fn a_later_mirror_neither_deletes_nor_replaces_versions_that_the_target_has_registered() {
+    let (source, target) = (registry(), registry());
+    let (from, to) = (
+        client(&source),
+        intercepted(&target, Internal::Mirror, |_| None),
+    );
+    put(&source, "orders", 1, 1, avro("\"int\"")).await;
+    copy(&from, &to, Mode::Mirror).await.unwrap();
+    put(&target, "orders", 2, 100_002, avro("\"long\"")).await;
+    put(&source, "payments", 1, 2, avro("\"string\"")).await;
+    assert_eq!(
+        missing(&from, &to).await.unwrap(),
+        ["version 1 of payments"]
+    );
+
+    copy(&from, &to, Mode::Mirror).await.unwrap();
+    assert_eq!(
+        to.versions("orders", Deleted::Hidden).await.unwrap(),
+        [1, 2]
+    );
+    for deletion in [Deletion::Soft, Deletion::Permanent] {
+        to.delete("payments", None, deletion).await.unwrap();
+        assert!(missing(&from, &to).await.unwrap().is_empty());
+    }
+
+    put(&source, "orders", 2, 3, avro("\"double\"")).await;
+    assert_eq!(missing(&from, &to).await.unwrap(), ["version 2 of orders"]);
+    let error = copy(&from, &to, Mode::Mirror).await.unwrap_err();
+    assert!(format!("{error:#}").contains("id 100002"), "{error:#}");
 }
