@@ -3,6 +3,9 @@
 //! A copied offset replaces an earlier copy, so an offset reset in the source is mirrored. It
 //! replaces a locally committed offset only if the copied offset is greater, so a migrated group is
 //! not rewound while its consumers restart. A group with members is never changed.
+//!
+//! In a promoted topic, only an earlier copy is replaced, and only by a greater offset. The
+//! operator may have reset or deleted the other offsets.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,11 +15,12 @@ use drave_groups::classic::Identity;
 use drave_groups::command::{PartitionCommit, TopicCommit};
 use drave_groups::offsets::CommittedOffset;
 use drave_metadata::peer_calls::{self, PeerRequest, Service};
-use drave_metadata::state::image::METADATA_GROUP;
+use drave_metadata::state::image::{Image, METADATA_GROUP};
 use drave_metadata::state::mirrors::Phase;
 use drave_raft::FormatError;
 use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use crate::Mirroring;
 use crate::stored_offsets::Key;
@@ -119,49 +123,37 @@ impl GroupOffsets {
         broker.groups.wait_for_image(index.unwrap_or(0)).await?;
         let mirror = broker.mirror(&mirror).map_err(|error| error.error())?;
         let progress = broker.progress_of(&mirror);
-        if *progress.newest_copy.read().await < copy {
-            let mut newest = progress.newest_copy.write().await;
-            *newest = copy.max(*newest);
-        }
-        let newest = progress.newest_copy.read().await;
+        let newest = progress.admit(copy).await;
         let coordinator = broker.groups.coordinator(&group)?;
         // Unchanged offsets are renewed, so that they do not expire when the mirror is deleted.
         let renewal = broker.groups.config().offsets_retention / 8;
         let renewed_before = broker.partitions.now_ms() - renewal.as_millis() as i64;
         coordinator
             .read(&group, |state| {
+                let image = broker.metadata.image();
                 obsolete.retain(|(topic, index)| {
                     let old =
                         state.and_then(|it| it.offsets.topics.get(topic)?.partitions.get(index));
-                    old.is_some_and(|it| it.leader_epoch == CommittedOffset::IMPORTED_EPOCH)
+                    old.is_some_and(is_imported) && follows_source(&image, topic)
                 });
                 for topic in &mut topics {
                     let known = state.and_then(|it| it.offsets.topics.get(&topic.id));
+                    let follows = follows_source(&image, &topic.id);
                     topic.partitions.retain(|new| {
                         let old = known.and_then(|it| it.partitions.get(&new.partition));
-                        old.is_none_or(|old| replaces(new, old, renewed_before))
+                        if follows {
+                            old.is_none_or(|old| replaces(new, old, renewed_before))
+                        } else {
+                            old.is_some_and(|old| is_imported(old) && new.offset > old.offset)
+                        }
                     });
                 }
             })
             .await?;
-        let term = broker.raft.leadership(METADATA_GROUP).map(|it| it.term);
-        if *newest != copy || term != Some(copy.0) {
-            return Err(ResponseError::NotController);
-        }
+        broker.check_copy(*newest, copy)?;
         let image = broker.metadata.image();
         topics.retain(|it| {
-            !it.partitions.is_empty()
-                && image
-                    .mirrors
-                    .phase(&it.name, it.id)
-                    .is_some_and(Phase::follows_source)
-        });
-        obsolete.retain(|(id, _)| {
-            let phase = image
-                .topic_names
-                .get(id)
-                .and_then(|it| image.mirrors.phase(it, *id));
-            phase.is_some_and(Phase::follows_source)
+            !it.partitions.is_empty() && image.mirrors.phase(&it.name, it.id).is_some()
         });
         if topics.is_empty() && obsolete.is_empty() {
             return Ok(());
@@ -178,8 +170,33 @@ impl GroupOffsets {
     }
 }
 
+impl Mirroring {
+    /// Fails if a newer round of offset copying has begun, or its controller was replaced.
+    pub(crate) fn check_copy(
+        &self,
+        newest: (u64, u64),
+        copy: (u64, u64),
+    ) -> Result<(), ResponseError> {
+        let term = self.raft.leadership(METADATA_GROUP).map(|it| it.term);
+        if newest != copy || term != Some(copy.0) {
+            return Err(ResponseError::NotController);
+        }
+        Ok(())
+    }
+}
+
+/// Whether the topic with this id is mirrored, and its promotion is not decided.
+pub(crate) fn follows_source(image: &Image, id: &Uuid) -> bool {
+    let name = image.topic_names.get(id);
+    (name.and_then(|it| image.mirrors.phase(it, *id))).is_some_and(Phase::follows_source)
+}
+
+fn is_imported(offset: &CommittedOffset) -> bool {
+    offset.leader_epoch == CommittedOffset::IMPORTED_EPOCH
+}
+
 fn replaces(new: &PartitionCommit, old: &CommittedOffset, renewed_before: i64) -> bool {
-    if old.leader_epoch != CommittedOffset::IMPORTED_EPOCH {
+    if !is_imported(old) {
         return new.offset > old.offset;
     }
     (new.offset, &new.metadata) != (old.offset, &old.metadata) || old.stamp < renewed_before

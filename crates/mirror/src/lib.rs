@@ -28,6 +28,7 @@ mod problems;
 mod progress;
 mod records;
 mod schemas;
+mod share_offsets;
 mod source;
 pub mod status;
 mod stops;
@@ -164,6 +165,7 @@ impl Mirroring {
         preview::serve(&broker);
         stored_offsets::serve(&broker);
         group_offsets::serve(&broker);
+        share_offsets::serve(&broker);
         (broker.clone(), tokio::spawn(broker.supervise()))
     }
 

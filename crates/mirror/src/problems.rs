@@ -1,10 +1,12 @@
 //! The faults of a mirror, each with its remedy.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use drave_client::ClientError;
 use drave_metadata::mirror_api::{Problem, ProblemKind};
 use drave_metadata::state::mirrors::Stop;
+use drave_metadata::state::names::summarize;
 use drave_registry_client::ApiError;
 use kafka_protocol::ResponseError;
 
@@ -90,12 +92,36 @@ pub(crate) fn of_stop(stop: &Stop) -> Problem {
     }
 }
 
-pub(crate) fn late_writes(topic: &str, index: i32, end: i64) -> Problem {
+/// `offsets` is the number of offsets that are not copied.
+pub(crate) fn late_writes(topic: &str, index: i32, end: i64, offsets: i64) -> Problem {
     let message = format!(
-        "{topic}-{index} was promoted at offset {end}, and only the source has the later writes"
+        "{topic}-{index} was promoted at offset {end}, and only the source has the later writes \
+         (offsets not copied: {offsets})"
     );
     let remedy = "move the source's remaining producers, and produce those records again here";
     new(ProblemKind::Diverged, message, remedy)
+}
+
+/// Reports a group whose offsets in promoted `topics` are not the source's. `offsets` is their
+/// total distance.
+pub(crate) fn late_commits(group: &str, topics: BTreeSet<String>, offsets: i64) -> Problem {
+    let (_, topics) = summarize(topics);
+    let message = format!(
+        "group {group} has moved by {offsets} offsets in the source since the promotion of \
+         {topics}, and its commits are not copied"
+    );
+    let remedy = "stop the group and reset its offsets here, or delete it in the source, or leave \
+                  it out with `drave mirror update --groups`";
+    new(ProblemKind::Diverged, message, remedy)
+}
+
+/// Reports the versions that the source's registry has gained since the last promotion.
+pub(crate) fn late_schemas(versions: Vec<String>) -> Option<Problem> {
+    let (count, names) = summarize(versions);
+    let message = format!("only the source's registry has these schemas ({count}): {names}");
+    let remedy = "set schema.registry.url of the migrated clients to this cluster, and copy the \
+                  schemas that they need with `drave schema import`";
+    (count > 0).then(|| new(ProblemKind::Diverged, message, remedy))
 }
 
 pub(crate) fn more_partitions(topic: &str) -> Problem {

@@ -9,6 +9,7 @@ use drave_metadata::state::mirrors::Stop;
 use drave_partition::Partition;
 use drave_raft::GroupId;
 use drave_storage::Unpoisoned;
+use tokio::sync::RwLockReadGuard;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
@@ -26,7 +27,7 @@ pub(crate) struct Progress {
     /// The number of rounds of group offset copying that this broker has started.
     pub offset_copies: AtomicU64,
     /// The controller term and sequence number of the newest offsets. Read-locked during a store.
-    pub newest_copy: tokio::sync::RwLock<(u64, u64)>,
+    newest_copy: tokio::sync::RwLock<(u64, u64)>,
     /// Notified when a partition stops, or catches up for the first time.
     pub has_events: tokio::sync::Notify,
     pub schemas: SchemaProgress,
@@ -50,6 +51,8 @@ pub(crate) struct SchemaCopies {
     pub problem: Option<Problem>,
     /// The differences that remain after the last successful copy.
     pub warnings: Vec<String>,
+    /// After the copying has ended, the versions that only the source has, or why they are unknown.
+    pub missing: Option<Result<Vec<String>, Problem>>,
 }
 
 impl SchemaProgress {
@@ -65,10 +68,18 @@ impl SchemaProgress {
                     synced_at: Some(started),
                     problem: None,
                     warnings,
+                    missing: None,
                 }
             }
             Err(problem) => latest.problem = Some(problem),
         }
+    }
+
+    pub(crate) fn record_missing(&self, missing: Result<Vec<String>, Problem>) {
+        *self.latest.lock().unpoisoned() = SchemaCopies {
+            missing: Some(missing),
+            ..SchemaCopies::default()
+        };
     }
 
     pub(crate) fn reset(&self) {
@@ -89,6 +100,16 @@ pub(crate) struct Observed {
 }
 
 impl Progress {
+    /// Records a round of offset copying, and returns the newest round. No newer round is admitted
+    /// until the guard is dropped.
+    pub(crate) async fn admit(&self, copy: (u64, u64)) -> RwLockReadGuard<'_, (u64, u64)> {
+        if *self.newest_copy.read().await < copy {
+            let mut newest = self.newest_copy.write().await;
+            *newest = copy.max(*newest);
+        }
+        self.newest_copy.read().await
+    }
+
     pub(crate) fn of(&self, replica: &Partition) -> Observed {
         let partitions = self.partitions.lock().unpoisoned();
         partitions

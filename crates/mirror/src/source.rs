@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use drave_base::planted_bugs;
 use drave_client::{Cluster, Connection, topic_name};
 use drave_metadata::mirror_api::Problem;
 use drave_metadata::state::mirrors::Mirror;
@@ -31,6 +32,8 @@ pub(crate) const FETCH_WAIT_MS: i32 = 500;
 /// The first Fetch version that names topics by id, and so cannot read a recreated topic.
 const FETCH_BY_ID: i16 = 13;
 const CONSUMER: BrokerId = BrokerId(-1);
+/// Kafka lists the log end offset for this replica id, with the same permissions as for a consumer.
+const DEBUGGER: BrokerId = BrokerId(-2);
 
 #[cfg(feature = "simulation")]
 thread_local! {
@@ -182,7 +185,10 @@ fn is_same(topic: &MetadataResponseTopic, source_id: Uuid) -> bool {
 pub(crate) enum Bound {
     Start,
     Stable,
+    /// The high watermark.
     End,
+    /// The log end offset. Records above the high watermark can be acknowledged with `acks=1`.
+    LogEnd,
     /// The first record with at least this timestamp; `i64::MAX` if there is none.
     Time(i64),
 }
@@ -195,7 +201,7 @@ pub(crate) async fn offsets(
 ) -> Result<Vec<Result<i64, Problem>>, Problem> {
     let timestamp = match bound {
         Bound::Start => drave_client::EARLIEST,
-        Bound::Stable | Bound::End => drave_client::LATEST,
+        Bound::Stable | Bound::End | Bound::LogEnd => drave_client::LATEST,
         Bound::Time(timestamp) => timestamp,
     };
     let mut topics: BTreeMap<&str, Vec<_>> = BTreeMap::new();
@@ -212,8 +218,9 @@ pub(crate) async fn offsets(
             .with_name(topic_name(name))
             .with_partitions(partitions)
     });
+    let sees_all = bound == Bound::LogEnd && !planted_bugs::IGNORE_SOURCE_LOG_END.is_planted();
     let request = ListOffsetsRequest::default()
-        .with_replica_id(CONSUMER)
+        .with_replica_id(if sees_all { DEBUGGER } else { CONSUMER })
         .with_isolation_level(i8::from(bound == Bound::Stable))
         .with_timeout_ms(REQUEST_TIMEOUT.as_millis() as i32)
         .with_topics(topics.collect());

@@ -101,7 +101,8 @@ impl Mirroring {
                 }
                 let leader = source.broker(remote.leader).await.map_err(problems::of)?;
                 let is_compacted = known.settings.compaction.is_some();
-                let source_end = source::offset(&leader, &remote, Bound::End).await?;
+                let bound = ended.map_or(Bound::End, |_| Bound::LogEnd);
+                let source_end = source::offset(&leader, &remote, bound).await?;
                 let source_start = source::offset(&leader, &remote, Bound::Start).await?;
                 if ended.is_none() {
                     let first = from.max(source_start);
@@ -133,7 +134,7 @@ impl Mirroring {
                 // The client waits for a running mirror to copy the rest.
                 if verified.difference.is_none() && verified.next >= end && source_end > end {
                     if ended.is_some() {
-                        return Err(problems::late_writes(topic, index, end));
+                        return Err(problems::late_writes(topic, index, end, source_end - end));
                     } else if mirror.is_paused {
                         return Err(problems::conflict(
                             format!("the copy ends at offset {end} of {source_end}"),

@@ -41,6 +41,7 @@ fn the_procedure_in_the_manual_migrates_topics_and_groups() {
         }
         verbs.extend(arguments.split(' ').next());
         let arguments = arguments.replace("kafka-1:9092", &source.bootstrap());
+        let arguments = arguments.replace("promote", "promote --quiet-period 1");
         let command = Command::new("sh")
             .args(["-c", &format!("exec \"$0\" mirror {arguments}")])
             .arg(cluster::drave())

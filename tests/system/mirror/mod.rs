@@ -2,6 +2,7 @@
 //!
 //! The source is a single drave broker, or a [`mock`] where it has to misbehave.
 
+mod cutover;
 mod faults;
 mod lifecycle;
 mod manual;
@@ -14,6 +15,7 @@ mod records;
 mod resync;
 mod schemas;
 mod security;
+mod share_groups;
 
 use crate::cluster::Cluster;
 use crate::cluster::batch::{self, Batch};

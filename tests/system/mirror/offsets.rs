@@ -111,7 +111,9 @@ fn group_offsets_are_clamped_and_follow_the_source_until_the_group_migrates() {
         }
     };
     check();
-    commit_in_source(&theirs, "reset", 7);
-    mirror.wait_synced();
+    for group in ["active", "moved", "unselected"] {
+        commit_in_source(&theirs, group, 12);
+    }
+    mirror.run("describe --wait");
     check();
 }

@@ -62,7 +62,46 @@ fn each_promotion_copies_the_newest_schemas_and_the_last_one_makes_the_registry_
         mirror.run(&format!("promote --topics {topic} --quiet-period 0"));
         assert_copied(&theirs, &ours, newest);
     }
-    assert_eq!(register(&ours, "local"), newest + 1);
+    assert!(register(&ours, "local") > newest + SKIPPED_IDS);
+}
+
+#[test]
+fn a_source_registry_that_stays_in_use_is_reported_and_can_be_mirrored_again() {
+    let ((source, kafka, theirs), (destination, _, ours)) = (start(), start());
+    for topic in ["orders", "payments"] {
+        kafka.create(topic, 1, &[]);
+    }
+    register(&theirs, "orders");
+    let flags = format!("--schema-registry {} --topics", theirs.url());
+    let mirror = Mirror::create(
+        &destination,
+        &source.bootstrap(),
+        &format!("{flags} orders"),
+    );
+    mirror.wait_copied("orders", 0);
+    mirror.run("promote --quiet-period 0");
+    let local = ours.register("orders-value", &avro_record("orders", &["a", "b"]));
+    let later = register(&theirs, "payments");
+    assert_ne!(local, later);
+    mirror.wait(|it| {
+        it.problems
+            .iter()
+            .position(|it| it.message.contains("payments-value"))
+    });
+    assert!(mirror.run("delete").contains("schema.registry.url"));
+
+    let mirror = Mirror::create(
+        &destination,
+        &source.bootstrap(),
+        &format!("{flags} payments"),
+    );
+    mirror.wait_copied("payments", 0);
+    mirror.run("promote --quiet-period 0");
+    assert_copied(&theirs, &ours, later);
+    assert_eq!(
+        ours.get("/subjects/orders-value/versions/latest").1["id"],
+        local
+    );
 }
 
 #[test]

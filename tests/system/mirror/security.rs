@@ -522,3 +522,34 @@ fn creating_a_mirror_needs_alter_on_the_cluster_and_is_audited_without_secrets()
         assert!(!text.contains(SECRET) && !text.contains(key), "{text}");
     }
 }
+
+#[test]
+fn acls_that_only_the_source_has_block_a_promotion_and_are_reported_after_it() {
+    let [source, target] = [(); 2].map(|()| Broker::start("SASL_PLAINTEXT", ""));
+    source.run("acl allow bob read topic:orders");
+    target.mirror(&source, "orders", &login("SCRAM-SHA-512", "admin", SECRET));
+    target.wait_copied("orders");
+    let promote = "mirror promote orders --quiet-period 0";
+    let refusal = fails(&target.run_as(&target.admin, promote, ""));
+    assert!(
+        refusal.contains("orders has ACLs only in the source"),
+        "{refusal}"
+    );
+    target.run("mirror update orders --acls");
+    target.run(promote);
+    assert!(
+        !target
+            .run("mirror describe orders --wait")
+            .contains("ACLs have changed")
+    );
+    source.run("acl allow carol read topic:orders");
+    target.wait_for(
+        "mirror describe orders",
+        &["ACLs have changed in the source"],
+    );
+    let copied = target.run("acl list");
+    assert!(
+        copied.contains("bob") && !copied.contains("carol"),
+        "{copied}"
+    );
+}

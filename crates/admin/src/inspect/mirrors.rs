@@ -179,7 +179,8 @@ pub fn following(mirror: &Description) -> impl Iterator<Item = &TopicStatus> {
     mirror.topics.iter().filter(|it| it.phase.follows_source())
 }
 
-/// Returns the problems that report writes to a source topic after its promotion.
+/// Returns the problems that report records, commits or schemas that only the source has received
+/// after a promotion.
 pub fn late_writes(mirror: &Description) -> impl Iterator<Item = &Problem> {
     mirror
         .problems

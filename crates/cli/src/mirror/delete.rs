@@ -4,12 +4,13 @@ use anyhow::{Context, bail, ensure};
 use clap::Args;
 use drave_admin::inspect::mirrors::{following, late_writes};
 use drave_admin::operate;
-use drave_metadata::mirror_api::Action;
+use drave_metadata::mirror_api::{Action, FindingKind};
 use drave_metadata::state::feature_level::MIRROR_COPIES;
 use drave_metadata::state::mirrors::Phase;
 use serde_json::json;
 
-use super::session::{MirrorArgs, Session, listed, names};
+use super::readiness;
+use super::session::{MirrorArgs, Selection, Session, listed, names};
 use crate::confirm::confirm_topics;
 use crate::output::{count, print_done, print_message};
 use crate::unsafe_change::UnsafeChange;
@@ -34,6 +35,10 @@ pub(super) async fn run(args: DeleteArgs) -> anyhow::Result<()> {
     let mirror = session.describe().await?;
     let (is_upgraded, mut action) = (mirror.feature_level >= MIRROR_COPIES.0, Action::Delete);
     late_writes(&mirror).for_each(|it| print_message("warning", &it.to_string()));
+    if mirror.topics.iter().any(|it| it.phase == Phase::Promoted) {
+        let warnings = readiness::messages(&mirror, &Selection::default(), FindingKind::Warning);
+        warnings.iter().for_each(|it| print_message("warning", it));
+    }
     if args.delete_topics {
         deleted = names(following(&mirror));
         if !args.yes && !deleted.is_empty() {

@@ -81,7 +81,8 @@ pub(super) fn print(
     let of_kind = |kind| {
         let found = readiness::findings(mirror)
             .iter()
-            .filter(|it| it.kind == kind && summary.state != State::Promoted);
+            .filter(|it| it.kind == kind)
+            .filter(|_| kind == FindingKind::Warning || summary.state != State::Promoted);
         let new = found.filter(|it| {
             !faults
                 .iter()

@@ -31,8 +31,8 @@ const CONTINUES: &str = "the promotion continues in the cluster: repeat the comm
 pub struct PromoteArgs {
     #[command(flatten)]
     selection: Selection,
-    /// How long the source topics must receive no records; 30 by default with --arm
-    #[arg(long = "quiet-period", default_value = "5", default_value_if("arm", "true", "30"), value_name = "SECONDS", value_parser = millis)]
+    /// How long the source topics must receive no records
+    #[arg(long = "quiet-period", default_value = "30", value_name = "SECONDS", value_parser = millis)]
     quiet_ms: u32,
     /// How long to wait for zero lag and for open transactions to end
     #[arg(long = "wait-timeout", default_value = "300", value_name = "SECONDS", value_parser = millis)]
@@ -101,9 +101,16 @@ pub(super) async fn run(args: PromoteArgs) -> anyhow::Result<()> {
         .await;
     }
     let (lag, warnings) = if args.now {
+        // Without the source, only an earlier check can show what is not copied.
+        let kinds = [
+            FindingKind::Blocked,
+            FindingKind::Pending,
+            FindingKind::Warning,
+        ];
+        let found = kinds.map(|kind| readiness::messages(&before, &args.selection, kind));
         (
             force(&session, &args, &before, &selected).await?,
-            Vec::new(),
+            found.into_iter().flatten().collect(),
         )
     } else {
         (None, plan(&session, &args, &before, &selected).await?)

@@ -81,7 +81,9 @@ fn check(mirror: &Description, selection: &Selection, started: Instant) -> anyho
     );
     let mut reasons = BTreeSet::new();
     if Summary::of(mirror).state == State::Promoted {
-        reasons.extend(late_writes(mirror).map(ToString::to_string));
+        if mirror.paused || is_checked_after(mirror, started) {
+            reasons.extend(late_writes(mirror).map(ToString::to_string));
+        }
     } else if mirror.readiness.is_none() {
         reasons.extend(
             faults(mirror)
@@ -115,9 +117,9 @@ pub(super) async fn wait(session: &Session, selection: &Selection) -> anyhow::Re
             });
             reasons = &*awaited & &open;
         }
-        let is_ready = reasons.is_empty()
-            || (Summary::of(mirror).state == State::Promoted
-                && (mirror.paused || is_checked_after(mirror, started)));
+        // Group offsets of promoted topics are still copied, unless the mirror is paused.
+        let is_ready =
+            reasons.is_empty() || (Summary::of(mirror).state == State::Promoted && mirror.paused);
         ensure!(
             is_ready || Instant::now() < deadline,
             not_ready(mirror, reasons)

@@ -12,6 +12,7 @@ use drave_client::Cluster;
 use drave_metadata::mirror_api::{Action, Description, TopicStatus};
 use drave_metadata::state::names::summarize;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use tokio::time::Instant;
 
 use crate::output::{OutputArgs, count};
 use crate::{Connect, unsafe_change, waiting};
@@ -60,10 +61,17 @@ impl Session {
 
     pub(super) async fn describe(&self) -> anyhow::Result<Description> {
         let work = async {
-            let mut found = inspect::mirrors::describe(&self.cluster, &self.name).await?;
-            found
-                .pop()
-                .context("the broker has not described the mirror")
+            let sent = Instant::now();
+            let found = inspect::mirrors::describe(&self.cluster, &self.name)
+                .await?
+                .pop();
+            let mut mirror = found.context("the broker has not described the mirror")?;
+            // A slow response must not make an earlier check look recent.
+            let readiness = mirror.readiness.as_mut();
+            if let Some(age_ms) = readiness.and_then(|it| it.checked_ms_ago.as_mut()) {
+                *age_ms += sent.elapsed().as_millis() as u64;
+            }
+            Ok(mirror)
         };
         waiting::with_timeout(&self.cluster, self.timeout, work).await
     }

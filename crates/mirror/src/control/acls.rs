@@ -7,10 +7,12 @@ use std::collections::BTreeSet;
 
 use drave_base::limits::ACLS_MAX;
 use drave_config::AuthorizerMode;
-use drave_metadata::mirror_api::{FindingKind, Problem};
+use drave_metadata::mirror_api::{FindingKind, Problem, ProblemKind};
 use drave_metadata::state::acls::{ANY, Acl, Operation, PatternType, Permission, ResourceType};
 use drave_metadata::state::feature_level::MIRROR_COPIES;
+use drave_metadata::state::image::Image;
 use drave_metadata::state::mirror_changes::MirrorChange;
+use drave_metadata::state::names::summarize;
 use kafka_protocol::messages::DescribeAclsRequest;
 use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 
@@ -23,18 +25,14 @@ const ANY_VALUE: i8 = 1;
 
 impl Control<'_> {
     /// Copies ACLs until all topics are promoted, so that emptying the source afterwards revokes no
-    /// permissions in this cluster.
+    /// permissions in this cluster. Reports the ACLs that are not copied.
     pub(super) async fn copy_acls(&self, report: &mut Report) -> Result<(), Problem> {
         let (broker, name) = (&self.link.broker, &self.link.name);
         let image = broker.metadata.image();
-        if !self.link.mirror.settings.acls
-            || !image
-                .mirrors
-                .topics_of(name)
-                .any(|(_, it)| it.phase.follows_source())
-        {
-            return Ok(());
+        if !self.link.mirror.settings.acls {
+            return self.check_uncopied_acls(&image, report).await;
         }
+        let is_mirrored = (image.mirrors.topics_of(name)).any(|(_, it)| it.phase.follows_source());
         if broker.authorizer.mode() == AuthorizerMode::Off {
             // Unless `authorizer` is off explicitly, the first stored ACL would lock clients out.
             let is_explicit = broker.config.authorizer == Some(AuthorizerMode::Off);
@@ -46,37 +44,38 @@ impl Control<'_> {
                 return Ok(());
             }
         }
-        let request = DescribeAclsRequest::default()
-            .with_resource_type_filter(ANY_VALUE)
-            .with_resource_name_filter(None)
-            .with_pattern_type_filter(ANY_VALUE)
-            .with_principal_filter(None)
-            .with_host_filter(None)
-            .with_operation(ANY_VALUE)
-            .with_permission_type(ANY_VALUE);
-        let response = self.source.call(&request).await.map_err(problems::of)?;
-        if response.error_code == kafka_protocol::ResponseError::SecurityDisabled.code() {
-            return Err(problems::conflict(
+        let all = self.read_acls().await?.ok_or_else(|| {
+            problems::conflict(
                 "the source has no authorizer",
                 "turn off the copying of ACLs with `drave mirror update`",
-            ));
-        }
-        problems::check(response.error_code, || "ACLs of the source".to_owned())?;
+            )
+        })?;
         let topics: BTreeSet<&str> = image.mirrors.topics_of(name).map(|it| &**it.0).collect();
-        let all = response
-            .resources
-            .iter()
-            .flat_map(|on| on.acls.iter().filter_map(move |it| acl(on, it)));
         let mirror = broker.mirror(name).map_err(problems::local)?;
         // Operators revoke the source's ACLs on a promoted topic to fence its old clients.
         let is_frozen = |acl: &Acl| {
             let topic = image.mirrors.topics.get(&acl.name);
-            (acl.resource_type, acl.pattern) == (ResourceType::Topic, PatternType::Literal)
-                && topic.is_some_and(|it| !it.phase.follows_source())
+            let is_literal =
+                (acl.resource_type, acl.pattern) == (ResourceType::Topic, PatternType::Literal);
+            !is_mirrored || (is_literal && topic.is_some_and(|it| !it.phase.follows_source()))
         };
-        let followed = all.filter(|acl| self.is_copied(acl, &topics) && !is_frozen(acl));
-        let frozen = mirror.acls.iter().filter(|acl| is_frozen(acl)).cloned();
-        let (revoked, wanted): (BTreeSet<Acl>, BTreeSet<Acl>) = followed
+        let selected = all.into_iter().filter(|acl| self.is_copied(acl, &topics));
+        let (ignored, followed): (BTreeSet<Acl>, BTreeSet<Acl>) = selected.partition(is_frozen);
+        let frozen = BTreeSet::from_iter(mirror.acls.iter().filter(|acl| is_frozen(acl)).cloned());
+        let changed = ignored.symmetric_difference(&frozen);
+        let changed = changed.filter(|it| !mirror.state.revoked_acls.contains(it));
+        if let (1.., names) = summarize(BTreeSet::from_iter(changed.map(|it| it.name.clone())))
+            && !topics.is_empty()
+        {
+            let message = format!(
+                "ACLs have changed in the source since the promotion, and are not copied: {names}"
+            );
+            report.add(FindingKind::Warning, None, message);
+        }
+        if !is_mirrored {
+            return Ok(());
+        }
+        let (revoked, wanted): (BTreeSet<Acl>, BTreeSet<Acl>) = (followed.into_iter())
             .chain(frozen)
             .partition(|it| mirror.state.revoked_acls.contains(it));
         if !revoked.is_empty() {
@@ -103,6 +102,61 @@ impl Control<'_> {
             .map_err(problems::local)
     }
 
+    /// Without `--acls`, names the topics that have ACLs only in the source. That blocks their
+    /// promotion if this cluster enforces ACLs.
+    async fn check_uncopied_acls(&self, image: &Image, report: &mut Report) -> Result<(), Problem> {
+        let theirs = match self.read_acls().await {
+            Err(problem) if problem.kind == ProblemKind::Authorization => {
+                let message = format!("the source's ACLs are not checked: {problem}");
+                report.add(FindingKind::Warning, None, message);
+                return Ok(());
+            }
+            theirs => theirs?.unwrap_or_default(),
+        };
+        let topics = image.mirrors.topics_of(&self.link.name);
+        let topics = BTreeSet::from_iter(topics.map(|it| it.0.as_str()));
+        let uncopied = &covered(theirs, &topics) - &covered(image.acls.iter(), &topics);
+        let is_enforced = self.link.broker.authorizer.mode() == AuthorizerMode::On;
+        let (blocked, others): (Vec<_>, Vec<_>) = (uncopied.into_iter())
+            .partition(|it| is_enforced && image.mirrors.topics[*it].phase.follows_source());
+        for topic in blocked {
+            let message = format!(
+                "topic {topic} has ACLs only in the source: copy them with `drave mirror update \
+                 --acls`, or create its ACLs here"
+            );
+            report.add(FindingKind::Blocked, Some(topic), message);
+        }
+        if let (1.., names) = summarize(others.into_iter().map(str::to_owned)) {
+            let message = format!("topics have ACLs only in the source: {names}");
+            report.add(FindingKind::Warning, None, message);
+        }
+        Ok(())
+    }
+
+    /// Returns `None` if the source has no authorizer.
+    async fn read_acls(&self) -> Result<Option<Vec<Acl>>, Problem> {
+        let broker = self.source.any().await.map_err(problems::of)?;
+        if broker.version::<DescribeAclsRequest>().is_err() {
+            return Ok(None);
+        }
+        let request = DescribeAclsRequest::default()
+            .with_resource_type_filter(ANY_VALUE)
+            .with_resource_name_filter(None)
+            .with_pattern_type_filter(ANY_VALUE)
+            .with_principal_filter(None)
+            .with_host_filter(None)
+            .with_operation(ANY_VALUE)
+            .with_permission_type(ANY_VALUE);
+        let response = self.source.call(&request).await.map_err(problems::of)?;
+        if response.error_code == kafka_protocol::ResponseError::SecurityDisabled.code() {
+            return Ok(None);
+        }
+        problems::check(response.error_code, || "ACLs of the source".to_owned())?;
+        let all = (response.resources.iter())
+            .flat_map(|on| on.acls.iter().filter_map(move |it| acl(on, it)));
+        Ok(Some(all.collect()))
+    }
+
     /// Whether to copy an ACL. Every DENY ACL is copied, because a copied prefix or wildcard ACL
     /// would otherwise grant more access here than in the source.
     fn is_copied(&self, acl: &Acl, topics: &BTreeSet<&str>) -> bool {
@@ -115,6 +169,25 @@ impl Control<'_> {
             _ => false,
         }
     }
+}
+
+/// Returns the `topics` to which one of the ACLs applies.
+fn covered<'a>(
+    acls: impl IntoIterator<Item = Acl>,
+    topics: &BTreeSet<&'a str>,
+) -> BTreeSet<&'a str> {
+    let acls = acls
+        .into_iter()
+        .filter(|it| it.resource_type == ResourceType::Topic);
+    let patterns =
+        BTreeSet::from_iter(acls.map(|it| (it.pattern == PatternType::Prefixed, it.name)));
+    let has = |is_prefix, name: &str| patterns.contains(&(is_prefix, name.to_owned()));
+    let is_covered = |topic: &&str| {
+        let mut prefixes = (1..=topic.len()).filter_map(|end| topic.get(..end));
+        has(false, ANY) || has(false, topic) || prefixes.any(|it| has(true, it))
+    };
+    let topics = topics.iter().copied().filter(|_| !patterns.is_empty());
+    topics.filter(is_covered).collect()
 }
 
 /// Returns `None` for a resource type or an operation that this cluster does not have.

@@ -1,17 +1,24 @@
 //! The controller's part of a mirror. Periodic passes copy [`topics`] with their configs, group
-//! [`offsets`] and [`acls`], and check the [`schemas`] and the [`readiness`]. The controller also
-//! decides each [`promotion`].
+//! [`offsets`], [`share_groups`] and [`acls`], and check the [`schemas`] and the [`readiness`]. The
+//! controller also decides each [`promotion`], and watches the source of [`promoted`] topics.
+//!
+//! Whatever the source holds for a topic is copied, or is named in a finding. That applies until
+//! the mirror is deleted.
 //!
 //! One task does all of this, so a periodic copy of group offsets never overwrites the final one.
 
 mod acls;
 mod offsets;
+mod outcomes;
 mod pass;
+mod promoted;
 mod promotion;
 mod readiness;
 mod reconcile;
 mod report;
 mod schemas;
+mod share_groups;
+mod targets;
 mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,8 +54,11 @@ struct Control<'a> {
     source: Cluster,
     topics: TopicFilter,
     groups: Pattern,
-    /// The groups of the previous pass. ListGroups omits those whose coordinator is moving.
-    known_groups: BTreeSet<String>,
+    /// The groups of the previous pass, and whether each is a share group. ListGroups omits those
+    /// whose coordinator is moving.
+    known_groups: BTreeMap<String, bool>,
+    /// The offsets that were last copied for each group, from which it has resumed if it has moved.
+    copied: BTreeMap<String, BTreeMap<Key, i64>>,
     /// The copied offsets that the previous pass did not find in the source, by group.
     obsolete: BTreeMap<String, BTreeSet<Key>>,
     /// Pending config changes from a source without topic ids, and their read time, by local id.
@@ -56,6 +66,8 @@ struct Control<'a> {
     /// Each last stable offset that is held back by an open transaction, with the time at which it
     /// was first seen.
     open_since: BTreeMap<TopicPartition, (i64, Instant)>,
+    /// Each high watermark that was below its log end offset in the previous pass.
+    held_at: BTreeMap<TopicPartition, i64>,
     armed: promotion::WriteWatch,
 }
 
@@ -144,7 +156,9 @@ impl Control<'_> {
             unconfirmed: BTreeMap::new(),
             open_since: BTreeMap::new(),
             armed: promotion::WriteWatch::default(),
-            known_groups: BTreeSet::new(),
+            known_groups: BTreeMap::new(),
+            copied: BTreeMap::new(),
+            held_at: BTreeMap::new(),
         })
     }
 

@@ -9,8 +9,7 @@ use drave_groups::command::{PartitionCommit, TopicCommit};
 use drave_groups::offsets::CommittedOffset;
 use drave_metadata::mirror_api::{FindingKind, Problem, ProblemKind, TopicStatus};
 use drave_metadata::state::acls::Operation;
-use drave_metadata::state::feature_level::MIRROR_COPIES;
-use drave_metadata::state::names::summarize;
+use drave_metadata::state::feature_level::{MIRROR_COPIES, MIRROR_CUTOVERS};
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_fetch_response::OffsetFetchResponseTopic;
@@ -19,55 +18,43 @@ use kafka_protocol::messages::{
 };
 use uuid::Uuid;
 
-use super::reconcile::{Reconciled, reconcile};
+use super::outcomes::Outcome;
+use super::promoted::LateCommits;
+use super::reconcile::reconcile;
 use super::report::Report;
+use super::targets::Targets;
 use super::{Control, readiness};
 use crate::group_offsets::GroupOffsets;
 use crate::problems;
 use crate::source::{Layout, REQUEST_TIMEOUT};
-use crate::stored_offsets::{self, ByGroup, Key};
+use crate::stored_offsets::{self, Key, Stored};
 
 const CONCURRENT_GROUPS: usize = 32;
 /// The first OffsetFetch version that reports offsets of open transactions.
 const REQUIRE_STABLE: i16 = 7;
+/// The protocol type of share groups in ListGroups.
+const SHARE_PROTOCOL: &str = "share";
 
 #[derive(Default)]
-struct Listed {
-    coordinator: Option<Connection>,
-    has_members: bool,
-}
-
-#[derive(Default)]
-struct Outcome {
-    reconciled: Reconciled,
-    /// The group was left unchanged, because it has members in this cluster.
-    is_active_here: bool,
-    /// The topics whose offsets the source has not returned.
-    failed: Vec<(String, Problem)>,
-}
-
-/// The topics whose offsets are copied.
-struct Targets<'a> {
-    ids: BTreeMap<&'a str, Uuid>,
-    by_id: BTreeMap<Uuid, &'a TopicStatus>,
-    stored: ByGroup,
-    metadata_index: u64,
-    /// The sequence number of this round of offset copying on this broker.
-    number: u64,
-    /// The topics being promoted. For these, an offset in an open transaction is an error.
-    closing: &'a BTreeSet<String>,
+pub(super) struct Listed {
+    pub coordinator: Option<Connection>,
+    pub has_members: bool,
+    pub is_share: bool,
 }
 
 impl Control<'_> {
     pub(super) async fn copy_offsets(
         &mut self,
         layout: &Layout,
-        topics: &[TopicStatus],
+        (mirrored, promoted): (&[TopicStatus], &[TopicStatus]),
+        late_commits: LateCommits,
         closing: &BTreeSet<String>,
         report: &mut Report,
     ) {
+        let is_watched = |_: &&TopicStatus| !planted_bugs::IGNORE_LATE_COMMITS.is_planted();
+        let topics = mirrored.iter().chain(promoted.iter().filter(is_watched));
         let image = self.link.broker.metadata.image();
-        let by_id = BTreeMap::from_iter(topics.iter().filter_map(|topic| {
+        let by_id = BTreeMap::from_iter(topics.filter_map(|topic| {
             let known = image.mirrors.topics.get(&topic.name)?;
             layout
                 .original(&topic.name, known.source_id)
@@ -104,11 +91,23 @@ impl Control<'_> {
             Ok(_) => {}
             Err(error) => report.fail(None, problems::of(error)),
         }
-        self.known_groups.extend(stored.keys().cloned());
+        (self.known_groups).extend(stored.keys().map(|it| (it.clone(), false)));
+        let ids = BTreeMap::from_iter(by_id.iter().map(|(id, it)| (&*it.name, *id)));
+        let starts = report.bounds.iter().filter_map(|((topic, index), bounds)| {
+            Some(((*ids.get(&**topic)?, *index), bounds.as_ref().ok()?.start))
+        });
         let targets = Targets {
-            ids: by_id.iter().map(|(id, it)| (&*it.name, *id)).collect(),
+            starts: starts.collect(),
+            ids,
             by_id,
             stored,
+            is_complete,
+            late_commits: match late_commits {
+                _ if !is_complete => LateCommits::Undecided,
+                // The coordinators of earlier versions ignore offsets of promoted topics.
+                _ if image.feature_level < MIRROR_CUTOVERS => LateCommits::Reported,
+                verdict => verdict,
+            },
             metadata_index: image.applied_index,
             number: self
                 .link
@@ -122,67 +121,10 @@ impl Control<'_> {
         for groups in groups.chunks(CONCURRENT_GROUPS) {
             let copies = groups
                 .iter()
-                .map(|(group, listed)| self.copy_group(group, listed, &targets));
+                .map(|(group, listed)| self.copy_any_group(group, listed, &targets));
             outcomes.extend(join_all(copies).await);
         }
         self.conclude(groups.into_iter().zip(outcomes), &targets, report);
-    }
-
-    /// Reports the outcome of each group, and keeps the state for the next pass.
-    fn conclude(
-        &mut self,
-        outcomes: impl Iterator<Item = ((String, Listed), Result<Outcome, Problem>)>,
-        targets: &Targets<'_>,
-        report: &mut Report,
-    ) {
-        let (mut active_here, mut active_in_source) = (Vec::new(), Vec::new());
-        self.known_groups.clear();
-        self.obsolete.clear();
-        for ((group, listed), outcome) in outcomes {
-            let may_recover = outcome
-                .as_ref()
-                .is_err_and(|it| it.kind != ProblemKind::Authorization);
-            let outcome = outcome
-                .map_err(|it| report.fail(None, it))
-                .unwrap_or_default();
-            let Reconciled {
-                obsolete,
-                mut positions,
-            } = outcome.reconciled;
-            positions.retain(|key, _| targets.by_id.contains_key(&key.0));
-            if listed.coordinator.is_some() || may_recover || !positions.is_empty() {
-                self.known_groups.insert(group.clone());
-            }
-            active_here.extend(outcome.is_active_here.then(|| group.clone()));
-            active_in_source
-                .extend((listed.has_members && !positions.is_empty()).then(|| group.clone()));
-            for (topic, problem) in outcome.failed {
-                report.fail(Some(&topic), problem);
-            }
-            for ((id, index), offset) in positions {
-                let place = (targets.by_id[&id].name.clone(), index);
-                report
-                    .positions
-                    .entry(place)
-                    .or_default()
-                    .push((group.clone(), offset));
-            }
-            self.obsolete.insert(group, obsolete);
-        }
-        for (groups, warning) in [
-            (
-                active_here,
-                "groups with members in this cluster have kept their own offsets",
-            ),
-            (
-                active_in_source,
-                "groups have members in the source, whose commits after a promotion are not copied",
-            ),
-        ] {
-            if let (1.., names) = summarize(groups) {
-                report.add(FindingKind::Warning, None, format!("{warning}: {names}"));
-            }
-        }
     }
 
     /// Returns the authorized operations on the source cluster, or a negative value if unknown.
@@ -228,7 +170,13 @@ impl Control<'_> {
         let mut groups: BTreeMap<_, _> = self
             .known_groups
             .iter()
-            .map(|it| (it.clone(), Listed::default()))
+            .map(|(group, &is_share)| {
+                let listed = Listed {
+                    is_share,
+                    ..Listed::default()
+                };
+                (group.clone(), listed)
+            })
             .collect();
         for (broker, listed) in lists
             .into_iter()
@@ -241,6 +189,7 @@ impl Control<'_> {
                     Listed {
                         coordinator: Some(broker.clone()),
                         has_members,
+                        is_share: group.protocol_type.as_str() == SHARE_PROTOCOL,
                     },
                 );
             }
@@ -255,16 +204,24 @@ impl Control<'_> {
         groups
     }
 
+    pub(super) async fn source_coordinator(
+        &self,
+        group: &str,
+        listed: &Listed,
+    ) -> Result<Connection, Problem> {
+        match &listed.coordinator {
+            Some(coordinator) => Ok(coordinator.clone()),
+            None => self.source.coordinator(group).await.map_err(problems::of),
+        }
+    }
+
     async fn fetch_offsets(
         &self,
         group: &str,
         listed: &Listed,
         is_final: bool,
     ) -> Result<Vec<OffsetFetchResponseTopic>, Problem> {
-        let coordinator = match &listed.coordinator {
-            Some(coordinator) => coordinator.clone(),
-            None => self.source.coordinator(group).await.map_err(problems::of)?,
-        };
+        let coordinator = self.source_coordinator(group, listed).await?;
         let request = OffsetFetchRequest::default()
             .with_group_id(GroupId(str_bytes(group)))
             .with_topics(None)
@@ -283,6 +240,19 @@ impl Control<'_> {
         Ok(response.topics)
     }
 
+    async fn copy_any_group(
+        &self,
+        group: &str,
+        listed: &Listed,
+        targets: &Targets<'_>,
+    ) -> Result<Outcome, Problem> {
+        if listed.is_share && !planted_bugs::IGNORE_SHARE_GROUPS.is_planted() {
+            self.copy_share_group(group, listed, targets).await
+        } else {
+            self.copy_group(group, listed, targets).await
+        }
+    }
+
     async fn copy_group(
         &self,
         group: &str,
@@ -291,7 +261,7 @@ impl Control<'_> {
     ) -> Result<Outcome, Problem> {
         let (mut outcome, none) = (Outcome::default(), BTreeMap::new());
         let stored = targets.stored.get(group).unwrap_or(&none);
-        let has_moved = stored.values().any(|it| !it.is_imported);
+        let has_moved = has_moved(stored);
         let as_stored = || stored.iter().map(|(key, it)| (*key, it.offset)).collect();
         let fetched = if self.groups.matches(group) {
             self.fetch_offsets(group, listed, !targets.closing.is_empty())
@@ -311,7 +281,7 @@ impl Control<'_> {
             }
             return Ok(outcome);
         };
-        let (mut source, mut unread, mut topics) = (BTreeMap::new(), BTreeSet::new(), Vec::new());
+        let (mut unread, mut topics) = (BTreeSet::new(), Vec::new());
         for topic in &fetched {
             let Some(&id) = targets.ids.get(topic.name.as_str()) else {
                 continue;
@@ -325,14 +295,9 @@ impl Control<'_> {
                 unread.insert(id);
                 continue;
             }
-            let committed = topic
-                .partitions
-                .iter()
-                .filter(|it| it.committed_offset >= 0);
-            source.extend(committed.map(|it| ((id, it.partition_index), it.committed_offset)));
-            topics.push(targets.clamp(id, topic));
+            topics.push(plan_commit(id, topic, stored, targets, &mut outcome));
         }
-        outcome.reconciled = reconcile(&source, stored, |key| {
+        outcome.reconciled = reconcile(&outcome.source, stored, |key| {
             targets.copied_end(key).is_some() && !unread.contains(&key.0)
         });
         // Deletions wait one pass: if the source topic was deleted, mirroring stops by then.
@@ -344,6 +309,15 @@ impl Control<'_> {
         if topics.is_empty() && obsolete.is_empty() {
             return Ok(outcome);
         }
+        let sent = topics.iter().flat_map(|topic| {
+            (topic.partitions.iter()).map(|it| ((topic.id, it.partition), it.offset))
+        });
+        let is_copy = |key: &Key| {
+            stored
+                .get(key)
+                .map_or(targets.is_complete, |it| it.is_imported)
+        };
+        let sent = Vec::from_iter(sent.filter(|it| is_copy(&it.0)));
         let offsets = GroupOffsets {
             mirror: self.link.name.clone(),
             copy: (self.term, targets.number),
@@ -351,9 +325,13 @@ impl Control<'_> {
             topics,
         };
         match offsets.send(&self.link.broker, obsolete).await {
-            Ok(()) => Ok(outcome),
+            Ok(()) => {
+                outcome.copied.extend(sent);
+                Ok(outcome)
+            }
             Err(ResponseError::UnknownMemberId) => {
                 (outcome.is_active_here, outcome.reconciled.positions) = (true, as_stored());
+                outcome.own = as_stored();
                 Ok(outcome)
             }
             Err(error) => Err(problems::local(format!(
@@ -363,47 +341,66 @@ impl Control<'_> {
     }
 }
 
-impl Targets<'_> {
-    /// Returns the local end offset, or `None` if the partition may have diverged from its source.
-    fn copied_end(&self, (id, index): &Key) -> Option<i64> {
-        let copy = self
-            .by_id
-            .get(id)?
-            .partitions
-            .get(*index as usize)?
-            .as_ref()?;
-        let has_stopped = copy.problem.as_ref().is_some_and(|it| it.kind.stops());
-        (copy.source_end_offset.is_some() && !has_stopped).then_some(copy.end_offset)
+/// Returns the offsets of one topic that are sent to the group's coordinator, and classifies all
+/// its offsets in `outcome`.
+fn plan_commit(
+    id: Uuid,
+    topic: &OffsetFetchResponseTopic,
+    stored: &BTreeMap<Key, Stored>,
+    targets: &Targets<'_>,
+    outcome: &mut Outcome,
+) -> TopicCommit {
+    let (has_moved, is_promoted) = (has_moved(stored), targets.is_promoted(&id));
+    let mut partitions = Vec::new();
+    for committed in topic
+        .partitions
+        .iter()
+        .filter(|it| it.committed_offset >= 0)
+    {
+        let key = (id, committed.partition_index);
+        let source = targets.within_import(&key, committed.committed_offset);
+        outcome.source.insert(key, source);
+        let local = stored.get(&key).map(|it| it.offset);
+        let is_imported = stored.get(&key).is_some_and(|it| it.is_imported);
+        if is_imported {
+            outcome.copied.extend(local.map(|it| (key, it)));
+        }
+        if !is_imported || (is_promoted && has_moved) {
+            outcome.own.extend(local.map(|it| (key, it)));
+        }
+        let offset = match local {
+            _ if !is_promoted => targets.copied_end(&key).map(|end| source.min(end)),
+            _ if has_moved || local == Some(source) => None,
+            Some(local) if local < source && targets.late_commits == LateCommits::Copied => {
+                Some(source)
+            }
+            _ => {
+                (outcome.uncopied).insert(key, targets.distance(&key, source, local));
+                None
+            }
+        };
+        partitions.extend(offset.map(|offset| PartitionCommit {
+            partition: committed.partition_index,
+            offset,
+            leader_epoch: if planted_bugs::COPY_SOURCE_EPOCHS.is_planted() {
+                committed.committed_leader_epoch
+            } else {
+                CommittedOffset::IMPORTED_EPOCH
+            },
+            metadata: committed.metadata.as_deref().unwrap_or_default().to_owned(),
+        }));
     }
+    TopicCommit {
+        id,
+        name: topic.name.to_string(),
+        metadata_index: targets.metadata_index,
+        partitions,
+    }
+}
 
-    fn clamp(&self, id: Uuid, topic: &OffsetFetchResponseTopic) -> TopicCommit {
-        let mut partitions = Vec::new();
-        for committed in topic
-            .partitions
-            .iter()
-            .filter(|it| it.committed_offset >= 0)
-        {
-            let Some(end) = self.copied_end(&(id, committed.partition_index)) else {
-                continue;
-            };
-            partitions.push(PartitionCommit {
-                partition: committed.partition_index,
-                offset: committed.committed_offset.min(end),
-                leader_epoch: if planted_bugs::COPY_SOURCE_EPOCHS.is_planted() {
-                    committed.committed_leader_epoch
-                } else {
-                    CommittedOffset::IMPORTED_EPOCH
-                },
-                metadata: committed.metadata.as_deref().unwrap_or_default().to_owned(),
-            });
-        }
-        TopicCommit {
-            id,
-            name: topic.name.to_string(),
-            metadata_index: self.metadata_index,
-            partitions,
-        }
-    }
+/// Whether the group has committed in this cluster.
+fn has_moved(stored: &BTreeMap<Key, Stored>) -> bool {
+    stored.values().any(|it| !it.is_imported)
 }
 
 fn check(code: i16, group: &str) -> Result<(), Problem> {

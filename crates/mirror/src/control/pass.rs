@@ -8,9 +8,9 @@ use drave_metadata::state::feature_level::MIRROR_COPIES;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::Control;
 use super::readiness::{self, Bounds, PartitionFacts};
 use super::report::{Report, SourceBounds};
+use super::{Control, promoted};
 use crate::preview::{self, Preview};
 use crate::source::{self, Bound, Layout, Remote};
 use crate::{TopicPartition, problems};
@@ -52,17 +52,14 @@ impl Control<'_> {
         report.bounds = self.source_bounds(&layout, &topics).await;
         let (mut topics, promoted): (Vec<_>, Vec<_>) =
             topics.into_iter().partition(|it| it.phase.follows_source());
-        report.problems.extend(
-            promoted
-                .iter()
-                .filter_map(|it| late_writes(it, &layout, &report.bounds)),
-        );
-        self.copy_offsets(&layout, &topics, closing, report).await;
+        let late = promoted::check(&promoted, &layout, report);
+        self.copy_offsets(&layout, (&topics, &promoted), late, closing, report)
+            .await;
         self.assess_readiness(&layout, &topics, report).await;
         self.confirm_schemas(&topics, !closing.is_empty(), report)
             .await?;
         topics.retain(|it| closing.contains(&it.name));
-        let ends = |it: &Result<Bounds, Problem>| it.as_ref().ok().map(|it| (it.stable, it.end));
+        let ends = |it: &Result<Bounds, Problem>| it.as_ref().ok().map(Bounds::ends);
         for (place, now) in self.source_bounds(&layout, &topics).await {
             if ends(&now) != ends(&report.bounds[&place]) {
                 let message = format!(
@@ -84,10 +81,14 @@ impl Control<'_> {
         let positions =
             |place: &TopicPartition| report.positions.get(place).map_or(&[][..], Vec::as_slice);
         let (mut needed, mut open) = (Vec::new(), BTreeMap::new());
+        let held_before = std::mem::take(&mut self.held_at);
         for (place, bounds) in &report.bounds {
             let Ok(bounds) = bounds else { continue };
             needed
                 .extend(readiness::needs_preview(*bounds, positions(place)).then(|| place.clone()));
+            if bounds.end < bounds.log_end {
+                self.held_at.insert(place.clone(), bounds.end);
+            }
             if bounds.stable < bounds.end {
                 let known = self
                     .open_since
@@ -134,6 +135,7 @@ impl Control<'_> {
                         .get(&place)
                         .map(|it| it.1.elapsed())
                         .unwrap_or_default(),
+                    is_stalled: source.is_ok_and(|it| held_before.get(&place) == Some(&it.end)),
                     positions: if is_outdated { &[] } else { positions(&place) },
                 };
                 report
@@ -220,34 +222,25 @@ impl Control<'_> {
         let leader = self.source.broker(leader).await.map_err(problems::of)?;
         let remotes = Vec::from_iter(remotes);
         let start = source::offsets(&leader, &remotes, Bound::Start).await?;
-        // Read the end offset first, so that a concurrent write does not look like an open
+        // In this order, a concurrent write looks neither unreplicated nor like an open
         // transaction.
+        let log_end = source::offsets(&leader, &remotes, Bound::LogEnd).await?;
         let end = source::offsets(&leader, &remotes, Bound::End).await?;
         let stable = source::offsets(&leader, &remotes, Bound::Stable).await?;
         let bounds = start
             .into_iter()
             .zip(stable)
-            .zip(end)
-            .map(|((start, stable), end)| {
+            .zip(end.into_iter().zip(log_end))
+            .map(|((start, stable), (end, log_end))| {
                 let stable = stable?;
+                let end = end?.max(stable);
                 Ok(Bounds {
                     start: start?,
                     stable,
-                    end: end?.max(stable),
+                    end,
+                    log_end: log_end?.max(end),
                 })
             });
         Ok(bounds.collect())
     }
-}
-
-/// Reports the first partition of a promoted topic whose source has grown beyond the copy.
-fn late_writes(topic: &TopicStatus, layout: &Layout, bounds: &SourceBounds) -> Option<Problem> {
-    if layout.topics.get(&topic.name)?.partitions.len() > topic.partitions.len() {
-        return Some(problems::more_partitions(&topic.name));
-    }
-    (0..).zip(&topic.partitions).find_map(|(index, status)| {
-        let end = status.as_ref().filter(|it| it.import_ended)?.end_offset;
-        let source = bounds.get(&(topic.name.clone(), index))?.as_ref().ok()?;
-        (source.end > end).then(|| problems::late_writes(&topic.name, index, end))
-    })
 }

@@ -41,15 +41,12 @@ impl WriteWatch {
         self.changed
             .retain(|topic, _| is_watched(topic) && !bounds.is_empty());
         for (place, now) in bounds.iter().filter(|it| is_watched(&it.0.0)) {
-            let latest = self.partitions.get(place).map(|it| (it.1.stable, it.1.end));
+            let latest = self.partitions.get(place).map(|it| it.1.ends());
             let changed = self
                 .changed
                 .entry(place.0.clone())
                 .or_insert_with(Instant::now);
-            if !now
-                .as_ref()
-                .is_ok_and(|it| latest == Some((it.stable, it.end)))
-            {
+            if !now.as_ref().is_ok_and(|it| latest == Some(it.ends())) {
                 *changed = Instant::now();
             }
             if let Ok(now) = now {
@@ -71,13 +68,13 @@ impl WriteWatch {
     /// Returns an error message if the source was written to since the first observation.
     fn write(&self, elapsed: Duration) -> Option<String> {
         let ((topic, index), (was, now)) = self.partitions.iter().find(|(_, (was, now))| {
-            now.end - was.end > (was.end - was.stable).clamp(0, MARKERS_MAX)
+            now.log_end - was.log_end > (was.end - was.stable).clamp(0, MARKERS_MAX)
         })?;
         Some(format!(
             "the source is still being written to: the end offset of {topic}-{index} advanced from \
              {} to {} within {:.1} s; stop its producers first",
-            was.end,
-            now.end,
+            was.log_end,
+            now.log_end,
             elapsed.as_secs_f64()
         ))
     }

@@ -18,7 +18,8 @@ const TRANSACTION_AGE_MAX: Duration = Duration::from_secs(900);
 const OBSERVED_MIN: Duration = Duration::from_secs(10);
 /// An initial copy that has restarted this many times is unlikely to finish.
 const RESTARTS_MAX: u32 = 5;
-/// Maximum number of findings per kind and topic in a report. Open transactions are exempt.
+/// Maximum number of findings per kind and topic in a report. Open transactions and the warnings
+/// for the whole mirror are exempt.
 const REPORTED_MAX: usize = 5;
 
 /// The offsets of a source partition.
@@ -26,7 +27,16 @@ const REPORTED_MAX: usize = 5;
 pub(super) struct Bounds {
     pub start: i64,
     pub stable: i64,
+    /// The high watermark.
     pub end: i64,
+    pub log_end: i64,
+}
+
+impl Bounds {
+    /// The offsets that a write or the end of a transaction changes.
+    pub(super) fn ends(&self) -> [i64; 3] {
+        [self.stable, self.end, self.log_end]
+    }
 }
 
 /// The controller's information about a partition.
@@ -40,6 +50,8 @@ pub(super) struct PartitionFacts<'a> {
     pub has_previews: bool,
     /// For how long the source's last stable offset has been held back at the same offset.
     pub open_for: Duration,
+    /// Whether the previous pass found records above the same high watermark.
+    pub is_stalled: bool,
     /// The offset at which each group resumes.
     pub positions: &'a [(String, i64)],
 }
@@ -97,14 +109,16 @@ pub(super) fn of_partition(topic: &str, index: i32, facts: &PartitionFacts<'_>) 
         (Some(problem), ..) => found.push((Pending, format!("is not being copied: {problem}"))),
         (None, Ok(source), Some(status)) => {
             if (status.end_offset, status.source_end_offset) != (source.end, Some(source.end)) {
+                // Group offsets are not copied until the leader has reached the source.
                 found.push((
-                    Lag,
+                    status.source_end_offset.map_or(Pending, |_| Lag),
                     format!(
                         "is copied up to offset {} of {}",
                         status.end_offset, source.end
                     ),
                 ));
             }
+            found.extend(unreplicated(source, facts));
             found.extend(transaction(source, status, facts));
             found.extend(unread_records(source, facts));
         }
@@ -133,6 +147,17 @@ fn restarts(copy: &PartitionCopy) -> Option<(FindingKind, String)> {
     } else {
         (Warning, text)
     })
+}
+
+/// Reports records that the source may have acknowledged, but does not serve to consumers yet.
+fn unreplicated(source: Bounds, facts: &PartitionFacts<'_>) -> Option<(FindingKind, String)> {
+    let text = format!(
+        "has {} offsets above its high watermark {} in the source: restore its in-sync replicas, \
+         or lower its min.insync.replicas",
+        source.log_end - source.end,
+        source.end
+    );
+    (source.log_end > source.end).then_some((if facts.is_stalled { Pending } else { Lag }, text))
 }
 
 fn transaction(
@@ -201,7 +226,9 @@ pub(super) fn shorten(findings: &mut Vec<Finding>) {
     findings.retain(|it| {
         let count = counts.entry((it.kind, it.topic.clone())).or_insert(0);
         *count += 1;
-        *count <= REPORTED_MAX || it.kind == Transaction
+        *count <= REPORTED_MAX
+            || it.kind == Transaction
+            || (it.kind == Warning && it.topic.is_none())
     });
 }
 
@@ -227,6 +254,7 @@ mod tests {
         start: 10,
         stable: 100,
         end: 100,
+        log_end: 100,
     };
 
     fn copied() -> PartitionStatus {
@@ -245,6 +273,7 @@ mod tests {
             preview: None,
             has_previews: true,
             open_for: Duration::ZERO,
+            is_stalled: false,
             positions: &[],
         }
     }
@@ -271,7 +300,7 @@ mod tests {
                 source_end_offset: None,
                 ..copied()
             })),
-            Some(Lag)
+            Some(Pending)
         );
         assert_eq!(
             kind(&PartitionFacts {
@@ -280,6 +309,23 @@ mod tests {
             }),
             Some(Pending)
         );
+    }
+
+    #[test]
+    fn records_above_the_high_watermark_are_lag_until_the_source_stalls() {
+        for (log_end, is_stalled, expected) in [
+            (100, true, None),
+            (101, false, Some(Lag)),
+            (101, true, Some(Pending)),
+        ] {
+            let status = copied();
+            let facts = PartitionFacts {
+                source: Ok(Bounds { log_end, ..SOURCE }),
+                is_stalled,
+                ..ready(&status)
+            };
+            assert_eq!(kind(&facts), expected);
+        }
     }
 
     #[test]

@@ -23,6 +23,14 @@ impl Control<'_> {
             if topics.any(|(_, it)| it.phase.follows_source()) {
                 report.fail(None, problems::schemas_finished());
             }
+            match latest.missing {
+                Some(Ok(versions)) => report.problems.extend(problems::late_schemas(versions)),
+                Some(Err(Problem { message, .. })) => {
+                    let message = format!("new schemas of the source are not detected: {message}");
+                    report.add(FindingKind::Warning, None, message);
+                }
+                None => {}
+            }
         } else if let Some(problem) = latest.problem {
             report.fail(None, problem);
         } else if latest.synced_at.is_none() {

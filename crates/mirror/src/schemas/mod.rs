@@ -2,7 +2,8 @@
 //!
 //! The copying has its own task, so that a first copy of many schemas delays neither topics nor
 //! group offsets. Each copy compares both registries and keeps no state, so any controller can
-//! continue it. A promotion runs one more copy after its records are complete.
+//! continue it. A promotion runs one more copy after its records are complete. After the last
+//! promotion, the task only lists the versions that the source has registered since.
 
 mod transports;
 
@@ -31,11 +32,16 @@ pub(crate) async fn run(link: Arc<Link>) {
     let broker = &link.broker;
     loop {
         let mirror = broker.mirror(&link.name).ok();
-        let mirror = mirror.filter(|it| it.copied_registry().is_some());
+        let mirror = mirror.filter(|it| it.schemas.is_some());
         if let Some(mirror) = mirror.filter(|_| broker.controller_term().is_some()) {
             let started = Instant::now();
-            // Ignore the error, because the controller's next pass reports failures.
-            drop(broker.copy_schemas(&link.name, &mirror).await);
+            if let Some(source) = mirror.schemas.as_ref().filter(|it| it.is_finished) {
+                let missing = broker.missing_schemas(&link.name, &mirror, &source.url);
+                link.progress.schemas.record_missing(missing.await);
+            } else {
+                // Ignore the error, because the controller's next pass reports failures.
+                drop(broker.copy_schemas(&link.name, &mirror).await);
+            }
             sleep((started.elapsed() * 4).clamp(PAUSE_MIN, PAUSE_MAX)).await;
         } else {
             link.progress.schemas.reset();
@@ -77,6 +83,20 @@ impl Mirroring {
                 target.has_failed(),
             )),
         }
+    }
+
+    /// Names the versions that only the source has.
+    async fn missing_schemas(
+        &self,
+        name: &str,
+        mirror: &Mirror,
+        url: &str,
+    ) -> Result<Vec<String>, Problem> {
+        let source = self.registry_transport(url, &mirror.credentials).await?;
+        let from = Client::new(Arc::new(Source::new(source)));
+        let to = Client::new(Arc::new(Local::new(self, name, mirror)));
+        let missing = copy::missing(&from, &to).await;
+        missing.map_err(|error| problems::unavailable(format!("{error:#}")))
     }
 
     /// The subjects of this cluster that have a version which is not deleted.

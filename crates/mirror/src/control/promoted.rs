@@ -1,0 +1,117 @@
+//! Watches the source of promoted topics for writes, which decide whether their group offsets are
+//! still copied. Does no I/O.
+//!
+//! A group can keep consuming a promoted topic in the source. Its commits are copied only while
+//! this cluster has all records of all promoted topics. Otherwise the group's output may be missing
+//! here, and a copied offset would make the group skip the input for that output.
+
+use drave_metadata::mirror_api::{Problem, ProblemKind, TopicStatus};
+
+use super::report::{Report, SourceBounds};
+use crate::problems;
+use crate::source::Layout;
+
+/// Whether the source's commits for promoted topics can be copied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum LateCommits {
+    Copied,
+    /// A partition is unavailable in one of the clusters.
+    Undecided,
+    Reported,
+}
+
+/// Reports the topics whose source has grown beyond the copy.
+pub(super) fn check(topics: &[TopicStatus], layout: &Layout, report: &mut Report) -> LateCommits {
+    let mut verdict = LateCommits::Copied;
+    for topic in topics {
+        let source = layout.topics.get(&topic.name);
+        let problem = if source.is_some_and(|it| it.partitions.len() > topic.partitions.len()) {
+            Some(problems::more_partitions(&topic.name))
+        } else {
+            late_writes(topic, &report.bounds)
+        };
+        verdict = verdict.max(match problem {
+            Some(_) => LateCommits::Reported,
+            None => compare_ends(topic, &report.bounds),
+        });
+        report.problems.extend(problem);
+    }
+    verdict
+}
+
+/// The offset at which a partition's import has ended, if its leader has reported it.
+pub(super) fn import_end(topic: &TopicStatus, index: i32) -> Option<i64> {
+    let status = topic.partitions.get(index as usize)?.as_ref()?;
+    status.import_ended.then_some(status.end_offset)
+}
+
+fn late_writes(topic: &TopicStatus, bounds: &SourceBounds) -> Option<Problem> {
+    let grown = (0..topic.partitions.len() as i32).filter_map(|index| {
+        let end = import_end(topic, index)?;
+        let source = bounds.get(&(topic.name.clone(), index))?.as_ref().ok()?;
+        (source.log_end > end).then_some((index, end, source.log_end - end))
+    });
+    let (index, end, _) = grown.clone().next()?;
+    let offsets = grown.map(|it| it.2).fold(0, i64::saturating_add);
+    Some(problems::late_writes(&topic.name, index, end, offsets))
+}
+
+fn compare_ends(topic: &TopicStatus, bounds: &SourceBounds) -> LateCommits {
+    let compare = |index| match (
+        &bounds[&(topic.name.clone(), index)],
+        import_end(topic, index),
+    ) {
+        // Operators delete a promoted topic in the source, or revoke its ACLs.
+        (Err(it), _) if it.kind.stops() || it.kind == ProblemKind::Authorization => {
+            LateCommits::Copied
+        }
+        (Ok(source), Some(end)) if source.log_end == end => LateCommits::Copied,
+        (Ok(_), Some(_)) => LateCommits::Reported,
+        _ => LateCommits::Undecided,
+    };
+    let partitions = (0..topic.partitions.len() as i32).map(compare);
+    partitions.max().unwrap_or(LateCommits::Copied)
+}
+
+#[cfg(test)]
+mod tests {
+    use drave_metadata::mirror_api::PartitionStatus;
+    use drave_metadata::state::mirrors::Phase;
+
+    use super::super::readiness::Bounds;
+    use super::LateCommits::{Copied, Reported, Undecided};
+    use super::*;
+
+    #[test]
+    fn late_commits_are_copied_only_if_both_logs_end_at_the_same_offset() {
+        let source = |log_end| {
+            Ok(Bounds {
+                log_end,
+                ..Bounds::default()
+            })
+        };
+        for (source, import_ended, expected, problems) in [
+            (source(100), true, Copied, 0),
+            (source(101), true, Reported, 1),
+            (source(99), true, Reported, 0),
+            (source(100), false, Undecided, 0),
+            (Err(problems::unavailable("down")), true, Undecided, 0),
+            (Err(problems::source_deleted(100)), true, Copied, 0),
+        ] {
+            let topic = TopicStatus {
+                name: "orders".to_owned(),
+                phase: Phase::Promoted,
+                partitions: vec![Some(PartitionStatus {
+                    end_offset: 100,
+                    import_ended,
+                    ..PartitionStatus::default()
+                })],
+                state: Default::default(),
+            };
+            let mut report = Report::default();
+            report.bounds.insert(("orders".to_owned(), 0), source);
+            let verdict = check(&[topic], &Layout::default(), &mut report);
+            assert_eq!((verdict, report.problems.len()), (expected, problems));
+        }
+    }
+}

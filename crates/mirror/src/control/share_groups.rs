@@ -1,0 +1,140 @@
+//! Reads the start offsets of the source's share groups, and has their coordinators store them.
+//!
+//! Kafka reveals neither acknowledgements beyond a start offset nor delivery counts. The stored
+//! state does not show who has set it, so a promoted topic's start offsets are only compared.
+
+use std::collections::BTreeMap;
+
+use drave_client::str_bytes;
+use drave_metadata::mirror_api::Problem;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+use kafka_protocol::messages::describe_share_group_offsets_response::DescribeShareGroupOffsetsResponseTopic;
+use kafka_protocol::messages::{DescribeShareGroupOffsetsRequest, GroupId};
+
+use super::Control;
+use super::offsets::Listed;
+use super::outcomes::Outcome;
+use super::targets::Targets;
+use crate::problems;
+use crate::share_offsets::{self, ShareOffsets};
+use crate::source::REQUEST_TIMEOUT;
+
+impl Control<'_> {
+    pub(super) async fn copy_share_group(
+        &self,
+        group: &str,
+        listed: &Listed,
+        targets: &Targets<'_>,
+    ) -> Result<Outcome, Problem> {
+        let (mut outcome, mut starts) = (Outcome::default(), BTreeMap::new());
+        for topic in self.fetch_start_offsets(group, listed).await? {
+            let Some(&id) = targets.ids.get(topic.topic_name.as_str()) else {
+                continue;
+            };
+            for partition in topic.partitions {
+                let key = (id, partition.partition_index);
+                let start = targets.starts.get(&key).copied().unwrap_or(0);
+                let offset = targets.within_import(&key, partition.start_offset.max(start));
+                if let Err(problem) = check(partition.error_code, group) {
+                    outcome.failed.push((topic.topic_name.to_string(), problem));
+                } else if partition.start_offset < 0 {
+                    outcome.is_unstarted = true;
+                } else {
+                    outcome.source.insert(key, offset);
+                    starts.extend(targets.copied_end(&key).map(|end| (key, offset.min(end))));
+                }
+            }
+        }
+        let promoted = outcome
+            .source
+            .keys()
+            .filter(|it| targets.is_promoted(&it.0));
+        let request = ShareOffsets {
+            mirror: self.link.name.clone(),
+            copy: (self.term, targets.number),
+            group: group.to_owned(),
+            compared: promoted.copied().collect(),
+            starts: starts.clone(),
+        };
+        if request.starts.is_empty() && request.compared.is_empty() {
+            return Ok(outcome);
+        }
+        let sent = request.send(&self.link.broker).await;
+        let share_offsets::Stored { has_moved, local } = sent.map_err(|it| refused(group, it))?;
+        for (key, source) in &outcome.source {
+            let Some(&local) = local.get(key) else {
+                continue;
+            };
+            match local {
+                Some(local) if has_moved => {
+                    outcome.own.insert(*key, local);
+                    // The next copy can only raise the start offset of a group without members.
+                    let follows = starts.get(key) == Some(&local);
+                    let position = if follows { *source } else { local };
+                    outcome.reconciled.positions.insert(*key, position);
+                }
+                // The group has only consumed more in the source, so it loses nothing.
+                Some(local) if local < *source && targets.is_promoted(&key.0) => {
+                    outcome.own.insert(*key, local);
+                }
+                Some(local) if local == *source || starts.contains_key(key) => {
+                    outcome.copied.insert(*key, local);
+                    outcome.reconciled.positions.insert(*key, *source);
+                }
+                _ => {
+                    let distance = targets.distance(key, *source, local);
+                    outcome.uncopied.insert(*key, distance);
+                }
+            }
+        }
+        Ok(outcome)
+    }
+
+    async fn fetch_start_offsets(
+        &self,
+        group: &str,
+        listed: &Listed,
+    ) -> Result<Vec<DescribeShareGroupOffsetsResponseTopic>, Problem> {
+        let coordinator = self.source_coordinator(group, listed).await?;
+        if coordinator
+            .version::<DescribeShareGroupOffsetsRequest>()
+            .is_err()
+        {
+            let message = format!("the source cannot list the offsets of share group {group}");
+            return Err(problems::conflict(message, LEAVE_OUT));
+        }
+        let wanted = DescribeShareGroupOffsetsRequestGroup::default()
+            .with_group_id(GroupId(str_bytes(group)))
+            .with_topics(None);
+        let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![wanted]);
+        let response = coordinator.call(&request, REQUEST_TIMEOUT).await;
+        let described = response.map_err(problems::of)?.groups.pop();
+        let described = described.ok_or_else(|| {
+            problems::unavailable(format!("the source has not described share group {group}"))
+        })?;
+        if described.error_code == ResponseError::GroupIdNotFound.code() {
+            return Ok(Vec::new());
+        }
+        check(described.error_code, group)?;
+        Ok(described.topics)
+    }
+}
+
+const LEAVE_OUT: &str = "leave the group out with `drave mirror update --groups`";
+
+fn check(code: i16, group: &str) -> Result<(), Problem> {
+    problems::check(code, || format!("offsets of source share group {group}"))
+}
+
+fn refused(group: &str, error: ResponseError) -> Problem {
+    match error {
+        ResponseError::GroupIdNotFound => problems::conflict(
+            format!("share group {group} is not copied, because a local group has that id"),
+            &format!("delete the local group, or {LEAVE_OUT}"),
+        ),
+        _ => problems::local(format!(
+            "cannot store the offsets of share group {group}, which needs upgraded brokers: {error}"
+        )),
+    }
+}

@@ -1,0 +1,52 @@
+//! The partitions whose group offsets one pass copies or compares.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use drave_metadata::mirror_api::TopicStatus;
+use uuid::Uuid;
+
+use super::promoted::{self, LateCommits};
+use crate::stored_offsets::{ByGroup, Key};
+
+pub(super) struct Targets<'a> {
+    pub ids: BTreeMap<&'a str, Uuid>,
+    pub by_id: BTreeMap<Uuid, &'a TopicStatus>,
+    /// The log start offsets in the source.
+    pub starts: BTreeMap<Key, i64>,
+    pub stored: ByGroup,
+    /// Whether every coordinator has contributed to `stored`.
+    pub is_complete: bool,
+    pub late_commits: LateCommits,
+    pub metadata_index: u64,
+    /// The sequence number of this round of offset copying on this broker.
+    pub number: u64,
+    /// The topics being promoted. For these, an offset in an open transaction is an error.
+    pub closing: &'a BTreeSet<String>,
+}
+
+impl Targets<'_> {
+    /// Whether the promotion of the topic with this id is decided.
+    pub(super) fn is_promoted(&self, id: &Uuid) -> bool {
+        (self.by_id.get(id)).is_some_and(|it| !it.phase.follows_source())
+    }
+
+    /// Returns the local end offset, or `None` if the topic is promoted or the partition may have
+    /// diverged from its source.
+    pub(super) fn copied_end(&self, (id, index): &Key) -> Option<i64> {
+        let topic = self.by_id.get(id).filter(|it| it.phase.follows_source())?;
+        let copy = topic.partitions.get(*index as usize)?.as_ref()?;
+        let has_stopped = copy.problem.as_ref().is_some_and(|it| it.kind.stops());
+        (copy.source_end_offset.is_some() && !has_stopped).then_some(copy.end_offset)
+    }
+
+    /// Limits an offset of the source to the records that a promoted partition has imported.
+    pub(super) fn within_import(&self, (id, index): &Key, offset: i64) -> i64 {
+        promoted::import_end(self.by_id[id], *index).map_or(offset, |end| offset.min(end))
+    }
+
+    /// The distance of the source's `offset` from the local one, or else from the log start.
+    pub(super) fn distance(&self, key: &Key, offset: i64, local: Option<i64>) -> i64 {
+        let from = local.or(self.starts.get(key).copied()).unwrap_or(0);
+        offset.saturating_sub(from).saturating_abs()
+    }
+}

@@ -1,0 +1,138 @@
+//! Records and commits that reach the source around a cutover are copied or reported.
+
+use super::mock::Mock;
+use super::operator::{Mirror, finish};
+use super::{assert_mentions, start, write};
+use crate::cluster::batch::Batch;
+use crate::cluster::groups::{commit, committed};
+use crate::cluster::kafka::{Kafka, code, eventually, produce_request};
+use crate::cluster::ledger::wait_in_sync;
+
+#[test]
+fn records_above_the_high_watermark_of_the_source_block_the_promotion() {
+    let ((mut source, theirs), (destination, ours)) = (start(3), start(1));
+    theirs.create("orders", 1, &[("min.insync.replicas", "3")]);
+    wait_in_sync(&source.addresses(), &["orders"]);
+    let mirror = Mirror::create(&destination, &source.bootstrap(), "");
+    mirror.wait_copied("orders", 0);
+    let leader = eventually("a leader", || theirs.leaders("orders").ok()?.remove(&0));
+    let follower = (1..=3).find(|id| *id != leader).unwrap();
+    source.node_mut(follower).kill();
+    let theirs = Kafka::new(&source.bootstrap_without(follower));
+    eventually("records with acks=1", || {
+        let request = produce_request("orders", 0, 1, Batch::of(&[("k", "v"); 5]).encode());
+        let response = theirs.leader("orders", 0).ok()?.call(9, &request).ok()?;
+        (response.responses[0].partition_responses[0].error_code == code::NONE).then_some(())
+    });
+    // A source without one broker can also make the promotion time out for other reasons.
+    eventually("a refusal that names the high watermark", || {
+        let refusal = mirror.fails("promote --quiet-period 0 --wait-timeout 1");
+        refusal.find("offsets above its high watermark 0")
+    });
+
+    source.node_mut(follower).start();
+    mirror.run("promote --quiet-period 0");
+    assert!(ours.end("orders", 0) >= 5);
+    assert_eq!(ours.end("orders", 0), theirs.end("orders", 0));
+}
+
+#[test]
+fn commits_for_a_promoted_input_are_copied_with_the_promotion_of_the_output() {
+    let ((source, theirs), (destination, ours)) = (start(1), start(1));
+    for topic in ["orders", "invoices"] {
+        theirs.create(topic, 1, &[]);
+    }
+    write(&theirs, "orders", 10);
+    for group in ["billing", "replayed"] {
+        commit(&theirs, "orders", group, 2, "");
+    }
+    let mirror = Mirror::create(&destination, &source.bootstrap(), "");
+    mirror.wait_copied("orders", 10);
+    mirror.run("promote --topics orders --quiet-period 0");
+    commit(&ours, "orders", "replayed", 0, "");
+    commit(&theirs, "orders", "billing", 10, "");
+    write(&theirs, "invoices", 10);
+    mirror.run("promote --quiet-period 0");
+    let offsets = ["billing", "replayed"].map(|it| committed(&ours, "orders", it).0);
+    assert_eq!(offsets, [10, 0]);
+}
+
+#[test]
+fn late_commits_that_are_not_copied_block_the_next_promotion() {
+    let (source, (destination, ours)) = (Mock::start(), start(1));
+    source
+        .log("orders")
+        .append(10, "order")
+        .committed
+        .insert("billing", 2);
+    source.log("invoices").append(2, "invoice");
+    source.log("other").append(1, "value");
+    let mirror = Mirror::create(&destination, &source.address(), "");
+    mirror.wait_copied("orders", 10);
+    mirror.run("promote --topics orders|invoices --quiet-period 0");
+
+    // Only the source has the output for these commits.
+    source.log("invoices").append(7, "invoice");
+    mirror.wait(|it| {
+        it.problems
+            .iter()
+            .position(|it| it.message.contains("not copied: 7"))
+    });
+    source.log("orders").committed.insert("billing", 9);
+    assert_mentions(
+        &mirror.fails("promote --quiet-period 0"),
+        &["billing", "orders", "7"],
+    );
+    assert_eq!(committed(&ours, "orders", "billing").0, 2);
+    commit(&ours, "orders", "billing", 9, "");
+    source.log("orders").committed.insert("newcomer", 4);
+    assert_mentions(
+        &mirror.fails("promote --quiet-period 0"),
+        &["newcomer", "orders", "4"],
+    );
+    source.log("orders").committed.remove("newcomer");
+    mirror.run("promote --quiet-period 0");
+}
+
+#[test]
+fn a_group_that_moves_before_its_last_commit_is_copied_is_reported_with_a_count() {
+    let (source, (destination, ours)) = (Mock::start(), start(1));
+    let groups = ["hasty", "patient"];
+    source
+        .log("orders")
+        .append(100, "order")
+        .committed
+        .extend(groups.map(|it| (it, 20)));
+    let mirror = Mirror::create(&destination, &source.address(), "");
+    mirror.run("describe --wait");
+
+    // The first group passes its last offset in the source before the mirror reads that offset.
+    commit(&ours, "orders", "hasty", 90, "");
+    source
+        .log("orders")
+        .committed
+        .extend(groups.map(|it| (it, 57)));
+    let described = mirror.run("describe --wait");
+    assert_mentions(&described, &["hasty", "repeat", "37"]);
+    assert!(!described.contains("patient"));
+    assert_eq!(groups.map(|it| committed(&ours, "orders", it).0), [90, 57]);
+
+    assert_mentions(&mirror.run("promote --quiet-period 0"), &["hasty", "37"]);
+    source.log("orders").committed.insert("patient", 100);
+    mirror.run("describe --wait");
+    assert_eq!(committed(&ours, "orders", "patient").0, 100);
+    assert_mentions(&mirror.run("delete"), &["hasty", "37"]);
+}
+
+#[test]
+fn a_promotion_requires_30_quiet_seconds_by_default() {
+    let (source, (destination, _)) = (Mock::start(), start(1));
+    // The open transaction keeps the promotion undecided.
+    source.log("orders").append(1, "order").stable = Some(0);
+    let mirror = Mirror::create(&destination, &source.address(), "");
+    mirror.wait_copied("orders", 1);
+    let command = mirror.spawn("promote");
+    assert_eq!(mirror.wait(|it| it.promotion.clone()).quiet_ms, 30_000);
+    mirror.run("pause");
+    finish(command, false);
+}
