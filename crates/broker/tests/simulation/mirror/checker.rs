@@ -99,13 +99,14 @@ pub(super) fn check_replica(
         "the copy starts at {start}, and the source at {}",
         log.start
     );
-    let is_complete = check_batches(log, place, &state, end)? >= state.high_watermark;
     // A replica that has not applied a committed deletion can already lack the aborted transactions
-    // of the deleted records. The check of a follower therefore starts after those records.
+    // and the dead batches of the deleted records, which then appear at other offsets. The check of
+    // a follower therefore starts after those records.
     let deleted_to = match broker.serving_epoch(place.0, place.1) {
         Some(_) => start,
         None => model.log_starts.get(&place).copied().unwrap_or(start),
     };
+    let is_complete = check_batches(log, place, &state, deleted_to..end)? >= state.high_watermark;
     let from = deleted_to.min(state.last_stable_offset).max(start);
     let (true, Ok(read)) = (is_complete, broker.read_committed(place.0, place.1, from)) else {
         return Ok(None);
@@ -137,12 +138,13 @@ pub(super) fn check_replica(
     Ok((from == start).then_some(records))
 }
 
-/// Checks the offsets and bytes of the batches below `end`. Returns the offset after all batches.
+/// Checks the offsets of all batches, and the bytes of those in `checked`. Returns the offset after
+/// all batches.
 fn check_batches(
     log: &SourceLog,
     place: TopicPartition,
     state: &ReplicaState,
-    end: i64,
+    checked: Range<i64>,
 ) -> Result<i64> {
     let mut next = state.log_start_offset;
     for (raw, batch) in
@@ -154,7 +156,8 @@ fn check_batches(
             "the batch for offset {next} begins at {base}"
         );
         next = batch.last_offset + 1;
-        if base >= end
+        if base >= checked.end
+            || next <= checked.start
             || log
                 .served
                 .contains(&(base, raw.bytes[PATCHED_BYTES..].to_vec()))

@@ -22,6 +22,7 @@ use tokio::time::sleep;
 use tracing::{debug, info};
 use uuid::Uuid;
 
+use super::application::{INVOICES, ORDERS};
 use super::checker::check_committed;
 use super::model::{GROUP, PLACES, Scenario, TOPICS, places};
 use super::source::BOOTSTRAP;
@@ -31,8 +32,8 @@ use crate::consumer;
 use crate::producer::{Outgoing, Producer};
 
 const NAME: &str = "old";
-const POLL: Duration = Duration::from_millis(200);
-const QUIET_MS: u32 = 500;
+pub(super) const POLL: Duration = Duration::from_millis(200);
+pub(super) const QUIET_MS: u32 = 500;
 const PROMOTION_TIMEOUT_MS: u32 = 5_000;
 const NEW_RECORDS: u64 = 6;
 
@@ -85,7 +86,7 @@ pub(super) async fn create(scenario: Arc<Scenario>) -> Result<()> {
         let has_all = ends
             .iter()
             .all(|(place, end)| copied.get(place) >= Some(end));
-        (has_all && mirror.topics.len() == TOPICS.len()).then_some(())
+        (has_all && mirror.topics.len() == TOPICS.len() + [ORDERS, INVOICES].len()).then_some(())
     })
     .await
 }
@@ -120,25 +121,33 @@ pub(super) async fn resync(scenario: Arc<Scenario>) -> Result<()> {
         TRIMMED,
         PLACES[scenario.cluster.random(0..PLACES.len() as u64) as usize],
     ] {
-        let action = Action::Resync {
-            topic: place.0.to_owned(),
-            partitions: vec![place.1],
-        };
-        // The resync is rejected while the source is down.
-        while act(client, &action).await.is_err() {
-            sleep(POLL).await;
-        }
+        resync_partition(client, place).await;
         let end = scenario.model().logs[&place].end;
         wait_until_copied(client, place, end + 1).await?;
     }
     Ok(())
 }
 
+pub(super) async fn resync_partition(client: &mut Client, place: TopicPartition) {
+    let action = Action::Resync {
+        topic: place.0.to_owned(),
+        partitions: vec![place.1],
+    };
+    // The resync is rejected while the source is down.
+    while act(client, &action).await.is_err() {
+        sleep(POLL).await;
+    }
+}
+
 fn topic_of(mirror: Description, place: TopicPartition) -> Option<TopicStatus> {
     mirror.topics.into_iter().find(|it| it.name == place.0)
 }
 
-async fn wait_until_copied(client: &mut Client, place: TopicPartition, end: i64) -> Result<()> {
+pub(super) async fn wait_until_copied(
+    client: &mut Client,
+    place: TopicPartition,
+    end: i64,
+) -> Result<()> {
     wait_for(client, |it| {
         (topic_of(it, place)?.partitions[place.1 as usize]
             .as_ref()?
@@ -151,7 +160,7 @@ async fn wait_until_copied(client: &mut Client, place: TopicPartition, end: i64)
 
 /// Checks that a planned promotion is refused while the source is being written to.
 pub(super) async fn promote_early(scenario: Arc<Scenario>) -> Result<()> {
-    let verdict = request_promotion(&scenario).await?;
+    let verdict = request_promotion(&scenario, &scenario.planned).await?;
     ensure!(
         matches!(verdict, Verdict::Refused { .. }),
         "topics with active producers were promoted"
@@ -163,7 +172,9 @@ pub(super) async fn promote_early(scenario: Arc<Scenario>) -> Result<()> {
 pub(super) async fn promote(scenario: Arc<Scenario>, producer: Producer) -> Result<()> {
     scenario.model().is_drained = true;
     let promotion = async {
-        while let Verdict::Refused { reason } = request_promotion(&scenario).await? {
+        while let Verdict::Refused { reason } =
+            request_promotion(&scenario, &scenario.planned).await?
+        {
             if reason.contains("unread records") {
                 let mut model = scenario.model();
                 let log = model.logs.get_mut(&EXPIRING).unwrap();
@@ -197,9 +208,9 @@ pub(super) async fn promote_now(scenario: Arc<Scenario>, producer: Producer) -> 
     .map(drop)
 }
 
-async fn request_promotion(scenario: &Scenario) -> Result<Verdict> {
+pub(super) async fn request_promotion(scenario: &Scenario, topics: &[&str]) -> Result<Verdict> {
     let (client, id) = (&mut Client::new(&scenario.cluster), Uuid::new_v4());
-    let topics = scenario.planned.iter().map(ToString::to_string).collect();
+    let topics = topics.iter().map(ToString::to_string).collect();
     act(
         client,
         &Action::Promote {
@@ -215,7 +226,7 @@ async fn request_promotion(scenario: &Scenario) -> Result<Verdict> {
     Ok(verdict)
 }
 
-async fn act(client: &mut Client, action: &Action) -> Result<()> {
+pub(super) async fn act(client: &mut Client, action: &Action) -> Result<()> {
     let resource = AlterConfigsResource::default()
         .with_resource_type(MIRROR)
         .with_resource_name(str_bytes(NAME))
@@ -232,7 +243,10 @@ async fn act(client: &mut Client, action: &Action) -> Result<()> {
 }
 
 /// Describes the mirror until `select` returns a value.
-async fn wait_for<T>(client: &mut Client, select: impl Fn(Description) -> Option<T>) -> Result<T> {
+pub(super) async fn wait_for<T>(
+    client: &mut Client,
+    select: impl Fn(Description) -> Option<T>,
+) -> Result<T> {
     let resource = DescribeConfigsResource::default()
         .with_resource_type(MIRROR)
         .with_unknown_tagged_field(
@@ -308,7 +322,7 @@ async fn produce(scenario: &Scenario, place: TopicPartition, mut producer: Produ
 /// Reads the imported records from the group's offset on.
 async fn resume(scenario: &Scenario, place: TopicPartition) -> Result<()> {
     let client = &mut Client::new(&scenario.cluster);
-    let from = committed_offset(client, place).await?;
+    let from = committed_offset(client, GROUP, place).await?;
     let end = scenario.model().import_ends[&place];
     let in_source = scenario.model().logs[&place].group_offset;
     // After a forced promotion, the offset can be older or missing.
@@ -340,15 +354,20 @@ async fn resume(scenario: &Scenario, place: TopicPartition) -> Result<()> {
     .map_err(|error| error.context(format!("a consumer of {place:?}")))
 }
 
-/// Fetches the group's offset. A leader epoch above the partition's would hang a Java consumer.
-async fn committed_offset(client: &mut Client, place: TopicPartition) -> Result<i64> {
+/// Fetches a stable offset. A leader epoch above the partition's would hang a Java consumer.
+pub(super) async fn committed_offset(
+    client: &mut Client,
+    group: &str,
+    place: TopicPartition,
+) -> Result<i64> {
     let topic = OffsetFetchRequestTopic::default()
         .with_name(topic_name(place.0))
         .with_partition_indexes(vec![place.1]);
     let request = OffsetFetchRequest::default()
-        .with_group_id(GroupId(str_bytes(GROUP)))
-        .with_topics(Some(vec![topic]));
-    let coordinator = To::GroupCoordinator(GROUP.to_owned());
+        .with_group_id(GroupId(str_bytes(group)))
+        .with_topics(Some(vec![topic]))
+        .with_require_stable(true);
+    let coordinator = To::GroupCoordinator(group.to_owned());
     let offsets = client.request(coordinator, 7, &request, |it| {
         it.topics
             .first()

@@ -1,11 +1,17 @@
 //! The mirror scenario: three brokers copy a model of Kafka, and promote some topics as planned and
 //! the others by force. Each stage begins under faults, and must finish after they have ended.
 //!
+//! An exactly-once [`application`] and a share group run in the source from the start. After their
+//! [`cutover`], their output must be exact, apart from the repetitions that the mirror has counted.
+//!
 //! `SIM_LOG=simulation=info,simulation::mirror=debug` also prints the mirror's descriptions.
 
+mod application;
 mod checker;
 mod clients;
+mod cutover;
 mod model;
+mod moved_application;
 mod source;
 mod source_log;
 mod tests;
@@ -21,6 +27,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tracing::info;
 
+use self::application::ORDERS;
 use self::model::{PLACES, Scenario};
 use crate::faults::Faults;
 use crate::replicas;
@@ -48,7 +55,7 @@ struct Migration<'a> {
 /// Runs a seed. Returns its summary and its first violation.
 pub(crate) fn run(seed: u64) -> (String, Option<String>) {
     let run = Run::new(seed, &mut StdRng::seed_from_u64(seed));
-    let scenario = Scenario::new(run.cluster.clone());
+    let scenario = Scenario::new(run.cluster.clone(), seed - SEED_BASE);
     Mirroring::simulate_source(source::dial(scenario.clone()));
     let mut migration = Migration {
         run,
@@ -83,11 +90,18 @@ impl Migration<'_> {
         self.disk_lost_ms =
             (cluster.random(0..2) == 0).then(|| now_ms() + cluster.random(0..15_000));
         self.stage("mirroring", 6_000, clients::promote_early(scenario.clone()))?;
+        let moves_first = cluster.random(0..2) == 0;
+        if moves_first {
+            self.move_application()?;
+        }
         self.stage(
             "planned promotion",
             5_000,
             clients::promote(scenario.clone(), first),
         )?;
+        if !moves_first {
+            self.move_application()?;
+        }
         self.stage(
             "forced promotion",
             4_000,
@@ -97,6 +111,13 @@ impl Migration<'_> {
         let mut faults = Faults::new(cluster.nodes.clone(), 0, 0);
         let restarted = self.run.restart_all(&mut faults);
         restarted.and_then(|()| self.settle()).map_err(Error::msg)
+    }
+
+    fn move_application(&mut self) -> Result<()> {
+        let faults_ms = self.run.cluster.random(4_000..16_000);
+        self.stage("cutover", faults_ms, cutover::run(self.scenario.clone()))?;
+        let moved = moved_application::run(self.scenario.clone());
+        self.stage("moved application", 3_000, moved)
     }
 
     /// Runs `work` on a new host, with faults for the first `faults_ms`.
@@ -161,6 +182,12 @@ impl Migration<'_> {
             if let Some(broker) = cluster.brokers().get(node) {
                 checker::check_replica(scenario, broker, place)
                     .with_context(|| format!("{place:?} on node {node}"))?;
+                if place == PLACES[0]
+                    && let Ok(orders) = broker.replica(ORDERS.0, ORDERS.1)
+                {
+                    let copied = &mut scenario.model().application.copied;
+                    *copied = orders.high_watermark.max(*copied);
+                }
             }
         }
         Ok(is_promoting)

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use rand::seq::SliceRandom;
 
+use super::application::Application;
 use super::source_log::SourceLog;
 use crate::cluster::{Cluster, EXPIRING, LEDGER, STATE, TRIMMED, TopicPartition};
 use crate::history::RecordId;
@@ -42,6 +43,8 @@ pub(super) struct Scenario {
 #[derive(Default)]
 pub(super) struct Model {
     pub logs: BTreeMap<TopicPartition, SourceLog>,
+    /// Has two more topics, which are promoted separately.
+    pub application: Application,
     pub producer_ids: Vec<i64>,
     /// The source refuses connections and requests until this time.
     pub down_until_ms: u64,
@@ -59,7 +62,7 @@ pub(super) struct Model {
 }
 
 impl Scenario {
-    pub(super) fn new(cluster: Arc<Cluster>) -> Arc<Scenario> {
+    pub(super) fn new(cluster: Arc<Cluster>, number: u64) -> Arc<Scenario> {
         let mut planned = TOPICS.map(|it| it.0).to_vec();
         planned.shuffle(&mut *cluster.rng());
         let forced = planned.split_off(cluster.random(1..TOPICS.len() as u64) as usize);
@@ -69,6 +72,7 @@ impl Scenario {
             .into();
         let model = Mutex::new(Model {
             logs,
+            application: Application::new(number),
             producer_ids: vec![0, 1, 2],
             ..Model::default()
         });
@@ -116,6 +120,7 @@ impl Scenario {
     /// Runs one step of the source's clients on each partition.
     pub(super) fn work(&self) {
         let (cluster, model) = (&self.cluster, &mut *self.model());
+        model.application.work(cluster);
         for (place, log) in &mut model.logs {
             let ids = &model.producer_ids;
             let producer = ids[cluster.random(0..ids.len() as u64) as usize];

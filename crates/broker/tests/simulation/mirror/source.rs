@@ -12,6 +12,10 @@ use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult,
 };
+use kafka_protocol::messages::describe_share_group_offsets_response::{
+    DescribeShareGroupOffsetsResponseGroup, DescribeShareGroupOffsetsResponsePartition,
+    DescribeShareGroupOffsetsResponseTopic,
+};
 use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::list_offsets_response::{
@@ -27,9 +31,10 @@ use kafka_protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderTopicResult,
 };
 use kafka_protocol::messages::{
-    ApiKey, ApiVersionsResponse, BrokerId, DescribeConfigsResponse, FetchRequest, FetchResponse,
-    FindCoordinatorResponse, GroupId, ListGroupsResponse, ListOffsetsRequest, ListOffsetsResponse,
-    MetadataResponse, OffsetFetchResponse, OffsetForLeaderEpochRequest,
+    ApiKey, ApiVersionsResponse, BrokerId, DescribeConfigsResponse,
+    DescribeShareGroupOffsetsResponse, FetchRequest, FetchResponse, FindCoordinatorResponse,
+    GroupId, ListGroupsResponse, ListOffsetsRequest, ListOffsetsResponse, MetadataResponse,
+    OffsetFetchRequest, OffsetFetchResponse, OffsetForLeaderEpochRequest,
     OffsetForLeaderEpochResponse, RequestHeader, ResponseHeader,
 };
 use kafka_protocol::protocol::{
@@ -39,6 +44,7 @@ use tokio::io::DuplexStream;
 use tokio::time::sleep;
 use uuid::Uuid;
 
+use super::application::{BILLING, INVOICES, ORDERS, WORKERS};
 use super::model::{GROUP, Model, Scenario, TOPICS, places};
 use super::source_log::SourceLog;
 use crate::cluster::{read_frame, write_frame};
@@ -49,7 +55,9 @@ const HOST: &str = "source.invalid";
 const PORT: i32 = 9092;
 const BROKERS: i32 = 2;
 const FETCH_POLL_MS: u64 = 50;
-const VERSIONS: [(ApiKey, i16); 9] = [
+/// The replica id for which Kafka lists the log end offset.
+const DEBUGGING_REPLICA: i32 = -2;
+const VERSIONS: [(ApiKey, i16); 10] = [
     (ApiKey::ApiVersions, 3),
     (ApiKey::Metadata, 12),
     (ApiKey::DescribeConfigs, 4),
@@ -59,6 +67,7 @@ const VERSIONS: [(ApiKey, i16); 9] = [
     (ApiKey::ListGroups, 4),
     (ApiKey::FindCoordinator, 3),
     (ApiKey::OffsetFetch, 7),
+    (ApiKey::DescribeShareGroupOffsets, 0),
 ];
 
 pub(super) fn dial(scenario: Arc<Scenario>) -> Dial {
@@ -114,7 +123,7 @@ async fn respond(scenario: &Scenario, mut body: Bytes) -> anyhow::Result<BytesMu
             )
         }
         ApiKey::Metadata => encode(header, &scenario.model().metadata()),
-        ApiKey::DescribeConfigs => encode(header, &configs()),
+        ApiKey::DescribeConfigs => encode(header, &scenario.model().configs()),
         ApiKey::Fetch => {
             let request = FetchRequest::decode(&mut body, version)?;
             encode(header, &long_poll(scenario, &request).await)
@@ -128,17 +137,39 @@ async fn respond(scenario: &Scenario, mut body: Bytes) -> anyhow::Result<BytesMu
             encode(header, &scenario.model().epoch_ends(&request))
         }
         ApiKey::ListGroups => {
-            let group = ListedGroup::default().with_group_id(GroupId(str_bytes(GROUP)));
+            let groups = [
+                (GROUP, "consumer"),
+                (BILLING, "consumer"),
+                (WORKERS, "share"),
+            ];
+            let groups = groups.map(|(group, protocol)| {
+                ListedGroup::default()
+                    .with_group_id(GroupId(str_bytes(group)))
+                    .with_protocol_type(str_bytes(protocol))
+            });
             encode(
                 header,
-                &ListGroupsResponse::default().with_groups(vec![group]),
+                &ListGroupsResponse::default().with_groups(groups.into()),
             )
         }
         ApiKey::FindCoordinator => {
             let response = FindCoordinatorResponse::default().with_host(str_bytes(HOST));
             encode(header, &response.with_port(PORT))
         }
-        ApiKey::OffsetFetch => encode(header, &scenario.model().group_offsets()),
+        ApiKey::OffsetFetch => {
+            let (request, model) = (
+                OffsetFetchRequest::decode(&mut body, version)?,
+                scenario.model(),
+            );
+            let response = match request.group_id.as_str() {
+                GROUP => model.group_offsets(),
+                BILLING => model.billing_offsets(request.require_stable),
+                _ => OffsetFetchResponse::default()
+                    .with_error_code(ResponseError::GroupIdNotFound.code()),
+            };
+            encode(header, &response)
+        }
+        ApiKey::DescribeShareGroupOffsets => encode(header, &scenario.model().share_offsets()),
         key => anyhow::bail!("the source does not support {key:?}"),
     }
 }
@@ -168,27 +199,52 @@ async fn long_poll(scenario: &Scenario, request: &FetchRequest) -> FetchResponse
     }
 }
 
-fn configs() -> DescribeConfigsResponse {
-    let results = TOPICS.map(|(topic, config)| {
-        let configs = [config, ("max.compaction.lag.ms", "1")].map(|(name, value)| {
-            DescribeConfigsResourceResult::default()
-                .with_name(str_bytes(name))
-                .with_value(Some(str_bytes(value)))
-        });
-        DescribeConfigsResult::default()
-            .with_resource_name(str_bytes(topic))
-            .with_configs(configs.into())
-    });
-    DescribeConfigsResponse::default().with_results(results.into())
-}
-
 impl Model {
-    /// Fails with an error code if the partition has a newer leader.
+    /// Each topic with one of its configs, in the order of the topic ids.
+    fn topics(&self) -> Vec<(&'static str, (&'static str, &'static str))> {
+        let bytes = if self.application.plan.has_retention {
+            "8000"
+        } else {
+            "-1"
+        };
+        let own = [
+            (ORDERS.0, ("retention.bytes", bytes)),
+            (INVOICES.0, ("retention.ms", "-1")),
+        ];
+        TOPICS.into_iter().chain(own).collect()
+    }
+
+    fn partitions(&self, topic: &str) -> Vec<&SourceLog> {
+        match (topic, 0) {
+            ORDERS => vec![&self.application.orders],
+            INVOICES => vec![&self.application.invoices],
+            _ => places(&[topic]).iter().map(|it| &self.logs[it]).collect(),
+        }
+    }
+
+    /// Fails with an error code if the partition has no leader or a newer one.
     fn led(&self, topic: &str, index: i32, epoch: i32) -> Result<&SourceLog, i16> {
-        let log = &self.logs[&places(&[topic])[index as usize]];
+        let log = self.partitions(topic)[index as usize];
+        if log.offline_until_ms.is_some() {
+            return Err(ResponseError::NotLeaderOrFollower.code());
+        }
         (log.epoch() == epoch)
             .then_some(log)
             .ok_or(ResponseError::FencedLeaderEpoch.code())
+    }
+
+    fn configs(&self) -> DescribeConfigsResponse {
+        let results = self.topics().into_iter().map(|(topic, config)| {
+            let configs = [config, ("max.compaction.lag.ms", "1")].map(|(name, value)| {
+                DescribeConfigsResourceResult::default()
+                    .with_name(str_bytes(name))
+                    .with_value(Some(str_bytes(value)))
+            });
+            DescribeConfigsResult::default()
+                .with_resource_name(str_bytes(topic))
+                .with_configs(configs.into())
+        });
+        DescribeConfigsResponse::default().with_results(results.collect())
     }
 
     fn metadata(&self) -> MetadataResponse {
@@ -198,12 +254,14 @@ impl Model {
                 .with_host(str_bytes(HOST))
                 .with_port(PORT + id)
         });
-        let topics = (1..).zip(TOPICS).map(|(id, (topic, _))| {
-            let partitions = places(&[topic]).into_iter().map(|place| {
-                let epoch = self.logs[&place].epoch();
+        let topics = (1..).zip(self.topics()).map(|(id, (topic, _))| {
+            let partitions = (0..).zip(self.partitions(topic)).map(|(index, log)| {
+                let epoch = log.epoch();
                 MetadataResponsePartition::default()
-                    .with_partition_index(place.1)
-                    .with_leader_id(BrokerId(epoch % BROKERS))
+                    .with_partition_index(index)
+                    .with_leader_id(BrokerId(
+                        log.offline_until_ms.map_or(epoch % BROKERS, |_| -1),
+                    ))
                     .with_leader_epoch(epoch)
             });
             MetadataResponseTopic::default()
@@ -219,14 +277,14 @@ impl Model {
 
     fn fetch(&self, request: &FetchRequest, bytes_max: usize) -> FetchResponse {
         let topics = request.topics.iter().map(|topic| {
-            let name = TOPICS[topic.topic_id.as_u128() as usize - 1].0;
+            let name = self.topics()[topic.topic_id.as_u128() as usize - 1].0;
             let partitions = topic.partitions.iter().map(|it| {
                 let data = PartitionData::default().with_partition_index(it.partition);
                 match self.led(name, it.partition, it.current_leader_epoch) {
                     Ok(log) if (log.start..=log.end).contains(&it.fetch_offset) => data
                         .with_log_start_offset(log.start)
                         .with_last_stable_offset(log.stable())
-                        .with_high_watermark(log.end)
+                        .with_high_watermark(log.high_watermark())
                         .with_records(Some(log.read(it.fetch_offset, bytes_max))),
                     Ok(_) => data.with_error_code(ResponseError::OffsetOutOfRange.code()),
                     Err(code) => data.with_error_code(code),
@@ -246,8 +304,11 @@ impl Model {
                     .with_partition_index(it.partition_index);
                 match self.led(&topic.name, it.partition_index, it.current_leader_epoch) {
                     Ok(log) if it.timestamp == EARLIEST => listed.with_offset(log.start),
+                    Ok(log) if *request.replica_id == DEBUGGING_REPLICA => {
+                        listed.with_offset(log.end)
+                    }
                     Ok(log) if request.isolation_level == 1 => listed.with_offset(log.stable()),
-                    Ok(log) => listed.with_offset(log.end),
+                    Ok(log) => listed.with_offset(log.high_watermark()),
                     Err(code) => listed.with_error_code(code),
                 }
             });
@@ -274,6 +335,31 @@ impl Model {
                 .with_partitions(partitions.collect())
         });
         OffsetForLeaderEpochResponse::default().with_topics(topics.collect())
+    }
+
+    fn billing_offsets(&self, require_stable: bool) -> OffsetFetchResponse {
+        let (application, partition) = (&self.application, OffsetFetchResponsePartition::default());
+        let partition = if require_stable && application.pending.is_some() {
+            partition.with_error_code(ResponseError::UnstableOffsetCommit.code())
+        } else {
+            partition
+                .with_committed_offset(application.orders.group_offset)
+                .with_committed_leader_epoch(application.orders.epoch())
+        };
+        let topic = OffsetFetchResponseTopic::default()
+            .with_name(topic_name(ORDERS.0))
+            .with_partitions(vec![partition]);
+        OffsetFetchResponse::default().with_topics(vec![topic])
+    }
+
+    fn share_offsets(&self) -> DescribeShareGroupOffsetsResponse {
+        let partition = DescribeShareGroupOffsetsResponsePartition::default()
+            .with_start_offset(self.application.share_start);
+        let topic = DescribeShareGroupOffsetsResponseTopic::default()
+            .with_topic_name(topic_name(ORDERS.0))
+            .with_partitions(vec![partition]);
+        let group = DescribeShareGroupOffsetsResponseGroup::default().with_topics(vec![topic]);
+        DescribeShareGroupOffsetsResponse::default().with_groups(vec![group])
     }
 
     fn group_offsets(&self) -> OffsetFetchResponse {

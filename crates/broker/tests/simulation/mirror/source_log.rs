@@ -1,6 +1,7 @@
 //! A model of one Kafka partition, with a history of all batches that it has served.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use bytes::Bytes;
 use drave_client::{BatchBuilder, Compression, Record};
@@ -48,6 +49,10 @@ pub(super) struct SourceLog {
     pub group_offset: i64,
     /// Responses omit the batches from this offset on, so that the mirror falls behind.
     pub withheld_from: Option<i64>,
+    /// The high watermark, while the partition is below `min.insync.replicas`.
+    pub held_at: Option<i64>,
+    /// The partition has no leader until this time.
+    pub offline_until_ms: Option<u64>,
     /// The accepted records by offset.
     pub written: BTreeMap<i64, Written>,
     /// Every version of every batch served: its base offset, and its bytes after the leader epoch.
@@ -85,13 +90,17 @@ impl SourceLog {
         self.epoch_ends.get(past).copied().unwrap_or(self.end)
     }
 
+    pub(super) fn high_watermark(&self) -> i64 {
+        self.held_at.unwrap_or(self.end)
+    }
+
     pub(super) fn stable(&self) -> i64 {
-        self.open.values().map(|it| it[0]).min().unwrap_or(self.end)
+        (self.open.values().map(|it| it[0])).fold(self.high_watermark(), i64::min)
     }
 
     /// Reads batches. As in Kafka, the first batch is whole, and the last one may be truncated.
     pub(super) fn read(&self, offset: i64, bytes_max: usize) -> Bytes {
-        let end = self.withheld_from.unwrap_or(i64::MAX);
+        let end = self.withheld_from.or(self.held_at).unwrap_or(i64::MAX);
         let mut batches = self
             .batches
             .range(offset.min(end)..end)
@@ -112,8 +121,20 @@ impl SourceLog {
         is_transactional: bool,
         is_compactable: bool,
     ) {
-        let (mut builder, mut ranges) = (BatchBuilder::with_capacity(0), Vec::new());
         let offsets = self.end..self.end + nodes.random(1..5) as i64;
+        self.produce_ids(nodes, producer, offsets, (is_transactional, is_compactable));
+    }
+
+    /// Like [`SourceLog::produce`], but the records have these ids instead of their offsets.
+    pub(super) fn produce_ids(
+        &mut self,
+        nodes: &Nodes,
+        producer: i64,
+        ids: Range<i64>,
+        (is_transactional, is_compactable): (bool, bool),
+    ) {
+        let (mut builder, mut ranges) = (BatchBuilder::with_capacity(0), Vec::new());
+        let offsets = self.end..self.end + (ids.end - ids.start);
         if is_transactional {
             builder.set_transactional();
             self.open
@@ -121,9 +142,9 @@ impl SourceLog {
                 .or_default()
                 .extend(offsets.clone());
         }
-        for offset in offsets {
+        for (offset, id) in offsets.zip(ids) {
             let value = vec![offset as u8; nodes.random(0..300) as usize];
-            let id = Bytes::copy_from_slice(&offset.to_be_bytes());
+            let id = Bytes::copy_from_slice(&id.to_be_bytes());
             // Some keys are never written again, so that old batches keep a part of their records.
             let key = match nodes.random(0..KEYS) {
                 0 => format!("unique{offset}"),

@@ -19,12 +19,15 @@ fn a_migration_is_deterministic() {
 #[cfg(feature = "planted-bugs")]
 fn the_checker_finds_each_planted_bug() {
     /// Each planted bug, with a substring of the expected violation message.
-    const PLANTED_BUGS: [(&str, &str); 5] = [
+    const PLANTED_BUGS: [(&str, &str); 8] = [
         ("reset-epoch-at-resync", "reuses leader epoch"),
         ("restart-complete-copy", "was discarded"),
         ("check-imported-sequences", "the catch-up does not finish"),
         ("copy-source-epochs", "the committed leader epoch"),
         ("keep-imported-producers", "a new producer"),
+        ("ignore-source-log-end", "has no invoice"),
+        ("ignore-late-commits", "has several invoices"),
+        ("ignore-share-groups", "the share group skips"),
     ];
 
     for (bug, violation) in PLANTED_BUGS {
