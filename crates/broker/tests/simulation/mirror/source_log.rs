@@ -15,8 +15,8 @@ use crate::history::ID_HEADER;
 use crate::nodes::Nodes;
 use crate::trace::now_ms;
 
-/// The first leader epoch, which is higher than any Raft term in a run.
-const FIRST_EPOCH: i32 = 570;
+/// The first leader epoch, which is higher than any Raft term in a run, even after resyncs.
+const FIRST_EPOCH: i32 = 570_000;
 const KEYS: u64 = 12;
 const CODECS: [Compression; 5] = [
     Compression::None,
