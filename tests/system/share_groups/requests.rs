@@ -92,7 +92,7 @@ impl Caller {
     }
 
     /// Offsets and delivery counts of the records that a fetch gets.
-    pub(super) fn acquire(&mut self, wait_ms: i32) -> Vec<(i64, i64, i16)> {
+    pub(crate) fn acquire(&mut self, wait_ms: i32) -> Vec<(i64, i64, i16)> {
         // The first fetch gets a retriable error if the leader does not serve yet, or if a broker
         // config changes while the leader chooses the group's start offset.
         let is_first = self.epoch == 0;
@@ -209,7 +209,7 @@ pub(crate) fn start_offset(kafka: &Kafka, group: &str, topic: &str) -> i64 {
 }
 
 /// Sets the start offset of partition 0. Returns the request's error, or else the partition's.
-pub(super) fn alter(kafka: &Kafka, group: &str, topic: &str, offset: i64) -> i16 {
+pub(crate) fn alter(kafka: &Kafka, group: &str, topic: &str, offset: i64) -> i16 {
     use kafka_protocol::messages::alter_share_group_offsets_request::{
         AlterShareGroupOffsetsRequestPartition as Partition,
         AlterShareGroupOffsetsRequestTopic as Topic,

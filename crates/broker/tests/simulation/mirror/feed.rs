@@ -17,7 +17,7 @@ pub(crate) struct Feed(Arc<Scenario>);
 impl Feed {
     /// Makes the source reachable for the brokers' mirrors.
     pub(crate) fn start(cluster: Arc<Cluster>) -> Feed {
-        let scenario = Scenario::new(cluster);
+        let scenario = Scenario::new(cluster, 0);
         for log in scenario.model().logs.values_mut() {
             *log = SourceLog::starting_at(0);
         }
