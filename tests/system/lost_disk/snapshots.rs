@@ -152,6 +152,7 @@ fn diverged_cluster() -> (Cluster, Kafka, Records) {
     for id in 1..=3 {
         records.write(&kafka);
         wait_fully_replicated(&cluster, id);
+        records.wait_replicated(&cluster, id);
         std::thread::sleep(COMMIT_INDEX_PERSISTED);
         snapshots.push(snapshot(&cluster, id));
     }
