@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::mirror_api::OpenTransaction;
-pub use crate::state::remote::{Request, Step};
+pub use crate::state::remote::{CatalogId, Request, Step};
 pub use crate::state::restore_gaps::{Cause, Gap, Options};
 
 /// The operator's choices that only the plan of a restore needs.
@@ -13,6 +13,8 @@ pub struct Choice {
     pub consistent: bool,
     /// Whether to read the last catalog of the bucket's previous owner.
     pub before_adoption: bool,
+    /// The catalog of the preview, which is restored even if there is a newer one.
+    pub catalog: Option<CatalogId>,
 }
 
 /// The state of a broker's count of what a restore of the whole cluster would discard.
@@ -30,6 +32,8 @@ pub enum Preview {
 /// What each choice of point discards.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Discarded {
+    /// The catalog that was counted.
+    pub catalog: Option<CatalogId>,
     /// The time of the newest catalog, in ms since 1970.
     pub backup_at_ms: i64,
     /// The time of its consistent point, if it has one.

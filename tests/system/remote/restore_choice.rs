@@ -44,6 +44,9 @@ fn lose_with_old_point() -> Site {
         orders.write_batches(1, 15_000);
         assert_eq!(producer.produce("invoices", 0, "invoice"), code::NONE);
         assert_eq!(producer.commit_offset("billing", "orders", end), code::NONE);
+        if end > 1 {
+            assert_eq!(producer.commit_offset("late", "orders", end), code::NONE);
+        }
         assert_eq!(producer.end(true), code::NONE);
         if end == 1 {
             source.wait_backup();
@@ -78,6 +81,7 @@ fn an_old_point_needs_a_choice_and_keeps_its_input_and_the_alternative() {
         &[
             &format!("this restore {discarded}"),
             "orders (retention.bytes=20000)",
+            "deleted before that offset: late",
             "--before-adoption",
         ],
     );
@@ -86,6 +90,8 @@ fn an_old_point_needs_a_choice_and_keeps_its_input_and_the_alternative() {
     site.bucket.wait_collection();
     assert_eq!(read_committed(&site.kafka, "invoices").len(), 1);
     assert_eq!(committed(&site.kafka, "orders", "billing").0, 1);
+    let start = site.topic("orders").offset(EARLIEST);
+    assert_eq!(committed(&site.kafka, "orders", "late").0, start);
     let log = site.topic("orders").log();
     let offsets = log.iter().map(|it| it.0.clone()).filter(|it| it.start > 0);
     assert_eq!(Vec::from_iter(offsets), [1..2, 2..3, 3..4]);
@@ -178,4 +184,34 @@ fn a_consistent_restore_is_refused_without_a_consistent_point() {
     let refusal = site.fails(&format!("{restore} --consistent"));
     assert_contains(&refusal, &["has no consistent point"]);
     assert_contains(&site.run(&restore), &["not a consistent point"]);
+}
+
+#[test]
+fn a_later_adoption_cannot_change_the_point_of_the_restore() {
+    for (used, other) in [("--consistent", "--latest"), ("--latest", "--consistent")] {
+        let mut source = Site::start(&[]);
+        source.create("orders", &[]).write(1);
+        let (restore, site) = (lose(&mut source), Site::start_on(&source.bucket));
+        assert_contains(
+            &site.run(&format!("{restore} {used}")),
+            &["ABORTED TRANSACTIONS"],
+        );
+        let refusal = site.fails(&format!("{restore} --adopt {other}"));
+        assert_contains(&refusal, &["is already restored with"]);
+        site.run(&format!("{restore} --adopt {used}"));
+    }
+}
+
+#[test]
+fn an_ordinary_restore_does_not_raise_retention() {
+    let mut source = Site::start(&[]);
+    let orders = source.create("orders", &[("retention.ms", "1800000")]);
+    orders.write(3);
+    let mut producer = Producer::start(&source.kafka, Protocol::Two, "id", TRANSACTION_TIMEOUT_MS);
+    assert_eq!(producer.commit_offset("billing", "orders", 1), code::NONE);
+    assert_eq!(producer.end(true), code::NONE);
+    let (restore, site) = (lose(&mut source), Site::start(&[]));
+    let report = site.run(&format!("{restore} --consistent"));
+    assert_eq!(committed(&site.kafka, "orders", "billing").0, 1);
+    assert!(!report.contains("retention is raised"), "{report}");
 }

@@ -165,6 +165,7 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<()> {
         latest: args.latest,
     };
     let choice = Choice {
+        catalog: discarded.and_then(|it| it.catalog),
         consistent: args.consistent,
         before_adoption: args.before_adoption,
     };
@@ -331,7 +332,7 @@ fn print_report(session: &Session, progress: &Progress) -> anyhow::Result<()> {
         "START",
         "END",
         "ATTACHED",
-        "OPEN TRANSACTIONS",
+        "ABORTED TRANSACTIONS",
         "COMPLETE UP TO",
     ];
     print_line(&table(&header, rows).trim_fmt())?;

@@ -42,6 +42,30 @@ pub(super) fn keep_predecessors(catalog: &mut Catalog, previous: &Catalog) {
     }
 }
 
+/// Keeps the `expired` entries that are within the history of a topic with their name. That topic
+/// exists, or is a deleted topic in the catalog.
+pub(super) fn keep_replaced(
+    catalog: &mut Catalog,
+    image: &Image,
+    mut expired: Vec<(Uuid, TopicBackup)>,
+    history_ms: i64,
+) {
+    let now_ms = catalog.taken_at_ms;
+    let names = BTreeSet::from_iter(catalog.topics.values().map(|it| &it.name));
+    expired.retain(|(_, it)| {
+        (image.topics.contains_key(&it.name) || names.contains(&it.name))
+            && it
+                .deleted_at_ms
+                .is_some_and(|ms| now_ms < ms.saturating_add(history_ms))
+    });
+    for (id, mut entry) in expired {
+        for it in &mut entry.partitions {
+            it.history.expire(now_ms, history_ms);
+        }
+        catalog.topics.insert(id, entry);
+    }
+}
+
 /// Whether a log begins or ends before its backup, as it can after `drave recover`.
 fn is_rolled_back(known: &PartitionBackup, report: &Report) -> bool {
     let end = known.manifest.end(ChainKind::Unstable);
@@ -289,6 +313,32 @@ mod tests {
             assert_eq!(
                 (is_kept, it.replaced_at_ms, it.compacted_at_ms),
                 (false, 0, compacted_at_ms)
+            );
+        }
+    }
+
+    #[test]
+    fn a_replaced_log_stays_in_the_history_of_a_deleted_topic() {
+        for (name, age_ms, is_kept) in [
+            ("topic", 799, true),
+            ("topic", 800, false),
+            ("other", 799, false),
+        ] {
+            let mut catalog = catalog(1, 0..20);
+            let deleted = catalog.topics.get_mut(&Uuid::nil()).unwrap();
+            deleted.deleted_at_ms = Some(NOW_MS);
+            let mut replaced = deleted.deleted_at(NOW_MS - age_ms);
+            replaced.name = name.to_owned();
+            keep_replaced(
+                &mut catalog,
+                &Image::default(),
+                vec![(Uuid::max(), replaced)],
+                800,
+            );
+            assert_eq!(
+                catalog.topics.contains_key(&Uuid::max()),
+                is_kept,
+                "{name} {age_ms}"
             );
         }
     }

@@ -40,7 +40,7 @@ use tracing::{debug, warn};
 use uuid::Uuid;
 
 use self::cut::{Cut, Round};
-use self::entries::{Entries, Times, has_replaced_log, keep_predecessors};
+use self::entries::{Entries, Times, has_replaced_log, keep_predecessors, keep_replaced};
 use self::leaders::Report;
 use self::obstacle::{Delay, Obstacle};
 use self::offsets::Offsets;
@@ -422,8 +422,8 @@ impl Publisher {
     }
 
     /// Adds the deleted topics that have not expired. Restoring a topic restarts its retention
-    /// period, and an adoption restarts the period of all deleted topics. An entry whose name is in
-    /// use is also kept for as long as it is part of that topic's history.
+    /// period, and an adoption restarts the period of all deleted topics. A replaced log is also
+    /// kept for as long as it is part of a topic's history.
     fn keep_deleted(&self, catalog: &mut Catalog, image: &Image, previous: &Catalog) {
         let (now_ms, settings) = (catalog.taken_at_ms, self.remote.bucket.settings());
         let state = self.remote.metadata.image().remote.clone();
@@ -433,7 +433,7 @@ impl Publisher {
             .flat_map(|it| it.topics.values());
         let restored: BTreeSet<Uuid> = restored.map(|it| it.source_id).collect();
         let is_adopted = previous.cluster_id != catalog.cluster_id;
-        let history_ms = self.remote.history_ms();
+        let mut expired = Vec::new();
         for (id, topic) in &previous.topics {
             let is_in_use = restored.contains(id);
             let at_ms = topic
@@ -444,17 +444,11 @@ impl Publisher {
                 at_ms.saturating_add_unsigned(settings.remote_deleted_topic_retention_ms);
             if !image.topic_names.contains_key(id) && (is_in_use || now_ms < expires_at_ms) {
                 catalog.topics.insert(*id, topic.deleted_at(at_ms));
-            } else if !image.topic_names.contains_key(id)
-                && image.topics.contains_key(&topic.name)
-                && now_ms < at_ms.saturating_add(history_ms)
-            {
-                let mut entry = topic.deleted_at(at_ms);
-                for it in &mut entry.partitions {
-                    it.history.expire(now_ms, history_ms);
-                }
-                catalog.topics.insert(*id, entry);
+            } else if !image.topic_names.contains_key(id) {
+                expired.push((*id, topic.deleted_at(at_ms)));
             }
         }
+        keep_replaced(catalog, image, expired, self.remote.history_ms());
         if catalog.cluster.is_some() {
             keep_predecessors(catalog, previous);
         }

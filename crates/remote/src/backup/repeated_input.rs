@@ -15,8 +15,17 @@ use crate::catalog::{Catalog, GroupOffset, PartitionBackup, Transactions, round_
 pub(crate) struct Position {
     /// The next offset to read; 0 for a group that had no offset at the consistent point.
     pub offset: i64,
-    /// Whether the group had read further in the original cluster.
-    pub is_rewound: bool,
+    /// Whether the group has read further since the consistent point.
+    pub has_moved: bool,
+    /// Whether the group has no offset to restore, and resumes at the log start offset.
+    pub is_new: bool,
+}
+
+impl Position {
+    /// Whether the group is before the log `start` offset, and has stopped reading.
+    pub(crate) fn is_abandoned(&self, start: i64) -> bool {
+        self.offset < start && !self.has_moved
+    }
 }
 
 fn by_group<'a>(
@@ -31,18 +40,51 @@ fn by_group<'a>(
 /// The positions of a partition's groups. The catalog must not be rewound yet.
 pub(crate) fn positions(backup: &PartitionBackup, to_point: bool) -> Vec<Position> {
     let newest = by_group(&backup.offsets, &backup.share_offsets);
-    let mut restored = match backup.point.as_ref().filter(|_| to_point) {
+    let at_point = match &backup.point {
         Some(point) => by_group(&point.offsets, &point.share_offsets),
         None => newest.clone(),
     };
-    for group in newest.keys() {
-        restored.entry(group).or_insert(0);
-    }
-    let position = |(group, offset)| Position {
-        offset,
-        is_rewound: newest.get(group).is_some_and(|it| *it > offset),
+    let restored = if to_point { &at_point } else { &newest };
+    let new = newest.keys().filter(|it| !restored.contains_key(*it));
+    let position = |group: &&String| Position {
+        offset: restored.get(group).copied().unwrap_or(0),
+        has_moved: newest.get(group) > Some(at_point.get(group).unwrap_or(&0)),
+        is_new: !restored.contains_key(group),
     };
-    restored.into_iter().map(position).collect()
+    restored.keys().chain(new).map(position).collect()
+}
+
+/// Gives the groups without an offset at the consistent point the log start offset. With their
+/// reset policy, they could skip the input of aborted transactions. Returns these groups.
+pub(crate) fn add_new_groups(backup: &mut PartitionBackup) -> Vec<String> {
+    let (start, mut added) = (manifests(backup, true)[0].start_offset, Vec::new());
+    let Some(point) = &mut backup.point else {
+        return added;
+    };
+    let known = by_group(&point.offsets, &point.share_offsets);
+    let is_new = |group: &String, offset: i64| offset >= 0 && !known.contains_key(group);
+    let consumers = Vec::from_iter(
+        backup
+            .offsets
+            .iter()
+            .filter(|it| is_new(&it.group, it.offset)),
+    );
+    let shares = Vec::from_iter(backup.share_offsets.iter().filter(|it| is_new(&it.0, it.1)));
+    for GroupOffset { group, .. } in consumers {
+        point.offsets.retain(|it| it.group != *group);
+        point.offsets.push(GroupOffset {
+            group: group.clone(),
+            offset: start,
+            metadata: String::new(),
+        });
+        added.push(group.clone());
+    }
+    for (group, _) in shares {
+        point.share_offsets.retain(|it| it.0 != *group);
+        point.share_offsets.push((group.clone(), start));
+        added.push(group.clone());
+    }
+    added
 }
 
 /// The manifests that a restore reads, oldest first.
@@ -140,5 +182,28 @@ mod tests {
             restored(&[11..40, 40..60, 60..80]),
             [0..20, 11..40, 40..60, 60..80]
         );
+    }
+
+    #[test]
+    fn groups_without_an_offset_at_the_point_resume_at_the_log_start() {
+        let offset = |(group, offset): (&str, i64)| GroupOffset {
+            group: group.to_owned(),
+            offset,
+            metadata: String::new(),
+        };
+        let mut catalog = catalog(1, 10..50);
+        let backup = &mut catalog.topics.get_mut(&Uuid::nil()).unwrap().partitions[0];
+        backup.offsets = [("old", 40), ("new", 40), ("unset", -1)].map(offset).into();
+        backup.share_offsets = vec![("workers".to_owned(), 40)];
+        backup.point = Some(Point {
+            offsets: vec![offset(("old", 20))],
+            ..Point::default()
+        });
+        assert_eq!(add_new_groups(backup), ["new", "workers"]);
+        catalog.rewind(true);
+        let backup = &catalog.topics[&Uuid::nil()].partitions[0];
+        let offsets = Vec::from_iter(backup.offsets.iter().map(|it| (&*it.group, it.offset)));
+        assert_eq!(offsets, [("old", 20), ("new", 10)]);
+        assert_eq!(backup.share_offsets, [("workers".to_owned(), 10)]);
     }
 }

@@ -28,7 +28,7 @@ mod until;
 mod walk;
 mod warnings;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -39,6 +39,7 @@ use drave_metadata::state::feature_level::REMOTE_STORAGE;
 use drave_metadata::state::image::Image;
 use drave_metadata::state::remote::{RemoteChange, Request, Restore, Step};
 use drave_object_store::StoreError;
+use drave_partition::tiers::manifest::ChainKind;
 use drave_raft::GroupId;
 use drave_storage::Unpoisoned;
 use futures_util::future::BoxFuture;
@@ -48,6 +49,7 @@ use tracing::warn;
 use uuid::Uuid;
 
 use crate::Remote;
+use crate::backup::repeated_input::{add_new_groups, positions};
 use crate::bucket::read_catalog;
 use crate::catalog::Catalog;
 use crate::error::RemoteError;
@@ -56,6 +58,8 @@ use crate::error::RemoteError;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Maximum tolerated clock skew of the original cluster or of a producer.
 const CLOCK_SKEW_MS_MAX: i64 = 300_000;
+/// A consistent point is old if it is more backup intervals older than the backup.
+const POINT_AGE_INTERVALS_MAX: u64 = 3;
 
 /// A broker's own state of the current step.
 #[derive(Default)]
@@ -147,7 +151,7 @@ pub(crate) async fn run(remote: Arc<Remote>) {
     }
 }
 
-/// Sets the catalog to the state that is restored. Returns the topics whose retention is raised.
+/// Sets the catalog to the state that is restored. Returns the warnings about its changes.
 ///
 /// A single-topic restore does not use the consistent point, because the topic must match the live
 /// topics.
@@ -157,12 +161,42 @@ fn select_state(
     request: &Request,
     options: Options,
 ) -> Vec<String> {
-    let raised = match request.topic {
-        Some(_) => Vec::new(),
-        None => retention::protect_input(catalog, !options.latest, remote.partitions.now_ms()),
-    };
-    catalog.rewind(request.topic.is_none() && !options.latest);
-    raised
+    let (to_point, mut warnings) = (request.topic.is_none() && !options.latest, Vec::new());
+    if request.topic.is_none() {
+        let raised = retention::protect_input(catalog, to_point, remote.partitions.now_ms());
+        warnings.extend(warnings::raised_retention(raised));
+    }
+    if to_point {
+        let ids = BTreeSet::from_iter(restored_ids(catalog));
+        let topics = catalog.topics.iter_mut().filter(|it| ids.contains(it.0));
+        let partitions = topics.flat_map(|it| &mut it.1.partitions);
+        let groups = partitions.flat_map(add_new_groups).collect();
+        warnings.extend(warnings::new_groups(groups));
+    }
+    catalog.rewind(to_point);
+    warnings
+}
+
+/// Whether the consistent point lags further behind the backup than it does in normal operation.
+fn has_old_point(catalog: &Catalog) -> bool {
+    let age_ms = catalog.taken_at_ms.abs_diff(catalog.point_at_ms());
+    age_ms > catalog.interval_ms.saturating_mul(POINT_AGE_INTERVALS_MAX)
+}
+
+/// Whether a topic is restored from its entry from before an adoption, and that entry has records
+/// or offsets from after its own consistent point. The age of that point is unknown.
+fn rewinds_predecessor(catalog: &Catalog) -> bool {
+    let topics = restored_ids(catalog)
+        .into_iter()
+        .map(|id| &catalog.topics[&id]);
+    let predecessors = topics.filter(|it| it.deleted_at_ms.is_some());
+    predecessors.flat_map(|it| &it.partitions).any(|it| {
+        let end = it.manifest.end(ChainKind::Unstable);
+        it.point
+            .as_ref()
+            .is_some_and(|point| point.end_offset < end)
+            || positions(it, true).iter().any(|it| it.has_moved)
+    })
 }
 
 /// The entries that a restore of the whole cluster reads.

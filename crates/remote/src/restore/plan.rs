@@ -22,8 +22,8 @@ use tokio::time::sleep;
 use uuid::Uuid;
 
 use super::{
-    CLOCK_SKEW_MS_MAX, adoption, current_image, history, refused, schemas, select_state,
-    unavailable, warnings,
+    CLOCK_SKEW_MS_MAX, adoption, current_image, has_old_point, history, refused,
+    rewinds_predecessor, schemas, select_state, unavailable, warnings,
 };
 use crate::Remote;
 use crate::bucket::{confirm_owner, newest_catalog, read_catalog};
@@ -35,8 +35,6 @@ use crate::format::{origin_of, split_region};
 const ATTEMPTS_MAX: usize = 16;
 /// Lower bound on the time without a new catalog before the original cluster counts as stopped.
 const SILENCE_MS_MIN: u64 = 3_000;
-/// The operator must choose if the consistent point is more backup intervals older than the backup.
-const POINT_AGE_INTERVALS_MAX: u64 = 3;
 
 pub(super) async fn begin(
     remote: &Remote,
@@ -111,6 +109,14 @@ async fn attempt(
         && let Some(source) = &state.restored_from
         && image.topics.keys().any(|it| it != AUDIT_TOPIC)
     {
+        let last = state
+            .restore
+            .as_ref()
+            .filter(|it| it.request.topic.is_none());
+        // A later restore of a topic replaces the recorded options.
+        if last.is_some() || !state.owns(source) {
+            check_same_choice(last.map(|_| state.losses.options), options, choice)?;
+        }
         return adopt_later(remote, image, source).await;
     }
     if let Some(last) = &state.restore
@@ -119,7 +125,7 @@ async fn attempt(
     {
         return Ok(());
     }
-    let (source, mut catalog) = locate(remote, image, url, choice.before_adoption).await?;
+    let (source, mut catalog) = locate(remote, image, url, choice).await?;
     if request.adopt && state.is_claimed && !source.is_own {
         return Err(refused(format!(
             "cannot adopt {url}: this cluster has already claimed a bucket"
@@ -168,8 +174,8 @@ async fn attempt(
             .warnings
             .extend(history::warning(remote, image, &catalog));
     }
-    let raised = select_state(remote, &mut catalog, request, options);
-    restore.warnings.extend(warnings::raised_retention(raised));
+    let changes = select_state(remote, &mut catalog, request, options);
+    restore.warnings.extend(changes);
     add_sources(&mut restore, image, &catalog)?;
     let selected = match &request.topic {
         Some(name) => vec![select_topic(remote, &mut restore, &catalog, name)?],
@@ -187,20 +193,51 @@ async fn attempt(
 }
 
 fn check_point(catalog: &Catalog, choice: Choice) -> Result<(), RemoteError> {
-    if choice.consistent && catalog.transactions == Transactions::Unknown {
+    let has_earlier_point = rewinds_predecessor(catalog);
+    if choice.consistent && catalog.transactions == Transactions::Unknown && !has_earlier_point {
         return Err(refused(
             "the backup has no consistent point: restore its newest transactions with --latest",
         ));
     }
     let age_ms = catalog.taken_at_ms.abs_diff(catalog.point_at_ms());
-    if !choice.consistent && age_ms > catalog.interval_ms.saturating_mul(POINT_AGE_INTERVALS_MAX) {
+    if !choice.consistent && has_old_point(catalog) {
         return Err(refused(format!(
             "the consistent point is {} s older than the backup: choose --consistent to abort all \
              later transactions and rewind the groups, or --latest to restore them, possibly in part",
             age_ms.div_ceil(1_000)
         )));
     }
+    if !choice.consistent && has_earlier_point {
+        return Err(refused(
+            "some topics have only their backup from before an adoption, with an earlier consistent \
+             point: choose --consistent to abort their later transactions, whose input groups may \
+             not read again, or --latest to restore those transactions, possibly in part",
+        ));
+    }
     Ok(())
+}
+
+/// An adoption cannot change the point of a completed restore, whose options are `used`.
+fn check_same_choice(
+    used: Option<Options>,
+    options: Options,
+    choice: Choice,
+) -> Result<(), RemoteError> {
+    let is_explicit = options.latest || choice.consistent;
+    if !is_explicit || used.is_some_and(|it| it.latest == options.latest) {
+        return Ok(());
+    }
+    let point = used.map_or("", |it| {
+        if it.latest {
+            " with --latest"
+        } else {
+            " without --latest"
+        }
+    });
+    Err(refused(format!(
+        "the cluster is already restored{point}: omit --consistent and --latest to adopt the bucket \
+         with this data, or restore into an empty cluster"
+    )))
 }
 
 /// Without authentication, restored ACLs would lock out every client, including the operator.
@@ -268,22 +305,24 @@ pub(super) fn source_url(remote: &Remote, from: Option<&str>) -> Result<String, 
     Ok(region.map_or_else(|| url.to_owned(), |it| format!("{url}?region={it}")))
 }
 
-/// Reads a bucket's newest catalog, or that of its previous owner. The marker identifies the
+/// Reads the chosen catalog, by default the bucket's newest one. The marker identifies the
 /// cluster's own bucket under any URL.
 pub(super) async fn locate(
     remote: &Remote,
     image: &Image,
     url: &str,
-    before_adoption: bool,
+    choice: Choice,
 ) -> Result<(Source, Catalog), RemoteError> {
     let store = remote.bucket.open(url).await?;
     let owner = confirm_owner(&store).await?;
     let is_own = owner == Some(kafka_uuid(image.cluster_id));
-    let id = if before_adoption && is_own {
+    let id = if choice.before_adoption && is_own {
         return Err(refused(
             "--before-adoption needs a new cluster with another remote.log.storage.url",
         ));
-    } else if before_adoption {
+    } else if choice.catalog.is_some() && !is_own {
+        choice.catalog
+    } else if choice.before_adoption {
         Some(adoption::last_catalog_before(&store, owner.as_deref()).await?)
     } else if is_own {
         image.remote.catalog_id()
@@ -291,7 +330,15 @@ pub(super) async fn locate(
         newest_catalog(&store).await?
     };
     let id = id.ok_or_else(|| refused(format!("{url} has no backup: no catalog was found")))?;
-    let catalog = read_catalog(&store, id).await?;
+    let catalog = read_catalog(&store, id).await.map_err(|error| {
+        if choice.catalog == Some(id) && error.is_corruption() {
+            refused(format!(
+                "cannot read the catalog of the preview: {error}; repeat the command"
+            ))
+        } else {
+            error
+        }
+    })?;
     let silence_ms = catalog.interval_ms.max(SILENCE_MS_MIN);
     let written_by_ms = catalog
         .taken_at_ms
@@ -459,7 +506,13 @@ fn add_topics(
 
 pub(super) async fn list(remote: &Remote, from: Option<String>) -> Result<Backup, RemoteError> {
     let url = source_url(remote, from.as_deref())?;
-    let (source, catalog) = locate(remote, &*current_image(remote).await?, &url, false).await?;
+    let (source, catalog) = locate(
+        remote,
+        &*current_image(remote).await?,
+        &url,
+        Choice::default(),
+    )
+    .await?;
     let bytes = |PartitionBackup { manifest, .. }: &PartitionBackup| {
         let of = |kind| manifest.chain(kind).bytes_from(manifest.start(kind));
         of(ChainKind::Stable) + of(ChainKind::Unstable)
@@ -480,4 +533,40 @@ pub(super) async fn list(remote: &Remote, from: Option<String>) -> Result<Backup
         complete_at_ms: source.catalog.complete_at_ms,
         topics,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::Point;
+    use crate::catalog::samples::{NOW_MS, catalog};
+
+    #[test]
+    fn a_predecessor_with_records_after_its_point_needs_a_choice() {
+        let consistent = Choice {
+            consistent: true,
+            ..Choice::default()
+        };
+        for (transactions, end_offset, needs_choice) in [
+            (Transactions::ConsistentAt(NOW_MS), 20, false),
+            (Transactions::ConsistentAt(NOW_MS), 19, true),
+            (Transactions::Unknown, 19, true),
+        ] {
+            let (mut catalog, id) = (catalog(1, 0..20), Uuid::max());
+            let topic = catalog.topics.get_mut(&Uuid::nil()).unwrap();
+            let mut predecessor = topic.deleted_at(NOW_MS);
+            topic.predecessor = Some((id, NOW_MS));
+            predecessor.partitions[0].point = Some(Point {
+                end_offset,
+                ..Point::default()
+            });
+            catalog.topics.insert(id, predecessor);
+            catalog.transactions = transactions;
+            assert_eq!(
+                check_point(&catalog, Choice::default()).is_err(),
+                needs_choice
+            );
+            assert!(check_point(&catalog, consistent).is_ok());
+        }
+    }
 }

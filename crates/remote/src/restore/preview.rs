@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drave_metadata::audit_topic::AUDIT_TOPIC;
-use drave_metadata::restore_api::{Cause, Discarded, Gap, Preview};
+use drave_metadata::restore_api::{Cause, Choice, Discarded, Gap, Preview};
 use drave_partition::tiers::manifest::{ChainKind, Manifest};
 use drave_protocol::batches::Batches;
 use futures_util::future::join_all;
@@ -71,7 +71,11 @@ pub(super) async fn describe(
     let scan = match &mut *slot {
         Some(scan) => scan,
         empty => {
-            let (_, catalog) = plan::locate(remote, &image, &source.0, before_adoption).await?;
+            let choice = Choice {
+                before_adoption,
+                ..Choice::default()
+            };
+            let (_, catalog) = plan::locate(remote, &image, &source.0, choice).await?;
             match Scan::new(remote, source, &catalog) {
                 Some(scan) => empty.insert(scan),
                 None => return Ok(Preview::NoChoice),
@@ -91,10 +95,12 @@ pub(super) async fn describe(
     })
 }
 
-/// The number of offsets between the slowest group and the start of the restored log.
+/// The number of offsets between the slowest group and the start of the restored log. Abandoned
+/// groups lose nothing, and the restore names the new groups in a warning.
 fn deleted_input(backup: &PartitionBackup, to_point: bool) -> u64 {
     let start = manifests(backup, to_point)[0].start_offset;
-    let groups = positions(backup, to_point);
+    let mut groups = positions(backup, to_point);
+    groups.retain(|it| !it.is_new && !it.is_abandoned(start));
     let missing = groups.iter().map(|it| (start - it.offset).max(0) as u64);
     missing.max().unwrap_or(0)
 }
@@ -123,6 +129,7 @@ impl Scan {
             committed: Transactions::default(),
             open: Transactions::default(),
             discarded: Discarded {
+                catalog: Some(catalog.id),
                 backup_at_ms: catalog.taken_at_ms,
                 point_at_ms: has_point.then(|| catalog.point_at_ms()),
                 deleted_input_at_point: deleted(true),
@@ -207,5 +214,34 @@ impl Tail {
         }
         self.offsets.start = self.offsets.end;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::Point;
+    use crate::catalog::samples::manifest;
+
+    #[test]
+    fn only_groups_that_were_reading_skip_deleted_records() {
+        let group = |offset: i64| ("group".to_owned(), offset);
+        for (at_point, newest, expected) in [
+            (Some(5), 5, [0, 0]),
+            (None, 110, [0, 0]),
+            (Some(99), 110, [1, 0]),
+            (Some(90), 95, [10, 5]),
+        ] {
+            let backup = PartitionBackup {
+                manifest: manifest(100..120),
+                share_offsets: vec![group(newest)],
+                point: Some(Point {
+                    share_offsets: Vec::from_iter(at_point.map(group)),
+                    ..Point::default()
+                }),
+                ..PartitionBackup::default()
+            };
+            assert_eq!([true, false].map(|it| deleted_input(&backup, it)), expected);
+        }
     }
 }

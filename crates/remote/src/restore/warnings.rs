@@ -89,6 +89,14 @@ pub(super) fn raised_retention(mut topics: Vec<String>) -> Option<String> {
     })
 }
 
+pub(super) fn new_groups(groups: BTreeSet<String>) -> Option<String> {
+    let (count, names) = summarize(groups);
+    (count > 0).then(|| format!(
+        "these groups resume at the log start offset where they had no offset at the consistent \
+         point, and cannot repeat input that was deleted before that offset: {names}"
+    ))
+}
+
 fn deleted_topics(remote: &Remote, catalog: &Catalog) -> Option<String> {
     let deleted = catalog
         .topics
