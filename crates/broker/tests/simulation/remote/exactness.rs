@@ -6,11 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use anyhow::{Context, Result, bail, ensure};
-use drave_metadata::remote_api::Query;
-use drave_metadata::restore_api::{Discarded, PartitionProgress, Preview, Progress, Request};
+use anyhow::{Context, Result, ensure};
+use drave_metadata::restore_api::{Discarded, PartitionProgress, Progress, Request};
 use drave_remote::catalog::Transactions;
-use drave_remote::format::LATEST_KEY;
 use tokio::time::sleep;
 
 use super::application::{Application, BILLING, INVOICES, JOBS, ORDERS, RECEIPTS, Work};
@@ -19,7 +17,7 @@ use super::clients::read_log;
 use super::driver::Driver;
 use super::model::BACKUP_INTERVAL_MS;
 use super::operator::{POLL, create_topic};
-use super::restore::{destroy, query, restore};
+use super::restore::{destroy, preview, restore};
 use super::store::ORIGINAL;
 use crate::client::{Client, To};
 use crate::cluster::TopicPartition;
@@ -82,12 +80,7 @@ pub(super) fn drive(driver: &mut Driver<'_>, seed: u64) -> Result<()> {
     cluster.oracle().shared = ShareHistory::default();
     let adopt = scenario.choose(&[false, true]);
     scenario.store().apply_delayed(u64::MAX);
-    let newest = newest_catalog(&scenario).context("there is no catalog")?;
     destroy(driver, adopt);
-    // A restore is not bound to the catalog of its preview. If `latest.json` lagged, a stale listing
-    // could give them different catalogs.
-    let pointer = serde_json::to_vec(&newest.id)?.into();
-    (scenario.store().bucket(ORIGINAL).objects).insert(LATEST_KEY.to_owned(), pointer);
     driver.await_in_sync()?;
     driver.inject(faults_ms(), faults_ms());
     let report = driver.stage("restore", operate(Client::new(&cluster), adopt))?;
@@ -116,23 +109,15 @@ async fn prepare(application: Arc<Application>, retention: &str) -> Result<usize
 /// Does what `drave remote restore` does, and checks that exactly an old point needs a choice.
 async fn operate(mut client: Client, adopt: bool) -> Result<Report> {
     let from = Some(ORIGINAL.to_owned());
-    let preview = Query::Preview {
-        from: from.clone(),
-        before_adoption: false,
-    };
-    let discarded = loop {
-        match query(&mut client, &preview).await {
-            Ok(Preview::Ready(discarded)) => break discarded,
-            Ok(Preview::NoChoice) => bail!("the preview is missing"),
-            Ok(Preview::Reading) | Err(_) => sleep(POLL).await,
-        }
-    };
+    let mut discarded = preview(&mut client, &from)
+        .await
+        .context("the preview is missing")?;
     let request = Request {
         from,
         adopt,
         ..Request::default()
     };
-    let (progress, has_chosen) = restore(&mut client, request).await?;
+    let (progress, has_chosen) = restore(&mut client, request, Some(&mut discarded)).await?;
     let age_ms = (discarded.point_at_ms).map_or(0, |it| discarded.backup_at_ms - it);
     ensure!(
         has_chosen == (age_ms > 3 * BACKUP_INTERVAL_MS as i64),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
 use drave_metadata::remote_api::{Action, Query};
-use drave_metadata::restore_api::{self, Choice, Options, Progress, Request};
+use drave_metadata::restore_api::{self, Choice, Discarded, Options, Preview, Progress, Request};
 use drave_partition::tiers::manifest::ChainKind;
 use drave_protocol::extensions::{REMOTE, RESOURCE_MESSAGE};
 use drave_remote::catalog::{Catalog, Transactions};
@@ -61,7 +61,7 @@ pub(super) async fn restore_topics(scenario: &Scenario) -> Result<()> {
     if scenario.model().has_backup_gap {
         return Ok(());
     }
-    let at_ms = restore(client, request).await?.0.partitions[0]
+    let at_ms = restore(client, request, None).await?.0.partitions[0]
         .complete_at_ms
         .context("backup is off")?;
     let (start, records) = read_log(client, COPY).await?;
@@ -99,7 +99,7 @@ async fn undo_deletion(scenario: &Scenario) -> Result<()> {
         download: scenario.choose(&[false, false, true]),
         ..Request::default()
     };
-    restore(client, request).await?;
+    restore(client, request, None).await?;
     scenario.model().logs.insert(TEMPORARY, log);
     scenario.model().reached.insert("undone-deletion");
     Ok(())
@@ -114,7 +114,7 @@ fn latest_catalog(scenario: &Scenario) -> Option<Catalog> {
     read_catalog(bucket, &Key::Catalog(id).to_string())
 }
 
-pub(super) async fn query<T: DeserializeOwned>(client: &mut Client, query: &Query) -> Result<T> {
+async fn query<T: DeserializeOwned>(client: &mut Client, query: &Query) -> Result<T> {
     let resource = DescribeConfigsResource::default()
         .with_resource_type(REMOTE)
         .with_unknown_tagged_field(RESOURCE_MESSAGE, serde_json::to_vec(query)?.into());
@@ -140,9 +140,29 @@ async fn act(client: &mut Client, action: &Action) -> Result<String> {
     Ok(message.unwrap_or_default().to_owned())
 }
 
+/// Counts what a restore of the whole cluster discards.
+pub(super) async fn preview(client: &mut Client, from: &Option<String>) -> Option<Discarded> {
+    let preview = Query::Preview {
+        from: from.clone(),
+        before_adoption: false,
+    };
+    loop {
+        match query(client, &preview).await {
+            Ok(Preview::Ready(discarded)) => return Some(discarded),
+            Ok(Preview::NoChoice) => return None,
+            Ok(Preview::Reading) | Err(_) => sleep(POLL).await,
+        }
+    }
+}
+
 /// Repeats the command after every failure, as an operator would, until the restore is done. Also
-/// returns whether the operator had to choose the consistent point.
-pub(super) async fn restore(client: &mut Client, request: Request) -> Result<(Progress, bool)> {
+/// returns whether the operator had to choose the consistent point. A cancelled restore updates
+/// the preview, whose catalog may have been stale.
+pub(super) async fn restore(
+    client: &mut Client,
+    request: Request,
+    mut previewed: Option<&mut Discarded>,
+) -> Result<(Progress, bool)> {
     let mut choice = Choice::default();
     loop {
         let progress: Option<Progress> = query(client, &Query::Restore).await?;
@@ -152,7 +172,16 @@ pub(super) async fn restore(client: &mut Client, request: Request) -> Result<(Pr
                 return Ok((progress, choice.consistent));
             }
             Some(progress) if progress.step.is_active() => {}
-            _ => {
+            last => {
+                if let Some(previewed) = previewed.as_deref_mut() {
+                    if last.is_some()
+                        && let Some(new) = preview(client, &request.from).await
+                    {
+                        choice.consistent &= new.catalog == previewed.catalog;
+                        *previewed = new;
+                    }
+                    choice.catalog = previewed.catalog;
+                }
                 let action = Action::RestoreChosen(request.clone(), Options::default(), choice);
                 let error = act(client, &action).await?;
                 info!(target: "simulation", error, "restore requested");
@@ -205,10 +234,9 @@ pub(super) fn recover_from_disaster(
         ..Request::default()
     };
     let mut client = Client::new(&scenario.cluster);
-    let (progress, _) = driver.stage(
-        "restore",
-        async move { restore(&mut client, request).await },
-    )?;
+    let (progress, _) = driver.stage("restore", async move {
+        restore(&mut client, request, None).await
+    })?;
     ensure!(
         progress.has_adopted == adopt,
         "the adoption has failed: {:?}",
