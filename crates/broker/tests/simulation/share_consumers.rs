@@ -30,7 +30,7 @@ use super::trace::now_ms;
 
 /// The partition that the share group reads.
 pub(crate) const SHARED: TopicPartition = (LEDGER, 0);
-const GROUP: &str = "sharers";
+pub(crate) const GROUP: &str = "sharers";
 /// Kafka's config resource type of groups.
 const GROUP_RESOURCE: i8 = 32;
 pub(crate) const ACCEPT: i8 = 1;

@@ -179,6 +179,15 @@ async fn check(application: Arc<Application>, report: Report) -> Result<Vec<&'st
         .map(|it| it.start_offset);
     let resumed = Some(committed_offset(client, BILLING, ORDERS.1).await)
         .filter(|it| start.is_some_and(|start| *it > start));
+    // The preview does not count the deleted input of a new group, which a warning names instead.
+    let is_new = |group: &str| {
+        let mut warnings = report.progress.warnings.iter();
+        warnings.any(|it| it.contains("had no offset") && it.contains(group))
+    };
+    ensure!(
+        !is_new(BILLING) || Some(committed_offset(client, BILLING, ORDERS.1).await) == start,
+        "the new group does not resume at {start:?}"
+    );
     application.run().await?;
 
     let mut outputs = BTreeMap::new();
@@ -194,6 +203,12 @@ async fn check(application: Arc<Application>, report: Report) -> Result<Vec<&'st
     let mut lost = Vec::new();
     for (&(place, offset), (id, acknowledged_ms)) in &work.input {
         let partition = report.of(place);
+        let group = if place == JOBS {
+            share_consumers::GROUP
+        } else {
+            BILLING
+        };
+        let is_deleted = (partition.restored.as_ref()).is_some_and(|it| offset < it.start_offset);
         let is_due = work.processed.contains(id)
             || (place != JOBS && resumed.is_some_and(|it| offset >= it));
         if offset >= partition.backup_end_offset {
@@ -201,7 +216,7 @@ async fn check(application: Arc<Application>, report: Report) -> Result<Vec<&'st
                 partition.complete_at_ms <= Some(*acknowledged_ms as i64),
                 "offset {offset} of {place:?} is not in the backup"
             );
-        } else if is_due && !outputs.contains_key(id) {
+        } else if is_due && !outputs.contains_key(id) && !(is_deleted && is_new(group)) {
             lost.push((place.1, offset));
         }
     }
