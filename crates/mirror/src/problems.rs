@@ -103,15 +103,26 @@ pub(crate) fn late_writes(topic: &str, index: i32, end: i64, offsets: i64) -> Pr
 }
 
 /// Reports a group whose offsets in promoted `topics` are not the source's. `offsets` is their
-/// total distance.
-pub(crate) fn late_commits(group: &str, topics: BTreeSet<String>, offsets: i64) -> Problem {
+/// total distance. This cluster may lack records of the `incomplete` topics.
+pub(crate) fn late_commits(
+    group: &str,
+    topics: BTreeSet<String>,
+    offsets: i64,
+    incomplete: BTreeSet<String>,
+) -> Problem {
     let (_, topics) = summarize(topics);
-    let message = format!(
-        "group {group} has moved by {offsets} offsets in the source since the promotion of \
-         {topics}, and its commits are not copied"
+    let mut message = format!(
+        "the offsets of group {group} in promoted topics ({topics}) differ from the source's by \
+         {offsets}, and are not copied"
     );
-    let remedy = "stop the group and reset its offsets here, or delete it in the source, or leave \
-                  it out with `drave mirror update --groups`";
+    if let (1.., names) = summarize(incomplete) {
+        message += &format!(
+            "; its output can be missing here, because promoted topics have changed, or are \
+             deleted or unreadable, in the source ({names})"
+        );
+    }
+    let remedy = "stop the group and reset its offsets here to those in the source, or delete it \
+                  in the source, or leave it out with `drave mirror update --groups`";
     new(ProblemKind::Diverged, message, remedy)
 }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 use drave_groups::coordinator::Coordinator;
 use drave_groups::group_type::GroupType;
 use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::state::feature_level::SHARE_ADDED_PARTITIONS;
 use drave_partition::isolation::Isolation;
 use drave_partition::share::stored::ShareChange;
 use drave_raft::FormatError;
@@ -120,9 +121,22 @@ impl Usage {
     }
 
     /// The change that copies `start_offset` to a partition in which the group is at `local`.
-    fn change(self, local: Option<i64>, start_offset: i64) -> Option<ShareChange> {
+    /// Partition 0 stores the topic's count of `partitions`, or else the group would read all other
+    /// partitions from their beginning.
+    fn change(
+        self,
+        local: Option<i64>,
+        start_offset: i64,
+        partitions: Option<u32>,
+    ) -> Option<ShareChange> {
         let Some(local) = local else {
-            return Some(ShareChange::Begin { start_offset });
+            return Some(match partitions {
+                Some(partitions) => ShareChange::BeginTopic {
+                    start_offset,
+                    partitions,
+                },
+                None => ShareChange::Begin { start_offset },
+            });
         };
         let follows = local < start_offset || (local > start_offset && !self.has_moved());
         (follows && !self.has_members).then_some(ShareChange::Reset { start_offset })
@@ -153,8 +167,14 @@ impl ShareOffsets {
         }
         let keys = self.starts.keys().chain(&self.compared).copied();
         let mut local = read_starts(broker, group, keys.collect()).await?;
-        let changes = (self.starts.iter())
-            .filter_map(|(key, start)| Some((*key, usage.change(local[key], *start)?)));
+        let image = broker.metadata.image();
+        let partitions = |(id, index): &Key| {
+            let count = image.topic_by_id(id)?.partitions.len() as u32;
+            (*index == 0 && image.feature_level >= SHARE_ADDED_PARTITIONS).then_some(count)
+        };
+        let changes = (self.starts.iter()).filter_map(|(key, start)| {
+            Some((*key, usage.change(local[key], *start, partitions(key))?))
+        });
         let (changes, has_moved) = (BTreeMap::from_iter(changes), usage.has_moved());
         if changes.is_empty() {
             return Ok(Stored { has_moved, local });
@@ -227,8 +247,17 @@ mod tests {
                 epoch,
                 has_members,
             };
-            let changes = [None, Some(49), Some(50), Some(51)].map(|it| usage.change(it, 50));
+            let changes = [None, Some(49), Some(50), Some(51)].map(|it| usage.change(it, 50, None));
             assert_eq!(changes.each_ref(), expected);
         }
+    }
+
+    #[test]
+    fn the_first_copy_in_partition_0_stores_the_partition_count() {
+        let begin = ShareChange::BeginTopic {
+            start_offset: 50,
+            partitions: 3,
+        };
+        assert_eq!(Usage::default().change(None, 50, Some(3)), Some(begin));
     }
 }

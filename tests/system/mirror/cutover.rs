@@ -1,7 +1,7 @@
 //! Records and commits that reach the source around a cutover are copied or reported.
 
-use super::mock::Mock;
-use super::operator::{Mirror, finish};
+use super::mock::{DENIED_GROUP, Mock};
+use super::operator::{Mirror, drave, finish};
 use super::{assert_mentions, start, write};
 use crate::cluster::batch::Batch;
 use crate::cluster::groups::{commit, committed};
@@ -135,4 +135,119 @@ fn a_promotion_requires_30_quiet_seconds_by_default() {
     assert_eq!(mirror.wait(|it| it.promotion.clone()).quiet_ms, 30_000);
     mirror.run("pause");
     finish(command, false);
+}
+
+#[test]
+fn a_source_that_cannot_list_acls_is_promoted_with_a_warning() {
+    let (source, (destination, _)) = (Mock::start(), start(1));
+    source.fail_acls(kafka_protocol::ResponseError::UnknownServerError.code());
+    source.log("orders").append(1, "order");
+    let mirror = Mirror::create(&destination, &source.address(), "");
+    mirror.wait_copied("orders", 1);
+    assert_mentions(
+        &mirror.run("promote --quiet-period 0 --wait-timeout 20"),
+        &["ACLs", "checked"],
+    );
+}
+
+#[test]
+fn a_commit_whose_output_is_written_during_a_pass_is_not_copied() {
+    let (source, (destination, ours)) = (Mock::start(), start(1));
+    source
+        .log("orders")
+        .append(10, "order")
+        .committed
+        .insert("billing", 2);
+    source.log("invoices").append(2, "invoice");
+    let mirror = Mirror::create(&destination, &source.address(), "");
+    mirror.wait_copied("orders", 10);
+    mirror.run("promote --quiet-period 0");
+    mirror.run("describe --wait");
+    source.before_offset_fetch(Box::new(|logs| {
+        logs.get_mut("invoices").unwrap().append(7, "invoice");
+        logs.get_mut("orders")
+            .unwrap()
+            .committed
+            .insert("billing", 9);
+    }));
+    mirror.wait(|it| {
+        it.problems
+            .iter()
+            .position(|it| it.message.contains("not copied: 7"))
+    });
+    assert_eq!(committed(&ours, "orders", "billing").0, 2);
+}
+
+#[test]
+fn late_commits_survive_a_new_local_partition_but_not_a_deleted_source_topic() {
+    let ((source, theirs), (destination, ours)) = (start(1), start(1));
+    for topic in ["orders", "invoices", "other"] {
+        theirs.create(topic, 1, &[]);
+    }
+    write(&theirs, "orders", 10);
+    commit(&theirs, "orders", "billing", 2, "");
+    let mirror = Mirror::create(&destination, &source.bootstrap(), "");
+    mirror.wait_copied("orders", 10);
+    mirror.run("promote --topics orders|invoices --quiet-period 0");
+    drave(&destination, "topic alter invoices --partitions 2");
+    commit(&theirs, "orders", "billing", 5, "");
+    mirror.run("describe --wait");
+    assert_eq!(committed(&ours, "orders", "billing").0, 5);
+
+    drave(&source, "topic delete invoices");
+    mirror.run("describe --wait");
+    commit(&theirs, "orders", "billing", 9, "");
+    assert_mentions(
+        &mirror.fails("promote --quiet-period 0"),
+        &["billing", "invoices", "reset"],
+    );
+    assert_eq!(committed(&ours, "orders", "billing").0, 5);
+    commit(&ours, "orders", "billing", 9, "");
+    mirror.run("promote --quiet-period 0");
+}
+
+#[test]
+fn a_group_without_a_local_offset_blocks_only_if_it_has_committed_in_the_source() {
+    let (source, (destination, ours)) = (Mock::start(), start(1));
+    source
+        .log("orders")
+        .append(10, "order")
+        .committed
+        .insert("retired", 2);
+    source.log("other").append(1, "value");
+    let mirror = Mirror::create(&destination, &source.address(), "");
+    mirror.wait_copied("orders", 10);
+    mirror.run("promote --topics orders --quiet-period 0");
+    drave(&destination, "group delete retired");
+    assert_mentions(&mirror.run("describe --wait"), &["retired"]);
+
+    commit(&ours, "other", "moved", 1, "");
+    source.log("orders").committed.insert("moved", 4);
+    assert_mentions(
+        &mirror.fails("promote --quiet-period 0"),
+        &["moved", "orders", "4"],
+    );
+    source.log("orders").committed.remove("moved");
+    mirror.run("promote --quiet-period 0");
+}
+
+#[test]
+fn a_forced_promotion_prints_the_obstacles_from_before_the_loss_of_the_source() {
+    let (source, (destination, _)) = (Mock::start(), start(1));
+    source
+        .log("orders")
+        .append(1, "order")
+        .committed
+        .insert(DENIED_GROUP, 0);
+    let mirror = Mirror::create(&destination, &source.address(), "");
+    mirror.wait_copied("orders", 1);
+    assert_mentions(&mirror.fails("describe --wait"), &[DENIED_GROUP]);
+    drop(source);
+    mirror.wait(|it| {
+        let findings = &it.readiness.as_ref()?.findings;
+        findings
+            .iter()
+            .position(|it| it.message.contains("last complete check"))
+    });
+    assert_mentions(&mirror.run("promote --now"), &[DENIED_GROUP]);
 }

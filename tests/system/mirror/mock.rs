@@ -25,10 +25,10 @@ use kafka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponsePartition, OffsetFetchResponseTopic,
 };
 use kafka_protocol::messages::{
-    ApiKey, ApiVersionsResponse, DescribeConfigsRequest, DescribeConfigsResponse, FetchRequest,
-    FetchResponse, FindCoordinatorResponse, GroupId, ListGroupsResponse, ListOffsetsRequest,
-    ListOffsetsResponse, MetadataResponse, OffsetFetchRequest, OffsetFetchResponse, RequestHeader,
-    ResponseHeader,
+    ApiKey, ApiVersionsResponse, DescribeAclsResponse, DescribeConfigsRequest,
+    DescribeConfigsResponse, FetchRequest, FetchResponse, FindCoordinatorResponse, GroupId,
+    ListGroupsResponse, ListOffsetsRequest, ListOffsetsResponse, MetadataResponse,
+    OffsetFetchRequest, OffsetFetchResponse, RequestHeader, ResponseHeader,
 };
 use kafka_protocol::protocol::{Decodable, Encodable};
 
@@ -126,11 +126,16 @@ impl Log {
     }
 }
 
+type Change = Box<dyn FnOnce(&mut BTreeMap<String, Log>) + Send>;
+
 #[derive(Default)]
 struct State {
     logs: BTreeMap<String, Log>,
     advertised: Option<SocketAddr>,
     denies_cluster: bool,
+    /// The error code for DescribeAcls, which is only advertised if this is set.
+    acls_error: Option<i16>,
+    before_offset_fetch: Option<Change>,
     throttle: Duration,
     throttled_at: Vec<Instant>,
 }
@@ -174,6 +179,16 @@ impl Mock {
     /// Reports that the client has no permission on the cluster.
     pub(super) fn deny_cluster(&self) {
         self.state.lock().expect("no panic").denies_cluster = true;
+    }
+
+    /// Fails every DescribeAcls request. Call this before the first connection.
+    pub(super) fn fail_acls(&self, code: i16) {
+        self.state.lock().expect("no panic").acls_error = Some(code);
+    }
+
+    /// Changes the logs when the next OffsetFetch request arrives.
+    pub(super) fn before_offset_fetch(&self, change: Change) {
+        self.state.lock().expect("no panic").before_offset_fetch = Some(change);
     }
 
     /// Locks a topic, and creates it if necessary.
@@ -247,15 +262,19 @@ impl State {
         let header = RequestHeader::decode(body, key.request_header_version(version))?;
         let header = ResponseHeader::default().with_correlation_id(header.correlation_id);
         header.encode(out, key.response_header_version(version))?;
+        if let Some(change) = (self.before_offset_fetch).take_if(|_| key == ApiKey::OffsetFetch) {
+            change(&mut self.logs);
+        }
         match key {
             ApiKey::ApiVersions => {
-                let keys = VERSIONS.map(|(key, max)| {
+                let acls = self.acls_error.map(|_| (ApiKey::DescribeAcls, 2));
+                let keys = VERSIONS.into_iter().chain(acls).map(|(key, max)| {
                     ApiVersion::default()
                         .with_api_key(key as i16)
                         .with_max_version(max)
                 });
                 ApiVersionsResponse::default()
-                    .with_api_keys(keys.into())
+                    .with_api_keys(keys.collect())
                     .encode(out, version)
             }
             ApiKey::Metadata => self
@@ -263,6 +282,9 @@ impl State {
                 .encode(out, version),
             ApiKey::DescribeConfigs => self
                 .configs(Decodable::decode(body, version)?)
+                .encode(out, version),
+            ApiKey::DescribeAcls => DescribeAclsResponse::default()
+                .with_error_code(self.acls_error.unwrap_or_default())
                 .encode(out, version),
             ApiKey::ListGroups => {
                 let groups = self.logs.values().flat_map(|it| it.committed.keys());

@@ -2,8 +2,9 @@
 
 use super::operator::{Mirror, drave};
 use super::{assert_mentions, start, write};
+use crate::cluster::batch::Batch;
 use crate::cluster::groups::{commit, wait_for_feature};
-use crate::cluster::kafka::{Kafka, code};
+use crate::cluster::kafka::{Kafka, code, eventually, produce_request};
 use crate::share_groups::{alter, another, start_offset};
 
 /// The name of the topic, and of its share group.
@@ -52,4 +53,24 @@ fn a_share_group_that_is_not_copied_is_named() {
 
     set_start(&theirs, "newcomer", 5);
     assert_mentions(&mirror.fails("describe --wait"), &["newcomer", JOBS]);
+}
+
+#[test]
+fn a_partition_with_records_and_without_a_start_offset_blocks_the_promotion() {
+    let ((source, theirs), (destination, _)) = (start(1), start(1));
+    theirs.create(JOBS, 2, &[]);
+    set_start(&theirs, "workers", 0);
+    let mirror = Mirror::create(&destination, &source.bootstrap(), "");
+    mirror.run("describe --wait");
+    eventually("a record in partition 1", || {
+        let request = produce_request(JOBS, 1, -1, Batch::of(&[("k", "v")]).encode());
+        let response = theirs.leader(JOBS, 1).ok()?.call(9, &request).ok()?;
+        (response.responses[0].partition_responses[0].error_code == code::NONE).then_some(())
+    });
+    assert_mentions(
+        &mirror.fails("promote --quiet-period 0"),
+        &["workers", JOBS, "1"],
+    );
+    mirror.run("update --groups other");
+    mirror.run("promote --quiet-period 0");
 }

@@ -108,10 +108,9 @@ pub(super) async fn run(args: PromoteArgs) -> anyhow::Result<()> {
             FindingKind::Warning,
         ];
         let found = kinds.map(|kind| readiness::messages(&before, &args.selection, kind));
-        (
-            force(&session, &args, &before, &selected).await?,
-            found.into_iter().flatten().collect(),
-        )
+        let found = Vec::from_iter(found.into_iter().flatten());
+        found.iter().for_each(|it| print_message("warning", it));
+        (force(&session, &args, &before, &selected).await?, found)
     } else {
         (None, plan(&session, &args, &before, &selected).await?)
     };
@@ -204,8 +203,10 @@ fn report(
         print_aborted(&aborted)?;
     }
     let problems = after.problems.iter().map(ToString::to_string);
+    // `--now` has printed its warnings before the confirmation.
     for warning in warnings
         .iter()
+        .filter(|_| !args.now)
         .cloned()
         .chain(problems.filter(|it| !warnings.contains(it)))
     {

@@ -3,11 +3,11 @@
 //! ACLs on the cluster are not copied, so an administrator of the source does not become an
 //! administrator of this cluster.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use drave_base::limits::ACLS_MAX;
 use drave_config::AuthorizerMode;
-use drave_metadata::mirror_api::{FindingKind, Problem, ProblemKind};
+use drave_metadata::mirror_api::{FindingKind, Problem};
 use drave_metadata::state::acls::{ANY, Acl, Operation, PatternType, Permission, ResourceType};
 use drave_metadata::state::feature_level::MIRROR_COPIES;
 use drave_metadata::state::image::Image;
@@ -44,7 +44,7 @@ impl Control<'_> {
                 return Ok(());
             }
         }
-        let all = self.read_acls().await?.ok_or_else(|| {
+        let all = self.read_acls().await??.ok_or_else(|| {
             problems::conflict(
                 "the source has no authorizer",
                 "turn off the copying of ACLs with `drave mirror update`",
@@ -103,22 +103,25 @@ impl Control<'_> {
     }
 
     /// Without `--acls`, names the topics that have ACLs only in the source. That blocks their
-    /// promotion if this cluster enforces ACLs.
+    /// promotion if this cluster enforces ACLs and grants nothing on them.
     async fn check_uncopied_acls(&self, image: &Image, report: &mut Report) -> Result<(), Problem> {
-        let theirs = match self.read_acls().await {
-            Err(problem) if problem.kind == ProblemKind::Authorization => {
+        let theirs = match self.read_acls().await? {
+            // Some authorizers cannot list ACLs at all.
+            Err(problem) => {
                 let message = format!("the source's ACLs are not checked: {problem}");
                 report.add(FindingKind::Warning, None, message);
                 return Ok(());
             }
-            theirs => theirs?.unwrap_or_default(),
+            Ok(theirs) => theirs.unwrap_or_default(),
         };
         let topics = image.mirrors.topics_of(&self.link.name);
-        let topics = BTreeSet::from_iter(topics.map(|it| it.0.as_str()));
-        let uncopied = &covered(theirs, &topics) - &covered(image.acls.iter(), &topics);
+        let (theirs, ours) = (TopicAcls::new(theirs), TopicAcls::new(image.acls.iter()));
+        let uncopied = (topics.map(|it| it.0.as_str())).filter(|it| ours.lacks(&theirs, it));
         let is_enforced = self.link.broker.authorizer.mode() == AuthorizerMode::On;
-        let (blocked, others): (Vec<_>, Vec<_>) = (uncopied.into_iter())
-            .partition(|it| is_enforced && image.mirrors.topics[*it].phase.follows_source());
+        // The clusters can use different principals, so any local grant lifts the block.
+        let (blocked, others): (Vec<_>, Vec<_>) = uncopied.partition(|it| {
+            is_enforced && image.mirrors.topics[*it].phase.follows_source() && !ours.grants(it)
+        });
         for topic in blocked {
             let message = format!(
                 "topic {topic} has ACLs only in the source: copy them with `drave mirror update \
@@ -133,11 +136,12 @@ impl Control<'_> {
         Ok(())
     }
 
-    /// Returns `None` if the source has no authorizer.
-    async fn read_acls(&self) -> Result<Option<Vec<Acl>>, Problem> {
+    /// Returns `None` if the source has no authorizer. The inner error is the source's error code,
+    /// and the outer one means that the source has not responded.
+    async fn read_acls(&self) -> Result<Result<Option<Vec<Acl>>, Problem>, Problem> {
         let broker = self.source.any().await.map_err(problems::of)?;
         if broker.version::<DescribeAclsRequest>().is_err() {
-            return Ok(None);
+            return Ok(Ok(None));
         }
         let request = DescribeAclsRequest::default()
             .with_resource_type_filter(ANY_VALUE)
@@ -149,12 +153,12 @@ impl Control<'_> {
             .with_permission_type(ANY_VALUE);
         let response = self.source.call(&request).await.map_err(problems::of)?;
         if response.error_code == kafka_protocol::ResponseError::SecurityDisabled.code() {
-            return Ok(None);
+            return Ok(Ok(None));
         }
-        problems::check(response.error_code, || "ACLs of the source".to_owned())?;
+        let checked = problems::check(response.error_code, || "ACLs of the source".to_owned());
         let all = (response.resources.iter())
             .flat_map(|on| on.acls.iter().filter_map(move |it| acl(on, it)));
-        Ok(Some(all.collect()))
+        Ok(checked.map(|()| Some(all.collect())))
     }
 
     /// Whether to copy an ACL. Every DENY ACL is copied, because a copied prefix or wildcard ACL
@@ -171,23 +175,43 @@ impl Control<'_> {
     }
 }
 
-/// Returns the `topics` to which one of the ACLs applies.
-fn covered<'a>(
-    acls: impl IntoIterator<Item = Acl>,
-    topics: &BTreeSet<&'a str>,
-) -> BTreeSet<&'a str> {
-    let acls = acls
-        .into_iter()
-        .filter(|it| it.resource_type == ResourceType::Topic);
-    let patterns =
-        BTreeSet::from_iter(acls.map(|it| (it.pattern == PatternType::Prefixed, it.name)));
-    let has = |is_prefix, name: &str| patterns.contains(&(is_prefix, name.to_owned()));
-    let is_covered = |topic: &&str| {
-        let mut prefixes = (1..=topic.len()).filter_map(|end| topic.get(..end));
-        has(false, ANY) || has(false, topic) || prefixes.any(|it| has(true, it))
-    };
-    let topics = topics.iter().copied().filter(|_| !patterns.is_empty());
-    topics.filter(is_covered).collect()
+/// The permissions and principals of the ACLs on topics, by pattern type and name.
+struct TopicAcls(BTreeMap<(PatternType, String), BTreeSet<(Permission, String)>>);
+
+impl TopicAcls {
+    fn new(acls: impl IntoIterator<Item = Acl>) -> TopicAcls {
+        let mut patterns = BTreeMap::<_, BTreeSet<_>>::new();
+        for acl in acls {
+            if acl.resource_type == ResourceType::Topic {
+                let entries = patterns.entry((acl.pattern, acl.name)).or_default();
+                entries.insert((acl.permission, acl.principal));
+            }
+        }
+        TopicAcls(patterns)
+    }
+
+    fn on(&self, topic: &str) -> BTreeSet<&(Permission, String)> {
+        if self.0.is_empty() {
+            return BTreeSet::new();
+        }
+        let prefixes = (1..=topic.len()).filter_map(|end| topic.get(..end));
+        let literals = [ANY, topic].map(|it| (PatternType::Literal, it));
+        (prefixes
+            .map(|it| (PatternType::Prefixed, it))
+            .chain(literals))
+        .filter_map(|(pattern, name)| self.0.get(&(pattern, name.to_owned())))
+        .flatten()
+        .collect()
+    }
+
+    /// Whether only `theirs` allows, or only `theirs` denies, a principal access to the topic.
+    fn lacks(&self, theirs: &TopicAcls, topic: &str) -> bool {
+        !theirs.on(topic).is_subset(&self.on(topic))
+    }
+
+    fn grants(&self, topic: &str) -> bool {
+        self.on(topic).iter().any(|it| it.0 == Permission::Allow)
+    }
 }
 
 /// Returns `None` for a resource type or an operation that this cluster does not have.
@@ -201,4 +225,37 @@ fn acl(resource: &DescribeAclsResource, entry: &AclDescription) -> Option<Acl> {
         operation: Operation::by_number(entry.operation)?,
         permission: Permission::by_number(entry.permission_type)?,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::PatternType::{Literal, Prefixed};
+    use super::Permission::{Allow, Deny};
+    use super::*;
+
+    #[test]
+    fn only_an_acl_with_the_same_principal_and_permission_replaces_one_of_the_source() {
+        let acls = |permission, principal: &str, pattern, name: &str| {
+            TopicAcls::new([Acl {
+                resource_type: ResourceType::Topic,
+                pattern,
+                name: name.to_owned(),
+                principal: principal.to_owned(),
+                host: ANY.to_owned(),
+                operation: Operation::Read,
+                permission,
+            }])
+        };
+        let theirs = acls(Allow, "User:bob", Literal, "orders");
+        for (ours, lacks, grants) in [
+            (acls(Allow, "User:bob", Prefixed, "ord"), false, true),
+            (acls(Allow, "User:bob", Literal, ANY), false, true),
+            (acls(Allow, "User:bob", Literal, "ord"), true, false),
+            (acls(Allow, "User:eve", Literal, ANY), true, true),
+            (acls(Deny, "User:bob", Literal, ANY), true, false),
+        ] {
+            let found = (ours.lacks(&theirs, "orders"), ours.grants("orders"));
+            assert_eq!(found, (lacks, grants));
+        }
+    }
 }

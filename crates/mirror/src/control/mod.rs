@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use drave_base::pattern::Pattern;
 use drave_client::Cluster;
-use drave_metadata::mirror_api::Problem;
+use drave_metadata::mirror_api::{Finding, Problem};
 use drave_metadata::state::mirror_changes::MirrorChange;
 use drave_metadata::state::mirrors::{TopicFilter, Verdict};
 use drave_metadata::state::names::kafka_uuid;
@@ -59,6 +59,10 @@ struct Control<'a> {
     known_groups: BTreeMap<String, bool>,
     /// The offsets that were last copied for each group, from which it has resumed if it has moved.
     copied: BTreeMap<String, BTreeMap<Key, i64>>,
+    /// Each group's offsets in the source when they were last copied, or needed no copy.
+    settled: BTreeMap<String, BTreeMap<Key, i64>>,
+    /// The findings of the last pass that has reached the source.
+    last_findings: Vec<Finding>,
     /// The copied offsets that the previous pass did not find in the source, by group.
     obsolete: BTreeMap<String, BTreeSet<Key>>,
     /// Pending config changes from a source without topic ids, and their read time, by local id.
@@ -158,6 +162,8 @@ impl Control<'_> {
             armed: promotion::WriteWatch::default(),
             known_groups: BTreeMap::new(),
             copied: BTreeMap::new(),
+            settled: BTreeMap::new(),
+            last_findings: Vec::new(),
             held_at: BTreeMap::new(),
         })
     }

@@ -19,7 +19,7 @@ use kafka_protocol::messages::{
 use uuid::Uuid;
 
 use super::outcomes::Outcome;
-use super::promoted::LateCommits;
+use super::promoted::{self, LateCommits};
 use super::reconcile::reconcile;
 use super::report::Report;
 use super::targets::Targets;
@@ -35,6 +35,9 @@ const REQUIRE_STABLE: i16 = 7;
 /// The protocol type of share groups in ListGroups.
 const SHARE_PROTOCOL: &str = "share";
 
+/// A group's OffsetFetch response, or `None` if the group's offsets were not requested.
+type Fetched = Result<Option<Vec<OffsetFetchResponseTopic>>, Problem>;
+
 #[derive(Default)]
 pub(super) struct Listed {
     pub coordinator: Option<Connection>,
@@ -42,12 +45,18 @@ pub(super) struct Listed {
     pub is_share: bool,
 }
 
+impl Listed {
+    fn is_copied_as_share(&self) -> bool {
+        self.is_share && !planted_bugs::IGNORE_SHARE_GROUPS.is_planted()
+    }
+}
+
 impl Control<'_> {
     pub(super) async fn copy_offsets(
         &mut self,
         layout: &Layout,
         (mirrored, promoted): (&[TopicStatus], &[TopicStatus]),
-        late_commits: LateCommits,
+        mut late_commits: LateCommits,
         closing: &BTreeSet<String>,
         report: &mut Report,
     ) {
@@ -92,12 +101,24 @@ impl Control<'_> {
             Err(error) => report.fail(None, problems::of(error)),
         }
         (self.known_groups).extend(stored.keys().map(|it| (it.clone(), false)));
+        let groups = Vec::from_iter(self.list_groups(layout, report).await);
+        let mut fetched = Vec::new();
+        for groups in groups.chunks(CONCURRENT_GROUPS) {
+            let requests = (groups.iter())
+                .map(|(group, listed)| self.fetch_offsets(group, listed, !closing.is_empty()));
+            fetched.extend(join_all(requests).await);
+        }
+        // Only log ends that are read after the offsets include the output for those offsets.
+        if late_commits == LateCommits::Copied {
+            (report.bounds).extend(self.source_bounds(layout, promoted).await);
+            late_commits = promoted::check(promoted, layout, report);
+        }
         let ids = BTreeMap::from_iter(by_id.iter().map(|(id, it)| (&*it.name, *id)));
-        let starts = report.bounds.iter().filter_map(|((topic, index), bounds)| {
-            Some(((*ids.get(&**topic)?, *index), bounds.as_ref().ok()?.start))
+        let bounds = report.bounds.iter().filter_map(|((topic, index), bounds)| {
+            Some(((*ids.get(&**topic)?, *index), *bounds.as_ref().ok()?))
         });
         let targets = Targets {
-            starts: starts.collect(),
+            bounds: bounds.collect(),
             ids,
             by_id,
             stored,
@@ -116,12 +137,12 @@ impl Control<'_> {
                 .fetch_add(1, Ordering::Relaxed),
             closing,
         };
-        let groups = Vec::from_iter(self.list_groups(layout, report).await);
-        let mut outcomes = Vec::new();
+        let (mut outcomes, mut fetched) = (Vec::new(), fetched.into_iter());
         for groups in groups.chunks(CONCURRENT_GROUPS) {
             let copies = groups
                 .iter()
-                .map(|(group, listed)| self.copy_any_group(group, listed, &targets));
+                .zip(&mut fetched)
+                .map(|((group, listed), it)| self.copy_any_group(group, listed, it, &targets));
             outcomes.extend(join_all(copies).await);
         }
         self.conclude(groups.into_iter().zip(outcomes), &targets, report);
@@ -215,12 +236,10 @@ impl Control<'_> {
         }
     }
 
-    async fn fetch_offsets(
-        &self,
-        group: &str,
-        listed: &Listed,
-        is_final: bool,
-    ) -> Result<Vec<OffsetFetchResponseTopic>, Problem> {
+    async fn fetch_offsets(&self, group: &str, listed: &Listed, is_final: bool) -> Fetched {
+        if listed.is_copied_as_share() || !self.groups.matches(group) {
+            return Ok(None);
+        }
         let coordinator = self.source_coordinator(group, listed).await?;
         let request = OffsetFetchRequest::default()
             .with_group_id(GroupId(str_bytes(group)))
@@ -234,22 +253,23 @@ impl Control<'_> {
             .map_err(problems::of)?;
         // The group is a share group.
         if response.error_code == ResponseError::GroupIdNotFound.code() {
-            return Ok(Vec::new());
+            return Ok(Some(Vec::new()));
         }
         check(response.error_code, group)?;
-        Ok(response.topics)
+        Ok(Some(response.topics))
     }
 
     async fn copy_any_group(
         &self,
         group: &str,
         listed: &Listed,
+        fetched: Fetched,
         targets: &Targets<'_>,
     ) -> Result<Outcome, Problem> {
-        if listed.is_share && !planted_bugs::IGNORE_SHARE_GROUPS.is_planted() {
+        if listed.is_copied_as_share() {
             self.copy_share_group(group, listed, targets).await
         } else {
-            self.copy_group(group, listed, targets).await
+            self.copy_group(group, listed, fetched, targets).await
         }
     }
 
@@ -257,19 +277,13 @@ impl Control<'_> {
         &self,
         group: &str,
         listed: &Listed,
+        fetched: Fetched,
         targets: &Targets<'_>,
     ) -> Result<Outcome, Problem> {
         let (mut outcome, none) = (Outcome::default(), BTreeMap::new());
         let stored = targets.stored.get(group).unwrap_or(&none);
         let has_moved = has_moved(stored);
         let as_stored = || stored.iter().map(|(key, it)| (*key, it.offset)).collect();
-        let fetched = if self.groups.matches(group) {
-            self.fetch_offsets(group, listed, !targets.closing.is_empty())
-                .await
-                .map(Some)
-        } else {
-            Ok(None)
-        };
         // A group that has migrated to this cluster may be missing or hidden in the source.
         let is_local = |it: &Problem| {
             has_moved && listed.coordinator.is_none() && it.kind == ProblemKind::Authorization
@@ -370,7 +384,7 @@ fn plan_commit(
         }
         let offset = match local {
             _ if !is_promoted => targets.copied_end(&key).map(|end| source.min(end)),
-            _ if has_moved || local == Some(source) => None,
+            Some(local) if has_moved || local == source => None,
             Some(local) if local < source && targets.late_commits == LateCommits::Copied => {
                 Some(source)
             }

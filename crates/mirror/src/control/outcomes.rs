@@ -28,13 +28,22 @@ pub(super) struct Outcome {
     /// The local offsets that no longer follow the source, because the group has moved.
     pub own: BTreeMap<Key, i64>,
     /// The distance from the source in each promoted partition whose offset is not copied, although
-    /// the group has not moved.
+    /// the group has no offset of its own there.
     pub uncopied: BTreeMap<Key, i64>,
     /// Whether a share group lacks a start offset for one of its partitions in the source.
     pub is_unstarted: bool,
 }
 
 impl Outcome {
+    /// Removes the offsets that have not changed in the source from `uncopied`, and returns whether
+    /// there were any. Those were deleted, reset or expired in this cluster.
+    fn settle(&mut self, settled: &mut BTreeMap<Key, i64>) -> bool {
+        let count = self.uncopied.len();
+        (self.uncopied).retain(|key, _| settled.get(key) != self.source.get(key));
+        settled.extend((self.source.iter()).filter(|it| !self.uncopied.contains_key(it.0)));
+        self.uncopied.len() < count
+    }
+
     /// Counts the offsets that a moved group has consumed in the source beyond those from which it
     /// has resumed here. `copied` are the last copied offsets, as far as this controller knows.
     fn repeated(&self, copied: &BTreeMap<Key, i64>) -> i64 {
@@ -51,6 +60,8 @@ const ACTIVE_IN_SOURCE: &str = "groups have members in the source: stop them, an
                                 mirror describe --wait` before they start here";
 const SHARE_GROUPS: &str = "share groups resume at their start offsets, without their later \
                             acknowledgements and their group configs";
+const DIFFERENT: &str = "groups have other offsets in promoted topics than in the source, where \
+                         they have not committed since";
 const UNSTARTED: &str = "share groups lack a start offset in the source, so set their \
                          share.auto.offset.reset here";
 
@@ -64,6 +75,7 @@ impl Control<'_> {
     ) {
         let mut warned: BTreeMap<&str, Vec<String>> = BTreeMap::new();
         let (mut repeated, mut earlier) = (BTreeMap::new(), std::mem::take(&mut self.copied));
+        let mut settled_before = std::mem::take(&mut self.settled);
         self.known_groups.clear();
         self.obsolete.clear();
         for ((group, listed), outcome) in outcomes {
@@ -79,12 +91,16 @@ impl Control<'_> {
             if let count @ 1.. = outcome.repeated(&copied) {
                 repeated.insert(group.clone(), count);
             }
+            let mut settled = settled_before.remove(&group).unwrap_or_default();
+            let differs = outcome.settle(&mut settled) && targets.is_complete;
+            self.settled.insert(group.clone(), settled);
             report_uncopied(&group, &outcome.uncopied, targets, report);
             let has_offsets = !outcome.source.is_empty();
             for (applies, warning) in [
                 (outcome.is_active_here, ACTIVE_HERE),
                 (listed.has_members && has_offsets, ACTIVE_IN_SOURCE),
                 (listed.is_share && has_offsets, SHARE_GROUPS),
+                (differs, DIFFERENT),
                 (outcome.is_unstarted, UNSTARTED),
             ] {
                 if applies {
@@ -141,11 +157,12 @@ fn report_uncopied(
     if targets.late_commits == LateCommits::Undecided {
         let message = format!(
             "the offsets of group {group} in promoted topics are not copied yet: a partition or a \
-             coordinator is unavailable"
+             coordinator is unavailable; if this persists, reset its offsets here"
         );
         return report.add(FindingKind::Pending, None, message);
     }
     let topics = BTreeSet::from_iter(uncopied.keys().map(|it| targets.by_id[&it.0].name.clone()));
     let offsets = uncopied.values().copied().fold(0, i64::saturating_add);
-    report.fail(None, problems::late_commits(group, topics, offsets));
+    let problem = problems::late_commits(group, topics, offsets, report.incomplete.clone());
+    report.fail(None, problem);
 }

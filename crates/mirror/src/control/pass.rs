@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drave_metadata::mirror_api::{FindingKind, Problem, TopicStatus};
+use drave_metadata::mirror_api::{FindingKind, Problem, ProblemKind, TopicStatus};
 use drave_metadata::state::feature_level::MIRROR_COPIES;
 use futures_util::future::join_all;
 use tokio::time::Instant;
@@ -25,9 +25,26 @@ impl Control<'_> {
         if let Err(problem) = self.try_pass(closing, &mut report).await {
             report.fail(None, problem);
         }
+        self.recall_findings(&mut report);
         readiness::shorten(&mut report.findings);
         super::publish(self.link, started, &report);
         report
+    }
+
+    /// Repeats the last known findings as warnings while the source cannot be read, because a
+    /// forced promotion has no other check.
+    fn recall_findings(&mut self, report: &mut Report) {
+        let is_lost = |it: &Problem| it.kind == ProblemKind::SourceUnavailable;
+        if report.bounds.is_empty() && !report.problems.is_empty() {
+            for it in &self.last_findings {
+                let message = format!("at the last complete check: {}", it.message);
+                report.add(FindingKind::Warning, it.topic.as_deref(), message);
+            }
+        } else if !report.problems.iter().any(is_lost) {
+            self.last_findings = report.findings.clone();
+            (self.last_findings)
+                .retain(|it| !matches!(it.kind, FindingKind::Lag | FindingKind::Transaction));
+        }
     }
 
     async fn try_pass(
@@ -181,7 +198,11 @@ impl Control<'_> {
     }
 
     /// Reads the source's offsets. The result has an entry for every partition of `topics`.
-    async fn source_bounds(&self, layout: &Layout, topics: &[TopicStatus]) -> SourceBounds {
+    pub(super) async fn source_bounds(
+        &self,
+        layout: &Layout,
+        topics: &[TopicStatus],
+    ) -> SourceBounds {
         let (mut all, mut by_leader) = (SourceBounds::new(), BTreeMap::<i32, Vec<Remote>>::new());
         for topic in topics {
             for (index, status) in (0..).zip(&topic.partitions) {

@@ -30,10 +30,17 @@ pub(super) fn check(topics: &[TopicStatus], layout: &Layout, report: &mut Report
         } else {
             late_writes(topic, &report.bounds)
         };
-        verdict = verdict.max(match problem {
+        // Partitions that were added in this cluster have no source.
+        let listed = source.map(|it| it.partitions.len()).filter(|it| *it > 0);
+        let count = listed.unwrap_or(topic.partitions.len());
+        let compared = match problem {
             Some(_) => LateCommits::Reported,
-            None => compare_ends(topic, &report.bounds),
-        });
+            None => compare_ends(topic, count, &report.bounds),
+        };
+        if compared == LateCommits::Reported {
+            report.incomplete.insert(topic.name.clone());
+        }
+        verdict = verdict.max(compared);
         report.problems.extend(problem);
     }
     verdict
@@ -56,20 +63,22 @@ fn late_writes(topic: &TopicStatus, bounds: &SourceBounds) -> Option<Problem> {
     Some(problems::late_writes(&topic.name, index, end, offsets))
 }
 
-fn compare_ends(topic: &TopicStatus, bounds: &SourceBounds) -> LateCommits {
+/// Compares the first `count` partitions.
+fn compare_ends(topic: &TopicStatus, count: usize, bounds: &SourceBounds) -> LateCommits {
     let compare = |index| match (
         &bounds[&(topic.name.clone(), index)],
         import_end(topic, index),
     ) {
-        // Operators delete a promoted topic in the source, or revoke its ACLs.
+        // A deleted or unreadable topic may have had later writes.
         (Err(it), _) if it.kind.stops() || it.kind == ProblemKind::Authorization => {
-            LateCommits::Copied
+            LateCommits::Reported
         }
         (Ok(source), Some(end)) if source.log_end == end => LateCommits::Copied,
         (Ok(_), Some(_)) => LateCommits::Reported,
+        (Ok(source), None) if source.log_end == 0 => LateCommits::Copied,
         _ => LateCommits::Undecided,
     };
-    let partitions = (0..topic.partitions.len() as i32).map(compare);
+    let partitions = (0..count as i32).map(compare);
     partitions.max().unwrap_or(LateCommits::Copied)
 }
 
@@ -90,13 +99,17 @@ mod tests {
                 ..Bounds::default()
             })
         };
+        let code = kafka_protocol::ResponseError::TopicAuthorizationFailed.code();
+        let denied = problems::check(code, String::new).unwrap_err();
         for (source, import_ended, expected, problems) in [
             (source(100), true, Copied, 0),
             (source(101), true, Reported, 1),
             (source(99), true, Reported, 0),
             (source(100), false, Undecided, 0),
+            (source(0), false, Copied, 0),
             (Err(problems::unavailable("down")), true, Undecided, 0),
-            (Err(problems::source_deleted(100)), true, Copied, 0),
+            (Err(problems::source_deleted(100)), true, Reported, 0),
+            (Err(denied), true, Reported, 0),
         ] {
             let topic = TopicStatus {
                 name: "orders".to_owned(),

@@ -3,10 +3,11 @@
 //! Kafka reveals neither acknowledgements beyond a start offset nor delivery counts. The stored
 //! state does not show who has set it, so a promoted topic's start offsets are only compared.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use drave_client::str_bytes;
 use drave_metadata::mirror_api::Problem;
+use drave_metadata::state::names::summarize;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use kafka_protocol::messages::describe_share_group_offsets_response::DescribeShareGroupOffsetsResponseTopic;
@@ -19,6 +20,7 @@ use super::targets::Targets;
 use crate::problems;
 use crate::share_offsets::{self, ShareOffsets};
 use crate::source::REQUEST_TIMEOUT;
+use crate::stored_offsets::Key;
 
 impl Control<'_> {
     pub(super) async fn copy_share_group(
@@ -28,19 +30,27 @@ impl Control<'_> {
         targets: &Targets<'_>,
     ) -> Result<Outcome, Problem> {
         let (mut outcome, mut starts) = (Outcome::default(), BTreeMap::new());
+        // The mirrored partitions that have records, and no start offset in the source.
+        let mut unstarted = BTreeSet::new();
         for topic in self.fetch_start_offsets(group, listed).await? {
             let Some(&id) = targets.ids.get(topic.topic_name.as_str()) else {
                 continue;
             };
+            // A source can omit the partitions without a start offset.
+            let all = targets.bounds.range((id, 0)..=(id, i32::MAX));
+            let filled = all.filter(|(_, it)| it.start < it.end && !targets.is_promoted(&id));
+            unstarted.extend(filled.map(|it| *it.0));
             for partition in topic.partitions {
                 let key = (id, partition.partition_index);
-                let start = targets.starts.get(&key).copied().unwrap_or(0);
+                let start = targets.log_start(&key);
                 let offset = targets.within_import(&key, partition.start_offset.max(start));
                 if let Err(problem) = check(partition.error_code, group) {
                     outcome.failed.push((topic.topic_name.to_string(), problem));
+                    unstarted.remove(&key);
                 } else if partition.start_offset < 0 {
                     outcome.is_unstarted = true;
                 } else {
+                    unstarted.remove(&key);
                     outcome.source.insert(key, offset);
                     starts.extend(targets.copied_end(&key).map(|end| (key, offset.min(end))));
                 }
@@ -54,7 +64,7 @@ impl Control<'_> {
             mirror: self.link.name.clone(),
             copy: (self.term, targets.number),
             group: group.to_owned(),
-            compared: promoted.copied().collect(),
+            compared: promoted.chain(&unstarted).copied().collect(),
             starts: starts.clone(),
         };
         if request.starts.is_empty() && request.compared.is_empty() {
@@ -62,6 +72,12 @@ impl Control<'_> {
         }
         let sent = request.send(&self.link.broker).await;
         let share_offsets::Stored { has_moved, local } = sent.map_err(|it| refused(group, it))?;
+        unstarted.retain(|key| local.get(key).is_none_or(Option::is_none));
+        for keys in Vec::from_iter(unstarted).chunk_by(|a, b| a.0 == b.0) {
+            let topic = &targets.by_id[&keys[0].0].name;
+            let problem = no_start_offset(group, topic, keys);
+            outcome.failed.push((topic.clone(), problem));
+        }
         for (key, source) in &outcome.source {
             let Some(&local) = local.get(key) else {
                 continue;
@@ -125,6 +141,14 @@ const LEAVE_OUT: &str = "leave the group out with `drave mirror update --groups`
 
 fn check(code: i16, group: &str) -> Result<(), Problem> {
     problems::check(code, || format!("offsets of source share group {group}"))
+}
+
+fn no_start_offset(group: &str, topic: &str, keys: &[Key]) -> Problem {
+    let (_, names) = summarize(keys.iter().map(|it| format!("{topic}-{}", it.1)));
+    problems::conflict(
+        format!("share group {group} has no start offset in partitions with records: {names}"),
+        &format!("reset its offsets in the source or here, or {LEAVE_OUT}"),
+    )
 }
 
 fn refused(group: &str, error: ResponseError) -> Problem {

@@ -6,13 +6,14 @@ use drave_metadata::mirror_api::TopicStatus;
 use uuid::Uuid;
 
 use super::promoted::{self, LateCommits};
+use super::readiness::Bounds;
 use crate::stored_offsets::{ByGroup, Key};
 
 pub(super) struct Targets<'a> {
     pub ids: BTreeMap<&'a str, Uuid>,
     pub by_id: BTreeMap<Uuid, &'a TopicStatus>,
-    /// The log start offsets in the source.
-    pub starts: BTreeMap<Key, i64>,
+    /// The offsets of the source's partitions.
+    pub bounds: BTreeMap<Key, Bounds>,
     pub stored: ByGroup,
     /// Whether every coordinator has contributed to `stored`.
     pub is_complete: bool,
@@ -44,9 +45,14 @@ impl Targets<'_> {
         promoted::import_end(self.by_id[id], *index).map_or(offset, |end| offset.min(end))
     }
 
+    /// The source's log start offset, or 0 if it is unknown.
+    pub(super) fn log_start(&self, key: &Key) -> i64 {
+        self.bounds.get(key).map_or(0, |it| it.start)
+    }
+
     /// The distance of the source's `offset` from the local one, or else from the log start.
     pub(super) fn distance(&self, key: &Key, offset: i64, local: Option<i64>) -> i64 {
-        let from = local.or(self.starts.get(key).copied()).unwrap_or(0);
+        let from = local.unwrap_or(self.log_start(key));
         offset.saturating_sub(from).saturating_abs()
     }
 }
