@@ -205,6 +205,7 @@ impl Publisher {
             interval_ms: self.interval().as_millis() as u64,
             cluster: None,
             transactions: Transactions::Unknown,
+            lacks_point: false,
             may_lack_schemas: false,
             base: None,
         };

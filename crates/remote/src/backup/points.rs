@@ -47,6 +47,7 @@ fn fit(point: &Point, manifest: &Manifest, markers: Markers) -> Fit {
 fn before_creation() -> Point {
     Point {
         unconsumed_offset: i64::MAX,
+        start_offset: Some(0),
         ..Point::default()
     }
 }
@@ -69,16 +70,19 @@ impl Partitions<'_> {
         &self,
         catalog: &mut Catalog,
         previous: Option<&Catalog>,
-        cut: Option<Cut>,
+        mut cut: Option<Cut>,
         pending: &mut Option<Cut>,
     ) -> Option<Obstacle> {
         let previous = previous.filter(|it| it.cluster_id == catalog.cluster_id);
         let was_used = previous.is_none_or(|it| it.transactions != Transactions::Unused);
-        let is_used = cut.as_ref().map_or(was_used, |it| it.has_transactional_ids)
-            || self.reports.values().any(|it| it.markers.end > 0);
+        let has_markers = self.reports.values().any(|it| it.markers.end > 0);
+        let is_used = has_markers || cut.as_ref().map_or(was_used, |it| it.has_transactional_ids);
         if !is_used {
             (catalog.transactions, *pending) = (Transactions::Unused, None);
             return None;
+        }
+        if let Some(cut) = &mut cut {
+            self.note_starts(cut, previous);
         }
         let unconfirmed = cut.as_ref().and_then(|it| self.unconfirmed(it));
         let (mut reached, mut obstacle) = (None, None);
@@ -107,6 +111,10 @@ impl Partitions<'_> {
         });
         let Some((at_ms, points)) = chosen.or_else(|| self.inherit(previous?)) else {
             catalog.transactions = Transactions::Unknown;
+            catalog.lacks_point = has_markers
+                || previous.is_some_and(|it| {
+                    it.lacks_point || matches!(it.transactions, Transactions::ConsistentAt(_))
+                });
             return obstacle;
         };
         catalog.transactions = Transactions::ConsistentAt(at_ms);
@@ -121,6 +129,17 @@ impl Partitions<'_> {
             }
         }
         obstacle
+    }
+
+    /// Sets the start offsets of a cut that was read after the `previous` catalog.
+    fn note_starts(&self, cut: &mut Cut, previous: Option<&Catalog>) {
+        for (topic, index, group) in &self.ids {
+            let known = previous.and_then(|it| it.topics.get(topic)?.partitions.get(*index));
+            let known = known.filter(|it| !it.is_of_other_log(*group));
+            if let Some((_, point)) = cut.points.get_mut(group) {
+                point.start_offset = Some(known.map_or(0, |it| it.manifest.start_offset));
+            }
+        }
     }
 
     /// Finds a leader epoch in the cut that differs from the one that a quorum has since confirmed.
@@ -309,7 +328,23 @@ mod tests {
             ConsistentAt(21)
         );
         assert_eq!(backup.round(None, report(0..50, 60)), ConsistentAt(50));
+        assert!(!backup.catalog.as_ref().unwrap().lacks_point);
         assert_eq!(backup.round(None, report(0..40, 60)), Unknown);
+        assert!(backup.catalog.unwrap().lacks_point);
+    }
+
+    #[test]
+    fn a_point_keeps_the_log_start_offset_from_before_its_cut() {
+        let mut backup = Backup::default();
+        for (cut, log, start) in [
+            (Some(cut(10)), 2..10, 0),
+            (Some(cut(20)), 3..20, 2),
+            (None, 4..30, 2),
+            (Some(cut(40)), 5..40, 4),
+        ] {
+            backup.round(cut, report(log, 10));
+            assert_eq!(backup.restored().point.unwrap().start_offset, Some(start));
+        }
     }
 
     #[test]

@@ -13,7 +13,8 @@ use crate::catalog::{Catalog, GroupOffset, PartitionBackup, Transactions, round_
 
 /// Where a consumer group or share group resumes after a restore.
 pub(crate) struct Position {
-    /// The next offset to read; 0 for a group that had no offset at the consistent point.
+    /// The next offset to read. For a new group, it is the lowest offset that the group can have
+    /// read since the consistent point.
     pub offset: i64,
     /// Whether the group has read further since the consistent point.
     pub has_moved: bool,
@@ -46,8 +47,9 @@ pub(crate) fn positions(backup: &PartitionBackup, to_point: bool) -> Vec<Positio
     };
     let restored = if to_point { &at_point } else { &newest };
     let new = newest.keys().filter(|it| !restored.contains_key(*it));
+    let start = backup.point.as_ref().and_then(|it| it.start_offset);
     let position = |group: &&String| Position {
-        offset: restored.get(group).copied().unwrap_or(0),
+        offset: restored.get(group).copied().or(start).unwrap_or(0),
         has_moved: newest.get(group) > Some(at_point.get(group).unwrap_or(&0)),
         is_new: !restored.contains_key(group),
     };

@@ -35,9 +35,11 @@ const WINDOW_LOG_MAX: u32 = REMOTE_CATALOG_BYTES_MAX.ilog2() + 1;
 
 /// The record of version 2. The list has an item for each partition.
 type Extended = (Catalog, Transactions, Vec<(Option<Point>, History)>);
-/// The record of version 4: [`Catalog::may_lack_schemas`], and each partition's
-/// [`PartitionBackup::group`], [`History::replaced_at_ms`] and [`PartitionBackup::is_mirrored`].
-type Identified = (Extended, bool, Vec<(u64, i64, bool)>);
+/// The record of version 4, with [`Catalog::may_lack_schemas`] and [`Catalog::lacks_point`].
+type Identified = (Extended, bool, bool, Vec<Identity>);
+/// A partition's [`PartitionBackup::group`], [`History::replaced_at_ms`],
+/// [`PartitionBackup::is_mirrored`] and [`Point::start_offset`].
+type Identity = (u64, i64, bool, Option<i64>);
 
 /// A full catalog in the bucket.
 #[derive(Clone)]
@@ -101,12 +103,13 @@ impl Catalog {
             if it.complete_at_ms == self.taken_at_ms {
                 it.complete_at_ms = CURRENT_MS;
             }
-            logs.push((it.group, it.history.replaced_at_ms, it.is_mirrored));
+            let start = it.point.as_ref().and_then(|it| it.start_offset);
+            logs.push((it.group, it.history.replaced_at_ms, it.is_mirrored, start));
             added.push((it.point.take(), std::mem::take(&mut it.history)));
         }
         let extended = (plain, self.transactions, added);
         if level >= LOG_IDENTITIES {
-            let record = (extended, self.may_lack_schemas, logs);
+            let record = (extended, self.may_lack_schemas, self.lacks_point, logs);
             return codec::encode::<Identified>(IDENTIFIED_VERSION, &record);
         }
         let version = if self.may_lack_schemas {
@@ -167,17 +170,14 @@ fn is_near(base: CatalogId, id: CatalogId) -> bool {
 
 fn parse(record: &[u8]) -> Result<Catalog, FormatError> {
     let version = codec::version_of(record)?;
-    let (extended, may_lack_schemas, logs): Identified = match version {
+    let unidentified = |extended, may_lack_schemas| (extended, may_lack_schemas, false, Vec::new());
+    let (extended, may_lack_schemas, lacks_point, logs): Identified = match version {
         VERSION => {
             let catalog = codec::decode(VERSION, record)?;
-            (
-                (catalog, Transactions::Unknown, Vec::new()),
-                false,
-                Vec::new(),
-            )
+            unidentified((catalog, Transactions::Unknown, Vec::new()), false)
         }
-        EXTENDED_VERSION => (codec::decode(version, record)?, false, Vec::new()),
-        LACKING_SCHEMAS_VERSION => (codec::decode(version, record)?, true, Vec::new()),
+        EXTENDED_VERSION => unidentified(codec::decode(version, record)?, false),
+        LACKING_SCHEMAS_VERSION => unidentified(codec::decode(version, record)?, true),
         _ => codec::decode(IDENTIFIED_VERSION, record)?,
     };
     let (mut catalog, transactions, added) = extended;
@@ -189,7 +189,12 @@ fn parse(record: &[u8]) -> Result<Catalog, FormatError> {
         (it.point, it.history) = added
             .next()
             .unwrap_or((None, History::unknown_before(now_ms)));
-        (it.group, it.history.replaced_at_ms, it.is_mirrored) = logs.next().unwrap_or_default();
+        let start;
+        (it.group, it.history.replaced_at_ms, it.is_mirrored, start) =
+            logs.next().unwrap_or_default();
+        if let Some(point) = &mut it.point {
+            point.start_offset = start;
+        }
         // Earlier versions can have a time of compaction for a log that was never compacted.
         if version < IDENTIFIED_VERSION && round_of(&it.manifest) == 0 {
             it.history.compacted_at_ms = 0;
@@ -197,6 +202,7 @@ fn parse(record: &[u8]) -> Result<Catalog, FormatError> {
     }
     Ok(Catalog {
         transactions,
+        lacks_point,
         may_lack_schemas,
         ..catalog
     })
@@ -346,9 +352,15 @@ mod tests {
         let mut catalog = catalog(2, 0..80);
         let it = catalog.partitions_mut().next().unwrap();
         (it.group, it.history.replaced_at_ms, it.is_mirrored) = (7, 8, true);
+        it.point = Some(Point {
+            start_offset: Some(3),
+            ..Point::default()
+        });
+        catalog.lacks_point = true;
         let older = catalog.record(FeatureLevel(12));
-        let expected = [&[4], &older[1..], &[0, 2, 7, 16, 1, 0, 0, 0]].concat();
+        let expected = [&[4], &older[1..], &[0, 1, 2, 7, 16, 1, 1, 6, 0, 0, 0, 0]].concat();
         assert_eq!(catalog.record(LOG_IDENTITIES), expected);
+        assert_eq!(parse(&expected).unwrap().record(LOG_IDENTITIES), expected);
     }
 
     #[test]

@@ -45,6 +45,9 @@ pub struct Catalog {
     /// Whether the catalog has a consistent point.
     #[serde(skip)]
     pub transactions: Transactions,
+    /// Whether the cluster has transactions and records consistent points, but none is restorable.
+    #[serde(skip)]
+    pub lacks_point: bool,
     /// Whether records were added while their schemas were not known to be uploaded.
     #[serde(skip)]
     pub may_lack_schemas: bool,
@@ -83,6 +86,10 @@ pub struct Point {
     pub share_offsets: Vec<(String, i64)>,
     /// An earlier manifest, if the current manifest lacks records that the point needs.
     pub manifest: Option<Arc<Manifest>>,
+    /// A lower bound on the log start offset, from the catalog before the point. Catalogs before
+    /// version 4 lack it.
+    #[serde(skip)]
+    pub start_offset: Option<i64>,
 }
 
 /// Config values by name.

@@ -66,6 +66,7 @@ pub(crate) fn catalog(partitions: usize, offsets: Range<i64>) -> Catalog {
             offsets_at_ms: i64::MAX,
         }),
         transactions: Transactions::Unused,
+        lacks_point: false,
         may_lack_schemas: false,
         base: None,
     }

@@ -194,9 +194,11 @@ async fn attempt(
 
 fn check_point(catalog: &Catalog, choice: Choice) -> Result<(), RemoteError> {
     let has_earlier_point = rewinds_predecessor(catalog);
-    if choice.consistent && catalog.transactions == Transactions::Unknown && !has_earlier_point {
+    let needs_point = choice.consistent || catalog.lacks_point;
+    if needs_point && catalog.transactions == Transactions::Unknown && !has_earlier_point {
         return Err(refused(
-            "the backup has no consistent point: restore its newest transactions with --latest",
+            "the backup has no consistent point: choose --latest to restore its newest \
+             transactions, possibly in part",
         ));
     }
     let age_ms = catalog.taken_at_ms.abs_diff(catalog.point_at_ms());
@@ -540,6 +542,15 @@ mod tests {
     use super::*;
     use crate::catalog::Point;
     use crate::catalog::samples::{NOW_MS, catalog};
+
+    #[test]
+    fn a_missing_point_needs_a_choice_unless_points_were_disabled() {
+        let mut catalog = catalog(1, 0..20);
+        catalog.transactions = Transactions::Unknown;
+        assert!(check_point(&catalog, Choice::default()).is_ok());
+        catalog.lacks_point = true;
+        assert!(check_point(&catalog, Choice::default()).is_err());
+    }
 
     #[test]
     fn a_predecessor_with_records_after_its_point_needs_a_choice() {

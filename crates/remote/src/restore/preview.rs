@@ -96,11 +96,12 @@ pub(super) async fn describe(
 }
 
 /// The number of offsets between the slowest group and the start of the restored log. Abandoned
-/// groups lose nothing, and the restore names the new groups in a warning.
+/// groups lose nothing. If the point has no start offset, a warning only names the new groups.
 fn deleted_input(backup: &PartitionBackup, to_point: bool) -> u64 {
     let start = manifests(backup, to_point)[0].start_offset;
     let mut groups = positions(backup, to_point);
-    groups.retain(|it| !it.is_new && !it.is_abandoned(start));
+    let has_start = (backup.point.as_ref()).is_some_and(|it| it.start_offset.is_some());
+    groups.retain(|it| (has_start || !it.is_new) && !it.is_abandoned(start));
     let missing = groups.iter().map(|it| (start - it.offset).max(0) as u64);
     missing.max().unwrap_or(0)
 }
@@ -226,17 +227,20 @@ mod tests {
     #[test]
     fn only_groups_that_were_reading_skip_deleted_records() {
         let group = |offset: i64| ("group".to_owned(), offset);
-        for (at_point, newest, expected) in [
-            (Some(5), 5, [0, 0]),
-            (None, 110, [0, 0]),
-            (Some(99), 110, [1, 0]),
-            (Some(90), 95, [10, 5]),
+        for (start_offset, at_point, newest, expected) in [
+            (Some(0), Some(5), 5, [0, 0]),
+            (None, None, 110, [0, 0]),
+            (Some(100), None, 110, [0, 0]),
+            (Some(97), None, 110, [3, 0]),
+            (None, Some(99), 110, [1, 0]),
+            (Some(0), Some(90), 95, [10, 5]),
         ] {
             let backup = PartitionBackup {
                 manifest: manifest(100..120),
                 share_offsets: vec![group(newest)],
                 point: Some(Point {
                     share_offsets: Vec::from_iter(at_point.map(group)),
+                    start_offset,
                     ..Point::default()
                 }),
                 ..PartitionBackup::default()

@@ -100,8 +100,8 @@ pub(super) fn check_replica(
         log.start
     );
     // A replica that has not applied a committed deletion can already lack the aborted transactions
-    // and the dead batches of the deleted records, which then appear at other offsets. The check of
-    // a follower therefore starts after those records.
+    // and the dead batches of the deleted records, which then appear at other offsets. It serves no
+    // consumer until it has applied the deletion, so its check starts after those records.
     let deleted_to = match broker.serving_epoch(place.0, place.1) {
         Some(_) => start,
         None => model.log_starts.get(&place).copied().unwrap_or(start),

@@ -106,7 +106,8 @@ async fn prepare(application: Arc<Application>, retention: &str) -> Result<usize
     }
 }
 
-/// Does what `drave remote restore` does, and checks that exactly an old point needs a choice.
+/// Does what `drave remote restore` does, and checks that exactly an old or missing point needs a
+/// choice.
 async fn operate(mut client: Client, adopt: bool) -> Result<Report> {
     let from = Some(ORIGINAL.to_owned());
     let mut discarded = preview(&mut client, &from)
@@ -118,7 +119,7 @@ async fn operate(mut client: Client, adopt: bool) -> Result<Report> {
         ..Request::default()
     };
     let (progress, has_chosen) = restore(&mut client, request, Some(&mut discarded)).await?;
-    let age_ms = (discarded.point_at_ms).map_or(0, |it| discarded.backup_at_ms - it);
+    let age_ms = discarded.backup_at_ms - discarded.point_at_ms.unwrap_or(0);
     ensure!(
         has_chosen == (age_ms > 3 * BACKUP_INTERVAL_MS as i64),
         "the point is {age_ms} ms old, and a choice is required: {has_chosen}"
@@ -179,15 +180,14 @@ async fn check(application: Arc<Application>, report: Report) -> Result<Vec<&'st
         .map(|it| it.start_offset);
     let resumed = Some(committed_offset(client, BILLING, ORDERS.1).await)
         .filter(|it| start.is_some_and(|start| *it > start));
-    // The preview does not count the deleted input of a new group, which a warning names instead.
-    let is_new = |group: &str| {
-        let mut warnings = report.progress.warnings.iter();
-        warnings.any(|it| it.contains("had no offset") && it.contains(group))
-    };
-    ensure!(
-        !is_new(BILLING) || Some(committed_offset(client, BILLING, ORDERS.1).await) == start,
-        "the new group does not resume at {start:?}"
-    );
+    let mut warnings = report.progress.warnings.iter();
+    if warnings.any(|it| it.contains("had no offset") && it.contains(BILLING)) {
+        let offset = committed_offset(client, BILLING, ORDERS.1).await;
+        ensure!(
+            Some(offset) == start,
+            "the new group does not resume at {start:?}"
+        );
+    }
     application.run().await?;
 
     let mut outputs = BTreeMap::new();
@@ -203,12 +203,6 @@ async fn check(application: Arc<Application>, report: Report) -> Result<Vec<&'st
     let mut lost = Vec::new();
     for (&(place, offset), (id, acknowledged_ms)) in &work.input {
         let partition = report.of(place);
-        let group = if place == JOBS {
-            share_consumers::GROUP
-        } else {
-            BILLING
-        };
-        let is_deleted = (partition.restored.as_ref()).is_some_and(|it| offset < it.start_offset);
         let is_due = work.processed.contains(id)
             || (place != JOBS && resumed.is_some_and(|it| offset >= it));
         if offset >= partition.backup_end_offset {
@@ -216,7 +210,7 @@ async fn check(application: Arc<Application>, report: Report) -> Result<Vec<&'st
                 partition.complete_at_ms <= Some(*acknowledged_ms as i64),
                 "offset {offset} of {place:?} is not in the backup"
             );
-        } else if is_due && !outputs.contains_key(id) && !(is_deleted && is_new(group)) {
+        } else if is_due && !outputs.contains_key(id) {
             lost.push((place.1, offset));
         }
     }

@@ -156,20 +156,20 @@ pub(super) async fn preview(client: &mut Client, from: &Option<String>) -> Optio
 }
 
 /// Repeats the command after every failure, as an operator would, until the restore is done. Also
-/// returns whether the operator had to choose the consistent point. A cancelled restore updates
+/// returns whether the operator had to choose a point. A cancelled restore updates
 /// the preview, whose catalog may have been stale.
 pub(super) async fn restore(
     client: &mut Client,
     request: Request,
     mut previewed: Option<&mut Discarded>,
 ) -> Result<(Progress, bool)> {
-    let mut choice = Choice::default();
+    let (mut choice, mut options) = (Choice::default(), Options::default());
     loop {
         let progress: Option<Progress> = query(client, &Query::Restore).await?;
         debug!(target: "simulation::remote", ?progress, "described");
         match progress.filter(|it| it.request.topic == request.topic) {
             Some(progress) if progress.step == restore_api::Step::Done => {
-                return Ok((progress, choice.consistent));
+                return Ok((progress, choice.consistent || options.latest));
             }
             Some(progress) if progress.step.is_active() => {}
             last => {
@@ -178,14 +178,17 @@ pub(super) async fn restore(
                         && let Some(new) = preview(client, &request.from).await
                     {
                         choice.consistent &= new.catalog == previewed.catalog;
+                        options.latest &= new.catalog == previewed.catalog;
                         *previewed = new;
                     }
                     choice.catalog = previewed.catalog;
                 }
-                let action = Action::RestoreChosen(request.clone(), Options::default(), choice);
+                let action = Action::RestoreChosen(request.clone(), options, choice);
                 let error = act(client, &action).await?;
                 info!(target: "simulation", error, "restore requested");
+                options.latest |= error.contains("choose --latest");
                 choice.consistent |= error.contains("choose --consistent");
+                choice.consistent &= !options.latest;
                 if error.contains("set remote.backup.history.ms") {
                     extend_history(client).await?;
                 }
