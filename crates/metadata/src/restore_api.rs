@@ -46,6 +46,12 @@ pub struct Discarded {
     pub deleted_input_at_point: u64,
     /// The same for `--latest`.
     pub deleted_input_at_end: u64,
+    /// The number of offsets that groups without an offset at the point read again.
+    pub new_group_input: u64,
+    /// Whether some topics are restored from before an adoption, with an earlier point.
+    pub has_earlier_point: bool,
+    /// Whether the counts lack the records of missing or corrupt objects.
+    pub is_partial: bool,
 }
 
 /// A number of records, and of their transactions.

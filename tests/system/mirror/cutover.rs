@@ -125,6 +125,23 @@ fn a_group_that_moves_before_its_last_commit_is_copied_is_reported_with_a_count(
 }
 
 #[test]
+fn a_group_that_has_consumed_late_writes_in_the_source_is_reported_with_a_count() {
+    let (source, (destination, _)) = (Mock::start(), start(1));
+    (source.log("orders").append(10, "order").committed).insert("billing", 10);
+    source.log("invoices").append(10, "invoice");
+    let mirror = Mirror::create(&destination, &source.address(), "");
+    mirror.wait_copied("orders", 10);
+    mirror.run("promote --topics orders --quiet-period 0");
+    (source.log("orders").append(8, "order").committed).insert("billing", 17);
+    source.log("invoices").append(7, "invoice");
+    let report = mirror.run("promote --quiet-period 0");
+    assert!(
+        report.contains("billing has consumed 7 records"),
+        "{report}"
+    );
+}
+
+#[test]
 fn a_promotion_requires_30_quiet_seconds_by_default() {
     let (source, (destination, _)) = (Mock::start(), start(1));
     // The open transaction keeps the promotion undecided.
@@ -195,7 +212,11 @@ fn late_commits_survive_a_new_local_partition_but_not_a_deleted_source_topic() {
     assert_eq!(committed(&ours, "orders", "billing").0, 5);
 
     drave(&source, "topic delete invoices");
-    mirror.run("describe --wait");
+    let described = mirror.run("describe --wait");
+    assert!(
+        described.contains("consumed there since: invoices"),
+        "{described}"
+    );
     commit(&theirs, "orders", "billing", 9, "");
     assert_mentions(
         &mirror.fails("promote --quiet-period 0"),

@@ -1,7 +1,12 @@
 //! A restore shows what it discards, and keeps the input and the alternatives that are still needed.
 
+use std::fs;
+
 use drave_admin::inspect::times;
+use drave_metadata::restore_api::CatalogId;
 use drave_remote::catalog::{Catalog, Transactions};
+use drave_remote::format::Key;
+use uuid::Uuid;
 
 use super::TRANSACTION_TIMEOUT_MS;
 use super::fixture::Site;
@@ -72,7 +77,12 @@ fn an_old_point_needs_a_choice_and_keeps_its_input_and_the_alternative() {
     let discarded = "discards 3 records of at least 3 committed transactions";
     assert_contains(
         &site.fails("remote restore --adopt --yes"),
-        &[discarded, "discards 0 records", "choose --consistent"],
+        &[
+            discarded,
+            "discards 0 records",
+            "new groups read up to",
+            "choose --consistent",
+        ],
     );
     assert!(!exists(&site.kafka, "orders"));
 
@@ -105,6 +115,38 @@ fn an_old_point_needs_a_choice_and_keeps_its_input_and_the_alternative() {
     other.run(&restore);
     assert_eq!(read_committed(&other.kafka, "invoices").len(), 4);
     assert_eq!(other.topic("orders").offset(EARLIEST), 3);
+}
+
+#[test]
+fn a_missing_object_does_not_hide_the_other_discarded_records() {
+    let source = lose_with_old_point();
+    for (path, _) in source.bucket.find("<orders@3>") {
+        fs::remove_file(path).unwrap();
+    }
+    let restore = format!("remote restore --from {}", source.bucket.url());
+    let refusal = Site::start(&[]).fails(&restore);
+    assert_contains(&refusal, &["--consistent restores", "are not counted"]);
+}
+
+#[test]
+fn a_corrupt_catalog_from_before_an_adoption_is_not_skipped() {
+    let mut source = Site::start(&[]);
+    source.create("orders", &[]).write(1);
+    let restore = lose(&mut source);
+    let last = source.bucket.catalogs().iter().map(|it| it.id).max();
+    let mut site = Site::start_on(&source.bucket);
+    site.run(&format!("{restore} --adopt"));
+    lose(&mut site);
+    let key = Key::Catalog(CatalogId {
+        sequence: last.unwrap().sequence + 1,
+        nonce: Uuid::nil(),
+    });
+    let path = source.bucket.0.join(key.to_string());
+    fs::write(&path, "corrupt").unwrap();
+    let (other, earlier) = (Site::start(&[]), format!("{restore} --before-adoption"));
+    assert_contains(&other.fails(&earlier), &[&key.to_string(), "is corrupt"]);
+    fs::remove_file(path).unwrap();
+    other.run(&earlier);
 }
 
 #[test]

@@ -20,7 +20,7 @@ pub(super) async fn show(session: &Session, query: Query) -> anyhow::Result<Opti
                 .take()
                 .into_iter()
                 .for_each(|it| print_message("note", it)),
-            // An object is corrupt, or the brokers are of a release without this query.
+            // The catalog is corrupt, or the brokers are of a release without this query.
             Err(error) if code_of(&error) == Some(ResponseError::InvalidRequest.code()) => {
                 let note = format!("cannot count what the restore discards: {error}");
                 print_message("note", &note);
@@ -34,7 +34,10 @@ pub(super) async fn show(session: &Session, query: Query) -> anyhow::Result<Opti
         }
     };
     if let Some(at_ms) = discarded.point_at_ms {
-        let (time, losses) = (times::utc(at_ms), describe(&discarded, false));
+        let (mut time, losses) = (times::utc(at_ms), describe(&discarded, false));
+        if discarded.has_earlier_point {
+            time += ", or in some topics up to a point before the adoption";
+        }
         let note = format!("--consistent restores the transactions up to {time}, and {losses}");
         print_message("note", &note);
     }
@@ -54,6 +57,8 @@ fn code_of(error: &anyhow::Error) -> Option<i16> {
 /// Returns the warning for a completed restore that has discarded committed records or input.
 pub(super) fn warning(discarded: &Discarded, latest: bool) -> Option<String> {
     let has_lost_more = discarded.committed.records > 0
+        || discarded.new_group_input > 0
+        || discarded.is_partial
         || discarded.deleted_input_at_point > discarded.deleted_input_at_end;
     (has_lost_more && !latest).then(|| format!("this restore {}", describe(discarded, false)))
 }
@@ -87,6 +92,13 @@ fn describe(discarded: &Discarded, latest: bool) -> String {
     if deleted > 0 {
         let deleted = count(deleted as usize, "deleted record");
         text += &format!("; groups skip up to {deleted}");
+    }
+    if discarded.new_group_input > 0 && !latest {
+        let repeated = count(discarded.new_group_input as usize, "record");
+        text += &format!("; new groups read up to {repeated} again");
+    }
+    if discarded.is_partial {
+        text += "; the records of missing or corrupt objects are not counted";
     }
     text
 }

@@ -374,6 +374,8 @@ fn plan_commit(
         let key = (id, committed.partition_index);
         let source = targets.within_import(&key, committed.committed_offset);
         outcome.source.insert(key, source);
+        outcome.beyond_import =
+            (outcome.beyond_import).saturating_add(committed.committed_offset - source);
         let local = stored.get(&key).map(|it| it.offset);
         let is_imported = stored.get(&key).is_some_and(|it| it.is_imported);
         if is_imported {

@@ -30,16 +30,21 @@ pub(super) struct Outcome {
     /// The distance from the source in each promoted partition whose offset is not copied, although
     /// the group has no offset of its own there.
     pub uncopied: BTreeMap<Key, i64>,
+    /// The number of offsets that the group has consumed in the source, and this cluster lacks.
+    pub beyond_import: i64,
     /// Whether a share group lacks a start offset for one of its partitions in the source.
     pub is_unstarted: bool,
 }
 
 impl Outcome {
     /// Removes the offsets that have not changed in the source from `uncopied`, and returns whether
-    /// there were any. Those were deleted, reset or expired in this cluster.
-    fn settle(&mut self, settled: &mut BTreeMap<Key, i64>) -> bool {
+    /// there were any. Those were deleted, reset or expired in this cluster. The source's retention
+    /// raises a share group's offset to its `floor`, which is no change.
+    fn settle(&mut self, settled: &mut BTreeMap<Key, i64>, floor: impl Fn(&Key) -> i64) -> bool {
         let count = self.uncopied.len();
-        (self.uncopied).retain(|key, _| settled.get(key) != self.source.get(key));
+        self.uncopied.retain(|key, _| {
+            settled.get(key).map(|it| floor(key).max(*it)) != self.source.get(key).copied()
+        });
         settled.extend((self.source.iter()).filter(|it| !self.uncopied.contains_key(it.0)));
         self.uncopied.len() < count
     }
@@ -92,8 +97,22 @@ impl Control<'_> {
                 repeated.insert(group.clone(), count);
             }
             let mut settled = settled_before.remove(&group).unwrap_or_default();
-            let differs = outcome.settle(&mut settled) && targets.is_complete;
+            let floor = |key: &Key| {
+                if listed.is_share {
+                    targets.within_import(key, targets.log_start(key))
+                } else {
+                    0
+                }
+            };
+            let differs = outcome.settle(&mut settled, floor) && targets.is_complete;
             self.settled.insert(group.clone(), settled);
+            if let count @ 1.. = outcome.beyond_import {
+                let message = format!(
+                    "group {group} has consumed {count} records in the source that were written \
+                     after the promotion, and repeats them if they are produced again here"
+                );
+                report.add(FindingKind::Warning, None, message);
+            }
             report_uncopied(&group, &outcome.uncopied, targets, report);
             let has_offsets = !outcome.source.is_empty();
             for (applies, warning) in [
@@ -165,4 +184,27 @@ fn report_uncopied(
     let offsets = uncopied.values().copied().fold(0, i64::saturating_add);
     let problem = problems::late_commits(group, topics, offsets, report.incomplete.clone());
     report.fail(None, problem);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retention_in_the_source_is_not_a_commit() {
+        let key = (uuid::Uuid::nil(), 0);
+        for (source, floor, is_settled) in [
+            (10, 0, true),
+            (300, 300, true),
+            (301, 300, false),
+            (300, 0, false),
+            (5, 5, false),
+        ] {
+            let mut outcome = Outcome::default();
+            outcome.source.insert(key, source);
+            outcome.uncopied.insert(key, 1);
+            let settled = outcome.settle(&mut [(key, 10)].into(), |_| floor);
+            assert_eq!(settled, is_settled, "{source} from {floor}");
+        }
+    }
 }

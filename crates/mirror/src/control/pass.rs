@@ -70,6 +70,7 @@ impl Control<'_> {
         let (mut topics, promoted): (Vec<_>, Vec<_>) =
             topics.into_iter().partition(|it| it.phase.follows_source());
         let late = promoted::check(&promoted, &layout, report);
+        promoted::warn_unwatched(&promoted, report);
         self.copy_offsets(&layout, (&topics, &promoted), late, closing, report)
             .await;
         self.assess_readiness(&layout, &topics, report).await;

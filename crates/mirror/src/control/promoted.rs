@@ -5,7 +5,8 @@
 //! this cluster has all records of all promoted topics. Otherwise the group's output may be missing
 //! here, and a copied offset would make the group skip the input for that output.
 
-use drave_metadata::mirror_api::{Problem, ProblemKind, TopicStatus};
+use drave_metadata::mirror_api::{FindingKind, Problem, ProblemKind, TopicStatus};
+use drave_metadata::state::names::summarize;
 
 use super::report::{Report, SourceBounds};
 use crate::problems;
@@ -46,6 +47,24 @@ pub(super) fn check(topics: &[TopicStatus], layout: &Layout, report: &mut Report
     verdict
 }
 
+/// Names the topics whose records and commits in the source can no longer be seen.
+pub(super) fn warn_unwatched(topics: &[TopicStatus], report: &mut Report) {
+    let unwatched = topics.iter().map(|it| it.name.clone()).filter(|name| {
+        matches!(report.bounds.get(&(name.clone(), 0)), Some(Err(it)) if is_deleted_or_hidden(it))
+    });
+    if let (1.., names) = summarize(unwatched) {
+        let message = format!(
+            "promoted topics are deleted or unreadable in the source, so their groups repeat any \
+             records that they have consumed there since: {names}"
+        );
+        report.add(FindingKind::Warning, None, message);
+    }
+}
+
+fn is_deleted_or_hidden(problem: &Problem) -> bool {
+    problem.kind.stops() || problem.kind == ProblemKind::Authorization
+}
+
 /// The offset at which a partition's import has ended, if its leader has reported it.
 pub(super) fn import_end(topic: &TopicStatus, index: i32) -> Option<i64> {
     let status = topic.partitions.get(index as usize)?.as_ref()?;
@@ -70,9 +89,7 @@ fn compare_ends(topic: &TopicStatus, count: usize, bounds: &SourceBounds) -> Lat
         import_end(topic, index),
     ) {
         // A deleted or unreadable topic may have had later writes.
-        (Err(it), _) if it.kind.stops() || it.kind == ProblemKind::Authorization => {
-            LateCommits::Reported
-        }
+        (Err(it), _) if is_deleted_or_hidden(it) => LateCommits::Reported,
         (Ok(source), Some(end)) if source.log_end == end => LateCommits::Copied,
         (Ok(_), Some(_)) => LateCommits::Reported,
         (Ok(source), None) if source.log_end == 0 => LateCommits::Copied,

@@ -52,6 +52,8 @@ impl Control<'_> {
                 } else {
                     unstarted.remove(&key);
                     outcome.source.insert(key, offset);
+                    let beyond = (partition.start_offset - offset).max(0);
+                    outcome.beyond_import = outcome.beyond_import.saturating_add(beyond);
                     starts.extend(targets.copied_end(&key).map(|end| (key, offset.min(end))));
                 }
             }

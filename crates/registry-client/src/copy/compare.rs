@@ -23,7 +23,7 @@ const USE_NEW_TARGET: &str = "Use a target that has never had these ids: drave d
 
 /// How two definitions of the same id are related.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Relation {
+pub(super) enum Relation {
     Identical,
     Reformatted,
     /// The same schema, with different metadata or rules.
@@ -202,7 +202,7 @@ fn by_id(inventory: &Inventory) -> BTreeMap<u32, (&Key, &Entry)> {
     ids
 }
 
-async fn relate(
+pub(super) async fn relate(
     left_client: &Client,
     left_key: &Key,
     right_client: &Client,

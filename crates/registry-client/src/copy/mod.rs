@@ -25,6 +25,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 use futures_util::future::BoxFuture;
 use serde::Serialize;
 
+use self::compare::{Relation, relate};
 use self::inventory::{Inventory, Key, if_drave, read_config};
 use self::modes::Modes;
 use self::plan::{Plan, Step};
@@ -126,13 +127,17 @@ pub fn missing<'a>(
         for entry in ours.values() {
             deleted_ids.remove(&entry.id);
         }
-        theirs.retain(|key, entry| {
-            let copy = ours.get(key).map(|it| (it.id, it.fingerprint));
-            !entry.is_deleted()
-                && copy != Some((entry.id, entry.fingerprint))
-                && !deleted_ids.contains(&entry.id)
-        });
-        Ok(theirs.keys().map(Key::to_string).collect())
+        theirs.retain(|_, it| !it.is_deleted() && !deleted_ids.contains(&it.id));
+        let mut missing = Vec::new();
+        for (key, entry) in &theirs {
+            let is_copied = match ours.get(key).filter(|it| it.id == entry.id) {
+                Some(copy) if copy.fingerprint == entry.fingerprint => true,
+                Some(_) => relate(source, key, target, key).await? != Relation::OtherSchema,
+                None => false,
+            };
+            missing.extend((!is_copied).then(|| key.to_string()));
+        }
+        Ok(missing)
     })
 }
 

@@ -261,6 +261,7 @@ async fn a_reformatted_schema_conflicts_only_if_its_id_must_be_registered() {
     let report = copy(&from, &to, Mode::Import).await.unwrap();
     assert_eq!((report.versions, report.copied), (1, 0));
     assert!(report.warnings.concat().contains("reformatted"));
+    assert!(missing(&from, &to).await.unwrap().is_empty());
 
     // The target would refuse to register the source's text with this id.
     put(&source, "other", 1, 1, avro(ITEM)).await;

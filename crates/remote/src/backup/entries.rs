@@ -207,7 +207,9 @@ impl<'a> Entries<'a> {
             .awaited
             .take_if(|it| report.high_watermark.is_some_and(|end| end < it.0));
         if is_rolled_back(entry, report) {
-            entry.history = History::replaced_at(times.reported_ms);
+            // Catalogs before version 4 do not store the time of the replacement.
+            entry.history = History::unknown_before(times.reported_ms);
+            entry.history.replaced_at_ms = times.reported_ms;
         } else {
             let (history, start) = (&mut entry.history, manifest.start_offset);
             history.advance(&entry.manifest, start, times.reported_ms, times.history_ms);
@@ -301,6 +303,12 @@ mod tests {
             let (kept, history) = round(&topic, 7, uploaded, imported_end);
             let replaced = history.replaced_at_ms == LATER_MS;
             assert_eq!((kept, replaced), (is_kept, is_replaced), "{case}");
+            let is_rolled_back = is_kept && case != "resynced";
+            assert_eq!(
+                history.forgotten_at_ms == LATER_MS,
+                is_rolled_back,
+                "{case}"
+            );
             let mut deleted = history.since(0).flat_map(|it| it.roots());
             assert_eq!(deleted.next().is_some(), case == "continued", "{case}");
         }

@@ -241,8 +241,8 @@ impl Offsets {
         )
     }
 
-    /// Returns each partition's lowest committed offset, by Raft group. Ignores the groups that
-    /// were already out of range in the `previous` catalog.
+    /// Returns each partition's lowest offset of a consumer group or share group, by Raft group.
+    /// Ignores the groups that were already out of range in the `previous` catalog.
     pub(super) fn unprocessed(
         &self,
         topics: &[&Arc<Topic>],
@@ -258,8 +258,10 @@ impl Offsets {
                 let known = known.and_then(|it| it.partitions.get(index as usize));
                 let start = known.map_or(0, |it| it.manifest.start_offset);
                 let committed = self.committed.get(&(topic.id, index)).into_iter().flatten();
+                let shares = self.shares.get(&placement.group).into_iter().flatten();
                 let offset = committed
                     .map(|it| it.offset)
+                    .chain(shares.map(|it| it.1))
                     .filter(|it| *it >= start)
                     .min();
                 let offset = offset.or(may_lack_offset.then_some(start));
@@ -348,4 +350,30 @@ async fn read_shares(remote: &Remote, broker: u32, groups: Vec<u64>) -> Shares {
         all.extend(page.shares);
     }
     all
+}
+
+#[cfg(test)]
+mod tests {
+    use drave_metadata::state::image::Placement;
+
+    use super::*;
+    use crate::catalog::samples::catalog;
+
+    #[test]
+    fn the_input_of_a_share_group_is_unprocessed_unless_it_was_deleted_before() {
+        let topic = Arc::new(Topic {
+            id: Uuid::nil(),
+            name: "jobs".to_owned(),
+            partitions: vec![Placement::new(7, Vec::new())],
+            configs: Default::default(),
+        });
+        for (offset, expected) in [(9, None), (10, Some(10)), (15, Some(15))] {
+            let offsets = Offsets {
+                shares: [(7, vec![("workers".to_owned(), offset)])].into(),
+                ..Offsets::default()
+            };
+            let least = offsets.unprocessed(&[&topic], Some(&catalog(1, 10..20)));
+            assert_eq!(least.get(&7).copied(), expected);
+        }
+    }
 }

@@ -16,6 +16,8 @@ pub(crate) struct Position {
     /// The next offset to read. For a new group, it is the lowest offset that the group can have
     /// read since the consistent point.
     pub offset: i64,
+    /// The group's offset at the end of the backup, or 0.
+    pub newest_offset: i64,
     /// Whether the group has read further since the consistent point.
     pub has_moved: bool,
     /// Whether the group has no offset to restore, and resumes at the log start offset.
@@ -50,6 +52,7 @@ pub(crate) fn positions(backup: &PartitionBackup, to_point: bool) -> Vec<Positio
     let start = backup.point.as_ref().and_then(|it| it.start_offset);
     let position = |group: &&String| Position {
         offset: restored.get(group).copied().or(start).unwrap_or(0),
+        newest_offset: newest.get(group).copied().unwrap_or(0),
         has_moved: newest.get(group) > Some(at_point.get(group).unwrap_or(&0)),
         is_new: !restored.contains_key(group),
     };

@@ -37,7 +37,7 @@ pub(crate) struct Deletion {
 }
 
 impl History {
-    pub(super) fn unknown_before(now_ms: i64) -> History {
+    pub(crate) fn unknown_before(now_ms: i64) -> History {
         History {
             forgotten_at_ms: now_ms,
             compacted_at_ms: now_ms,

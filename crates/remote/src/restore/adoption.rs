@@ -82,7 +82,7 @@ pub(super) async fn last_catalog_before(
     store: &Store,
     owner: Option<&str>,
 ) -> Result<CatalogId, RemoteError> {
-    let (mut ids, mut found) = (Vec::new(), None);
+    let (mut ids, mut unread, mut found) = (Vec::new(), Vec::new(), None::<CatalogId>);
     let listing = store.list(CATALOG_FOLDER, |it| {
         if let Some(Key::Catalog(id)) = Key::parse(&it.key) {
             ids.push(id);
@@ -96,8 +96,17 @@ pub(super) async fn last_catalog_before(
             Ok(it) if Some(&*kafka_uuid(it.cluster_id)) == owner => ids.truncate(middle),
             Ok(it) => (found, ids) = (Some(it.id), ids.split_off(middle + 1)),
             // The owner deletes its own old catalogs meanwhile.
-            Err(error) if error.is_corruption() => drop(ids.remove(middle)),
+            Err(error) if error.is_corruption() => unread.push(ids.remove(middle)),
             Err(error) => return Err(error),
+        }
+    }
+    unread.retain(|it| found.is_some_and(|found| it.sequence == found.sequence + 1));
+    for key in unread.into_iter().map(|id| Key::Catalog(id).to_string()) {
+        if store.size(&key).await.is_ok() {
+            return Err(refused(format!(
+                "{key} is corrupt, and may be the last catalog before the adoption: remove it to \
+                 restore the previous one"
+            )));
         }
     }
     found.ok_or_else(|| {

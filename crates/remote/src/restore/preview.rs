@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::tally::{Tally, Transactions};
 use super::walk::Walk;
-use super::{current_image, plan, restored_ids};
+use super::{current_image, plan, restored_ids, rewinds_predecessor};
 use crate::Remote;
 use crate::backup::repeated_input::{manifests, positions};
 use crate::bucket::Bucket;
@@ -52,6 +52,8 @@ struct Tail {
     unread_offset: i64,
     /// The number of later offsets that no catalog has kept.
     deleted_input: u64,
+    /// Whether a missing or corrupt object was skipped.
+    is_partial: bool,
 }
 
 pub(super) async fn describe(
@@ -106,6 +108,15 @@ fn deleted_input(backup: &PartitionBackup, to_point: bool) -> u64 {
     missing.max().unwrap_or(0)
 }
 
+/// The number of offsets that a group without an offset at the point reads again. The group may have
+/// skipped them before, or their output may have been imported.
+fn new_group_input(backup: &PartitionBackup) -> u64 {
+    let start = manifests(backup, true)[0].start_offset;
+    let new = positions(backup, true).into_iter().filter(|it| it.is_new);
+    let repeated = new.map(|it| (it.newest_offset - start).max(0) as u64);
+    repeated.max().unwrap_or(0)
+}
+
 impl Scan {
     /// Returns `None` if the backup has no transactions.
     fn new(remote: &Remote, source: (String, bool), catalog: &Catalog) -> Option<Scan> {
@@ -135,6 +146,8 @@ impl Scan {
                 point_at_ms: has_point.then(|| catalog.point_at_ms()),
                 deleted_input_at_point: deleted(true),
                 deleted_input_at_end: deleted(false),
+                new_group_input: partitions.map(new_group_input).fold(0, u64::saturating_add),
+                has_earlier_point: rewinds_predecessor(catalog),
                 ..Discarded::default()
             },
         })
@@ -152,6 +165,7 @@ impl Scan {
             for tail in self.tails.extract_if(first.., |it| it.offsets.is_empty()) {
                 let deleted = &mut self.discarded.deleted_input_at_point;
                 *deleted = deleted.saturating_add(tail.deleted_input);
+                self.discarded.is_partial |= tail.is_partial;
                 tail.tally.finish(&mut self.committed, &mut self.open);
             }
             outcomes.into_iter().collect::<Result<(), _>>()?;
@@ -178,10 +192,11 @@ impl Tail {
             ),
             unread_offset: groups.iter().map(|it| it.offset).min().unwrap_or(i64::MAX),
             deleted_input: 0,
+            is_partial: false,
         }
     }
 
-    /// Reads at least one block. Fails at an unreadable object, because the counts would be too low.
+    /// Reads at least one block.
     async fn read(&mut self, bucket: &Bucket, deadline: Instant) -> Result<(), RemoteError> {
         let manifests = Vec::from_iter(self.manifests.iter().map(|it| &**it));
         let mut walk = Walk::new(bucket, &manifests, self.offsets.clone());
@@ -189,8 +204,12 @@ impl Tail {
             let next = &mut self.offsets.start;
             match part {
                 Ok(node) => {
-                    let block = bucket.block(&node).await?;
-                    for batch in Batches::of(&block.batches) {
+                    let batches = match bucket.block(&node).await {
+                        Err(error) if error.is_corruption() => None,
+                        block => Some(block?.batches.clone()),
+                    };
+                    self.is_partial |= batches.is_none();
+                    for batch in Batches::of(&batches.unwrap_or_default()) {
                         let end = batch.base_offset().saturating_add(batch.offset_count());
                         if end > *next && batch.base_offset() < node.offsets.end {
                             self.tally.observe(&batch);
@@ -200,9 +219,9 @@ impl Tail {
                     *next = node.offsets.end.max(*next);
                 }
                 Err(Gap {
-                    cause: Cause::Object(key),
-                    ..
-                }) => return Err(RemoteError::Corrupt(key)),
+                    cause: Cause::Object(_),
+                    offsets,
+                }) => (self.is_partial, *next) = (true, offsets.end.max(*next)),
                 Err(gap) => {
                     let unread = gap.offsets.end - gap.offsets.start.max(self.unread_offset);
                     self.deleted_input += unread.max(0) as u64;
@@ -246,6 +265,8 @@ mod tests {
                 ..PartitionBackup::default()
             };
             assert_eq!([true, false].map(|it| deleted_input(&backup, it)), expected);
+            let repeated = if at_point.is_none() { 10 } else { 0 };
+            assert_eq!(new_group_input(&backup), repeated);
         }
     }
 }
