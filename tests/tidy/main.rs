@@ -202,7 +202,11 @@ fn irreversible_commands_are_built_only_by_functions_that_require_a_confirmation
     let commands = [
         ("Command::TrimPrefix", &partition[..]),
         ("Command::Clean(", &partition),
-        ("ShareChange::Begin", &["irreversible.rs", "stored.rs"]),
+        // A mirror's start offsets depend on no config or clock. Tickets guard them, as for a reset.
+        (
+            "ShareChange::Begin",
+            &["irreversible.rs", "stored.rs", "share_offsets.rs"],
+        ),
         ("DataAfterClose::Deleted", &["manager.rs"]),
         ("DataAfterClose::Left", &["manager.rs"]),
     ];

@@ -22,7 +22,7 @@ use super::outcomes::Outcome;
 use super::promoted::{self, LateCommits};
 use super::reconcile::reconcile;
 use super::report::Report;
-use super::targets::Targets;
+use super::targets::{Listed, Targets};
 use super::{Control, readiness};
 use crate::group_offsets::GroupOffsets;
 use crate::problems;
@@ -37,19 +37,6 @@ const SHARE_PROTOCOL: &str = "share";
 
 /// A group's OffsetFetch response, or `None` if the group's offsets were not requested.
 type Fetched = Result<Option<Vec<OffsetFetchResponseTopic>>, Problem>;
-
-#[derive(Default)]
-pub(super) struct Listed {
-    pub coordinator: Option<Connection>,
-    pub has_members: bool,
-    pub is_share: bool,
-}
-
-impl Listed {
-    fn is_copied_as_share(&self) -> bool {
-        self.is_share && !planted_bugs::IGNORE_SHARE_GROUPS.is_planted()
-    }
-}
 
 impl Control<'_> {
     pub(super) async fn copy_offsets(

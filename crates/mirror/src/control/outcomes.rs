@@ -6,11 +6,10 @@ use drave_metadata::mirror_api::{FindingKind, Problem, ProblemKind};
 use drave_metadata::state::names::summarize;
 
 use super::Control;
-use super::offsets::Listed;
 use super::promoted::LateCommits;
 use super::reconcile::Reconciled;
 use super::report::Report;
-use super::targets::Targets;
+use super::targets::{Listed, Targets};
 use crate::problems;
 use crate::stored_offsets::Key;
 

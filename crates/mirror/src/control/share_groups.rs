@@ -14,9 +14,8 @@ use kafka_protocol::messages::describe_share_group_offsets_response::DescribeSha
 use kafka_protocol::messages::{DescribeShareGroupOffsetsRequest, GroupId};
 
 use super::Control;
-use super::offsets::Listed;
 use super::outcomes::Outcome;
-use super::targets::Targets;
+use super::targets::{Listed, Targets};
 use crate::problems;
 use crate::share_offsets::{self, ShareOffsets};
 use crate::source::REQUEST_TIMEOUT;

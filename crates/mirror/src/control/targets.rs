@@ -1,13 +1,29 @@
-//! The partitions whose group offsets one pass copies or compares.
+//! The groups and partitions whose offsets one pass copies or compares.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use drave_base::planted_bugs;
+use drave_client::Connection;
 use drave_metadata::mirror_api::TopicStatus;
 use uuid::Uuid;
 
 use super::promoted::{self, LateCommits};
 use super::readiness::Bounds;
 use crate::stored_offsets::{ByGroup, Key};
+
+/// A group of the source.
+#[derive(Default)]
+pub(super) struct Listed {
+    pub coordinator: Option<Connection>,
+    pub has_members: bool,
+    pub is_share: bool,
+}
+
+impl Listed {
+    pub(super) fn is_copied_as_share(&self) -> bool {
+        self.is_share && !planted_bugs::IGNORE_SHARE_GROUPS.is_planted()
+    }
+}
 
 pub(super) struct Targets<'a> {
     pub ids: BTreeMap<&'a str, Uuid>,

@@ -8,14 +8,15 @@ use std::sync::atomic::Ordering;
 
 use anyhow::{Context, Result, ensure};
 use drave_metadata::restore_api::{Discarded, PartitionProgress, Progress, Request};
-use drave_remote::catalog::Transactions;
+use drave_remote::catalog::{Catalog, Transactions};
+use drave_remote::format::Key;
 use tokio::time::sleep;
 
 use super::application::{Application, BILLING, INVOICES, JOBS, ORDERS, RECEIPTS, Work};
-use super::checker::newest_catalog;
+use super::checker::{entry_of, newest_catalog, read_catalog};
 use super::clients::read_log;
 use super::driver::Driver;
-use super::model::BACKUP_INTERVAL_MS;
+use super::model::{BACKUP_INTERVAL_MS, Scenario};
 use super::operator::{POLL, create_topic};
 use super::restore::{destroy, preview, restore};
 use super::store::ORIGINAL;
@@ -43,6 +44,8 @@ const DOWNTIME_MS: u64 = 5_000;
 struct Report {
     discarded: Discarded,
     progress: Progress,
+    /// The catalog that was restored.
+    catalog: Catalog,
 }
 
 pub(super) fn drive(driver: &mut Driver<'_>, seed: u64) -> Result<()> {
@@ -83,7 +86,7 @@ pub(super) fn drive(driver: &mut Driver<'_>, seed: u64) -> Result<()> {
     destroy(driver, adopt);
     driver.await_in_sync()?;
     driver.inject(faults_ms(), faults_ms());
-    let report = driver.stage("restore", operate(Client::new(&cluster), adopt))?;
+    let report = driver.stage("restore", operate(scenario.clone(), adopt))?;
     driver.inject(0, 0);
     driver.run_for(DOWNTIME_MS)?;
     let reached = driver.stage("catch-up", check(application, report))?;
@@ -108,7 +111,8 @@ async fn prepare(application: Arc<Application>, retention: &str) -> Result<usize
 
 /// Does what `drave remote restore` does, and checks that exactly an old or missing point needs a
 /// choice.
-async fn operate(mut client: Client, adopt: bool) -> Result<Report> {
+async fn operate(scenario: Arc<Scenario>, adopt: bool) -> Result<Report> {
+    let mut client = Client::new(&scenario.cluster);
     let from = Some(ORIGINAL.to_owned());
     let mut discarded = preview(&mut client, &from)
         .await
@@ -124,7 +128,10 @@ async fn operate(mut client: Client, adopt: bool) -> Result<Report> {
         has_chosen == (age_ms > 3 * BACKUP_INTERVAL_MS as i64),
         "the point is {age_ms} ms old, and a choice is required: {has_chosen}"
     );
+    let key = Key::Catalog(discarded.catalog.context("the preview has no catalog")?).to_string();
+    let catalog = read_catalog(scenario.store().bucket(ORIGINAL), &key);
     Ok(Report {
+        catalog: catalog.context("the restored catalog is missing")?,
         discarded,
         progress,
     })
@@ -134,6 +141,15 @@ impl Report {
     fn of(&self, place: TopicPartition) -> &PartitionProgress {
         let mut all = self.progress.partitions.iter();
         all.find(|it| (&*it.topic, it.partition) == place).unwrap()
+    }
+
+    /// Whether the backup has seen the group that reads a partition. No restore can protect the input
+    /// of a group that started after the last catalog.
+    fn has_group(&self, place: TopicPartition) -> bool {
+        entry_of(&self.catalog, place).is_some_and(|it| {
+            let at_point = (it.point.iter()).map(|it| it.offsets.len() + it.share_offsets.len());
+            it.offsets.len() + it.share_offsets.len() + at_point.sum::<usize>() > 0
+        })
     }
 
     /// Checks the preview against the output that the restore has aborted.
@@ -210,7 +226,7 @@ async fn check(application: Arc<Application>, report: Report) -> Result<Vec<&'st
                 partition.complete_at_ms <= Some(*acknowledged_ms as i64),
                 "offset {offset} of {place:?} is not in the backup"
             );
-        } else if is_due && !outputs.contains_key(id) {
+        } else if is_due && report.has_group(place) && !outputs.contains_key(id) {
             lost.push((place.1, offset));
         }
     }
