@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use drave_primitives::Unpoisoned;
-use drave_schema::{Schema, SchemaId, SchemaType};
+use drave_schema::{Notation, Schema, SchemaId, SchemaType};
 
 use crate::client::Client;
 use crate::error::{ApiError, is_outage};
@@ -163,9 +163,9 @@ impl Decoder {
         }
         let schema = self.find(id).await?;
         let decoded = if schema.kind() == SchemaType::Protobuf && !indexes.is_empty() {
-            schema.decode(&[indexes, payload].concat())
+            schema.decode(&[indexes, payload].concat(), Notation::Plain)
         } else {
-            schema.decode(payload)
+            schema.decode(payload, Notation::Plain)
         };
         match decoded {
             Ok(json) if json.len() > self.limits.record_bytes => Err(too_large()),

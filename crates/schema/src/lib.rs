@@ -64,6 +64,24 @@ pub enum Strictness {
     Stored,
 }
 
+/// How a record is written as JSON. A JSON Schema record is the same in both notations.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Notation {
+    /// For people: bytes are text, and decimals and 64-bit integers are numbers.
+    Plain,
+    /// Avro's JSON encoding, or Protobuf's JSON mapping.
+    Standard,
+}
+
+/// The result of [`Schema::encode`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Encoded {
+    /// The bytes that follow a schema id.
+    pub payload: Vec<u8>,
+    /// Set if no notation was selected, and the input may have meant another value.
+    pub warning: Option<String>,
+}
+
 /// Why a schema or a record was refused. The text names the position or the field path.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
@@ -180,20 +198,34 @@ impl Schema {
 
     /// Decodes the bytes that follow a schema id to JSON. For Protobuf they start with the message
     /// indexes.
-    pub fn decode(&self, payload: &[u8]) -> Result<String, Error> {
-        contain_panic(|| dispatch!(self, it => it.decode(payload)))
+    pub fn decode(&self, payload: &[u8], notation: Notation) -> Result<String, Error> {
+        contain_panic(|| match &self.0 {
+            Parsed::Avro(schema) => schema.decode(payload, notation),
+            Parsed::Json(schema) => schema.decode(payload),
+            Parsed::Protobuf(schema) => schema.decode(payload),
+        })
     }
 
     /// Encodes JSON to the bytes that follow a schema id; the reverse of [`Schema::decode`].
-    /// `message` selects a Protobuf message by name; the default is the first.
-    pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, Error> {
+    /// `message` selects a Protobuf message by name; the default is the first. `notation` is
+    /// `None` if the user selected none.
+    pub fn encode(
+        &self,
+        json: &str,
+        message: Option<&str>,
+        notation: Option<Notation>,
+    ) -> Result<Encoded, Error> {
+        let certain = |payload| Encoded {
+            payload,
+            warning: None,
+        };
         contain_panic(|| match (&self.0, message) {
-            (Parsed::Protobuf(schema), _) => schema.encode(json, message),
+            (Parsed::Protobuf(schema), _) => schema.encode(json, message).map(certain),
             (_, Some(_)) => Err(Error::Invalid(
                 "only a Protobuf schema has messages to select".to_owned(),
             )),
-            (Parsed::Avro(schema), None) => schema.encode(json),
-            (Parsed::Json(schema), None) => schema.encode(json),
+            (Parsed::Avro(schema), None) => schema.encode(json, notation).map(certain),
+            (Parsed::Json(schema), None) => schema.encode(json).map(certain),
         })
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use drave_schema::Notation::Plain;
 use drave_schema::{Error, Import, Schema, SchemaType, Strictness};
 use serde::Deserialize;
 use serde_json::Value;
@@ -93,9 +94,9 @@ fn check_schema(java: &Expected, tally: &mut Tally) -> Option<Schema> {
 
     if let Some(binary) = &java.binary {
         let binary = STANDARD.decode(binary).expect("base64");
-        let decoded = schema.decode(&binary);
-        let encoded = (decoded.clone()).and_then(|it| schema.encode(&it, None));
-        let again = encoded.and_then(|it| schema.decode(&it));
+        let decoded = schema.decode(&binary, Plain);
+        let encoded = (decoded.clone()).and_then(|it| schema.encode(&it, None, None));
+        let again = encoded.and_then(|it| schema.decode(&it.payload, Plain));
         let details = || format!("{all}\n{decoded:?}\n{again:?}");
         let tree = |json: &Result<String, Error>| serde_json::from_str(json.as_ref().ok()?).ok();
         let trees = tree(&decoded).zip(tree(&again));
@@ -105,7 +106,7 @@ fn check_schema(java: &Expected, tally: &mut Tally) -> Option<Schema> {
             details,
         );
         if let Some(json) = &java.json {
-            let encoded = schema.encode(json, None);
+            let encoded = schema.encode(json, None, None).map(|it| it.payload);
             let details = || format!("{all}\n{json}\ndrave: {encoded:?}\nJava:  {binary:?}");
             tally.check("JSON encoding", encoded.as_ref() == Ok(&binary), details);
         }

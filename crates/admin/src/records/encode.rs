@@ -23,7 +23,10 @@ impl Encoder {
         // The input of `--whole` is not decoded yet.
         let json = String::from_utf8(text::to_utf8(json)).ok();
         let json = json.context("the JSON is not UTF-8")?;
-        let payload = self.schema.encode(&json, self.message.as_deref())?;
+        let payload = self
+            .schema
+            .encode(&json, self.message.as_deref(), None)?
+            .payload;
         let mut bytes = Vec::with_capacity(5 + payload.len());
         bytes.push(0);
         bytes.extend(self.id.to_be_bytes());

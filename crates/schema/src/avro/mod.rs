@@ -20,7 +20,7 @@ use self::model::{Kind, Model};
 use self::print::Style;
 use self::value::Value;
 use crate::limits::SCHEMA_BYTES_MAX;
-use crate::{Error, Import, Incompatibility, Strictness};
+use crate::{Error, Import, Incompatibility, Notation, Strictness};
 
 pub(crate) struct Avro(Model);
 
@@ -75,11 +75,11 @@ impl Avro {
         }
     }
 
-    pub(crate) fn decode(&self, payload: &[u8]) -> Result<String, Error> {
+    pub(crate) fn decode(&self, payload: &[u8], _: Notation) -> Result<String, Error> {
         decode::decode(&self.0, payload)
     }
 
-    pub(crate) fn encode(&self, json: &str) -> Result<Vec<u8>, Error> {
+    pub(crate) fn encode(&self, json: &str, _: Option<Notation>) -> Result<Vec<u8>, Error> {
         encode::encode(&self.0, json)
     }
 }

@@ -4,6 +4,7 @@ use proptest::prelude::*;
 use serde_json::json;
 
 use super::{parse, record, schema, union};
+use crate::Notation::Plain;
 use crate::avro::Avro;
 use crate::{Error, Strictness};
 
@@ -21,24 +22,30 @@ const ORDER_BYTES: &[u8] = b"\x0a\x02\x02a\x02\x06tea\0\0\0\0\0\0\xf8\x3f\0\
 const PRICE: &str = r#"{"type":"bytes","logicalType":"decimal","precision":38,"scale":2}"#;
 
 fn encode(text: &str, json: &str) -> Vec<u8> {
-    schema(text).encode(json, None).unwrap()
+    schema(text).encode(json, None, None).unwrap().payload
 }
 
 fn refusal(text: &str, json: &str) -> String {
-    schema(text).encode(json, None).unwrap_err().to_string()
+    schema(text)
+        .encode(json, None, None)
+        .unwrap_err()
+        .to_string()
 }
 
 #[test]
 fn record_fields_are_shown_in_schema_order() {
     let order = schema(ORDER);
-    assert_eq!(order.decode(ORDER_BYTES).unwrap(), ORDER_JSON);
-    let problem = |bytes: &[u8]| order.decode(bytes).unwrap_err().to_string();
+    assert_eq!(order.decode(ORDER_BYTES, Plain).unwrap(), ORDER_JSON);
+    let problem = |bytes: &[u8]| order.decode(bytes, Plain).unwrap_err().to_string();
     let truncated = problem(&ORDER_BYTES[..12]);
     assert_eq!(truncated, "/items[0]/price: the data is truncated");
     assert!(problem(&[ORDER_BYTES, &[0]].concat()).starts_with("the value ends after"));
     // A block with a negative count also has a size.
     let numbers = schema(r#"{"type":"array","items":"int"}"#);
-    assert_eq!(numbers.decode(&[3, 4, 2, 4, 2, 6, 0]).unwrap(), "[1,2,3]");
+    assert_eq!(
+        numbers.decode(&[3, 4, 2, 4, 2, 6, 0], Plain).unwrap(),
+        "[1,2,3]"
+    );
 }
 
 #[test]
@@ -136,7 +143,7 @@ fn strings_for_bytes_fields_are_utf8_in_plain_json_and_latin1_in_avro_json() {
 fn top_level_bytes_have_no_length_prefix() {
     for text in [r#""bytes""#, r#"{"type":"bytes"}"#] {
         for (bytes, json) in [(&b"tea"[..], r#""tea""#), (b"\xff", r#"{"base64":"/w=="}"#)] {
-            assert_eq!(schema(text).decode(bytes).unwrap(), json);
+            assert_eq!(schema(text).decode(bytes, Plain).unwrap(), json);
             assert_eq!(encode(text, json), bytes);
         }
     }
@@ -144,7 +151,7 @@ fn top_level_bytes_have_no_length_prefix() {
 
 #[test]
 fn decimals_use_the_schema_scale_and_are_never_rounded() {
-    let decode = |bytes: &[u8]| schema(PRICE).decode(bytes).unwrap();
+    let decode = |bytes: &[u8]| schema(PRICE).decode(bytes, Plain).unwrap();
     assert_eq!(decode(&[4, 0x04, 0xd2]), "12.34");
     assert_eq!(decode(&[2, 0xff]), "-0.01");
     assert!(decode(&[&[34][..], &[0x80; 17]].concat()).contains("base64"));
@@ -159,7 +166,7 @@ fn decimals_use_the_schema_scale_and_are_never_rounded() {
     }
     let fixed = r#"{"type":"fixed","name":"F","size":3,"logicalType":"decimal","precision":6}"#;
     assert_eq!(encode(fixed, "-2"), [0xff, 0xff, 0xfe]);
-    assert_eq!(schema(fixed).decode(&[0, 0, 7]).unwrap(), "7");
+    assert_eq!(schema(fixed).decode(&[0, 0, 7], Plain).unwrap(), "7");
 }
 
 #[test]
@@ -167,14 +174,20 @@ fn a_decimal_that_is_decoded_as_a_string_is_encoded_again() {
     let wide =
         r#"["null",{"type":"fixed","name":"F","size":32,"logicalType":"decimal","precision":76}]"#;
     let bytes = encode(wide, "7");
-    assert_eq!(encode(wide, &schema(wide).decode(&bytes).unwrap()), bytes);
+    assert_eq!(
+        encode(wide, &schema(wide).decode(&bytes, Plain).unwrap()),
+        bytes
+    );
 }
 
 #[test]
 fn floats_keep_their_shortest_form_and_special_values() {
     for json in ["0.1", "-0.0", r#""NaN""#, r#""inf""#, r#""-inf""#] {
         for text in [r#""float""#, r#""double""#] {
-            assert_eq!(schema(text).decode(&encode(text, json)).unwrap(), json);
+            assert_eq!(
+                schema(text).decode(&encode(text, json), Plain).unwrap(),
+                json
+            );
         }
     }
     assert_eq!(refusal(r#""float""#, "1e39"), "expected float, found 1e39");
@@ -185,22 +198,29 @@ fn references_are_resolved_and_size_and_depth_are_limited() {
     let item = record("shop.Item", &[("n", r#""int""#)]);
     let cart = record("shop.Cart", &[("item", r#""shop.Item""#)]);
     let cart = parse(&cart, &[&item], Strictness::Stored).unwrap();
-    assert_eq!(cart.decode(&[6]).unwrap(), r#"{"item":{"n":3}}"#);
+    assert_eq!(cart.decode(&[6], Plain).unwrap(), r#"{"item":{"n":3}}"#);
 
     // 2^62 zero-length items, and infinitely nested lists.
     let nothings = schema(r#"{"type":"array","items":"null"}"#);
     let many = [&[0xfe][..], &[0xff; 7], &[0x7e]].concat();
-    assert!(matches!(nothings.decode(&many), Err(Error::Limit(_))));
+    assert!(matches!(
+        nothings.decode(&many, Plain),
+        Err(Error::Limit(_))
+    ));
     let list = schema(&record("L", &[("next", r#"["null","L"]"#)]));
     let three = r#"{"next":{"next":{"next":null}}}"#;
-    assert_eq!(list.decode(&[2, 2, 0]).unwrap(), three);
-    assert!(matches!(list.decode(&[2; 1_000]), Err(Error::Limit(_))));
+    assert_eq!(list.decode(&[2, 2, 0], Plain).unwrap(), three);
+    assert!(matches!(
+        list.decode(&[2; 1_000], Plain),
+        Err(Error::Limit(_))
+    ));
 }
 
 #[test]
 fn encoding_is_limited_in_depth_size_and_work() {
-    let is_limited =
-        |text: &str, json: &str| matches!(schema(text).encode(json, None), Err(Error::Limit(_)));
+    let is_limited = |text: &str, json: &str| {
+        matches!(schema(text).encode(json, None, None), Err(Error::Limit(_)))
+    };
     assert!(is_limited(
         &record("R", &[("r", r#""R","default":{}"#)]),
         "{}"
@@ -227,7 +247,7 @@ fn a_stored_schema_may_have_nonstandard_names_and_invalid_defaults() {
         {"name":"default","type":"db-1.läden.Größe","default":7}]}"#;
     let json = parse(text, &[], Strictness::Stored)
         .unwrap()
-        .decode(&[0, 0]);
+        .decode(&[0, 0], Plain);
     assert_eq!(json.unwrap(), r#"{"größe":"groß","default":"groß"}"#);
 }
 
@@ -243,17 +263,17 @@ proptest! {
         let order = json!({
             "id": id, "note": note, "items": items, "gift": null, "state": "NEW", "tags": {},
         });
-        let decoded = schema(ORDER).decode(&encode(ORDER, &order.to_string())).unwrap();
+        let decoded = schema(ORDER).decode(&encode(ORDER, &order.to_string()), Plain).unwrap();
         prop_assert_eq!(serde_json::from_str::<serde_json::Value>(&decoded).unwrap(), order);
     }
 
     #[test]
     fn decimals_of_38_digits_are_exact(text in r"-?[1-9][0-9]{0,35}\.[0-9]{2}") {
-        prop_assert_eq!(schema(PRICE).decode(&encode(PRICE, &text)).unwrap(), text);
+        prop_assert_eq!(schema(PRICE).decode(&encode(PRICE, &text), Plain).unwrap(), text);
     }
 
     #[test]
     fn arbitrary_bytes_are_decoded_or_rejected(bytes: Vec<u8>) {
-        drop(Avro::parse(ORDER, &[], Strictness::New).unwrap().decode(&bytes));
+        drop(Avro::parse(ORDER, &[], Strictness::New).unwrap().decode(&bytes, Plain));
     }
 }

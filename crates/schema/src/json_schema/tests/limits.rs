@@ -3,6 +3,7 @@
 use serde_json::{Map, Value, json};
 
 use super::{in_2020, parse, parse_with, problems, refusal};
+use crate::Notation::Plain;
 use crate::limits::{INCOMPATIBILITIES_MAX, JSON_BYTES_MAX};
 use crate::{Error, Schema, SchemaType, Strictness};
 
@@ -56,7 +57,7 @@ fn deeply_nested_validation_does_not_overflow_the_stack() {
         let deepest = parse(&chain(690 / nodes, link, last.clone()));
         assert_eq!(refusal(&deepest, r#""a""#), None);
         assert_eq!(refusal(&deepest, &nested), None);
-        let too_deep = parse(&chain(800, link, last)).encode(&nested, None);
+        let too_deep = parse(&chain(800, link, last)).encode(&nested, None, None);
         assert!(matches!(too_deep, Err(Error::Limit(_))));
     }
     let list =
@@ -73,7 +74,10 @@ fn a_schema_that_requires_exponential_work_fails_with_a_limit_error() {
         schema.incompatibilities(&schema),
         Err(Error::Limit(_))
     ));
-    assert!(matches!(schema.encode("1", None), Err(Error::Limit(_))));
+    assert!(matches!(
+        schema.encode("1", None, None),
+        Err(Error::Limit(_))
+    ));
 }
 
 #[test]
@@ -140,7 +144,7 @@ fn a_long_base_uri_is_not_copied_for_every_subschema() {
 fn patterns_that_are_expensive_to_compile_are_refused() {
     let schema = parse(&json!({"pattern": format!("(?i){}", r"[\s\S]".repeat(2_000))}));
     assert!(matches!(
-        schema.encode(r#""a""#, None),
+        schema.encode(r#""a""#, None, None),
         Err(Error::Limit(_))
     ));
     assert_eq!(
@@ -152,9 +156,12 @@ fn patterns_that_are_expensive_to_compile_are_refused() {
 #[test]
 fn oversized_records_are_refused() {
     let (schema, record) = (parse(&json!(true)), "1".repeat(JSON_BYTES_MAX + 1));
-    assert!(matches!(schema.encode(&record, None), Err(Error::Limit(_))));
     assert!(matches!(
-        schema.decode(record.as_bytes()),
+        schema.encode(&record, None, None),
+        Err(Error::Limit(_))
+    ));
+    assert!(matches!(
+        schema.decode(record.as_bytes(), Plain),
         Err(Error::Limit(_))
     ));
 }

@@ -43,5 +43,8 @@ fn problems(writer: &Value, reader: &Value) -> Vec<String> {
 
 /// Why a record is refused.
 fn refusal(schema: &Schema, record: &str) -> Option<String> {
-    schema.encode(record, None).err().map(|it| it.to_string())
+    schema
+        .encode(record, None, None)
+        .err()
+        .map(|it| it.to_string())
 }

@@ -4,6 +4,7 @@ use proptest::prelude::*;
 use serde_json::json;
 
 use super::{in_2020, parse, refusal};
+use crate::Notation::Plain;
 use crate::json_schema::decimal::Decimal;
 
 #[test]
@@ -58,9 +59,10 @@ fn encoding_writes_the_validated_value_with_all_digits() {
     let encoded = schema.encode(
         r#"{"z": 1, "n": "text", "n": 0.30000000000000000001}"#,
         None,
+        None,
     );
     assert_eq!(
-        encoded,
+        encoded.map(|it| it.payload),
         Ok(br#"{"z":1,"n":0.30000000000000000001}"#.to_vec())
     );
 }
@@ -79,9 +81,12 @@ fn validation_fails_if_a_pattern_is_unsupported() {
 #[test]
 fn decoding_returns_any_json_unchanged() {
     let schema = parse(&json!({"type": "string"}));
-    assert_eq!(schema.decode(b"[1.50, 2]").as_deref(), Ok("[1.50, 2]"));
+    assert_eq!(
+        schema.decode(b"[1.50, 2]", Plain).as_deref(),
+        Ok("[1.50, 2]")
+    );
     for payload in [&b""[..], b"{", b"1 2", b"\"\xff\""] {
-        assert!(schema.decode(payload).is_err());
+        assert!(schema.decode(payload, Plain).is_err());
     }
 }
 
