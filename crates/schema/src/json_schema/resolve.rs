@@ -232,7 +232,7 @@ impl<'a> Resolver<'a> {
                 .entry((resource, anchor))
                 .or_insert(Place { json, resource });
         }
-        for (keyword, value) in object {
+        for (keyword, value) in object.iter() {
             match (keyword.as_str(), value) {
                 ("const" | "default" | "enum" | "examples", _) => {}
                 (
