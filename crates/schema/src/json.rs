@@ -1,53 +1,48 @@
-//! A JSON tree that keeps the order of object keys and the digits of numbers. `serde_json::Value`
-//! sorts the keys, and rounds numbers to 64 bits.
+//! A JSON tree that keeps the order of object keys and the digits of numbers.
+//!
+//! `serde_json` parses the structure, but it rounds numbers, which would change decimals and the
+//! identity of schemas. A scan therefore takes the numbers and comments out of the text first.
 
 use std::fmt::{self, Write};
 
 use indexmap::IndexMap;
-use serde::de::{DeserializeSeed, MapAccess, SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::Deserializer;
+use serde::de::{DeserializeSeed, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
 use crate::Error;
 
 /// How much of the text a syntax error quotes.
 const EXCERPT_CHARS_MAX: usize = 20;
 
+/// A repeated key keeps its first position and its last value.
+pub type Object = IndexMap<String, Json>;
+
 /// A JSON value. Objects are equal regardless of the order of their keys.
-///
-/// [`Json::parse`] and `Display` keep every digit. The serde traits round numbers to 64 bits.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[serde(untagged)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Json {
     /// `null`.
     Null,
     /// `true` or `false`.
     Bool(bool),
-    /// A number.
-    Number(Number),
+    /// A number as it was written. `1.0` and `1.00` are not equal.
+    Number(String),
     /// A string.
     String(String),
     /// An array.
     Array(Vec<Json>),
-    /// An object. A repeated key keeps its first position and its last value.
-    Object(#[serde(serialize_with = "serialize_object")] IndexMap<String, Json>),
-}
-
-fn serialize_object<S: Serializer>(
-    object: &IndexMap<String, Json>,
-    serializer: S,
-) -> Result<S::Ok, S::Error> {
-    serializer.collect_map(object)
+    /// An object. The box more than halves the size of all other values.
+    Object(Box<Object>),
 }
 
 impl Json {
     /// Accepts fewer than 128 levels of nesting.
     pub fn parse(text: &str) -> Result<Json, Error> {
-        let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-        let (masked, numbers) = take_numbers(text);
-        let mut parser = serde_json::Deserializer::from_slice(&masked);
-        let json = JsonVisitor(&mut numbers.into_iter()).deserialize(&mut parser);
-        json.and_then(|json| parser.end().map(|()| json))
-            .map_err(|error| syntax_error(text, &error))
+        parse(text, false)
+    }
+
+    /// Also accepts `//` and `/* */` comments, as Java Avro does.
+    pub(crate) fn parse_with_comments(text: &str) -> Result<Json, Error> {
+        parse(text, true)
     }
 
     /// The value of an object's key.
@@ -62,6 +57,14 @@ impl Json {
     pub fn as_str(&self) -> Option<&str> {
         match self {
             Json::String(text) => Some(text),
+            _ => None,
+        }
+    }
+
+    /// The value of a number that is in range and has neither a fraction nor an exponent.
+    pub(crate) fn as_usize(&self) -> Option<usize> {
+        match self {
+            Json::Number(literal) => literal.parse().ok(),
             _ => None,
         }
     }
@@ -82,7 +85,7 @@ impl Json {
         match self {
             Json::Null => out.write_str("null"),
             Json::Bool(value) => write!(out, "{value}"),
-            Json::Number(number) => out.write_str(number.as_str()),
+            Json::Number(literal) => out.write_str(literal),
             Json::String(text) => write_string(out, text),
             Json::Array(items) => {
                 write_members(out, depth, ['[', ']'], items.iter().map(|it| (None, it)))
@@ -97,7 +100,7 @@ impl Json {
 
 /// Quotes the text at the error's position. The parser's message alone does not reveal a comment,
 /// a typographic quotation mark or an invisible character.
-pub(crate) fn syntax_error(text: &str, error: &serde_json::Error) -> Error {
+fn syntax_error(text: &str, error: &serde_json::Error) -> Error {
     // Both numbers start at 1, and the column counts bytes.
     let line = text.lines().nth(error.line().saturating_sub(1));
     let rest = line.and_then(|it| it.get(error.column().saturating_sub(1)..));
@@ -148,111 +151,66 @@ fn write_members<'a>(
     out.write_char(close)
 }
 
-/// A number as it was written. `1.0` and `1.00` are not equal.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Number(Box<str>);
-
-impl Number {
-    /// Returns `None` for NaN and the infinities.
-    pub fn from_f64(value: f64) -> Option<Number> {
-        serde_json::Number::from_f64(value).map(Number::from)
-    }
-
-    /// The number in JSON's syntax.
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
-
-    /// The value, if it is in range and has neither a fraction nor an exponent.
-    pub fn as_i64(&self) -> Option<i64> {
-        self.0.parse().ok()
-    }
-
-    /// The value, if it is in range and has neither a fraction nor an exponent.
-    pub fn as_u64(&self) -> Option<u64> {
-        self.0.parse().ok()
-    }
-
-    /// The nearest `f64`, if that is finite.
-    pub fn as_f64(&self) -> Option<f64> {
-        self.0.parse().ok().filter(|it: &f64| it.is_finite())
-    }
-
-    /// Whether [`Number::as_i64`] returns a value.
-    pub fn is_i64(&self) -> bool {
-        self.as_i64().is_some()
-    }
-
-    /// Whether [`Number::as_u64`] returns a value.
-    pub fn is_u64(&self) -> bool {
-        self.as_u64().is_some()
-    }
-
-    /// Whether the number is neither an `i64` nor a `u64`.
-    pub fn is_f64(&self) -> bool {
-        !self.is_i64() && !self.is_u64()
-    }
+/// Whether the text is a number in JSON's syntax. Skipping a number does not check its range.
+pub(crate) fn is_number(text: &str) -> bool {
+    text.bytes().all(is_in_number) && serde_json::from_str::<IgnoredAny>(text).is_ok()
 }
 
-impl<T: Into<serde_json::Number>> From<T> for Number {
-    fn from(value: T) -> Number {
-        Number(value.into().to_string().into())
-    }
+fn is_in_number(byte: u8) -> bool {
+    byte.is_ascii_digit() || b"+-.eE".contains(&byte)
 }
 
-impl fmt::Display for Number {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.0)
-    }
+fn parse(text: &str, allows_comments: bool) -> Result<Json, Error> {
+    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+    let (structure, numbers) = scan(text, allows_comments);
+    let mut parser = serde_json::Deserializer::from_slice(&structure);
+    let json = JsonVisitor(&mut numbers.into_iter()).deserialize(&mut parser);
+    json.and_then(|json| parser.end().map(|()| json))
+        .map_err(|error| syntax_error(text, &error))
 }
 
-impl Serialize for Number {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match (self.as_i64(), self.as_u64(), self.as_f64()) {
-            (Some(value), _, _) => serializer.serialize_i64(value),
-            (_, Some(value), _) => serializer.serialize_u64(value),
-            (_, _, Some(value)) => serializer.serialize_f64(value),
-            _ => Err(serde::ser::Error::custom("number out of range")),
-        }
-    }
-}
-
-/// Lists the numbers of a text, and replaces each by a `0` of the same width. `serde_json` then
-/// neither rounds nor refuses them, and still reports the right columns.
-fn take_numbers(text: &str) -> (Vec<u8>, Vec<&str>) {
-    let (mut masked, mut numbers) = (text.as_bytes().to_vec(), Vec::new());
+/// Blanks comments and replaces each number with 0, without changing lines and columns. Returns
+/// that text and the numbers. Anything malformed is left for the parser to report.
+fn scan(text: &str, allows_comments: bool) -> (Vec<u8>, Vec<&str>) {
+    let (mut structure, mut numbers) = (text.as_bytes().to_vec(), Vec::new());
+    let blank = |bytes: &mut [u8]| {
+        let visible = bytes.iter_mut().filter(|byte| **byte != b'\n');
+        visible.for_each(|byte| *byte = b' ');
+    };
     let (mut at, mut in_string) = (0, false);
-    while let Some(&byte) = masked.get(at) {
+    while at < structure.len() {
         let mut length = 1;
-        match byte {
-            b'"' => in_string = !in_string,
-            b'\\' if in_string => length = 2,
-            b'-' | b'0'..=b'9' if !in_string => {
-                let is_part = |it: &&u8| it.is_ascii_digit() || b"+-.eE".contains(it);
-                length = masked[at..].iter().take_while(is_part).count();
-                let token = &text[at..at + length];
-                // Skipping a number checks its syntax, but not its range.
-                if serde_json::from_str::<serde::de::IgnoredAny>(token).is_err() {
+        match structure[at..] {
+            [b'"', ..] => in_string = !in_string,
+            [b'\\', ..] if in_string => length = 2,
+            _ if in_string => {}
+            [b'/', b'/', ..] if allows_comments => {
+                length = text[at..].find(['\n', '\r']).unwrap_or(text.len() - at);
+                blank(&mut structure[at..at + length]);
+            }
+            [b'/', b'*', ..] if allows_comments => {
+                let Some(content) = text[at + 2..].find("*/") else {
                     break;
-                }
-                numbers.push(token);
-                masked[at..at + length].fill(b' ');
-                masked[at] = b'0';
+                };
+                length = content + 4;
+                blank(&mut structure[at..at + length]);
+            }
+            [b'-' | b'0'..=b'9', ..] => {
+                length = (text[at..].bytes().take_while(|it| is_in_number(*it))).count();
+                let literal = &text[at..at + length];
+                numbers.push(literal);
+                blank(&mut structure[at..at + length]);
+                // The parser could accept the prefix of a malformed number.
+                structure[at] = if is_number(literal) { b'0' } else { b'?' };
             }
             _ => {}
         }
         at += length;
     }
-    (masked, numbers)
+    (structure, numbers)
 }
 
-impl<'de> Deserialize<'de> for Json {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Json, D::Error> {
-        JsonVisitor(&mut Vec::new().into_iter()).deserialize(deserializer)
-    }
-}
-
-/// Holds the numbers that [`take_numbers`] has replaced.
+/// Holds the numbers that [`scan`] has replaced.
 struct JsonVisitor<'a, 'text>(&'a mut std::vec::IntoIter<&'text str>);
 
 impl<'de> DeserializeSeed<'de> for JsonVisitor<'_, '_> {
@@ -278,17 +236,9 @@ impl<'de> Visitor<'de> for JsonVisitor<'_, '_> {
         Ok(Json::Bool(value))
     }
 
-    fn visit_i64<E>(self, value: i64) -> Result<Json, E> {
-        Ok(Json::Number(value.into()))
-    }
-
-    fn visit_u64<E>(self, value: u64) -> Result<Json, E> {
-        let written = self.0.next().map(|text| Number(text.into()));
-        Ok(Json::Number(written.unwrap_or_else(|| value.into())))
-    }
-
-    fn visit_f64<E>(self, value: f64) -> Result<Json, E> {
-        Ok(Number::from_f64(value).map_or(Json::Null, Json::Number))
+    fn visit_u64<E: serde::de::Error>(self, _: u64) -> Result<Json, E> {
+        let literal = self.0.next().ok_or_else(|| E::custom("invalid number"))?;
+        Ok(Json::Number(literal.to_owned()))
     }
 
     fn visit_str<E>(self, value: &str) -> Result<Json, E> {
@@ -304,7 +254,7 @@ impl<'de> Visitor<'de> for JsonVisitor<'_, '_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Json, A::Error> {
-        let mut object = IndexMap::new();
+        let mut object = Box::<Object>::default();
         while let Some(key) = entries.next_key()? {
             object.insert(key, entries.next_value_seed(JsonVisitor(self.0))?);
         }
@@ -350,11 +300,10 @@ mod tests {
 
     #[test]
     fn output_equals_that_of_serde_json() {
-        let text = r#"{"b":[1,-2,0.5,{},[],[null]],"a":{"é\n":true}}"#;
+        let text = r#"{"a":{"é\n":true},"b":[1,-2,0.5,{},[],[null]]}"#;
         let json = Json::parse(text).expect("valid");
-        assert_eq!(serde_json::from_str(text).ok(), Some(json.clone()));
-        assert_eq!(serde_json::to_string(&json).ok(), Some(json.to_string()));
-        let indented = serde_json::to_string_pretty(&json).ok();
-        assert_eq!(indented, Some(format!("{json:#}")));
+        let other: serde_json::Value = serde_json::from_str(text).expect("valid");
+        assert_eq!(json.to_string(), other.to_string());
+        assert_eq!(format!("{json:#}"), format!("{other:#}"));
     }
 }

@@ -11,9 +11,9 @@ use base64::engine::general_purpose::STANDARD;
 use super::decimal;
 use super::limits::{Budget, DEPTH_MAX, ENCODED_BYTES_MAX};
 use super::model::{Kind, Model, Primitive, Record, Type, TypeId};
-use super::path::{Failure, Segment, invalid, prefixed, shorten};
-use super::value::{Object, Value, is_number};
+use super::path::{Failure, Segment, describe, invalid, prefixed, shorten};
 use crate::Error;
+use crate::json::{Json, Object, is_number};
 use crate::limits::JSON_BYTES_MAX;
 
 const BRANCHES_SHOWN_MAX: usize = 10;
@@ -38,7 +38,7 @@ pub(super) fn encode(model: &Model, json: &str) -> Result<Vec<u8>, Error> {
         let problem = format!("the JSON exceeds {JSON_BYTES_MAX} bytes");
         return Err(Error::Limit(problem));
     }
-    let value = Value::parse_data(json)?;
+    let value = Json::parse_with_comments(json)?;
     let avro = match Writer::write(model, &value, Notation::Avro) {
         Ok(avro) if avro.has_wrapper => return Ok(avro.bytes),
         // A mistyped decimal such as "12,5" is also valid as bytes, but is printable.
@@ -59,7 +59,7 @@ struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    fn write(model: &'a Model, value: &'a Value, notation: Notation) -> Written<'a, Writer<'a>> {
+    fn write(model: &'a Model, value: &'a Json, notation: Notation) -> Written<'a, Writer<'a>> {
         let mut writer = Writer {
             model,
             notation,
@@ -101,13 +101,13 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    fn value(&mut self, id: TypeId, value: &'a Value, depth: usize) -> Written<'a> {
+    fn value(&mut self, id: TypeId, value: &'a Json, depth: usize) -> Written<'a> {
         let Some(depth) = depth.checked_sub(1) else {
             let problem = format!("the data has more than {DEPTH_MAX} levels");
             return Err(Error::Limit(problem).into());
         };
         self.reserve(match value {
-            Value::Number(text) | Value::String(text) => text.len(),
+            Json::Number(text) | Json::String(text) => text.len(),
             _ => 0,
         })?;
         let schema = &self.model[id];
@@ -115,15 +115,15 @@ impl<'a> Writer<'a> {
             (Kind::Primitive(primitive), _) => self.primitive(*primitive, schema, value)?,
             (Kind::Fixed(fixed), _) => self.fixed(fixed.size, schema, value)?,
             (Kind::Union(branches), _) => self.union(branches, value, depth)?,
-            (Kind::Record(record), Value::Object(object)) => self.record(record, object, depth)?,
-            (Kind::Enum(choice), Value::String(symbol)) => {
+            (Kind::Record(record), Json::Object(object)) => self.record(record, object, depth)?,
+            (Kind::Enum(choice), Json::String(symbol)) => {
                 let index = choice.symbols.get_index_of(symbol).ok_or_else(|| {
                     let name = shorten(schema.kind.label());
-                    invalid(format!("{} is not a symbol of {name}", value.describe()))
+                    invalid(format!("{} is not a symbol of {name}", describe(value)))
                 })?;
                 self.long(index as i64);
             }
-            (Kind::Array(id), Value::Array(items)) => {
+            (Kind::Array(id), Json::Array(items)) => {
                 self.long(items.len() as i64);
                 for (at, item) in items.iter().enumerate() {
                     let written = self.value(*id, item, depth);
@@ -131,7 +131,7 @@ impl<'a> Writer<'a> {
                 }
                 self.bytes.extend((!items.is_empty()).then_some(0));
             }
-            (Kind::Map(id), Value::Object(entries)) => {
+            (Kind::Map(id), Json::Object(entries)) => {
                 self.long(entries.len() as i64);
                 for (key, entry) in entries.iter() {
                     self.sized(key.as_bytes())?;
@@ -145,15 +145,15 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    fn primitive(&mut self, primitive: Primitive, schema: &Type, value: &Value) -> Written<'a> {
+    fn primitive(&mut self, primitive: Primitive, schema: &Type, value: &Json) -> Written<'a> {
         let mismatch = || expected(primitive.keyword(), value);
         match (primitive, value) {
-            (Primitive::Null, Value::Null) => {}
-            (Primitive::Boolean, Value::Bool(value)) => self.bytes.push(u8::from(*value)),
-            (Primitive::Int, Value::Number(literal)) => {
+            (Primitive::Null, Json::Null) => {}
+            (Primitive::Boolean, Json::Bool(value)) => self.bytes.push(u8::from(*value)),
+            (Primitive::Int, Json::Number(literal)) => {
                 self.long(literal.parse::<i32>().map_err(|_| mismatch())?.into());
             }
-            (Primitive::Long, Value::Number(literal)) => {
+            (Primitive::Long, Json::Number(literal)) => {
                 self.long(literal.parse().map_err(|_| mismatch())?);
             }
             (Primitive::Float, _) => {
@@ -164,7 +164,7 @@ impl<'a> Writer<'a> {
                 let number = float(value, f64::is_finite).ok_or_else(mismatch)?;
                 self.bytes.extend(number.to_le_bytes());
             }
-            (Primitive::String, Value::String(text)) => self.sized(text.as_bytes())?,
+            (Primitive::String, Json::String(text)) => self.sized(text.as_bytes())?,
             (Primitive::Bytes, _) => {
                 let bytes = self.binary(schema, value)?;
                 self.sized(&bytes)?;
@@ -175,28 +175,28 @@ impl<'a> Writer<'a> {
     }
 
     /// Returns the content of a `bytes` or `fixed` value.
-    fn binary(&mut self, schema: &Type, value: &Value) -> Written<'a, Vec<u8>> {
+    fn binary(&mut self, schema: &Type, value: &Json) -> Written<'a, Vec<u8>> {
         match (value, schema.decimal()) {
-            (Value::String(text), _) if self.notation != Notation::Plain => {
+            (Json::String(text), _) if self.notation != Notation::Plain => {
                 self.has_binary_string |= self.notation == Notation::Avro && !is_printable(text);
                 let bytes: Result<_, _> = text.chars().map(u8::try_from).collect();
                 bytes.map_err(|_| expected("characters up to U+00FF", value))
             }
-            (Value::String(text), None) => Ok(text.as_bytes().to_vec()),
-            (Value::Number(text) | Value::String(text), Some(decimal)) if is_number(text) => {
+            (Json::String(text), None) => Ok(text.as_bytes().to_vec()),
+            (Json::Number(text) | Json::String(text), Some(decimal)) if is_number(text) => {
                 let bytes = decimal::to_bytes(text, decimal)?;
                 // The conversion is quadratic.
                 self.budget.spend_bytes(bytes.len() * bytes.len())?;
                 Ok(bytes)
             }
             // If a decimal is too large to print as a number, the decoder writes it as plain bytes.
-            (Value::String(text), Some(decimal))
+            (Json::String(text), Some(decimal))
                 if !is_printable(text)
                     && decimal::to_text(text.as_bytes(), decimal.scale).is_none() =>
             {
                 Ok(text.as_bytes().to_vec())
             }
-            (Value::Object(object), _) if object.len() == 1 && object.contains_key("base64") => {
+            (Json::Object(object), _) if object.len() == 1 && object.contains_key("base64") => {
                 let text = object[0].as_str();
                 self.budget.spend_bytes(text.map_or(0, str::len))?;
                 let bytes = text.and_then(|text| STANDARD.decode(text).ok());
@@ -207,11 +207,11 @@ impl<'a> Writer<'a> {
         }
     }
 
-    fn fixed(&mut self, size: usize, schema: &Type, value: &Value) -> Written<'a> {
+    fn fixed(&mut self, size: usize, schema: &Type, value: &Json) -> Written<'a> {
         let bytes = self.binary(schema, value)?;
         let is_number = matches!(
             (value, schema.decimal(), self.notation),
-            (Value::Number(_), ..) | (Value::String(_), Some(_), Notation::Plain)
+            (Json::Number(_), ..) | (Json::String(_), Some(_), Notation::Plain)
         );
         if bytes.len() > size || (bytes.len() < size && !is_number) {
             let found = bytes.len();
@@ -251,7 +251,7 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    fn default(&mut self, id: TypeId, value: &'a Value, depth: usize) -> Written<'a> {
+    fn default(&mut self, id: TypeId, value: &'a Json, depth: usize) -> Written<'a> {
         let outer = std::mem::replace(&mut self.notation, Notation::Default);
         let written = self.value(id, value, depth);
         self.notation = outer;
@@ -265,7 +265,7 @@ impl<'a> Writer<'a> {
 
     /// Writes the first branch that fits. If none fits, the error with the longest path is
     /// probably the one that the user needs.
-    fn union(&mut self, branches: &[TypeId], value: &'a Value, depth: usize) -> Written<'a> {
+    fn union(&mut self, branches: &[TypeId], value: &'a Json, depth: usize) -> Written<'a> {
         self.budget.spend(branches.len() / 4)?;
         let start = self.bytes.len();
         let mut best: Option<Failure> = None;
@@ -293,16 +293,16 @@ impl<'a> Writer<'a> {
             invalid(format!(
                 "expected one of [{}], found {}",
                 labels.join(", "),
-                value.describe()
+                describe(value)
             ))
         }))
     }
 
     /// Returns the union branches to try, each with the value to encode. Branches that a wrapper
     /// object names come first.
-    fn candidates(&self, branches: &[TypeId], value: &'a Value) -> Vec<(usize, &'a Value)> {
+    fn candidates(&self, branches: &[TypeId], value: &'a Json) -> Vec<(usize, &'a Json)> {
         let wrapper = match value {
-            Value::Object(it) if it.len() == 1 && self.notation != Notation::Default => it.first(),
+            Json::Object(it) if it.len() == 1 && self.notation != Notation::Default => it.first(),
             _ => None,
         };
         let mut ranked = Vec::new();
@@ -319,7 +319,7 @@ impl<'a> Writer<'a> {
                 Notation::Plain => distance(schema, value),
                 // The specification gives a default the first branch that fits.
                 Notation::Default => distance(schema, value).map(|_| 0),
-                Notation::Avro => distance(schema, value).filter(|_| *value == Value::Null),
+                Notation::Avro => distance(schema, value).filter(|_| *value == Json::Null),
             };
             ranked.extend(rank.map(|rank| (2 + rank, index, value)));
         }
@@ -331,44 +331,44 @@ impl<'a> Writer<'a> {
 
 /// Whether the failure's path starts with the only key of an object. The key may be a union
 /// wrapper, which is not part of the path.
-fn is_about_key(failure: &Failure, value: &Value) -> bool {
+fn is_about_key(failure: &Failure, value: &Json) -> bool {
     matches!(
         (failure.outwards.last(), value),
-        (Some(Segment::Field(key)), Value::Object(object))
+        (Some(Segment::Field(key)), Json::Object(object))
             if object.len() == 1 && object.contains_key(*key)
     )
 }
 
 /// How far a type is from the natural type of a JSON value, or `None` if it cannot fit. In a union,
 /// 5 is an integer rather than a double, and "a" is a string rather than bytes.
-fn distance(schema: &Type, value: &Value) -> Option<u8> {
+fn distance(schema: &Type, value: &Json) -> Option<u8> {
     use Primitive::{Boolean, Bytes, Double, Float, Int, Long, Null};
     match (&schema.kind, value) {
-        (Kind::Primitive(Null), Value::Null)
-        | (Kind::Primitive(Boolean), Value::Bool(_))
-        | (Kind::Primitive(Int | Long), Value::Number(_))
-        | (Kind::Primitive(Primitive::String) | Kind::Enum(_), Value::String(_))
-        | (Kind::Array(_), Value::Array(_)) => Some(0),
-        (Kind::Record(it), Value::Object(object)) if it.fields.len() == object.len() => Some(0),
+        (Kind::Primitive(Null), Json::Null)
+        | (Kind::Primitive(Boolean), Json::Bool(_))
+        | (Kind::Primitive(Int | Long), Json::Number(_))
+        | (Kind::Primitive(Primitive::String) | Kind::Enum(_), Json::String(_))
+        | (Kind::Array(_), Json::Array(_)) => Some(0),
+        (Kind::Record(it), Json::Object(object)) if it.fields.len() == object.len() => Some(0),
         (Kind::Primitive(Bytes) | Kind::Fixed(_), _) => match (value, schema.decimal()) {
-            (Value::Object(object), _) if !object.contains_key("base64") => None,
-            (Value::Number(_), Some(_)) | (Value::String(_) | Value::Object(_), None) => Some(1),
-            (Value::String(_) | Value::Object(_), Some(_)) => Some(2),
+            (Json::Object(object), _) if !object.contains_key("base64") => None,
+            (Json::Number(_), Some(_)) | (Json::String(_) | Json::Object(_), None) => Some(1),
+            (Json::String(_) | Json::Object(_), Some(_)) => Some(2),
             _ => None,
         },
-        (Kind::Map(_), Value::Object(_))
-        | (Kind::Primitive(Double), Value::Number(_) | Value::String(_)) => Some(2),
-        (Kind::Record(_), Value::Object(_))
-        | (Kind::Primitive(Float), Value::Number(_) | Value::String(_)) => Some(3),
+        (Kind::Map(_), Json::Object(_))
+        | (Kind::Primitive(Double), Json::Number(_) | Json::String(_)) => Some(2),
+        (Kind::Record(_), Json::Object(_))
+        | (Kind::Primitive(Float), Json::Number(_) | Json::String(_)) => Some(3),
         _ => None,
     }
 }
 
 /// Accepts a number that does not overflow, or a string for NaN or an infinity.
-fn float<F: std::str::FromStr + Copy>(value: &Value, is_finite: fn(F) -> bool) -> Option<F> {
+fn float<F: std::str::FromStr + Copy>(value: &Json, is_finite: fn(F) -> bool) -> Option<F> {
     match value {
-        Value::Number(literal) => literal.parse().ok().filter(|it| is_finite(*it)),
-        Value::String(text) if !text.contains(|it: char| it.is_ascii_digit()) => text.parse().ok(),
+        Json::Number(literal) => literal.parse().ok().filter(|it| is_finite(*it)),
+        Json::String(text) if !text.contains(|it: char| it.is_ascii_digit()) => text.parse().ok(),
         _ => None,
     }
 }
@@ -377,7 +377,7 @@ fn is_printable(text: &str) -> bool {
     text.bytes().all(|byte| matches!(byte, b' '..=b'~'))
 }
 
-fn expected<'a>(what: &str, found: &Value) -> Failure<'a> {
-    let (what, found) = (shorten(what), found.describe());
+fn expected<'a>(what: &str, found: &Json) -> Failure<'a> {
+    let (what, found) = (shorten(what), describe(found));
     invalid(format!("expected {what}, found {found}"))
 }

@@ -14,11 +14,10 @@ mod path;
 mod print;
 #[cfg(test)]
 mod tests;
-mod value;
 
 use self::model::{Kind, Model};
 use self::print::Style;
-use self::value::Value;
+use crate::json::Json;
 use crate::limits::SCHEMA_BYTES_MAX;
 use crate::{Error, Import, Incompatibility, Notation, Strictness};
 
@@ -43,7 +42,7 @@ impl Avro {
         let text = self.canonical();
         let problem = if text.len() > SCHEMA_BYTES_MAX {
             format!("exceeds {SCHEMA_BYTES_MAX} bytes")
-        } else if Value::parse_data(&text).is_err() {
+        } else if Json::parse(&text).is_err() {
             "is too deeply nested".to_owned()
         } else {
             return Ok(());

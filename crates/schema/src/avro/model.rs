@@ -4,7 +4,7 @@ use std::ops::Index;
 
 use indexmap::{IndexMap, IndexSet};
 
-use super::value::{Object, Value};
+use crate::json::{Json, Object};
 
 /// The position of a type in its [`Model`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -56,7 +56,7 @@ impl Type {
             return None;
         }
         let precision = self.properties.get("precision")?.as_usize()?;
-        let scale = (self.properties.get("scale")).map_or(Some(0), Value::as_usize)?;
+        let scale = (self.properties.get("scale")).map_or(Some(0), Json::as_usize)?;
         (precision > 0 && scale <= precision).then_some(Decimal { precision, scale })
     }
 }
@@ -190,7 +190,7 @@ pub(super) struct Field {
     pub(super) type_id: TypeId,
     pub(super) doc: Option<String>,
     /// Not necessarily a valid value of the type.
-    pub(super) default: Option<Value>,
+    pub(super) default: Option<Json>,
     /// `None` is ascending.
     pub(super) order: Option<&'static str>,
     pub(super) aliases: IndexSet<String>,

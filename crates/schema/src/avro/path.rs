@@ -5,6 +5,7 @@
 use std::borrow::Cow;
 
 use crate::Error;
+use crate::json::Json;
 
 const NAME_CHARS_MAX: usize = 120;
 pub(super) const SEGMENTS_MAX: usize = 64;
@@ -25,6 +26,17 @@ pub(super) fn shorten(name: &str) -> Cow<'_, str> {
     match name.char_indices().nth(NAME_CHARS_MAX) {
         Some((end, _)) => format!("{}…", &name[..end]).into(),
         None => name.into(),
+    }
+}
+
+/// A short description of a value for an error message.
+pub(super) fn describe(json: &Json) -> String {
+    match json {
+        Json::Null | Json::Bool(_) => json.to_string(),
+        Json::Number(literal) => shorten(literal).into_owned(),
+        Json::String(text) => format!("{:?}", shorten(text)),
+        Json::Array(_) => "an array".to_owned(),
+        Json::Object(_) => "an object".to_owned(),
     }
 }
 

@@ -5,7 +5,7 @@
 //! from an explicit stack.
 
 use super::model::{Field, Kind, Model, Name, Named, Primitive, Type, TypeId};
-use super::value::{Object, Value};
+use crate::json::{Json, Object};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Style {
@@ -168,7 +168,7 @@ impl<'a> Printer<'a> {
         }
     }
 
-    fn entries<'b>(&self, object: &'b Object) -> Vec<(&'b String, &'b Value)> {
+    fn entries<'b>(&self, object: &'b Object) -> Vec<(&'b String, &'b Json)> {
         let mut entries: Vec<_> = object.iter().collect();
         if self.style == Style::Normalized {
             entries.sort_unstable_by_key(|(key, _)| *key);
@@ -176,14 +176,14 @@ impl<'a> Printer<'a> {
         entries
     }
 
-    fn value(&mut self, value: &Value) {
+    fn value(&mut self, value: &Json) {
         match value {
-            Value::Null => self.text.push_str("null"),
-            Value::Bool(value) => self.text.push_str(&value.to_string()),
-            Value::Number(literal) => self.text.push_str(literal),
-            Value::String(text) => self.string(text),
-            Value::Array(items) => self.list("[", items, "]", Printer::value),
-            Value::Object(object) => {
+            Json::Null => self.text.push_str("null"),
+            Json::Bool(value) => self.text.push_str(&value.to_string()),
+            Json::Number(literal) => self.text.push_str(literal),
+            Json::String(text) => self.string(text),
+            Json::Array(items) => self.list("[", items, "]", Printer::value),
+            Json::Object(object) => {
                 self.list("{", self.entries(object), "}", |this, (key, value)| {
                     this.string(key);
                     this.text.push(':');

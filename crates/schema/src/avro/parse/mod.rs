@@ -13,8 +13,8 @@ use regex::Regex;
 
 use self::types::Types;
 use super::model::{Enum, Field, Fixed, Kind, Model, Named, Primitive, Record, TypeId};
-use super::path::{Failure, Segment, invalid, prefixed, shorten};
-use super::value::{Object, Value};
+use super::path::{Failure, Segment, describe, invalid, prefixed, shorten};
+use crate::json::{Json, Object};
 use crate::{Error, Import, Strictness};
 
 /// The attributes that are never properties. Java drops those that do not apply to the type.
@@ -64,7 +64,8 @@ struct Parser {
 impl Parser {
     fn text(&mut self, text: &str) -> Result<TypeId, Error> {
         self.types.start_text();
-        let json = Value::parse_schema(text)?;
+        let mut json = Json::parse_with_comments(text)?;
+        convert_numbers(&mut json);
         Ok(self.schema(&json, "")?)
     }
 
@@ -76,16 +77,16 @@ impl Parser {
         }
     }
 
-    fn schema<'a>(&mut self, json: &'a Value, namespace: &str) -> Parsed<'a, TypeId> {
+    fn schema<'a>(&mut self, json: &'a Json, namespace: &str) -> Parsed<'a, TypeId> {
         match json {
-            Value::String(name) => Ok(self.types.find(name, namespace)?),
-            Value::Array(branches) => self.union(branches, namespace),
-            Value::Object(object) => self.object(object, namespace),
-            _ => Err(invalid(format!("{} is not a type", json.describe()))),
+            Json::String(name) => Ok(self.types.find(name, namespace)?),
+            Json::Array(branches) => self.union(branches, namespace),
+            Json::Object(object) => self.object(object, namespace),
+            _ => Err(invalid(format!("{} is not a type", describe(json)))),
         }
     }
 
-    fn union<'a>(&mut self, branches: &'a [Value], namespace: &str) -> Parsed<'a, TypeId> {
+    fn union<'a>(&mut self, branches: &'a [Json], namespace: &str) -> Parsed<'a, TypeId> {
         let mut ids = Vec::new();
         for branch in branches {
             let id = self.schema(branch, namespace)?;
@@ -100,7 +101,7 @@ impl Parser {
     fn object<'a>(&mut self, object: &'a Object, namespace: &str) -> Parsed<'a, TypeId> {
         let json = required(object, "a schema", "type")?;
         let Some(keyword) = json.as_str() else {
-            self.refuse_new(|| format!("\"type\" must be a string, not {}", json.describe()))?;
+            self.refuse_new(|| format!("\"type\" must be a string, not {}", describe(json)))?;
             return self.schema(json, namespace);
         };
         let mut properties = properties(object, TYPE_ATTRIBUTES);
@@ -177,13 +178,13 @@ impl Parser {
         is_error: bool,
     ) -> Parsed<'a, Kind> {
         let named = self.named(object, "a record", namespace)?;
-        let Value::Array(list) = required(object, "a record", "fields")? else {
+        let Json::Array(list) = required(object, "a record", "fields")? else {
             return Err(invalid("\"fields\" must be an array"));
         };
         let mut fields = IndexMap::with_capacity(list.len());
         for json in list {
-            let Value::Object(object) = json else {
-                return Err(invalid(format!("{} is not a field", json.describe())));
+            let Json::Object(object) = json else {
+                return Err(invalid(format!("{} is not a field", describe(json))));
             };
             let name = name_of(object, "a field")?;
             self.check_name("field name", name)?;
@@ -203,11 +204,11 @@ impl Parser {
     fn field<'a>(&mut self, object: &'a Object, namespace: &str) -> Parsed<'a, Field> {
         let type_id = self.schema(required(object, "a field", "type")?, namespace)?;
         let mut default = object.get("default").cloned();
-        if let Some(Value::String(text)) = &default
+        if let Some(Json::String(text)) = &default
             && let Kind::Primitive(Primitive::Float | Primitive::Double) = self.types.kind(type_id)
         {
             match parse_double(text) {
-                Some(number) => default = Some(Value::double(number)),
+                Some(number) => default = Some(double(number)),
                 None => {
                     self.refuse_new(|| format!("the default {:?} is not a number", shorten(text)))?;
                 }
@@ -264,7 +265,7 @@ impl Parser {
     }
 }
 
-fn required<'a>(object: &'a Object, what: &str, key: &str) -> Result<&'a Value, Error> {
+fn required<'a>(object: &'a Object, what: &str, key: &str) -> Result<&'a Json, Error> {
     let missing = || Error::Invalid(format!("{what} needs the attribute {key:?}"));
     object.get(key).ok_or_else(missing)
 }
@@ -279,9 +280,9 @@ fn text<'a>(object: &'a Object, key: &str) -> Option<&'a str> {
     object.get(key)?.as_str()
 }
 
-fn strings(json: &Value) -> Option<Vec<&str>> {
+fn strings(json: &Json) -> Option<Vec<&str>> {
     match json {
-        Value::Array(items) => items.iter().map(Value::as_str).collect(),
+        Json::Array(items) => items.iter().map(Json::as_str).collect(),
         _ => None,
     }
 }
@@ -297,6 +298,36 @@ fn is_valid_name(name: &str) -> bool {
         Regex::new(r"^[\p{L}_&&\x00-\uFFFF][\p{L}\p{Nd}_&&\x00-\uFFFF]*$").expect("a valid pattern")
     });
     NAME.is_match(name)
+}
+
+/// Converts numbers to the form in which Java prints them.
+fn convert_numbers(json: &mut Json) {
+    match json {
+        Json::Number(literal) => match literal.parse() {
+            Ok(number) if literal.contains(['.', 'e', 'E']) => *json = double(number),
+            _ if literal == "-0" => *literal = "0".to_owned(),
+            _ => {}
+        },
+        Json::Array(items) => items.iter_mut().for_each(convert_numbers),
+        Json::Object(object) => object.values_mut().for_each(convert_numbers),
+        _ => {}
+    }
+}
+
+/// A number as Java's `Double.toString` prints it. NaN and the infinities are strings.
+fn double(number: f64) -> Json {
+    if !number.is_finite() {
+        return Json::String(number.to_string().replace("inf", "Infinity"));
+    }
+    if number == 0.0 || (1e-3..1e7).contains(&number.abs()) {
+        return Json::Number(format!("{number:?}"));
+    }
+    let shortest = format!("{number:E}");
+    Json::Number(if shortest.contains('.') {
+        shortest
+    } else {
+        format!("{number:.1E}")
+    })
 }
 
 /// Accepts the decimal forms of Java's `Double.parseDouble`.

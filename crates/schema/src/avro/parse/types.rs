@@ -8,7 +8,7 @@ use std::collections::{HashMap, HashSet};
 use crate::avro::limits::NAMES_BYTES_MAX;
 use crate::avro::model::{Field, Kind, Model, Name, Primitive, Type, TypeId};
 use crate::avro::path::shorten;
-use crate::avro::value::Object;
+use crate::json::Object;
 use crate::{Error, Strictness};
 
 pub(super) struct Types {
