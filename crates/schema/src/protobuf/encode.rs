@@ -54,7 +54,7 @@ impl Encoder<'_> {
             }
         };
         let (mut values, mut oneofs) = (BTreeMap::new(), HashMap::new());
-        for (name, value) in object {
+        for (name, value) in object.iter() {
             let Some(&index) = message.field_names.get(name) else {
                 return Err(invalid(format_args!(
                     "{} has no field '{name}'",
@@ -100,7 +100,7 @@ impl Encoder<'_> {
         let (number, wire_type) = (field.number, field.wire_type());
         match (self.0.map_entry(field), json) {
             (Some(entry), Json::Object(object)) => {
-                for (key, value) in object {
+                for (key, value) in object.iter() {
                     let entry = self.map_entry(entry, key, value, depth);
                     let entry = entry.map_err(|error| within(key, error))?;
                     wire::put_field(out, number, wire::LENGTH, Wire::Bytes(&entry));
