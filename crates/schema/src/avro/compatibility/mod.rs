@@ -4,10 +4,12 @@
 //! spreads to the pairs that depend on it. This handles recursive types without recursion, and
 //! examines each pair once.
 //!
-//! The verdicts are those of Java's `SchemaCompatibility`, with two exceptions. Java keeps
-//! conclusions that rest on a failed presumption, so it accepts a few incompatible changes of
-//! recursive unions. It also throws an exception if a field and its aliases match several times.
+//! The verdicts are those of Java's `SchemaCompatibility`, with three exceptions. Java accepts any
+//! default, even one that its reader cannot use. It keeps conclusions that rest on a failed
+//! presumption, so it accepts a few incompatible changes of recursive unions. It also throws an
+//! exception if a field and its aliases match several times.
 
+mod defaults;
 mod rules;
 
 use std::collections::{HashMap, HashSet};

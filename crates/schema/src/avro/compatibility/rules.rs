@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::mem::discriminant;
 
+use super::defaults;
 use crate::Error;
 use crate::avro::limits::Budget;
 use crate::avro::model::{Enum, Field, Kind, Model, Name, Named, Primitive, Record, TypeId};
@@ -35,6 +36,7 @@ pub(super) enum Problem<'a> {
     Size(usize, usize),
     Symbols(Vec<&'a str>),
     NoDefault,
+    InvalidDefault,
     Ambiguous(&'a str, &'a str),
     NoBranch,
 }
@@ -70,6 +72,13 @@ impl Problem<'_> {
             Problem::NoDefault => (
                 "READER_FIELD_MISSING_DEFAULT_VALUE",
                 format!("the reader's field has no default, and the writer's {writer} lacks it"),
+            ),
+            Problem::InvalidDefault => (
+                "READER_FIELD_MISSING_DEFAULT_VALUE",
+                format!(
+                    "the default of the reader's field does not have the field's type, and the \
+                     writer's {writer} lacks the field"
+                ),
             ),
             Problem::Ambiguous(first, second) => (
                 "AMBIGUOUS_FIELD_ALIAS",
@@ -188,8 +197,9 @@ impl<'a> Rules<'a> {
                 reader: field.type_id,
                 writer: written.type_id,
             })),
-            None if field.default.is_some() => None,
-            None => Some(Condition::Violated(Problem::NoDefault)),
+            None if field.default.is_none() => Some(Condition::Violated(Problem::NoDefault)),
+            None if defaults::is_valid(self.reader, field, &mut self.budget)? => None,
+            None => Some(Condition::Violated(Problem::InvalidDefault)),
         })
     }
 

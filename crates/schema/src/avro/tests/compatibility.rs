@@ -85,6 +85,23 @@ fn an_enum_default_replaces_unknown_symbols_but_not_a_missing_field() {
 }
 
 #[test]
+fn a_default_of_the_wrong_type_does_not_replace_a_missing_field() {
+    for (field, is_valid) in [
+        (r#""int","default":"none""#, false),
+        (r#""string","default":null"#, false),
+        (r#"["null","int"],"default":"null""#, false),
+        (r#""R","default":{}"#, false),
+        (r#"["null","int"],"default":1"#, true),
+        (r#""float","default":"NaN""#, true),
+    ] {
+        let reader = record("R", &[("f", field)]);
+        let found = problems(&reader, &record("R", &[]));
+        assert_eq!(found.is_empty(), is_valid, "{field}");
+        assert_reads(&reader, &reader);
+    }
+}
+
+#[test]
 fn each_writer_union_branch_must_match_a_reader_branch() {
     assert_reads(r#"["null","long"]"#, INT);
     assert_reads(LONG, r#"["int","long"]"#);
