@@ -1,20 +1,27 @@
 //! Converts decimals between text and their unscaled value in big-endian two's complement.
 
+use num_bigint::{BigInt, Sign};
+
 use super::limits::DECIMAL_DIGITS_MAX;
 use super::model::Decimal;
 use crate::Error;
 
-/// Formats a number of up to 16 bytes with `scale` decimal places.
+/// Formats a number with `scale` decimal places, unless it is empty or exceeds the limit.
 pub(super) fn to_text(bytes: &[u8], scale: usize) -> Option<String> {
-    if bytes.is_empty() || bytes.len() > 16 || scale > 40 {
+    let number = BigInt::from_signed_bytes_be(bytes);
+    // A digit holds less than 4 bits. The conversion is not linear, so this check comes first.
+    if bytes.is_empty() || scale.max(number.bits() as usize / 4) > DECIMAL_DIGITS_MAX {
         return None;
     }
-    let mut all = [sign_extension(bytes); 16];
-    all[16 - bytes.len()..].copy_from_slice(bytes);
-    let number = i128::from_be_bytes(all);
-    let digits = format!("{:0>width$}", number.unsigned_abs(), width = scale + 1);
+    let digits =
+        Some(number.magnitude().to_string()).filter(|it| it.len() <= DECIMAL_DIGITS_MAX)?;
+    let digits = format!("{digits:0>width$}", width = scale + 1);
     let (whole, fraction) = digits.split_at(digits.len() - scale);
-    let minus = if number < 0 { "-" } else { "" };
+    let minus = if number.sign() == Sign::Minus {
+        "-"
+    } else {
+        ""
+    };
     let point = if scale > 0 { "." } else { "" };
     Some(format!("{minus}{whole}{point}{fraction}"))
 }
@@ -54,19 +61,7 @@ pub(super) fn to_bytes(literal: &str, decimal: Decimal) -> Result<Vec<u8>, Error
         let problem = format!("the decimal has more than {DECIMAL_DIGITS_MAX} digits");
         return Err(Error::Limit(problem));
     }
-
-    // Each byte holds more than two digits. Negative digits yield the two's complement.
-    let mut bytes = vec![0_u8; length / 2 + 2];
-    let sign = if literal.starts_with('-') { -1 } else { 1 };
-    for digit in digits.bytes().chain(std::iter::repeat_n(b'0', zeros)) {
-        let mut carry = sign * i32::from(digit - b'0');
-        for byte in bytes.iter_mut().rev() {
-            carry += i32::from(*byte) * 10;
-            *byte = carry as u8;
-            carry >>= 8;
-        }
-    }
-    let pairs = bytes.windows(2);
-    let redundant = pairs.take_while(|pair| pair[0] == sign_extension(&pair[1..]));
-    Ok(bytes[redundant.count()..].to_vec())
+    let minus = if literal.starts_with('-') { "-" } else { "" };
+    let unscaled = format!("{minus}{digits:0<length$}").parse::<BigInt>();
+    Ok(unscaled.map_err(|_| unfit())?.to_signed_bytes_be())
 }

@@ -7,24 +7,26 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
 
-use super::decimal;
-use super::limits::DEPTH_MAX;
+use super::limits::{Budget, DEPTH_MAX};
 use super::model::{Kind, Model, Primitive, Type, TypeId};
 use super::path::{Failure, Segment, invalid};
-use crate::Error;
+use super::{decimal, union};
 use crate::limits::JSON_BYTES_MAX;
+use crate::{Error, Notation};
 
 type Read<'a, T = ()> = Result<T, Failure<'a>>;
 
-pub(super) fn decode(model: &Model, bytes: &[u8]) -> Result<String, Error> {
+pub(super) fn decode(model: &Model, bytes: &[u8], notation: Notation) -> Result<String, Error> {
     let mut reader = Reader {
         bytes,
         model,
+        notation,
         json: String::new(),
+        budget: Budget::new("comparing union branches"),
     };
     if model.is_raw_bytes() {
         reader.bytes = &[];
-        reader.content(bytes)?;
+        reader.binary(&model[model.root], bytes)?;
     } else {
         reader.value(model.root, DEPTH_MAX)?;
     }
@@ -40,7 +42,9 @@ struct Reader<'a> {
     /// The bytes that are still to be decoded.
     bytes: &'a [u8],
     model: &'a Model,
+    notation: Notation,
     json: String,
+    budget: Budget,
 }
 
 impl<'a> Reader<'a> {
@@ -98,27 +102,23 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Writes a string if the bytes are UTF-8, and `{"base64":"…"}` otherwise.
-    fn content(&mut self, bytes: &[u8]) -> Read<'a> {
-        match std::str::from_utf8(bytes) {
-            Ok(text) => self.write(text),
-            Err(_) => self.push(&format!(r#"{{"base64":"{}"}}"#, STANDARD.encode(bytes))),
-        }
-    }
-
     fn binary(&mut self, schema: &Type, bytes: &[u8]) -> Read<'a> {
-        match (schema.decimal()).and_then(|it| decimal::to_text(bytes, it.scale)) {
-            Some(text) => self.push(&text),
-            None => self.content(bytes),
+        if self.notation == Notation::Standard {
+            return self.write(bytes.iter().copied().map(char::from).collect::<String>());
         }
+        let plain = match schema.decimal() {
+            Some(decimal) => decimal::to_text(bytes, decimal.scale).map(|text| self.push(&text)),
+            None => std::str::from_utf8(bytes).ok().map(|text| self.write(text)),
+        };
+        plain.unwrap_or_else(|| self.push(&format!(r#"{{"base64":"{}"}}"#, STANDARD.encode(bytes))))
     }
 
     /// JSON has no NaN or infinity, so these become strings.
     fn float(&mut self, number: f64) -> Read<'a> {
-        if number.is_finite() {
-            self.write(number)
-        } else {
-            self.write(number.to_string())
+        match self.notation {
+            _ if number.is_finite() => self.write(number),
+            Notation::Plain => self.write(number.to_string()),
+            Notation::Standard => self.write(number.to_string().replace("inf", "Infinity")),
         }
     }
 
@@ -171,10 +171,7 @@ impl<'a> Reader<'a> {
                 let index = self.index(choice.symbols.len(), "enum symbol")?;
                 self.write(&choice.symbols[index])
             }
-            Kind::Union(branches) => {
-                let index = self.index(branches.len(), "union branch")?;
-                self.value(branches[index], depth)
-            }
+            Kind::Union(branches) => self.union(branches, depth),
             Kind::Record(record) => {
                 self.push("{")?;
                 for (at, (name, field)) in record.fields.iter().enumerate() {
@@ -200,6 +197,24 @@ impl<'a> Reader<'a> {
                 self.push("}")
             }
         }
+    }
+
+    fn union(&mut self, branches: &[TypeId], depth: usize) -> Read<'a> {
+        let index = self.index(branches.len(), "union branch")?;
+        let (model, start) = (self.model, self.json.len());
+        self.value(branches[index], depth)?;
+        let text = &self.json[start..];
+        // A wrapper is always correct, so it is also the result of an exhausted budget.
+        let is_wrapped = text != "null"
+            && (self.notation == Notation::Standard
+                || union::needs_wrapper(model, branches, index, text, &mut self.budget)
+                    != Ok(false));
+        if !is_wrapped {
+            return Ok(());
+        }
+        let label = serde_json::Value::from(model[branches[index]].kind.label());
+        self.json.insert_str(start, &format!("{{{label}:"));
+        self.push("}")
     }
 
     fn entry(&mut self, key: &'a str, id: TypeId, depth: usize) -> Read<'a> {

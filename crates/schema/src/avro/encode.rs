@@ -1,20 +1,18 @@
 //! Encodes JSON to Avro.
 //!
-//! The input is either Avro's JSON encoding or plain JSON. The two notations convert the same
-//! string to different bytes. A record is read as Avro's JSON encoding if it is valid in that
-//! notation and either wraps a union value or is invalid as plain JSON. Otherwise the record is
-//! read as plain JSON, which is also the decoder's output.
+//! The two notations convert the same string to different bytes. Without a selected notation, a
+//! record is therefore read in both, and refused if they disagree.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use super::decimal;
 use super::limits::{Budget, DEPTH_MAX, ENCODED_BYTES_MAX};
 use super::model::{Kind, Model, Primitive, Record, Type, TypeId};
 use super::path::{Failure, Segment, describe, invalid, prefixed, shorten};
-use crate::Error;
+use super::{decimal, union};
 use crate::json::{Json, Object, is_number};
 use crate::limits::JSON_BYTES_MAX;
+use crate::{Error, Notation};
 
 const BRANCHES_SHOWN_MAX: usize = 10;
 /// A branch that does not fit costs an error message.
@@ -22,58 +20,94 @@ const STEPS_PER_MISMATCH: usize = 4;
 
 type Written<'a, T = ()> = Result<T, Failure<'a>>;
 
+/// The rules by which JSON is read.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Notation {
+pub(super) enum Reading {
     /// A union's value may be wrapped. A string is read as UTF-8 for `bytes`, and as a number for a
     /// decimal.
     Plain,
     /// A union's value is wrapped, as in `{"int":1}`. Each character of a string is one byte.
-    Avro,
-    /// A field's default: as `Avro`, but a union's value is never wrapped.
+    Standard,
+    /// As `Standard`, but fails at the first string that `Plain` would read otherwise.
+    Undecided,
+    /// A field's default: as `Standard`, but a union's value is never wrapped.
     Default,
 }
 
-pub(super) fn encode(model: &Model, json: &str) -> Result<Vec<u8>, Error> {
+pub(super) fn encode(
+    model: &Model,
+    json: &str,
+    notation: Option<Notation>,
+) -> Result<Vec<u8>, Error> {
     if json.len() > JSON_BYTES_MAX {
         let problem = format!("the JSON exceeds {JSON_BYTES_MAX} bytes");
         return Err(Error::Limit(problem));
     }
     let value = Json::parse_with_comments(json)?;
-    let avro = match Writer::write(model, &value, Notation::Avro) {
-        Ok(avro) if avro.has_wrapper => return Ok(avro.bytes),
-        // A mistyped decimal such as "12,5" is also valid as bytes, but is printable.
-        avro => avro.ok().filter(|it| it.has_binary_string),
+    let write = |reading| -> Result<(Vec<u8>, bool), Error> {
+        let mut budget = Budget::new("encoding the record");
+        let mut writer = Writer::new(model, reading, &mut budget);
+        if model.is_raw_bytes() {
+            writer.bytes = writer.binary(&model[model.root], &value)?;
+        } else {
+            writer.value(model.root, &value, DEPTH_MAX)?;
+        }
+        Ok((writer.bytes, writer.has_legible_decimal))
     };
-    let plain = Writer::write(model, &value, Notation::Plain);
-    Ok(plain.or_else(|failure| avro.ok_or(failure))?.bytes)
+    let written = match notation {
+        Some(Notation::Plain) => write(Reading::Plain),
+        Some(Notation::Standard) => write(Reading::Standard),
+        None => match (write(Reading::Plain), write(Reading::Standard)) {
+            (plain, Err(_)) => plain,
+            (Ok(plain), Ok(standard)) if plain.0 == standard.0 => Ok(plain),
+            (Ok(_), Ok(_)) => write(Reading::Undecided).and(Err(undecided("the record"))),
+            (Err(_), Ok(standard @ (_, false))) => Ok(standard),
+            (Err(error), Ok(_)) => Err(Error::Invalid(format!(
+                "{error}; if the input is Avro's JSON encoding, pass --notation standard"
+            ))),
+        },
+    };
+    Ok(written?.0)
+}
+
+fn undecided(what: &str) -> Error {
+    Error::Invalid(format!(
+        "plain JSON and Avro's JSON encoding read {what} differently; \
+         pass --notation plain or --notation standard"
+    ))
+}
+
+/// The index of the branch that a value in the plain notation selects.
+pub(super) fn branch(
+    model: &Model,
+    branches: &[TypeId],
+    value: &Json,
+    budget: &mut Budget,
+) -> Result<usize, Error> {
+    Ok(Writer::new(model, Reading::Plain, budget).union(branches, value, DEPTH_MAX)?)
 }
 
 struct Writer<'a> {
     model: &'a Model,
-    notation: Notation,
+    reading: Reading,
     bytes: Vec<u8>,
-    budget: Budget,
-    /// Signs that the record is in Avro's JSON encoding.
-    has_wrapper: bool,
-    has_binary_string: bool,
+    budget: &'a mut Budget,
+    /// A string such as "12,5" was read as the bytes of a decimal, but may be a mistyped number.
+    has_legible_decimal: bool,
+    /// A value fits two branches of a union. No enclosing union may try another branch instead.
+    has_tie: bool,
 }
 
 impl<'a> Writer<'a> {
-    fn write(model: &'a Model, value: &'a Json, notation: Notation) -> Written<'a, Writer<'a>> {
-        let mut writer = Writer {
+    fn new(model: &'a Model, reading: Reading, budget: &'a mut Budget) -> Writer<'a> {
+        Writer {
             model,
-            notation,
+            reading,
             bytes: Vec::new(),
-            budget: Budget::new("encoding the record"),
-            has_wrapper: false,
-            has_binary_string: false,
-        };
-        if model.is_raw_bytes() {
-            writer.bytes = writer.binary(&model[model.root], value)?;
-        } else {
-            writer.value(model.root, value, DEPTH_MAX)?;
+            budget,
+            has_legible_decimal: false,
+            has_tie: false,
         }
-        Ok(writer)
     }
 
     fn reserve(&mut self, length: usize) -> Result<(), Error> {
@@ -114,7 +148,7 @@ impl<'a> Writer<'a> {
         match (&schema.kind, value) {
             (Kind::Primitive(primitive), _) => self.primitive(*primitive, schema, value)?,
             (Kind::Fixed(fixed), _) => self.fixed(fixed.size, schema, value)?,
-            (Kind::Union(branches), _) => self.union(branches, value, depth)?,
+            (Kind::Union(branches), _) => _ = self.union(branches, value, depth)?,
             (Kind::Record(record), Json::Object(object)) => self.record(record, object, depth)?,
             (Kind::Enum(choice), Json::String(symbol)) => {
                 let index = choice.symbols.get_index_of(symbol).ok_or_else(|| {
@@ -177,24 +211,20 @@ impl<'a> Writer<'a> {
     /// Returns the content of a `bytes` or `fixed` value.
     fn binary(&mut self, schema: &Type, value: &Json) -> Written<'a, Vec<u8>> {
         match (value, schema.decimal()) {
-            (Json::String(text), _) if self.notation != Notation::Plain => {
-                self.has_binary_string |= self.notation == Notation::Avro && !is_printable(text);
+            (Json::String(text), decimal) if self.reading != Reading::Plain => {
+                if self.reading == Reading::Undecided && (decimal.is_some() || !text.is_ascii()) {
+                    return Err(undecided(&describe(value)).into());
+                }
+                self.has_legible_decimal |=
+                    self.reading == Reading::Standard && decimal.is_some() && is_legible(text);
                 let bytes: Result<_, _> = text.chars().map(u8::try_from).collect();
                 bytes.map_err(|_| expected("characters up to U+00FF", value))
             }
             (Json::String(text), None) => Ok(text.as_bytes().to_vec()),
             (Json::Number(text) | Json::String(text), Some(decimal)) if is_number(text) => {
                 let bytes = decimal::to_bytes(text, decimal)?;
-                // The conversion is quadratic.
-                self.budget.spend_bytes(bytes.len() * bytes.len())?;
+                self.budget.spend_bytes(bytes.len())?;
                 Ok(bytes)
-            }
-            // If a decimal is too large to print as a number, the decoder writes it as plain bytes.
-            (Json::String(text), Some(decimal))
-                if !is_printable(text)
-                    && decimal::to_text(text.as_bytes(), decimal.scale).is_none() =>
-            {
-                Ok(text.as_bytes().to_vec())
             }
             (Json::Object(object), _) if object.len() == 1 && object.contains_key("base64") => {
                 let text = object[0].as_str();
@@ -210,8 +240,8 @@ impl<'a> Writer<'a> {
     fn fixed(&mut self, size: usize, schema: &Type, value: &Json) -> Written<'a> {
         let bytes = self.binary(schema, value)?;
         let is_number = matches!(
-            (value, schema.decimal(), self.notation),
-            (Json::Number(_), ..) | (Json::String(_), Some(_), Notation::Plain)
+            (value, schema.decimal(), self.reading),
+            (Json::Number(_), ..) | (Json::String(_), Some(_), Reading::Plain)
         );
         if bytes.len() > size || (bytes.len() < size && !is_number) {
             let found = bytes.len();
@@ -252,30 +282,48 @@ impl<'a> Writer<'a> {
     }
 
     fn default(&mut self, id: TypeId, value: &'a Json, depth: usize) -> Written<'a> {
-        let outer = std::mem::replace(&mut self.notation, Notation::Default);
+        let outer = std::mem::replace(&mut self.reading, Reading::Default);
         let written = self.value(id, value, depth);
-        self.notation = outer;
+        self.reading = outer;
         written.map_err(|mut failure| {
-            if outer != Notation::Default {
+            if outer != Reading::Default {
                 failure.error = prefixed("the schema's default is unusable", failure.error);
             }
             failure
         })
     }
 
-    /// Writes the first branch that fits. If none fits, the error with the longest path is
-    /// probably the one that the user needs.
-    fn union(&mut self, branches: &[TypeId], value: &'a Json, depth: usize) -> Written<'a> {
+    /// Writes the best branch that fits, and returns its index. If none fits, the error with the
+    /// longest path is probably the one that the user needs.
+    fn union(&mut self, branches: &[TypeId], value: &'a Json, depth: usize) -> Written<'a, usize> {
         self.budget.spend(branches.len() / 4)?;
-        let start = self.bytes.len();
+        let model = self.model;
+        let name = |index: usize| model[branches[index]].kind.named().map(|it| it.name.full());
+        let mut chosen = None;
         let mut best: Option<Failure> = None;
-        for (index, content) in self.candidates(branches, value) {
+        for (rank, index, content) in union::candidates(model, branches, value, self.reading) {
+            // After a fit, only another named type of the same rank can matter.
+            let rivals = chosen.map(|(best_rank, first)| {
+                let is_tie = rank == best_rank && self.reading != Reading::Default;
+                (name(first).zip(name(index))).filter(|(first, other)| is_tie && first != other)
+            });
+            if rivals == Some(None) {
+                continue;
+            }
+            let start = self.bytes.len();
             self.long(index as i64);
             let Err(failure) = self.value(branches[index], content, depth) else {
-                self.has_wrapper |= !std::ptr::eq(content, value);
-                return Ok(());
+                if let Some((first, other)) = rivals.flatten() {
+                    self.has_tie = true;
+                    let (first, other) = (shorten(first), shorten(other));
+                    return Err(invalid(format!(
+                        "the value fits both {first} and {other}; name one, as in {{{first:?}:…}}"
+                    )));
+                }
+                chosen = Some((rank, index));
+                continue;
             };
-            if matches!(failure.error, Error::Limit(_)) {
+            if self.has_tie || matches!(failure.error, Error::Limit(_)) {
                 return Err(failure);
             }
             self.budget.spend(STEPS_PER_MISMATCH)?;
@@ -285,47 +333,21 @@ impl<'a> Writer<'a> {
                 best = Some(failure);
             }
         }
+        if let Some((_, index)) = chosen {
+            return Ok(index);
+        }
         Err(best.unwrap_or_else(|| {
             let shown = branches.iter().take(BRANCHES_SHOWN_MAX);
             let mut labels: Vec<_> =
                 (shown.map(|id| shorten(self.model[*id].kind.label()))).collect();
             labels.extend((branches.len() > BRANCHES_SHOWN_MAX).then_some("…".into()));
-            invalid(format!(
-                "expected one of [{}], found {}",
-                labels.join(", "),
-                describe(value)
-            ))
-        }))
-    }
-
-    /// Returns the union branches to try, each with the value to encode. Branches that a wrapper
-    /// object names come first.
-    fn candidates(&self, branches: &[TypeId], value: &'a Json) -> Vec<(usize, &'a Json)> {
-        let wrapper = match value {
-            Json::Object(it) if it.len() == 1 && self.notation != Notation::Default => it.first(),
-            _ => None,
-        };
-        let mut ranked = Vec::new();
-        for (index, id) in branches.iter().enumerate() {
-            let schema = &self.model[*id];
-            if let Some((key, content)) = wrapper {
-                if key == schema.kind.label() {
-                    ranked.push((0, index, content));
-                } else if (schema.kind.named()).is_some_and(|it| key == it.name.simple()) {
-                    ranked.push((1, index, content));
-                }
-            }
-            let rank = match self.notation {
-                Notation::Plain => distance(schema, value),
-                // The specification gives a default the first branch that fits.
-                Notation::Default => distance(schema, value).map(|_| 0),
-                Notation::Avro => distance(schema, value).filter(|_| *value == Json::Null),
+            let form = match self.reading {
+                Reading::Standard => "an object whose only key is ",
+                _ => "",
             };
-            ranked.extend(rank.map(|rank| (2 + rank, index, value)));
-        }
-        ranked.sort_by_key(|(rank, ..)| *rank);
-        let candidates = ranked.into_iter().map(|(_, index, value)| (index, value));
-        candidates.collect()
+            let (labels, found) = (labels.join(", "), describe(value));
+            invalid(format!("expected {form}one of [{labels}], found {found}"))
+        }))
     }
 }
 
@@ -339,31 +361,6 @@ fn is_about_key(failure: &Failure, value: &Json) -> bool {
     )
 }
 
-/// How far a type is from the natural type of a JSON value, or `None` if it cannot fit. In a union,
-/// 5 is an integer rather than a double, and "a" is a string rather than bytes.
-fn distance(schema: &Type, value: &Json) -> Option<u8> {
-    use Primitive::{Boolean, Bytes, Double, Float, Int, Long, Null};
-    match (&schema.kind, value) {
-        (Kind::Primitive(Null), Json::Null)
-        | (Kind::Primitive(Boolean), Json::Bool(_))
-        | (Kind::Primitive(Int | Long), Json::Number(_))
-        | (Kind::Primitive(Primitive::String) | Kind::Enum(_), Json::String(_))
-        | (Kind::Array(_), Json::Array(_)) => Some(0),
-        (Kind::Record(it), Json::Object(object)) if it.fields.len() == object.len() => Some(0),
-        (Kind::Primitive(Bytes) | Kind::Fixed(_), _) => match (value, schema.decimal()) {
-            (Json::Object(object), _) if !object.contains_key("base64") => None,
-            (Json::Number(_), Some(_)) | (Json::String(_) | Json::Object(_), None) => Some(1),
-            (Json::String(_) | Json::Object(_), Some(_)) => Some(2),
-            _ => None,
-        },
-        (Kind::Map(_), Json::Object(_))
-        | (Kind::Primitive(Double), Json::Number(_) | Json::String(_)) => Some(2),
-        (Kind::Record(_), Json::Object(_))
-        | (Kind::Primitive(Float), Json::Number(_) | Json::String(_)) => Some(3),
-        _ => None,
-    }
-}
-
 /// Accepts a number that does not overflow, or a string for NaN or an infinity.
 fn float<F: std::str::FromStr + Copy>(value: &Json, is_finite: fn(F) -> bool) -> Option<F> {
     match value {
@@ -373,8 +370,10 @@ fn float<F: std::str::FromStr + Copy>(value: &Json, is_finite: fn(F) -> bool) ->
     }
 }
 
-fn is_printable(text: &str) -> bool {
-    text.bytes().all(|byte| matches!(byte, b' '..=b'~'))
+/// Whether a person may have typed the text for a number, such as "12,5", "£3" or "n/a".
+fn is_legible(text: &str) -> bool {
+    let has_digit = text.contains(|it: char| it.is_ascii_digit());
+    !text.contains(char::is_control) && (text.is_ascii() || has_digit)
 }
 
 fn expected<'a>(what: &str, found: &Json) -> Failure<'a> {

@@ -9,7 +9,7 @@ pub(super) const ENCODED_BYTES_MAX: usize = 16 << 20;
 /// Maximum total size of the full names in a schema and its references. Each name repeats its
 /// namespace.
 pub(super) const NAMES_BYTES_MAX: usize = 32 << 20;
-/// Maximum number of digits in an encoded decimal.
+/// Maximum number of digits in a decimal, as in PostgreSQL. A wider one is shown as base64.
 pub(super) const DECIMAL_DIGITS_MAX: usize = 1_000;
 /// Maximum steps for one comparison or encoding. A step is about one hash table lookup.
 const STEPS_MAX: usize = 5_000_000;

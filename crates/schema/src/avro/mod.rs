@@ -14,6 +14,7 @@ mod path;
 mod print;
 #[cfg(test)]
 mod tests;
+mod union;
 
 use self::model::{Kind, Model};
 use self::print::Style;
@@ -74,11 +75,11 @@ impl Avro {
         }
     }
 
-    pub(crate) fn decode(&self, payload: &[u8], _: Notation) -> Result<String, Error> {
-        decode::decode(&self.0, payload)
+    pub(crate) fn decode(&self, payload: &[u8], notation: Notation) -> Result<String, Error> {
+        decode::decode(&self.0, payload, notation)
     }
 
-    pub(crate) fn encode(&self, json: &str, _: Option<Notation>) -> Result<Vec<u8>, Error> {
-        encode::encode(&self.0, json)
+    pub(crate) fn encode(&self, json: &str, notation: Option<Notation>) -> Result<Vec<u8>, Error> {
+        encode::encode(&self.0, json, notation)
     }
 }

@@ -26,12 +26,9 @@ impl Index<TypeId> for Model {
 }
 
 impl Model {
-    /// Confluent's serializers write top-level bytes without a length.
+    /// Confluent's serializers write top-level bytes without a length, whatever the logical type.
     pub(super) fn is_raw_bytes(&self) -> bool {
-        let root = &self[self.root];
-        matches!(root.kind, Kind::Primitive(Primitive::Bytes))
-            && root.decimal().is_none()
-            && !matches!(root.logical_type(), Some("uuid" | "big-decimal"))
+        matches!(self[self.root].kind, Kind::Primitive(Primitive::Bytes))
     }
 }
 
@@ -42,17 +39,13 @@ pub(super) struct Type {
 }
 
 impl Type {
-    fn logical_type(&self) -> Option<&str> {
-        self.properties.get("logicalType")?.as_str()
-    }
-
     /// The specification says to ignore an invalid logical type.
     pub(super) fn decimal(&self) -> Option<Decimal> {
         let is_binary = matches!(
             self.kind,
             Kind::Primitive(Primitive::Bytes) | Kind::Fixed(_)
         );
-        if !is_binary || self.logical_type()? != "decimal" {
+        if !is_binary || self.properties.get("logicalType")?.as_str()? != "decimal" {
             return None;
         }
         let precision = self.properties.get("precision")?.as_usize()?;

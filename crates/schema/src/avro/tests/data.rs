@@ -4,9 +4,9 @@ use proptest::prelude::*;
 use serde_json::json;
 
 use super::{parse, record, schema, union};
-use crate::Notation::Plain;
+use crate::Notation::{Plain, Standard};
 use crate::avro::Avro;
-use crate::{Error, Strictness};
+use crate::{Error, Notation, Strictness};
 
 const ORDER: &str = r#"{"type":"record","name":"Order","namespace":"shop","fields":[
     {"name":"id","type":"long"},
@@ -21,31 +21,32 @@ const ORDER_BYTES: &[u8] = b"\x0a\x02\x02a\x02\x06tea\0\0\0\0\0\0\xf8\x3f\0\
     \x02\x06bow\0\0\0\0\0\0\0\x40\x02\x02\x04eu\x0d\0";
 const PRICE: &str = r#"{"type":"bytes","logicalType":"decimal","precision":38,"scale":2}"#;
 
+fn decode(text: &str, bytes: &[u8]) -> Result<String, Error> {
+    schema(text).decode(bytes, Plain)
+}
+
+fn encode_in(notation: Option<Notation>, text: &str, json: &str) -> Result<Vec<u8>, Error> {
+    Ok(schema(text).encode(json, None, notation)?.payload)
+}
+
 fn encode(text: &str, json: &str) -> Vec<u8> {
-    schema(text).encode(json, None, None).unwrap().payload
+    encode_in(None, text, json).unwrap()
 }
 
 fn refusal(text: &str, json: &str) -> String {
-    schema(text)
-        .encode(json, None, None)
-        .unwrap_err()
-        .to_string()
+    encode_in(None, text, json).unwrap_err().to_string()
 }
 
 #[test]
 fn record_fields_are_shown_in_schema_order() {
-    let order = schema(ORDER);
-    assert_eq!(order.decode(ORDER_BYTES, Plain).unwrap(), ORDER_JSON);
-    let problem = |bytes: &[u8]| order.decode(bytes, Plain).unwrap_err().to_string();
+    assert_eq!(decode(ORDER, ORDER_BYTES).unwrap(), ORDER_JSON);
+    let problem = |bytes: &[u8]| decode(ORDER, bytes).unwrap_err().to_string();
     let truncated = problem(&ORDER_BYTES[..12]);
     assert_eq!(truncated, "/items[0]/price: the data is truncated");
     assert!(problem(&[ORDER_BYTES, &[0]].concat()).starts_with("the value ends after"));
     // A block with a negative count also has a size.
-    let numbers = schema(r#"{"type":"array","items":"int"}"#);
-    assert_eq!(
-        numbers.decode(&[3, 4, 2, 4, 2, 6, 0], Plain).unwrap(),
-        "[1,2,3]"
-    );
+    let numbers = r#"{"type":"array","items":"int"}"#;
+    assert_eq!(decode(numbers, &[3, 4, 2, 4, 2, 6, 0]).unwrap(), "[1,2,3]");
 }
 
 #[test]
@@ -128,10 +129,10 @@ fn strings_for_bytes_fields_are_utf8_in_plain_json_and_latin1_in_avro_json() {
     ];
     let text = record("R", &fields);
     assert_eq!(encode(&text, r#"{"b":"ÿ","u":1}"#), b"\x04\xc3\xbf\x02\x02");
-    assert_eq!(
-        encode(&text, r#"{"b":"ÿ","u":{"int":1}}"#),
-        b"\x02\xff\x02\x02"
-    );
+    let both = r#"{"b":"ÿ","u":{"int":1}}"#;
+    assert!(refusal(&text, both).contains("--notation"));
+    let standard = encode_in(Some(Standard), &text, both);
+    assert_eq!(standard.unwrap(), b"\x02\xff\x02\x02");
     assert_eq!(encode(&text, r#"{"u":1}"#), b"\x02\xff\x02\x02");
     let fixed = r#"{"type":"fixed","name":"F","size":2}"#;
     assert_eq!(encode(fixed, r#""ÿ""#), b"\xc3\xbf");
@@ -140,54 +141,108 @@ fn strings_for_bytes_fields_are_utf8_in_plain_json_and_latin1_in_avro_json() {
 }
 
 #[test]
-fn top_level_bytes_have_no_length_prefix() {
-    for text in [r#""bytes""#, r#"{"type":"bytes"}"#] {
-        for (bytes, json) in [(&b"tea"[..], r#""tea""#), (b"\xff", r#"{"base64":"/w=="}"#)] {
-            assert_eq!(schema(text).decode(bytes, Plain).unwrap(), json);
-            assert_eq!(encode(text, json), bytes);
-        }
+fn a_decimal_string_is_never_guessed_from_other_fields() {
+    let text = &record("R", &[("d", PRICE), ("u", r#"["null","int"]"#)]);
+    let line = |decimal: &str, union: &str| format!(r#"{{"d":"{decimal}","u":{union}}}"#);
+    let (bytes, wrapped) = (b"\x04\x04\xe2\x02\x02", r#"{"int":1}"#);
+    let both = line("12.50", wrapped);
+    assert_eq!(
+        refusal(text, &both),
+        "/d: plain JSON and Avro's JSON encoding read \"12.50\" differently; \
+         pass --notation plain or --notation standard"
+    );
+    assert_eq!(encode_in(Some(Plain), text, &both).unwrap(), bytes);
+    for mistyped in ["12,5", "£12.50", "n/a", ""] {
+        assert!(refusal(text, &line(mistyped, wrapped)).contains("--notation standard"));
+    }
+    // Only one notation reads each of these.
+    for (json, other) in [
+        (line("12.50", "1"), Standard),
+        (line(r"\u0004â", wrapped), Plain),
+    ] {
+        assert_eq!(encode(text, &json), bytes);
+        assert!(encode_in(Some(other), text, &json).is_err());
     }
 }
 
 #[test]
-fn decimals_use_the_schema_scale_and_are_never_rounded() {
-    let decode = |bytes: &[u8]| schema(PRICE).decode(bytes, Plain).unwrap();
-    assert_eq!(decode(&[4, 0x04, 0xd2]), "12.34");
-    assert_eq!(decode(&[2, 0xff]), "-0.01");
-    assert!(decode(&[&[34][..], &[0x80; 17]].concat()).contains("base64"));
-    for json in ["12.34", "12.3400", "1234e-2", r#""12.34""#, r#""\u0004Ò""#] {
-        assert_eq!(encode(PRICE, json), [4, 0x04, 0xd2], "{json}");
+fn a_union_value_is_wrapped_if_it_could_be_read_as_another_branch() {
+    let event = |name| record(name, &[("id", r#""int""#)]);
+    let map = r#"{"type":"map","values":"int"}"#;
+    let text = &format!(
+        r#"["null","int","long","string","bytes",{map},{},{}]"#,
+        event("A"),
+        event("B")
+    );
+    for (standard, plain) in [
+        ("null", None),
+        (r#"{"int":5}"#, Some("5")),
+        (r#"{"long":5}"#, None),
+        (r#"{"long":4000000000}"#, Some("4000000000")),
+        (r#"{"bytes":"a"}"#, None),
+        (r#"{"bytes":"ÿ"}"#, Some(r#"{"base64":"/w=="}"#)),
+        (r#"{"map":{"id":7}}"#, None),
+        (r#"{"map":{"int":7}}"#, None),
+        (r#"{"map":{"other":7}}"#, Some(r#"{"other":7}"#)),
+        (r#"{"A":{"id":7}}"#, None),
+        (r#"{"B":{"id":7}}"#, None),
+    ] {
+        let bytes = encode_in(Some(Standard), text, standard).unwrap();
+        assert_eq!(schema(text).decode(&bytes, Standard).unwrap(), standard);
+        let plain = plain.unwrap_or(standard);
+        assert_eq!(decode(text, &bytes).unwrap(), plain);
+        assert_eq!(encode(text, plain), bytes);
     }
-    assert_eq!(encode(PRICE, "-1.28"), [2, 0x80]);
-    assert_eq!(encode(PRICE, "1.28"), [4, 0, 0x80]);
-    assert_eq!(encode(PRICE, "-0.0"), [2, 0]);
+    let tie = r#"the value fits both A and B; name one, as in {"A":…}"#;
+    assert_eq!(refusal(text, r#"{"id":7}"#), tie);
+}
+
+#[test]
+fn top_level_bytes_have_no_length_prefix() {
+    for text in [r#""bytes""#, r#"{"type":"bytes"}"#] {
+        for (bytes, json) in [(&b"tea"[..], r#""tea""#), (b"\xff", r#"{"base64":"/w=="}"#)] {
+            assert_eq!(decode(text, bytes).unwrap(), json);
+            assert_eq!(encode(text, json), bytes);
+        }
+    }
+    assert_eq!(decode(PRICE, &[2, 0x31]).unwrap(), "5.61");
+    assert_eq!(encode(PRICE, "5.61"), [2, 0x31]);
+}
+
+#[test]
+fn decimals_use_the_schema_scale_and_are_never_rounded() {
+    assert_eq!(decode(PRICE, &[0x04, 0xd2]).unwrap(), "12.34");
+    assert_eq!(decode(PRICE, &[0xff]).unwrap(), "-0.01");
+    for json in ["12.34", "12.3400", "1234e-2", r#""\u0004Ò""#] {
+        assert_eq!(encode(PRICE, json), [0x04, 0xd2], "{json}");
+    }
+    assert_eq!(encode(PRICE, "-1.28"), [0x80]);
+    assert_eq!(encode(PRICE, "1.28"), [0, 0x80]);
+    assert_eq!(encode(PRICE, "-0.0"), [0]);
     for json in ["0.001", "1e36", "1e999999999", r#""12,5""#] {
         assert!(refusal(PRICE, json).contains("decimal"), "{json}");
     }
     let fixed = r#"{"type":"fixed","name":"F","size":3,"logicalType":"decimal","precision":6}"#;
     assert_eq!(encode(fixed, "-2"), [0xff, 0xff, 0xfe]);
-    assert_eq!(schema(fixed).decode(&[0, 0, 7], Plain).unwrap(), "7");
+    assert_eq!(decode(fixed, &[0, 0, 7]).unwrap(), "7");
 }
 
 #[test]
-fn a_decimal_that_is_decoded_as_a_string_is_encoded_again() {
-    let wide =
-        r#"["null",{"type":"fixed","name":"F","size":32,"logicalType":"decimal","precision":76}]"#;
-    let bytes = encode(wide, "7");
-    assert_eq!(
-        encode(wide, &schema(wide).decode(&bytes, Plain).unwrap()),
-        bytes
-    );
+fn wide_decimals_are_numbers_up_to_the_limit() {
+    let wide = r#"{"type":"bytes","logicalType":"decimal","precision":2000,"scale":1000}"#;
+    let widest = format!("-0.{}", "9".repeat(1_000));
+    assert_eq!(decode(wide, &encode(wide, &widest)).unwrap(), widest);
+    for bytes in [&[0x7f; 416][..], &[0x7f; 100_000], &[]] {
+        let json = decode(wide, bytes).unwrap();
+        assert!(json.contains("base64") && encode(wide, &json) == bytes);
+    }
 }
 
 #[test]
 fn floats_keep_their_shortest_form_and_special_values() {
     for json in ["0.1", "-0.0", r#""NaN""#, r#""inf""#, r#""-inf""#] {
         for text in [r#""float""#, r#""double""#] {
-            assert_eq!(
-                schema(text).decode(&encode(text, json), Plain).unwrap(),
-                json
-            );
+            assert_eq!(decode(text, &encode(text, json)).unwrap(), json);
         }
     }
     assert_eq!(refusal(r#""float""#, "1e39"), "expected float, found 1e39");
@@ -201,26 +256,19 @@ fn references_are_resolved_and_size_and_depth_are_limited() {
     assert_eq!(cart.decode(&[6], Plain).unwrap(), r#"{"item":{"n":3}}"#);
 
     // 2^62 zero-length items, and infinitely nested lists.
-    let nothings = schema(r#"{"type":"array","items":"null"}"#);
+    let nothings = r#"{"type":"array","items":"null"}"#;
     let many = [&[0xfe][..], &[0xff; 7], &[0x7e]].concat();
-    assert!(matches!(
-        nothings.decode(&many, Plain),
-        Err(Error::Limit(_))
-    ));
-    let list = schema(&record("L", &[("next", r#"["null","L"]"#)]));
+    assert!(matches!(decode(nothings, &many), Err(Error::Limit(_))));
+    let list = &record("L", &[("next", r#"["null","L"]"#)]);
     let three = r#"{"next":{"next":{"next":null}}}"#;
-    assert_eq!(list.decode(&[2, 2, 0], Plain).unwrap(), three);
-    assert!(matches!(
-        list.decode(&[2; 1_000], Plain),
-        Err(Error::Limit(_))
-    ));
+    assert_eq!(decode(list, &[2, 2, 0]).unwrap(), three);
+    assert!(matches!(decode(list, &[2; 1_000]), Err(Error::Limit(_))));
 }
 
 #[test]
 fn encoding_is_limited_in_depth_size_and_work() {
-    let is_limited = |text: &str, json: &str| {
-        matches!(schema(text).encode(json, None, None), Err(Error::Limit(_)))
-    };
+    let is_limited =
+        |text: &str, json: &str| matches!(encode_in(None, text, json), Err(Error::Limit(_)));
     assert!(is_limited(
         &record("R", &[("r", r#""R","default":{}"#)]),
         "{}"
@@ -263,13 +311,13 @@ proptest! {
         let order = json!({
             "id": id, "note": note, "items": items, "gift": null, "state": "NEW", "tags": {},
         });
-        let decoded = schema(ORDER).decode(&encode(ORDER, &order.to_string()), Plain).unwrap();
+        let decoded = decode(ORDER, &encode(ORDER, &order.to_string())).unwrap();
         prop_assert_eq!(serde_json::from_str::<serde_json::Value>(&decoded).unwrap(), order);
     }
 
     #[test]
     fn decimals_of_38_digits_are_exact(text in r"-?[1-9][0-9]{0,35}\.[0-9]{2}") {
-        prop_assert_eq!(schema(PRICE).decode(&encode(PRICE, &text), Plain).unwrap(), text);
+        prop_assert_eq!(decode(PRICE, &encode(PRICE, &text)).unwrap(), text);
     }
 
     #[test]
