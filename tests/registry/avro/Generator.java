@@ -90,7 +90,7 @@ final class Generator {
       }
       case 2 -> {
         type.put("type", pick(PRIMITIVES)).put("logicalType", pick("decimal", "decimal", "date", "timestamp-millis", "other"));
-        if (chance(70)) type.put("precision", 20).put("scale", random.nextInt(4));
+        if (chance(70)) type.put("precision", chance(50) ? 4 : 100).put("scale", random.nextInt(4));
       }
       case 7 -> type.put("type", "array").set("items", type(depth - 1, namespace));
       case 8 -> type.put("type", "map").set("values", type(depth - 1, namespace));

@@ -47,6 +47,8 @@ public final class Oracle {
     } while (random.nextInt(3) == 0);
     Schema second = parse(schemas.stream().map(generator::text).toList(), sides.addObject(), random);
     if (first == null || second == null) return pair;
+    Defaults.removeUnusable(first);
+    Defaults.removeUnusable(second);
     try {
       boolean firstReads = reads(first, second);
       boolean secondReads = reads(second, first);
@@ -89,9 +91,8 @@ public final class Oracle {
   private static void addRecord(Schema schema, ObjectNode result, Random random) throws IOException {
     ByteArrayOutputStream binary = new ByteArrayOutputStream();
     ByteArrayOutputStream json = new ByteArrayOutputStream();
-    Values values = new Values(random);
     try {
-      Object value = values.value(schema, 12);
+      Object value = new Values(random).value(schema, 12);
       for (Encoder encoder : List.of(EncoderFactory.get().binaryEncoder(binary, null), EncoderFactory.get().jsonEncoder(schema, json))) {
         new GenericDatumWriter<>(schema).write(value, encoder);
         encoder.flush();
@@ -101,8 +102,6 @@ public final class Oracle {
       // Java's JSON encoder overflows if any record always contains itself, and omits a final empty record.
       return;
     }
-    result.put("binary", binary.toByteArray());
-    // Without a wrapped union value, drave takes the strings for bytes as plain JSON.
-    if (values.hasWrapper || !values.hasBytes) result.put("json", json.toString(StandardCharsets.UTF_8));
+    result.put("binary", binary.toByteArray()).put("standard", json.toString(StandardCharsets.UTF_8));
   }
 }

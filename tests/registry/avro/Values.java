@@ -1,3 +1,4 @@
+import java.math.BigInteger;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.LinkedHashMap;
@@ -13,8 +14,6 @@ final class Values {
   static final class NoValue extends Exception {}
 
   private final Random random;
-  boolean hasBytes;
-  boolean hasWrapper;
 
   Values(Random random) {
     this.random = random;
@@ -30,17 +29,10 @@ final class Values {
       case FLOAT -> random.nextInt(20) == 0 ? Float.NEGATIVE_INFINITY : (float) number();
       case DOUBLE -> random.nextInt(20) == 0 ? Double.NaN : number();
       case STRING -> pick(List.of("", "tea", "größe \"\n😀"));
-      case BYTES -> ByteBuffer.wrap(bytes(1 + random.nextInt(4)));
-      case FIXED -> {
-        if (schema.getFixedSize() == 0 && schema.getProp("logicalType") != null) throw new NoValue();
-        yield new GenericData.Fixed(schema, bytes(schema.getFixedSize()));
-      }
+      case BYTES -> ByteBuffer.wrap(schema.getObjectProp("precision") instanceof Integer digits ? unscaled(digits) : bytes(random.nextInt(5)));
+      case FIXED -> new GenericData.Fixed(schema, bytes(schema.getFixedSize()));
       case ENUM -> new GenericData.EnumSymbol(schema, pick(schema.getEnumSymbols()));
-      case UNION -> {
-        Schema branch = pick(schema.getTypes());
-        hasWrapper |= branch.getType() != Schema.Type.NULL;
-        yield value(branch, depth - 1);
-      }
+      case UNION -> value(pick(schema.getTypes()), depth - 1);
       case ARRAY -> {
         List<Object> items = new ArrayList<>();
         while (random.nextBoolean()) items.add(value(schema.getElementType(), depth - 1));
@@ -63,8 +55,12 @@ final class Values {
     return random.nextGaussian() * Math.pow(10, random.nextInt(40) - 20);
   }
 
+  private byte[] unscaled(int digits) {
+    BigInteger number = new BigInteger(random.nextInt(3 * digits), random);
+    return (random.nextBoolean() ? number : number.negate()).toByteArray();
+  }
+
   private byte[] bytes(int size) {
-    hasBytes = true;
     byte[] bytes = new byte[size];
     random.nextBytes(bytes);
     return bytes;
