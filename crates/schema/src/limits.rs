@@ -1,6 +1,16 @@
-//! The limits that all schema languages share.
+//! The limits that all schema languages share, and the meter that limits memory.
+//!
+//! Parsing charges the meter for all texts before it starts. Work whose memory is not linear in the
+//! texts, such as copying names or comparing pairs of types, charges it before each allocation.
+//! Charges are upper bounds, and are never refunded. The registry's tests compare them with the
+//! allocated memory.
 
-use crate::{Error, Import};
+use std::cell::Cell;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+
+use crate::{Error, Import, SchemaType};
 
 /// Maximum size of a schema's text.
 pub const SCHEMA_BYTES_MAX: usize = 1 << 20;
@@ -13,7 +23,64 @@ pub const JSON_BYTES_MAX: usize = 4 << 20;
 /// Maximum number of incompatibilities that a comparison lists.
 pub const INCOMPATIBILITIES_MAX: usize = 100;
 
-pub(crate) fn check_size(text: &str, imports: &[Import]) -> Result<(), Error> {
+thread_local! {
+    /// The bytes that this thread has charged, and its limit.
+    static METER: Cell<(usize, usize)> = const { Cell::new((0, usize::MAX)) };
+}
+
+/// Runs `work` with a memory limit. Returns `None` if the limit was reached, because some
+/// operations continue with a fallback after an error. Calls must not be nested.
+pub fn within<T>(bytes_max: usize, work: impl FnOnce() -> T) -> Option<T> {
+    METER.set((0, bytes_max));
+    let result = work();
+    let (bytes, _) = METER.replace((0, usize::MAX));
+    (bytes <= bytes_max).then_some(result)
+}
+
+/// The bytes that the current call of [`within`] has charged.
+pub fn charged() -> usize {
+    METER.get().0
+}
+
+/// Charges memory that is about to be used. After one failure, every later call fails too.
+pub fn charge(bytes: usize) -> Result<(), Error> {
+    let (before, limit) = METER.get();
+    METER.set((before.saturating_add(bytes), limit));
+    if charged() > limit {
+        return Err(Error::Limit(format!("more than {limit} bytes are needed")));
+    }
+    Ok(())
+}
+
+/// Bounds the memory for parsing and printing one text. Each node of a tree has a punctuation mark.
+/// Marks in strings and comments count too, so that the bound depends on no grammar.
+pub fn parsed_bytes(kind: SchemaType, text: &str) -> usize {
+    let weight = |byte: u8| match (kind, byte) {
+        (SchemaType::Protobuf, b'{' | b';' | b',' | b'<') => 1536,
+        (SchemaType::Protobuf, _) if byte.is_ascii_punctuation() && byte != b'_' => 256,
+        (SchemaType::Protobuf, b' ' | b'\t' | b'\n' | b'\r') => 64,
+        (_, b'{') => 1024,
+        (_, b'[') => 640,
+        (_, b',' | b':') => 320,
+        _ => 16,
+    };
+    let mut bytes = text.bytes().map(weight).sum();
+    if kind == SchemaType::Protobuf {
+        let encoded = text.trim_start_matches('\u{feff}').trim();
+        let descriptor = BASE64_STANDARD.decode(encoded.replace(['\r', '\n'], ""));
+        bytes += descriptor_bytes(&descriptor.unwrap_or_default());
+    }
+    bytes
+}
+
+/// As [`parsed_bytes`], for a Protobuf descriptor. The tag of each node has the wire type 2.
+pub(crate) fn descriptor_bytes(descriptor: &[u8]) -> usize {
+    let weight = |byte: &u8| if byte & 7 == 2 { 1024 } else { 64 };
+    descriptor.iter().map(weight).sum()
+}
+
+/// Checks the size of a schema, and charges its memory.
+pub(crate) fn admit(kind: SchemaType, text: &str, imports: &[Import]) -> Result<(), Error> {
     let total = text.len() + imports.iter().map(|it| it.text.len()).sum::<usize>();
     let problem = if text.len() > SCHEMA_BYTES_MAX {
         format!("the schema exceeds {SCHEMA_BYTES_MAX} bytes")
@@ -22,7 +89,10 @@ pub(crate) fn check_size(text: &str, imports: &[Import]) -> Result<(), Error> {
     } else if total > TOTAL_BYTES_MAX {
         format!("the schema and its references exceed {TOTAL_BYTES_MAX} bytes")
     } else {
-        return Ok(());
+        // Protobuf records which files each file can see.
+        charge(4096 + imports.len() * (2048 + imports.len()))?;
+        let texts = imports.iter().flat_map(|it| [&*it.name, &*it.text]);
+        return (texts.chain([text])).try_for_each(|it| charge(parsed_bytes(kind, it)));
     };
     Err(Error::Limit(problem))
 }
