@@ -138,7 +138,7 @@ impl Schema {
         imports: &[Import],
         strictness: Strictness,
     ) -> Result<Schema, Error> {
-        limits::check_size(text, imports)?;
+        limits::admit(kind, text, imports)?;
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         let parsed = contain_panic(|| match kind {
             SchemaType::Avro => Avro::parse(text, imports, strictness).map(Parsed::Avro),

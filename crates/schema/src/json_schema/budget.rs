@@ -6,6 +6,8 @@ use crate::Error;
 
 /// What every call may spend, however small its input is.
 const STEPS_BASE: usize = 4_000_000;
+/// The memory that a step can allocate.
+const BYTES_PER_STEP: usize = 16;
 
 pub(super) struct Budget {
     task: &'static str,
@@ -29,7 +31,7 @@ impl Budget {
             let problem = format!("{} takes too many steps; simplify the schema", self.task);
             return Err(Error::Limit(problem));
         }
-        Ok(())
+        crate::limits::charge(steps * BYTES_PER_STEP)
     }
 
     /// Pays for reading a text once in each of `times` lookups.

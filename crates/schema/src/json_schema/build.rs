@@ -20,7 +20,8 @@ use super::pattern::{Patterns, syntax_error};
 use super::resolve::{Draft, Place, Resolver};
 use super::text::{path, quote};
 use crate::json::Json;
-use crate::{Error, Strictness};
+use crate::limits::{charge, parsed_bytes};
+use crate::{Error, SchemaType, Strictness};
 
 pub(super) fn build(
     root: &Json,
@@ -169,6 +170,7 @@ impl<'a> Builder<'a> {
                 // A `$ref` can point into a value, so a text can be copied more than once.
                 let identity = identity(value);
                 self.budget.spend(identity.len() / 2)?;
+                charge(parsed_bytes(SchemaType::Json, &identity))?;
                 values.types = values.types | Types::of(value);
                 values.members.insert(identity, value.clone());
             }

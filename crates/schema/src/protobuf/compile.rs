@@ -18,7 +18,8 @@ use super::from_descriptor::{self, Source};
 use super::options::Interpreter;
 use super::types::{ROOT, Types};
 use super::{builtin, link, source};
-use crate::{Error, Import, Strictness};
+use crate::limits::{charge, descriptor_bytes, parsed_bytes};
+use crate::{Error, Import, SchemaType, Strictness};
 
 pub(super) struct Compiled {
     pub(super) file: File,
@@ -97,12 +98,15 @@ fn descriptor(text: &str) -> Option<FileProto> {
 
 fn built_in(path: &str) -> Result<Option<File>, Error> {
     if let Some(text) = builtin::source(path) {
+        charge(parsed_bytes(SchemaType::Protobuf, &text))?;
         return source::parse(&text).map(Some);
     }
     let Some(file) = DescriptorPool::global().get_file_by_name(path) else {
         return Ok(None);
     };
-    let file = FileProto::decode(&file.encode_to_vec()[..]).map_err(invalid)?;
+    let encoded = file.encode_to_vec();
+    charge(descriptor_bytes(&encoded))?;
+    let file = FileProto::decode(&encoded[..]).map_err(invalid)?;
     // These files have no option that matters, except `map_entry`.
     from_descriptor::read(file, Source::Text(&[])).map(Some)
 }

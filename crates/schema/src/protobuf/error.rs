@@ -46,7 +46,8 @@ impl Budget {
         let left = self.0.get().checked_sub(bytes);
         self.0.set(left.unwrap_or(0));
         match left {
-            Some(_) => Ok(()),
+            // Built text is also copied and printed.
+            Some(_) => crate::limits::charge(8 * bytes),
             None => Err(Error::Limit("the schema is too complex".to_owned())),
         }
     }

@@ -16,11 +16,12 @@ use std::iter::successors;
 use self::rules::{Condition, Pair, Problem, Rule, Rules};
 use super::model::{Kind, Model, TypeId};
 use super::path::{SEGMENTS_MAX, Segment, render};
-use crate::limits::INCOMPATIBILITIES_MAX;
+use crate::limits::{INCOMPATIBILITIES_MAX, charge};
 use crate::{Error, Incompatibility};
 
 /// Remembering a pair costs more than a lookup. This also limits the memory.
 const STEPS_PER_PAIR: usize = 3;
+const PAIR_BYTES: usize = 512;
 
 pub(super) fn check(reader: &Model, writer: &Model) -> Result<Vec<Incompatibility>, Error> {
     let root = Pair {
@@ -69,6 +70,7 @@ impl Search<'_> {
     fn examine(&mut self, pair: Pair) -> Result<(), Error> {
         match self.rules.of(pair)? {
             Rule::All(conditions) => {
+                charge(PAIR_BYTES * conditions.len())?;
                 for (_, condition) in conditions {
                     match condition {
                         Condition::Readable(part) => self.depend(pair, part),
@@ -77,6 +79,7 @@ impl Search<'_> {
                 }
             }
             Rule::Any(branches) => {
+                charge(PAIR_BYTES * branches.len())?;
                 self.presumed.entry(pair).or_default().alternatives = branches;
                 self.refuted.push(pair);
             }
