@@ -56,12 +56,15 @@ pub fn charge(bytes: usize) -> Result<(), Error> {
 /// Marks in strings and comments count too, so that the bound depends on no grammar.
 pub fn parsed_bytes(kind: SchemaType, text: &str) -> usize {
     let weight = |byte: u8| match (kind, byte) {
-        (SchemaType::Protobuf, b'{' | b';' | b',' | b'<') => 1536,
+        (SchemaType::Protobuf, b'{') => 3840,
+        (SchemaType::Protobuf, b';') => 2560,
+        (SchemaType::Protobuf, b'=' | b',' | b'<') => 1536,
         (SchemaType::Protobuf, _) if byte.is_ascii_punctuation() && byte != b'_' => 256,
-        (SchemaType::Protobuf, b' ' | b'\t' | b'\n' | b'\r') => 64,
-        (_, b'{') => 1024,
-        (_, b'[') => 640,
-        (_, b',' | b':') => 320,
+        (SchemaType::Protobuf, _) if !byte.is_ascii_graphic() => 128,
+        (_, b'{') => 1152,
+        (_, b'[') => 320,
+        (_, b',') => 224,
+        (_, b':') => 128,
         _ => 16,
     };
     let mut bytes = text.bytes().map(weight).sum();
@@ -75,7 +78,7 @@ pub fn parsed_bytes(kind: SchemaType, text: &str) -> usize {
 
 /// As [`parsed_bytes`], for a Protobuf descriptor. The tag of each node has the wire type 2.
 pub(crate) fn descriptor_bytes(descriptor: &[u8]) -> usize {
-    let weight = |byte: &u8| if byte & 7 == 2 { 1024 } else { 64 };
+    let weight = |byte: &u8| if byte & 7 == 2 { 1280 } else { 64 };
     descriptor.iter().map(weight).sum()
 }
 
