@@ -69,7 +69,7 @@ impl Patterns {
             .dfa_size_limit(MATCH_CACHE_SIZE);
         for size in PROGRAM_SIZES {
             let cost = size + MATCH_CACHE_SIZE + parsing_cost(pattern);
-            crate::limits::charge(3 * cost)?;
+            crate::limits::charge(2 * cost)?;
             if self.programs_size.fetch_add(cost, Ordering::Relaxed) > PROGRAMS_SIZE_MAX {
                 let problem = "the schema has too many or too large patterns";
                 return Err(Error::Limit(problem.to_owned()));

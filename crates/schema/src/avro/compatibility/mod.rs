@@ -21,7 +21,7 @@ use crate::{Error, Incompatibility};
 
 /// Remembering a pair costs more than a lookup. This also limits the memory.
 const STEPS_PER_PAIR: usize = 3;
-const PAIR_BYTES: usize = 512;
+const PAIR_BYTES: usize = 320;
 
 pub(super) fn check(reader: &Model, writer: &Model) -> Result<Vec<Incompatibility>, Error> {
     let root = Pair {

@@ -49,7 +49,7 @@ impl Types {
     pub(super) fn qualify(&mut self, name: &str, namespace: &str) -> Result<Name, Error> {
         let name = Name::new(name, namespace);
         // The name is stored twice, and printed with escapes.
-        crate::limits::charge(16 * name.full().escape_debug().count())?;
+        crate::limits::charge(384 + 16 * name.full().escape_debug().count())?;
         self.names_bytes += name.full().len();
         if self.names_bytes > NAMES_BYTES_MAX {
             let problem = format!("the full names of the types exceed {NAMES_BYTES_MAX} bytes");
