@@ -125,3 +125,12 @@ fn oversized_and_forged_requests_get_errors_in_the_format_of_the_api() {
     let named = registry.with_header("Host", "registry.example:8081");
     assert_eq!(named.get("/subjects"), (200, json!([])));
 }
+
+#[test]
+fn head_gets_the_status_of_get_and_no_body() {
+    let cluster = Cluster::start_with_registry(1, &[]);
+    let registry = cluster.registry(1);
+    for path in ["/", "/subjects"] {
+        assert_eq!(registry.call("HEAD", path, &Value::Null), (200, json!("")));
+    }
+}

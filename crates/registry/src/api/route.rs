@@ -103,7 +103,13 @@ pub(super) fn segments(path: &str) -> Result<Vec<Cow<'_, str>>> {
 
 /// The methods of a path, for the `Allow` header.
 pub(super) fn allowed_methods(path: &[&str]) -> String {
-    let methods = [Method::GET, Method::POST, Method::PUT, Method::DELETE];
+    let methods = [
+        Method::GET,
+        Method::HEAD,
+        Method::POST,
+        Method::PUT,
+        Method::DELETE,
+    ];
     let allowed = methods.iter().filter(|method| has_route(method, path));
     allowed.map(Method::as_str).collect::<Vec<_>>().join(", ")
 }
@@ -132,7 +138,13 @@ fn find<'a>(method: &Method, path: &[&'a str]) -> Result<Option<Route<'a>>> {
         path => path,
     };
     let subject = |name, route| Ok::<_, ApiError>(Route::Subject(subject_name(name)?, route));
-    let route = match (method.as_str(), path) {
+    // The HTTP server omits the body of a response to HEAD.
+    let method = if method == Method::HEAD {
+        "GET"
+    } else {
+        method.as_str()
+    };
+    let route = match (method, path) {
         ("GET" | "POST", []) => Route::Constant("{}"),
         ("GET", ["contexts"]) => Route::Constant(r#"["."]"#),
         ("GET", ["schemas", "types"]) => Route::Constant(SCHEMA_TYPES),

@@ -52,7 +52,7 @@ async fn invalid_paths_and_methods_return_the_expected_error_codes() {
         node.send(line, json!({})).await.fails(code);
     }
     let refused = exchange(&node, "PATCH /config", ("accept", "*/*"), "").await;
-    assert_eq!(refused.headers()["allow"], "GET, PUT, DELETE");
+    assert_eq!(refused.headers()["allow"], "GET, HEAD, PUT, DELETE");
     node.id("dir%2Fa+b%20%C3%BC.proto", numbered(1)).await;
     let listed = node.get("/subjects/?subjectPrefix=dir/a%2Bb+").await.ok();
     assert_eq!(listed, json!(["dir/a+b ü.proto"]));
