@@ -313,6 +313,15 @@ groups:
           summary: "Schema registry requests fail on {{ $labels.instance }}"
           runbook_url: docs/RUNBOOKS.md#draveschemaregistryunavailable
 
+      - alert: DraveSchemaRegistryNearlyFull
+        expr: drave_schema_registry_stored_bytes / drave_schema_registry_stored_bytes_max > 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The schema registry uses {{ $value | humanizePercentage }} of its limit on {{ $labels.instance }}"
+          runbook_url: docs/RUNBOOKS.md#draveschemaregistrynearlyfull
+
       # The comparison with an earlier offset ignores the short lag during a stream of registrations.
       - alert: DraveSchemaRegistryBehind
         expr: drave_schema_registry_applied_offset < on (job) group_left max by (job) (min_over_time(drave_schema_registry_applied_offset[5m]))

@@ -305,6 +305,19 @@ tests:
           - { labels: '{alertname="DraveRemoteCollectorFailing", job="outage"}', value: 1 }
           - { labels: '{alertname="DraveBackupBehind", job="outage"}', value: 1 }
 
+  - name: schema registry that is nearly full on the broker with the lower limit
+    interval: 1m
+    input_series:
+      - { series: 'drave_schema_registry_stored_bytes{job="drave", instance="small"}', values: 81x10 }
+      - { series: 'drave_schema_registry_stored_bytes_max{job="drave", instance="small"}', values: 100x10 }
+      - { series: 'drave_schema_registry_stored_bytes{job="drave", instance="large"}', values: 81x10 }
+      - { series: 'drave_schema_registry_stored_bytes_max{job="drave", instance="large"}', values: 102x10 }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="DraveSchemaRegistryNearlyFull", instance="small"}', value: 1 }
+
   - name: schema registry with a stalled broker, a brief outage and a stream of registrations
     interval: 1m
     input_series:

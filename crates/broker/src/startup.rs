@@ -23,7 +23,7 @@ use drave_mirror::Mirroring;
 use drave_partition::Partitions;
 use drave_partition::disk::Disk;
 use drave_raft::{ParkingPolicy, RaftNode};
-use drave_registry::Registry;
+use drave_registry::{Budgets, Registry};
 use drave_remote::{Connector, Remote};
 use drave_storage::SharedStore;
 use futures_util::FutureExt;
@@ -118,7 +118,12 @@ pub(crate) async fn assemble(
         partitions.clone(),
         store.never_blocks(),
     );
-    let registry = Registry::new(schemas.clone());
+    let memory = Memory::of(&config);
+    let budgets = Budgets {
+        stored_bytes: memory.stored_schemas,
+        parsed_bytes: memory.parsed_schemas,
+    };
+    let registry = Registry::new(schemas.clone(), budgets);
     let (transactions, transactions_upkeep) = Transactions::start(
         &config,
         raft.clone(),

@@ -3,6 +3,7 @@
 //! The budgets overlap, and rarely fill together. Apart from the replicas, they must total at most
 //! twice the setting, as the formula in `docs/DEPLOYING.md` states. Replicas, connections and
 //! idempotent producers are further terms: their memory grows with their number, not with the load.
+//! The two budgets for schemas belong to the formula's term for state.
 
 use std::fs;
 use std::path::Path;
@@ -21,6 +22,8 @@ const LOCAL_CLUSTER_SHARE: u64 = 2;
 /// Assumed if the machine's memory is unknown.
 const MACHINE_BYTES_ASSUMED: u64 = 4 << 30;
 pub(crate) const BYTES_MIN: u64 = 64 << 20;
+/// The least default of each budget for schemas.
+const SCHEMAS_BYTES_MIN: usize = 256 << 20;
 
 /// Memory budgets in bytes, and the limits derived from them. A record in transit from a socket to
 /// the disk is held once, but counts against several budgets.
@@ -54,6 +57,10 @@ pub struct Memory {
     pub store_queue: usize,
     /// The cache of the store's index. It also limits each memtable, which has at most 64 MiB.
     pub store_cache: usize,
+    /// The schema registry's state.
+    pub stored_schemas: usize,
+    /// Parsed schemas and decoded registry requests, including those of the console.
+    pub parsed_schemas: usize,
     /// The number of fetch sessions.
     pub fetch_sessions: usize,
     /// The number of partitions in all fetch sessions. Each uses about 250 unbudgeted bytes.
@@ -71,6 +78,7 @@ impl Memory {
         let remote = |parts| config.remote_url().map_or(0, |_| share(parts));
         let (remote_cache, remote_uploads) = (remote(9), remote(12));
         let (remote_collector, remote_repack) = (remote(32), remote(96));
+        let schemas = share(4).max(SCHEMAS_BYTES_MIN);
         Memory {
             remote_cache,
             remote_uploads,
@@ -88,6 +96,8 @@ impl Memory {
             running_replicas: share(4),
             store_queue: share(4).max(PARTITION_QUEUED_BYTES_MAX),
             store_cache: share(64).max(4 << 20),
+            stored_schemas: set(config.schema_registry_max_bytes).unwrap_or(schemas),
+            parsed_schemas: schemas,
             fetch_sessions: set(config.max_incremental_fetch_session_cache_slots)
                 .unwrap_or(share(1 << 20).max(FETCH_SESSIONS_MIN)),
             fetch_session_partitions: share(4 << 10).max(FETCH_SESSION_PARTITIONS_MIN),

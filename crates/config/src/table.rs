@@ -195,6 +195,9 @@ settings! {
     /// client listener requires them), SASL_SSL (HTTP Basic or a bearer token) or SASL_PLAINTEXT
     /// (the same, local only); default: that of the most secure client listener.
     "schema.registry.security.protocol" schema_registry_security_protocol: Option<SecurityProtocol> = None;
+    /// Memory of the registry's schemas, versions and configs, above which additions are refused.
+    /// Default: 25% of memory.max.bytes, and at least 256 MiB.
+    "schema.registry.max.bytes" schema_registry_max_bytes: Option<u64> = None;
     /// Whether the web console is served. ACLs apply to its users. By default it is enabled for
     /// local and for authenticated users. It is never served without authentication if clients must
     /// authenticate.

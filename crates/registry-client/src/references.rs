@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, ensure};
-use drave_schema::limits::{IMPORTS_MAX, TOTAL_BYTES_MAX};
+use drave_schema::limits::{IMPORTS_MAX, TOTAL_BYTES_MAX, charged, within};
 use drave_schema::{Import, Schema, Strictness};
 
 use crate::client::{Client, Deleted};
@@ -19,18 +19,30 @@ impl Client {
     /// Parses a schema, with its references from this registry. Accepts whatever a registry may
     /// have stored.
     pub async fn parse(&self, definition: &Definition) -> anyhow::Result<Schema> {
-        self.parse_within(definition, IMPORTS_MAX).await
+        let parsed = self.parse_within(definition, IMPORTS_MAX, usize::MAX);
+        Ok(parsed.await?.0)
     }
 
+    /// Also returns the schema's memory, which is at most `memory_bytes_max`.
     pub(crate) async fn parse_within(
         &self,
         definition: &Definition,
         references_max: usize,
-    ) -> anyhow::Result<Schema> {
-        let imports = self.imports(&definition.references, references_max).await?;
+        memory_bytes_max: usize,
+    ) -> anyhow::Result<(Schema, usize)> {
+        // Parsing is charged several times the size of the texts.
+        let bytes_max = TOTAL_BYTES_MAX.min(memory_bytes_max / 4);
+        let imports = self.imports(&definition.references, references_max, bytes_max);
+        let imports = imports.await?;
         let (kind, text) = (definition.schema_type, definition.schema.clone());
-        let parse = move || Schema::parse(kind, &text, &imports, Strictness::Stored);
-        let parsed = tokio::task::spawn_blocking(parse).await?;
+        let parse = move || {
+            let schema = Schema::parse(kind, &text, &imports, Strictness::Stored);
+            schema.map(|schema| (schema, charged()))
+        };
+        let parsed = tokio::task::spawn_blocking(move || within(memory_bytes_max, parse)).await?;
+        let parsed = parsed.with_context(|| {
+            format!("parsing the schema needs more than {memory_bytes_max} bytes of memory")
+        })?;
         parsed.context("cannot parse the schema")
     }
 
@@ -39,6 +51,7 @@ impl Client {
         &self,
         references: &[Reference],
         references_max: usize,
+        bytes_max: usize,
     ) -> anyhow::Result<Vec<Import>> {
         let mut steps: Vec<Step> = references.iter().rev().cloned().map(Step::Fetch).collect();
         let mut names: BTreeSet<String> = BTreeSet::new();
@@ -67,8 +80,8 @@ impl Client {
             let (text, nested) = (fetched.definition.schema, fetched.definition.references);
             bytes += text.len();
             ensure!(
-                bytes <= TOTAL_BYTES_MAX,
-                "the schema's references exceed {TOTAL_BYTES_MAX} bytes"
+                bytes <= bytes_max,
+                "the schema's references exceed {bytes_max} bytes"
             );
             steps.push(Step::Add(Import { name, text }));
             steps.extend(nested.into_iter().rev().map(Step::Fetch));
@@ -99,9 +112,9 @@ mod tests {
             response(200, version)
         });
         let direct = [reference("a", "a"), reference("c", "c")];
-        let imports = client.imports(&direct, 3).await.unwrap();
+        let imports = client.imports(&direct, 3, 0).await.unwrap();
         let names: Vec<String> = imports.into_iter().map(|it| it.name).collect();
         assert_eq!(names, ["c", "b", "a"]);
-        assert!(client.imports(&direct, 2).await.is_err());
+        assert!(client.imports(&direct, 2, 0).await.is_err());
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drave_registry::memory_log::MemoryLog;
-use drave_registry::{Internal, Registry};
+use drave_registry::{Budgets, Internal, Registry};
 use futures_util::future::BoxFuture;
 use http::{Request, Response};
 use serde_json::Value;
@@ -44,7 +44,7 @@ pub(crate) fn mock(
 
 /// An empty registry, which runs until the test ends.
 pub(crate) fn registry() -> Arc<Registry> {
-    let registry = Registry::new(Arc::new(MemoryLog::default()));
+    let registry = Registry::new(Arc::new(MemoryLog::default()), Budgets::default());
     tokio::spawn(registry.follow());
     registry
 }

@@ -83,6 +83,9 @@ pub(crate) struct Config {
     /// Whether the metadata property `confluent:reserved` is enforced.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) validate_fields: Option<bool>,
+    /// If false, a new Avro schema may have what an imported one may, such as hyphens in names.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) validate_new_schemas: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) default_metadata: Option<Box<Metadata>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -103,6 +106,7 @@ impl Config {
             alias: self.alias,
             normalize: self.normalize.or(global.normalize),
             validate_fields: self.validate_fields.or(global.validate_fields),
+            validate_new_schemas: self.validate_new_schemas.or(global.validate_new_schemas),
             default_metadata: self.default_metadata.or(global.default_metadata),
             override_metadata: self.override_metadata.or(global.override_metadata),
             default_rule_set: self.default_rule_set.or(global.default_rule_set),

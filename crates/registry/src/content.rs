@@ -7,6 +7,7 @@ use md5::{Digest, Md5};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::budget::heap_bytes;
 use crate::contract::{Metadata, RuleSet};
 
 /// A schema's use of a version of another subject.
@@ -57,6 +58,11 @@ impl Content {
     /// fingerprint also compares the contents.
     pub(crate) fn fingerprint(&self) -> Uuid {
         rehash(self.guid(), self.kind.name())
+    }
+
+    /// The memory of the metadata and the rule set.
+    pub(crate) fn contract_bytes(&self) -> usize {
+        self.metadata.as_ref().map_or(0, heap_bytes) + self.rule_set.as_ref().map_or(0, heap_bytes)
     }
 
     /// A metadata property.

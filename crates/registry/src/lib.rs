@@ -6,6 +6,7 @@
 //! the request plans again.
 
 mod api;
+mod budget;
 mod caller;
 mod config;
 mod content;
@@ -24,6 +25,7 @@ mod state;
 mod tests;
 mod writer;
 
+pub use self::budget::Budgets;
 pub use self::caller::{Caller, Change, Internal, Operation, Resource};
 pub use self::limits::REQUEST_BYTES_MAX;
 pub use self::log::{APPEND_BYTES_MAX, Appended, Fetched, Head, Log, Record, Unavailable};

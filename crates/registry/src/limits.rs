@@ -1,17 +1,16 @@
-//! The registry's limits. The limits of a single schema are in [`drave_schema::limits`].
+//! The registry's limits. The limits of a single schema are in [`drave_schema::limits`], and
+//! those that depend on the broker's memory are in [`crate::budget`].
 
 use std::time::Duration;
 
 /// Maximum size of a request's body.
 pub const REQUEST_BYTES_MAX: usize = 4 << 20;
-/// Maximum size of a response that lists subjects or schemas.
+/// Maximum size of a response that lists subjects or schemas, if the budget allows it.
 pub(crate) const LIST_BYTES_MAX: usize = 256 << 20;
 /// Maximum size of a subject's name, and of a reference's name.
 pub(crate) const NAME_BYTES_MAX: usize = 1024;
 /// Maximum size of a schema's metadata and rule set together, and of a config, as JSON.
 pub(crate) const CONTRACT_BYTES_MAX: usize = 256 << 10;
-/// Maximum total size of the texts of the parsed schemas in the cache.
-pub(crate) const CACHE_BYTES_MAX: usize = 4 << 20;
 /// Maximum bytes of JSON that a task reads or writes before it yields.
 pub(crate) const INLINE_BYTES_MAX: usize = 64 << 10;
 

@@ -7,7 +7,7 @@
 //! | Key | Value |
 //! | --- | --- |
 //! | `schema` | The content of an id. After a hard deletion, only its fingerprint. |
-//! | `version` | The id of a subject's version, and whether the version is soft-deleted |
+//! | `version` | The id of a subject's version, and whether the version is deleted or retained |
 //! | `config`, `mode` | The setting of a subject, or the global one if the subject is `null` |
 //! | `counter` | The next id |
 //!
@@ -51,6 +51,8 @@ pub(crate) struct Version {
     pub(crate) id: u32,
     /// Whether the version is soft-deleted.
     pub(crate) is_deleted: bool,
+    /// Whether the version is also hard-deleted, and exists only because a schema refers to it.
+    pub(crate) is_retained: bool,
     /// The ids that this version had before an import replaced it. Records may still carry them,
     /// so they can be read until the version is hard-deleted.
     pub(crate) former_ids: Box<[u32]>,
@@ -62,6 +64,7 @@ impl Version {
             number,
             id,
             is_deleted: false,
+            is_retained: false,
             former_ids: Box::default(),
         }
     }
@@ -161,6 +164,9 @@ struct VersionValue {
     id: u32,
     #[serde(default, skip_serializing_if = "is_default")]
     deleted: bool,
+    /// Needs feature level 13.
+    #[serde(default, skip_serializing_if = "is_default")]
+    retained: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     former_ids: Box<[u32]>,
 }
@@ -197,6 +203,7 @@ impl Entry {
                 let value = VersionValue {
                     id: version.id,
                     deleted: version.is_deleted,
+                    retained: version.is_retained,
                     former_ids: version.former_ids,
                 };
                 let version = version.number;
@@ -225,6 +232,7 @@ impl Entry {
                         number: version,
                         id: value.id,
                         is_deleted: value.deleted,
+                        is_retained: value.retained,
                         former_ids: value.former_ids,
                     };
                     Entry::Version(subject, version)

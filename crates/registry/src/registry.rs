@@ -8,6 +8,7 @@ use futures_util::future::BoxFuture;
 use tokio::sync::Mutex;
 
 use crate::api::Api;
+use crate::budget::{Budgets, Leases};
 use crate::caller::Caller;
 use crate::follower::Follower;
 use crate::limits::REQUEST_TIMEOUT;
@@ -25,6 +26,10 @@ pub struct Statistics {
     pub schemas: u64,
     /// The size of those schemas' texts.
     pub schema_bytes: u64,
+    /// The memory of all schemas, versions, configs and modes.
+    pub stored_bytes: u64,
+    /// The limit of `stored_bytes`.
+    pub stored_bytes_max: u64,
     /// The offset up to which this broker has applied the log.
     pub applied_offset: i64,
     /// Appends that lost against another broker's, and were retried.
@@ -39,18 +44,22 @@ pub struct Registry {
     /// Separate, so that slow REST requests do not delay the validation of produced records.
     validation_parser: Parser,
     listing: Mutex<()>,
+    leases: Arc<Leases>,
+    budgets: Budgets,
 }
 
 impl Registry {
     /// The registry serves nothing until [`Registry::follow`] runs.
-    pub fn new(log: Arc<dyn Log>) -> Arc<Registry> {
-        let parser = Parser::new(!log.never_blocks());
+    pub fn new(log: Arc<dyn Log>, budgets: Budgets) -> Arc<Registry> {
+        let parser = Parser::new(budgets, !log.never_blocks());
         Arc::new(Registry {
             follower: Follower::new(log.clone()),
             validation_parser: parser.with_own_threads(),
             parser,
             writer: Writer::new(log),
             listing: Mutex::default(),
+            leases: Leases::new(budgets),
+            budgets,
         })
     }
 
@@ -72,6 +81,8 @@ impl Registry {
             writer: &self.writer,
             parser: &self.parser,
             listing: &self.listing,
+            leases: &self.leases,
+            stored_bytes_max: self.budgets.stored_bytes,
             caller,
         };
         Box::pin(api.handle(request))
@@ -108,7 +119,7 @@ impl Registry {
             let stored = *state.schemas(id).first()?;
             let source = Source::of(&state, stored).ok()?;
             let parser = &self.validation_parser;
-            let names = parser.with_schema(stored.id, source, |it| Ok(it.record_names()));
+            let names = parser.with_schemas([source], |[it]| Ok(it.record_names()));
             names.await.ok()
         })
     }
@@ -146,9 +157,18 @@ impl Registry {
             subjects: local.state.live_subjects,
             schemas: local.state.schema_count(),
             schema_bytes: local.state.schema_bytes,
+            stored_bytes: local.state.stored_bytes as u64,
+            stored_bytes_max: self.budgets.stored_bytes as u64,
             applied_offset: local.offset,
             conflicts: self.writer.conflicts(),
         }
+    }
+}
+
+#[cfg(test)]
+impl Registry {
+    pub(crate) fn leases(&self) -> &Arc<Leases> {
+        &self.leases
     }
 }
 
@@ -160,7 +180,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_record_name_lookup_does_not_wait_for_the_rest_api_parser_threads() {
-        let registry = Registry::new(Arc::new(MemoryLog::default()));
+        let registry = Registry::new(Arc::new(MemoryLog::default()), Budgets::default());
         tokio::spawn(registry.follow());
         let schema = r#"{"type":"record","name":"Item","fields":[]}"#;
         let body = serde_json::json!({ "schema": schema }).to_string();

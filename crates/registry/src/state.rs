@@ -9,11 +9,19 @@ use std::sync::Arc;
 
 use drave_schema::SchemaId;
 use imbl::{OrdMap, OrdSet};
+use serde::Serialize;
 use uuid::Uuid;
 
+use crate::budget::heap_bytes;
 use crate::config::{Config, Mode};
 use crate::content::{Content, Stored};
 use crate::record::{Counter, Entry, Version};
+
+/// The memory of an item with its indexes, apart from its texts.
+const SCHEMA_BYTES: usize = 384;
+const VERSION_BYTES: usize = 256;
+const ITEM_BYTES: usize = 192;
+const PURGED_ID_BYTES: usize = 64;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct State {
@@ -34,6 +42,8 @@ pub(crate) struct State {
     referrers: OrdSet<(Arc<str>, i32, u32)>,
     pub(crate) live_subjects: u64,
     pub(crate) schema_bytes: u64,
+    /// The memory of everything but the global config and mode, which a full registry must accept.
+    pub(crate) stored_bytes: usize,
 }
 
 /// The versions of a subject, in ascending order. There is at least one.
@@ -41,6 +51,7 @@ pub(crate) struct State {
 pub(crate) struct Subject {
     versions: Vec<Version>,
     live_versions: u32,
+    retained_versions: u32,
 }
 
 /// Selects versions or subjects by whether they are soft-deleted.
@@ -55,6 +66,11 @@ impl Filter {
     pub(crate) fn accepts(self, is_deleted: bool) -> bool {
         self == Filter::All || is_deleted == (self == Filter::Deleted)
     }
+
+    /// No filter selects a retained version.
+    pub(crate) fn selects(self, version: &Version) -> bool {
+        self.accepts(version.is_deleted) && !version.is_retained
+    }
 }
 
 impl Subject {
@@ -64,7 +80,12 @@ impl Subject {
     }
 
     pub(crate) fn versions(&self, filter: Filter) -> impl DoubleEndedIterator<Item = &Version> {
-        (self.versions.iter()).filter(move |version| filter.accepts(version.is_deleted))
+        (self.versions.iter()).filter(move |version| filter.selects(version))
+    }
+
+    /// A subject that has only retained versions is hidden.
+    fn is_visible(&self) -> bool {
+        self.versions.len() > self.retained_versions as usize
     }
 
     fn position(&self, number: i32) -> Result<usize, usize> {
@@ -78,24 +99,52 @@ fn short_hash(hash: Uuid) -> u32 {
     (folded >> 32) as u32 ^ folded as u32
 }
 
+/// A text is rounded up to the allocator's size classes, which adds up to 25%.
+fn text_bytes(text: &str) -> usize {
+    text.len() + text.len() / 4
+}
+
+fn schema_bytes(stored: &Stored) -> usize {
+    let content = &stored.content;
+    let references = content.references.iter();
+    let references = references.map(|it| text_bytes(&it.name) + text_bytes(&it.subject));
+    SCHEMA_BYTES
+        + text_bytes(&content.text)
+        + content.contract_bytes()
+        + references.sum::<usize>()
+        + ITEM_BYTES * (content.references.len() + stored.former_guids.len())
+}
+
+fn version_bytes(subject: &str, version: &Version) -> usize {
+    VERSION_BYTES + text_bytes(subject) + ITEM_BYTES * version.former_ids.len()
+}
+
 impl State {
     pub(crate) fn apply(&mut self, entry: Entry) {
         match entry {
             Entry::Schema(stored) => {
                 self.remove_schema(stored.id);
-                self.purged.remove(&stored.id);
+                self.stored_bytes -= self
+                    .purged
+                    .remove(&stored.id)
+                    .map_or(0, |_| PURGED_ID_BYTES);
                 self.insert_schema(stored);
             }
             Entry::Purged { id, fingerprint } => {
                 self.remove_schema(id);
-                self.purged.insert(id, fingerprint);
+                let old = self.purged.insert(id, fingerprint);
+                self.stored_bytes += old.map_or(PURGED_ID_BYTES, |_| 0);
             }
             Entry::Version(subject, version) => {
                 self.set_version(subject, version.number, Some(version));
             }
             Entry::VersionRemoved(subject, number) => self.set_version(subject, number, None),
-            Entry::Config(subject, config) => set(&mut self.configs, subject, config),
-            Entry::Mode(subject, mode) => set(&mut self.modes, subject, mode),
+            Entry::Config(subject, config) => {
+                set(&mut self.configs, &mut self.stored_bytes, subject, config);
+            }
+            Entry::Mode(subject, mode) => {
+                set(&mut self.modes, &mut self.stored_bytes, subject, mode);
+            }
             Entry::Counter(counter) => self.counter = counter,
         }
     }
@@ -108,6 +157,7 @@ impl State {
             (self.referrers).insert((it.subject.clone(), it.version, stored.id));
         }
         self.schema_bytes += stored.content.text.len() as u64;
+        self.stored_bytes += schema_bytes(&stored);
         self.schemas.insert(stored.id, stored);
     }
 
@@ -121,6 +171,7 @@ impl State {
         for it in &stored.content.references {
             self.referrers.remove(&(it.subject.clone(), it.version, id));
         }
+        self.stored_bytes -= schema_bytes(&stored);
         self.schema_bytes -= stored.content.text.len() as u64;
     }
 
@@ -134,12 +185,16 @@ impl State {
         if let Ok(index) = position {
             let old = &subject.versions[index];
             subject.live_versions -= u32::from(!old.is_deleted);
+            subject.retained_versions -= u32::from(old.is_retained);
+            self.stored_bytes -= version_bytes(&name, old);
             for id in old.ids() {
                 self.uses.remove(&(id, name.clone(), number));
             }
         }
         if let Some(new) = &version {
             subject.live_versions += u32::from(!new.is_deleted);
+            subject.retained_versions += u32::from(new.is_retained);
+            self.stored_bytes += version_bytes(&name, new);
             for id in new.ids() {
                 self.uses.insert((id, name.clone(), number));
             }
@@ -200,7 +255,7 @@ impl State {
     }
 
     pub(crate) fn subject(&self, name: &str) -> Option<&Subject> {
-        self.subjects.get(name).map(Arc::as_ref)
+        (self.subjects.get(name).map(Arc::as_ref)).filter(|it| it.is_visible())
     }
 
     /// The subjects whose names start with `prefix`, in order.
@@ -211,6 +266,7 @@ impl State {
         let range = (Bound::Included(prefix), Bound::Unbounded);
         (self.subjects.range::<_, str>(range))
             .take_while(move |(name, _)| name.starts_with(prefix))
+            .filter(|(_, subject)| subject.is_visible())
             .map(|(name, subject)| (&**name, &**subject))
     }
 
@@ -223,12 +279,14 @@ impl State {
         static EMPTY: Subject = Subject {
             versions: Vec::new(),
             live_versions: 0,
+            retained_versions: 0,
         };
         self.subject(name).unwrap_or(&EMPTY).versions(filter)
     }
 
+    /// Also returns a retained version.
     pub(crate) fn version(&self, name: &str, number: i32) -> Option<&Version> {
-        let subject = self.subject(name)?;
+        let subject = self.subjects.get(name)?;
         subject.versions.get(subject.position(number).ok()?)
     }
 
@@ -305,10 +363,21 @@ impl State {
     }
 }
 
-fn set<T: Clone>(settings: &mut OrdMap<Arc<str>, T>, subject: Option<Arc<str>>, value: Option<T>) {
-    let subject = subject.unwrap_or_default();
-    match value {
-        Some(value) => settings.insert(subject, value),
-        None => settings.remove(&subject),
+fn set<T: Clone + Serialize>(
+    settings: &mut OrdMap<Arc<str>, T>,
+    stored_bytes: &mut usize,
+    subject: Option<Arc<str>>,
+    value: Option<T>,
+) {
+    let bytes = |value: Option<&T>| match (&subject, value) {
+        (Some(name), Some(value)) => ITEM_BYTES + text_bytes(name) + heap_bytes(value),
+        _ => 0,
     };
+    *stored_bytes += bytes(value.as_ref());
+    let key = subject.clone().unwrap_or_default();
+    let old = match value {
+        Some(value) => settings.insert(key, value),
+        None => settings.remove(&key),
+    };
+    *stored_bytes -= bytes(old.as_ref());
 }

@@ -5,6 +5,7 @@ mod console;
 mod doctor;
 mod faults;
 mod listener;
+mod memory;
 mod security;
 mod topic;
 

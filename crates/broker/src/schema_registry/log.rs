@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use drave_metadata::broker::freshness::has_registration;
 use drave_metadata::schemas_topic::{self, SCHEMAS_TOPIC};
-use drave_metadata::state::feature_level::SCHEMA_REGISTRY;
+use drave_metadata::state::feature_level::{RETAINED_SCHEMAS, SCHEMA_REGISTRY};
 use drave_metadata::state::image::Image;
 use drave_metadata::{Metadata, peer_calls, schemas_state};
 use drave_partition::Partitions;
@@ -129,6 +129,7 @@ impl TopicLog {
             end_offset,
             history: schemas_state::history(&image),
             is_mirrored: schemas_state::is_mirrored(&image),
+            has_feature_level_13: image.feature_level >= RETAINED_SCHEMAS,
         })
     }
 

@@ -23,7 +23,7 @@
 //! | 10 | tiered storage, backup and restore |
 //! | 11 | disabled group protocols; markers that name their transaction; shared topic lists, assignment epochs, downgrades and per-commit retention in groups; repacking and repair of remote objects; tickets, initial partition counts and disabled lock renewal in share groups; durable stops, resyncs, armed promotions, ACL owners and named secrets of mirrors; catalogs of version 2; the gaps of a restore |
 //! | 12 | conditional append; the schema registry, schema validation and the mirroring of schemas |
-//! | 13 | planned reassignments that name their premises; catalogs of version 4; snapshots of group offsets; mirrors that follow group offsets after a promotion, and skip schema ids |
+//! | 13 | planned reassignments that name their premises; catalogs of version 4; snapshots of group offsets; mirrors that follow group offsets after a promotion, and skip schema ids; retained schema versions and `validateNewSchemas` |
 
 use drave_raft::Levels;
 use serde::{Deserialize, Serialize};
@@ -108,6 +108,9 @@ pub const NAMED_MARKERS: FeatureLevel = FeatureLevel(11);
 pub const CONDITIONAL_APPEND: FeatureLevel = FeatureLevel(12);
 /// The level that enables the schema registry and schema validation.
 pub const SCHEMA_REGISTRY: FeatureLevel = FeatureLevel(12);
+/// From this level on, the registry retains hard-deleted versions that schemas refer to, and has
+/// the config `validateNewSchemas`.
+pub const RETAINED_SCHEMAS: FeatureLevel = FeatureLevel(13);
 /// From this level on, the state machine checks the premises of a planned reassignment.
 pub(crate) const PLANNED_MOVES: FeatureLevel = FeatureLevel(13);
 /// Brokers that support this level rewind committed offsets after `drave recover`.

@@ -35,6 +35,8 @@ use crate::model::Config;
 
 /// The error code for the deletion of a referenced version.
 const REFERENCE_EXISTS: u32 = 42206;
+/// drave's error code for a config field that it does not support.
+const UNSUPPORTED_CONFIG: u32 = 42291;
 
 /// The purpose of a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -356,11 +358,35 @@ impl Job<'_> {
             }
         }
         if !wanted.is_empty() {
-            self.target.set_config(subject, wanted).await?;
+            self.set_supported_fields(subject, wanted).await?;
         }
         let actual = read_config(self.target, subject).await?;
         Ok(self.satisfies(&actual, wanted))
     }
+
+    /// drave refuses a whole config if it does not support one field.
+    async fn set_supported_fields(
+        &self,
+        subject: Option<&str>,
+        all: &Config,
+    ) -> anyhow::Result<()> {
+        match self.target.set_config(subject, all).await {
+            Err(error) if is_unsupported_config(&error) => {}
+            result => return result,
+        }
+        for field in all.clone() {
+            let config = Config::from_iter([field]);
+            match self.target.set_config(subject, &config).await {
+                Err(error) if is_unsupported_config(&error) => {}
+                result => result?,
+            }
+        }
+        Ok(())
+    }
+}
+
+fn is_unsupported_config(error: &anyhow::Error) -> bool {
+    ApiError::of(error).is_some_and(|it| it.code == UNSUPPORTED_CONFIG)
 }
 
 fn is_referenced(error: &anyhow::Error) -> bool {

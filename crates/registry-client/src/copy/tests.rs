@@ -580,3 +580,20 @@ async fn a_later_mirror_neither_deletes_nor_replaces_versions_that_the_target_ha
     let error = copy(&from, &to, Mode::Mirror).await.unwrap_err();
     assert!(format!("{error:#}").contains("id 100002"), "{error:#}");
 }
+
+#[tokio::test]
+async fn a_config_field_that_the_target_refuses_causes_a_warning_and_the_others_are_copied() {
+    let source = intercepted(&registry(), Internal::Client, |request| {
+        let config = json!({ COMPATIBILITY_LEVEL: "FULL", "compatibilityPolicy": "LENIENT" });
+        (request.uri().path() == "/config").then(|| response(200, config))
+    });
+    let target = client(&registry());
+    let report = copy(&source, &target, Mode::Import).await.unwrap();
+    assert!(
+        report
+            .warnings
+            .concat()
+            .contains("does not support all fields")
+    );
+    assert_eq!(target.config(None).await.unwrap(), Some(level("FULL")));
+}

@@ -1,4 +1,4 @@
-//! The parsed schema of a request, and the results of comparing it with registered schemas.
+//! The schema of a request, and the results of comparing it with registered schemas.
 //!
 //! A request caches these results across retries. A retry after a conflict therefore compares only
 //! the versions that are new, and cheap registrations do not starve an expensive one.
@@ -6,30 +6,51 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use drave_schema::limits::SCHEMA_BYTES_MAX;
-use drave_schema::{Incompatibility, Schema, Strictness};
+use drave_schema::limits::{SCHEMA_BYTES_MAX, charge};
+use drave_schema::{Incompatibility, Schema, SchemaType, Strictness};
+use serde_json::Value;
 
 use super::context::Context;
+use crate::budget::{Lease, decoded_bytes};
 use crate::config::Direction;
 use crate::content::{Content, Stored};
 use crate::error::{ApiError, Result};
 use crate::parser::Source;
 
+/// How the schema of a request is read.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Parsing {
+    pub(super) is_normalized: bool,
+    /// Whether `validateNewSchemas=false` applies.
+    pub(super) is_lenient: bool,
+}
+
+/// How a registered schema relates to the candidate.
+#[derive(Clone, Copy)]
+pub(super) enum Likeness {
+    Equal,
+    /// An imported schema that differs only in what its source may have rewritten. Karapace sorts
+    /// the keys of JSON objects, reformats numbers, and ignores both in a lookup.
+    Equivalent,
+    Different,
+}
+
 pub(super) struct Candidate {
-    source: Source,
-    is_normalized: bool,
-    pub(super) schema: Arc<Schema>,
-    /// The canonical or normalized text.
+    pub(super) source: Source,
+    parsing: Parsing,
+    /// The canonical or normalized text. Empty if it is too large.
     pub(super) text: Arc<str>,
     /// Why the schema cannot be registered, although an import may have stored it.
-    pub(super) refusal: Option<ApiError>,
-    findings: HashMap<u32, Findings>,
+    refusal: Option<ApiError>,
+    /// By the id and the [`Source::resolution`] of a registered schema.
+    findings: HashMap<(u32, u64), Findings>,
+    _lease: Lease,
 }
 
 /// What is known about the candidate and one registered schema.
+#[derive(Default)]
 struct Findings {
-    source: Source,
-    is_equal: Option<bool>,
+    likeness: Option<Likeness>,
     backward: Option<Vec<Incompatibility>>,
     forward: Option<Vec<Incompatibility>>,
 }
@@ -42,42 +63,85 @@ fn text_of(schema: &Schema, is_normalized: bool) -> String {
     }
 }
 
+/// Returns the text to store, and the reason if it must not be registered.
+fn examine(source: &Source, parsing: Parsing) -> Result<(Arc<str>, Option<ApiError>)> {
+    let (schema, mut refusal) = match source.parse(Strictness::New) {
+        Ok(schema) => (schema, None),
+        Err(refusal) => match source.parse(Strictness::Stored) {
+            Ok(schema) => (schema, Some(refusal)),
+            Err(_) => return Err(refusal),
+        },
+    };
+    let text = text_of(&schema, parsing.is_normalized);
+    drop(schema);
+    if text.len() > SCHEMA_BYTES_MAX {
+        let reason = format!("its canonical form exceeds {SCHEMA_BYTES_MAX} bytes");
+        return Ok((Arc::default(), Some(ApiError::invalid_schema(reason))));
+    }
+    let text = Arc::<str>::from(text);
+    // Even without validation, the registry must be able to parse the text that it stores.
+    let is_storable = || (source.with_text(text.clone()).parse(Strictness::Stored)).is_ok();
+    if let Some(error) = &mut refusal
+        && source.kind() == SchemaType::Avro
+        && is_storable()
+    {
+        error.message += ". To accept the schema, set validateNewSchemas to false in the \
+                          subject's config.";
+        refusal.take_if(|_| parsing.is_lenient);
+    }
+    Ok((text, refusal))
+}
+
+/// Whether two texts are the same JSON value. Other texts must be equal.
+fn is_same_json([one, other]: [String; 2]) -> Result<bool> {
+    fn is_same(one: &Value, other: &Value) -> bool {
+        match (one, other) {
+            (Value::Number(a), Value::Number(b)) if a.is_f64() || b.is_f64() => {
+                a.as_f64() == b.as_f64()
+            }
+            (Value::Array(a), Value::Array(b)) => {
+                a.len() == b.len() && a.iter().zip(b).all(|(a, b)| is_same(a, b))
+            }
+            (Value::Object(a), Value::Object(b)) => {
+                let is_shared = |(key, a)| b.get::<String>(key).is_some_and(|b| is_same(a, b));
+                a.len() == b.len() && a.iter().all(is_shared)
+            }
+            _ => one == other,
+        }
+    }
+    let bytes = decoded_bytes(one.as_bytes()) + decoded_bytes(other.as_bytes());
+    charge(bytes).map_err(ApiError::invalid_schema)?;
+    Ok(
+        match [&one, &other].map(|it| serde_json::from_str::<Value>(it)) {
+            [Ok(one), Ok(other)] => is_same(&one, &other),
+            _ => one == other,
+        },
+    )
+}
+
 impl Candidate {
     /// Parses `content`, unless `kept` already has the result.
     pub(super) async fn parse<'k>(
         cx: &Context<'_>,
         kept: &'k mut Option<Candidate>,
         content: &Content,
-        is_normalized: bool,
+        parsing: Parsing,
     ) -> Result<&'k mut Candidate> {
         let source = Source::resolve(cx.state, content)?;
-        let is_valid = |it: &Candidate| it.source == source && it.is_normalized == is_normalized;
+        let is_valid = |it: &Candidate| it.source == source && it.parsing == parsing;
         if let Some(candidate) = kept.take().filter(is_valid) {
             return Ok(kept.insert(candidate));
         }
-        let parsed = cx.parser.run(move || {
-            let (schema, mut refusal) = match source.parse(Strictness::New) {
-                Ok(schema) => (schema, None),
-                Err(refusal) => match source.parse(Strictness::Stored) {
-                    Ok(schema) => (schema, Some(refusal)),
-                    Err(_) => return Err(refusal),
-                },
-            };
-            let text = text_of(&schema, is_normalized);
-            if text.len() > SCHEMA_BYTES_MAX {
-                let reason = format!("its canonical form exceeds {SCHEMA_BYTES_MAX} bytes");
-                refusal = Some(ApiError::invalid_schema(reason));
-            }
-            Ok(Candidate {
-                source,
-                is_normalized,
-                schema: Arc::new(schema),
-                text: text.into(),
-                refusal,
-                findings: HashMap::new(),
-            })
-        });
-        Ok(kept.insert(parsed.await?))
+        let examined = source.clone();
+        let (text, refusal) = cx.parser.job(move || examine(&examined, parsing)).await?;
+        Ok(kept.insert(Candidate {
+            source,
+            parsing,
+            _lease: cx.leases.take(text.len())?,
+            text,
+            refusal,
+            findings: HashMap::new(),
+        }))
     }
 
     /// Fails if the schema cannot be registered.
@@ -85,46 +149,41 @@ impl Candidate {
         self.refusal.clone().map_or(Ok(()), Err)
     }
 
-    fn findings(&mut self, id: u32, source: &Source) -> &mut Findings {
-        let unknown = || Findings {
-            source: source.clone(),
-            is_equal: None,
-            backward: None,
-            forward: None,
-        };
-        let findings = self.findings.entry(id).or_insert_with(unknown);
-        if findings.source != *source {
-            *findings = unknown();
-        }
-        findings
-    }
-
-    /// Whether `stored` parses to the same schema. If only `stored` has references, they are
-    /// replaced by their definitions.
-    pub(super) async fn is_equal(&mut self, cx: &Context<'_>, stored: &Stored) -> Result<bool> {
+    /// Compares the parsed schemas. If only `stored` has references, they are replaced by their
+    /// definitions.
+    pub(super) async fn likeness(&mut self, cx: &Context<'_>, stored: &Stored) -> Result<Likeness> {
         let Ok(source) = Source::of(cx.state, stored) else {
-            return Ok(false);
+            return Ok(Likeness::Different);
         };
-        if let Some(is_equal) = self.findings(stored.id, &source).is_equal {
-            return Ok(is_equal);
+        let findings = (self.findings.entry((stored.id, source.resolution))).or_default();
+        if let Some(likeness) = findings.likeness {
+            return Ok(likeness);
         }
         let is_resolved = !self.source.has_imports() && source.has_imports();
-        let (schema, text) = (self.schema.clone(), self.text.clone());
-        let is_normalized = self.is_normalized;
-        let compared = (cx.parser).with_schema(stored.id, source.clone(), move |other| {
-            if is_resolved {
-                let resolved = other.formatted("resolved");
-                return Ok(resolved.is_some() && resolved == schema.formatted("resolved"));
+        let (is_normalized, is_imported) = (self.parsing.is_normalized, stored.is_imported);
+        let sources = [self.source.clone(), source];
+        let compared = cx.parser.with_schemas(sources, move |schemas| {
+            let texts = |is_normalized| {
+                schemas.map(|schema| {
+                    let resolved = is_resolved.then(|| schema.formatted("resolved")).flatten();
+                    resolved.unwrap_or_else(|| text_of(schema, is_normalized))
+                })
+            };
+            let [own, other] = texts(is_normalized);
+            if own == other {
+                return Ok(Likeness::Equal);
             }
-            Ok(text_of(other, is_normalized) == *text)
+            if is_imported && is_same_json(texts(true))? {
+                return Ok(Likeness::Equivalent);
+            }
+            Ok(Likeness::Different)
         });
         // A schema that does not parse differs from one that does.
-        let is_equal = match compared.await {
+        let likeness = match compared.await {
             Err(error) if error.status().is_server_error() => return Err(error),
-            compared => compared.unwrap_or(false),
+            compared => compared.unwrap_or(Likeness::Different),
         };
-        self.findings(stored.id, &source).is_equal = Some(is_equal);
-        Ok(is_equal)
+        Ok(*findings.likeness.insert(likeness))
     }
 
     pub(super) async fn incompatibilities(
@@ -133,19 +192,15 @@ impl Candidate {
         stored: &Stored,
         direction: Direction,
     ) -> Result<&[Incompatibility]> {
-        let (schema, source) = (self.schema.clone(), Source::of(cx.state, stored)?);
-        let findings = self.findings(stored.id, &source);
-        let known = match direction {
-            Direction::Backward => &mut findings.backward,
-            Direction::Forward => &mut findings.forward,
+        let (own, other) = (self.source.clone(), Source::of(cx.state, stored)?);
+        let findings = (self.findings.entry((stored.id, other.resolution))).or_default();
+        let (known, sources) = match direction {
+            Direction::Backward => (&mut findings.backward, [own, other]),
+            Direction::Forward => (&mut findings.forward, [other, own]),
         };
         if known.is_none() {
-            let compared = cx.parser.with_schema(stored.id, source, move |other| {
-                let compared = match direction {
-                    Direction::Backward => schema.incompatibilities(other),
-                    Direction::Forward => other.incompatibilities(&schema),
-                };
-                compared.map_err(ApiError::invalid_schema)
+            let compared = cx.parser.with_schemas(sources, |[reader, writer]| {
+                (reader.incompatibilities(writer)).map_err(ApiError::invalid_schema)
             });
             *known = Some(compared.await?);
         }

@@ -10,11 +10,11 @@ use super::request::{SchemaBody, SchemaRequest, body};
 use super::response::Plan;
 use super::route::{Form, Route, SchemaRoute, Selector, SubjectRoute, Verb};
 use super::settings::{ConfigUpdate, ModeBody};
-use super::{compatibility, delete, import, read, register, settings};
+use super::{Api, compatibility, delete, import, read, register, settings};
+use crate::budget::Lease;
 use crate::caller::{Caller, Operation, Resource};
 use crate::config::Mode;
 use crate::error::{ApiError, Result};
-use crate::parser::Parser;
 
 enum Body {
     None,
@@ -26,20 +26,23 @@ enum Body {
 pub(super) struct Command<'a> {
     route: Route<'a>,
     body: Body,
+    /// The memory of `body`.
+    lease: Lease,
 }
 
 impl<'a> Command<'a> {
     /// Authorizes and decodes a request. A large body is expensive, so it is decoded only for a
     /// caller that may be authorized.
     pub(super) async fn admit(
-        parser: &Parser,
-        caller: &dyn Caller,
+        api: Api<'_>,
         route: Route<'a>,
         request: &http::Request<Bytes>,
     ) -> Result<Command<'a>> {
+        let caller = api.caller;
         let mut command = Command {
             route,
             body: Body::None,
+            lease: api.leases.take(0)?,
         };
         // Only the body distinguishes an import from a registration.
         let may_import = matches!(route, Route::Subject(_, SubjectRoute::Register))
@@ -47,7 +50,7 @@ impl<'a> Command<'a> {
         if !may_import {
             command.authorize(caller)?;
         }
-        command.body = Command::decode(parser, route, request).await?;
+        command.body = command.decode(api, request).await?;
         if may_import || command.imported_id().is_some() {
             command.authorize(caller)?;
         }
@@ -62,20 +65,19 @@ impl<'a> Command<'a> {
         }
     }
 
-    async fn decode(
-        parser: &Parser,
-        route: Route<'a>,
-        request: &http::Request<Bytes>,
-    ) -> Result<Body> {
+    async fn decode(&mut self, api: Api<'_>, request: &http::Request<Bytes>) -> Result<Body> {
         use SubjectRoute::{Check, Lookup, Register};
-        Ok(match route {
+        let lease = &mut self.lease;
+        Ok(match self.route {
             Route::Subject(_, Lookup | Check(_) | Register) | Route::CheckImport(_) => {
-                Body::Schema(body(parser, request, SchemaBody::check).await?)
+                Body::Schema(body(api, lease, request, SchemaBody::check).await?)
             }
             Route::Config(_, Verb::Put) => {
-                Body::Config(body(parser, request, ConfigUpdate::check).await?)
+                Body::Config(body(api, lease, request, ConfigUpdate::check).await?)
             }
-            Route::Mode(_, Verb::Put) => Body::Mode(body(parser, request, ModeBody::check).await?),
+            Route::Mode(_, Verb::Put) => {
+                Body::Mode(body(api, lease, request, ModeBody::check).await?)
+            }
             _ => Body::None,
         })
     }
@@ -230,8 +232,7 @@ impl<'a> Command<'a> {
         match route {
             SubjectRoute::ListVersions => read::list_versions(cx, name).await,
             SubjectRoute::GetVersion(selector, form) => {
-                let version = cx.version(name, selector, cx.query.filter())?;
-                cx.respond(name, version, form).await
+                read::get_version(cx, name, selector, form).await
             }
             SubjectRoute::GetByMetadata => read::get_by_metadata(cx, name).await,
             SubjectRoute::ReferencedBy(selector) => read::referenced_by(cx, name, selector).await,

@@ -123,8 +123,9 @@ async fn reserved_field_problems(
     candidate: &Candidate,
     previous: Option<&Content>,
 ) -> Result<Vec<String>> {
-    let schema = candidate.schema.clone();
-    let fields = cx.parser.run(move || Ok(schema.field_names())).await?;
+    let source = [candidate.source.clone()];
+    let fields = cx.parser.with_schemas(source, |[it]| Ok(it.field_names()));
+    let fields = fields.await?;
     let reserved = reserved_fields(content);
     let used = fields
         .iter()

@@ -6,6 +6,7 @@ use super::access::Access;
 use super::request::Query;
 use super::response::{Plan, SchemaView};
 use super::route::{Form, Selector};
+use crate::budget::Leases;
 use crate::config::Mode;
 use crate::content::Stored;
 use crate::error::{ApiError, NOT_PERMITTED, Result};
@@ -21,6 +22,7 @@ pub(super) struct Context<'a> {
     pub(super) access: Access<'a>,
     pub(super) query: &'a Query,
     pub(super) parser: &'a Parser,
+    pub(super) leases: &'a Arc<Leases>,
 }
 
 impl<'a> Context<'a> {
@@ -40,7 +42,7 @@ impl<'a> Context<'a> {
         match selector {
             Selector::Latest => self.state.versions(name, filter).next_back(),
             Selector::Number(number) => {
-                (self.state.version(name, number)).filter(|it| filter.accepts(it.is_deleted))
+                (self.state.version(name, number)).filter(|it| filter.selects(it))
             }
         }
     }
@@ -127,7 +129,7 @@ pub(super) async fn respond(
     let mut formatted = None;
     if let Some(format) = query.get("format").map(str::to_ascii_lowercase) {
         let source = Source::of(state, stored)?;
-        let text = parser.with_schema(stored.id, source, move |it| Ok(it.formatted(&format)));
+        let text = parser.with_schemas([source], move |[it]| Ok(it.formatted(&format)));
         formatted = text.await?;
     }
     let mut view = view;

@@ -2,8 +2,12 @@
 //!
 //! A soft-deleted version is hidden, and its id can still be read. A hard deletion removes the
 //! version, and the text of each schema that no other version has.
+//!
+//! The records of a soft-deleted schema need its references, but Confluent's API allows their hard
+//! deletion. Such a version is *retained*: it is in no list, and still resolves as a reference. It
+//! is removed with the last schema that refers to it.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::context::Context;
@@ -14,7 +18,7 @@ use crate::error::{
     VERSION_NOT_SOFT_DELETED, VERSION_SOFT_DELETED,
 };
 use crate::record::{Entry, Version};
-use crate::state::Filter;
+use crate::state::{Filter, State};
 
 pub(super) fn delete_subject(cx: Context<'_>, name: &str) -> Result<Plan> {
     cx.writable_mode(Some(name))?;
@@ -115,24 +119,67 @@ fn delete(
 ) -> Result<Vec<Entry>> {
     check_not_referenced(cx, name, versions)?;
     let subject = Arc::<str>::from(name);
-    // Newest first, because the state removes the last version of a subject fastest.
-    let entries = versions.iter().rev().map(|&version| {
-        if is_permanent {
-            return Entry::VersionRemoved(subject.clone(), version.number);
-        }
-        let mut version = version.clone();
-        version.is_deleted = true;
-        Entry::Version(subject.clone(), version)
+    let deleted = versions.iter().map(|&version| Version {
+        is_deleted: true,
+        is_retained: is_permanent,
+        ..version.clone()
     });
-    let mut entries: Vec<Entry> = entries.collect();
-    if is_permanent {
-        let ids: BTreeSet<u32> = versions.iter().flat_map(|version| version.ids()).collect();
-        for stored in ids.into_iter().filter_map(|id| cx.state.schema(id)) {
-            let (id, fingerprint) = (stored.id, stored.fingerprint);
-            if cx.state.uses(id).all(|it| is_among(name, versions, it)) {
-                entries.push(Entry::Purged { id, fingerprint });
-            }
-        }
+    if !is_permanent {
+        let entries = deleted.map(|version| Entry::Version(subject.clone(), version));
+        return Ok(entries.collect());
+    }
+    let entries = remove(cx.state.clone(), &subject, deleted);
+    let retained = entries.iter().find_map(|entry| match entry {
+        Entry::Version(_, version) => Some(version.number),
+        _ => None,
+    });
+    if let Some(number) = retained.filter(|_| !cx.head.has_feature_level_13) {
+        let message = format!(
+            "One or more references exist to the schema in version {number} of subject '{name}'. \
+             Permanently delete the soft-deleted schemas that refer to it first, or finalize the \
+             upgrade to feature level 13."
+        );
+        return Err(ApiError::new(REFERENCE_EXISTS, message));
     }
     Ok(entries)
+}
+
+/// Marks versions as retained. Then removes each retained version that no schema refers to, and
+/// each schema that no version has, until neither is left. Returns one entry for each changed key.
+fn remove(
+    mut state: State,
+    subject: &Arc<str>,
+    retained: impl Iterator<Item = Version>,
+) -> Vec<Entry> {
+    let (mut versions, mut purged, mut unchecked) = (BTreeMap::new(), Vec::new(), Vec::new());
+    for version in retained {
+        let key = (subject.clone(), version.number);
+        let entry = Entry::Version(subject.clone(), version);
+        state.apply(entry.clone());
+        versions.insert(key.clone(), entry);
+        unchecked.push(key);
+    }
+    while let Some((name, number)) = unchecked.pop() {
+        let version = state.version(&name, number).filter(|it| it.is_retained);
+        let is_referenced = state.referrers(&name, number).next().is_some();
+        let Some(version) = version.filter(|_| !is_referenced).cloned() else {
+            continue;
+        };
+        let entry = Entry::VersionRemoved(name.clone(), number);
+        state.apply(entry.clone());
+        versions.insert((name, number), entry);
+        for id in version.ids() {
+            let Some(stored) = state.schema(id).filter(|_| state.uses(id).next().is_none()) else {
+                continue;
+            };
+            let references = stored.content.references.iter();
+            unchecked.extend(references.map(|it| (it.subject.clone(), it.version)));
+            let fingerprint = stored.fingerprint;
+            let entry = Entry::Purged { id, fingerprint };
+            state.apply(entry.clone());
+            purged.push(entry);
+        }
+    }
+    // Newest first, because the state removes the last version of a subject fastest.
+    versions.into_values().rev().chain(purged).collect()
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use drave_schema::SchemaId;
 use serde_json::json;
 
-use super::candidate::Candidate;
+use super::candidate::{Candidate, Parsing};
 use super::context::{Context, not_permitted};
 use super::proposal::pin;
 use super::register::{details, free_guid, registered};
@@ -34,7 +34,7 @@ pub(super) async fn import(
     let content = content_of(&cx, request)?;
     // Mirrored records need their schemas, even those that this broker cannot parse.
     if !cx.access.caller.is_mirror() {
-        Candidate::parse(&cx, kept, &content, false).await?;
+        Candidate::parse(&cx, kept, &content, Parsing::default()).await?;
     }
     let stored = Arc::new(schema(&cx, id, request, content)?);
     let version = version(&cx, subject, id, request.version)?;

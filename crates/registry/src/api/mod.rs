@@ -20,6 +20,8 @@ mod response;
 mod route;
 mod settings;
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use http::header::ALLOW;
 use http::{HeaderValue, StatusCode};
@@ -31,11 +33,14 @@ use self::context::Context;
 use self::request::Query;
 use self::response::SchemaView;
 use self::route::Route;
+use crate::budget::Leases;
 use crate::caller::{Caller, Operation};
-use crate::error::{ApiError, Result, UNAVAILABLE};
+use crate::error::{ApiError, REGISTRY_FULL, Result, UNAVAILABLE};
 use crate::follower::Follower;
 use crate::limits::REQUEST_TIMEOUT;
 use crate::parser::Parser;
+use crate::record::Entry;
+use crate::state::State;
 use crate::writer::Writer;
 
 /// The registry, as one caller uses it.
@@ -47,6 +52,8 @@ pub(crate) struct Api<'a> {
     /// Held while a list of schemas is built. The listener limits only the memory of finished
     /// responses, and each list can be larger than the whole registry.
     pub(crate) listing: &'a Mutex<()>,
+    pub(crate) leases: &'a Arc<Leases>,
+    pub(crate) stored_bytes_max: usize,
     pub(crate) caller: &'a dyn Caller,
 }
 
@@ -73,7 +80,7 @@ impl Api<'_> {
             return Ok(body.into());
         }
         let caller = self.caller;
-        let command = Command::admit(self.parser, caller, route, request).await?;
+        let command = Command::admit(self, route, request).await?;
         let (action, operation) = command.action();
         let access = Access { caller, action };
         let query = Query::parse(request.uri().query().unwrap_or_default());
@@ -118,8 +125,10 @@ impl Api<'_> {
                 access,
                 query,
                 parser: self.parser,
+                leases: self.leases,
             };
             let plan = command.plan(cx, &mut candidate).await?;
+            self.check_capacity(&snapshot.state, &plan.entries)?;
             audit.details = plan.details;
             if !plan.entries.is_empty() && !is_confirmed {
                 audit.confirm().await?;
@@ -131,6 +140,25 @@ impl Api<'_> {
             // The version and the id of this plan now belong to another request.
             audit.details = Some(Vec::new());
         }
+    }
+
+    /// Refuses entries that grow the state beyond its limit. A full registry accepts deletions.
+    fn check_capacity(self, state: &State, entries: &[Entry]) -> Result<()> {
+        if entries.is_empty() {
+            return Ok(());
+        }
+        let mut after = state.clone();
+        entries.iter().for_each(|entry| after.apply(entry.clone()));
+        let (bytes, limit) = (state.stored_bytes, self.stored_bytes_max);
+        if after.stored_bytes <= limit.max(bytes) {
+            return Ok(());
+        }
+        let message = format!(
+            "The schema registry is full: it uses {bytes} bytes of memory, and the change would \
+             exceed the limit of {limit}. Permanently delete unused versions, or raise \
+             schema.registry.max.bytes on the brokers."
+        );
+        Err(ApiError::new(REGISTRY_FULL, message))
     }
 
     /// Serves a schema from the local state. That state cannot justify an error.

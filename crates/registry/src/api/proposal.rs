@@ -3,10 +3,11 @@
 use drave_schema::SchemaType;
 use tokio::task::coop::consume_budget;
 
-use super::candidate::Candidate;
+use super::candidate::{Candidate, Likeness, Parsing};
 use super::context::Context;
 use super::request::{SchemaRequest, check_contract_size};
 use super::route::Selector;
+use crate::budget::{Lease, heap_bytes};
 use crate::caller::Operation;
 use crate::config::Config;
 use crate::content::{Content, Reference};
@@ -15,14 +16,18 @@ use crate::error::{ApiError, Result};
 use crate::record::Version;
 use crate::state::Filter;
 
+/// The memory of a version in the lists that a request searches.
+const LISTED_VERSION_BYTES: usize = 64;
+
 /// A schema that a request proposes for a subject.
 pub(super) struct Proposal<'a> {
     pub(super) subject: &'a str,
     request: &'a SchemaRequest,
     pub(super) config: Config,
-    pub(super) is_normalized: bool,
+    parsing: Parsing,
     /// The request's text, with the metadata and the rule set that a new version would have.
     pub(super) content: Content,
+    _lease: Lease,
 }
 
 /// Replaces the version -1 by the latest.
@@ -92,12 +97,19 @@ impl<'a> Proposal<'a> {
             metadata,
             rule_set,
         };
+        let parsing = Parsing {
+            is_normalized,
+            is_lenient: kind == SchemaType::Avro && config.validate_new_schemas == Some(false),
+        };
+        let versions = cx.state.versions(subject, Filter::All).count();
+        let bytes = heap_bytes(&config) + content.contract_bytes();
         Ok(Some(Proposal {
             subject,
             request,
             config,
-            is_normalized,
+            parsing,
             content,
+            _lease: cx.leases.take(bytes + LISTED_VERSION_BYTES * versions)?,
         }))
     }
 
@@ -131,7 +143,7 @@ impl<'a> Proposal<'a> {
         }
         let contract = (&self.content.metadata, &self.content.rule_set);
         check_contract_size("the merged metadata and ruleSet", &contract)?;
-        let candidate = Candidate::parse(cx, kept, &self.content, self.is_normalized).await?;
+        let candidate = Candidate::parse(cx, kept, &self.content, self.parsing).await?;
         candidate.check()?;
         Ok(candidate)
     }
@@ -150,7 +162,7 @@ impl<'a> Proposal<'a> {
     }
 
     fn has_references_of(&self, other: &Content) -> bool {
-        if !self.is_normalized {
+        if !self.parsing.is_normalized {
             return self.content.references == other.references;
         }
         let mut sorted = other.references.clone();
@@ -159,7 +171,7 @@ impl<'a> Proposal<'a> {
     }
 
     /// Returns the first of `versions` that has this schema. Texts are compared before anything is
-    /// parsed.
+    /// parsed. An imported version that is only equivalent is the last resort.
     pub(super) async fn find(
         &self,
         cx: &Context<'a>,
@@ -183,16 +195,24 @@ impl<'a> Proposal<'a> {
                 similar.push((version, stored, has_references));
             }
         }
-        let candidate = Candidate::parse(cx, kept, own, self.is_normalized).await?;
+        let candidate = Candidate::parse(cx, kept, own, self.parsing).await?;
+        let mut equivalent = None;
         for (version, stored, has_references) in similar {
-            let needs_parsing = self.is_normalized || stored.is_imported || !has_references;
-            if (has_references && stored.content.text == candidate.text)
-                || (needs_parsing && candidate.is_equal(cx, stored).await?)
-            {
+            if has_references && stored.content.text == candidate.text {
                 return Ok(Some(version));
             }
+            if self.parsing.is_normalized || stored.is_imported || !has_references {
+                match candidate.likeness(cx, stored).await? {
+                    Likeness::Equal => return Ok(Some(version)),
+                    Likeness::Equivalent => equivalent = equivalent.or(Some(version)),
+                    Likeness::Different => {}
+                }
+            }
         }
-        candidate.check().map(|()| None)
+        if equivalent.is_none() {
+            candidate.check()?;
+        }
+        Ok(equivalent)
     }
 
     /// The versions to search, in order of preference: the hinted one, then the newest that is not

@@ -20,7 +20,7 @@ fn prefix<'a>(cx: &Context<'a>) -> Result<&'a str> {
 }
 
 pub(super) async fn list_subjects(cx: Context<'_>) -> Result<Plan> {
-    let (mut page, filter) = (Page::new(cx.query)?, cx.query.list_filter());
+    let (mut page, filter) = (Page::new(&cx)?, cx.query.list_filter());
     for (name, subject) in cx.state.subjects(prefix(&cx)?) {
         if !page.wants_more().await {
             break;
@@ -34,7 +34,7 @@ pub(super) async fn list_subjects(cx: Context<'_>) -> Result<Plan> {
 
 /// Includes the subjects without versions, such as aliases.
 pub(super) async fn list_configured_subjects(cx: Context<'_>) -> Result<Plan> {
-    let mut page = Page::new(cx.query)?;
+    let mut page = Page::new(&cx)?;
     for name in cx.state.configured_subjects() {
         if !page.wants_more().await {
             break;
@@ -48,7 +48,7 @@ pub(super) async fn list_configured_subjects(cx: Context<'_>) -> Result<Plan> {
 
 /// Lists all allocated ids, including ids whose versions were hard-deleted or replaced.
 pub(super) async fn list_taken_ids(cx: Context<'_>) -> Result<Plan> {
-    let mut page = Page::new(cx.query)?;
+    let mut page = Page::new(&cx)?;
     for id in cx.state.taken_ids() {
         if !page.wants_more().await {
             break;
@@ -59,7 +59,7 @@ pub(super) async fn list_taken_ids(cx: Context<'_>) -> Result<Plan> {
 }
 
 pub(super) async fn list_schemas(cx: Context<'_>) -> Result<Plan> {
-    let (mut page, filter) = (Page::new(cx.query)?, cx.query.filter());
+    let (mut page, filter) = (Page::new(&cx)?, cx.query.filter());
     let is_latest_only = cx.query.flag("latestOnly");
     for (name, subject) in cx.state.subjects(prefix(&cx)?) {
         if !page.wants_more().await {
@@ -79,7 +79,7 @@ pub(super) async fn list_schemas(cx: Context<'_>) -> Result<Plan> {
 }
 
 pub(super) async fn list_versions(cx: Context<'_>, name: &str) -> Result<Plan> {
-    let (mut page, filter) = (Page::new(cx.query)?, cx.query.list_filter());
+    let (mut page, filter) = (Page::new(&cx)?, cx.query.list_filter());
     cx.subject(name, filter)?;
     for version in cx.state.versions(name, filter) {
         if !page.wants_more().await {
@@ -88,6 +88,23 @@ pub(super) async fn list_versions(cx: Context<'_>, name: &str) -> Result<Plan> {
         page.push(&version.number)?;
     }
     Ok(page.finish())
+}
+
+/// Clients fetch the references of a schema with `deleted=true`, so that also returns a retained
+/// version.
+pub(super) async fn get_version(
+    cx: Context<'_>,
+    name: &str,
+    selector: Selector,
+    form: Form,
+) -> Result<Plan> {
+    let filter = cx.query.filter();
+    let referenced = match (selector, filter) {
+        (Selector::Number(number), Filter::All) => cx.state.version(name, number),
+        _ => None,
+    };
+    let version = referenced.map_or_else(|| cx.version(name, selector, filter), Ok)?;
+    cx.respond(name, version, form).await
 }
 
 /// The latest version that has all the requested metadata properties.
@@ -109,7 +126,7 @@ pub(super) async fn get_by_metadata(cx: Context<'_>, name: &str) -> Result<Plan>
 
 pub(super) async fn referenced_by(cx: Context<'_>, name: &str, selector: Selector) -> Result<Plan> {
     let version = cx.version(name, selector, Filter::All)?;
-    let mut page = Page::new(cx.query)?;
+    let mut page = Page::new(&cx)?;
     for id in cx.state.referrers(name, version.number) {
         if !page.wants_more().await {
             break;
@@ -163,7 +180,7 @@ fn unreadable(cx: &Context<'_>, id: SchemaId) -> ApiError {
 pub(super) async fn schema(cx: Context<'_>, id: SchemaId, route: SchemaRoute) -> Result<Plan> {
     let schemas = readable(cx.state, cx.access, cx.query, id).await?;
     let stored = *schemas.first().ok_or_else(|| unreadable(&cx, id))?;
-    let (mut page, filter) = (Page::new(cx.query)?, cx.query.filter());
+    let (mut page, filter) = (Page::new(&cx)?, cx.query.filter());
     match route {
         SchemaRoute::Get(form) => {
             let mut view = SchemaView::new(stored, None);
@@ -183,7 +200,7 @@ pub(super) async fn schema(cx: Context<'_>, id: SchemaId, route: SchemaRoute) ->
                 if !page.wants_more().await {
                     break;
                 }
-                let is_listed = version.id == stored.id && filter.accepts(version.is_deleted);
+                let is_listed = version.id == stored.id && filter.selects(version);
                 if !is_listed || !cx.access.may_describe(Some(name)) {
                     continue;
                 }

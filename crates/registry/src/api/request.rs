@@ -1,4 +1,5 @@
-//! The query and the body of a request. Unknown parameters and fields are ignored.
+//! The query and the body of a request. Unknown parameters, and unknown fields of a schema, are
+//! ignored.
 
 use std::sync::Arc;
 
@@ -11,14 +12,15 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::Api;
 use super::route::{invalid_version, subject_name};
+use crate::budget::{Lease, decoded_bytes};
 use crate::content::Reference;
 use crate::contract::{Metadata, RuleSet, nullable};
 use crate::error::{ApiError, BAD_REQUEST, Result, TOO_LARGE, UNSUPPORTED_MEDIA_TYPE};
 use crate::limits::{
     CONTRACT_BYTES_MAX, ID_MAX, INLINE_BYTES_MAX, NAME_BYTES_MAX, REQUEST_BYTES_MAX,
 };
-use crate::parser::Parser;
 use crate::state::Filter;
 
 /// The media types of requests and responses, with the preferred one first.
@@ -82,9 +84,11 @@ impl Query {
     }
 }
 
-/// Decodes the body and passes it to `check`; on a blocking thread if the body is large.
+/// Decodes the body and passes it to `check`; on a blocking thread if the body is large. `lease`
+/// pays for the result before it is allocated.
 pub(super) async fn body<T: DeserializeOwned + 'static, U: Send + 'static>(
-    parser: &Parser,
+    api: Api<'_>,
+    lease: &mut Lease,
     request: &http::Request<Bytes>,
     check: fn(T) -> Result<U>,
 ) -> Result<U> {
@@ -102,14 +106,24 @@ pub(super) async fn body<T: DeserializeOwned + 'static, U: Send + 'static>(
         let message = format!("The request's body exceeds {REQUEST_BYTES_MAX} bytes");
         return Err(ApiError::new(TOO_LARGE, message));
     }
+    let scanned = bytes.clone();
+    lease.grow_to(on_body(api, size, move || decoded_bytes(&scanned)).await?)?;
     let decode = move || {
         let json = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes);
         check(serde_json::from_slice(json).map_err(invalid_body)?)
     };
-    if size > INLINE_BYTES_MAX {
-        parser.run(decode).await
+    on_body(api, size, decode).await?
+}
+
+async fn on_body<T: Send + 'static>(
+    api: Api<'_>,
+    body_bytes: usize,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T> {
+    if body_bytes > INLINE_BYTES_MAX {
+        api.parser.run(work).await
     } else {
-        decode()
+        Ok(work())
     }
 }
 

@@ -7,7 +7,9 @@ use http::{HeaderMap, HeaderValue};
 use serde::Serialize;
 use uuid::Uuid;
 
-use super::request::{MEDIA_TYPES, Query, essence};
+use super::context::Context;
+use super::request::{MEDIA_TYPES, essence};
+use crate::budget::Lease;
 use crate::content::{Reference, Stored};
 use crate::contract::{Metadata, RuleSet, is_default};
 use crate::error::{ApiError, Result, TOO_LARGE};
@@ -116,6 +118,8 @@ impl<'a> SchemaView<'a> {
 /// The JSON array of the items that `offset` and `limit` select. Other tasks run while it is built.
 pub(super) struct Page {
     json: Vec<u8>,
+    lease: Lease,
+    bytes_max: usize,
     to_skip: u64,
     remaining: u64,
     yielded_at: usize,
@@ -123,10 +127,13 @@ pub(super) struct Page {
 
 impl Page {
     /// A limit below 1 is no limit.
-    pub(super) fn new(query: &Query) -> Result<Page> {
+    pub(super) fn new(cx: &Context<'_>) -> Result<Page> {
+        let query = cx.query;
         let positive = |number: Option<i64>| number.filter(|it| *it > 0).map(i64::unsigned_abs);
         Ok(Page {
             json: vec![b'['],
+            lease: cx.leases.take(0)?,
+            bytes_max: cx.leases.bytes_max.min(LIST_BYTES_MAX),
             to_skip: positive(query.number("offset")?).unwrap_or(0),
             remaining: positive(query.number("limit")?).unwrap_or(u64::MAX),
             yielded_at: 0,
@@ -148,10 +155,12 @@ impl Page {
             self.to_skip -= 1;
             return Ok(());
         }
-        if self.json.len() > LIST_BYTES_MAX {
-            let message = format!("The list exceeds {LIST_BYTES_MAX} bytes. Set offset and limit.");
+        let limit = self.bytes_max;
+        if self.json.len() > limit {
+            let message = format!("The list exceeds {limit} bytes. Set offset and limit.");
             return Err(ApiError::new(TOO_LARGE, message));
         }
+        self.lease.grow_to(self.json.len())?;
         if self.json.len() > 1 {
             self.json.push(b',');
         }

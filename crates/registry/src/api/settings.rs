@@ -13,7 +13,7 @@ use super::route::subject_name;
 use crate::config::{Config, Level, Mode, name_of};
 use crate::error::{
     ApiError, CONFIG_NOT_FOUND, INVALID_LEVEL, INVALID_MODE, INVALID_SUBJECT, MODE_NOT_FOUND,
-    Result,
+    Result, UNSUPPORTED_CONFIG,
 };
 use crate::record::Entry;
 use crate::state::Filter;
@@ -21,6 +21,20 @@ use crate::state::Filter;
 /// The JSON field names of the compatibility level in config reads and in config writes.
 const LEVEL_READ: &str = "compatibilityLevel";
 const LEVEL_WRITTEN: &str = "compatibility";
+
+/// The fields of [`Config`].
+const FIELDS: [&str; 10] = [
+    LEVEL_READ,
+    "compatibilityGroup",
+    "alias",
+    "normalize",
+    "validateFields",
+    "validateNewSchemas",
+    "defaultMetadata",
+    "overrideMetadata",
+    "defaultRuleSet",
+    "overrideRuleSet",
+];
 
 /// The fields that a request sets, by their names in [`Config`]. `null` unsets a field.
 pub(super) struct ConfigUpdate(Map<String, Value>);
@@ -55,8 +69,25 @@ impl ConfigUpdate {
         if let Some(Value::String(alias)) = fields.get_mut("alias") {
             *alias = subject_name(alias)?.to_owned();
         }
+        (fields.iter()).try_for_each(|(name, value)| check_supported(name, value))?;
         Ok(ConfigUpdate(fields))
     }
+}
+
+/// Refuses a field that would have no effect. STRICT is the only compatibility policy.
+fn check_supported(name: &str, value: &Value) -> Result<()> {
+    let is_strict = value
+        .as_str()
+        .is_some_and(|it| it.eq_ignore_ascii_case("STRICT"));
+    if FIELDS.contains(&name) || value.is_null() || (name == "compatibilityPolicy" && is_strict) {
+        return Ok(());
+    }
+    let message = format!(
+        "The config field '{name:.100}' is not supported. Remove it from the request. The supported \
+         fields are {LEVEL_WRITTEN}, {}, and compatibilityPolicy with the value STRICT.",
+        FIELDS[1..].join(", ")
+    );
+    Err(ApiError::new(UNSUPPORTED_CONFIG, message))
 }
 
 #[derive(Deserialize)]
@@ -102,6 +133,11 @@ pub(super) fn put_config(
     if subject.is_none() && new.alias.is_some() {
         let message = "The global config cannot have an alias";
         return Err(ApiError::new(INVALID_SUBJECT, message));
+    }
+    if new.validate_new_schemas == Some(false) && !cx.head.has_feature_level_13 {
+        let message = "The config field 'validateNewSchemas' needs feature level 13. Finalize the \
+                       upgrade first: see `drave cluster upgrade`.";
+        return Err(ApiError::new(UNSUPPORTED_CONFIG, message));
     }
     for rule_set in new.default_rule_set.iter().chain(&new.override_rule_set) {
         rule_set.validate()?;

@@ -13,7 +13,7 @@ async fn a_config_is_updated_and_inherited_field_by_field() {
     let node = Node::new();
     let default = json!({"compatibilityLevel": "BACKWARD"});
     assert_eq!(node.get("/config").await.ok(), default);
-    let updated = node.send("PUT /config", json!({"compatibility": "full", "new": 1}));
+    let updated = node.send("PUT /config", json!({"compatibility": "full", "new": null}));
     assert_eq!(updated.await.ok(), json!({"compatibility": "FULL"}));
     node.send("PUT /config", json!({"compatibility": "some"}))
         .await

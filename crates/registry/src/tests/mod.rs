@@ -5,7 +5,10 @@ mod contracts;
 mod deletions;
 mod faults;
 mod imports;
+mod memory;
+mod migration;
 mod model;
+mod parsed_size;
 mod protocol;
 mod records;
 mod subjects;
@@ -17,7 +20,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
 use crate::memory_log::MemoryLog;
-use crate::{Caller, Internal, Log, Registry};
+use crate::{Budgets, Caller, Internal, Log, Registry};
 
 /// A registry that follows a log until it is dropped.
 struct Node {
@@ -60,7 +63,11 @@ impl Node {
     }
 
     fn on(log: impl Log) -> Node {
-        let registry = Registry::new(Arc::new(log));
+        Node::within(log, Budgets::default())
+    }
+
+    fn within(log: impl Log, budgets: Budgets) -> Node {
+        let registry = Registry::new(Arc::new(log), budgets);
         let follower = tokio::spawn(registry.follow());
         Node { registry, follower }
     }

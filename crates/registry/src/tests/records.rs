@@ -95,6 +95,9 @@ fn the_other_record_types_match_their_golden_bytes() {
     (version.is_deleted, version.former_ids) = (true, Box::new([5]));
     let value = r#"{"v":1,"value":{"id":7,"deleted":true,"formerIds":[5]}}"#;
     assert_golden(entry(&version), key, value);
+    version.is_retained = true;
+    let value = r#"{"v":1,"value":{"id":7,"deleted":true,"retained":true,"formerIds":[5]}}"#;
+    assert_golden(entry(&version), key, value);
     assert_golden(Entry::VersionRemoved("a\"".into(), 3), key, r#"{"v":1}"#);
 
     let config = concat!(

@@ -50,6 +50,20 @@ pub(super) const SERIES: &[Series] = &[
         samples: |now| whole(Some(now.registry.schema_bytes)),
     },
     Series {
+        name: "schema_registry_stored_bytes",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Memory of the registry's schemas, versions and configs.",
+        samples: |now| whole(Some(now.registry.stored_bytes)),
+    },
+    Series {
+        name: "schema_registry_stored_bytes_max",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "The limit of that memory, schema.registry.max.bytes.",
+        samples: |now| whole(Some(now.registry.stored_bytes_max)),
+    },
+    Series {
         name: "schema_registry_applied_offset",
         kind: MetricType::Gauge,
         labels: &[],
