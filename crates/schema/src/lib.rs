@@ -5,7 +5,6 @@
 //! makes it on a blocking thread. No reference is ever downloaded or read from a file.
 
 mod avro;
-mod fields;
 mod id;
 pub mod json;
 mod json_schema;
@@ -16,6 +15,7 @@ use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use self::avro::Avro;
 pub use self::id::SchemaId;
@@ -196,13 +196,28 @@ impl Schema {
         dispatch!(self, it => it.record_names())
     }
 
+    /// The fields of an Avro record, the `properties` of a JSON Schema, or the fields of all
+    /// top-level Protobuf messages.
+    pub fn field_names(&self) -> Vec<String> {
+        let json = || serde_json::from_str::<Value>(&self.canonical()).unwrap_or_default();
+        match &self.0 {
+            Parsed::Avro(_) => (json()["fields"].as_array().into_iter().flatten())
+                .filter_map(|field| Some(field["name"].as_str()?.to_owned()))
+                .collect(),
+            Parsed::Json(_) => (json()["properties"].as_object().into_iter().flatten())
+                .map(|(name, _)| name.clone())
+                .collect(),
+            Parsed::Protobuf(schema) => schema.field_names(),
+        }
+    }
+
     /// Decodes the bytes that follow a schema id to JSON. For Protobuf they start with the message
     /// indexes.
     pub fn decode(&self, payload: &[u8], notation: Notation) -> Result<String, Error> {
         contain_panic(|| match &self.0 {
             Parsed::Avro(schema) => schema.decode(payload, notation),
             Parsed::Json(schema) => schema.decode(payload),
-            Parsed::Protobuf(schema) => schema.decode(payload),
+            Parsed::Protobuf(schema) => schema.decode(payload, notation),
         })
     }
 
@@ -220,7 +235,7 @@ impl Schema {
             warning: None,
         };
         contain_panic(|| match (&self.0, message) {
-            (Parsed::Protobuf(schema), _) => schema.encode(json, message).map(certain),
+            (Parsed::Protobuf(schema), _) => schema.encode(json, message, notation),
             (_, Some(_)) => Err(Error::Invalid(
                 "only a Protobuf schema has messages to select".to_owned(),
             )),

@@ -1,236 +1,255 @@
-//! Decodes a Protobuf message to its standard JSON mapping, with these exceptions:
+//! Decodes a Protobuf message to JSON.
 //!
-//! - 64-bit integers stay numbers.
+//! The standard notation is Protobuf's JSON mapping. The plain notation differs as follows:
+//!
+//! - 64-bit integers are numbers, and a field without presence tracking shows its default value.
 //! - Bytes are a string if they are valid UTF-8, and `{"base64": "…"}` otherwise.
-//! - Of the well-known types, only timestamps and wrappers get their special JSON representation.
+//! - Of the well-known types, only timestamps and wrappers have their special JSON representation.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use indexmap::IndexMap;
 
-use super::error::{invalid, within};
+use super::error::{descend, invalid, within};
 use super::scalar::Scalar;
-use super::types::{FieldType, Kind, MessageType, Types};
+use super::types::{Cardinality, FieldType, Kind, MessageType, Types};
+use super::well_known::{self, NULL_VALUE, Shape};
 use super::wire::{self, Wire};
 use crate::Error;
+use crate::Notation::{self, Plain, Standard};
 use crate::limits::JSON_BYTES_MAX;
 
-pub(super) const DEPTH_MAX: usize = 64;
-pub(super) const TIMESTAMP: &str = "google.protobuf.Timestamp";
-
-pub(super) struct Decoded {
+pub(super) struct Decoder<'a> {
+    types: &'a Types,
+    notation: Notation,
+    /// The number of fields that were read. Each takes memory, and at least 2 bytes of JSON.
+    occurrences: usize,
     pub(super) json: String,
     /// Whether the data contained unknown fields, which were skipped.
     pub(super) has_unknown_fields: bool,
 }
 
-pub(super) fn decode(types: &Types, message: usize, bytes: &[u8]) -> Result<Decoded, Error> {
-    let mut decoder = Decoder {
-        types,
-        bytes_left: JSON_BYTES_MAX,
-        has_unknown_fields: false,
-    };
-    Ok(Decoded {
-        json: decoder.message(&types.messages[message], bytes, DEPTH_MAX)?,
-        has_unknown_fields: decoder.has_unknown_fields,
-    })
-}
+/// The occurrences of each field, by its number.
+type Fields<'a> = BTreeMap<u32, (&'a FieldType, Vec<Wire<'a>>)>;
 
-struct Decoder<'a> {
-    types: &'a Types,
-    /// The remaining size budget of the JSON output.
-    bytes_left: usize,
-    has_unknown_fields: bool,
-}
+impl<'a> Decoder<'a> {
+    pub(super) fn run(
+        types: &'a Types,
+        message: usize,
+        bytes: &'a [u8],
+        notation: Notation,
+    ) -> Result<Decoder<'a>, Error> {
+        let mut decoder = Decoder {
+            types,
+            notation,
+            occurrences: 0,
+            json: String::new(),
+            has_unknown_fields: false,
+        };
+        decoder.message(&types.messages[message], &[Wire::Bytes(bytes)], 0)?;
+        Ok(decoder)
+    }
 
-/// The JSON of each field, by its index; for a list or map, its comma-separated elements.
-type Written = BTreeMap<usize, String>;
-
-impl Decoder<'_> {
-    fn take(&mut self, bytes: usize) -> Result<(), Error> {
-        let exceeded = || Error::Limit(format!("the JSON exceeds {JSON_BYTES_MAX} bytes"));
-        self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or_else(exceeded)?;
+    fn push(&mut self, text: &str) -> Result<(), Error> {
+        if (self.json.len() + text.len()).max(2 * self.occurrences) > JSON_BYTES_MAX {
+            let problem = format!("the JSON exceeds {JSON_BYTES_MAX} bytes");
+            return Err(Error::Limit(problem));
+        }
+        self.json.push_str(text);
         Ok(())
+    }
+
+    /// Begins an item of an array, or a member of an object with its key.
+    fn begin(&mut self, key: Option<&str>) -> Result<(), Error> {
+        if !self.json.ends_with(['{', '[']) {
+            self.push(",")?;
+        }
+        key.map_or(Ok(()), |key| self.push(&(quote(key) + ":")))
+    }
+
+    /// Merges the occurrences of a message. A member of a oneof replaces any other member.
+    fn read(&mut self, message: &'a MessageType, parts: &[Wire<'a>]) -> Result<Fields<'a>, Error> {
+        let (mut fields, mut oneofs) = (Fields::new(), HashMap::new());
+        for mut bytes in parts.iter().map(|it| it.bytes()) {
+            while let Some(&tag) = bytes.first() {
+                let (number, value) = wire::field(&mut bytes).ok_or_else(malformed)?;
+                let Some(field) = self.types.field(message, number) else {
+                    self.has_unknown_fields = true;
+                    continue;
+                };
+                if !field.accepts(u64::from(tag & 7)) {
+                    return Err(within(&field.name, self.mismatch(field)));
+                }
+                let previous = field.oneof.and_then(|it| oneofs.insert(it, number));
+                if let Some(other) = previous.filter(|it| *it != number) {
+                    fields.remove(&other);
+                }
+                let (_, occurrences) = fields.entry(number).or_insert((field, Vec::new()));
+                occurrences.push(value);
+                self.occurrences += 1;
+                self.push("")?;
+            }
+        }
+        Ok(fields)
     }
 
     fn message(
         &mut self,
-        message: &MessageType,
-        mut bytes: &[u8],
+        message: &'a MessageType,
+        parts: &[Wire<'a>],
         depth: usize,
-    ) -> Result<String, Error> {
-        let depth = descend(depth)?;
-        let mut written = Written::new();
-        while !bytes.is_empty() {
-            let (number, value) = wire::field(&mut bytes).ok_or_else(malformed)?;
-            let Some(index) = message.index_of(number) else {
-                self.has_unknown_fields = true;
-                continue;
-            };
-            let (field, place) = (&message.fields[index], written.entry(index).or_default());
-            let result = self.occurrence(field, value, depth, place);
-            result.map_err(|error| within(&field.name, error))?;
-        }
-        match self.well_known(message, &written) {
-            Some(json) => self.take(2).map(|()| json),
-            None => self.object(message, written),
-        }
-    }
-
-    fn occurrence(
-        &mut self,
-        field: &FieldType,
-        value: Wire<'_>,
-        depth: usize,
-        place: &mut String,
     ) -> Result<(), Error> {
-        let mut add = |value: Wire<'_>| {
-            let text = self.value(field, value, depth)?;
-            if !field.is_repeated() {
-                place.clear();
-            } else if !place.is_empty() {
-                place.push(',');
-            }
-            place.push_str(&text);
-            self.take(1)
+        let (depth, fields) = (descend(depth)?, self.read(message, parts)?);
+        let unmappable = || {
+            let name = &message.full_name;
+            invalid(format_args!(
+                "this {name} has no standard JSON; {USE_PLAIN}"
+            ))
         };
-        match value {
-            Wire::Bytes(mut packed) if field.is_repeated() && field.kind.is_numeric() => {
-                while !packed.is_empty() {
-                    add(wire::value(field.wire_type(), &mut packed).ok_or_else(malformed)?)?;
+        match Shape::of(message, self.notation) {
+            Shape::Text => match well_known::to_text(message, parts) {
+                Some(text) => self.push(&quote(&text)),
+                None if self.notation == Standard => Err(unmappable()),
+                None => self.push("{").and(self.members(message, fields, depth)),
+            },
+            Shape::Field(field) => self.field(field, get(&fields, field.number), depth),
+            Shape::Value => match fields.values().next() {
+                // As a string, a number that is not finite would change its type.
+                Some((field, values)) if is_finite(last(values)) => {
+                    self.field(field, values, depth)
                 }
-                Ok(())
-            }
-            value => add(value),
+                _ => Err(unmappable()),
+            },
+            Shape::Any if !fields.is_empty() => self.any(&fields, depth),
+            Shape::Any | Shape::Object => self.push("{").and(self.members(message, fields, depth)),
         }
     }
 
-    /// Formats a message. An absent field without presence tracking shows its default value.
-    fn object(&mut self, message: &MessageType, mut written: Written) -> Result<String, Error> {
-        for index in &message.without_presence {
-            written.entry(*index).or_default();
-        }
-        self.take(2)?;
-        let mut json = "{".to_owned();
-        for (index, value) in written {
-            let field = &message.fields[index];
-            let name = quote(&field.json_name);
-            let (open, value, close) = if self.types.map_entry(field).is_some() {
-                ("{", value, "}")
-            } else if field.is_repeated() {
-                ("[", value, "]")
-            } else if value.is_empty() {
-                let value = self.default(field);
-                self.take(value.len())?;
-                ("", value, "")
-            } else {
-                ("", value, "")
-            };
-            self.take(name.len() + 4)?;
-            let comma = if json.len() > 1 { "," } else { "" };
-            json.extend([comma, &name, ":", open, &value, close]);
-        }
-        Ok(json + "}")
-    }
-
-    fn default(&self, field: &FieldType) -> String {
-        match field.kind {
-            Kind::Scalar(Scalar::Bool) => "false".to_owned(),
-            Kind::Scalar(Scalar::String | Scalar::Bytes) => quote(""),
-            Kind::Scalar(_) => "0".to_owned(),
-            Kind::Enum(index) => {
-                let name = self.types.enums[index].default.as_deref();
-                name.map_or_else(|| "0".to_owned(), quote)
-            }
-            Kind::Message(_) => "null".to_owned(),
-        }
-    }
-
-    /// Formats a timestamp as RFC 3339 and a wrapper type as its value; `None` for other messages.
-    fn well_known(&self, message: &MessageType, written: &Written) -> Option<String> {
-        if message.full_name != TIMESTAMP {
-            let value = wrapped(message)?;
-            return Some(
-                written
-                    .get(&0)
-                    .cloned()
-                    .unwrap_or_else(|| self.default(value)),
-            );
-        }
-        let number = |index| {
-            written
-                .get(&index)
-                .map_or(Some(0), |it| it.parse::<i64>().ok())
+    fn any(&mut self, fields: &Fields<'a>, depth: usize) -> Result<(), Error> {
+        let url = String::from_utf8_lossy(last(get(fields, 1)).bytes());
+        let unknown = || {
+            invalid(format_args!(
+                "the schema lacks the type '{url}'; {USE_PLAIN}"
+            ))
         };
-        let at = chrono::DateTime::from_timestamp(number(0)?, u32::try_from(number(1)?).ok()?)?;
-        Some(quote(
-            &at.to_rfc3339_opts(chrono::SecondsFormat::AutoSi, true),
-        ))
+        let message = &self.types.messages[self.types.packed(&url).ok_or_else(unknown)?];
+        let packed = [last(get(fields, 2))];
+        self.push(&format!(r#"{{"@type":{}"#, quote(&url)))?;
+        if let Shape::Object = Shape::of(message, Standard) {
+            let fields = self.read(message, &packed)?;
+            return self.members(message, fields, descend(depth)?);
+        }
+        self.begin(Some("value"))?;
+        self.message(message, &packed, depth)?;
+        self.push("}")
     }
 
-    /// Formats one value, or one entry of a map.
-    fn value(&mut self, field: &FieldType, value: Wire<'_>, depth: usize) -> Result<String, Error> {
-        let types = self.types;
-        let text = match (field.kind, value) {
-            (Kind::Message(inner), Wire::Bytes(bytes)) => {
-                return match types.map_entry(field) {
-                    Some(entry) => self.map_entry(entry, bytes, depth),
-                    None => self.message(&types.messages[inner], bytes, depth),
-                };
-            }
-            (Kind::Scalar(scalar), value) => format_scalar(scalar, value),
-            (Kind::Enum(index), Wire::Number(number)) => {
-                let name = types.enums[index].names.get(&(number as i32));
-                name.map(|it| quote(it))
-                    .or_else(|| Scalar::Int32.format(number))
-            }
-            _ => None,
-        };
-        let mismatch = || invalid(format_args!("the value is not {}", types.name(field.kind)));
-        let text = text.ok_or_else(mismatch)?;
-        self.take(text.len())?;
-        Ok(text)
-    }
-
-    /// A map is a list of messages with a key and a value.
-    fn map_entry(
+    /// Writes the rest of an object.
+    fn members(
         &mut self,
-        [key, value]: [&FieldType; 2],
-        mut bytes: &[u8],
+        message: &'a MessageType,
+        mut fields: Fields<'a>,
         depth: usize,
-    ) -> Result<String, Error> {
-        let depth = descend(depth)?;
-        let (mut name, mut content) = (self.default(key), self.default(value));
-        self.take(name.len() + content.len() + 3)?;
-        while !bytes.is_empty() {
-            match wire::field(&mut bytes).ok_or_else(malformed)? {
-                (1, found) => name = self.value(key, found, depth)?,
-                (2, found) => content = self.value(value, found, depth)?,
-                _ => {}
+    ) -> Result<(), Error> {
+        if self.notation == Plain {
+            for field in message
+                .without_presence
+                .iter()
+                .map(|it| &message.fields[*it])
+            {
+                fields.entry(field.number).or_insert((field, Vec::new()));
             }
         }
-        // JSON keys are strings.
-        let quote = if name.starts_with('"') { "" } else { "\"" };
-        Ok(format!("{quote}{name}{quote}:{content}"))
-    }
-}
-
-/// The field of a wrapper type, such as `google.protobuf.StringValue`.
-pub(super) fn wrapped(message: &MessageType) -> Option<&FieldType> {
-    let name = &message.full_name;
-    let is_wrapper = name.starts_with("google.protobuf.") && name.ends_with("Value");
-    match &message.fields[..] {
-        [field] if is_wrapper && field.name == "value" && !field.is_repeated() => {
-            matches!(field.kind, Kind::Scalar(_)).then_some(field)
+        for (field, values) in fields.into_values() {
+            let is_default = field.cardinality == Cardinality::Implicit && last(&values).is_zero();
+            if self.notation == Plain || !is_default {
+                self.begin(Some(&field.json_name))?;
+                let written = self.field(field, &values, depth);
+                written.map_err(|error| within(&field.name, error))?;
+            }
         }
-        _ => None,
+        self.push("}")
+    }
+
+    fn field(&mut self, field: &FieldType, values: &[Wire<'a>], depth: usize) -> Result<(), Error> {
+        match field.kind {
+            _ if !field.is_repeated() => self.value(field, values, depth),
+            Kind::Message(index) if self.types.messages[index].is_map_entry => {
+                self.map(&self.types.messages[index], values, depth)
+            }
+            _ => {
+                self.push("[")?;
+                for item in values.iter().flat_map(|it| field.unpack(*it)) {
+                    self.begin(None)?;
+                    self.value(field, &[item.ok_or_else(malformed)?], depth)?;
+                }
+                self.push("]")
+            }
+        }
+    }
+
+    /// A map is a list of messages with a key and a value. The last entry of a key counts.
+    fn map(&mut self, entry: &'a MessageType, all: &[Wire<'a>], depth: usize) -> Result<(), Error> {
+        let (key, value, mut entries) = (&entry.fields[0], &entry.fields[1], IndexMap::new());
+        for part in all {
+            let mut fields = self.read(entry, &[*part])?;
+            let name = match (key.kind, last(get(&fields, 1))) {
+                (Kind::Scalar(scalar), Wire::Number(number)) if key.kind.is_numeric() => {
+                    scalar.format(number)
+                }
+                (_, name) => String::from_utf8(name.bytes().to_vec()).ok(),
+            };
+            let values = fields.remove(&2).map(|(_, values)| values);
+            entries.insert(name.ok_or_else(|| self.mismatch(key))?, values);
+        }
+        self.push("{")?;
+        for (name, values) in entries {
+            self.begin(Some(&name))?;
+            self.value(value, &values.unwrap_or_default(), descend(depth)?)?;
+        }
+        self.push("}")
+    }
+
+    /// Writes the merged occurrences of a message, or the last occurrence of another type.
+    fn value(&mut self, field: &FieldType, values: &[Wire<'a>], depth: usize) -> Result<(), Error> {
+        let text = match (field.kind, last(values)) {
+            (Kind::Message(index), _) => {
+                return self.message(&self.types.messages[index], values, depth);
+            }
+            (Kind::Scalar(scalar), value) => format_scalar(scalar, value, self.notation),
+            (kind, _) if self.notation == Standard && self.types.name(kind) == NULL_VALUE => {
+                Some("null".to_owned())
+            }
+            (Kind::Enum(index), Wire::Number(number)) => {
+                let name = self.types.enums[index].names.get(&(number as i32));
+                name.map(|it| quote(it)).or(Scalar::Int32.format(number))
+            }
+            (Kind::Enum(_), Wire::Bytes(_)) => None,
+        };
+        self.push(&text.ok_or_else(|| self.mismatch(field))?)
+    }
+
+    fn mismatch(&self, field: &FieldType) -> Error {
+        let name = self.types.name(field.kind);
+        invalid(format_args!("the value is not {name}"))
     }
 }
 
-pub(super) fn descend(depth: usize) -> Result<usize, Error> {
-    let exceeded = || Error::Limit(format!("messages are nested more than {DEPTH_MAX} deep"));
-    depth.checked_sub(1).ok_or_else(exceeded)
+const USE_PLAIN: &str = "use --notation plain";
+
+fn get<'f, 'a>(fields: &'f Fields<'a>, number: u32) -> &'f [Wire<'a>] {
+    fields.get(&number).map_or(&[], |(_, values)| values)
+}
+
+/// The value of a field that is not repeated. Zero is the default of every type.
+fn last<'a>(values: &[Wire<'a>]) -> Wire<'a> {
+    values.last().copied().unwrap_or(Wire::Number(0))
+}
+
+fn is_finite(value: Wire<'_>) -> bool {
+    !matches!(value, Wire::Number(bits) if !f64::from_bits(bits).is_finite())
 }
 
 fn malformed() -> Error {
@@ -241,24 +260,26 @@ fn quote(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 
-fn format_scalar(scalar: Scalar, value: Wire<'_>) -> Option<String> {
+fn format_scalar(scalar: Scalar, value: Wire<'_>, notation: Notation) -> Option<String> {
+    let text = || std::str::from_utf8(value.bytes()).ok().map(quote);
+    let base64 = || quote(&BASE64_STANDARD.encode(value.bytes()));
+    let number = match (scalar, value, notation) {
+        (Scalar::String, _, _) => return text(),
+        (Scalar::Bytes, _, Plain) => {
+            return text().or_else(|| Some(format!(r#"{{"base64":{}}}"#, base64())));
+        }
+        (Scalar::Bytes, _, Standard) => return Some(base64()),
+        (Scalar::Double, Wire::Number(bits), Plain) => f64::from_bits(bits).to_string(),
+        (Scalar::Float, Wire::Number(bits), Plain) => f32::from_bits(bits as u32).to_string(),
+        (_, Wire::Number(number), _) => scalar.format(number)?,
+        (_, Wire::Bytes(_), _) => return None,
+    };
     // JSON has no NaN or infinity.
-    let real = |text: String, is_finite| if is_finite { text } else { quote(&text) };
-    match (scalar, value) {
-        (Scalar::String, Wire::Bytes(bytes)) => std::str::from_utf8(bytes).ok().map(quote),
-        (Scalar::Bytes, Wire::Bytes(bytes)) => Some(match std::str::from_utf8(bytes) {
-            Ok(text) => quote(text),
-            Err(_) => format!(r#"{{"base64":"{}"}}"#, BASE64_STANDARD.encode(bytes)),
-        }),
-        (Scalar::Double, Wire::Number(bits)) => {
-            let number = f64::from_bits(bits);
-            Some(real(number.to_string(), number.is_finite()))
-        }
-        (Scalar::Float, Wire::Number(bits)) => {
-            let number = f32::from_bits(bits as u32);
-            Some(real(number.to_string(), number.is_finite()))
-        }
-        (_, Wire::Number(number)) => scalar.format(number),
-        (_, Wire::Bytes(_)) => None,
-    }
+    Some(match (&*number, notation) {
+        ("NaN" | "nan", _) => quote("NaN"),
+        ("inf" | "-inf", Plain) => quote(&number),
+        ("inf" | "-inf", Standard) => quote(&number.replace("inf", "Infinity")),
+        (_, Standard) if scalar.name().ends_with("64") => quote(&number),
+        _ => number,
+    })
 }

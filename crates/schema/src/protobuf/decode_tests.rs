@@ -6,11 +6,12 @@ use prost::Message;
 
 use super::test_support::*;
 use super::{Protobuf, builtin};
+use crate::Notation::{Plain, Standard};
 use crate::{Error, Strictness};
 
 impl Protobuf {
     fn read(&self, bytes: &[u8]) -> Option<String> {
-        self.decode(bytes).ok()
+        self.decode(bytes, Plain).ok()
     }
 }
 
@@ -84,18 +85,7 @@ fn every_field_type_is_mapped_to_json() {
     );
 
     // Deeply nested messages, and many numbers in few bytes.
-    let mut deep = Vec::new();
-    for _ in 0..1_000 {
-        let mut length = deep.len();
-        let mut outer = vec![0x4a];
-        while length >= 0x80 {
-            outer.push(length as u8 | 0x80);
-            length >>= 7;
-        }
-        outer.push(length as u8);
-        outer.append(&mut deep);
-        deep = outer;
-    }
+    let deep = (0..1_000).fold(Vec::new(), |inner, _| field(9, &inner));
     assert_eq!(read(&deep), None);
     let many = [&b"\x32\x80\x80\x80\x01"[..], &vec![1; 2 << 20]].concat();
     assert_eq!(read(&many), None);
@@ -251,7 +241,26 @@ fn an_invalid_or_too_deep_schema_is_refused() {
 
 #[test]
 fn an_error_names_the_field_that_does_not_match() {
-    let error = orders().decode(b"\0\x1a\x02\x10\x01").unwrap_err();
+    let error = orders().decode(b"\0\x1a\x02\x10\x01", Plain).unwrap_err();
     let expected = "total: currency: the value is not string";
     assert_eq!(error, Error::Invalid(expected.to_owned()));
+}
+
+#[test]
+fn a_value_that_the_json_mapping_would_change_is_refused() {
+    let schema = proto3(
+        "import 'google/protobuf/any.proto'; import 'google/protobuf/duration.proto';
+        message A { google.protobuf.Any any = 1; google.protobuf.Duration d = 2; double n = 3; }",
+    );
+    let pack = |url: &[u8], inner: &[u8]| field(1, &[field(1, url), field(2, inner)].concat());
+    let deep = (0..1_000).fold(Vec::new(), |inner, _| pack(b"/A", &inner));
+    for (bytes, reason) in [
+        (deep, "nested more than 64"),
+        (pack(b"/B", b""), "lacks the type '/B'"),
+        (field(2, b"\x08\x01\x10\xff\xff\xff\xff\x0f"), "no standard"),
+        (b"\x18\x01".to_vec(), "n: the value is not double"),
+    ] {
+        let error = schema.decode(&[vec![0], bytes].concat(), Standard);
+        assert!(error.unwrap_err().to_string().contains(reason), "{reason}");
+    }
 }

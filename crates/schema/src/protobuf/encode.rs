@@ -1,137 +1,179 @@
-//! Encodes JSON, in the form that `decode` writes, to a Protobuf message.
+//! Encodes JSON, in the notations that `decode` writes, to a Protobuf message.
 //!
-//! As in the standard mapping, a field can have its declared name, a number can be a string, an
-//! enum value can be a number, and `null` omits a field.
+//! In both notations, a field can have its declared name, a number can be a string, an enum value
+//! can be a number, and `null` omits a field.
 
 use std::collections::{BTreeMap, HashMap};
 
 use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
+use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE, URL_SAFE_NO_PAD};
 
-use super::decode::{DEPTH_MAX, TIMESTAMP, descend, wrapped};
-use super::error::{invalid, within};
+use super::error::{descend, invalid, within};
 use super::scalar::Scalar;
 use super::types::{Cardinality, FieldType, Kind, MessageType, Types};
+use super::well_known::{self, NULL_VALUE, Shape, VALUE};
 use super::wire::{self, Wire};
-use crate::Error;
+use crate::Notation::{self, Plain, Standard};
 use crate::json::Json;
+use crate::{Encoded, Error};
 
-pub(super) fn encode(types: &Types, message: usize, json: &Json) -> Result<Vec<u8>, Error> {
-    Encoder(types).message(&types.messages[message], json, DEPTH_MAX)
+const AMBIGUOUS: &str = "the record is encoded in the plain notation, but Protobuf's JSON mapping \
+    reads it differently (it reads bytes as base64, not as text); select --notation plain or \
+    --notation standard";
+
+/// Without a notation, the JSON is plain, and is compared with its standard reading.
+pub(super) fn encode(
+    types: &Types,
+    message: &MessageType,
+    json: &Json,
+    notation: Option<Notation>,
+) -> Result<Encoded, Error> {
+    let encode = |notation| Encoder { types, notation }.message(message, json, 0);
+    let standard = notation.is_none().then(|| encode(Standard).ok()).flatten();
+    let payload = encode(notation.unwrap_or(Plain)).map_err(|error| match standard {
+        Some(_) => invalid(format_args!(
+            "{error}; the record needs --notation standard"
+        )),
+        None => error,
+    })?;
+    let warning = (standard.is_some_and(|it| it != payload)).then(|| AMBIGUOUS.to_owned());
+    Ok(Encoded { payload, warning })
 }
 
-struct Encoder<'a>(&'a Types);
-
-/// A value without its tag.
-enum Encoded {
-    Number(u64),
-    Bytes(Vec<u8>),
-}
-
-impl Encoded {
-    fn wire(&self) -> Wire<'_> {
-        match self {
-            Encoded::Number(number) => Wire::Number(*number),
-            Encoded::Bytes(bytes) => Wire::Bytes(bytes),
-        }
-    }
+struct Encoder<'a> {
+    types: &'a Types,
+    notation: Notation,
 }
 
 impl Encoder<'_> {
     fn message(&self, message: &MessageType, json: &Json, depth: usize) -> Result<Vec<u8>, Error> {
-        let (depth, mut out) = (descend(depth)?, Vec::new());
-        let object = match (json, wrapped(message)) {
-            (Json::String(text), _) if message.full_name == TIMESTAMP => return timestamp(text),
-            (_, Some(field)) if json.get("value").is_none() => {
-                return self.field(field, json, depth, &mut out).map(|()| out);
+        let (depth, is_plain) = (descend(depth)?, self.notation == Plain);
+        let mismatch = || expected(&message.full_name, json);
+        match (Shape::of(message, self.notation), json) {
+            (Shape::Text, Json::String(text)) => {
+                well_known::from_text(message, text).ok_or_else(mismatch)
             }
-            (Json::Object(object), _) => object,
-            _ => {
-                return Err(expected(
-                    &format!("an object for {}", message.full_name),
-                    json,
-                ));
+            (Shape::Field(field), _) if !is_plain || json.get("value").is_none() => {
+                self.field(field, json, depth)
             }
-        };
-        let (mut values, mut oneofs) = (BTreeMap::new(), HashMap::new());
-        for (name, value) in object {
-            let Some(&index) = message.field_names.get(name) else {
-                return Err(invalid(format_args!(
-                    "{} has no field '{name}'",
-                    message.full_name
-                )));
-            };
-            if *value == Json::Null {
-                continue;
+            (Shape::Value, _) => {
+                let number = match json {
+                    Json::Null => 1,
+                    Json::Number(_) => 2,
+                    Json::String(_) => 3,
+                    Json::Bool(_) => 4,
+                    Json::Object(_) => 5,
+                    Json::Array(_) => 6,
+                };
+                self.field(message.field(number).ok_or_else(mismatch)?, json, depth)
             }
-            if values.insert(index, value).is_some() {
-                return Err(invalid(format_args!("the field '{name}' is set twice")));
+            (Shape::Any, Json::Object(object)) if object.is_empty() => Ok(Vec::new()),
+            (Shape::Any, Json::Object(object)) => {
+                let url = json.get("@type").and_then(Json::as_str);
+                let members = object.iter().filter(|(name, _)| *name != "@type");
+                self.any(
+                    url.ok_or_else(|| expected("an @type", json))?,
+                    members,
+                    depth,
+                )
             }
-            if let Some(other) = message.fields[index]
-                .oneof
-                .and_then(|it| oneofs.insert(it, name))
-            {
-                return Err(invalid(format_args!(
-                    "'{other}' and '{name}' are in the same oneof"
-                )));
-            }
+            (Shape::Text, _) if !is_plain => Err(mismatch()),
+            (_, Json::Object(object)) => self.members(message, object.iter(), depth),
+            _ => Err(expected(
+                &format!("an object for {}", message.full_name),
+                json,
+            )),
         }
-        if let Some(index) = message.required.iter().find(|it| !values.contains_key(*it)) {
-            let name = &message.fields[*index].name;
-            return Err(invalid(format_args!(
-                "the required field '{name}' is missing"
-            )));
-        }
-        for (index, value) in values {
-            let field = &message.fields[index];
-            let result = self.field(field, value, depth, &mut out);
-            result.map_err(|error| within(&field.name, error))?;
-        }
-        Ok(out)
     }
 
-    fn field(
+    fn any<'j>(
         &self,
-        field: &FieldType,
-        json: &Json,
+        url: &str,
+        mut members: impl Iterator<Item = (&'j String, &'j Json)>,
         depth: usize,
-        out: &mut Vec<u8>,
-    ) -> Result<(), Error> {
-        let (number, wire_type) = (field.number, field.wire_type());
-        match (self.0.map_entry(field), json) {
+    ) -> Result<Vec<u8>, Error> {
+        let unknown = || invalid(format_args!("the schema lacks the type '{url}'"));
+        let message = &self.types.messages[self.types.packed(url).ok_or_else(unknown)?];
+        let packed = match Shape::of(message, Standard) {
+            Shape::Object => self.members(message, members, descend(depth)?),
+            _ => match (members.next(), members.next()) {
+                (Some((name, json)), None) if name == "value" => self.message(message, json, depth),
+                _ => Err(invalid(format_args!(
+                    "'{url}' needs only the field 'value'"
+                ))),
+            },
+        };
+        Ok(wire::any(url, &packed?))
+    }
+
+    fn members<'j>(
+        &self,
+        message: &MessageType,
+        members: impl Iterator<Item = (&'j String, &'j Json)>,
+        depth: usize,
+    ) -> Result<Vec<u8>, Error> {
+        let (mut encoded, mut oneofs) = (BTreeMap::new(), HashMap::new());
+        for (name, json) in members {
+            let unknown = || invalid(format_args!("{} has no field '{name}'", message.full_name));
+            let field = self.types.member(message, name).ok_or_else(unknown)?;
+            if *json == Json::Null && (field.is_repeated() || !self.has_null(field.kind)) {
+                continue;
+            }
+            let bytes = self.field(field, json, depth);
+            let bytes = bytes.map_err(|error| within(&field.name, error))?;
+            if encoded.insert(field.number, bytes).is_some() {
+                return Err(invalid(format_args!("the field '{name}' is set twice")));
+            }
+            if let Some(other) = field.oneof.and_then(|it| oneofs.insert(it, name)) {
+                let problem = format!("'{other}' and '{name}' are in the same oneof");
+                return Err(invalid(problem));
+            }
+        }
+        let mut required = message.required.iter().map(|it| &message.fields[*it]);
+        if let Some(field) = required.find(|it| !encoded.contains_key(&it.number)) {
+            let problem = format!("the required field '{}' is missing", field.name);
+            return Err(invalid(problem));
+        }
+        Ok(Vec::from_iter(encoded.into_values()).concat())
+    }
+
+    /// Whether `null` is a value of the type.
+    fn has_null(&self, kind: Kind) -> bool {
+        self.notation == Standard && [VALUE, NULL_VALUE].contains(&self.types.name(kind))
+    }
+
+    fn field(&self, field: &FieldType, json: &Json, depth: usize) -> Result<Vec<u8>, Error> {
+        let (number, wire_type, mut out) = (field.number, field.wire_type(), Vec::new());
+        match (self.types.map_entry(field), json) {
             (Some(entry), Json::Object(object)) => {
                 for (key, value) in object {
                     let entry = self.map_entry(entry, key, value, depth);
                     let entry = entry.map_err(|error| within(key, error))?;
-                    wire::put_field(out, number, wire::LENGTH, Wire::Bytes(&entry));
+                    wire::put_field(&mut out, number, wire::LENGTH, Wire::Bytes(&entry));
                 }
             }
             (Some(_), _) => return Err(expected("an object", json)),
             (None, Json::Array(items)) if field.is_repeated() => {
                 let mut packed = Vec::new();
                 for (index, item) in items.iter().enumerate() {
-                    let value = self.value(field.kind, item, depth);
-                    let value = value.map_err(|error| within(index, error))?;
-                    if field.is_packed {
-                        wire::put_value(&mut packed, wire_type, value.wire());
-                    } else {
-                        wire::put_field(out, number, wire_type, value.wire());
-                    }
+                    let written = self.value(field.kind, item, depth, |it| match field.is_packed {
+                        true => wire::put_value(&mut packed, wire_type, it),
+                        false => wire::put_field(&mut out, number, wire_type, it),
+                    });
+                    written.map_err(|error| within(index, error))?;
                 }
                 if !packed.is_empty() {
-                    wire::put_field(out, number, wire::LENGTH, Wire::Bytes(&packed));
+                    wire::put_field(&mut out, number, wire::LENGTH, Wire::Bytes(&packed));
                 }
             }
             (None, _) if field.is_repeated() => return Err(expected("an array", json)),
-            (None, _) => {
-                let value = self.value(field.kind, json, depth)?;
-                let is_default = matches!(value.wire(), Wire::Number(0) | Wire::Bytes([]));
-                if !is_default || field.cardinality != Cardinality::Implicit {
-                    wire::put_field(out, number, wire_type, value.wire());
+            (None, _) => self.value(field.kind, json, depth, |value| {
+                if !value.is_zero() || field.cardinality != Cardinality::Implicit {
+                    wire::put_field(&mut out, number, wire_type, value);
                 }
-            }
+            })?,
         }
-        Ok(())
+        Ok(out)
     }
 
     fn map_entry(
@@ -144,46 +186,59 @@ impl Encoder<'_> {
         let (depth, mut out) = (descend(depth)?, Vec::new());
         let key = Json::String(key.to_owned());
         for (field, json) in fields.into_iter().zip([&key, value]) {
-            if *json != Json::Null {
-                let value = self.value(field.kind, json, depth)?;
-                wire::put_field(&mut out, field.number, field.wire_type(), value.wire());
+            if *json != Json::Null || self.notation == Standard {
+                self.value(field.kind, json, depth, |value| {
+                    wire::put_field(&mut out, field.number, field.wire_type(), value);
+                })?;
             }
         }
         Ok(out)
     }
 
-    fn value(&self, kind: Kind, json: &Json, depth: usize) -> Result<Encoded, Error> {
-        let encoded = match (kind, json) {
+    /// Passes a value without its tag to `put`.
+    fn value(
+        &self,
+        kind: Kind,
+        json: &Json,
+        depth: usize,
+        put: impl FnOnce(Wire<'_>),
+    ) -> Result<(), Error> {
+        let owned;
+        let value = match (kind, json) {
             (Kind::Message(index), _) => {
-                return self
-                    .message(&self.0.messages[index], json, depth)
-                    .map(Encoded::Bytes);
+                owned = Some(self.message(&self.types.messages[index], json, depth)?);
+                owned.as_deref().map(Wire::Bytes)
             }
-            (Kind::Scalar(Scalar::String | Scalar::Bytes), Json::String(text)) => {
-                Some(Encoded::Bytes(text.as_bytes().to_vec()))
+            (Kind::Scalar(Scalar::Bytes), _) => {
+                owned = bytes(json, self.notation);
+                owned.as_deref().map(Wire::Bytes)
             }
-            (Kind::Scalar(Scalar::Bytes), Json::Object(object)) if object.len() == 1 => {
-                let text = json.get("base64").and_then(Json::as_str);
-                text.and_then(|it| BASE64_STANDARD.decode(it).ok())
-                    .map(Encoded::Bytes)
-            }
-            (Kind::Scalar(scalar), _) => number(scalar, json).map(Encoded::Number),
+            (Kind::Scalar(Scalar::String), _) => json.as_str().map(|it| Wire::Bytes(it.as_bytes())),
+            (Kind::Scalar(scalar), _) => number(scalar, json).map(Wire::Number),
+            (Kind::Enum(_), Json::Null) if self.has_null(kind) => Some(Wire::Number(0)),
             (Kind::Enum(index), _) => {
-                let named = json
-                    .as_str()
-                    .and_then(|it| self.0.enums[index].numbers.get(it));
-                let named = named.map(|it| *it as u64);
-                named
-                    .or_else(|| number(Scalar::Int32, json))
-                    .map(Encoded::Number)
+                let named = |name| Some(*self.types.enums[index].numbers.get(name)? as u64);
+                let named = json.as_str().and_then(named);
+                named.or(number(Scalar::Int32, json)).map(Wire::Number)
             }
         };
-        encoded.ok_or_else(|| expected(self.0.name(kind), json))
+        put(value.ok_or_else(|| expected(self.types.name(kind), json))?);
+        Ok(())
     }
 }
 
 fn expected(what: &str, found: &Json) -> Error {
     invalid(format_args!("expected {what}, but found {found}"))
+}
+
+fn bytes(json: &Json, notation: Notation) -> Option<Vec<u8>> {
+    let base64 = match (json, notation) {
+        (Json::String(text), Plain) => return Some(text.as_bytes().to_vec()),
+        (Json::Object(object), Plain) if object.len() == 1 => json.get("base64")?.as_str()?,
+        _ => json.as_str()?,
+    };
+    let variants = [&STANDARD, &STANDARD_NO_PAD, &URL_SAFE, &URL_SAFE_NO_PAD];
+    variants.iter().find_map(|it| it.decode(base64).ok())
 }
 
 /// The wire value of a number or a boolean.
@@ -212,18 +267,4 @@ fn number(scalar: Scalar, json: &Json) -> Option<u64> {
             scalar.integer_to_wire(text.parse().ok().or_else(from_float)?)
         }
     }
-}
-
-fn timestamp(text: &str) -> Result<Vec<u8>, Error> {
-    let malformed = |_| invalid(format_args!("'{text}' is not an RFC 3339 timestamp"));
-    let at = chrono::DateTime::parse_from_rfc3339(text).map_err(malformed)?;
-    // The library counts a leap second in the nanoseconds.
-    let nanos = at.timestamp_subsec_nanos().min(999_999_999);
-    let mut out = Vec::new();
-    for (number, value) in [(1, at.timestamp() as u64), (2, nanos.into())] {
-        if value != 0 {
-            wire::put_field(&mut out, number, wire::VARINT, Wire::Number(value));
-        }
-    }
-    Ok(out)
 }

@@ -4,6 +4,14 @@ use proptest::prelude::*;
 
 use super::Protobuf;
 use super::test_support::*;
+use crate::Error;
+use crate::Notation::{Plain, Standard};
+
+impl Protobuf {
+    fn write(&self, json: &str) -> Result<Vec<u8>, Error> {
+        Ok(self.encode(json, None, None)?.payload)
+    }
+}
 
 fn sensors() -> Protobuf {
     proto3(
@@ -42,16 +50,29 @@ fn json_is_encoded_to_the_bytes_that_generated_code_writes() {
         (r#"{"count":0,"away":false}"#, b"\x40\0\x60\0"),
         (r#"{"at":"1970-01-01T01:01:00+01:00"}"#, b"\x4a\x02\x08\x3c"),
     ] {
-        assert_eq!(schema.encode(json, None).unwrap()[1..], *bytes, "{json}");
+        assert_eq!(schema.write(json).unwrap()[1..], *bytes, "{json}");
     }
 }
 
 #[test]
 fn decoded_json_encodes_to_the_same_message() {
-    let json = r#"{"delta":-9223372036854775808,"serialNumber":4294967295,"level":0.1,"raw":"é","samples":[-1],"probes":{"false":{"name":"a"},"true":null},"unit":"KELVIN","count":18446744073709551615,"at":"1969-12-31T23:59:59.250Z","note":{"base64":"/w=="},"room":"","offsets":[2]}"#;
+    let json = r#"{"delta":-9223372036854775808,"serialNumber":4294967295,"level":0.1,"raw":"é","samples":[-1],"probes":{"false":{"name":"a"},"true":{"name":""}},"unit":"KELVIN","count":18446744073709551615,"at":"1969-12-31T23:59:59.250Z","note":{"base64":"/w=="},"room":"","offsets":[2]}"#;
     let schema = sensors();
-    let encoded = schema.encode(json, None).unwrap();
-    assert_eq!(schema.decode(&encoded).unwrap(), json);
+    let encoded = schema.write(json).unwrap();
+    assert_eq!(schema.decode(&encoded, Plain).unwrap(), json);
+}
+
+#[test]
+fn extensions_and_colliding_json_names_survive_a_round_trip() {
+    let schema = parse(
+        "message A { optional int32 a_b = 1; optional int32 aB = 2; extensions 9;
+            optional int32 c = 3 [json_name = 'd']; optional int32 d = 4 [json_name = 'c']; }
+        extend A { optional int32 more = 9; }",
+    );
+    let json = r#"{"a_b":1,"aB":2,"d":3,"c":4,"[more]":9}"#;
+    let bytes = b"\0\x08\x01\x10\x02\x18\x03\x20\x04\x48\x09";
+    assert_eq!(schema.write(json).unwrap(), bytes);
+    assert_eq!(schema.decode(bytes, Standard).unwrap(), json);
 }
 
 #[test]
@@ -59,12 +80,12 @@ fn a_message_is_selected_by_name() {
     let schema = sensors();
     let names = ["lab.Reading", "lab.Reading.Probe", "lab.Reset"];
     assert_eq!(schema.record_names(), names);
-    let indexes = |name| schema.encode("{}", name);
+    let indexes = |name| schema.encode("{}", name, None).map(|it| it.payload);
     assert_eq!(indexes(None).unwrap(), [0]);
     assert_eq!(indexes(Some("lab.Reset")).unwrap(), [2, 2]);
     assert_eq!(indexes(Some("Reading.Probe")).unwrap(), [4, 0, 0]);
     assert!(indexes(Some("Reading.ProbesEntry")).is_err());
-    assert!(proto3("enum A { B = 0; }").encode("{}", None).is_err());
+    assert!(proto3("enum A { B = 0; }").write("{}").is_err());
 }
 
 #[test]
@@ -72,9 +93,9 @@ fn proto2_groups_are_encoded_and_required_fields_are_enforced() {
     let schema = parse(
         "message A { required int32 id = 1; repeated group Part = 2 { repeated int32 n = 3; } }",
     );
-    let encoded = schema.encode(r#"{"id":0,"part":[{"n":[1,2]}]}"#, None);
+    let encoded = schema.write(r#"{"id":0,"part":[{"n":[1,2]}]}"#);
     assert_eq!(encoded.unwrap(), b"\0\x08\0\x13\x18\x01\x18\x02\x14");
-    let error = schema.encode("{}", None).unwrap_err();
+    let error = schema.write("{}").unwrap_err();
     assert_eq!(error.to_string(), "the required field 'id' is missing");
 }
 
@@ -99,11 +120,11 @@ fn json_that_does_not_match_the_schema_is_rejected_with_the_field_path() {
         ),
         (r#"{"room":"a","away":true}"#, "same oneof"),
         (r#"{"serialNumber":1,"serial_number":1}"#, "set twice"),
-        (r#"{"at":"noon"}"#, "RFC 3339"),
+        (r#"{"at":"noon"}"#, "at: expected google.protobuf.Timestamp"),
         ("[]", "expected an object"),
         (&deep, "nested more than 64"),
     ] {
-        let error = schema.encode(json, None).unwrap_err().to_string();
+        let error = schema.write(json).unwrap_err().to_string();
         assert!(error.contains(reason), "{json}: {error}");
     }
 }
@@ -126,7 +147,7 @@ rng_seed: proptest::test_runner::RngSeed::Fixed(1),
         let samples = serde_json::to_string(&samples).unwrap();
         let json =
             format!(r#"{{"delta":{delta},"count":{count},"level":{level},"samples":{samples}}}"#);
-        let encoded = schema.encode(&json, None).unwrap();
-        prop_assert_eq!(schema.decode(&encoded).unwrap(), json);
+        let encoded = schema.write(&json).unwrap();
+        prop_assert_eq!(schema.decode(&encoded, Plain).unwrap(), json);
     }
 }

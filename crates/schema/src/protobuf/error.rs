@@ -8,6 +8,15 @@ use crate::Error;
 /// A message can quote the input.
 const MESSAGE_CHARS_MAX: usize = 500;
 const BUDGET_BYTES: usize = 64 << 20;
+const DEPTH_MAX: usize = 64;
+
+/// Returns the depth of a record's message in a message at `depth`.
+pub(super) fn descend(depth: usize) -> Result<usize, Error> {
+    let exceeded = || Error::Limit(format!("messages are nested more than {DEPTH_MAX} deep"));
+    (depth < DEPTH_MAX)
+        .then_some(depth + 1)
+        .ok_or_else(exceeded)
+}
 
 pub(super) fn invalid(message: impl Display) -> Error {
     Error::Invalid(shorten(&message.to_string()))

@@ -175,11 +175,18 @@ impl<'a> Linker<'a> {
         fields.sort_by_key(|it| it.number);
         fields.dedup_by_key(|it| it.number);
         let message = &mut self.types.messages[index];
-        for (index, field) in fields.iter().enumerate() {
-            // A name takes precedence over another field's JSON name.
+        let mut uses: HashMap<String, usize> = HashMap::new();
+        for field in &fields {
+            *uses.entry(field.json_name.clone()).or_default() += 1;
+        }
+        for (index, field) in fields.iter_mut().enumerate() {
+            // A JSON name must identify its field, so it takes precedence over another's name.
+            if uses[&field.json_name] > 1 {
+                field.json_name = field.name.clone();
+            }
             let names = &mut message.field_names;
-            names.entry(field.json_name.clone()).or_insert(index);
-            names.insert(field.name.clone(), index);
+            names.entry(field.name.clone()).or_insert(index);
+            names.insert(field.json_name.clone(), index);
             match field.cardinality {
                 Cardinality::Optional => {}
                 Cardinality::Required => message.required.push(index),
@@ -208,7 +215,8 @@ impl<'a> Linker<'a> {
             self.field(place, tree, defaults),
         ) {
             (_, Err(error @ Error::Limit(_))) => return Err(error),
-            (Some(Kind::Message(extendee)), Ok(field)) => {
+            (Some(Kind::Message(extendee)), Ok(mut field)) => {
+                field.json_name = format!("[{name}]");
                 let name = self.types.messages[extendee].full_name.clone();
                 let numbers = self.types.extension_numbers.entry(name).or_default();
                 numbers.entry(field.number).or_insert(index);
@@ -281,7 +289,6 @@ fn enum_type(full_name: String, choice: &Enum) -> EnumType {
     let values = || choice.values.iter().rev();
     EnumType {
         full_name,
-        default: choice.values.first().map(|it| it.name.clone()),
         names: values().map(|it| (it.number, it.name.clone())).collect(),
         numbers: values().map(|it| (it.name.clone(), it.number)).collect(),
     }

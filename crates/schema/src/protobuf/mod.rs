@@ -25,18 +25,21 @@ mod source;
 mod to_descriptor;
 mod tokens;
 mod types;
+mod well_known;
 mod wire;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use prost::encoding::encode_varint;
 
 use self::ast::{File, Origin};
+use self::decode::Decoder;
 use self::error::{invalid, within};
 use self::print::print;
 use self::types::{MessageType, Types};
 use crate::json::Json;
 use crate::limits::SCHEMA_BYTES_MAX;
-use crate::{Error, Import, Incompatibility, Strictness};
+use crate::{Encoded, Error, Import, Incompatibility, Notation, Strictness};
 
 const INDEXES_MAX: usize = 32;
 
@@ -123,10 +126,15 @@ impl Protobuf {
         self.types.records().map(name).collect()
     }
 
+    pub(crate) fn field_names(&self) -> Vec<String> {
+        let fields = (self.file.declarations.messages.iter()).flat_map(|it| &it.fields);
+        fields.map(|it| it.name.clone()).collect()
+    }
+
     /// Clients disagree about the indexes of nested messages. Java counts the messages in the
     /// schema's text. Other clients count those of the compiled descriptor, which has an entry for
     /// each `map<>` field. Java's numbering is used unless only the other one fits the data.
-    pub(crate) fn decode(&self, mut payload: &[u8]) -> Result<String, Error> {
+    pub(crate) fn decode(&self, mut payload: &[u8], notation: Notation) -> Result<String, Error> {
         let malformed = || invalid("the message indexes are malformed");
         let indexes = read_indexes(&mut payload).ok_or_else(malformed)?;
         let declared = self.message_at(&indexes, is_declared);
@@ -134,7 +142,7 @@ impl Protobuf {
         let compiled =
             compiled.filter(|it| !self.types.messages[*it].is_map_entry && Some(*it) != declared);
         let readings = [declared, compiled].into_iter().flatten();
-        let readings = readings.map(|message| decode::decode(&self.types, message, payload));
+        let readings = readings.map(|it| Decoder::run(&self.types, it, payload, notation));
         let best =
             readings.min_by_key(|it| it.as_ref().map_or(2, |it| it.has_unknown_fields.into()));
         let unknown = || {
@@ -146,33 +154,39 @@ impl Protobuf {
     }
 
     /// `message` is a full name, or a name without the package. The indexes have Java's numbering.
-    pub(crate) fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, Error> {
+    pub(crate) fn encode(
+        &self,
+        json: &str,
+        message: Option<&str>,
+        notation: Option<Notation>,
+    ) -> Result<Encoded, Error> {
         let types = &self.types;
-        let message = match message {
-            None => types
-                .records()
-                .next()
-                .ok_or_else(|| invalid("the schema has no messages")),
-            Some(name) => {
-                let full_name = name.strip_prefix('.').unwrap_or(name);
-                (types
-                    .records()
-                    .find(|it| types.messages[*it].full_name == full_name))
-                .or_else(|| types.records().find(|it| types.local_name(*it) == name))
-                .ok_or_else(|| invalid(format_args!("the schema has no message '{name}'")))
-            }
-        }?;
+        let message = self.message_named(message)?;
         let mut out = Vec::new();
         match &self.indexes_of(message)[..] {
             [0] => out.push(0),
             indexes => {
                 for number in [indexes.len()].iter().chain(indexes) {
-                    wire::put_varint(&mut out, wire::to_zigzag(*number as i64));
+                    encode_varint(wire::to_zigzag(*number as i64), &mut out);
                 }
             }
         }
-        out.extend(encode::encode(types, message, &Json::parse(json)?)?);
-        Ok(out)
+        let (message, json) = (&types.messages[message], Json::parse(json)?);
+        let mut encoded = encode::encode(types, message, &json, notation)?;
+        encoded.payload.splice(..0, out);
+        Ok(encoded)
+    }
+
+    fn message_named(&self, name: Option<&str>) -> Result<usize, Error> {
+        let types = &self.types;
+        let Some(name) = name else {
+            return (types.records().next()).ok_or_else(|| invalid("the schema has no messages"));
+        };
+        let full_name = name.strip_prefix('.').unwrap_or(name);
+        let has_full_name = |it: &usize| types.messages[*it].full_name == full_name;
+        (types.records().find(has_full_name))
+            .or_else(|| types.records().find(|it| types.local_name(*it) == name))
+            .ok_or_else(|| invalid(format_args!("the schema has no message '{name}'")))
     }
 
     fn message_at(&self, indexes: &[usize], is_counted: fn(&MessageType) -> bool) -> Option<usize> {

@@ -145,8 +145,7 @@ impl<'a> Interpreter<'a> {
             return Err(mismatch());
         };
         let body = self.encode_message("", (self.types, index), value)?;
-        wire::put_field(out, 1, wire::LENGTH, Wire::Bytes(url.as_bytes()));
-        wire::put_field(out, 2, wire::LENGTH, Wire::Bytes(&body));
+        out.extend(wire::any(url, &body));
         Ok(())
     }
 
@@ -267,16 +266,8 @@ impl<'a> Interpreter<'a> {
         };
         if field.is_repeated() {
             let mut values = Vec::new();
-            for occurrence in occurrences {
-                match *occurrence {
-                    Wire::Bytes(mut packed) if field.kind.is_numeric() => {
-                        while !packed.is_empty() {
-                            let encoded = wire::value(field.wire_type(), &mut packed);
-                            values.push(one(encoded.ok_or_else(mismatch)?)?);
-                        }
-                    }
-                    encoded => values.push(one(encoded)?),
-                }
+            for encoded in occurrences.iter().flat_map(|it| field.unpack(*it)) {
+                values.push(one(encoded.ok_or_else(mismatch)?)?);
             }
             if types.map_entry(field).is_some() {
                 values.sort_by_cached_key(map_key);
@@ -295,11 +286,7 @@ impl<'a> Interpreter<'a> {
                 }
                 one(Wire::Bytes(&merged)).map(Some)
             }
-            (_, [.., Wire::Number(0) | Wire::Bytes([])])
-                if field.cardinality == Cardinality::Implicit =>
-            {
-                Ok(None)
-            }
+            (_, [.., it]) if it.is_zero() && field.cardinality == Cardinality::Implicit => Ok(None),
             _ => occurrences.last().copied().map(one).transpose(),
         }
     }

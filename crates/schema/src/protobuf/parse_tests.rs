@@ -8,6 +8,7 @@ use rand::{RngExt, SeedableRng};
 use super::test_support::*;
 use super::text_tests::{PARCEL, RULES};
 use crate::Error;
+use crate::Notation::Plain;
 use crate::Strictness::{New, Stored};
 
 #[track_caller]
@@ -139,7 +140,7 @@ fn an_option_type_mismatch_with_an_import_is_accepted_only_in_stored_descriptors
     let imports = [("rules.proto", changed.as_str())];
     assert_refused(try_parse(&descriptor, &imports, New), "does not match");
     let stored = try_parse(&descriptor, &imports, Stored).unwrap();
-    assert!(stored.decode(b"\0\x08\x01").is_ok());
+    assert!(stored.decode(b"\0\x08\x01", Plain).is_ok());
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use super::ast::{Origin, Range, Type, full_name};
 use super::error::Budget;
 use super::scalar::Scalar;
-use super::wire;
+use super::wire::{self, Wire};
 use crate::Error;
 
 /// The index of the schema's own file.
@@ -90,8 +90,6 @@ pub(super) enum Cardinality {
 
 pub(super) struct EnumType {
     pub(super) full_name: String,
-    /// The name of the first value.
-    pub(super) default: Option<String>,
     /// The first name of each number.
     pub(super) names: HashMap<i32, String>,
     pub(super) numbers: HashMap<String, i32>,
@@ -184,6 +182,34 @@ impl Types {
         name.trim_start_matches('.')
     }
 
+    /// The message that the type URL of an `Any` names.
+    pub(super) fn packed(&self, url: &str) -> Option<usize> {
+        match self.symbols.get(url.rsplit_once('/')?.1)?.first()? {
+            (_, Symbol::Type(Kind::Message(index))) => Some(*index),
+            _ => None,
+        }
+    }
+
+    /// A field or an extension of a message.
+    pub(super) fn field<'a>(&'a self, of: &'a MessageType, number: u32) -> Option<&'a FieldType> {
+        of.field(number).or_else(|| {
+            let index = self.extension_numbers.get(&of.full_name)?.get(&number)?;
+            Some(&self.extensions[*index].resolved.as_ref()?.1)
+        })
+    }
+
+    /// In JSON, the name of an extension is its full name in brackets.
+    pub(super) fn member<'a>(&'a self, of: &'a MessageType, name: &str) -> Option<&'a FieldType> {
+        of.field_named(name).or_else(|| {
+            let declarations = self.symbols.get(name.trim_matches(['[', ']']))?;
+            let (_, Symbol::Extension(index)) = declarations.first()? else {
+                return None;
+            };
+            let (_, extension) = self.extensions[*index].resolved.as_ref()?;
+            (self.field(of, extension.number)).filter(|it| it.json_name == name)
+        })
+    }
+
     /// The key and the value of a map field.
     pub(super) fn map_entry(&self, field: &FieldType) -> Option<[&FieldType; 2]> {
         let Kind::Message(entry) = field.kind else {
@@ -214,14 +240,9 @@ impl Types {
 }
 
 impl MessageType {
-    pub(super) fn index_of(&self, number: u32) -> Option<usize> {
-        self.fields
-            .binary_search_by_key(&number, |it| it.number)
-            .ok()
-    }
-
     pub(super) fn field(&self, number: u32) -> Option<&FieldType> {
-        self.index_of(number).map(|index| &self.fields[index])
+        let index = self.fields.binary_search_by_key(&number, |it| it.number);
+        Some(&self.fields[index.ok()?])
     }
 
     pub(super) fn field_named(&self, name: &str) -> Option<&FieldType> {
@@ -242,6 +263,22 @@ impl FieldType {
             Kind::Message(_) if self.is_delimited => wire::GROUP_START,
             Kind::Message(_) => wire::LENGTH,
         }
+    }
+
+    pub(super) fn accepts(&self, wire_type: u64) -> bool {
+        match (self.kind, wire_type) {
+            (Kind::Message(_), wire::LENGTH | wire::GROUP_START) => true,
+            (_, wire::LENGTH) if self.is_repeated() => true,
+            _ => wire_type == self.wire_type(),
+        }
+    }
+
+    /// The items in one occurrence of a repeated field. A malformed item is `None`.
+    pub(super) fn unpack<'a>(&self, found: Wire<'a>) -> impl Iterator<Item = Option<Wire<'a>>> {
+        let is_packed = self.kind.is_numeric() && matches!(found, Wire::Bytes(_));
+        let mut packed = if is_packed { found.bytes() } else { &[] };
+        let next = move || (!packed.is_empty()).then(|| wire::value(self.wire_type(), &mut packed));
+        std::iter::from_fn(next).chain((!is_packed).then_some(Some(found)))
     }
 }
 

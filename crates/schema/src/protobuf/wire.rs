@@ -1,5 +1,7 @@
 //! The Protobuf wire format. Each function that reads consumes the front of a slice.
 
+use prost::encoding::{decode_varint, encode_varint};
+
 pub(super) const VARINT: u64 = 0;
 pub(super) const FIXED64: u64 = 1;
 pub(super) const LENGTH: u64 = 2;
@@ -14,16 +16,22 @@ pub(super) enum Wire<'a> {
     Bytes(&'a [u8]),
 }
 
-pub(super) fn varint(bytes: &mut &[u8]) -> Option<u64> {
-    let mut number = 0_u64;
-    for shift in (0..64).step_by(7) {
-        let byte = *bytes.split_off_first()?;
-        number |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(number);
+impl<'a> Wire<'a> {
+    /// Empty for a number.
+    pub(super) fn bytes(self) -> &'a [u8] {
+        match self {
+            Wire::Number(_) => &[],
+            Wire::Bytes(bytes) => bytes,
         }
     }
-    None
+
+    pub(super) fn is_zero(self) -> bool {
+        matches!(self, Wire::Number(0) | Wire::Bytes([]))
+    }
+}
+
+pub(super) fn varint(bytes: &mut &[u8]) -> Option<u64> {
+    decode_varint(bytes).ok()
 }
 
 pub(super) fn zigzag(number: u64) -> i64 {
@@ -72,32 +80,32 @@ pub(super) fn to_zigzag(number: i64) -> u64 {
     ((number << 1) ^ (number >> 63)) as u64
 }
 
-pub(super) fn put_varint(out: &mut Vec<u8>, mut number: u64) {
-    while number >= 0x80 {
-        out.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    out.push(number as u8);
-}
-
 /// Writes a value without a tag.
 pub(super) fn put_value(out: &mut Vec<u8>, wire_type: u64, value: Wire<'_>) {
     match (value, wire_type) {
         (Wire::Number(number), FIXED64) => out.extend(number.to_le_bytes()),
         (Wire::Number(number), FIXED32) => out.extend((number as u32).to_le_bytes()),
-        (Wire::Number(number), _) => put_varint(out, number),
+        (Wire::Number(number), _) => encode_varint(number, out),
         (Wire::Bytes(bytes), GROUP_START) => out.extend(bytes),
         (Wire::Bytes(bytes), _) => {
-            put_varint(out, bytes.len() as u64);
+            encode_varint(bytes.len() as u64, out);
             out.extend(bytes);
         }
     }
 }
 
 pub(super) fn put_field(out: &mut Vec<u8>, number: u32, wire_type: u64, value: Wire<'_>) {
-    put_varint(out, (u64::from(number) << 3) | wire_type);
+    encode_varint((u64::from(number) << 3) | wire_type, out);
     put_value(out, wire_type, value);
     if wire_type == GROUP_START {
-        put_varint(out, (u64::from(number) << 3) | GROUP_END);
+        encode_varint((u64::from(number) << 3) | GROUP_END, out);
     }
+}
+
+/// Encodes a `google.protobuf.Any`.
+pub(super) fn any(url: &str, message: &[u8]) -> Vec<u8> {
+    let mut out = Vec::new();
+    put_field(&mut out, 1, LENGTH, Wire::Bytes(url.as_bytes()));
+    put_field(&mut out, 2, LENGTH, Wire::Bytes(message));
+    out
 }
