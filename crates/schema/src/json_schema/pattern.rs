@@ -92,19 +92,17 @@ impl Patterns {
 /// compiled program. A class such as `\p{L}` takes kilobytes, and ignoring case in a wide class
 /// takes milliseconds.
 fn parsing_cost(pattern: &str) -> usize {
-    let sets_flag = |group: &str| {
-        group
-            .chars()
-            .take_while(char::is_ascii_alphabetic)
-            .any(|it| it == 'i')
-    };
-    let ignores_case = pattern.split("(?").skip(1).any(sets_flag);
-    let folded_classes = if ignores_case {
+    let folded_classes = if sets_flag(pattern, 'i') {
         pattern.matches(['[', '\\']).count()
     } else {
         0
     };
     256 * pattern.len() + (128 << 10) * folded_classes
+}
+
+fn sets_flag(pattern: &str, flag: char) -> bool {
+    let mut groups = pattern.split("(?").skip(1);
+    groups.any(|group| (group.chars().take_while(char::is_ascii_alphabetic)).any(|it| it == flag))
 }
 
 /// Finds the errors that make a pattern invalid in every dialect.
@@ -128,12 +126,15 @@ pub(super) fn syntax_error(pattern: &str) -> Option<ErrorKind> {
 
 /// Rewrites ECMA-262's syntax where the `regex` crate gives it another meaning.
 fn translate(pattern: &str) -> String {
-    let (mut out, mut rest) = (String::new(), pattern);
-    let (mut in_class, mut follows_set) = (false, false);
+    let (mut out, mut rest, mut previous) = (String::new(), pattern, "");
+    let (mut in_class, mut can_start_range, mut ends_range) = (false, false, false);
+    let dot_is_any = sets_flag(pattern, 's');
     while !rest.is_empty() {
         let (token, tail) = rest.split_at(token_length(rest, in_class));
         let is_set = |it: &str| ["\\d", "\\D", "\\w", "\\W", "\\s", "\\S"].contains(&it);
-        let precedes_set = tail.get(..2).is_some_and(is_set);
+        let touches_set = is_set(previous) || tail.get(..2).is_some_and(is_set);
+        let is_range = token == "-" && can_start_range && !tail.starts_with(']');
+        let character = escaped_character(token).map(|it| format!(r"\x{{{it:x}}}"));
         out.push_str(match (token, in_class) {
             ("\\d", _) => "[0-9]",
             ("\\D", _) => "[^0-9]",
@@ -142,42 +143,63 @@ fn translate(pattern: &str) -> String {
             ("\\s", _) => r"[\t-\r\p{Z}\x{feff}]",
             ("\\S", _) => r"[^\t-\r\p{Z}\x{feff}]",
             ("\\b", false) => r"(?-u:\b)",
+            ("\\B", false) => r"(?-u:\B)",
             ("\\b", true) => r"\x08",
-            ("\\0", _) => r"\x00",
-            ("\\<", _) => "<",
-            ("\\>", _) => ">",
+            (".", false) if !dot_is_any => r"[^\n\r\x{2028}\x{2029}]",
+            ("[]", false) => r"[a&&b]",
             ("[^]", false) => "(?s:.)",
             ("{", false) => r"\{",
             ("[", true) => r"\[",
             ("&", true) => r"\&",
             ("~", true) => r"\~",
-            ("-", true) if follows_set || precedes_set || out.ends_with('-') => r"\-",
-            _ => token,
+            ("-", true) if !is_range || touches_set => r"\x2d",
+            _ => character.as_deref().unwrap_or(token),
         });
-        follows_set = is_set(token);
-        in_class = if in_class { token != "]" } else { token == "[" };
-        rest = tail;
+        can_start_range = in_class && token != "]" && !is_range && !ends_range;
+        in_class = matches!(token, "[" | "[^") || (in_class && token != "]");
+        (rest, previous, ends_range) = (tail, token, is_range);
     }
     out
 }
 
-/// A token is a character, an escape, `[^]`, or a quantifier in braces.
+/// The code point of an escape that the `regex` crate lacks.
+fn escaped_character(token: &str) -> Option<u32> {
+    let escape = token.strip_prefix('\\')?;
+    match escape.as_bytes() {
+        [b'0'] => Some(0),
+        [b'c', letter] => Some(u32::from(letter % 32)),
+        [b'<' | b'>' | 0x80.., ..] => escape.chars().next().map(u32::from),
+        _ => surrogate_pair(token).map(u32::from),
+    }
+}
+
+/// Reads a pair of escapes such as `\uD83D\uDE00`, which JSON has too.
+fn surrogate_pair(text: &str) -> Option<char> {
+    let pair = text.get(..12).filter(|it| it.starts_with("\\u"))?;
+    serde_json::from_str(&format!("\"{pair}\"")).ok()
+}
+
+/// A token is a character, an escape, an empty class, `[^`, or a quantifier in braces.
 fn token_length(text: &str, in_class: bool) -> usize {
     let braces = |text: &str, is_content: fn(char) -> bool| {
         let tail = text.strip_prefix('{')?.trim_start_matches(is_content);
         Some(text.len() - tail.strip_prefix('}')?.len())
     };
-    let mut chars = text.chars();
-    match (chars.next(), chars.next()) {
-        (Some('\\'), Some('p' | 'P' | 'u' | 'x')) => {
+    match text.as_bytes() {
+        _ if surrogate_pair(text).is_some() => 12,
+        [b'\\', b'p' | b'P' | b'u' | b'x', b'{', ..] => {
             let is_name = |it: char| it.is_ascii_alphanumeric() || "_=".contains(it);
             2 + braces(&text[2..], is_name).unwrap_or(0)
         }
-        (Some('\\'), Some(escaped)) => 1 + escaped.len_utf8(),
-        (Some('{'), Some('0'..='9')) if !in_class => {
+        [b'\\', b'u', ..] if text.is_char_boundary(6) => 6,
+        [b'\\', b'x', ..] if text.is_char_boundary(4) => 4,
+        [b'\\', b'c', b'A'..=b'Z' | b'a'..=b'z', ..] => 3,
+        [b'\\', ..] => text.ceil_char_boundary(2),
+        [b'{', b'0'..=b'9', ..] if !in_class => {
             braces(text, |it| it.is_ascii_digit() || it == ',').unwrap_or(1)
         }
-        _ if !in_class && text.starts_with("[^]") => 3,
-        (first, _) => first.map_or(0, char::len_utf8),
+        [b'[', b'^', b']', ..] if !in_class => 3,
+        [b'[', b'^' | b']', ..] if !in_class => 2,
+        _ => text.ceil_char_boundary(1),
     }
 }
