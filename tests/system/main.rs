@@ -46,6 +46,7 @@ mod lost_disk;
 mod memory;
 mod min_insync;
 mod mirror;
+mod notations;
 mod oauthbearer;
 mod operations;
 mod packs;

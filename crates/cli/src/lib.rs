@@ -25,6 +25,7 @@ mod local_bucket;
 mod local_cluster;
 mod members;
 pub mod mirror;
+mod notation;
 pub mod output;
 pub mod produce;
 pub mod producers;

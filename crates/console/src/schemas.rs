@@ -18,6 +18,7 @@ use drave_broker::broker::Broker;
 use drave_broker::http_server::Caller;
 use drave_config::Config;
 use drave_registry_client::{Client, Decoder, DecoderLimits, HttpTransport, basic_authorization};
+use drave_schema::Notation::Plain;
 use drave_schema::SchemaId;
 use drave_storage::Unpoisoned;
 use serde::Serialize;
@@ -102,7 +103,7 @@ impl Console {
         };
         Schemas::BuiltIn(Arc::new(BuiltIn {
             broker: self.broker.clone(),
-            decoder: Decoder::new(client, limits),
+            decoder: Decoder::new(client, limits, Plain),
             registered: Mutex::default(),
         }))
     }
@@ -111,7 +112,7 @@ impl Console {
 impl Schemas {
     /// Returns the external registry, if one is configured.
     pub(crate) fn of(config: &Config) -> anyhow::Result<Schemas> {
-        let decoder = external_registry(config)?.map(|client| Decoder::new(client, LIMITS));
+        let decoder = external_registry(config)?.map(|client| Decoder::new(client, LIMITS, Plain));
         Ok(decoder.map_or(Schemas::Absent, |it| Schemas::External(Arc::new(it))))
     }
 

@@ -79,6 +79,7 @@ pub struct Decoded {
 pub struct Decoder {
     client: Client,
     limits: DecoderLimits,
+    notation: Notation,
     cache: Mutex<Cache>,
 }
 
@@ -123,10 +124,11 @@ impl Cache {
 
 impl Decoder {
     /// Creates a decoder with an empty cache.
-    pub fn new(client: Client, limits: DecoderLimits) -> Decoder {
+    pub fn new(client: Client, limits: DecoderLimits, notation: Notation) -> Decoder {
         Decoder {
             client,
             limits,
+            notation,
             cache: Mutex::default(),
         }
     }
@@ -163,9 +165,9 @@ impl Decoder {
         }
         let schema = self.find(id).await?;
         let decoded = if schema.kind() == SchemaType::Protobuf && !indexes.is_empty() {
-            schema.decode(&[indexes, payload].concat(), Notation::Plain)
+            schema.decode(&[indexes, payload].concat(), self.notation)
         } else {
-            schema.decode(payload, Notation::Plain)
+            schema.decode(payload, self.notation)
         };
         match decoded {
             Ok(json) if json.len() > self.limits.record_bytes => Err(too_large()),
@@ -269,7 +271,7 @@ mod tests {
             };
             response(200, described)
         });
-        (Decoder::new(client, LIMITS), requests)
+        (Decoder::new(client, LIMITS, Notation::Plain), requests)
     }
 
     #[tokio::test]

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use drave_registry_client::{Client, Decoder, DecoderLimits, KEY_HEADER, VALUE_HEADER};
+use drave_schema::Notation;
 use drave_schema::limits::IMPORTS_MAX;
 
 use super::RecordAt;
@@ -42,9 +43,9 @@ pub struct Decoding {
 
 impl Decoding {
     /// `warn` is called for the first few failures.
-    pub fn new(registry: Client, parts: Parts, warn: fn(&str)) -> Decoding {
+    pub fn new(registry: Client, parts: Parts, notation: Notation, warn: fn(&str)) -> Decoding {
         Decoding {
-            decoder: Decoder::new(registry, LIMITS),
+            decoder: Decoder::new(registry, LIMITS, notation),
             parts,
             warn,
             failures: 0,

@@ -87,14 +87,15 @@ impl InputRecord<'_> {
         for (index, part) in [&mut self.key, &mut self.value].into_iter().enumerate() {
             if let (Some(encoder), Some(bytes)) = (&options.encoders[index], part) {
                 let (side, header) = SIDES[index];
-                let encoded = encoder.encode(bytes).map_err(|error| {
+                let place = format_args!("line {line}: {side}");
+                let encoded = encoder.encode(bytes, place).map_err(|error| {
                     if is_line && serde_json::from_slice::<IgnoredAny>(bytes).is_err() {
                         anyhow!("{error:#}; {ONE_VALUE_PER_LINE}")
                     } else {
                         error
                     }
                 });
-                *bytes = Cow::Owned(encoded.with_context(|| format!("line {line}: {side}"))?);
+                *bytes = Cow::Owned(encoded.with_context(|| place.to_string())?);
                 self.headers.to_mut().retain(|(name, _)| name != header);
             }
         }
@@ -324,6 +325,9 @@ mod tests {
                 id: 1,
                 schema: Schema::parse(SchemaType::Avro, "\"int\"", &[], Strictness::New).unwrap(),
                 message: None,
+                notation: None,
+                warn: |_| {},
+                warned: std::sync::Once::new(),
             };
             let options = InputOptions {
                 format,

@@ -16,6 +16,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use self::topic_reader::TopicReader;
 use super::Connect;
 use super::cancellation::Cancellation;
+use super::notation::NotationArg;
 use super::output::{Output, OutputArgs, print_message};
 use super::registry_connect::RegistryConnect;
 use super::start_position::StartPosition;
@@ -77,6 +78,9 @@ pub struct ConsumeArgs {
         default_missing_value = "both"
     )]
     decode: Option<Decode>,
+    /// The notation in which --decode prints Avro and Protobuf data [default: plain]
+    #[arg(long, value_enum, requires = "decode")]
+    notation: Option<NotationArg>,
     #[command(flatten)]
     registry: RegistryConnect,
     #[command(flatten)]
@@ -101,7 +105,8 @@ async fn decoding(args: &ConsumeArgs) -> anyhow::Result<Option<Decoding>> {
         Some(Decode::Both) => Parts::Both,
     };
     let registry = args.registry.client(&args.connect).await?;
-    Ok(Some(Decoding::new(registry, parts, |failure| {
+    let notation = args.notation.unwrap_or(NotationArg::Plain).into();
+    Ok(Some(Decoding::new(registry, parts, notation, |failure| {
         print_message("warning", failure)
     })))
 }

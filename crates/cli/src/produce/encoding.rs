@@ -1,17 +1,22 @@
 //! `--key-subject` and `--value-subject`: the schemas with which `drave produce` encodes JSON.
 
+use std::sync::Once;
+
 use anyhow::{Context, ensure};
-use clap::{Args, value_parser};
+use clap::{ArgGroup, Args, value_parser};
 use drave_admin::records::Encoder;
 use drave_registry_client::{Client, Deleted};
+use drave_schema::Notation;
 use serde_json::Value;
 
 use crate::Connect;
+use crate::notation::NotationArg;
 use crate::output::print_message;
 use crate::registry_connect::RegistryConnect;
 use crate::schema::with_hint;
 
 #[derive(Args)]
+#[command(group(ArgGroup::new("subjects").args(["key_subject", "value_subject"]).multiple(true)))]
 pub(super) struct EncodingArgs {
     /// Encode each value from JSON with a schema of this subject, as Confluent's serializers do
     #[arg(long, value_name = "SUBJECT", conflicts_with = "tombstones")]
@@ -33,6 +38,10 @@ pub(super) struct EncodingArgs {
     /// The Protobuf message of --key-subject [default: the first]
     #[arg(long, value_name = "NAME", requires = "key_subject")]
     key_message: Option<String>,
+    /// The notation of Avro and Protobuf data in the input. Without this option, a record that the
+    /// notations read differently is refused in Avro, and is plain with a warning in Protobuf
+    #[arg(long, value_enum, requires = "subjects")]
+    notation: Option<NotationArg>,
     #[command(flatten)]
     registry: RegistryConnect,
 }
@@ -45,13 +54,14 @@ impl EncodingArgs {
             return Ok(encoders);
         }
         let client = self.registry.client(connect).await?;
+        let notation = self.notation.map(Notation::from);
         let sides = [
             (&self.key_subject, self.key_version, &self.key_message),
             (&self.value_subject, self.value_version, &self.value_message),
         ];
         for (encoder, (subject, version, message)) in encoders.iter_mut().zip(sides) {
             if let Some(subject) = subject {
-                let loaded = load(&client, subject, version, message.clone()).await;
+                let loaded = load(&client, subject, version, message.clone(), notation).await;
                 *encoder = Some(loaded.with_context(|| format!("subject {subject}"))?);
             }
         }
@@ -64,6 +74,7 @@ async fn load(
     subject: &str,
     version: Option<i32>,
     message: Option<String>,
+    notation: Option<Notation>,
 ) -> anyhow::Result<Encoder> {
     let found = client.version(subject, version, Deleted::Hidden).await;
     let found = with_hint(client, subject, found).await?;
@@ -80,6 +91,9 @@ async fn load(
         id: found.id,
         schema: client.parse(&found.definition).await?,
         message,
+        notation,
+        warn: |warning| print_message("warning", warning),
+        warned: Once::new(),
     })
 }
 
