@@ -2,7 +2,6 @@
 
 use std::sync::Mutex;
 
-use bytes::Bytes;
 use drave_base::limits::CONSOLE_SHOWN_BYTES_MAX;
 use drave_client::Record;
 use drave_storage::Unpoisoned;
@@ -14,7 +13,7 @@ use super::record_view::{Contents, RecordView};
 use super::schemas::Schemas;
 
 /// Substrings that a record's key, value and headers must contain, and an expression that the
-/// record must match.
+/// record must match. Both see a key or value that has a schema as the JSON that is displayed.
 pub(crate) struct Filter {
     key: Option<Finder<'static>>,
     value: Option<Finder<'static>>,
@@ -24,7 +23,7 @@ pub(crate) struct Filter {
     unread: Mutex<Unread>,
 }
 
-/// Records for which the expression could not be evaluated.
+/// Records for which the filter could not be evaluated.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Unread {
     pub(crate) count: usize,
@@ -56,47 +55,57 @@ impl Filter {
 
     /// Returns the record for display if it matches. May block.
     pub(crate) fn show(&self, partition: i32, record: &Record) -> Option<RecordView> {
-        if !self.has_texts(record) {
+        if !self.has_header(record) {
             return None;
         }
         let read = Contents::of(record, &self.schemas);
-        if let Some(expression) = &self.expression {
-            let passes = match read.problem(|variable| expression.names(variable)) {
-                Some(problem) => Err(problem.to_owned()),
-                None => expression.passes(record, partition, (read.key(), read.value())),
-            };
-            match passes {
-                Ok(true) => {}
-                Ok(false) => return None,
-                Err(because) => {
-                    let mut unread = self.unread.lock().unpoisoned();
-                    if unread.count == 0 {
-                        let offset = record.offset;
-                        unread.because =
-                            format!("partition {partition}, offset {offset}: {because}");
-                    }
-                    unread.count += 1;
-                    return None;
-                }
+        let matches = self.matches(partition, record, &read);
+        let matches = matches.unwrap_or_else(|because| {
+            let mut unread = self.unread.lock().unpoisoned();
+            if unread.count == 0 {
+                let offset = record.offset;
+                unread.because = format!("partition {partition}, offset {offset}: {because}");
             }
-        }
-        Some(RecordView::new(
-            partition,
-            record,
-            &read,
-            CONSOLE_SHOWN_BYTES_MAX,
-        ))
+            unread.count += 1;
+            false
+        });
+        matches.then(|| RecordView::new(partition, record, &read, CONSOLE_SHOWN_BYTES_MAX))
     }
 
     pub(crate) fn unread(&self) -> Unread {
         self.unread.lock().unpoisoned().clone()
     }
 
-    fn has_texts(&self, record: &Record) -> bool {
-        let has = |finder: &Option<Finder<'_>>, bytes: &Option<Bytes>| {
-            let wanted = finder.as_ref();
-            wanted.is_none_or(|it| bytes.as_ref().is_some_and(|in_it| it.find(in_it).is_some()))
+    /// Fails if the result depends on a key or value that cannot be decoded, or if the expression
+    /// cannot be evaluated.
+    fn matches(
+        &self,
+        partition: i32,
+        record: &Record,
+        read: &Contents<'_>,
+    ) -> Result<bool, String> {
+        let texts = [
+            ("key", &self.key, read.key()),
+            ("value", &self.value, read.value()),
+        ];
+        for (name, wanted, shown) in texts {
+            if let Some(wanted) = wanted
+                && shown.is_none_or(|it| wanted.find(it).is_none())
+            {
+                let problem = read.problem(|variable| variable == name);
+                return problem.map_or(Ok(false), |it| Err(it.to_owned()));
+            }
+        }
+        let Some(expression) = &self.expression else {
+            return Ok(true);
         };
+        match read.problem(|variable| expression.names(variable)) {
+            Some(problem) => Err(problem.to_owned()),
+            None => expression.passes(record, partition, (read.key(), read.value())),
+        }
+    }
+
+    fn has_header(&self, record: &Record) -> bool {
         let in_header = |it: &Finder<'_>| {
             let mut headers = record.headers.iter();
             headers.any(|(name, value)| {
@@ -104,9 +113,7 @@ impl Filter {
                 it.find(name.as_bytes()).is_some() || it.find(value).is_some()
             })
         };
-        has(&self.key, &record.key)
-            && has(&self.value, &record.value)
-            && self.header.as_ref().is_none_or(in_header)
+        self.header.as_ref().is_none_or(in_header)
     }
 }
 

@@ -69,7 +69,7 @@ pub(crate) struct SearchResult {
     /// Partitions that are skipped because they have no reachable leader.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unavailable: Vec<i32>,
-    /// Records for which the expression could not be evaluated.
+    /// Records for which the filter could not be evaluated.
     #[serde(skip_serializing_if = "Option::is_none")]
     unread: Option<Unread>,
 }

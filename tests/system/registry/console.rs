@@ -44,6 +44,36 @@ fn only_records_with_a_registered_id_are_decoded() {
 }
 
 #[test]
+fn a_text_search_matches_the_displayed_keys_and_values() {
+    let cluster = Cluster::start_with_registry(1, &[]);
+    cluster.kafka().create("orders", 1, &[]);
+    let schema = avro_record("Order", &["a"]);
+    cluster.registry(1).register("orders", &schema);
+    let bootstrap = cluster.bootstrap();
+    let produce = ["produce", "orders", "--bootstrap", &bootstrap];
+    let subjects = "--key-subject orders --value-subject orders --key-separator =";
+    let encode: Vec<&str> = produce.into_iter().chain(subjects.split(' ')).collect();
+    let lines = "{\"a\":16396}={\"a\":77}\n{\"a\":77}={\"a\":16396}\n";
+    succeeds(&run(drave(), &encode, lines));
+    succeeds(&run(drave(), &produce, "text 16396\n\0\0\0\0\x01corrupt\n"));
+
+    let http = cluster.node(1).http();
+    // The offsets of the matches, and the number of records that could not be searched.
+    let search = |filter: &str| {
+        let path = format!("topics/orders/records?from=beginning&{filter}");
+        let found = eventually(&path, || {
+            Some(get(&http, &path)).filter(|it| it["done"] == true)
+        });
+        let records = found["records"].as_array().unwrap().iter();
+        let offsets: Vec<&Value> = records.map(|it| &it["offset"]).collect();
+        json!([offsets, found["unread"]["count"]])
+    };
+    assert_eq!(search("value=16396"), json!([[1, 2], 1]));
+    assert_eq!(search("key=16396"), json!([[0], null]));
+    assert_eq!(search("value=corrupt"), json!([[3], null]));
+}
+
+#[test]
 fn subjects_are_listed_and_their_versions_are_shown_and_compared() {
     let cluster = Cluster::start_with_registry(1, &[]);
     cluster.kafka().create("orders", 1, &[]);
