@@ -146,7 +146,7 @@ impl Encoder<'_> {
         let (number, wire_type, mut out) = (field.number, field.wire_type(), Vec::new());
         match (self.types.map_entry(field), json) {
             (Some(entry), Json::Object(object)) => {
-                for (key, value) in object {
+                for (key, value) in object.iter() {
                     let entry = self.map_entry(entry, key, value, depth);
                     let entry = entry.map_err(|error| within(key, error))?;
                     wire::put_field(&mut out, number, wire::LENGTH, Wire::Bytes(&entry));
