@@ -12,11 +12,12 @@ use std::time::Duration;
 
 use anyhow::Context;
 use bytes::Bytes;
-use drave_base::limits::{CONSOLE_RECORD_BYTES_MAX, CONSOLE_SCHEMAS_MAX};
+use drave_base::limits::{CONSOLE_RECORD_BYTES_MAX, CONSOLE_SCHEMAS_MAX, CONSOLE_SEARCHES_MAX};
 use drave_base::text;
 use drave_broker::broker::Broker;
 use drave_broker::http_server::Caller;
 use drave_config::Config;
+use drave_config::memory::Memory;
 use drave_registry_client::{Client, Decoder, DecoderLimits, HttpTransport, basic_authorization};
 use drave_schema::Notation::Plain;
 use drave_schema::SchemaId;
@@ -26,13 +27,22 @@ use tokio::runtime::Handle;
 
 use crate::{Console, built_in_registry};
 
-const LIMITS: DecoderLimits = DecoderLimits {
-    record_bytes: CONSOLE_RECORD_BYTES_MAX,
-    schemas: CONSOLE_SCHEMAS_MAX,
-    lookups: 100,
-    references: 100,
-    load_timeout: Duration::from_secs(5),
-};
+/// The memory for parsing one schema. Each of the concurrent searches can also cache this much, and
+/// together they have a quarter of the budget.
+pub(crate) fn parsed_bytes_max(config: &Config) -> usize {
+    Memory::of(config).parsed_schemas / (4 * 2 * CONSOLE_SEARCHES_MAX)
+}
+
+fn limits(config: &Config) -> DecoderLimits {
+    DecoderLimits {
+        record_bytes: CONSOLE_RECORD_BYTES_MAX,
+        schemas: CONSOLE_SCHEMAS_MAX,
+        schema_bytes: parsed_bytes_max(config),
+        lookups: 100,
+        references: 100,
+        load_timeout: Duration::from_secs(5),
+    }
+}
 
 /// The schema of a key or value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -99,7 +109,7 @@ impl Console {
         let client = built_in_registry::client(&self.broker, caller);
         let limits = DecoderLimits {
             lookups: CONSOLE_SCHEMAS_MAX,
-            ..LIMITS
+            ..limits(&self.broker.config)
         };
         Schemas::BuiltIn(Arc::new(BuiltIn {
             broker: self.broker.clone(),
@@ -112,7 +122,8 @@ impl Console {
 impl Schemas {
     /// Returns the external registry, if one is configured.
     pub(crate) fn of(config: &Config) -> anyhow::Result<Schemas> {
-        let decoder = external_registry(config)?.map(|client| Decoder::new(client, LIMITS, Plain));
+        let decoder =
+            external_registry(config)?.map(|client| Decoder::new(client, limits(config), Plain));
         Ok(decoder.map_or(Schemas::Absent, |it| Schemas::External(Arc::new(it))))
     }
 

@@ -32,6 +32,8 @@ pub struct DecoderLimits {
     pub record_bytes: usize,
     /// The number of cached schemas.
     pub schemas: usize,
+    /// The memory of the cached schemas, and that for parsing one more.
+    pub schema_bytes: usize,
     /// Maximum number of lookups in 30 s. Arbitrary bytes can look like a schema id.
     pub lookups: usize,
     /// The number of a schema's direct and indirect references.
@@ -86,11 +88,12 @@ pub struct Decoder {
 #[derive(Default)]
 struct Cache {
     schemas: HashMap<SchemaId, Arc<Schema>>,
+    schema_bytes: usize,
     failures: HashMap<SchemaId, Problem>,
     lookups: usize,
     /// Set after a lookup times out, so that a page of records does not wait for each schema.
     is_unresponsive: bool,
-    /// When everything but `schemas` was last reset.
+    /// When everything but the schemas was last reset.
     since: Option<Instant>,
 }
 
@@ -103,6 +106,7 @@ impl Cache {
         if self.since.is_none_or(|it| it.elapsed() >= FAILURE_TTL) {
             *self = Cache {
                 schemas: std::mem::take(&mut self.schemas),
+                schema_bytes: self.schema_bytes,
                 since: Some(Instant::now()),
                 ..Cache::default()
             };
@@ -119,6 +123,24 @@ impl Cache {
         }
         self.lookups += 1;
         Ok(None)
+    }
+
+    /// Empties the cache first if it is full.
+    fn insert(
+        &mut self,
+        id: SchemaId,
+        schema: Schema,
+        bytes: usize,
+        limits: DecoderLimits,
+    ) -> Arc<Schema> {
+        if self.schemas.len() >= limits.schemas || self.schema_bytes + bytes > limits.schema_bytes {
+            self.schemas.clear();
+            self.schema_bytes = 0;
+        }
+        self.schema_bytes += bytes;
+        let schema = Arc::new(schema);
+        self.schemas.insert(id, schema.clone());
+        schema
     }
 }
 
@@ -189,24 +211,20 @@ impl Decoder {
         let mut cache = self.cache.lock().unpoisoned();
         cache.is_unresponsive |= loaded.is_err();
         let loaded = match loaded {
-            Ok(Ok(schema)) => Ok(Arc::new(schema)),
+            Ok(Ok((schema, bytes))) => Ok(cache.insert(id, schema, bytes, self.limits)),
             Ok(Err(error)) if is_inconclusive(&error) => {
                 Err(Problem::outage(&format!("{error:#}")))
             }
             Ok(Err(error)) => Err(Problem::new(&format!("{error:#}"))),
             Err(_) => Err(Problem::outage(UNRESPONSIVE)),
         };
-        if cache.schemas.len() >= self.limits.schemas {
-            cache.schemas.clear();
-        }
-        match &loaded {
-            Ok(schema) => drop(cache.schemas.insert(id, schema.clone())),
-            Err(problem) => drop(cache.failures.insert(id, problem.clone())),
+        if let Err(problem) = &loaded {
+            cache.failures.insert(id, problem.clone());
         }
         loaded
     }
 
-    async fn load(&self, id: SchemaId) -> anyhow::Result<Schema> {
+    async fn load(&self, id: SchemaId) -> anyhow::Result<(Schema, usize)> {
         let definition = self.client.schema(id).await;
         let mut definition = definition.context("cannot fetch the schema")?;
         // A JSON Schema record is already JSON, so it is readable even if its schema is not.
@@ -214,8 +232,8 @@ impl Decoder {
             definition.schema = "{}".to_owned();
             definition.references.clear();
         }
-        let references_max = self.limits.references;
-        self.client.parse_within(&definition, references_max).await
+        let (references, bytes) = (self.limits.references, self.limits.schema_bytes);
+        (self.client.parse_within(&definition, references, bytes)).await
     }
 }
 
@@ -239,6 +257,7 @@ mod tests {
     const LIMITS: DecoderLimits = DecoderLimits {
         record_bytes: 100,
         schemas: 10,
+        schema_bytes: 1 << 20,
         lookups: 5,
         references: 10,
         load_timeout: Duration::from_secs(60),
@@ -312,6 +331,24 @@ mod tests {
             assert!(problem.message.contains(reason), "{problem}");
             assert_eq!(problem.is_outage, is_outage, "{problem}");
         }
+    }
+
+    #[tokio::test]
+    async fn parsed_schemas_are_limited_by_their_memory() {
+        let client = mock(|request| {
+            let is_large = request.uri().path().ends_with('9');
+            let values = vec![[0]; if is_large { 2_000 } else { 500 }];
+            let schema = json!({ "type": "int", "values": values }).to_string();
+            response(200, json!({ "schema": schema }))
+        });
+        let decoder = Decoder::new(client, LIMITS, Notation::Plain);
+        let decode = async |id| decoder.decode(None, &[0, 0, 0, 0, id, 6]).await.unwrap();
+        for id in 1..=3 {
+            assert_eq!(decode(id).await.json.unwrap(), "3");
+        }
+        assert!(decoder.cache.lock().unwrap().schemas.len() < 3);
+        let problem = decode(9).await.json.unwrap_err();
+        assert!(problem.message.contains("bytes of memory"), "{problem}");
     }
 
     #[tokio::test]

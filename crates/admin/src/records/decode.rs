@@ -15,6 +15,7 @@ use super::RecordAt;
 const LIMITS: DecoderLimits = DecoderLimits {
     record_bytes: usize::MAX,
     schemas: 1_000,
+    schema_bytes: usize::MAX,
     lookups: usize::MAX,
     references: IMPORTS_MAX,
     // A group member sends no heartbeats meanwhile.

@@ -14,6 +14,7 @@ use drave_metadata::state::acls::Operation;
 use drave_registry_client::{COMPATIBILITY_LEVEL, Definition, Deleted, Version, optional};
 use drave_schema::SchemaType;
 use drave_schema::json::Json;
+use drave_schema::limits::parsed_bytes;
 use futures_util::future::join_all;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -23,6 +24,7 @@ use super::{ApiResult, UncachedJson};
 use crate::error::{ApiError, PathParams, QueryParams};
 use crate::paging::Page;
 use crate::response_cache::CachedQuery;
+use crate::schemas::parsed_bytes_max;
 use crate::{Console, built_in_registry, line_diff};
 
 /// The suffixes of a topic's subjects under `TopicNameStrategy`.
@@ -140,13 +142,15 @@ pub(super) async fn version(
     Extension(caller): Extension<Caller>,
     PathParams((subject, number)): PathParams<(String, i32)>,
 ) -> ApiResult<Value> {
+    let _permit = console.searches.acquire().await;
+    let bytes_max = parsed_bytes_max(&console.broker.config);
     let client = built_in_registry::client(&console.broker, &caller);
     // Soft-deleted versions are included, because a reference can name one.
     let version = client.version(&subject, Some(number), Deleted::Shown).await;
     let version = version.map_err(api_error)?;
     let mut response = version_row(&version);
     response["references"] = json!(version.definition.references);
-    response["schema"] = Value::from(block_in_place(|| indented(&version.definition)));
+    response["schema"] = Value::from(block_in_place(|| indented(&version.definition, bytes_max)));
     Ok(UncachedJson(response))
 }
 
@@ -171,8 +175,9 @@ pub(super) async fn diff(
         client.version(&subject, Some(to), Deleted::Shown),
     );
     let (old, new) = (old.map_err(api_error)?, new.map_err(api_error)?);
+    let bytes_max = parsed_bytes_max(&console.broker.config);
     let mut response = block_in_place(|| {
-        let (before, after) = (indented(&old.definition), indented(&new.definition));
+        let [before, after] = [&old, &new].map(|it| indented(&it.definition, bytes_max));
         json!(line_diff::diff(&before, &after))
     });
     response["from"] = json!(old.version);
@@ -193,10 +198,12 @@ impl Write for Bounded {
     }
 }
 
-/// Indents a schema that is JSON. Any other text is returned as it is stored.
-fn indented(definition: &Definition) -> String {
+/// Indents a schema that is JSON, if it can be parsed in `bytes_max`. Any other text is returned as
+/// it is stored.
+fn indented(definition: &Definition, bytes_max: usize) -> String {
     let mut text = Bounded(String::new());
     if definition.schema_type != SchemaType::Protobuf
+        && parsed_bytes(SchemaType::Json, &definition.schema) <= bytes_max
         && let Ok(json) = Json::parse(&definition.schema)
         && write!(text, "{json:#}").is_ok()
     {
@@ -210,10 +217,12 @@ mod tests {
     use super::*;
 
     fn shown(schema: &str) -> String {
-        indented(&Definition {
+        let definition = Definition {
             schema: schema.to_owned(),
             ..Definition::default()
-        })
+        };
+        assert_eq!(indented(&definition, 0), schema);
+        indented(&definition, usize::MAX)
     }
 
     #[test]
