@@ -16,9 +16,21 @@ from pathlib import Path
 
 import generate
 from confluent_kafka.schema_registry import SchemaRegistryClient
-from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
-from confluent_kafka.serialization import MessageField, SerializationContext
-from google.protobuf import descriptor_pb2, descriptor_pool, json_format, message_factory
+from confluent_kafka.schema_registry.protobuf import (
+    ProtobufDeserializer,
+    ProtobufSerializer,
+)
+from confluent_kafka.serialization import (
+    MessageField,
+    SerializationContext,
+    SerializationError,
+)
+from google.protobuf import (
+    descriptor_pb2,
+    descriptor_pool,
+    json_format,
+    message_factory,
+)
 
 RECORDS_PER_MESSAGE = 3
 DIFFERENCES_SHOWN_MAX = 3
@@ -46,7 +58,7 @@ def check(topic, find, expected, details):
     comparisons[topic] += 1
     try:
         found = find()
-    except Exception as error:
+    except (Refused, ValueError, SerializationError, json_format.ParseError) as error:
         found = error
     if found != expected:
         differences[topic] += 1

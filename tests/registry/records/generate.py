@@ -7,11 +7,12 @@ import struct
 from google.protobuf import message_factory
 from google.protobuf.descriptor import FieldDescriptor as Field
 
-KEYS = "int32 int64 uint32 uint64 sint32 sint64 fixed32 fixed64 sfixed32 sfixed64 bool string".split()
+KEYS = [*(f"{it}{bits}" for it in ["int", "uint", "sint", "fixed", "sfixed"] for bits in [32, 64]), "bool", "string"]
 SCALARS = [*KEYS, "float", "double", "bytes", "bytes"]
-WELL_KNOWN = """Any Any Duration Empty FieldMask ListValue NullValue Struct Timestamp Value BoolValue BytesValue
-    DoubleValue FloatValue Int32Value Int64Value StringValue UInt32Value UInt64Value""".split()
-IMPORTS = "any duration empty field_mask struct timestamp wrappers".split()
+WRAPPED = ["Bool", "Bytes", "Double", "Float", "Int32", "Int64", "String", "UInt32", "UInt64"]
+WELL_KNOWN = ["Any", "Any", "Duration", "Empty", "FieldMask", "ListValue", "NullValue", "Struct", "Timestamp", "Value"]
+WELL_KNOWN += [f"{it}Value" for it in WRAPPED]
+IMPORTS = ["any", "duration", "empty", "field_mask", "struct", "timestamp", "wrappers"]
 HEADERS = {"proto2": 'syntax = "proto2";', "proto3": 'syntax = "proto3";', "editions": 'edition = "2023";'}
 NAMES = ["f{}", "user_id{}", "a_{}_b", "camelCase{}", "_x{}", "Y__z{}_"]
 TEXTS = ["", "a", "AQID", "NaN", "null", "12", "fields", "value", "@type", '"\\\n\0\x7f', "é注😀\u2028", "{["]
