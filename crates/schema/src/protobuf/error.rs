@@ -8,6 +8,15 @@ use crate::Error;
 /// A message can quote the input.
 const MESSAGE_CHARS_MAX: usize = 500;
 const BUDGET_BYTES: usize = 64 << 20;
+const DEPTH_MAX: usize = 64;
+
+/// Returns the depth of a record's message in a message at `depth`.
+pub(super) fn descend(depth: usize) -> Result<usize, Error> {
+    let exceeded = || Error::Limit(format!("messages are nested more than {DEPTH_MAX} deep"));
+    (depth < DEPTH_MAX)
+        .then_some(depth + 1)
+        .ok_or_else(exceeded)
+}
 
 pub(super) fn invalid(message: impl Display) -> Error {
     Error::Invalid(shorten(&message.to_string()))
@@ -46,7 +55,8 @@ impl Budget {
         let left = self.0.get().checked_sub(bytes);
         self.0.set(left.unwrap_or(0));
         match left {
-            Some(_) => Ok(()),
+            // Built text is also copied and printed.
+            Some(_) => crate::limits::charge(8 * bytes),
             None => Err(Error::Limit("the schema is too complex".to_owned())),
         }
     }
