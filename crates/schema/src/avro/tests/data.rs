@@ -195,6 +195,9 @@ fn a_union_value_is_wrapped_if_it_could_be_read_as_another_branch() {
     }
     let tie = r#"the value fits both A and B; name one, as in {"A":…}"#;
     assert_eq!(refusal(text, r#"{"id":7}"#), tie);
+    let maps = format!(r#"{{"type":"map","values":{map}}}"#);
+    let outer = union([record("R", &[("f", text)]), maps]);
+    assert_eq!(refusal(&outer, r#"{"f":{"id":7}}"#), format!("/f: {tie}"));
 }
 
 #[test]
