@@ -24,7 +24,7 @@ use crate::limits::JSON_BYTES_MAX;
 pub(super) struct Decoder<'a> {
     types: &'a Types,
     notation: Notation,
-    /// The number of fields that were read. Each takes memory, and at least 2 bytes of JSON.
+    /// The number of fields that were read. Each takes memory, so it counts as 2 bytes of JSON.
     occurrences: usize,
     pub(super) json: String,
     /// Whether the data contained unknown fields, which were skipped.
@@ -194,20 +194,20 @@ impl<'a> Decoder<'a> {
     fn map(&mut self, entry: &'a MessageType, all: &[Wire<'a>], depth: usize) -> Result<(), Error> {
         let (key, value, mut entries) = (&entry.fields[0], &entry.fields[1], IndexMap::new());
         for part in all {
-            let mut fields = self.read(entry, &[*part])?;
+            let fields = self.read(entry, &[*part])?;
             let name = match (key.kind, last(get(&fields, 1))) {
                 (Kind::Scalar(scalar), Wire::Number(number)) if key.kind.is_numeric() => {
                     scalar.format(number)
                 }
                 (_, name) => String::from_utf8(name.bytes().to_vec()).ok(),
             };
-            let values = fields.remove(&2).map(|(_, values)| values);
-            entries.insert(name.ok_or_else(|| self.mismatch(key))?, values);
+            entries.insert(name.ok_or_else(|| self.mismatch(key))?, *part);
         }
         self.push("{")?;
-        for (name, values) in entries {
+        for (name, part) in entries {
+            let fields = self.read(entry, &[part])?;
             self.begin(Some(&name))?;
-            self.value(value, &values.unwrap_or_default(), descend(depth)?)?;
+            self.value(value, get(&fields, 2), descend(depth)?)?;
         }
         self.push("}")
     }
