@@ -153,6 +153,8 @@ class Subject:
 
         same("decode standard", lambda: self.parse(decode(payload, "standard")))
         same("encode standard", lambda: self.read(self.encode(text, "standard")[0]))
+        # Map entries have no defined order, so the bytes can differ.
+        check("encoded size", lambda: len(self.encode(text, "standard")[0]), len(payload), details)
         same("no notation", without_notation)
         for notation in ["plain", "standard"]:
             same(f"round trip {notation}", lambda it=notation: self.read(self.copy(payload, it)))

@@ -106,6 +106,8 @@ pub(super) fn put_field(out: &mut Vec<u8>, number: u32, wire_type: u64, value: W
 pub(super) fn any(url: &str, message: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     put_field(&mut out, 1, LENGTH, Wire::Bytes(url.as_bytes()));
-    put_field(&mut out, 2, LENGTH, Wire::Bytes(message));
+    if !message.is_empty() {
+        put_field(&mut out, 2, LENGTH, Wire::Bytes(message));
+    }
     out
 }
