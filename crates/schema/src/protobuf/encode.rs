@@ -156,9 +156,12 @@ impl Encoder<'_> {
             (None, Json::Array(items)) if field.is_repeated() => {
                 let mut packed = Vec::new();
                 for (index, item) in items.iter().enumerate() {
-                    let written = self.value(field.kind, item, depth, |it| match field.is_packed {
-                        true => wire::put_value(&mut packed, wire_type, it),
-                        false => wire::put_field(&mut out, number, wire_type, it),
+                    let written = self.value(field.kind, item, depth, |it| {
+                        if field.is_packed {
+                            wire::put_value(&mut packed, wire_type, it);
+                        } else {
+                            wire::put_field(&mut out, number, wire_type, it);
+                        }
                     });
                     written.map_err(|error| within(index, error))?;
                 }
