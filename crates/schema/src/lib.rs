@@ -5,6 +5,7 @@
 //! makes it on a blocking thread. No reference is ever downloaded or read from a file.
 
 mod avro;
+mod decimal;
 mod id;
 pub mod json;
 mod json_schema;

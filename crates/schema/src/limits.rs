@@ -37,6 +37,14 @@ pub fn within<T>(bytes_max: usize, work: impl FnOnce() -> T) -> Option<T> {
     (bytes <= bytes_max).then_some(result)
 }
 
+/// Builds something that all threads share, so the caller's limit must not make it fail.
+pub(crate) fn unmetered<T>(work: impl FnOnce() -> T) -> T {
+    let meter = METER.replace((0, usize::MAX));
+    let result = work();
+    METER.set(meter);
+    result
+}
+
 /// The bytes that the current call of [`within`] has charged.
 pub fn charged() -> usize {
     METER.get().0

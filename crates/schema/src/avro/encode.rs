@@ -370,10 +370,10 @@ fn float<F: std::str::FromStr + Copy>(value: &Json, is_finite: fn(F) -> bool) ->
     }
 }
 
-/// Whether a person may have typed the text for a number, such as "12,5", "£3" or "n/a".
+/// Whether the text may be meant as a number: it has a digit, or is ordinary text such as "n/a".
 fn is_legible(text: &str) -> bool {
-    let has_digit = text.contains(|it: char| it.is_ascii_digit());
-    !text.contains(char::is_control) && (text.is_ascii() || has_digit)
+    let is_ordinary = |it: char| it.is_ascii_graphic() || it.is_whitespace();
+    text.contains(char::is_numeric) || text.chars().all(is_ordinary)
 }
 
 fn expected<'a>(what: &str, found: &Json) -> Failure<'a> {

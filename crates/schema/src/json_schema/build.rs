@@ -11,7 +11,6 @@ use std::ptr;
 use indexmap::{IndexMap, IndexSet};
 
 use super::budget::Budget;
-use super::decimal::Decimal;
 use super::graph::{
     ANYTHING, BOUND_KEYWORDS, Bound, Conditional, Contains, Graph, Id, Items, NOTHING, Node,
     Properties, Required, Types, Unevaluated, Values, identity,
@@ -19,6 +18,7 @@ use super::graph::{
 use super::pattern::{Patterns, syntax_error};
 use super::resolve::{Draft, Place, Resolver};
 use super::text::{path, quote};
+use crate::decimal::Decimal;
 use crate::json::Json;
 use crate::limits::{charge, parsed_bytes};
 use crate::{Error, SchemaType, Strictness};

@@ -9,9 +9,9 @@ use std::{fmt, mem};
 
 use indexmap::{IndexMap, IndexSet};
 
-use super::decimal::Decimal;
 use super::pattern::Patterns;
 use crate::Error;
+use crate::decimal::Decimal;
 use crate::json::Json;
 
 /// An index into [`Graph::nodes`].

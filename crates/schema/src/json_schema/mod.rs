@@ -10,7 +10,6 @@
 mod budget;
 mod build;
 mod compare;
-mod decimal;
 mod graph;
 mod pattern;
 mod resolve;

@@ -69,12 +69,14 @@ impl Patterns {
             .dfa_size_limit(MATCH_CACHE_SIZE);
         for size in PROGRAM_SIZES {
             let cost = size + MATCH_CACHE_SIZE + parsing_cost(pattern);
-            crate::limits::charge(2 * cost)?;
+            // The class for a dot is a third larger than the library's, but is no slower to match.
+            let allowance = usize::from(pattern.contains('.')) * size * 2 / 5;
+            crate::limits::charge(2 * (cost + allowance))?;
             if self.programs_size.fetch_add(cost, Ordering::Relaxed) > PROGRAMS_SIZE_MAX {
                 let problem = "the schema has too many or too large patterns";
                 return Err(Error::Limit(problem.to_owned()));
             }
-            match builder.size_limit(size).build() {
+            match builder.size_limit(size + allowance).build() {
                 Ok(regex) => return Ok(Program { regex, size }),
                 Err(regex::Error::CompiledTooBig(_)) => {}
                 Err(error) => {

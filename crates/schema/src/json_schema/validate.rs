@@ -7,10 +7,10 @@ use std::ptr;
 use indexmap::IndexMap;
 
 use super::budget::Budget;
-use super::decimal::Decimal;
 use super::graph::{Conditional, Contains, Graph, Id, Items, Node, Properties, Types, identity};
 use super::text::{path, quote, shorten};
 use crate::Error;
+use crate::decimal::Decimal;
 use crate::json::Json;
 
 /// The number of nested constraints. A level of a recursive schema takes about five.

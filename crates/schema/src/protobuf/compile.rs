@@ -18,7 +18,7 @@ use super::from_descriptor::{self, Source};
 use super::options::Interpreter;
 use super::types::{ROOT, Types};
 use super::{builtin, link, source};
-use crate::limits::{charge, descriptor_bytes, parsed_bytes};
+use crate::limits::{charge, descriptor_bytes, parsed_bytes, unmetered};
 use crate::{Error, Import, SchemaType, Strictness};
 
 pub(super) struct Compiled {
@@ -114,8 +114,7 @@ fn built_in(path: &str) -> Result<Option<File>, Error> {
 /// Interprets options with the extensions of `types`.
 pub(super) fn interpreter(types: &Types) -> Result<Interpreter<'_>, Error> {
     static STANDARD: LazyLock<Result<Types, Error>> = LazyLock::new(|| {
-        let file = source::parse(builtin::STANDARD_OPTIONS)?;
-        link::link(&[(String::new(), file)])
+        unmetered(|| link::link(&[(String::new(), source::parse(builtin::STANDARD_OPTIONS)?)]))
     });
     Ok(Interpreter {
         standard: STANDARD.as_ref().map_err(Error::clone)?,

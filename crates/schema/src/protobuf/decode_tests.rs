@@ -42,6 +42,9 @@ fn a_message_is_decoded_with_its_field_names() {
         read(order).unwrap(),
         r#"{"id":5,"note":"tea","total":{"cents":100,"currency":"EUR"},"at":"1970-01-01T00:01:00Z"}"#
     );
+    // A timestamp's unknown field is skipped.
+    let at = orders().decode(b"\0\x22\x04\x08\x3c\x18\x01", Standard);
+    assert_eq!(at.unwrap(), r#"{"at":"1970-01-01T00:01:00Z"}"#);
     // The second message, and the first message nested in the first.
     assert_eq!(read(b"\x02\x02\x08\x07").unwrap(), r#"{"order":7}"#);
     assert_eq!(read(b"\x04\x00\x00\x0a\x01x").unwrap(), r#"{"name":"x"}"#);

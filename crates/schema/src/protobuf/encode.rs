@@ -14,6 +14,7 @@ use super::types::{Cardinality, FieldType, Kind, MessageType, Types};
 use super::well_known::{self, NULL_VALUE, Shape, VALUE};
 use super::wire::{self, Wire};
 use crate::Notation::{self, Plain, Standard};
+use crate::decimal::Decimal;
 use crate::json::Json;
 use crate::{Encoded, Error};
 
@@ -264,8 +265,9 @@ fn number(scalar: Scalar, json: &Json) -> Option<u64> {
             (value.is_finite() || is_named).then(|| value.to_bits().into())
         }
         _ => {
-            // A larger float may have lost digits.
-            let is_exact = |it: &f64| it.fract() == 0.0 && it.abs() < (1_u64 << 53) as f64;
+            // A float can lose a fraction, and a larger one can lose other digits too.
+            let is_exact =
+                |it: &f64| it.abs() < (1_u64 << 53) as f64 && Decimal::parse(text).is_integer();
             let from_float = || text.parse().ok().filter(is_exact).map(|it| it as i128);
             scalar.integer_to_wire(text.parse().ok().or_else(from_float)?)
         }

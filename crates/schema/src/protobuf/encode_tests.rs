@@ -111,6 +111,8 @@ fn json_that_does_not_match_the_schema_is_rejected_with_the_field_path() {
         ),
         (r#"{"samples":1}"#, "samples: expected an array"),
         (r#"{"delta":1.5}"#, "expected sint64"),
+        (r#"{"delta":4503599627370497.5}"#, "expected sint64"),
+        (r#"{"delta":1e-400}"#, "expected sint64"),
         (r#"{"count":-1}"#, "expected uint64"),
         (r#"{"level":1e39}"#, "expected float"),
         (r#"{"unit":"CELSIUS"}"#, "expected lab.Reading.Unit"),

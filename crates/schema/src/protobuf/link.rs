@@ -127,6 +127,7 @@ impl<'a> Linker<'a> {
                 extension_ranges: message.extension_ranges.iter().map(|it| it.0).collect(),
                 fields: Vec::new(),
                 field_names: HashMap::new(),
+                json_names: HashMap::new(),
                 without_presence: Vec::new(),
                 required: Vec::new(),
             });
@@ -180,13 +181,14 @@ impl<'a> Linker<'a> {
             *uses.entry(field.json_name.clone()).or_default() += 1;
         }
         for (index, field) in fields.iter_mut().enumerate() {
-            // A JSON name must identify its field, so it takes precedence over another's name.
+            let names = &mut message.field_names;
+            names.entry(field.json_name.clone()).or_insert(index);
+            names.insert(field.name.clone(), index);
+            // A JSON name must identify its field.
             if uses[&field.json_name] > 1 {
                 field.json_name = field.name.clone();
             }
-            let names = &mut message.field_names;
-            names.entry(field.name.clone()).or_insert(index);
-            names.insert(field.json_name.clone(), index);
+            message.json_names.insert(field.json_name.clone(), index);
             match field.cardinality {
                 Cardinality::Optional => {}
                 Cardinality::Required => message.required.push(index),

@@ -215,3 +215,21 @@ fn ignore_extensions_keeps_only_standard_and_confluent_options() {
     assert_eq!(schema.formatted("ignore_extensions").unwrap(), expected);
     assert_eq!(schema.formatted("resolved"), None);
 }
+
+#[test]
+fn an_option_prefers_a_declared_name_to_a_json_name() {
+    let schema = proto3(
+        "import 'google/protobuf/descriptor.proto'; option (o) = { b: 5 };
+        message O { int32 a = 1 [json_name = 'b']; int32 b = 2 [json_name = 'c']; }
+        extend google.protobuf.FileOptions { O o = 7001; }",
+    );
+    assert!(schema.normalized().contains("b: 5"));
+}
+
+/// The standard options are linked once in each process, by the first call that needs them.
+#[test]
+fn reaching_the_memory_limit_does_not_affect_later_calls() {
+    let parse = || try_parse("message A {}", &[], crate::Strictness::New);
+    let first = (0..1_000).find_map(|it| crate::limits::within(it << 12, parse));
+    assert!(first.unwrap().is_ok());
+}

@@ -60,8 +60,10 @@ pub(super) struct MessageType {
     pub(super) extension_ranges: Vec<Range>,
     /// Sorted by number.
     pub(super) fields: Vec<FieldType>,
-    /// The index of each field, by its name and by its JSON name.
+    /// The index of each field, by its name or else by its JSON name. Options use this order.
     pub(super) field_names: HashMap<String, usize>,
+    /// In a record, a JSON name takes precedence over another field's name.
+    pub(super) json_names: HashMap<String, usize>,
     /// The indexes of the fields that have a value even if they are absent on the wire.
     pub(super) without_presence: Vec<usize>,
     pub(super) required: Vec<usize>,
@@ -200,7 +202,9 @@ impl Types {
 
     /// In JSON, the name of an extension is its full name in brackets.
     pub(super) fn member<'a>(&'a self, of: &'a MessageType, name: &str) -> Option<&'a FieldType> {
-        of.field_named(name).or_else(|| {
+        let by_json_name = of.json_names.get(name).map(|index| &of.fields[*index]);
+        let by_name = of.field_named(name).filter(|it| it.name == name);
+        by_json_name.or(by_name).or_else(|| {
             let declarations = self.symbols.get(name.trim_matches(['[', ']']))?;
             let (_, Symbol::Extension(index)) = declarations.first()? else {
                 return None;

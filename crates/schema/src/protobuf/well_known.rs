@@ -55,7 +55,8 @@ pub(super) fn to_text(message: &MessageType, parts: &[Wire<'_>]) -> Option<Strin
     let descriptor = DescriptorPool::global().get_message_by_name(&message.full_name)?;
     let bytes: Vec<u8> = parts.iter().flat_map(|it| it.bytes()).copied().collect();
     let bytes = (bytes.len() <= TEXT_BYTES_MAX).then_some(&bytes[..])?;
-    let decoded = DynamicMessage::decode(descriptor, bytes).ok()?;
+    let mut decoded = DynamicMessage::decode(descriptor, bytes).ok()?;
+    decoded.take_unknown_fields().for_each(drop);
     let text = String::deserialize(serde_json::to_value(&decoded).ok()?).ok()?;
     (from_text(message, &text)? == decoded.encode_to_vec()).then_some(text)
 }

@@ -152,7 +152,9 @@ fn a_decimal_string_is_never_guessed_from_other_fields() {
          pass --notation plain or --notation standard"
     );
     assert_eq!(encode_in(Some(Plain), text, &both).unwrap(), bytes);
-    for mistyped in ["12,5", "£12.50", "n/a", ""] {
+    for mistyped in [
+        "12,5", "£12.50", "n/a", "", r"12.50\r", r"\t12.50", r"1\u0000", "½",
+    ] {
         assert!(refusal(text, &line(mistyped, wrapped)).contains("--notation standard"));
     }
     // Only one notation reads each of these.

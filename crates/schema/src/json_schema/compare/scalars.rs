@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use super::case::Case;
 use super::{Comparison, Findings};
-use crate::json_schema::decimal::Decimal;
+use crate::decimal::Decimal;
 use crate::json_schema::graph::{Bound, Node, Types, Values};
 use crate::json_schema::text::{quote, shorten};
 

@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::{in_2020, parse, refusal};
 use crate::Notation::Plain;
-use crate::json_schema::decimal::Decimal;
+use crate::decimal::Decimal;
 
 #[test]
 fn each_keyword_is_enforced_and_violations_report_the_path_and_reason() {
@@ -23,6 +23,7 @@ fn each_keyword_is_enforced_and_violations_report_the_path_and_reason() {
         (json!({"maxLength": 1}), r#""😀""#, r#""ab""#, "/: the value violates maxLength 1"),
         (json!({"pattern": "^\\d[\\w-.]$"}), r#""1-""#, r#""٣-""#, "/: the string does not match"),
         (json!({"pattern": "^.\\B[+--]|[]"}), r#""é,""#, r#""\r,""#, "/: the string does not match"),
+        (json!({"pattern": "^.{1,2000}$"}), r#""a""#, r#""""#, "/: the string does not match"),
         (json!({"items": {"required": ["id"]}}), "[]", "[1,{}]", "/1: the required property"),
         (json!({"uniqueItems": true}), "[1,true]", "[1,1.0]", "/: item 1 repeats"),
         (json!({"contains": {"const": 1}, "maxContains": 1}), "[1,2]", "[1,1]", "/: 2 items match"),

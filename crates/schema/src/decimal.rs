@@ -10,7 +10,7 @@ const DIVISOR_DIGITS_MAX: usize = 37;
 
 /// The number `digits` × 10^`exponent`. Equal numbers have equal fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Decimal {
+pub(crate) struct Decimal {
     is_negative: bool,
     /// Without leading and trailing zeros, so zero has no digits.
     digits: String,
@@ -19,7 +19,7 @@ pub(super) struct Decimal {
 
 impl Decimal {
     /// `text` is a JSON number. An exponent beyond 32 bits saturates.
-    pub(super) fn parse(text: &str) -> Decimal {
+    pub(crate) fn parse(text: &str) -> Decimal {
         let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
         let saturated = if exponent.starts_with('-') {
             i32::MIN
@@ -41,15 +41,15 @@ impl Decimal {
         }
     }
 
-    pub(super) fn digits(&self) -> &str {
+    pub(crate) fn digits(&self) -> &str {
         &self.digits
     }
 
-    pub(super) fn is_integer(&self) -> bool {
+    pub(crate) fn is_integer(&self) -> bool {
         self.exponent >= 0
     }
 
-    pub(super) fn sign(&self) -> Ordering {
+    pub(crate) fn sign(&self) -> Ordering {
         if self.is_negative {
             Ordering::Less
         } else {
@@ -57,7 +57,7 @@ impl Decimal {
         }
     }
 
-    pub(super) fn is_multiple_of(&self, divisor: &Decimal) -> Result<bool, Error> {
+    pub(crate) fn is_multiple_of(&self, divisor: &Decimal) -> Result<bool, Error> {
         if self.digits.is_empty() || self == divisor {
             return Ok(true);
         }
