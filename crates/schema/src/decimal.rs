@@ -14,7 +14,7 @@ pub(crate) struct Decimal {
     is_negative: bool,
     /// Without leading and trailing zeros, so zero has no digits.
     digits: String,
-    exponent: i64,
+    pub(crate) exponent: i64,
 }
 
 impl Decimal {

@@ -5,12 +5,15 @@
 //! makes it on a blocking thread. No reference is ever downloaded or read from a file.
 
 mod avro;
+mod budget;
 mod decimal;
 mod id;
 pub mod json;
 mod json_schema;
 pub mod limits;
 mod protobuf;
+#[cfg(test)]
+mod test_support;
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};

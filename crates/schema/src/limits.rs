@@ -90,12 +90,19 @@ pub(crate) fn descriptor_bytes(descriptor: &[u8]) -> usize {
     descriptor.iter().map(weight).sum()
 }
 
+/// Fails if `what`, such as "the record", has more than `bytes_max` bytes.
+pub(crate) fn check_size(what: &str, bytes: usize, bytes_max: usize) -> Result<(), Error> {
+    if bytes > bytes_max {
+        return Err(Error::Limit(format!("{what} exceeds {bytes_max} bytes")));
+    }
+    Ok(())
+}
+
 /// Checks the size of a schema, and charges its memory.
 pub(crate) fn admit(kind: SchemaType, text: &str, imports: &[Import]) -> Result<(), Error> {
     let total = text.len() + imports.iter().map(|it| it.text.len()).sum::<usize>();
-    let problem = if text.len() > SCHEMA_BYTES_MAX {
-        format!("the schema exceeds {SCHEMA_BYTES_MAX} bytes")
-    } else if imports.len() > IMPORTS_MAX {
+    check_size("the schema", text.len(), SCHEMA_BYTES_MAX)?;
+    let problem = if imports.len() > IMPORTS_MAX {
         format!("the schema has more than {IMPORTS_MAX} direct and indirect references")
     } else if total > TOTAL_BYTES_MAX {
         format!("the schema and its references exceed {TOTAL_BYTES_MAX} bytes")

@@ -42,18 +42,13 @@ pub(super) fn to_bytes(literal: &str, decimal: Decimal) -> Result<Vec<u8>, Error
             "the number does not fit a decimal with precision {precision} and scale {scale}"
         ))
     };
-    let (mantissa, exponent) = literal.split_once(['e', 'E']).unwrap_or((literal, "0"));
-    let exponent: i32 = exponent.parse().map_err(|_| unfit())?;
-    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    let all = [whole, fraction].concat();
-    let all = all.trim_start_matches(['-', '0']);
-    let digits = all.trim_end_matches('0');
+    let number = crate::decimal::Decimal::parse(literal);
+    let digits = number.digits();
     if digits.is_empty() {
         return Ok(vec![0]);
     }
-    let shift = i128::from(exponent) + scale as i128 - fraction.len() as i128;
-    let zeros = usize::try_from(shift + (all.len() - digits.len()) as i128).map_err(|_| unfit())?;
-    let length = digits.len().saturating_add(zeros);
+    let zeros = scale.checked_add_signed(number.exponent as isize);
+    let length = digits.len().saturating_add(zeros.ok_or_else(unfit)?);
     if length > precision {
         return Err(unfit());
     }

@@ -7,11 +7,12 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
 
-use super::limits::{Budget, DEPTH_MAX};
+use super::limits::{DEPTH_MAX, descend};
 use super::model::{Kind, Model, Primitive, Type, TypeId};
 use super::path::{Failure, Segment, invalid};
 use super::{decimal, union};
-use crate::limits::JSON_BYTES_MAX;
+use crate::budget::Budget;
+use crate::limits::{JSON_BYTES_MAX, check_size};
 use crate::{Error, Notation};
 
 type Read<'a, T = ()> = Result<T, Failure<'a>>;
@@ -22,7 +23,7 @@ pub(super) fn decode(model: &Model, bytes: &[u8], notation: Notation) -> Result<
         model,
         notation,
         json: String::new(),
-        budget: Budget::new("comparing union branches"),
+        budget: Budget::avro("comparing union branches"),
     };
     if model.is_raw_bytes() {
         reader.bytes = &[];
@@ -94,10 +95,7 @@ impl<'a> Reader<'a> {
     }
 
     fn push(&mut self, text: &str) -> Read<'a> {
-        if self.json.len() + text.len() > JSON_BYTES_MAX {
-            let problem = format!("the JSON exceeds {JSON_BYTES_MAX} bytes");
-            return Err(Error::Limit(problem).into());
-        }
+        check_size("the JSON", self.json.len() + text.len(), JSON_BYTES_MAX)?;
         self.json.push_str(text);
         Ok(())
     }
@@ -156,10 +154,7 @@ impl<'a> Reader<'a> {
     }
 
     fn value(&mut self, id: TypeId, depth: usize) -> Read<'a> {
-        let Some(depth) = depth.checked_sub(1) else {
-            let problem = format!("the data has more than {DEPTH_MAX} levels");
-            return Err(Error::Limit(problem).into());
-        };
+        let depth = descend(depth)?;
         let schema = &self.model[id];
         match &schema.kind {
             Kind::Primitive(primitive) => self.primitive(*primitive, schema),
@@ -207,8 +202,7 @@ impl<'a> Reader<'a> {
         // A wrapper is always correct, so it is also the result of an exhausted budget.
         let is_wrapped = text != "null"
             && (self.notation == Notation::Standard
-                || union::needs_wrapper(model, branches, index, text, &mut self.budget)
-                    != Ok(false));
+                || union::needs_wrapper(model, branches, index, text, &self.budget) != Ok(false));
         if !is_wrapped {
             return Ok(());
         }

@@ -5,13 +5,15 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use prost::encoding::encode_varint;
 
-use super::limits::{Budget, DEPTH_MAX, ENCODED_BYTES_MAX};
+use super::limits::{DEPTH_MAX, ENCODED_BYTES_MAX, descend};
 use super::model::{Kind, Model, Primitive, Record, Type, TypeId};
 use super::path::{Failure, Segment, describe, invalid, prefixed, shorten};
 use super::{decimal, union};
+use crate::budget::Budget;
 use crate::json::{Json, Object, is_number};
-use crate::limits::JSON_BYTES_MAX;
+use crate::limits::{JSON_BYTES_MAX, check_size};
 use crate::{Error, Notation};
 
 const BRANCHES_SHOWN_MAX: usize = 10;
@@ -39,14 +41,11 @@ pub(super) fn encode(
     json: &str,
     notation: Option<Notation>,
 ) -> Result<Vec<u8>, Error> {
-    if json.len() > JSON_BYTES_MAX {
-        let problem = format!("the JSON exceeds {JSON_BYTES_MAX} bytes");
-        return Err(Error::Limit(problem));
-    }
+    check_size("the JSON", json.len(), JSON_BYTES_MAX)?;
     let value = Json::parse_with_comments(json)?;
     let write = |reading| -> Result<(Vec<u8>, bool), Error> {
-        let mut budget = Budget::new("encoding the record");
-        let mut writer = Writer::new(model, reading, &mut budget);
+        let budget = Budget::avro("encoding the record");
+        let mut writer = Writer::new(model, reading, &budget);
         if model.is_raw_bytes() {
             writer.bytes = writer.binary(&model[model.root], &value)?;
         } else {
@@ -82,7 +81,7 @@ pub(super) fn branch(
     model: &Model,
     branches: &[TypeId],
     value: &Json,
-    budget: &mut Budget,
+    budget: &Budget,
 ) -> Result<usize, Error> {
     Ok(Writer::new(model, Reading::Plain, budget).union(branches, value, DEPTH_MAX)?)
 }
@@ -91,7 +90,7 @@ struct Writer<'a> {
     model: &'a Model,
     reading: Reading,
     bytes: Vec<u8>,
-    budget: &'a mut Budget,
+    budget: &'a Budget,
     /// A string such as "12,5" was read as the bytes of a decimal, but may be a mistyped number.
     has_legible_decimal: bool,
     /// A value fits two branches of a union. No enclosing union may try another branch instead.
@@ -99,7 +98,7 @@ struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    fn new(model: &'a Model, reading: Reading, budget: &'a mut Budget) -> Writer<'a> {
+    fn new(model: &'a Model, reading: Reading, budget: &'a Budget) -> Writer<'a> {
         Writer {
             model,
             reading,
@@ -110,22 +109,15 @@ impl<'a> Writer<'a> {
         }
     }
 
-    fn reserve(&mut self, length: usize) -> Result<(), Error> {
-        if self.bytes.len() + length > ENCODED_BYTES_MAX {
-            let problem = format!("the encoded record exceeds {ENCODED_BYTES_MAX} bytes");
-            return Err(Error::Limit(problem));
-        }
+    fn reserve(&self, length: usize) -> Result<(), Error> {
+        let total = self.bytes.len() + length;
+        check_size("the encoded record", total, ENCODED_BYTES_MAX)?;
         self.budget.spend_bytes(length)
     }
 
     /// Writes a zigzag varint.
     fn long(&mut self, number: i64) {
-        let mut rest = ((number << 1) ^ (number >> 63)) as u64;
-        while rest >= 0x80 {
-            self.bytes.push(rest as u8 | 0x80);
-            rest >>= 7;
-        }
-        self.bytes.push(rest as u8);
+        encode_varint(((number << 1) ^ (number >> 63)) as u64, &mut self.bytes);
     }
 
     fn sized(&mut self, bytes: &[u8]) -> Written<'a> {
@@ -136,10 +128,7 @@ impl<'a> Writer<'a> {
     }
 
     fn value(&mut self, id: TypeId, value: &'a Json, depth: usize) -> Written<'a> {
-        let Some(depth) = depth.checked_sub(1) else {
-            let problem = format!("the data has more than {DEPTH_MAX} levels");
-            return Err(Error::Limit(problem).into());
-        };
+        let depth = descend(depth)?;
         self.reserve(match value {
             Json::Number(text) | Json::String(text) => text.len(),
             _ => 0,

@@ -11,35 +11,9 @@ pub(super) const ENCODED_BYTES_MAX: usize = 16 << 20;
 pub(super) const NAMES_BYTES_MAX: usize = 32 << 20;
 /// Maximum number of digits in a decimal, as in PostgreSQL. A wider one is shown as base64.
 pub(super) const DECIMAL_DIGITS_MAX: usize = 1_000;
-/// Maximum steps for one comparison or encoding. A step is about one hash table lookup.
-const STEPS_MAX: usize = 5_000_000;
-const BYTES_PER_STEP: usize = 32;
 
-/// Counts the work of an operation whose worst case is not linear.
-pub(super) struct Budget {
-    operation: &'static str,
-    steps: usize,
-}
-
-impl Budget {
-    pub(super) fn new(operation: &'static str) -> Budget {
-        Budget {
-            operation,
-            steps: 0,
-        }
-    }
-
-    pub(super) fn spend(&mut self, steps: usize) -> Result<(), Error> {
-        self.steps = self.steps.saturating_add(steps);
-        if self.steps > STEPS_MAX {
-            let problem = format!("{} takes more than {STEPS_MAX} steps", self.operation);
-            return Err(Error::Limit(problem));
-        }
-        Ok(())
-    }
-
-    /// Charges the budget for hashing, comparing or copying `bytes` bytes.
-    pub(super) fn spend_bytes(&mut self, bytes: usize) -> Result<(), Error> {
-        self.spend(1 + bytes / BYTES_PER_STEP)
-    }
+/// Returns the levels that are left inside a value that has `depth` levels left.
+pub(super) fn descend(depth: usize) -> Result<usize, Error> {
+    let exceeded = || Error::Limit(format!("the data has more than {DEPTH_MAX} levels"));
+    depth.checked_sub(1).ok_or_else(exceeded)
 }

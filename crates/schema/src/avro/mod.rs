@@ -19,7 +19,7 @@ mod union;
 use self::model::{Kind, Model};
 use self::print::Style;
 use crate::json::Json;
-use crate::limits::SCHEMA_BYTES_MAX;
+use crate::limits::{SCHEMA_BYTES_MAX, check_size};
 use crate::{Error, Import, Incompatibility, Notation, Strictness};
 
 pub(crate) struct Avro(Model);
@@ -41,14 +41,9 @@ impl Avro {
     /// first use, so it can be larger and deeper than the original.
     fn check_storable(&self) -> Result<(), Error> {
         let text = self.canonical();
-        let problem = if text.len() > SCHEMA_BYTES_MAX {
-            format!("exceeds {SCHEMA_BYTES_MAX} bytes")
-        } else if Json::parse(&text).is_err() {
-            "is too deeply nested".to_owned()
-        } else {
-            return Ok(());
-        };
-        Err(Error::Limit(format!("the canonical schema {problem}")))
+        check_size("the canonical schema", text.len(), SCHEMA_BYTES_MAX)?;
+        let too_deep = |_| Error::Limit("the canonical schema is too deeply nested".to_owned());
+        Json::parse(&text).map(drop).map_err(too_deep)
     }
 
     pub(crate) fn canonical(&self) -> String {

@@ -4,6 +4,8 @@
 //! A chain of named types can be much deeper than the JSON that defined it, so types are written
 //! from an explicit stack.
 
+use serde_json::json;
+
 use super::model::{Field, Kind, Model, Name, Named, Primitive, Type, TypeId};
 use crate::json::{Json, Object};
 
@@ -46,6 +48,7 @@ pub(super) fn print(model: &Model, style: Style) -> String {
             Step::CloseField(field) => printer.close_field(field),
         }
     }
+    capitalize_escapes(&mut printer.text);
     printer.text
 }
 
@@ -102,12 +105,12 @@ impl<'a> Printer<'a> {
             }
             Kind::Enum(choice) => {
                 self.key("symbols");
-                self.list("[", &choice.symbols, "]", |this, it| this.string(it));
+                self.write(json!(Vec::from_iter(&choice.symbols)));
                 self.optional("default", choice.default.as_deref());
             }
             Kind::Fixed(fixed) => {
                 self.key("size");
-                self.text.push_str(&fixed.size.to_string());
+                self.write(fixed.size);
             }
         }
     }
@@ -140,8 +143,7 @@ impl<'a> Printer<'a> {
     fn close_field(&mut self, field: &Field) {
         self.optional("doc", field.doc.as_deref());
         if let Some(default) = &field.default {
-            self.key("default");
-            self.value(default);
+            self.attribute("default", default.clone());
         }
         self.optional("order", field.order);
         self.aliases(field.aliases.iter().map(String::as_str));
@@ -157,55 +159,26 @@ impl<'a> Printer<'a> {
         }
         if !aliases.is_empty() {
             self.key("aliases");
-            self.list("[", aliases, "]", Printer::string);
+            self.write(json!(aliases));
         }
     }
 
     fn properties(&mut self, properties: &Object) {
-        for (key, value) in self.entries(properties) {
-            self.key(key);
-            self.value(value);
-        }
-    }
-
-    fn entries<'b>(&self, object: &'b Object) -> Vec<(&'b String, &'b Json)> {
-        let mut entries: Vec<_> = object.iter().collect();
+        let mut entries: Vec<_> = properties.iter().collect();
         if self.style == Style::Normalized {
             entries.sort_unstable_by_key(|(key, _)| *key);
         }
-        entries
-    }
-
-    fn value(&mut self, value: &Json) {
-        match value {
-            Json::Null => self.text.push_str("null"),
-            Json::Bool(value) => self.text.push_str(&value.to_string()),
-            Json::Number(literal) => self.text.push_str(literal),
-            Json::String(text) => self.string(text),
-            Json::Array(items) => self.list("[", items, "]", Printer::value),
-            Json::Object(object) => {
-                self.list("{", self.entries(object), "}", |this, (key, value)| {
-                    this.string(key);
-                    this.text.push(':');
-                    this.value(value);
-                });
-            }
+        for (key, value) in entries {
+            self.attribute(key, value.clone());
         }
     }
 
-    fn list<T>(
-        &mut self,
-        open: &str,
-        items: impl IntoIterator<Item = T>,
-        close: &str,
-        write: impl Fn(&mut Self, T),
-    ) {
-        self.text.push_str(open);
-        for (at, item) in items.into_iter().enumerate() {
-            self.text.push_str(if at > 0 { "," } else { "" });
-            write(self, item);
+    fn attribute(&mut self, key: &str, mut value: Json) {
+        if self.style == Style::Normalized {
+            value.sort_keys();
         }
-        self.text.push_str(close);
+        self.key(key);
+        self.write(value);
     }
 
     fn optional(&mut self, key: &str, text: Option<&str>) {
@@ -222,23 +195,23 @@ impl<'a> Printer<'a> {
         self.text.push(':');
     }
 
-    /// Unlike `serde_json`, Java writes hexadecimal escapes in upper case.
     fn string(&mut self, text: &str) {
-        self.text.push('"');
-        for character in text.chars() {
-            match character {
-                '"' => self.text.push_str("\\\""),
-                '\\' => self.text.push_str("\\\\"),
-                '\u{8}' => self.text.push_str("\\b"),
-                '\t' => self.text.push_str("\\t"),
-                '\n' => self.text.push_str("\\n"),
-                '\u{c}' => self.text.push_str("\\f"),
-                '\r' => self.text.push_str("\\r"),
-                ..' ' => (self.text).push_str(&format!("\\u{:04X}", u32::from(character))),
-                _ => self.text.push(character),
-            }
+        self.write(json!(text));
+    }
+
+    fn write(&mut self, json: impl ToString) {
+        self.text.push_str(&json.to_string());
+    }
+}
+
+/// Unlike `serde_json`, Java writes hexadecimal escapes in upper case.
+fn capitalize_escapes(mut json: &mut str) {
+    while let Some(start) = json.find('\\') {
+        let is_hexadecimal = json[start..].starts_with("\\u");
+        json = &mut json[start + 2..];
+        if is_hexadecimal {
+            json[..4].make_ascii_uppercase();
         }
-        self.text.push('"');
     }
 }
 

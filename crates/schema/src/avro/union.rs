@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use serde::de::IgnoredAny;
 
 use super::encode::{self, Reading};
-use super::limits::Budget;
 use super::model::{Kind, Model, Primitive, Type, TypeId};
 use crate::Error;
+use crate::budget::Budget;
 use crate::json::Json;
 
 /// Returns the branches to try, the best first: each with its rank, its index and its content.
@@ -81,7 +81,7 @@ pub(super) fn needs_wrapper(
     branches: &[TypeId],
     index: usize,
     text: &str,
-    budget: &mut Budget,
+    budget: &Budget,
 ) -> Result<bool, Error> {
     budget.spend(branches.len() / 4)?;
     let is_null = |id: &TypeId| matches!(model[*id].kind, Kind::Primitive(Primitive::Null));

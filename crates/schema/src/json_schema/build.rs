@@ -10,7 +10,6 @@ use std::ptr;
 
 use indexmap::{IndexMap, IndexSet};
 
-use super::budget::Budget;
 use super::graph::{
     ANYTHING, BOUND_KEYWORDS, Bound, Conditional, Contains, Graph, Id, Items, NOTHING, Node,
     Properties, Required, Types, Unevaluated, Values, identity,
@@ -18,6 +17,7 @@ use super::graph::{
 use super::pattern::{Patterns, syntax_error};
 use super::resolve::{Draft, Place, Resolver};
 use super::text::{path, quote};
+use crate::budget::Budget;
 use crate::decimal::Decimal;
 use crate::json::Json;
 use crate::limits::{charge, parsed_bytes};

@@ -7,7 +7,6 @@
 //! with it. Both must limit their work and recursion, because a few references can describe an
 //! exponential number of checks.
 
-mod budget;
 mod build;
 mod compare;
 mod graph;
@@ -20,10 +19,10 @@ mod validate;
 
 use serde::de::IgnoredAny;
 
-use self::budget::Budget;
 use self::graph::Graph;
+use crate::budget::Budget;
 use crate::json::Json;
-use crate::limits::JSON_BYTES_MAX;
+use crate::limits::{JSON_BYTES_MAX, check_size};
 use crate::{Error, Import, Incompatibility, Strictness};
 
 const PARSING_STEPS_PER_BYTE: usize = 8;
@@ -54,7 +53,7 @@ impl JsonSchema {
             }
         }
         let size = text.len() + imports.iter().map(|it| it.text.len()).sum::<usize>();
-        let budget = Budget::new("resolving the references", PARSING_STEPS_PER_BYTE * size);
+        let budget = Budget::json_schema("resolving the references", PARSING_STEPS_PER_BYTE * size);
         Ok(JsonSchema {
             graph: build::build(&root, &documents, strictness, &budget)?,
             title: root.get("title").and_then(Json::as_str).map(str::to_owned),
@@ -90,7 +89,7 @@ impl JsonSchema {
 
     /// Does not validate: by default, Confluent's Java serializer does not either.
     pub(crate) fn decode(&self, payload: &[u8]) -> Result<String, Error> {
-        check_size(payload)?;
+        check_size("the record", payload.len(), JSON_BYTES_MAX)?;
         let text = std::str::from_utf8(payload)
             .map_err(|error| Error::Invalid(format!("invalid JSON: {error}")))?;
         serde_json::from_str::<IgnoredAny>(text)
@@ -100,21 +99,13 @@ impl JsonSchema {
 
     /// Writes the parsed value, so that a repeated key cannot carry a value past the validation.
     pub(crate) fn encode(&self, json: &str) -> Result<Vec<u8>, Error> {
-        check_size(json.as_bytes())?;
+        check_size("the record", json.len(), JSON_BYTES_MAX)?;
         let value = Json::parse(json)?;
-        let budget = Budget::new(
+        let budget = Budget::json_schema(
             "validating the record",
             VALIDATION_STEPS_PER_BYTE * json.len(),
         );
         validate::validate(&self.graph, &value, &budget)?;
         Ok(value.to_string().into_bytes())
     }
-}
-
-fn check_size(record: &[u8]) -> Result<(), Error> {
-    if record.len() > JSON_BYTES_MAX {
-        let problem = format!("the record exceeds {JSON_BYTES_MAX} bytes");
-        return Err(Error::Limit(problem));
-    }
-    Ok(())
 }

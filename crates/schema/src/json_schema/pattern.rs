@@ -10,9 +10,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use regex::{Regex, RegexBuilder};
 use regex_syntax::ast::ErrorKind;
 
-use super::budget::Budget;
 use super::text::quote;
 use crate::Error;
+use crate::budget::Budget;
 
 /// The program size limits to try when compiling a pattern. The smallest sufficient limit is the
 /// estimated cost of a match.

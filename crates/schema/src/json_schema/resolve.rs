@@ -6,8 +6,8 @@ use std::ptr;
 
 use percent_encoding::percent_decode_str;
 
-use super::budget::Budget;
 use crate::Error;
+use crate::budget::Budget;
 use crate::json::Json;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -6,10 +6,10 @@ use std::ptr;
 
 use indexmap::IndexMap;
 
-use super::budget::Budget;
 use super::graph::{Conditional, Contains, Graph, Id, Items, Node, Properties, Types, identity};
 use super::text::{path, quote, shorten};
 use crate::Error;
+use crate::budget::Budget;
 use crate::decimal::Decimal;
 use crate::json::Json;
 

@@ -4,6 +4,7 @@
 
 use super::scalar::Scalar;
 use crate::Error;
+use crate::limits::check_size;
 
 pub(super) const FIELD_NUMBER_MAX: i32 = (1 << 29) - 1;
 /// The length of an identifier or of a type's full name.
@@ -278,12 +279,7 @@ pub(super) fn full_name(scope: &str, name: &str) -> String {
 }
 
 pub(super) fn check_name_length(name: &str) -> Result<(), Error> {
-    if name.len() > NAME_BYTES_MAX {
-        return Err(Error::Limit(format!(
-            "a name exceeds {NAME_BYTES_MAX} bytes"
-        )));
-    }
-    Ok(())
+    check_size("a name", name.len(), NAME_BYTES_MAX)
 }
 
 /// The JSON name of a field without the option `json_name`.

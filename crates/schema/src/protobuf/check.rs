@@ -10,21 +10,20 @@ use std::hash::Hash;
 
 use super::ast::full_name;
 use super::ast::{Declarations, EDITIONS, Field, File, Message, Range, Reserved, Syntax, Type};
-use super::error::{Budget, invalid, within};
+use super::error::{invalid, within};
 use super::link::undefined;
 use super::options::default_value;
 use super::types::{Kind, ROOT, Types};
 use crate::Error;
+use crate::budget::Budget;
 
 pub(super) fn check(file: &File, types: &Types) -> Result<(), Error> {
     if let Syntax::Edition(name) = &file.syntax
         && !EDITIONS.iter().any(|(known, _)| known == name)
     {
-        return Err(invalid(format_args!(
-            "the edition '{name}' is not supported"
-        )));
+        return Err(invalid!("the edition '{name}' is not supported"));
     }
-    let budget = Budget::new();
+    let budget = Budget::protobuf();
     let checker = Checker { types, budget };
     let services = file.services.iter().map(|it| &it.name);
     unique("name", names(&file.declarations).chain(services))?;
@@ -82,9 +81,7 @@ impl Checker<'_> {
         match field.options.get("default") {
             Some(value) if default_value(self.types, kind, value).is_none() => {
                 let name = self.types.name(kind);
-                Err(invalid(format_args!(
-                    "the default is not a value of {name}"
-                )))
+                Err(invalid!("the default is not a value of {name}"))
             }
             _ => Ok(()),
         }
@@ -99,9 +96,7 @@ impl Checker<'_> {
             .any(|it| (it.first..=it.last).contains(&number))
         {
             let name = &extendee.full_name;
-            return Err(invalid(format_args!(
-                "{name} has no extension range with {number}"
-            )));
+            return Err(invalid!("{name} has no extension range with {number}"));
         }
         self.field(scope, field)
     }
@@ -111,9 +106,9 @@ impl Checker<'_> {
         let found = found.ok_or_else(|| undefined(name))?;
         if !self.types.files[ROOT].sees[found.file] {
             let path = &self.types.files[found.file].path;
-            return Err(invalid(format_args!(
+            return Err(invalid!(
                 "the type '{name}' is defined in '{path}', which is not imported"
-            )));
+            ));
         }
         Ok(found.item)
     }
@@ -121,7 +116,7 @@ impl Checker<'_> {
     fn find_message(&self, scope: &str, name: &str) -> Result<usize, Error> {
         match self.find(scope, name)? {
             Kind::Message(index) => Ok(index),
-            _ => Err(invalid(format_args!("'{name}' is not a message"))),
+            _ => Err(invalid!("'{name}' is not a message")),
         }
     }
 }
@@ -151,7 +146,7 @@ fn unique<T: Copy + Display + Eq + Hash>(
 ) -> Result<(), Error> {
     let mut seen = HashSet::new();
     match items.find(|item| !seen.insert(*item)) {
-        Some(item) => Err(invalid(format_args!("the {what} '{item}' is used twice"))),
+        Some(item) => Err(invalid!("the {what} '{item}' is used twice")),
         None => Ok(()),
     }
 }
@@ -165,9 +160,7 @@ fn ranges(reserved: &[Vec<Reserved>]) -> impl Iterator<Item = Range> {
 
 fn check_ranges(mut ranges: impl Iterator<Item = Range>, lowest: i32) -> Result<(), Error> {
     match ranges.find(|it| it.first < lowest || it.first > it.last) {
-        Some(Range { first, last }) => Err(invalid(format_args!(
-            "the range {first} to {last} is invalid"
-        ))),
+        Some(Range { first, last }) => Err(invalid!("the range {first} to {last} is invalid")),
         None => Ok(()),
     }
 }

@@ -6,9 +6,9 @@
 use std::collections::{HashMap, HashSet, VecDeque};
 
 use super::ast::Origin;
-use super::error::Budget;
 use super::scalar::Scalar;
 use super::types::{Cardinality, FieldType, Kind, MessageType, Types};
+use crate::budget::Budget;
 use crate::limits::INCOMPATIBILITIES_MAX;
 use crate::{Error, Incompatibility};
 
@@ -22,7 +22,7 @@ pub(super) fn compare(reader: &Types, writer: &Types) -> Result<Vec<Incompatibil
         pending: VecDeque::new(),
         seen: HashSet::new(),
         found: Vec::new(),
-        budget: Budget::new(),
+        budget: Budget::protobuf(),
     };
     let [new, old] = [reader, writer].map(|it| &it.files[it.main_file()].package);
     if new != old {

@@ -2,15 +2,10 @@
 
 use super::Protobuf;
 use super::test_support::*;
-use crate::Error;
 use crate::limits::INCOMPATIBILITIES_MAX;
 
 fn problems(writer: &Protobuf, reader: &Protobuf) -> Vec<String> {
-    let found = reader.incompatibilities(writer).unwrap();
-    found
-        .iter()
-        .map(|it| format!("{} {}", it.kind, it.path))
-        .collect()
+    summarize(reader.incompatibilities(writer))
 }
 
 /// Compares two bodies of a message. Descriptors must get the same verdict as texts.
@@ -193,5 +188,5 @@ fn a_compatibility_check_limits_its_work_and_its_reported_incompatibilities() {
     let old = proto3(&format!("message M {{ {maps} }}"));
     let (lists, large) = (wide("repeated L", 1_500), wide("bool", 3_000));
     let new = proto3(&format!("message M {{ {lists} }} message L {{ {large} }}"));
-    assert!(matches!(new.incompatibilities(&old), Err(Error::Limit(_))));
+    assert_limited(new.incompatibilities(&old));
 }

@@ -13,11 +13,12 @@ use prost_reflect::DescriptorPool;
 
 use super::ast::{File, Node, Setting};
 use super::descriptor::FileProto;
-use super::error::{Budget, invalid, within};
+use super::error::{invalid, within};
 use super::from_descriptor::{self, Source};
 use super::options::Interpreter;
 use super::types::{ROOT, Types};
 use super::{builtin, link, source};
+use crate::budget::Budget;
 use crate::limits::{charge, descriptor_bytes, parsed_bytes, unmetered};
 use crate::{Error, Import, SchemaType, Strictness};
 
@@ -55,9 +56,9 @@ pub(super) fn compile(
         next += 1;
     }
     let types = link::link(&files).map_err(|error| match (&error, missing.first()) {
-        (Error::Invalid(_), Some(path)) => invalid(format_args!(
-            "{error}, and the import '{path}' is not among the references"
-        )),
+        (Error::Invalid(_), Some(path)) => {
+            invalid!("{error}, and the import '{path}' is not among the references")
+        }
         _ => error,
     })?;
     let (_, mut file) = files.swap_remove(ROOT);
@@ -119,7 +120,7 @@ pub(super) fn interpreter(types: &Types) -> Result<Interpreter<'_>, Error> {
     Ok(Interpreter {
         standard: STANDARD.as_ref().map_err(Error::clone)?,
         types,
-        budget: Budget::new(),
+        budget: Budget::protobuf(),
     })
 }
 
@@ -137,7 +138,7 @@ fn decode_options(file: &mut File, types: &Types) -> Result<(), Error> {
 
 /// Replaces the name of each defined type with its full name, with a leading dot.
 pub(super) fn qualify(file: &mut File, types: &Types) -> Result<(), Error> {
-    let budget = Budget::new();
+    let budget = Budget::protobuf();
     file.visit(&mut |scope, node| {
         if let Node::TypeName(name) = node
             && let Some(found) = types.find_type((ROOT, scope), name, &budget)?

@@ -19,7 +19,7 @@ use super::well_known::{self, NULL_VALUE, Shape};
 use super::wire::{self, Wire};
 use crate::Error;
 use crate::Notation::{self, Plain, Standard};
-use crate::limits::JSON_BYTES_MAX;
+use crate::limits::{JSON_BYTES_MAX, check_size};
 
 pub(super) struct Decoder<'a> {
     types: &'a Types,
@@ -53,10 +53,8 @@ impl<'a> Decoder<'a> {
     }
 
     fn push(&mut self, text: &str) -> Result<(), Error> {
-        if (self.json.len() + text.len()).max(2 * self.occurrences) > JSON_BYTES_MAX {
-            let problem = format!("the JSON exceeds {JSON_BYTES_MAX} bytes");
-            return Err(Error::Limit(problem));
-        }
+        let bytes = (self.json.len() + text.len()).max(2 * self.occurrences);
+        check_size("the JSON", bytes, JSON_BYTES_MAX)?;
         self.json.push_str(text);
         Ok(())
     }
@@ -104,9 +102,7 @@ impl<'a> Decoder<'a> {
         let (depth, fields) = (descend(depth)?, self.read(message, parts)?);
         let unmappable = || {
             let name = &message.full_name;
-            invalid(format_args!(
-                "this {name} has no standard JSON; {USE_PLAIN}"
-            ))
+            invalid!("this {name} has no standard JSON; {USE_PLAIN}")
         };
         match Shape::of(message, self.notation) {
             Shape::Text => match well_known::to_text(message, parts) {
@@ -129,11 +125,7 @@ impl<'a> Decoder<'a> {
 
     fn any(&mut self, fields: &Fields<'a>, depth: usize) -> Result<(), Error> {
         let url = String::from_utf8_lossy(last(get(fields, 1)).bytes());
-        let unknown = || {
-            invalid(format_args!(
-                "the schema lacks the type '{url}'; {USE_PLAIN}"
-            ))
-        };
+        let unknown = || invalid!("the schema lacks the type '{url}'; {USE_PLAIN}");
         let message = &self.types.messages[self.types.packed(&url).ok_or_else(unknown)?];
         let packed = [last(get(fields, 2))];
         self.push(&format!(r#"{{"@type":{}"#, quote(&url)))?;
@@ -233,7 +225,7 @@ impl<'a> Decoder<'a> {
 
     fn mismatch(&self, field: &FieldType) -> Error {
         let name = self.types.name(field.kind);
-        invalid(format_args!("the value is not {name}"))
+        invalid!("the value is not {name}")
     }
 }
 

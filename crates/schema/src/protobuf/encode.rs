@@ -32,9 +32,7 @@ pub(super) fn encode(
     let encode = |notation| Encoder { types, notation }.message(message, json, 0);
     let standard = notation.is_none().then(|| encode(Standard).ok()).flatten();
     let payload = encode(notation.unwrap_or(Plain)).map_err(|error| match standard {
-        Some(_) => invalid(format_args!(
-            "{error}; the record needs --notation standard"
-        )),
+        Some(_) => invalid!("{error}; the record needs --notation standard"),
         None => error,
     })?;
     let warning = (standard.is_some_and(|it| it != payload)).then(|| AMBIGUOUS.to_owned());
@@ -93,15 +91,13 @@ impl Encoder<'_> {
         mut members: impl Iterator<Item = (&'j String, &'j Json)>,
         depth: usize,
     ) -> Result<Vec<u8>, Error> {
-        let unknown = || invalid(format_args!("the schema lacks the type '{url}'"));
+        let unknown = || invalid!("the schema lacks the type '{url}'");
         let message = &self.types.messages[self.types.packed(url).ok_or_else(unknown)?];
         let packed = match Shape::of(message, Standard) {
             Shape::Object => self.members(message, members, descend(depth)?),
             _ => match (members.next(), members.next()) {
                 (Some((name, json)), None) if name == "value" => self.message(message, json, depth),
-                _ => Err(invalid(format_args!(
-                    "'{url}' needs only the field 'value'"
-                ))),
+                _ => Err(invalid!("'{url}' needs only the field 'value'")),
             },
         };
         Ok(wire::any(url, &packed?))
@@ -115,7 +111,7 @@ impl Encoder<'_> {
     ) -> Result<Vec<u8>, Error> {
         let (mut encoded, mut oneofs) = (BTreeMap::new(), HashMap::new());
         for (name, json) in members {
-            let unknown = || invalid(format_args!("{} has no field '{name}'", message.full_name));
+            let unknown = || invalid!("{} has no field '{name}'", message.full_name);
             let field = self.types.member(message, name).ok_or_else(unknown)?;
             if *json == Json::Null && (field.is_repeated() || !self.has_null(field.kind)) {
                 continue;
@@ -123,17 +119,15 @@ impl Encoder<'_> {
             let bytes = self.field(field, json, depth);
             let bytes = bytes.map_err(|error| within(&field.name, error))?;
             if encoded.insert(field.number, bytes).is_some() {
-                return Err(invalid(format_args!("the field '{name}' is set twice")));
+                return Err(invalid!("the field '{name}' is set twice"));
             }
             if let Some(other) = field.oneof.and_then(|it| oneofs.insert(it, name)) {
-                let problem = format!("'{other}' and '{name}' are in the same oneof");
-                return Err(invalid(problem));
+                return Err(invalid!("'{other}' and '{name}' are in the same oneof"));
             }
         }
         let mut required = message.required.iter().map(|it| &message.fields[*it]);
         if let Some(field) = required.find(|it| !encoded.contains_key(&it.number)) {
-            let problem = format!("the required field '{}' is missing", field.name);
-            return Err(invalid(problem));
+            return Err(invalid!("the required field '{}' is missing", field.name));
         }
         Ok(Vec::from_iter(encoded.into_values()).concat())
     }
@@ -232,7 +226,7 @@ impl Encoder<'_> {
 }
 
 fn expected(what: &str, found: &Json) -> Error {
-    invalid(format_args!("expected {what}, but found {found}"))
+    invalid!("expected {what}, but found {found}")
 }
 
 fn bytes(json: &Json, notation: Notation) -> Option<Vec<u8>> {

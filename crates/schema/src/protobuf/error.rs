@@ -1,13 +1,11 @@
-//! Builds errors, and limits work that can grow faster than the input.
+//! Builds errors.
 
-use std::cell::Cell;
 use std::fmt::Display;
 
 use crate::Error;
 
 /// A message can quote the input.
 const MESSAGE_CHARS_MAX: usize = 500;
-const BUDGET_BYTES: usize = 64 << 20;
 const DEPTH_MAX: usize = 64;
 
 /// Returns the depth of a record's message in a message at `depth`.
@@ -21,6 +19,12 @@ pub(super) fn descend(depth: usize) -> Result<usize, Error> {
 pub(super) fn invalid(message: impl Display) -> Error {
     Error::Invalid(shorten(&message.to_string()))
 }
+
+/// As the function, with a format string.
+macro_rules! invalid_format {
+    ($($format:tt)*) => { $crate::protobuf::error::invalid(format_args!($($format)*)) };
+}
+pub(super) use invalid_format as invalid;
 
 /// Prefixes an error with the place where it occurred.
 pub(super) fn within(place: impl Display, error: Error) -> Error {
@@ -37,27 +41,5 @@ fn shorten(message: &str) -> String {
     match (starts.nth(kept), starts.nth_back(kept)) {
         (Some(head), Some(tail)) => format!("{}…{}", &message[..head], &message[tail..]),
         _ => message.to_owned(),
-    }
-}
-
-/// The remaining number of bytes that one operation may build or compare.
-///
-/// A short name in a schema can stand for a long full name, and one declaration can be used many
-/// times, so the size of the input does not bound this work.
-pub(super) struct Budget(Cell<usize>);
-
-impl Budget {
-    pub(super) fn new() -> Budget {
-        Budget(Cell::new(BUDGET_BYTES))
-    }
-
-    pub(super) fn spend(&self, bytes: usize) -> Result<(), Error> {
-        let left = self.0.get().checked_sub(bytes);
-        self.0.set(left.unwrap_or(0));
-        match left {
-            // Built text is also copied and printed.
-            Some(_) => crate::limits::charge(8 * bytes),
-            None => Err(Error::Limit("the schema is too complex".to_owned())),
-        }
     }
 }

@@ -8,10 +8,11 @@ use prost::Message as _;
 
 use super::ast::*;
 use super::descriptor::*;
-use super::error::{Budget, invalid};
+use super::error::invalid;
 use super::scalar::Scalar;
 use super::tokens::{is_identifier, is_word, unescape};
 use crate::Error;
+use crate::budget::Budget;
 
 /// The text parser's limit, and a level for the entries of maps.
 const MESSAGE_DEPTH_MAX: usize = 32;
@@ -45,9 +46,7 @@ pub(super) fn read(file: FileProto, source: Source<'_>) -> Result<File, Error> {
             Syntax::Edition(known.map_or(number.to_string(), |(name, _)| (*name).to_owned()))
         }
         (name, _) => {
-            return Err(invalid(format_args!(
-                "the syntax '{name}' is not supported"
-            )));
+            return Err(invalid!("the syntax '{name}' is not supported"));
         }
     };
     let plain = |path| (ImportKind::Plain, path);
@@ -73,7 +72,7 @@ pub(super) fn read(file: FileProto, source: Source<'_>) -> Result<File, Error> {
     let reader = Reader {
         source,
         is_proto2: syntax == Syntax::Proto2,
-        budget: Budget::new(),
+        budget: Budget::protobuf(),
     };
     let messages = (file.message_type, file.enum_type);
     let (declarations, _) = reader.scope(messages, file.extension, Vec::new(), 0)?;
@@ -163,9 +162,7 @@ impl Reader<'_> {
                 }
                 (TYPE_GROUP, _) if self.is_proto2 => {
                     let name = &proto.name;
-                    return Err(invalid(format_args!(
-                        "the group '{name}' lacks its message"
-                    )));
+                    return Err(invalid!("the group '{name}' lacks its message"));
                 }
                 _ => Form::Plain,
             };
@@ -245,9 +242,7 @@ impl Reader<'_> {
     fn field(&self, proto: FieldProto, form: Form) -> Result<Field, Error> {
         let name = identifier(proto.name)?;
         if !(1..=FIELD_NUMBER_MAX).contains(&proto.number) {
-            return Err(invalid(format_args!(
-                "the number of '{name}' is out of range"
-            )));
+            return Err(invalid!("the number of '{name}' is out of range"));
         }
         let oneof = proto.oneof_index.filter(|_| !proto.proto3_optional);
         let label = match proto.label {
@@ -363,5 +358,5 @@ fn check_name(name: &str, is_valid: bool) -> Result<(), Error> {
     if is_valid {
         return Ok(());
     }
-    Err(invalid(format_args!("'{name}' is not a valid name")))
+    Err(invalid!("'{name}' is not a valid name"))
 }

@@ -4,7 +4,8 @@ use std::collections::HashMap;
 
 use super::ast::{Declarations, Enum, Field, File, Form, ImportKind, Label, Message, Syntax, Type};
 use super::ast::{camel_case, check_name_length, full_name};
-use super::error::{Budget, invalid, within};
+use super::error::{invalid, within};
+use crate::budget::Budget;
 
 use super::types::*;
 use crate::Error;
@@ -15,7 +16,7 @@ pub(super) fn link(files: &[(String, File)]) -> Result<Types, Error> {
         types: Types::default(),
         messages: Vec::new(),
         extensions: Vec::new(),
-        budget: Budget::new(),
+        budget: Budget::protobuf(),
     };
     linker.add_files(files)?;
     for (index, (_, file)) in files.iter().enumerate() {
@@ -283,7 +284,7 @@ impl<'a> Linker<'a> {
 }
 
 pub(super) fn undefined(name: &str) -> Error {
-    invalid(format_args!("the type '{name}' is not defined"))
+    invalid!("the type '{name}' is not defined")
 }
 
 fn enum_type(full_name: String, choice: &Enum) -> EnumType {

@@ -38,7 +38,7 @@ use self::error::{invalid, within};
 use self::print::print;
 use self::types::{MessageType, Types};
 use crate::json::Json;
-use crate::limits::SCHEMA_BYTES_MAX;
+use crate::limits::{SCHEMA_BYTES_MAX, check_size};
 use crate::{Encoded, Error, Import, Incompatibility, Notation, Strictness};
 
 const INDEXES_MAX: usize = 32;
@@ -70,25 +70,17 @@ impl Protobuf {
     /// A registry stores the canonical or the normalized text, so both must parse again.
     fn check(&self, is_descriptor: bool) -> Result<(), Error> {
         check::check(&self.file, &self.types)?;
-        let too_large = || {
-            let problem = format!("the formatted schema exceeds {SCHEMA_BYTES_MAX} bytes");
-            Err(Error::Limit(problem))
-        };
+        let fits = |text: &str| check_size("the formatted schema", text.len(), SCHEMA_BYTES_MAX);
         let canonical = self.canonical();
         if canonical.is_empty() {
             return Err(invalid("the schema is empty"));
         }
-        if canonical.len() > SCHEMA_BYTES_MAX {
-            return too_large();
-        }
+        fits(&canonical)?;
         if is_descriptor {
             // This applies the rules of the grammar, such as that proto3 has no required fields.
             source::parse(&canonical).map_err(|error| within("the descriptor as text", error))?;
         }
-        if print(&normalize::normalize(&self.file, &self.types)?).len() > SCHEMA_BYTES_MAX {
-            return too_large();
-        }
-        Ok(())
+        fits(&print(&normalize::normalize(&self.file, &self.types)?))
     }
 
     /// Map entry messages from a descriptor stay explicit, because the client that sent the
@@ -145,11 +137,7 @@ impl Protobuf {
         let readings = readings.map(|it| Decoder::run(&self.types, it, payload, notation));
         let best =
             readings.min_by_key(|it| it.as_ref().map_or(2, |it| it.has_unknown_fields.into()));
-        let unknown = || {
-            invalid(format_args!(
-                "the schema has no message with indexes {indexes:?}"
-            ))
-        };
+        let unknown = || invalid!("the schema has no message with indexes {indexes:?}");
         Ok(best.ok_or_else(unknown)??.json)
     }
 
@@ -186,7 +174,7 @@ impl Protobuf {
         let has_full_name = |it: &usize| types.messages[*it].full_name == full_name;
         (types.records().find(has_full_name))
             .or_else(|| types.records().find(|it| types.local_name(*it) == name))
-            .ok_or_else(|| invalid(format_args!("the schema has no message '{name}'")))
+            .ok_or_else(|| invalid!("the schema has no message '{name}'"))
     }
 
     fn message_at(&self, indexes: &[usize], is_counted: fn(&MessageType) -> bool) -> Option<usize> {

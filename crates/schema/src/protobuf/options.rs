@@ -7,11 +7,12 @@
 use std::collections::BTreeMap;
 
 use super::ast::{Key, OPTION_DEPTH_MAX, Owner, Setting, Value};
-use super::error::{Budget, invalid};
+use super::error::invalid;
 use super::scalar::Scalar;
 use super::types::{Cardinality, FieldType, Kind, ROOT, Symbol, Types};
 use super::wire::{self, Wire};
 use crate::Error;
+use crate::budget::Budget;
 
 /// The memory of a decoded value, without its text.
 const VALUE_BYTES: usize = size_of::<(Key, Value)>();
@@ -43,7 +44,7 @@ impl<'a> Interpreter<'a> {
         };
         match self.standard.symbols.get(name).map(Vec::as_slice) {
             Some([(_, Symbol::Type(Kind::Message(index)))]) => Ok((self.standard, *index)),
-            _ => Err(invalid(format_args!("{name} is not built in"))),
+            _ => Err(invalid!("{name} is not built in")),
         }
     }
 

@@ -164,8 +164,7 @@ fn schemas_that_exceed_size_or_nesting_limits_are_rejected() {
         format!("option {}a = 1;", "a.".repeat(10_000)),
         BASE64_STANDARD.encode(field(4, &nested)),
     ] {
-        let error = try_parse(&text, &[], New).err();
-        assert!(matches!(error, Some(Error::Limit(_))), "{error:?}");
+        assert_limited(try_parse(&text, &[], New));
     }
 }
 

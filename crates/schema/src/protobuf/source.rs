@@ -10,11 +10,12 @@ use prost::Message;
 use super::ast::{File, ImportKind, Key, OPTION_DEPTH_MAX, Range, Reserved, Setting, Syntax};
 use super::ast::{Value, Visibility};
 use super::descriptor::FileProto;
-use super::error::{Budget, invalid};
+use super::error::invalid;
 use super::from_descriptor::{self, Extracted, Source};
 use super::scalar::parse_integer;
 use super::tokens::{self, Position, Token, is_in_word, is_string, is_word};
 use crate::Error;
+use crate::budget::Budget;
 
 pub(super) fn parse(text: &str) -> Result<File, Error> {
     let tokens = tokens::tokenize(text)?;
@@ -56,7 +57,7 @@ impl Rewriter {
     fn rewrite(&mut self, cursor: &mut Cursor<'_>) -> Result<(), Error> {
         // The library copies the name after `extend` into each field of the block. `blocks` holds
         // the length of that name for each open block, or 0.
-        let (mut blocks, budget) = (Vec::new(), Budget::new());
+        let (mut blocks, budget) = (Vec::new(), Budget::protobuf());
         let mut extendee_bytes = None;
         while !cursor.peek(0).is_empty() {
             let position = cursor.0[0].position;

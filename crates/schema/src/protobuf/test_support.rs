@@ -1,18 +1,15 @@
 //! Shortcuts for the tests of this module.
 
 use super::Protobuf;
-use crate::{Error, Import, Strictness};
+pub(super) use crate::test_support::{assert_limited, import, summarize};
+use crate::{Error, Strictness};
 
 pub(super) fn try_parse(
     text: &str,
     imports: &[(&str, &str)],
     strictness: Strictness,
 ) -> Result<Protobuf, Error> {
-    let import = |(name, text): &(&str, &str)| Import {
-        name: (*name).to_owned(),
-        text: (*text).to_owned(),
-    };
-    let imports: Vec<_> = imports.iter().map(import).collect();
+    let imports: Vec<_> = imports.iter().map(|it| import(it.0, it.1)).collect();
     Protobuf::parse(text, &imports, strictness)
 }
 

@@ -6,10 +6,10 @@
 use std::collections::HashMap;
 
 use super::ast::{Origin, Range, Type, full_name};
-use super::error::Budget;
 use super::scalar::Scalar;
 use super::wire::{self, Wire};
 use crate::Error;
+use crate::budget::Budget;
 
 /// The index of the schema's own file.
 pub(super) const ROOT: usize = 0;

@@ -2,11 +2,12 @@
 //! they ignore unknown keys and the length of a `fixed` value.
 
 use crate::Error;
-use crate::avro::limits::{Budget, DEPTH_MAX};
+use crate::avro::limits::DEPTH_MAX;
 use crate::avro::model::{Field, Kind, Model, Primitive, TypeId};
+use crate::budget::Budget;
 use crate::json::Json;
 
-pub(super) fn is_valid(model: &Model, field: &Field, budget: &mut Budget) -> Result<bool, Error> {
+pub(super) fn is_valid(model: &Model, field: &Field, budget: &Budget) -> Result<bool, Error> {
     let is_valid = Check { model, budget }.default(field, DEPTH_MAX);
     // An exhausted budget is an error, not a verdict.
     budget.spend(0).map(|()| is_valid)
@@ -14,11 +15,11 @@ pub(super) fn is_valid(model: &Model, field: &Field, budget: &mut Budget) -> Res
 
 struct Check<'a> {
     model: &'a Model,
-    budget: &'a mut Budget,
+    budget: &'a Budget,
 }
 
 impl Check<'_> {
-    fn default(&mut self, field: &Field, depth: usize) -> bool {
+    fn default(&self, field: &Field, depth: usize) -> bool {
         match (&self.model[field.type_id].kind, &field.default) {
             // The parser keeps these numbers as strings.
             (Kind::Primitive(Primitive::Float | Primitive::Double), Some(Json::String(text))) => {
@@ -30,7 +31,7 @@ impl Check<'_> {
         }
     }
 
-    fn fits(&mut self, id: TypeId, value: &Json, depth: usize) -> bool {
+    fn fits(&self, id: TypeId, value: &Json, depth: usize) -> bool {
         use Primitive::{Boolean, Bytes, Double, Float, Int, Long, Null, String};
         let length = value.as_str().map_or(0, str::len);
         let (Some(depth), Ok(())) = (depth.checked_sub(1), self.budget.spend_bytes(length)) else {

@@ -5,9 +5,9 @@ use std::mem::discriminant;
 
 use super::defaults;
 use crate::Error;
-use crate::avro::limits::Budget;
 use crate::avro::model::{Enum, Field, Kind, Model, Name, Named, Primitive, Record, TypeId};
 use crate::avro::path::{Segment, shorten};
+use crate::budget::Budget;
 
 const SYMBOLS_SHOWN_MAX: usize = 10;
 
@@ -124,7 +124,7 @@ impl<'a> Rules<'a> {
         Rules {
             reader,
             writer,
-            budget: Budget::new("comparing the schemas"),
+            budget: Budget::avro("comparing the schemas"),
             branches: HashMap::new(),
         }
     }
@@ -177,7 +177,7 @@ impl<'a> Rules<'a> {
     }
 
     fn field(
-        &mut self,
+        &self,
         name: &'a String,
         field: &'a Field,
         writer: &Record,
@@ -198,12 +198,12 @@ impl<'a> Rules<'a> {
                 writer: written.type_id,
             })),
             None if field.default.is_none() => Some(Condition::Violated(Problem::NoDefault)),
-            None if defaults::is_valid(self.reader, field, &mut self.budget)? => None,
+            None if defaults::is_valid(self.reader, field, &self.budget)? => None,
             None => Some(Condition::Violated(Problem::InvalidDefault)),
         })
     }
 
-    fn symbols(&mut self, reader: &Enum, writer: &'a Enum) -> Result<Option<Problem<'a>>, Error> {
+    fn symbols(&self, reader: &Enum, writer: &'a Enum) -> Result<Option<Problem<'a>>, Error> {
         if reader.default.is_some() {
             return Ok(None);
         }
@@ -245,7 +245,7 @@ impl<'a> Rules<'a> {
         Ok(candidates)
     }
 
-    fn index(&mut self, branches: &[TypeId]) -> Result<HashMap<Key<'a>, Vec<TypeId>>, Error> {
+    fn index(&self, branches: &[TypeId]) -> Result<HashMap<Key<'a>, Vec<TypeId>>, Error> {
         let mut index: HashMap<Key, Vec<TypeId>> = HashMap::new();
         for id in branches {
             let Some(named) = self.reader[*id].kind.named() else {

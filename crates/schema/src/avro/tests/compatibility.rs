@@ -1,8 +1,8 @@
 //! Tests of compatibility results, their explanations, and the work limit.
 
-use super::{chain, parse, record, schema, union};
+use super::{assert_limited, chain, parse, record, schema, summarize, union};
+use crate::Strictness;
 use crate::limits::INCOMPATIBILITIES_MAX;
-use crate::{Error, Strictness};
 
 const INT: &str = r#""int""#;
 const LONG: &str = r#""long""#;
@@ -10,8 +10,7 @@ const LONG: &str = r#""long""#;
 /// The error type and path of each incompatibility.
 fn problems(reader: &str, writer: &str) -> Vec<String> {
     let [reader, writer] = [reader, writer].map(|it| parse(it, &[], Strictness::Stored).unwrap());
-    let found = reader.incompatibilities(&writer).unwrap().into_iter();
-    found.map(|it| format!("{} {}", it.kind, it.path)).collect()
+    summarize(reader.incompatibilities(&writer))
 }
 
 #[track_caller]
@@ -139,5 +138,5 @@ fn a_comparison_with_quadratic_work_is_refused() {
     let field = "f".repeat(2_000);
     let namesakes = |kind| union((0..400).map(|at| record(&format!("n{at}.R"), &[(&field, kind)])));
     let found = schema(&namesakes(INT)).incompatibilities(&schema(&namesakes(LONG)));
-    assert!(matches!(found, Err(Error::Limit(_))));
+    assert_limited(found);
 }

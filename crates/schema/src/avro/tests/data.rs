@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 use serde_json::json;
 
-use super::{parse, record, schema, union};
+use super::{assert_limited, parse, record, schema, union};
 use crate::Notation::{Plain, Standard};
 use crate::avro::Avro;
 use crate::{Error, Notation, Strictness};
@@ -263,24 +263,20 @@ fn references_are_resolved_and_size_and_depth_are_limited() {
     // 2^62 zero-length items, and infinitely nested lists.
     let nothings = r#"{"type":"array","items":"null"}"#;
     let many = [&[0xfe][..], &[0xff; 7], &[0x7e]].concat();
-    assert!(matches!(decode(nothings, &many), Err(Error::Limit(_))));
+    assert_limited(decode(nothings, &many));
     let list = &record("L", &[("next", r#"["null","L"]"#)]);
     let three = r#"{"next":{"next":{"next":null}}}"#;
     assert_eq!(decode(list, &[2, 2, 0]).unwrap(), three);
-    assert!(matches!(decode(list, &[2; 1_000]), Err(Error::Limit(_))));
+    assert_limited(decode(list, &[2; 1_000]));
 }
 
 #[test]
 fn encoding_is_limited_in_depth_size_and_work() {
-    let is_limited =
-        |text: &str, json: &str| matches!(encode_in(None, text, json), Err(Error::Limit(_)));
-    assert!(is_limited(
-        &record("R", &[("r", r#""R","default":{}"#)]),
-        "{}"
-    ));
+    let endless = record("R", &[("r", r#""R","default":{}"#)]);
+    assert_limited(encode_in(None, &endless, "{}"));
     let huge =
         r#"{"type":"fixed","name":"F","size":2000000000,"logicalType":"decimal","precision":1}"#;
-    assert!(is_limited(huge, "1"));
+    assert_limited(encode_in(None, huge, "1"));
 
     // Both records fit at every level, except at the last.
     let field = "f".repeat(5_000);
@@ -290,7 +286,7 @@ fn encoding_is_limited_in_depth_size_and_work() {
         format!(r#"{{"{field}":"#).repeat(30),
         "}".repeat(30)
     );
-    assert!(is_limited(&twins, &json));
+    assert_limited(encode_in(None, &twins, &json));
 }
 
 #[test]

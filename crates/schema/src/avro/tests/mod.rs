@@ -4,14 +4,12 @@ mod compatibility;
 mod data;
 mod parse;
 
-use crate::{Error, Import, Schema, SchemaType, Strictness};
+use crate::test_support::{assert_limited, import, summarize};
+use crate::{Error, Schema, SchemaType, Strictness};
 
 fn parse(text: &str, imports: &[&str], strictness: Strictness) -> Result<Schema, Error> {
-    let import = |(at, text): (usize, &&str)| Import {
-        name: format!("import{at}"),
-        text: (*text).to_owned(),
-    };
-    let imports: Vec<Import> = imports.iter().enumerate().map(import).collect();
+    let numbered = |(at, text)| import(&format!("import{at}"), text);
+    let imports: Vec<_> = imports.iter().enumerate().map(numbered).collect();
     Schema::parse(SchemaType::Avro, text, &imports, strictness)
 }
 

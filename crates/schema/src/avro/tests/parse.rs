@@ -2,8 +2,7 @@
 
 use proptest::prelude::*;
 
-use super::{chain, parse, record, schema, union};
-use crate::Error;
+use super::{assert_limited, chain, parse, record, schema, union};
 use crate::Strictness::{New, Stored};
 
 fn refusal(text: &str) -> String {
@@ -12,14 +11,14 @@ fn refusal(text: &str) -> String {
 
 #[test]
 fn the_canonical_text_keeps_every_attribute_in_a_fixed_order() {
-    let text = r#"{"aliases":["shop.Sale","old.Sale"],"z":1,"doc":"a\u001f\/é","a":{"y":[],"x":null},
+    let text = r#"{"aliases":["shop.Sale","old.Sale"],"z":1,"doc":"a\u001f\/é\\uface","a":{"y":[],"x":null},
         "name":"shop.Order","type":"record","fields":[
         {"pii":true,"aliases":["key"],"order":"IGNORE","default":0,"type":{"type":"long"},"name":"id"},
         {"name":"at","order":"ascending","type":{"logicalType":"date","type":"int"}},
         {"name":"state","type":{"default":"A","symbols":["A"],"name":"S","namespace":"","type":"enum"}},
         {"name":"next","type":["null","shop.Order"]}]}"#;
     let canonical = concat!(
-        r#"{"type":"record","name":"Order","namespace":"shop","doc":"a\u001F/é","fields":["#,
+        r#"{"type":"record","name":"Order","namespace":"shop","doc":"a\u001F/é\\uface","fields":["#,
         r#"{"name":"id","type":"long","default":0,"order":"ignore","aliases":["key"],"pii":true},"#,
         r#"{"name":"at","type":{"type":"int","logicalType":"date"}},{"name":"state","type":"#,
         r#"{"type":"enum","name":"S","namespace":"","symbols":["A"],"default":"A"}},"#,
@@ -136,7 +135,7 @@ fn deep_schemas_do_not_overflow_the_stack() {
     assert_eq!(schema(&deepest).canonical(), deepest);
 
     let chain = chain(5_000, r#""int""#);
-    assert!(matches!(parse(&chain, &[], New), Err(Error::Limit(_))));
+    assert_limited(parse(&chain, &[], New));
     let resolved = parse(r#""R0""#, &[&chain], New).unwrap();
     assert!(resolved.formatted("resolved").unwrap().contains("R5000"));
 }
@@ -145,7 +144,7 @@ fn deep_schemas_do_not_overflow_the_stack() {
 fn a_long_namespace_inherited_by_many_types_exceeds_the_size_limit() {
     let types = union((0..1_000).map(|at| record(&format!("R{at}"), &[])));
     let text = record(&format!("{}.R", "n".repeat(100_000)), &[("f", &types)]);
-    assert!(matches!(parse(&text, &[], Stored), Err(Error::Limit(_))));
+    assert_limited(parse(&text, &[], Stored));
 }
 
 proptest! {

@@ -5,8 +5,8 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::rc::Rc;
 
 use crate::Error;
+use crate::budget::Budget;
 use crate::json::Json;
-use crate::json_schema::budget::Budget;
 use crate::json_schema::graph::{ANYTHING, Graph, Id, Items, Node, Properties, Types, Unevaluated};
 
 /// The steps that pay for the memory of a case.

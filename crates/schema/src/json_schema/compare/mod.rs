@@ -36,10 +36,10 @@ use std::{fmt, iter, mem};
 use indexmap::IndexMap;
 
 use self::case::{Case, Cases, Side};
-use super::budget::Budget;
 use super::graph::{Graph, Id, Node, Types};
 use super::text::{path, shorten};
 use super::validate::is_valid;
+use crate::budget::Budget;
 use crate::limits::INCOMPATIBILITIES_MAX;
 use crate::{Error, Incompatibility};
 
@@ -53,7 +53,7 @@ const EXTRA_STEPS_MAX: usize = 32_000_000;
 
 pub(super) fn compare(reader: &Graph, writer: &Graph) -> Result<Vec<Incompatibility>, Error> {
     let steps = STEPS_PER_NODE * (reader.nodes.len() + writer.nodes.len());
-    let budget = Budget::new("comparing the schemas", steps.min(EXTRA_STEPS_MAX));
+    let budget = Budget::json_schema("comparing the schemas", steps.min(EXTRA_STEPS_MAX));
     let mut comparison = Comparison {
         budget: &budget,
         cases: Cases::new(reader, writer, &budget),

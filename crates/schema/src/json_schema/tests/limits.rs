@@ -2,10 +2,10 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{in_2020, parse, parse_with, problems, refusal};
+use super::{assert_limited, in_2020, parse, parse_with, problems, refusal};
 use crate::Notation::Plain;
 use crate::limits::{INCOMPATIBILITIES_MAX, JSON_BYTES_MAX};
-use crate::{Error, Schema, SchemaType, Strictness};
+use crate::{Schema, SchemaType, Strictness};
 
 /// Definitions that each refer to the next.
 fn chain(length: usize, link: impl Fn(Value) -> Value, last: Value) -> Value {
@@ -58,7 +58,7 @@ fn deeply_nested_validation_does_not_overflow_the_stack() {
         assert_eq!(refusal(&deepest, r#""a""#), None);
         assert_eq!(refusal(&deepest, &nested), None);
         let too_deep = parse(&chain(800, link, last)).encode(&nested, None, None);
-        assert!(matches!(too_deep, Err(Error::Limit(_))));
+        assert_limited(too_deep);
     }
     let list =
         parse(&json!({"anyOf": [{"type": "null"}, {"additionalProperties": {"$ref": "#"}}]}));
@@ -70,14 +70,8 @@ fn deeply_nested_validation_does_not_overflow_the_stack() {
 fn a_schema_that_requires_exponential_work_fails_with_a_limit_error() {
     let link = |next| json!({"oneOf": [{"allOf": [next], "minLength": 1}, {"allOf": [next], "maxLength": 9}]});
     let schema = parse(&chain(50, link, json!({"type": "string"})));
-    assert!(matches!(
-        schema.incompatibilities(&schema),
-        Err(Error::Limit(_))
-    ));
-    assert!(matches!(
-        schema.encode("1", None, None),
-        Err(Error::Limit(_))
-    ));
+    assert_limited(schema.incompatibilities(&schema));
+    assert_limited(schema.encode("1", None, None));
 }
 
 #[test]
@@ -134,19 +128,13 @@ fn the_list_of_incompatibilities_is_limited() {
 fn a_long_base_uri_is_not_copied_for_every_subschema() {
     let ids = vec![json!({"$id": "x"}); 10_000];
     let schema = json!({"$id": "a/".repeat(100_000), "allOf": ids});
-    assert!(matches!(
-        parse_with(&schema, &[], Strictness::New),
-        Err(Error::Limit(_))
-    ));
+    assert_limited(parse_with(&schema, &[], Strictness::New));
 }
 
 #[test]
 fn patterns_that_are_expensive_to_compile_are_refused() {
     let schema = parse(&json!({"pattern": format!("(?i){}", r"[\s\S]".repeat(2_000))}));
-    assert!(matches!(
-        schema.encode(r#""a""#, None, None),
-        Err(Error::Limit(_))
-    ));
+    assert_limited(schema.encode(r#""a""#, None, None));
     assert_eq!(
         refusal(&parse(&json!({"pattern": "(?i)^[a-f]+$"})), r#""Ab""#),
         None
@@ -156,12 +144,6 @@ fn patterns_that_are_expensive_to_compile_are_refused() {
 #[test]
 fn oversized_records_are_refused() {
     let (schema, record) = (parse(&json!(true)), "1".repeat(JSON_BYTES_MAX + 1));
-    assert!(matches!(
-        schema.encode(&record, None, None),
-        Err(Error::Limit(_))
-    ));
-    assert!(matches!(
-        schema.decode(record.as_bytes(), Plain),
-        Err(Error::Limit(_))
-    ));
+    assert_limited(schema.encode(&record, None, None));
+    assert_limited(schema.decode(record.as_bytes(), Plain));
 }

@@ -7,18 +7,15 @@ mod validation;
 
 use serde_json::{Value, json};
 
-use crate::{Error, Import, Schema, SchemaType, Strictness};
+use crate::test_support::{assert_limited, import, summarize};
+use crate::{Error, Schema, SchemaType, Strictness};
 
 fn parse_with(
     schema: &Value,
     imports: &[(&str, Value)],
     strictness: Strictness,
 ) -> Result<Schema, Error> {
-    let import = |(name, json): &(&str, Value)| Import {
-        name: (*name).to_owned(),
-        text: json.to_string(),
-    };
-    let imports: Vec<Import> = imports.iter().map(import).collect();
+    let imports: Vec<_> = imports.iter().map(|it| import(it.0, &it.1)).collect();
     Schema::parse(SchemaType::Json, &schema.to_string(), &imports, strictness)
 }
 
@@ -33,12 +30,7 @@ fn in_2020(mut schema: Value) -> Value {
 
 /// The kind and the path of each incompatibility.
 fn problems(writer: &Value, reader: &Value) -> Vec<String> {
-    let found = parse(reader).incompatibilities(&parse(writer));
-    let found = found.expect("a comparison within the limits");
-    found
-        .iter()
-        .map(|it| format!("{} {}", it.kind, it.path))
-        .collect()
+    summarize(parse(reader).incompatibilities(&parse(writer)))
 }
 
 /// Why a record is refused.
