@@ -50,7 +50,8 @@ fn respond(request: Request, schema: &mut Option<Schema>) -> Result<Value, Error
             json!({})
         }
         Request::Decode { payload, notation } => {
-            let (schema, payload) = (schema.as_ref().unwrap(), STANDARD.decode(payload).unwrap());
+            let schema = schema.as_ref().expect("a schema");
+            let payload = STANDARD.decode(payload).expect("base64");
             json!({ "json": schema.decode(&payload, notation_named(&notation))? })
         }
         Request::Encode {
@@ -58,7 +59,7 @@ fn respond(request: Request, schema: &mut Option<Schema>) -> Result<Value, Error
             message,
             notation,
         } => {
-            let (schema, notation) = (schema.as_ref().unwrap(), notation.as_deref());
+            let (schema, notation) = (schema.as_ref().expect("a schema"), notation.as_deref());
             let encoded = schema.encode(&json, message.as_deref(), notation.map(notation_named))?;
             json!({ "payload": STANDARD.encode(encoded.payload), "warning": encoded.warning })
         }
