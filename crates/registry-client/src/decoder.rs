@@ -3,7 +3,7 @@
 //! Records and schemas are untrusted. Every failure becomes a [`Problem`], which can be shown
 //! beside the raw bytes.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -88,7 +88,11 @@ pub struct Decoder {
 #[derive(Default)]
 struct Cache {
     schemas: HashMap<SchemaId, Arc<Schema>>,
+    /// The ids and the memory of `schemas`, oldest first.
+    order: VecDeque<(SchemaId, usize)>,
     schema_bytes: usize,
+    /// These schemas exist, so loading them again does not count as a lookup.
+    evicted: HashSet<SchemaId>,
     failures: HashMap<SchemaId, Problem>,
     lookups: usize,
     /// Set after a lookup times out, so that a page of records does not wait for each schema.
@@ -106,6 +110,7 @@ impl Cache {
         if self.since.is_none_or(|it| it.elapsed() >= FAILURE_TTL) {
             *self = Cache {
                 schemas: std::mem::take(&mut self.schemas),
+                order: std::mem::take(&mut self.order),
                 schema_bytes: self.schema_bytes,
                 since: Some(Instant::now()),
                 ..Cache::default()
@@ -117,6 +122,9 @@ impl Cache {
         if self.is_unresponsive {
             return Err(Problem::outage(UNRESPONSIVE));
         }
+        if self.evicted.contains(&id) {
+            return Ok(None);
+        }
         if self.lookups >= lookups_max {
             let message = "too many schema lookups: try again in 30 seconds";
             return Err(Problem::outage(message));
@@ -125,22 +133,23 @@ impl Cache {
         Ok(None)
     }
 
-    /// Empties the cache first if it is full.
-    fn insert(
-        &mut self,
-        id: SchemaId,
-        schema: Schema,
-        bytes: usize,
-        limits: DecoderLimits,
-    ) -> Arc<Schema> {
-        if self.schemas.len() >= limits.schemas || self.schema_bytes + bytes > limits.schema_bytes {
-            self.schemas.clear();
-            self.schema_bytes = 0;
+    /// Evicts the oldest entries that the new one displaces. `bytes` is the charge for parsing,
+    /// of which a schema retains at most half.
+    fn insert(&mut self, id: SchemaId, schema: Arc<Schema>, bytes: usize, limits: DecoderLimits) {
+        let bytes = bytes / 2;
+        while (self.order.len() >= limits.schemas
+            || self.schema_bytes + bytes > limits.schema_bytes)
+            && let Some((oldest, bytes)) = self.order.pop_front()
+        {
+            self.schemas.remove(&oldest);
+            self.schema_bytes -= bytes;
+            if self.evicted.len() < limits.schemas {
+                self.evicted.insert(oldest);
+            }
         }
         self.schema_bytes += bytes;
-        let schema = Arc::new(schema);
-        self.schemas.insert(id, schema.clone());
-        schema
+        self.order.push_back((id, bytes));
+        self.schemas.insert(id, schema);
     }
 }
 
@@ -211,7 +220,11 @@ impl Decoder {
         let mut cache = self.cache.lock().unpoisoned();
         cache.is_unresponsive |= loaded.is_err();
         let loaded = match loaded {
-            Ok(Ok((schema, bytes))) => Ok(cache.insert(id, schema, bytes, self.limits)),
+            Ok(Ok((schema, bytes))) => {
+                let schema = Arc::new(schema);
+                cache.insert(id, schema.clone(), bytes, self.limits);
+                Ok(schema)
+            }
             Ok(Err(error)) if is_inconclusive(&error) => {
                 Err(Problem::outage(&format!("{error:#}")))
             }
@@ -337,16 +350,17 @@ mod tests {
     async fn parsed_schemas_are_limited_by_their_memory() {
         let client = mock(|request| {
             let is_large = request.uri().path().ends_with('9');
-            let values = vec![[0]; if is_large { 2_000 } else { 500 }];
+            let values = vec![[0]; if is_large { 4_000 } else { 1_400 }];
             let schema = json!({ "type": "int", "values": values }).to_string();
             response(200, json!({ "schema": schema }))
         });
         let decoder = Decoder::new(client, LIMITS, Notation::Plain);
         let decode = async |id| decoder.decode(None, &[0, 0, 0, 0, id, 6]).await.unwrap();
-        for id in 1..=3 {
+        // Reloads exceed the limit of lookups.
+        for id in [1, 2, 3].repeat(LIMITS.lookups) {
             assert_eq!(decode(id).await.json.unwrap(), "3");
         }
-        assert!(decoder.cache.lock().unwrap().schemas.len() < 3);
+        assert_eq!(decoder.cache.lock().unwrap().schemas.len(), 2);
         let problem = decode(9).await.json.unwrap_err();
         assert!(problem.message.contains("bytes of memory"), "{problem}");
     }

@@ -43,9 +43,10 @@ pub(crate) const NOT_PERMITTED: u32 = 42205;
 pub(crate) const REFERENCE_EXISTS: u32 = 42206;
 pub(crate) const INVALID_SUBJECT: u32 = 42208;
 pub(crate) const INVALID_RULE_SET: u32 = 42210;
-/// This code and the next are drave's own.
+/// This code and the next two are drave's own.
 pub(crate) const REGISTRY_FULL: u32 = 42290;
 pub(crate) const UNSUPPORTED_CONFIG: u32 = 42291;
+pub(crate) const TOO_LARGE_TO_PARSE: u32 = 42292;
 pub(crate) const INTERNAL: u32 = 500;
 pub(crate) const OUTCOME_UNKNOWN: u32 = 50001;
 pub(crate) const UNAVAILABLE: u32 = 50301;

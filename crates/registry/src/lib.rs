@@ -19,6 +19,7 @@ pub mod memory_log;
 mod parser;
 pub mod planted_bugs;
 mod record;
+mod record_names;
 mod registry;
 mod state;
 #[cfg(test)]

@@ -16,7 +16,7 @@ use tokio::sync::{Semaphore, oneshot};
 
 use crate::budget::Budgets;
 use crate::content::{Content, Stored};
-use crate::error::{ApiError, Result};
+use crate::error::{ApiError, Result, TOO_LARGE_TO_PARSE};
 use crate::limits::PARSER_THREADS_MAX;
 use crate::state::State;
 
@@ -140,6 +140,13 @@ impl Source {
         self.text.len() + self.imports.iter().map(|it| it.1.len()).sum::<usize>()
     }
 
+    /// A keyword can also be written with escapes.
+    fn may_have_patterns(&self) -> bool {
+        let mut texts = self.imports.iter().map(|it| &it.1).chain([&self.text]);
+        self.kind == SchemaType::Json
+            && texts.any(|it| it.contains("pattern") || it.contains("\\u"))
+    }
+
     fn cache_key(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
         (self.kind, &self.text, self.resolution).hash(&mut hasher);
@@ -156,8 +163,10 @@ fn unusable(id: Option<u32>, error: ApiError) -> ApiError {
 struct Parsed {
     source: Source,
     schema: Schema,
-    /// The charges for parsing the schema, and for all work on it, which can compile its patterns.
+    /// The charge for parsing the schema, plus `work_bytes`.
     bytes: usize,
+    /// The charges for all work on a schema that can keep compiled patterns.
+    work_bytes: usize,
 }
 
 /// A job removes the entries that it uses, and then inserts them into `recent`. When `recent` is
@@ -215,6 +224,7 @@ fn with_cached<T, const N: usize>(
                 schema: (source.parse(Strictness::Stored)).map_err(|it| unusable(source.id, it))?,
                 source: source.clone(),
                 bytes: charged() - before,
+                work_bytes: 0,
             },
         };
         entries.push((key, entry));
@@ -224,9 +234,15 @@ fn with_cached<T, const N: usize>(
     // A schema remembers a pattern that has failed to compile for lack of memory.
     charge(0).map_err(ApiError::invalid_schema)?;
     for (key, mut entry) in entries {
-        entry.bytes += charged() - before;
-        let evicted = cache.lock().unpoisoned().insert(key, entry);
-        drop(evicted);
+        if entry.source.may_have_patterns() {
+            entry.bytes += charged() - before;
+            entry.work_bytes += charged() - before;
+        }
+        // Parsing again resets the charge, so that repeated use does not make a job large.
+        if entry.work_bytes <= entry.bytes / 2 {
+            let evicted = cache.lock().unpoisoned().insert(key, entry);
+            drop(evicted);
+        }
     }
     result
 }
@@ -341,10 +357,11 @@ impl Parser {
         let limit = self.budgets.large_job_bytes();
         let result = self.run_large(move || within(limit, work)).await?;
         result.unwrap_or_else(|| {
-            Err(ApiError::invalid_schema(format_args!(
-                "parsing or comparing the schema, with its references, needs more than {limit} \
+            let message = format!(
+                "Parsing or comparing the schema, with its references, needs more than {limit} \
                  bytes of memory. Simplify the schema, or raise memory.max.bytes on the brokers."
-            )))
+            );
+            Err(ApiError::new(TOO_LARGE_TO_PARSE, message))
         })
     }
 
@@ -362,6 +379,25 @@ impl Parser {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn repeated_work_does_not_make_a_small_schema_large() {
+        for text in ["{}", r#"{"pattern":"a"}"#] {
+            let sources = [Source {
+                id: None,
+                kind: SchemaType::Json,
+                text: text.into(),
+                imports: Vec::new(),
+                resolution: 0,
+            }];
+            let cache = Mutex::new(Cache {
+                bytes_max: usize::MAX,
+                ..Cache::default()
+            });
+            let job = || with_cached(&cache, &sources, |_| Ok(charge(1_000)));
+            assert!((0..100).all(|_| within(20_000, job).is_some()));
+        }
+    }
 
     #[test]
     fn the_cache_is_bounded_by_parsed_size_and_keeps_recently_used_entries() {

@@ -10,11 +10,13 @@ use tokio::sync::Mutex;
 use crate::api::Api;
 use crate::budget::{Budgets, Leases};
 use crate::caller::Caller;
+use crate::error::TOO_LARGE_TO_PARSE;
 use crate::follower::Follower;
 use crate::limits::REQUEST_TIMEOUT;
 use crate::log::{Log, Unavailable};
 use crate::parser::{Parser, Source};
 use crate::record::Entry;
+use crate::record_names;
 use crate::writer::Writer;
 
 /// Figures for metrics.
@@ -117,10 +119,22 @@ impl Registry {
         Box::pin(async move {
             let state = self.follower.state();
             let stored = *state.schemas(id).first()?;
-            let source = Source::of(&state, stored).ok()?;
+            let (kind, text) = (stored.content.kind, stored.content.text.clone());
             let parser = &self.validation_parser;
+            let scanned = parser.run(move || record_names::scan(kind, &text)).await;
+            if let Some(names) = scanned.ok()? {
+                return Some(names);
+            }
+            let source = Source::of(&state, stored).ok()?;
             let names = parser.with_schemas([source], |[it]| Ok(it.record_names()));
-            names.await.ok()
+            match names.await {
+                // The caller caches this result, unlike that for an unknown id.
+                Err(error) if error.code == TOO_LARGE_TO_PARSE => {
+                    tracing::warn!(id = stored.id, %error, "cannot read a schema's record names");
+                    Some(Vec::new())
+                }
+                names => names.ok(),
+            }
         })
     }
 

@@ -369,8 +369,10 @@ fn set<T: Clone + Serialize>(
     subject: Option<Arc<str>>,
     value: Option<T>,
 ) {
+    // The rounding gives all modes one size, so that a full registry accepts a change of mode.
+    let value_bytes = |value: &T| heap_bytes(value).next_multiple_of(64);
     let bytes = |value: Option<&T>| match (&subject, value) {
-        (Some(name), Some(value)) => ITEM_BYTES + text_bytes(name) + heap_bytes(value),
+        (Some(name), Some(value)) => ITEM_BYTES + text_bytes(name) + value_bytes(value),
         _ => 0,
     };
     *stored_bytes += bytes(value.as_ref());

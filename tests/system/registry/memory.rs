@@ -85,8 +85,8 @@ fn a_broker_at_every_registry_limit_stays_within_its_memory_and_acknowledges_rec
     let nested = json!({ "defaultMetadata": vec![json!({ "": 0 }); 400_000] });
     // Each request with its error code.
     let load = [
-        ("POST", CHECK, referring(9), None),
-        ("POST", CHECK, referring(500), Some(42201)),
+        ("POST", CHECK, referring(20), None),
+        ("POST", CHECK, referring(500), Some(42292)),
         ("POST", "/subjects/more/versions", padded(99), Some(FULL)),
         ("PUT", "/config", nested, Some(413)),
         ("GET", "/schemas", Value::Null, Some(413)),

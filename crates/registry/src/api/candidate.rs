@@ -14,7 +14,7 @@ use super::context::Context;
 use crate::budget::{Lease, decoded_bytes};
 use crate::config::Direction;
 use crate::content::{Content, Stored};
-use crate::error::{ApiError, Result};
+use crate::error::{ApiError, INVALID_SCHEMA, Result};
 use crate::parser::Source;
 
 /// How the schema of a request is read.
@@ -92,8 +92,13 @@ fn examine(source: &Source, parsing: Parsing) -> Result<(Arc<str>, Option<ApiErr
     Ok((text, refusal))
 }
 
+/// Normalization turns such an entry into `map<>`, which changes the message indexes of records.
+fn has_explicit_map_entry(schema: &Schema) -> bool {
+    schema.kind() == SchemaType::Protobuf && schema.canonical().contains("map_entry")
+}
+
 /// Whether two texts are the same JSON value. Other texts must be equal.
-fn is_same_json([one, other]: [String; 2]) -> Result<bool> {
+fn is_same_json(one: &str, other: &str) -> Result<bool> {
     fn is_same(one: &Value, other: &Value) -> bool {
         match (one, other) {
             (Value::Number(a), Value::Number(b)) if a.is_f64() || b.is_f64() => {
@@ -111,12 +116,10 @@ fn is_same_json([one, other]: [String; 2]) -> Result<bool> {
     }
     let bytes = decoded_bytes(one.as_bytes()) + decoded_bytes(other.as_bytes());
     charge(bytes).map_err(ApiError::invalid_schema)?;
-    Ok(
-        match [&one, &other].map(|it| serde_json::from_str::<Value>(it)) {
-            [Ok(one), Ok(other)] => is_same(&one, &other),
-            _ => one == other,
-        },
-    )
+    Ok(match [one, other].map(serde_json::from_str::<Value>) {
+        [Ok(one), Ok(other)] => is_same(&one, &other),
+        _ => one == other,
+    })
 }
 
 impl Candidate {
@@ -161,27 +164,31 @@ impl Candidate {
         }
         let is_resolved = !self.source.has_imports() && source.has_imports();
         let (is_normalized, is_imported) = (self.parsing.is_normalized, stored.is_imported);
-        let sources = [self.source.clone(), source];
-        let compared = cx.parser.with_schemas(sources, move |schemas| {
-            let texts = |is_normalized| {
-                schemas.map(|schema| {
-                    let resolved = is_resolved.then(|| schema.formatted("resolved")).flatten();
-                    resolved.unwrap_or_else(|| text_of(schema, is_normalized))
-                })
+        // The second text is for a search among imported schemas.
+        let texts = move |[schema]: [&Schema; 1]| {
+            let text = |is_normalized| {
+                let resolved = is_resolved.then(|| schema.formatted("resolved")).flatten();
+                resolved.unwrap_or_else(|| text_of(schema, is_normalized))
             };
-            let [own, other] = texts(is_normalized);
-            if own == other {
-                return Ok(Likeness::Equal);
-            }
-            if is_imported && is_same_json(texts(true))? {
-                return Ok(Likeness::Equivalent);
-            }
-            Ok(Likeness::Different)
+            let is_rewritable = is_imported && !has_explicit_map_entry(schema);
+            (text(is_normalized), is_rewritable.then(|| text(true)))
+        };
+        // One schema is parsed at a time, so that every schema that could be stored can be found.
+        let own = (cx.parser).with_schemas([self.source.clone()], move |it| Ok(texts(it)));
+        let (own, own_normalized) = own.await?;
+        let _lease =
+            (cx.leases).take(own.len() + own_normalized.as_ref().map_or(0, String::len))?;
+        let compared = cx.parser.with_schemas([source], move |schema| {
+            Ok(match (texts(schema), &own_normalized) {
+                ((other, _), _) if other == own => Likeness::Equal,
+                ((_, Some(other)), Some(own)) if is_same_json(own, &other)? => Likeness::Equivalent,
+                _ => Likeness::Different,
+            })
         });
-        // A schema that does not parse differs from one that does.
+        // A schema that is invalid differs from one that is not.
         let likeness = match compared.await {
-            Err(error) if error.status().is_server_error() => return Err(error),
-            compared => compared.unwrap_or(Likeness::Different),
+            Err(error) if error.code == INVALID_SCHEMA => Likeness::Different,
+            compared => compared?,
         };
         Ok(*findings.likeness.insert(likeness))
     }

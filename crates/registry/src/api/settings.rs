@@ -128,7 +128,9 @@ pub(super) fn put_config(
     let old = cx.state.config(subject);
     let mut merged = old.map(fields).unwrap_or_default();
     merged.extend(update.0.clone());
-    let new: Config = serde_json::from_value(merged.into()).map_err(invalid_body)?;
+    let mut new: Config = serde_json::from_value(merged.into()).map_err(invalid_body)?;
+    // True is the only behavior below that level, and older brokers would drop the field.
+    (new.validate_new_schemas).take_if(|is_on| *is_on && !cx.head.has_feature_level_13);
     check_contract_size("the config", &new)?;
     if subject.is_none() && new.alias.is_some() {
         let message = "The global config cannot have an alias";

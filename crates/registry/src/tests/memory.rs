@@ -1,5 +1,6 @@
 //! The limits on stored schemas, on parsing, and on what requests hold.
 
+use drave_schema::SchemaId;
 use serde_json::{Value, json};
 
 use super::{Node, numbered, with};
@@ -10,6 +11,7 @@ use crate::{Budgets, Internal, Log};
 
 const MIB: usize = 1 << 20;
 const FULL: u64 = 42290;
+const TOO_LARGE_TO_PARSE: u64 = 42292;
 
 fn storing(stored_bytes: usize) -> Budgets {
     Budgets {
@@ -47,7 +49,7 @@ async fn references_that_do_not_fit_the_budget_together_are_refused() {
         })
     };
     let check = "POST /compatibility/subjects/orders/versions";
-    let message = node.send(check, request(8)).await.fails(42201);
+    let message = node.send(check, request(8)).await.fails(TOO_LARGE_TO_PARSE);
     assert!(message.contains("raise memory.max.bytes"), "{message}");
     assert_eq!(
         node.send(check, request(1)).await.ok()["is_compatible"],
@@ -75,7 +77,10 @@ async fn a_stored_schema_that_is_too_large_to_parse_is_still_served_and_found() 
     let small = Node::within(log, budgets);
     assert_eq!(small.id("codes", dense(1_000)).await, 1);
     small.get("/schemas/ids/1").await.ok();
-    let message = small.register("codes", dense(1)).await.fails(42201);
+    let message = small
+        .register("codes", dense(1))
+        .await
+        .fails(TOO_LARGE_TO_PARSE);
     assert!(message.contains("raise memory.max.bytes"), "{message}");
     let config = json!({"compatibility": "NONE"});
     small.send("PUT /config/codes", config).await.ok();
@@ -180,4 +185,48 @@ async fn the_stored_bytes_cover_the_memory_of_the_state() {
             "{allocated} and {stored}"
         );
     }
+}
+
+#[tokio::test]
+async fn a_full_registry_accepts_a_change_of_mode_for_its_cleanup() {
+    let log = MemoryLog::default();
+    let unlimited = Node::on(log.clone());
+    unlimited.id("a", numbered(1)).await;
+    unlimited.set_mode("/mode/a", "IMPORT").await;
+    let full = Node::within(log, storing(1));
+    full.set_mode("/mode/a", "READWRITE").await;
+    full.purge("/subjects/a").await;
+}
+
+#[tokio::test]
+async fn a_large_imported_schema_is_found_or_the_lookup_reports_the_lack_of_memory() {
+    let schema = |space: &str| {
+        let messages: String = (0..500)
+            .map(|it| format!("message M{it}{space}{{}}"))
+            .collect();
+        json!({"schemaType": "PROTOBUF", "schema": messages})
+    };
+    let log = MemoryLog::default();
+    let within = |parsed_bytes| {
+        let budgets = Budgets {
+            parsed_bytes,
+            ..Budgets::default()
+        };
+        Node::within(log.clone(), budgets)
+    };
+    // One of these schemas fits, but not two.
+    let node = within(6 * MIB);
+    node.set_mode("/mode", "IMPORT").await;
+    node.id("a", with(schema(""), json!({"id": 1}))).await;
+    assert_eq!(
+        node.send("POST /subjects/a", schema(" ")).await.ok()["id"],
+        1
+    );
+
+    let small = within(MIB);
+    let other = json!({"schemaType": "PROTOBUF", "schema": "message M {}"});
+    (small.send("POST /subjects/a", other).await).fails(TOO_LARGE_TO_PARSE);
+    // The validation of records does not depend on the budget.
+    let names = small.registry.record_names(SchemaId::Id(1)).await;
+    assert_eq!(names.unwrap().len(), 500);
 }

@@ -136,6 +136,8 @@ async fn a_config_field_that_would_have_no_effect_is_refused() {
         let message = node.send("PUT /config/a", config).await.fails(42291);
         assert!(message.contains(&format!("'{name}'")), "{message}");
     }
+    let default = json!({"validateNewSchemas": true});
+    node.send("PUT /config/a", default).await.ok();
     node.get("/config/a").await.fails(40408);
     let unset = json!({"compatibilityPolicy": "STRICT", "validateRules": null, "aliasForDeks": ""});
     node.send("PUT /config/a", unset).await.ok();
@@ -156,4 +158,13 @@ async fn head_gets_the_status_of_get() {
         let head = node.send(&format!("HEAD {path}"), Value::Null).await;
         assert_eq!(head.status, node.get(path).await.status, "{path}");
     }
+}
+
+#[tokio::test]
+async fn a_schema_with_other_message_indexes_does_not_get_an_imported_id() {
+    let text = "syntax = \"proto3\"; message A { map<int32, int32> m = 1; message B {} }";
+    let node = imported(&[("a", request("PROTOBUF", text))]).await;
+    let descriptor = node.get("/schemas/ids/1?format=serialized").await.ok();
+    let descriptor = request("PROTOBUF", descriptor["schema"].as_str().unwrap());
+    node.send("POST /subjects/a", descriptor).await.fails(40403);
 }

@@ -48,6 +48,14 @@ fn is_covered(kind: SchemaType, name: &str, text: &str, imports: &[Import]) -> b
     let parses = use_once(Strictness::Stored).is_some();
     assert!(parses || name.contains("invalid"), "{name} does not parse");
     use_once(Strictness::New);
+    // The console's cache relies on this.
+    let mut parsed = None;
+    let counts = allocation_counter::measure(|| {
+        let parse = || Schema::parse(kind, text, imports, Strictness::Stored);
+        parsed = within(usize::MAX, || (parse(), charged()));
+    });
+    let (retained, charge) = (counts.bytes_current as usize, parsed.unwrap().1);
+    assert!(kind == SchemaType::Json || retained <= charge / 2, "{name}");
     let bytes = text.len() + imports.iter().map(|it| it.text.len()).sum::<usize>();
     [Strictness::New, Strictness::Stored].map(|strictness| {
         let (allocated, charged, _schema) = measure(|| use_once(strictness));
