@@ -1,7 +1,7 @@
 //! Limits the work of one operation whose worst case is not linear in its input.
 //!
-//! A step is about one hash table lookup, or 32 bytes of text. For Protobuf, a step is one byte that
-//! is built or compared, because a short name can stand for a long full name many times.
+//! A step is about one hash table lookup, or 32 bytes of text. For Protobuf, a step is one byte
+//! that is built or compared, because a short name can stand for a long full name many times.
 
 use std::cell::Cell;
 
