@@ -3,13 +3,13 @@
 //! Records and schemas are untrusted. Every failure becomes a [`Problem`], which can be shown
 //! beside the raw bytes.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use drave_primitives::Unpoisoned;
-use drave_schema::{Schema, SchemaId, SchemaType};
+use drave_schema::{Notation, Schema, SchemaId, SchemaType};
 
 use crate::client::Client;
 use crate::error::{ApiError, is_outage};
@@ -32,6 +32,8 @@ pub struct DecoderLimits {
     pub record_bytes: usize,
     /// The number of cached schemas.
     pub schemas: usize,
+    /// The memory of the cached schemas, and that for parsing one more.
+    pub schema_bytes: usize,
     /// Maximum number of lookups in 30 s. Arbitrary bytes can look like a schema id.
     pub lookups: usize,
     /// The number of a schema's direct and indirect references.
@@ -79,17 +81,23 @@ pub struct Decoded {
 pub struct Decoder {
     client: Client,
     limits: DecoderLimits,
+    notation: Notation,
     cache: Mutex<Cache>,
 }
 
 #[derive(Default)]
 struct Cache {
     schemas: HashMap<SchemaId, Arc<Schema>>,
+    /// The ids and the memory of `schemas`, oldest first.
+    order: VecDeque<(SchemaId, usize)>,
+    schema_bytes: usize,
+    /// These schemas exist, so loading them again does not count as a lookup.
+    evicted: HashSet<SchemaId>,
     failures: HashMap<SchemaId, Problem>,
     lookups: usize,
     /// Set after a lookup times out, so that a page of records does not wait for each schema.
     is_unresponsive: bool,
-    /// When everything but `schemas` was last reset.
+    /// When everything but the schemas was last reset.
     since: Option<Instant>,
 }
 
@@ -102,6 +110,8 @@ impl Cache {
         if self.since.is_none_or(|it| it.elapsed() >= FAILURE_TTL) {
             *self = Cache {
                 schemas: std::mem::take(&mut self.schemas),
+                order: std::mem::take(&mut self.order),
+                schema_bytes: self.schema_bytes,
                 since: Some(Instant::now()),
                 ..Cache::default()
             };
@@ -112,6 +122,9 @@ impl Cache {
         if self.is_unresponsive {
             return Err(Problem::outage(UNRESPONSIVE));
         }
+        if self.evicted.contains(&id) {
+            return Ok(None);
+        }
         if self.lookups >= lookups_max {
             let message = "too many schema lookups: try again in 30 seconds";
             return Err(Problem::outage(message));
@@ -119,14 +132,34 @@ impl Cache {
         self.lookups += 1;
         Ok(None)
     }
+
+    /// Evicts the oldest entries that the new one displaces. `bytes` is the charge for parsing,
+    /// of which a schema retains at most half.
+    fn insert(&mut self, id: SchemaId, schema: Arc<Schema>, bytes: usize, limits: DecoderLimits) {
+        let bytes = bytes / 2;
+        while (self.order.len() >= limits.schemas
+            || self.schema_bytes + bytes > limits.schema_bytes)
+            && let Some((oldest, bytes)) = self.order.pop_front()
+        {
+            self.schemas.remove(&oldest);
+            self.schema_bytes -= bytes;
+            if self.evicted.len() < limits.schemas {
+                self.evicted.insert(oldest);
+            }
+        }
+        self.schema_bytes += bytes;
+        self.order.push_back((id, bytes));
+        self.schemas.insert(id, schema);
+    }
 }
 
 impl Decoder {
     /// Creates a decoder with an empty cache.
-    pub fn new(client: Client, limits: DecoderLimits) -> Decoder {
+    pub fn new(client: Client, limits: DecoderLimits, notation: Notation) -> Decoder {
         Decoder {
             client,
             limits,
+            notation,
             cache: Mutex::default(),
         }
     }
@@ -163,9 +196,9 @@ impl Decoder {
         }
         let schema = self.find(id).await?;
         let decoded = if schema.kind() == SchemaType::Protobuf && !indexes.is_empty() {
-            schema.decode(&[indexes, payload].concat())
+            schema.decode(&[indexes, payload].concat(), self.notation)
         } else {
-            schema.decode(payload)
+            schema.decode(payload, self.notation)
         };
         match decoded {
             Ok(json) if json.len() > self.limits.record_bytes => Err(too_large()),
@@ -187,24 +220,24 @@ impl Decoder {
         let mut cache = self.cache.lock().unpoisoned();
         cache.is_unresponsive |= loaded.is_err();
         let loaded = match loaded {
-            Ok(Ok(schema)) => Ok(Arc::new(schema)),
+            Ok(Ok((schema, bytes))) => {
+                let schema = Arc::new(schema);
+                cache.insert(id, schema.clone(), bytes, self.limits);
+                Ok(schema)
+            }
             Ok(Err(error)) if is_inconclusive(&error) => {
                 Err(Problem::outage(&format!("{error:#}")))
             }
             Ok(Err(error)) => Err(Problem::new(&format!("{error:#}"))),
             Err(_) => Err(Problem::outage(UNRESPONSIVE)),
         };
-        if cache.schemas.len() >= self.limits.schemas {
-            cache.schemas.clear();
-        }
-        match &loaded {
-            Ok(schema) => drop(cache.schemas.insert(id, schema.clone())),
-            Err(problem) => drop(cache.failures.insert(id, problem.clone())),
+        if let Err(problem) = &loaded {
+            cache.failures.insert(id, problem.clone());
         }
         loaded
     }
 
-    async fn load(&self, id: SchemaId) -> anyhow::Result<Schema> {
+    async fn load(&self, id: SchemaId) -> anyhow::Result<(Schema, usize)> {
         let definition = self.client.schema(id).await;
         let mut definition = definition.context("cannot fetch the schema")?;
         // A JSON Schema record is already JSON, so it is readable even if its schema is not.
@@ -212,8 +245,8 @@ impl Decoder {
             definition.schema = "{}".to_owned();
             definition.references.clear();
         }
-        let references_max = self.limits.references;
-        self.client.parse_within(&definition, references_max).await
+        let (references, bytes) = (self.limits.references, self.limits.schema_bytes);
+        (self.client.parse_within(&definition, references, bytes)).await
     }
 }
 
@@ -237,6 +270,7 @@ mod tests {
     const LIMITS: DecoderLimits = DecoderLimits {
         record_bytes: 100,
         schemas: 10,
+        schema_bytes: 1 << 20,
         lookups: 5,
         references: 10,
         load_timeout: Duration::from_secs(60),
@@ -269,7 +303,7 @@ mod tests {
             };
             response(200, described)
         });
-        (Decoder::new(client, LIMITS), requests)
+        (Decoder::new(client, LIMITS, Notation::Plain), requests)
     }
 
     #[tokio::test]
@@ -310,6 +344,25 @@ mod tests {
             assert!(problem.message.contains(reason), "{problem}");
             assert_eq!(problem.is_outage, is_outage, "{problem}");
         }
+    }
+
+    #[tokio::test]
+    async fn parsed_schemas_are_limited_by_their_memory() {
+        let client = mock(|request| {
+            let is_large = request.uri().path().ends_with('9');
+            let values = vec![[0]; if is_large { 4_000 } else { 1_400 }];
+            let schema = json!({ "type": "int", "values": values }).to_string();
+            response(200, json!({ "schema": schema }))
+        });
+        let decoder = Decoder::new(client, LIMITS, Notation::Plain);
+        let decode = async |id| decoder.decode(None, &[0, 0, 0, 0, id, 6]).await.unwrap();
+        // Reloads exceed the limit of lookups.
+        for id in [1, 2, 3].repeat(LIMITS.lookups) {
+            assert_eq!(decode(id).await.json.unwrap(), "3");
+        }
+        assert_eq!(decoder.cache.lock().unwrap().schemas.len(), 2);
+        let problem = decode(9).await.json.unwrap_err();
+        assert!(problem.message.contains("bytes of memory"), "{problem}");
     }
 
     #[tokio::test]

@@ -6,6 +6,7 @@
 //! the request plans again.
 
 mod api;
+mod budget;
 mod caller;
 mod config;
 mod content;
@@ -18,12 +19,14 @@ pub mod memory_log;
 mod parser;
 pub mod planted_bugs;
 mod record;
+mod record_names;
 mod registry;
 mod state;
 #[cfg(test)]
 mod tests;
 mod writer;
 
+pub use self::budget::Budgets;
 pub use self::caller::{Caller, Change, Internal, Operation, Resource};
 pub use self::limits::REQUEST_BYTES_MAX;
 pub use self::log::{APPEND_BYTES_MAX, Appended, Fetched, Head, Log, Record, Unavailable};

@@ -5,17 +5,21 @@
 //! makes it on a blocking thread. No reference is ever downloaded or read from a file.
 
 mod avro;
-mod fields;
+mod budget;
+mod decimal;
 mod id;
 pub mod json;
 mod json_schema;
 pub mod limits;
 mod protobuf;
+#[cfg(test)]
+mod test_support;
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use self::avro::Avro;
 pub use self::id::SchemaId;
@@ -62,6 +66,24 @@ pub enum Strictness {
     New,
     /// Also accepts what any registry may have stored, such as Avro names with hyphens.
     Stored,
+}
+
+/// How a record is written as JSON. A JSON Schema record is the same in both notations.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Notation {
+    /// For people: bytes are text, and decimals and 64-bit integers are numbers.
+    Plain,
+    /// Avro's JSON encoding, or Protobuf's JSON mapping.
+    Standard,
+}
+
+/// The result of [`Schema::encode`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Encoded {
+    /// The bytes that follow a schema id.
+    pub payload: Vec<u8>,
+    /// Set if no notation was selected, and the input may have meant another value.
+    pub warning: Option<String>,
 }
 
 /// Why a schema or a record was refused. The text names the position or the field path.
@@ -120,7 +142,7 @@ impl Schema {
         imports: &[Import],
         strictness: Strictness,
     ) -> Result<Schema, Error> {
-        limits::check_size(text, imports)?;
+        limits::admit(kind, text, imports)?;
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         let parsed = contain_panic(|| match kind {
             SchemaType::Avro => Avro::parse(text, imports, strictness).map(Parsed::Avro),
@@ -178,22 +200,51 @@ impl Schema {
         dispatch!(self, it => it.record_names())
     }
 
+    /// The fields of an Avro record, the `properties` of a JSON Schema, or the fields of all
+    /// top-level Protobuf messages.
+    pub fn field_names(&self) -> Vec<String> {
+        let json = || serde_json::from_str::<Value>(&self.canonical()).unwrap_or_default();
+        match &self.0 {
+            Parsed::Avro(_) => (json()["fields"].as_array().into_iter().flatten())
+                .filter_map(|field| Some(field["name"].as_str()?.to_owned()))
+                .collect(),
+            Parsed::Json(_) => (json()["properties"].as_object().into_iter().flatten())
+                .map(|(name, _)| name.clone())
+                .collect(),
+            Parsed::Protobuf(schema) => schema.field_names(),
+        }
+    }
+
     /// Decodes the bytes that follow a schema id to JSON. For Protobuf they start with the message
     /// indexes.
-    pub fn decode(&self, payload: &[u8]) -> Result<String, Error> {
-        contain_panic(|| dispatch!(self, it => it.decode(payload)))
+    pub fn decode(&self, payload: &[u8], notation: Notation) -> Result<String, Error> {
+        contain_panic(|| match &self.0 {
+            Parsed::Avro(schema) => schema.decode(payload, notation),
+            Parsed::Json(schema) => schema.decode(payload),
+            Parsed::Protobuf(schema) => schema.decode(payload, notation),
+        })
     }
 
     /// Encodes JSON to the bytes that follow a schema id; the reverse of [`Schema::decode`].
-    /// `message` selects a Protobuf message by name; the default is the first.
-    pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, Error> {
+    /// `message` selects a Protobuf message by name; the default is the first. `notation` is
+    /// `None` if the user selected none.
+    pub fn encode(
+        &self,
+        json: &str,
+        message: Option<&str>,
+        notation: Option<Notation>,
+    ) -> Result<Encoded, Error> {
+        let certain = |payload| Encoded {
+            payload,
+            warning: None,
+        };
         contain_panic(|| match (&self.0, message) {
-            (Parsed::Protobuf(schema), _) => schema.encode(json, message),
+            (Parsed::Protobuf(schema), _) => schema.encode(json, message, notation),
             (_, Some(_)) => Err(Error::Invalid(
                 "only a Protobuf schema has messages to select".to_owned(),
             )),
-            (Parsed::Avro(schema), None) => schema.encode(json),
-            (Parsed::Json(schema), None) => schema.encode(json),
+            (Parsed::Avro(schema), None) => schema.encode(json, notation).map(certain),
+            (Parsed::Json(schema), None) => schema.encode(json).map(certain),
         })
     }
 }

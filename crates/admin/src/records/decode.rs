@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use drave_registry_client::{Client, Decoder, DecoderLimits, KEY_HEADER, VALUE_HEADER};
+use drave_schema::Notation;
 use drave_schema::limits::IMPORTS_MAX;
 
 use super::RecordAt;
@@ -14,6 +15,7 @@ use super::RecordAt;
 const LIMITS: DecoderLimits = DecoderLimits {
     record_bytes: usize::MAX,
     schemas: 1_000,
+    schema_bytes: usize::MAX,
     lookups: usize::MAX,
     references: IMPORTS_MAX,
     // A group member sends no heartbeats meanwhile.
@@ -42,9 +44,9 @@ pub struct Decoding {
 
 impl Decoding {
     /// `warn` is called for the first few failures.
-    pub fn new(registry: Client, parts: Parts, warn: fn(&str)) -> Decoding {
+    pub fn new(registry: Client, parts: Parts, notation: Notation, warn: fn(&str)) -> Decoding {
         Decoding {
-            decoder: Decoder::new(registry, LIMITS),
+            decoder: Decoder::new(registry, LIMITS, notation),
             parts,
             warn,
             failures: 0,

@@ -7,24 +7,27 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
 
-use super::decimal;
-use super::limits::DEPTH_MAX;
+use super::limits::{DEPTH_MAX, descend};
 use super::model::{Kind, Model, Primitive, Type, TypeId};
 use super::path::{Failure, Segment, invalid};
-use crate::Error;
-use crate::limits::JSON_BYTES_MAX;
+use super::{decimal, union};
+use crate::budget::Budget;
+use crate::limits::{JSON_BYTES_MAX, check_size};
+use crate::{Error, Notation};
 
 type Read<'a, T = ()> = Result<T, Failure<'a>>;
 
-pub(super) fn decode(model: &Model, bytes: &[u8]) -> Result<String, Error> {
+pub(super) fn decode(model: &Model, bytes: &[u8], notation: Notation) -> Result<String, Error> {
     let mut reader = Reader {
         bytes,
         model,
+        notation,
         json: String::new(),
+        budget: Budget::avro("comparing union branches"),
     };
     if model.is_raw_bytes() {
         reader.bytes = &[];
-        reader.content(bytes)?;
+        reader.binary(&model[model.root], bytes)?;
     } else {
         reader.value(model.root, DEPTH_MAX)?;
     }
@@ -40,7 +43,9 @@ struct Reader<'a> {
     /// The bytes that are still to be decoded.
     bytes: &'a [u8],
     model: &'a Model,
+    notation: Notation,
     json: String,
+    budget: Budget,
 }
 
 impl<'a> Reader<'a> {
@@ -90,35 +95,28 @@ impl<'a> Reader<'a> {
     }
 
     fn push(&mut self, text: &str) -> Read<'a> {
-        if self.json.len() + text.len() > JSON_BYTES_MAX {
-            let problem = format!("the JSON exceeds {JSON_BYTES_MAX} bytes");
-            return Err(Error::Limit(problem).into());
-        }
+        check_size("the JSON", self.json.len() + text.len(), JSON_BYTES_MAX)?;
         self.json.push_str(text);
         Ok(())
     }
 
-    /// Writes a string if the bytes are UTF-8, and `{"base64":"…"}` otherwise.
-    fn content(&mut self, bytes: &[u8]) -> Read<'a> {
-        match std::str::from_utf8(bytes) {
-            Ok(text) => self.write(text),
-            Err(_) => self.push(&format!(r#"{{"base64":"{}"}}"#, STANDARD.encode(bytes))),
-        }
-    }
-
     fn binary(&mut self, schema: &Type, bytes: &[u8]) -> Read<'a> {
-        match (schema.decimal()).and_then(|it| decimal::to_text(bytes, it.scale)) {
-            Some(text) => self.push(&text),
-            None => self.content(bytes),
+        if self.notation == Notation::Standard {
+            return self.write(bytes.iter().copied().map(char::from).collect::<String>());
         }
+        let plain = match schema.decimal() {
+            Some(decimal) => decimal::to_text(bytes, decimal.scale).map(|text| self.push(&text)),
+            None => std::str::from_utf8(bytes).ok().map(|text| self.write(text)),
+        };
+        plain.unwrap_or_else(|| self.push(&format!(r#"{{"base64":"{}"}}"#, STANDARD.encode(bytes))))
     }
 
     /// JSON has no NaN or infinity, so these become strings.
     fn float(&mut self, number: f64) -> Read<'a> {
-        if number.is_finite() {
-            self.write(number)
-        } else {
-            self.write(number.to_string())
+        match self.notation {
+            _ if number.is_finite() => self.write(number),
+            Notation::Plain => self.write(number.to_string()),
+            Notation::Standard => self.write(number.to_string().replace("inf", "Infinity")),
         }
     }
 
@@ -156,10 +154,7 @@ impl<'a> Reader<'a> {
     }
 
     fn value(&mut self, id: TypeId, depth: usize) -> Read<'a> {
-        let Some(depth) = depth.checked_sub(1) else {
-            let problem = format!("the data has more than {DEPTH_MAX} levels");
-            return Err(Error::Limit(problem).into());
-        };
+        let depth = descend(depth)?;
         let schema = &self.model[id];
         match &schema.kind {
             Kind::Primitive(primitive) => self.primitive(*primitive, schema),
@@ -171,10 +166,7 @@ impl<'a> Reader<'a> {
                 let index = self.index(choice.symbols.len(), "enum symbol")?;
                 self.write(&choice.symbols[index])
             }
-            Kind::Union(branches) => {
-                let index = self.index(branches.len(), "union branch")?;
-                self.value(branches[index], depth)
-            }
+            Kind::Union(branches) => self.union(branches, depth),
             Kind::Record(record) => {
                 self.push("{")?;
                 for (at, (name, field)) in record.fields.iter().enumerate() {
@@ -200,6 +192,23 @@ impl<'a> Reader<'a> {
                 self.push("}")
             }
         }
+    }
+
+    fn union(&mut self, branches: &[TypeId], depth: usize) -> Read<'a> {
+        let index = self.index(branches.len(), "union branch")?;
+        let (model, start) = (self.model, self.json.len());
+        self.value(branches[index], depth)?;
+        let text = &self.json[start..];
+        // A wrapper is always correct, so it is also the result of an exhausted budget.
+        let is_wrapped = text != "null"
+            && (self.notation == Notation::Standard
+                || union::needs_wrapper(model, branches, index, text, &self.budget) != Ok(false));
+        if !is_wrapped {
+            return Ok(());
+        }
+        let label = serde_json::Value::from(model[branches[index]].kind.label());
+        self.json.insert_str(start, &format!("{{{label}:"));
+        self.push("}")
     }
 
     fn entry(&mut self, key: &'a str, id: TypeId, depth: usize) -> Read<'a> {

@@ -4,7 +4,7 @@ use std::ops::Index;
 
 use indexmap::{IndexMap, IndexSet};
 
-use super::value::{Object, Value};
+use crate::json::{Json, Object};
 
 /// The position of a type in its [`Model`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -26,12 +26,9 @@ impl Index<TypeId> for Model {
 }
 
 impl Model {
-    /// Confluent's serializers write top-level bytes without a length.
+    /// Confluent's serializers write top-level bytes without a length, whatever the logical type.
     pub(super) fn is_raw_bytes(&self) -> bool {
-        let root = &self[self.root];
-        matches!(root.kind, Kind::Primitive(Primitive::Bytes))
-            && root.decimal().is_none()
-            && !matches!(root.logical_type(), Some("uuid" | "big-decimal"))
+        matches!(self[self.root].kind, Kind::Primitive(Primitive::Bytes))
     }
 }
 
@@ -42,21 +39,17 @@ pub(super) struct Type {
 }
 
 impl Type {
-    fn logical_type(&self) -> Option<&str> {
-        self.properties.get("logicalType")?.as_str()
-    }
-
     /// The specification says to ignore an invalid logical type.
     pub(super) fn decimal(&self) -> Option<Decimal> {
         let is_binary = matches!(
             self.kind,
             Kind::Primitive(Primitive::Bytes) | Kind::Fixed(_)
         );
-        if !is_binary || self.logical_type()? != "decimal" {
+        if !is_binary || self.properties.get("logicalType")?.as_str()? != "decimal" {
             return None;
         }
         let precision = self.properties.get("precision")?.as_usize()?;
-        let scale = (self.properties.get("scale")).map_or(Some(0), Value::as_usize)?;
+        let scale = (self.properties.get("scale")).map_or(Some(0), Json::as_usize)?;
         (precision > 0 && scale <= precision).then_some(Decimal { precision, scale })
     }
 }
@@ -190,7 +183,7 @@ pub(super) struct Field {
     pub(super) type_id: TypeId,
     pub(super) doc: Option<String>,
     /// Not necessarily a valid value of the type.
-    pub(super) default: Option<Value>,
+    pub(super) default: Option<Json>,
     /// `None` is ascending.
     pub(super) order: Option<&'static str>,
     pub(super) aliases: IndexSet<String>,

@@ -10,8 +10,6 @@ use std::ptr;
 
 use indexmap::{IndexMap, IndexSet};
 
-use super::budget::Budget;
-use super::decimal::Decimal;
 use super::graph::{
     ANYTHING, BOUND_KEYWORDS, Bound, Conditional, Contains, Graph, Id, Items, NOTHING, Node,
     Properties, Required, Types, Unevaluated, Values, identity,
@@ -19,8 +17,11 @@ use super::graph::{
 use super::pattern::{Patterns, syntax_error};
 use super::resolve::{Draft, Place, Resolver};
 use super::text::{path, quote};
+use crate::budget::Budget;
+use crate::decimal::Decimal;
 use crate::json::Json;
-use crate::{Error, Strictness};
+use crate::limits::{charge, parsed_bytes};
+use crate::{Error, SchemaType, Strictness};
 
 pub(super) fn build(
     root: &Json,
@@ -169,6 +170,7 @@ impl<'a> Builder<'a> {
                 // A `$ref` can point into a value, so a text can be copied more than once.
                 let identity = identity(value);
                 self.budget.spend(identity.len() / 2)?;
+                charge(parsed_bytes(SchemaType::Json, &identity))?;
                 values.types = values.types | Types::of(value);
                 values.members.insert(identity, value.clone());
             }

@@ -6,8 +6,8 @@ use std::ptr;
 
 use percent_encoding::percent_decode_str;
 
-use super::budget::Budget;
 use crate::Error;
+use crate::budget::Budget;
 use crate::json::Json;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -232,7 +232,7 @@ impl<'a> Resolver<'a> {
                 .entry((resource, anchor))
                 .or_insert(Place { json, resource });
         }
-        for (keyword, value) in object {
+        for (keyword, value) in object.iter() {
             match (keyword.as_str(), value) {
                 ("const" | "default" | "enum" | "examples", _) => {}
                 (

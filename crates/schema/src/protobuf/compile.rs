@@ -13,12 +13,14 @@ use prost_reflect::DescriptorPool;
 
 use super::ast::{File, Node, Setting};
 use super::descriptor::FileProto;
-use super::error::{Budget, invalid, within};
+use super::error::{invalid, within};
 use super::from_descriptor::{self, Source};
 use super::options::Interpreter;
 use super::types::{ROOT, Types};
 use super::{builtin, link, source};
-use crate::{Error, Import, Strictness};
+use crate::budget::Budget;
+use crate::limits::{charge, descriptor_bytes, parsed_bytes, unmetered};
+use crate::{Error, Import, SchemaType, Strictness};
 
 pub(super) struct Compiled {
     pub(super) file: File,
@@ -54,9 +56,9 @@ pub(super) fn compile(
         next += 1;
     }
     let types = link::link(&files).map_err(|error| match (&error, missing.first()) {
-        (Error::Invalid(_), Some(path)) => invalid(format_args!(
-            "{error}, and the import '{path}' is not among the references"
-        )),
+        (Error::Invalid(_), Some(path)) => {
+            invalid!("{error}, and the import '{path}' is not among the references")
+        }
         _ => error,
     })?;
     let (_, mut file) = files.swap_remove(ROOT);
@@ -97,12 +99,15 @@ fn descriptor(text: &str) -> Option<FileProto> {
 
 fn built_in(path: &str) -> Result<Option<File>, Error> {
     if let Some(text) = builtin::source(path) {
+        charge(parsed_bytes(SchemaType::Protobuf, &text))?;
         return source::parse(&text).map(Some);
     }
     let Some(file) = DescriptorPool::global().get_file_by_name(path) else {
         return Ok(None);
     };
-    let file = FileProto::decode(&file.encode_to_vec()[..]).map_err(invalid)?;
+    let encoded = file.encode_to_vec();
+    charge(descriptor_bytes(&encoded))?;
+    let file = FileProto::decode(&encoded[..]).map_err(invalid)?;
     // These files have no option that matters, except `map_entry`.
     from_descriptor::read(file, Source::Text(&[])).map(Some)
 }
@@ -110,13 +115,12 @@ fn built_in(path: &str) -> Result<Option<File>, Error> {
 /// Interprets options with the extensions of `types`.
 pub(super) fn interpreter(types: &Types) -> Result<Interpreter<'_>, Error> {
     static STANDARD: LazyLock<Result<Types, Error>> = LazyLock::new(|| {
-        let file = source::parse(builtin::STANDARD_OPTIONS)?;
-        link::link(&[(String::new(), file)])
+        unmetered(|| link::link(&[(String::new(), source::parse(builtin::STANDARD_OPTIONS)?)]))
     });
     Ok(Interpreter {
         standard: STANDARD.as_ref().map_err(Error::clone)?,
         types,
-        budget: Budget::new(),
+        budget: Budget::protobuf(),
     })
 }
 
@@ -134,7 +138,7 @@ fn decode_options(file: &mut File, types: &Types) -> Result<(), Error> {
 
 /// Replaces the name of each defined type with its full name, with a leading dot.
 pub(super) fn qualify(file: &mut File, types: &Types) -> Result<(), Error> {
-    let budget = Budget::new();
+    let budget = Budget::protobuf();
     file.visit(&mut |scope, node| {
         if let Node::TypeName(name) = node
             && let Some(found) = types.find_type((ROOT, scope), name, &budget)?

@@ -4,7 +4,8 @@ use std::collections::HashMap;
 
 use super::ast::{Declarations, Enum, Field, File, Form, ImportKind, Label, Message, Syntax, Type};
 use super::ast::{camel_case, check_name_length, full_name};
-use super::error::{Budget, invalid, within};
+use super::error::{invalid, within};
+use crate::budget::Budget;
 
 use super::types::*;
 use crate::Error;
@@ -15,7 +16,7 @@ pub(super) fn link(files: &[(String, File)]) -> Result<Types, Error> {
         types: Types::default(),
         messages: Vec::new(),
         extensions: Vec::new(),
-        budget: Budget::new(),
+        budget: Budget::protobuf(),
     };
     linker.add_files(files)?;
     for (index, (_, file)) in files.iter().enumerate() {
@@ -127,6 +128,7 @@ impl<'a> Linker<'a> {
                 extension_ranges: message.extension_ranges.iter().map(|it| it.0).collect(),
                 fields: Vec::new(),
                 field_names: HashMap::new(),
+                json_names: HashMap::new(),
                 without_presence: Vec::new(),
                 required: Vec::new(),
             });
@@ -175,11 +177,19 @@ impl<'a> Linker<'a> {
         fields.sort_by_key(|it| it.number);
         fields.dedup_by_key(|it| it.number);
         let message = &mut self.types.messages[index];
-        for (index, field) in fields.iter().enumerate() {
-            // A name takes precedence over another field's JSON name.
+        let mut uses: HashMap<String, usize> = HashMap::new();
+        for field in &fields {
+            *uses.entry(field.json_name.clone()).or_default() += 1;
+        }
+        for (index, field) in fields.iter_mut().enumerate() {
             let names = &mut message.field_names;
             names.entry(field.json_name.clone()).or_insert(index);
             names.insert(field.name.clone(), index);
+            // A JSON name must identify its field.
+            if uses[&field.json_name] > 1 {
+                field.json_name = field.name.clone();
+            }
+            message.json_names.insert(field.json_name.clone(), index);
             match field.cardinality {
                 Cardinality::Optional => {}
                 Cardinality::Required => message.required.push(index),
@@ -208,7 +218,8 @@ impl<'a> Linker<'a> {
             self.field(place, tree, defaults),
         ) {
             (_, Err(error @ Error::Limit(_))) => return Err(error),
-            (Some(Kind::Message(extendee)), Ok(field)) => {
+            (Some(Kind::Message(extendee)), Ok(mut field)) => {
+                field.json_name = format!("[{name}]");
                 let name = self.types.messages[extendee].full_name.clone();
                 let numbers = self.types.extension_numbers.entry(name).or_default();
                 numbers.entry(field.number).or_insert(index);
@@ -273,7 +284,7 @@ impl<'a> Linker<'a> {
 }
 
 pub(super) fn undefined(name: &str) -> Error {
-    invalid(format_args!("the type '{name}' is not defined"))
+    invalid!("the type '{name}' is not defined")
 }
 
 fn enum_type(full_name: String, choice: &Enum) -> EnumType {
@@ -281,7 +292,6 @@ fn enum_type(full_name: String, choice: &Enum) -> EnumType {
     let values = || choice.values.iter().rev();
     EnumType {
         full_name,
-        default: choice.values.first().map(|it| it.name.clone()),
         names: values().map(|it| (it.number, it.name.clone())).collect(),
         numbers: values().map(|it| (it.name.clone(), it.number)).collect(),
     }

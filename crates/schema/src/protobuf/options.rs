@@ -7,11 +7,12 @@
 use std::collections::BTreeMap;
 
 use super::ast::{Key, OPTION_DEPTH_MAX, Owner, Setting, Value};
-use super::error::{Budget, invalid};
+use super::error::invalid;
 use super::scalar::Scalar;
 use super::types::{Cardinality, FieldType, Kind, ROOT, Symbol, Types};
 use super::wire::{self, Wire};
 use crate::Error;
+use crate::budget::Budget;
 
 /// The memory of a decoded value, without its text.
 const VALUE_BYTES: usize = size_of::<(Key, Value)>();
@@ -43,7 +44,7 @@ impl<'a> Interpreter<'a> {
         };
         match self.standard.symbols.get(name).map(Vec::as_slice) {
             Some([(_, Symbol::Type(Kind::Message(index)))]) => Ok((self.standard, *index)),
-            _ => Err(invalid(format_args!("{name} is not built in"))),
+            _ => Err(invalid!("{name} is not built in")),
         }
     }
 
@@ -145,8 +146,7 @@ impl<'a> Interpreter<'a> {
             return Err(mismatch());
         };
         let body = self.encode_message("", (self.types, index), value)?;
-        wire::put_field(out, 1, wire::LENGTH, Wire::Bytes(url.as_bytes()));
-        wire::put_field(out, 2, wire::LENGTH, Wire::Bytes(&body));
+        out.extend(wire::any(url, &body));
         Ok(())
     }
 
@@ -267,16 +267,8 @@ impl<'a> Interpreter<'a> {
         };
         if field.is_repeated() {
             let mut values = Vec::new();
-            for occurrence in occurrences {
-                match *occurrence {
-                    Wire::Bytes(mut packed) if field.kind.is_numeric() => {
-                        while !packed.is_empty() {
-                            let encoded = wire::value(field.wire_type(), &mut packed);
-                            values.push(one(encoded.ok_or_else(mismatch)?)?);
-                        }
-                    }
-                    encoded => values.push(one(encoded)?),
-                }
+            for encoded in occurrences.iter().flat_map(|it| field.unpack(*it)) {
+                values.push(one(encoded.ok_or_else(mismatch)?)?);
             }
             if types.map_entry(field).is_some() {
                 values.sort_by_cached_key(map_key);
@@ -295,11 +287,7 @@ impl<'a> Interpreter<'a> {
                 }
                 one(Wire::Bytes(&merged)).map(Some)
             }
-            (_, [.., Wire::Number(0) | Wire::Bytes([])])
-                if field.cardinality == Cardinality::Implicit =>
-            {
-                Ok(None)
-            }
+            (_, [.., it]) if it.is_zero() && field.cardinality == Cardinality::Implicit => Ok(None),
             _ => occurrences.last().copied().map(one).transpose(),
         }
     }

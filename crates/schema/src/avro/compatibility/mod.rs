@@ -4,10 +4,12 @@
 //! spreads to the pairs that depend on it. This handles recursive types without recursion, and
 //! examines each pair once.
 //!
-//! The verdicts are those of Java's `SchemaCompatibility`, with two exceptions. Java keeps
-//! conclusions that rest on a failed presumption, so it accepts a few incompatible changes of
-//! recursive unions. It also throws an exception if a field and its aliases match several times.
+//! The verdicts are those of Java's `SchemaCompatibility`, with three exceptions. Java accepts any
+//! default, even one that its reader cannot use. It keeps conclusions that rest on a failed
+//! presumption, so it accepts a few incompatible changes of recursive unions. It also throws an
+//! exception if a field and its aliases match several times.
 
+mod defaults;
 mod rules;
 
 use std::collections::{HashMap, HashSet};
@@ -16,11 +18,12 @@ use std::iter::successors;
 use self::rules::{Condition, Pair, Problem, Rule, Rules};
 use super::model::{Kind, Model, TypeId};
 use super::path::{SEGMENTS_MAX, Segment, render};
-use crate::limits::INCOMPATIBILITIES_MAX;
+use crate::limits::{INCOMPATIBILITIES_MAX, charge};
 use crate::{Error, Incompatibility};
 
 /// Remembering a pair costs more than a lookup. This also limits the memory.
 const STEPS_PER_PAIR: usize = 3;
+const PAIR_BYTES: usize = 320;
 
 pub(super) fn check(reader: &Model, writer: &Model) -> Result<Vec<Incompatibility>, Error> {
     let root = Pair {
@@ -69,6 +72,7 @@ impl Search<'_> {
     fn examine(&mut self, pair: Pair) -> Result<(), Error> {
         match self.rules.of(pair)? {
             Rule::All(conditions) => {
+                charge(PAIR_BYTES * conditions.len())?;
                 for (_, condition) in conditions {
                     match condition {
                         Condition::Readable(part) => self.depend(pair, part),
@@ -77,6 +81,7 @@ impl Search<'_> {
                 }
             }
             Rule::Any(branches) => {
+                charge(PAIR_BYTES * branches.len())?;
                 self.presumed.entry(pair).or_default().alternatives = branches;
                 self.refuted.push(pair);
             }

@@ -3,10 +3,11 @@
 use std::collections::HashMap;
 use std::mem::discriminant;
 
+use super::defaults;
 use crate::Error;
-use crate::avro::limits::Budget;
 use crate::avro::model::{Enum, Field, Kind, Model, Name, Named, Primitive, Record, TypeId};
 use crate::avro::path::{Segment, shorten};
+use crate::budget::Budget;
 
 const SYMBOLS_SHOWN_MAX: usize = 10;
 
@@ -35,6 +36,7 @@ pub(super) enum Problem<'a> {
     Size(usize, usize),
     Symbols(Vec<&'a str>),
     NoDefault,
+    InvalidDefault,
     Ambiguous(&'a str, &'a str),
     NoBranch,
 }
@@ -70,6 +72,13 @@ impl Problem<'_> {
             Problem::NoDefault => (
                 "READER_FIELD_MISSING_DEFAULT_VALUE",
                 format!("the reader's field has no default, and the writer's {writer} lacks it"),
+            ),
+            Problem::InvalidDefault => (
+                "READER_FIELD_MISSING_DEFAULT_VALUE",
+                format!(
+                    "the default of the reader's field does not have the field's type, and the \
+                     writer's {writer} lacks the field"
+                ),
             ),
             Problem::Ambiguous(first, second) => (
                 "AMBIGUOUS_FIELD_ALIAS",
@@ -115,7 +124,7 @@ impl<'a> Rules<'a> {
         Rules {
             reader,
             writer,
-            budget: Budget::new("comparing the schemas"),
+            budget: Budget::avro("comparing the schemas"),
             branches: HashMap::new(),
         }
     }
@@ -168,7 +177,7 @@ impl<'a> Rules<'a> {
     }
 
     fn field(
-        &mut self,
+        &self,
         name: &'a String,
         field: &'a Field,
         writer: &Record,
@@ -188,12 +197,13 @@ impl<'a> Rules<'a> {
                 reader: field.type_id,
                 writer: written.type_id,
             })),
-            None if field.default.is_some() => None,
-            None => Some(Condition::Violated(Problem::NoDefault)),
+            None if field.default.is_none() => Some(Condition::Violated(Problem::NoDefault)),
+            None if defaults::is_valid(self.reader, field, &self.budget)? => None,
+            None => Some(Condition::Violated(Problem::InvalidDefault)),
         })
     }
 
-    fn symbols(&mut self, reader: &Enum, writer: &'a Enum) -> Result<Option<Problem<'a>>, Error> {
+    fn symbols(&self, reader: &Enum, writer: &'a Enum) -> Result<Option<Problem<'a>>, Error> {
         if reader.default.is_some() {
             return Ok(None);
         }
@@ -235,7 +245,7 @@ impl<'a> Rules<'a> {
         Ok(candidates)
     }
 
-    fn index(&mut self, branches: &[TypeId]) -> Result<HashMap<Key<'a>, Vec<TypeId>>, Error> {
+    fn index(&self, branches: &[TypeId]) -> Result<HashMap<Key<'a>, Vec<TypeId>>, Error> {
         let mut index: HashMap<Key, Vec<TypeId>> = HashMap::new();
         for id in branches {
             let Some(named) = self.reader[*id].kind.named() else {

@@ -4,7 +4,8 @@ use proptest::prelude::*;
 use serde_json::json;
 
 use super::{in_2020, parse, refusal};
-use crate::json_schema::decimal::Decimal;
+use crate::Notation::Plain;
+use crate::decimal::Decimal;
 
 #[test]
 fn each_keyword_is_enforced_and_violations_report_the_path_and_reason() {
@@ -21,6 +22,8 @@ fn each_keyword_is_enforced_and_violations_report_the_path_and_reason() {
         (json!({"maximum": 1e19}), "1e19", "10000000000000000001", "/: the value violates maximum"),
         (json!({"maxLength": 1}), r#""😀""#, r#""ab""#, "/: the value violates maxLength 1"),
         (json!({"pattern": "^\\d[\\w-.]$"}), r#""1-""#, r#""٣-""#, "/: the string does not match"),
+        (json!({"pattern": "^.\\B[+--]|[]"}), r#""é,""#, r#""\r,""#, "/: the string does not match"),
+        (json!({"pattern": "^.{1,2000}$"}), r#""a""#, r#""""#, "/: the string does not match"),
         (json!({"items": {"required": ["id"]}}), "[]", "[1,{}]", "/1: the required property"),
         (json!({"uniqueItems": true}), "[1,true]", "[1,1.0]", "/: item 1 repeats"),
         (json!({"contains": {"const": 1}, "maxContains": 1}), "[1,2]", "[1,1]", "/: 2 items match"),
@@ -58,9 +61,10 @@ fn encoding_writes_the_validated_value_with_all_digits() {
     let encoded = schema.encode(
         r#"{"z": 1, "n": "text", "n": 0.30000000000000000001}"#,
         None,
+        None,
     );
     assert_eq!(
-        encoded,
+        encoded.map(|it| it.payload),
         Ok(br#"{"z":1,"n":0.30000000000000000001}"#.to_vec())
     );
 }
@@ -79,9 +83,12 @@ fn validation_fails_if_a_pattern_is_unsupported() {
 #[test]
 fn decoding_returns_any_json_unchanged() {
     let schema = parse(&json!({"type": "string"}));
-    assert_eq!(schema.decode(b"[1.50, 2]").as_deref(), Ok("[1.50, 2]"));
+    assert_eq!(
+        schema.decode(b"[1.50, 2]", Plain).as_deref(),
+        Ok("[1.50, 2]")
+    );
     for payload in [&b""[..], b"{", b"1 2", b"\"\xff\""] {
-        assert!(schema.decode(payload).is_err());
+        assert!(schema.decode(payload, Plain).is_err());
     }
 }
 
