@@ -127,24 +127,34 @@ fn limit(mounted: &Path, groups: &str) -> Option<u64> {
     let limits = groups.lines().filter_map(|line| {
         let (_, controllers_and_path) = line.split_once(':')?;
         let (controllers, path) = controllers_and_path.split_once(':')?;
-        let (root, file) = match controllers {
-            "" => (mounted.to_owned(), "memory.max"),
-            "memory" => (mounted.join("memory"), "memory.limit_in_bytes"),
+        let root = match controllers {
+            "" => mounted.to_owned(),
+            _ if controllers.split(',').any(|it| it == "memory") => mounted.join("memory"),
             _ => return None,
         };
         let group = root.join(path.trim_start_matches('/'));
         // A container sees its own cgroup as the root.
         let above = group.ancestors().take_while(|it| it.starts_with(&root));
-        let read = |folder: &Path| {
-            fs::read_to_string(folder.join(file))
-                .ok()?
-                .trim()
-                .parse()
-                .ok()
-        };
-        above.filter_map(read).min()
+        above.filter_map(limit_of_group).min()
     });
     limits.min()
+}
+
+fn limit_of_group(folder: &Path) -> Option<u64> {
+    // Each file, and the text before the number.
+    const LIMITS: [(&str, &str); 4] = [
+        ("memory.max", ""),
+        // The kernel throttles a process above this limit.
+        ("memory.high", ""),
+        ("memory.limit_in_bytes", ""),
+        // With cgroup v1, this includes the parents that a container cannot see.
+        ("memory.stat", "hierarchical_memory_limit "),
+    ];
+    let read = |(file, prefix): (&str, &str)| {
+        let text = fs::read_to_string(folder.join(file)).ok()?;
+        (text.lines()).find_map(|it| it.strip_prefix(prefix)?.parse().ok())
+    };
+    LIMITS.into_iter().filter_map(read).min()
 }
 
 #[cfg(test)]
@@ -165,9 +175,16 @@ mod tests {
         write("system.slice/drave.service/memory.max", "max\n");
         let groups = "0::/system.slice/drave.service\n";
         assert_eq!(limit(folder.path(), groups), Some(3000));
+        write("system.slice/drave.service/memory.high", "2500\n");
+        assert_eq!(limit(folder.path(), groups), Some(2500));
         write("memory/docker/1/memory.limit_in_bytes", "2000\n");
         let groups = "5:cpu,cpuacct:/\n4:memory:/docker/1\n";
         assert_eq!(limit(folder.path(), groups), Some(2000));
+        write(
+            "memory/memory.stat",
+            "rss 5\nhierarchical_memory_limit 1500\n",
+        );
+        assert_eq!(limit(folder.path(), groups), Some(1500));
         assert_eq!(limit(folder.path(), "nonsense"), None);
         assert_eq!(
             total("MemTotal:        2048 kB\nMemFree: 1 kB"),

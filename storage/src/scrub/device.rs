@@ -24,8 +24,8 @@ pub(super) struct Fault {
 /// Verifies payloads in the journal. It keeps one file open, and lives for one step.
 pub(super) struct DeviceReader<'a> {
     segments: &'a Segments,
-    /// The open segment, by number.
-    file: Option<(u32, File)>,
+    /// The open segment: its number, its file and the alignment of reads.
+    file: Option<(u32, File, usize)>,
     reads: usize,
 }
 
@@ -121,15 +121,17 @@ impl<'a> DeviceReader<'a> {
     }
 
     fn read(&mut self, place: Place) -> io::Result<Bytes> {
-        let file = match self.file.take() {
-            Some((number, file)) if number == place.segment => file,
+        let opened = match self.file.take() {
+            Some(opened) if opened.0 == place.segment => opened,
             _ => {
                 let segment = self.segments.get(place.segment);
-                open_direct(&segment.ok_or(io::ErrorKind::NotFound)?.path)?
+                let file = open_direct(&segment.ok_or(io::ErrorKind::NotFound)?.path)?;
+                let alignment = direct::alignment(&file);
+                (place.segment, file, alignment)
             }
         };
-        let (_, file) = self.file.insert((place.segment, file));
-        direct::read(file, place)
+        let (_, file, alignment) = self.file.insert(opened);
+        direct::read(file, *alignment, place)
     }
 }
 

@@ -6,12 +6,9 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use bytes::Bytes;
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags};
 
 use crate::journal::Place;
-
-/// Direct I/O needs offsets, lengths and buffers that are aligned to the device's block size.
-const ALIGNMENT: usize = 4096;
 
 /// Opens a file for direct reads. Fails with `InvalidInput` if the file system lacks direct I/O.
 pub(super) fn open(path: &Path) -> io::Result<File> {
@@ -19,20 +16,28 @@ pub(super) fn open(path: &Path) -> io::Result<File> {
     Ok(rustix::fs::open(path, flags, Mode::empty())?.into())
 }
 
-pub(super) fn read(file: &File, place: Place) -> io::Result<Bytes> {
-    let skipped = place.offset as usize % ALIGNMENT;
+/// The alignment of the offsets, lengths and buffers of direct reads. Linux reports it from version
+/// 6.1 on. Earlier versions support no sector that is larger than a page.
+pub(super) fn alignment(file: &File) -> usize {
+    let status = rustix::fs::statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN);
+    let reported = status.map_or(0, |it| it.stx_dio_offset_align.max(it.stx_dio_mem_align));
+    rustix::param::page_size().max(reported as usize)
+}
+
+pub(super) fn read(file: &File, alignment: usize, place: Place) -> io::Result<Bytes> {
+    let skipped = place.offset as usize % alignment;
     let start = u64::from(place.offset) - skipped as u64;
     let needed = skipped + place.bytes as usize;
-    let length = needed.next_multiple_of(ALIGNMENT);
-    let mut buffer = vec![0; length + ALIGNMENT];
-    let at = buffer.as_ptr().addr().wrapping_neg() % ALIGNMENT;
+    let length = needed.next_multiple_of(alignment);
+    let mut buffer = vec![0; length + alignment];
+    let at = buffer.as_ptr().addr().wrapping_neg() % alignment;
     let (blocks, mut filled) = (&mut buffer[at..at + length], 0);
     while filled < needed {
         match file.read_at(&mut blocks[filled..], start + filled as u64) {
             Ok(read) => {
                 filled += read;
                 // A partial block is the end of the file.
-                if filled < needed && (read == 0 || !read.is_multiple_of(ALIGNMENT)) {
+                if filled < needed && (read == 0 || !read.is_multiple_of(alignment)) {
                     return Err(io::ErrorKind::UnexpectedEof.into());
                 }
             }
@@ -54,15 +59,17 @@ mod tests {
         let path = folder.path().join("segment");
         std::fs::write(&path, &content).expect("written");
         let file = open(&path).or_else(|_| File::open(&path)).expect("a file");
-        let edges = [0, 1, 4_095, 4_096, 4_097, 19_999, 20_000, 20_001];
+        let edges = [
+            0, 1, 4_095, 4_096, 4_097, 16_383, 16_384, 16_385, 19_999, 20_000, 20_001,
+        ];
         for (from, to) in edges.iter().flat_map(|from| edges.map(|to| (*from, to))) {
             let place = Place {
                 segment: 0,
                 offset: from as u32,
                 bytes: usize::saturating_sub(to, from) as u32,
             };
-            if from < to {
-                let found = read(&file, place).ok();
+            for factor in [1, 4, 16].into_iter().filter(|_| from < to) {
+                let found = read(&file, factor * alignment(&file), place).ok();
                 assert_eq!(found.as_deref(), content.get(from..to), "{from}..{to}");
             }
         }

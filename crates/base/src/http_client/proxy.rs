@@ -3,6 +3,7 @@
 //! `HTTPS_PROXY` and `HTTP_PROXY` apply only if the operator opts in. Container platforms set them
 //! for every process, and brokers that reach their object store directly must continue to do so.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 
 use hyper::Uri;
@@ -19,7 +20,11 @@ pub const PROXY_VARIABLE: &str = "DRAVE_PROXY";
 pub struct InvalidProxy(String);
 
 /// The proxies and their exemptions.
-pub struct Proxies(Matcher);
+pub struct Proxies {
+    any_port: Matcher,
+    /// The matchers with the exemptions for one port.
+    by_port: BTreeMap<u16, Matcher>,
+}
 
 impl Proxies {
     /// Reads the proxy settings. `variable` looks up an environment variable.
@@ -42,21 +47,46 @@ impl Proxies {
                 chosen => Ok(chosen.unwrap_or_default().1),
             }
         };
-        let mut exempt = first(&["NO_PROXY", "no_proxy"]).unwrap_or_default().1;
-        // The matcher applies `*` only to host names, not to IP addresses.
-        if exempt.split(',').any(|it| it.trim() == "*") {
-            exempt += ",0.0.0.0/0,::/0";
-        }
-        let matcher = Matcher::builder()
-            .http(url(&["HTTP_PROXY", "http_proxy"])?)
-            .https(url(&["HTTPS_PROXY", "https_proxy"])?)
-            .no(exempt);
-        Ok(Proxies(matcher.build()))
+        let (http, https) = (
+            url(&["HTTP_PROXY", "http_proxy"])?,
+            url(&["HTTPS_PROXY", "https_proxy"])?,
+        );
+        let list = first(&["NO_PROXY", "no_proxy"]).unwrap_or_default().1;
+        let entries = Vec::from_iter(list.split([',', ' ']).map(exemption));
+        let matcher = |port| {
+            let hosts = entries.iter().filter(|it| it.1 == port).map(|it| it.0);
+            let builder = Matcher::builder().http(&*http).https(&*https);
+            builder.no(Vec::from_iter(hosts).join(",")).build()
+        };
+        let ports = entries.iter().filter_map(|it| it.1);
+        Ok(Proxies {
+            any_port: matcher(None),
+            by_port: ports.map(|it| (it, matcher(Some(it)))).collect(),
+        })
     }
 
     pub(super) fn for_url(&self, url: &Uri) -> Option<Intercept> {
-        self.0.intercept(url).filter(|_| !is_local(host(url)))
+        let is_secure = url.scheme_str() == Some("https");
+        let port = url.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
+        let is_exempt = is_local(host(url))
+            || (self.by_port.get(&port)).is_some_and(|it| it.intercept(url).is_none());
+        self.any_port.intercept(url).filter(|_| !is_exempt)
     }
+}
+
+/// Splits an entry of `NO_PROXY` into its hosts, in the matcher's syntax, and its port.
+fn exemption(entry: &str) -> (&str, Option<u16>) {
+    let entry = entry.trim();
+    // An IPv6 address without brackets has no port.
+    let split = (entry.rsplit_once(':')).filter(|it| it.0.ends_with(']') || !it.0.contains(':'));
+    let split = split.and_then(|(host, port)| Some((host, Some(port.parse().ok()?))));
+    let (host, port) = split.unwrap_or((entry, None));
+    let hosts = match host {
+        // The matcher applies `*` only to host names, not to IP addresses.
+        "*" => "*,0.0.0.0/0,::/0",
+        _ => host.strip_prefix("*.").unwrap_or(host),
+    };
+    (hosts.trim_matches(['[', ']']), port)
 }
 
 /// The matcher would silently bypass an unsupported proxy. A port is required, so that neither a

@@ -159,3 +159,28 @@ fn standard_proxy_variables_apply_only_with_drave_proxy_system() {
         assert!(error.starts_with("DRAVE_PROXY") && !error.contains("hunter2"));
     }
 }
+
+#[test]
+fn no_proxy_understands_wildcard_domains_and_ports() {
+    for (entries, url, is_exempt) in [
+        ("*.corp.test", "http://a.corp.test", true),
+        ("*.corp.test", "http://acorp.test", false),
+        ("a.test:81", "http://a.test:81", true),
+        ("a.test:81", "http://a.test:82", false),
+        ("a.test:81", "http://b.test:81", false),
+        ("a.test:443", "https://a.test", true),
+        ("a.test:443", "http://a.test", false),
+        ("b.test, *.a.test:80 c.test", "http://x.a.test", true),
+        ("b.test, *.a.test:80 c.test", "http://c.test:9", true),
+        ("192.0.2.1:81", "http://192.0.2.1:81", true),
+        ("[2001:db8::1]:81", "http://[2001:db8::1]:81", true),
+        ("[2001:db8::1]", "http://[2001:db8::1]:81", true),
+        ("2001:db8::81", "http://[2001:db8::81]:9", true),
+        ("*:81", "http://192.0.2.1:81", true),
+        ("*:81", "http://192.0.2.1", false),
+    ] {
+        let proxies = proxies(&[("DRAVE_PROXY", "p.test:2"), ("NO_PROXY", entries)]).unwrap();
+        let proxy = proxies.for_url(&url.parse().unwrap());
+        assert_eq!(proxy.is_none(), is_exempt, "{url} with {entries}");
+    }
+}
