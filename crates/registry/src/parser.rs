@@ -413,7 +413,7 @@ mod tests {
             ..Cache::default()
         });
         let is_cached = |source: &Source| {
-            let (cache, key) = (cache.lock().unwrap(), source.cache_key());
+            let (cache, key) = (cache.lock().unpoisoned(), source.cache_key());
             cache.recent.contains_key(&key) || cache.older.contains_key(&key)
         };
         for number in 1..200 {
@@ -422,14 +422,17 @@ mod tests {
                 with_cached(&cache, &sources, |_| Ok(())).unwrap()
             });
             assert!(sources.iter().all(is_cached));
-            let cache = cache.lock().unwrap();
+            let cache = cache.lock().unpoisoned();
             let entries = cache.recent.values().chain(cache.older.values());
             assert!(entries.map(|it| it.bytes).sum::<usize>() <= cache.bytes_max);
         }
         assert!(!is_cached(&source(1)));
         let mut changed = source(0);
         changed.imports.push(("other".into(), "{}".into()));
-        let removed = cache.lock().unwrap().remove(changed.cache_key(), &changed);
+        let removed = cache
+            .lock()
+            .unpoisoned()
+            .remove(changed.cache_key(), &changed);
         assert!(removed.unwrap().is_none());
     }
 }

@@ -10,11 +10,12 @@ use super::request::{SchemaBody, SchemaRequest, body};
 use super::response::Plan;
 use super::route::{Form, Route, SchemaRoute, Selector, SubjectRoute, Verb};
 use super::settings::{ConfigUpdate, ModeBody};
-use super::{Api, compatibility, delete, import, read, register, settings};
+use super::{compatibility, delete, import, read, register, settings};
 use crate::budget::Lease;
 use crate::caller::{Caller, Operation, Resource};
 use crate::config::Mode;
 use crate::error::{ApiError, Result};
+use crate::parser::Parser;
 
 enum Body {
     None,
@@ -34,15 +35,16 @@ impl<'a> Command<'a> {
     /// Authorizes and decodes a request. A large body is expensive, so it is decoded only for a
     /// caller that may be authorized.
     pub(super) async fn admit(
-        api: Api<'_>,
+        parser: &Parser,
+        lease: Lease,
+        caller: &dyn Caller,
         route: Route<'a>,
         request: &http::Request<Bytes>,
     ) -> Result<Command<'a>> {
-        let caller = api.caller;
         let mut command = Command {
             route,
             body: Body::None,
-            lease: api.leases.take(0)?,
+            lease,
         };
         // Only the body distinguishes an import from a registration.
         let may_import = matches!(route, Route::Subject(_, SubjectRoute::Register))
@@ -50,7 +52,7 @@ impl<'a> Command<'a> {
         if !may_import {
             command.authorize(caller)?;
         }
-        command.body = command.decode(api, request).await?;
+        command.body = command.decode(parser, request).await?;
         if may_import || command.imported_id().is_some() {
             command.authorize(caller)?;
         }
@@ -65,18 +67,18 @@ impl<'a> Command<'a> {
         }
     }
 
-    async fn decode(&mut self, api: Api<'_>, request: &http::Request<Bytes>) -> Result<Body> {
+    async fn decode(&mut self, parser: &Parser, request: &http::Request<Bytes>) -> Result<Body> {
         use SubjectRoute::{Check, Lookup, Register};
         let lease = &mut self.lease;
         Ok(match self.route {
             Route::Subject(_, Lookup | Check(_) | Register) | Route::CheckImport(_) => {
-                Body::Schema(body(api, lease, request, SchemaBody::check).await?)
+                Body::Schema(body(parser, lease, request, SchemaBody::check).await?)
             }
             Route::Config(_, Verb::Put) => {
-                Body::Config(body(api, lease, request, ConfigUpdate::check).await?)
+                Body::Config(body(parser, lease, request, ConfigUpdate::check).await?)
             }
             Route::Mode(_, Verb::Put) => {
-                Body::Mode(body(api, lease, request, ModeBody::check).await?)
+                Body::Mode(body(parser, lease, request, ModeBody::check).await?)
             }
             _ => Body::None,
         })

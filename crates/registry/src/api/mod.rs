@@ -80,7 +80,8 @@ impl Api<'_> {
             return Ok(body.into());
         }
         let caller = self.caller;
-        let command = Command::admit(self, route, request).await?;
+        let lease = self.leases.take(0)?;
+        let command = Command::admit(self.parser, lease, caller, route, request).await?;
         let (action, operation) = command.action();
         let access = Access { caller, action };
         let query = Query::parse(request.uri().query().unwrap_or_default());

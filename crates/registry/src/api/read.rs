@@ -20,7 +20,7 @@ fn prefix<'a>(cx: &Context<'a>) -> Result<&'a str> {
 }
 
 pub(super) async fn list_subjects(cx: Context<'_>) -> Result<Plan> {
-    let (mut page, filter) = (Page::new(&cx)?, cx.query.list_filter());
+    let (mut page, filter) = (Page::new(cx.query, cx.leases)?, cx.query.list_filter());
     for (name, subject) in cx.state.subjects(prefix(&cx)?) {
         if !page.wants_more().await {
             break;
@@ -34,7 +34,7 @@ pub(super) async fn list_subjects(cx: Context<'_>) -> Result<Plan> {
 
 /// Includes the subjects without versions, such as aliases.
 pub(super) async fn list_configured_subjects(cx: Context<'_>) -> Result<Plan> {
-    let mut page = Page::new(&cx)?;
+    let mut page = Page::new(cx.query, cx.leases)?;
     for name in cx.state.configured_subjects() {
         if !page.wants_more().await {
             break;
@@ -48,7 +48,7 @@ pub(super) async fn list_configured_subjects(cx: Context<'_>) -> Result<Plan> {
 
 /// Lists all allocated ids, including ids whose versions were hard-deleted or replaced.
 pub(super) async fn list_taken_ids(cx: Context<'_>) -> Result<Plan> {
-    let mut page = Page::new(&cx)?;
+    let mut page = Page::new(cx.query, cx.leases)?;
     for id in cx.state.taken_ids() {
         if !page.wants_more().await {
             break;
@@ -59,7 +59,7 @@ pub(super) async fn list_taken_ids(cx: Context<'_>) -> Result<Plan> {
 }
 
 pub(super) async fn list_schemas(cx: Context<'_>) -> Result<Plan> {
-    let (mut page, filter) = (Page::new(&cx)?, cx.query.filter());
+    let (mut page, filter) = (Page::new(cx.query, cx.leases)?, cx.query.filter());
     let is_latest_only = cx.query.flag("latestOnly");
     for (name, subject) in cx.state.subjects(prefix(&cx)?) {
         if !page.wants_more().await {
@@ -79,7 +79,7 @@ pub(super) async fn list_schemas(cx: Context<'_>) -> Result<Plan> {
 }
 
 pub(super) async fn list_versions(cx: Context<'_>, name: &str) -> Result<Plan> {
-    let (mut page, filter) = (Page::new(&cx)?, cx.query.list_filter());
+    let (mut page, filter) = (Page::new(cx.query, cx.leases)?, cx.query.list_filter());
     cx.subject(name, filter)?;
     for version in cx.state.versions(name, filter) {
         if !page.wants_more().await {
@@ -126,7 +126,7 @@ pub(super) async fn get_by_metadata(cx: Context<'_>, name: &str) -> Result<Plan>
 
 pub(super) async fn referenced_by(cx: Context<'_>, name: &str, selector: Selector) -> Result<Plan> {
     let version = cx.version(name, selector, Filter::All)?;
-    let mut page = Page::new(&cx)?;
+    let mut page = Page::new(cx.query, cx.leases)?;
     for id in cx.state.referrers(name, version.number) {
         if !page.wants_more().await {
             break;
@@ -180,7 +180,7 @@ fn unreadable(cx: &Context<'_>, id: SchemaId) -> ApiError {
 pub(super) async fn schema(cx: Context<'_>, id: SchemaId, route: SchemaRoute) -> Result<Plan> {
     let schemas = readable(cx.state, cx.access, cx.query, id).await?;
     let stored = *schemas.first().ok_or_else(|| unreadable(&cx, id))?;
-    let (mut page, filter) = (Page::new(&cx)?, cx.query.filter());
+    let (mut page, filter) = (Page::new(cx.query, cx.leases)?, cx.query.filter());
     match route {
         SchemaRoute::Get(form) => {
             let mut view = SchemaView::new(stored, None);

@@ -12,7 +12,6 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::Api;
 use super::route::{invalid_version, subject_name};
 use crate::budget::{Lease, decoded_bytes};
 use crate::content::Reference;
@@ -21,6 +20,7 @@ use crate::error::{ApiError, BAD_REQUEST, Result, TOO_LARGE, UNSUPPORTED_MEDIA_T
 use crate::limits::{
     CONTRACT_BYTES_MAX, ID_MAX, INLINE_BYTES_MAX, NAME_BYTES_MAX, REQUEST_BYTES_MAX,
 };
+use crate::parser::Parser;
 use crate::state::Filter;
 
 /// The media types of requests and responses, with the preferred one first.
@@ -87,7 +87,7 @@ impl Query {
 /// Decodes the body and passes it to `check`; on a blocking thread if the body is large. `lease`
 /// pays for the result before it is allocated.
 pub(super) async fn body<T: DeserializeOwned + 'static, U: Send + 'static>(
-    api: Api<'_>,
+    parser: &Parser,
     lease: &mut Lease,
     request: &http::Request<Bytes>,
     check: fn(T) -> Result<U>,
@@ -107,21 +107,21 @@ pub(super) async fn body<T: DeserializeOwned + 'static, U: Send + 'static>(
         return Err(ApiError::new(TOO_LARGE, message));
     }
     let scanned = bytes.clone();
-    lease.grow_to(on_body(api, size, move || decoded_bytes(&scanned)).await?)?;
+    lease.grow_to(on_body(parser, size, move || decoded_bytes(&scanned)).await?)?;
     let decode = move || {
         let json = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes);
         check(serde_json::from_slice(json).map_err(invalid_body)?)
     };
-    on_body(api, size, decode).await?
+    on_body(parser, size, decode).await?
 }
 
 async fn on_body<T: Send + 'static>(
-    api: Api<'_>,
+    parser: &Parser,
     body_bytes: usize,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T> {
     if body_bytes > INLINE_BYTES_MAX {
-        api.parser.run(work).await
+        parser.run(work).await
     } else {
         Ok(work())
     }

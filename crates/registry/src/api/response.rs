@@ -1,5 +1,7 @@
 //! The bodies and headers of responses.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use drave_schema::SchemaType;
 use http::header::{ACCEPT, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
@@ -7,9 +9,8 @@ use http::{HeaderMap, HeaderValue};
 use serde::Serialize;
 use uuid::Uuid;
 
-use super::context::Context;
-use super::request::{MEDIA_TYPES, essence};
-use crate::budget::Lease;
+use super::request::{MEDIA_TYPES, Query, essence};
+use crate::budget::{Lease, Leases};
 use crate::content::{Reference, Stored};
 use crate::contract::{Metadata, RuleSet, is_default};
 use crate::error::{ApiError, Result, TOO_LARGE};
@@ -127,13 +128,12 @@ pub(super) struct Page {
 
 impl Page {
     /// A limit below 1 is no limit.
-    pub(super) fn new(cx: &Context<'_>) -> Result<Page> {
-        let query = cx.query;
+    pub(super) fn new(query: &Query, leases: &Arc<Leases>) -> Result<Page> {
         let positive = |number: Option<i64>| number.filter(|it| *it > 0).map(i64::unsigned_abs);
         Ok(Page {
             json: vec![b'['],
-            lease: cx.leases.take(0)?,
-            bytes_max: cx.leases.bytes_max.min(LIST_BYTES_MAX),
+            lease: leases.take(0)?,
+            bytes_max: leases.bytes_max.min(LIST_BYTES_MAX),
             to_skip: positive(query.number("offset")?).unwrap_or(0),
             remaining: positive(query.number("limit")?).unwrap_or(u64::MAX),
             yielded_at: 0,
