@@ -360,7 +360,7 @@ mod tests {
         for id in [1, 2, 3].repeat(LIMITS.lookups) {
             assert_eq!(decode(id).await.json.unwrap(), "3");
         }
-        assert_eq!(decoder.cache.lock().unwrap().schemas.len(), 2);
+        assert_eq!(decoder.cache.lock().unpoisoned().schemas.len(), 2);
         let problem = decode(9).await.json.unwrap_err();
         assert!(problem.message.contains("bytes of memory"), "{problem}");
     }

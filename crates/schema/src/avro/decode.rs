@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::limits::{DEPTH_MAX, descend};
 use super::model::{Kind, Model, Primitive, Type, TypeId};
 use super::path::{Failure, Segment, invalid};
-use super::{decimal, union};
+use super::{decimal, encode, union};
 use crate::budget::Budget;
 use crate::limits::{JSON_BYTES_MAX, check_size};
 use crate::{Error, Notation};
@@ -202,7 +202,9 @@ impl<'a> Reader<'a> {
         // A wrapper is always correct, so it is also the result of an exhausted budget.
         let is_wrapped = text != "null"
             && (self.notation == Notation::Standard
-                || union::needs_wrapper(model, branches, index, text, &self.budget) != Ok(false));
+                || union::needs_wrapper(model, branches, index, text, &self.budget, |it| {
+                    encode::branch(model, branches, it, &self.budget)
+                }) != Ok(false));
         if !is_wrapped {
             return Ok(());
         }

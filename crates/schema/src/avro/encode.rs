@@ -7,10 +7,11 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use prost::encoding::encode_varint;
 
+use super::decimal;
 use super::limits::{DEPTH_MAX, ENCODED_BYTES_MAX, descend};
 use super::model::{Kind, Model, Primitive, Record, Type, TypeId};
 use super::path::{Failure, Segment, describe, invalid, prefixed, shorten};
-use super::{decimal, union};
+use super::union::{self, Reading};
 use crate::budget::Budget;
 use crate::json::{Json, Object, is_number};
 use crate::limits::{JSON_BYTES_MAX, check_size};
@@ -21,20 +22,6 @@ const BRANCHES_SHOWN_MAX: usize = 10;
 const STEPS_PER_MISMATCH: usize = 4;
 
 type Written<'a, T = ()> = Result<T, Failure<'a>>;
-
-/// The rules by which JSON is read.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reading {
-    /// A union's value may be wrapped. A string is read as UTF-8 for `bytes`, and as a number for a
-    /// decimal.
-    Plain,
-    /// A union's value is wrapped, as in `{"int":1}`. Each character of a string is one byte.
-    Standard,
-    /// As `Standard`, but fails at the first string that `Plain` would read otherwise.
-    Undecided,
-    /// A field's default: as `Standard`, but a union's value is never wrapped.
-    Default,
-}
 
 pub(super) fn encode(
     model: &Model,

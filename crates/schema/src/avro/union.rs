@@ -7,11 +7,24 @@ use std::collections::BTreeMap;
 
 use serde::de::IgnoredAny;
 
-use super::encode::{self, Reading};
 use super::model::{Kind, Model, Primitive, Type, TypeId};
 use crate::Error;
 use crate::budget::Budget;
 use crate::json::Json;
+
+/// The rules by which JSON is read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reading {
+    /// A union's value may be wrapped. A string is read as UTF-8 for `bytes`, and as a number for a
+    /// decimal.
+    Plain,
+    /// A union's value is wrapped, as in `{"int":1}`. Each character of a string is one byte.
+    Standard,
+    /// As `Standard`, but fails at the first string that `Plain` would read otherwise.
+    Undecided,
+    /// A field's default: as `Standard`, but a union's value is never wrapped.
+    Default,
+}
 
 /// Returns the branches to try, the best first: each with its rank, its index and its content.
 pub(super) fn candidates<'a>(
@@ -76,12 +89,14 @@ fn distance(schema: &Type, value: &Json) -> Option<u8> {
 }
 
 /// Whether `text`, the plain notation of the branch at `index`, could be read as another branch.
+/// `select` returns the branch that the encoder chooses.
 pub(super) fn needs_wrapper(
     model: &Model,
     branches: &[TypeId],
     index: usize,
     text: &str,
     budget: &Budget,
+    select: impl FnOnce(&Json) -> Result<usize, Error>,
 ) -> Result<bool, Error> {
     budget.spend(branches.len() / 4)?;
     let is_null = |id: &TypeId| matches!(model[*id].kind, Kind::Primitive(Primitive::Null));
@@ -96,7 +111,7 @@ pub(super) fn needs_wrapper(
             entries.keys().collect()
         }
         _ if branches.len() == 2 && branches.iter().any(is_null) => return Ok(false),
-        _ => return Ok(encode::branch(model, branches, &Json::parse(text)?, budget)? != index),
+        _ => return Ok(select(&Json::parse(text)?)? != index),
     };
     for (at, id) in branches.iter().enumerate() {
         let is_mistakable = match (&model[*id].kind, &keys[..]) {
