@@ -94,7 +94,7 @@ fn examine(source: &Source, parsing: Parsing) -> Result<(Arc<str>, Option<ApiErr
 
 /// Normalization turns such an entry into `map<>`, which changes the message indexes of records.
 fn has_explicit_map_entry(schema: &Schema) -> bool {
-    schema.kind() == SchemaType::Protobuf && schema.canonical().contains("map_entry")
+    schema.kind() == SchemaType::Protobuf && schema.canonical().contains("option map_entry = ")
 }
 
 /// Whether two texts are the same JSON value. Other texts must be equal.

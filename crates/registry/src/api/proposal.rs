@@ -12,7 +12,7 @@ use crate::caller::Operation;
 use crate::config::Config;
 use crate::content::{Content, Reference};
 use crate::contract::{Layer, Metadata, RuleSet, VERSION_PROPERTY};
-use crate::error::{ApiError, Result};
+use crate::error::{ApiError, Result, TOO_LARGE_TO_PARSE};
 use crate::record::Version;
 use crate::state::Filter;
 
@@ -196,21 +196,25 @@ impl<'a> Proposal<'a> {
             }
         }
         let candidate = Candidate::parse(cx, kept, own, self.parsing).await?;
-        let mut equivalent = None;
+        let (mut equivalent, mut undecided) = (None, None);
         for (version, stored, has_references) in similar {
             if has_references && stored.content.text == candidate.text {
                 return Ok(Some(version));
             }
             if self.parsing.is_normalized || stored.is_imported || !has_references {
-                match candidate.likeness(cx, stored).await? {
-                    Likeness::Equal => return Ok(Some(version)),
-                    Likeness::Equivalent => equivalent = equivalent.or(Some(version)),
-                    Likeness::Different => {}
+                match candidate.likeness(cx, stored).await {
+                    Ok(Likeness::Equal) => return Ok(Some(version)),
+                    Ok(Likeness::Equivalent) => equivalent = equivalent.or(Some(version)),
+                    Ok(Likeness::Different) => {}
+                    // Another version may match.
+                    Err(error) if error.code == TOO_LARGE_TO_PARSE => undecided = Some(error),
+                    Err(error) => return Err(error),
                 }
             }
         }
         if equivalent.is_none() {
             candidate.check()?;
+            undecided.map_or(Ok(()), Err)?;
         }
         Ok(equivalent)
     }

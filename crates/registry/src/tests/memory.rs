@@ -88,6 +88,27 @@ async fn a_stored_schema_that_is_too_large_to_parse_is_still_served_and_found() 
 }
 
 #[tokio::test]
+async fn an_imported_version_that_is_too_large_to_parse_does_not_hide_the_others() {
+    let (log, json) = (
+        MemoryLog::default(),
+        |text| json!({"schemaType": "JSON", "schema": text}),
+    );
+    let node = Node::on(log.clone());
+    node.set_mode("/mode", "IMPORT").await;
+    for (id, schema) in (1..).zip([dense(1_000), json(r#"{"title":"A","type":"null"}"#)]) {
+        node.id("codes", with(schema, json!({"id": id}))).await;
+    }
+    let budgets = Budgets {
+        parsed_bytes: MIB,
+        ..Budgets::default()
+    };
+    let small = Node::within(log, budgets);
+    let lookup = |text| small.send("POST /subjects/codes", json(text));
+    assert_eq!(lookup(r#"{"type":"null","title":"A"}"#).await.ok()["id"], 2);
+    lookup("{}").await.fails(TOO_LARGE_TO_PARSE);
+}
+
+#[tokio::test]
 async fn a_body_that_decodes_to_too_much_memory_is_refused() {
     let node = Node::new();
     let config = json!({"defaultMetadata": vec![json!({"": 0}); 100_000]});

@@ -44,10 +44,19 @@ async fn a_schema_that_its_source_has_rewritten_is_found_after_an_import() {
         ),
         (
             "PROTOBUF",
-            "message A { optional int32 a = 1; optional int32 b = 2; } message B {}",
-            "message A { optional int32 b = 2; optional int32 a = 1; } message B {}",
+            "message A { optional int32 sitemap_entry = 1; optional int32 b = 2; } message B {}",
+            "message A { optional int32 b = 2; optional int32 sitemap_entry = 1; } message B {}",
             // Records name a message by its position.
-            "message B {} message A { optional int32 a = 1; optional int32 b = 2; }",
+            "message B {} message A { optional int32 sitemap_entry = 1; optional int32 b = 2; }",
+        ),
+        (
+            "PROTOBUF",
+            "message A { map<int32, int32> m = 1; optional int32 b = 2; message B {} }",
+            "message A { optional int32 b = 2; map<int32, int32> m = 1; message B {} }",
+            // An explicit entry has a position, which moves B.
+            "message A { repeated MEntry m = 1; optional int32 b = 2; message MEntry { \
+             option map_entry = true; optional int32 key = 1; optional int32 value = 2; } \
+             message B {} }",
         ),
     ] {
         let node = imported(&[("a", request(kind, stored))]).await;
