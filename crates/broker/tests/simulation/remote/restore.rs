@@ -140,7 +140,8 @@ async fn act(client: &mut Client, action: &Action) -> Result<String> {
     Ok(message.unwrap_or_default().to_owned())
 }
 
-/// Counts what a restore of the whole cluster discards.
+/// Counts what a restore of the whole cluster discards. Repeats a count that reports unreadable
+/// objects, because the store has only returned a wrong response.
 pub(super) async fn preview(client: &mut Client, from: &Option<String>) -> Option<Discarded> {
     let preview = Query::Preview {
         from: from.clone(),
@@ -148,9 +149,9 @@ pub(super) async fn preview(client: &mut Client, from: &Option<String>) -> Optio
     };
     loop {
         match query(client, &preview).await {
-            Ok(Preview::Ready(discarded)) => return Some(discarded),
+            Ok(Preview::Ready(discarded)) if !discarded.is_partial => return Some(discarded),
             Ok(Preview::NoChoice) => return None,
-            Ok(Preview::Reading) | Err(_) => sleep(POLL).await,
+            Ok(Preview::Ready(_) | Preview::Reading) | Err(_) => sleep(POLL).await,
         }
     }
 }
