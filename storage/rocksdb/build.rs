@@ -36,14 +36,15 @@ const PLATFORM: &[&str] = &[
 /// drave's addition to RocksDB.
 const OWN_SOURCE: &str = "src/quiet_files.cc";
 
-/// Without CPU flags, librocksdb-sys compiles these files to a software checksum. The linker uses
-/// our objects, because they come first.
-const CHECKSUM_SOURCES: [&str; 2] = ["util/crc32c.cc", "util/crc32c_arm64.cc"];
+/// Replaces RocksDB's checksum files. If librocksdb-sys has compiled those too, the linker uses our
+/// object, because it comes first.
+const CHECKSUM_SOURCE: &str = "src/checksum.cc";
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=build.rs");
     println!("cargo:rerun-if-changed=sources.rs");
     println!("cargo:rerun-if-changed={OWN_SOURCE}");
+    println!("cargo:rerun-if-changed={CHECKSUM_SOURCE}");
     println!("cargo:rerun-if-env-changed=CXX");
     println!("cargo:rerun-if-env-changed=CXXFLAGS");
     println!("cargo:rerun-if-env-changed=ROCKSDB_LIB_DIR");
@@ -53,7 +54,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let crate_dir = PathBuf::from(env::var("DEP_ROCKSDB_CARGO_MANIFEST_DIR")?);
     let out_dir = PathBuf::from(env::var("OUT_DIR")?);
     let mut own = compiler(&crate_dir, HOT_OPTIMIZATION)?;
-    own.file(OWN_SOURCE);
+    own.file(OWN_SOURCE).objects(checksum(&crate_dir)?);
     // librocksdb-sys checks the same variable to decide whether to compile.
     if env::var_os("ROCKSDB_LIB_DIR").is_some() {
         let library_dir = libraries(&crate_dir, &out_dir)?;
@@ -61,8 +62,6 @@ fn main() -> Result<(), Box<dyn Error>> {
         // The linker keeps the first copy of each inline function, so the hot files come first.
         // librocksdb-sys links the library with the cold files.
         println!("cargo:rustc-link-lib=static:+whole-archive,-bundle=rocksdb_hot");
-    } else {
-        own.files(CHECKSUM_SOURCES.map(|file| crate_dir.join("rocksdb").join(file)));
     }
     own.try_compile("drave_rocksdb")?;
     println!("cargo:rustc-link-search=native={}", out_dir.display());
@@ -122,13 +121,21 @@ fn compiler(crate_dir: &Path, optimization: &str) -> Result<cc::Build, Box<dyn E
     for name in PLATFORM {
         build.define(name, None);
     }
-    // CRC32c in hardware: without it, 63% of RocksDB's CPU time is a software checksum.
+    if env::var("CARGO_CFG_TARGET_ARCH")? == "x86_64" {
+        build.flag("-msse4.2");
+    }
+    Ok(build)
+}
+
+/// Compiles CRC32c for the hardware. In software, it takes 63% of RocksDB's CPU time.
+fn checksum(crate_dir: &Path) -> Result<Vec<PathBuf>, Box<dyn Error>> {
+    let mut build = compiler(crate_dir, HOT_OPTIMIZATION)?;
     match env::var("CARGO_CFG_TARGET_ARCH")?.as_str() {
-        "x86_64" => build.flag("-msse4.2").flag("-mpclmul"),
-        "aarch64" => build.flag("-march=armv8-a+crc+aes+crypto"),
+        "x86_64" => build.flag("-mpclmul"),
+        "aarch64" => build.flag("-march=armv8-a+crc+crypto"),
         _ => &mut build,
     };
-    Ok(build)
+    Ok(build.file(CHECKSUM_SOURCE).try_compile_intermediates()?)
 }
 
 fn compile(

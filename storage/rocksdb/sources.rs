@@ -35,7 +35,6 @@ const HOT: &[&str] = &[
     "util/cleanable.cc",
     "util/coding.cc",
     "util/comparator.cc",
-    "util/crc32c",
     "util/hash.cc",
     "util/random.cc",
     "util/thread_local.cc",
@@ -58,6 +57,8 @@ const UNUSED: &[&str] = &[
     "tools/",
     // librocksdb-sys ships a copy of this file with the version filled in.
     "util/build_version.cc",
+    // `src/checksum.cc` includes these.
+    "util/crc32c",
     "util/auto_tune_compressor.cc",
     "util/simple_mixed_compressor.cc",
     "utilities/agg_merge/",
