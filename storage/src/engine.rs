@@ -58,7 +58,7 @@ use crate::index::opening;
 pub use crate::index::options::EngineOptions;
 use crate::index::reader::{Reader, io_error};
 use crate::index::run_table;
-use crate::journal::{Ballast, Device, DirectWrites, FileSystem, Journal, Segments};
+use crate::journal::{Ballast, Device, DirectWrites, FileSystem, Freeing, Journal, Segments};
 use crate::limits::{FRAME_BUFFERS_BYTES_MAX, FRAME_BUFFERS_FRACTION};
 use crate::log::{Completion, SharedLog};
 use crate::scrub::cursor::{ScrubCursor, ScrubStep};
@@ -70,6 +70,8 @@ const JOURNAL: &str = "journal";
 const BALLAST: &str = "ballast";
 /// Name of the file that reserves space for a startup.
 const STARTUP_RESERVE: &str = "startup-reserve";
+/// Name of the temporary file that measures whether holes free disk space.
+const HOLE_PROBE: &str = "hole-probe";
 /// The size that is assumed for a file system that reports none.
 const UNKNOWN_DISK_BYTES: u64 = 64 << 30;
 /// A smaller disk is treated as having this size when files and buffers are sized.
@@ -155,6 +157,7 @@ impl Parts {
                 .map_err(io("measuring disk space"))
         });
         let (ballast, startup_reserve) = (Arc::new(ballast?), startup_reserve?);
+        let freeing = Freeing::measure(&*device, &path.join(HOLE_PROBE), sizes.ballast_bytes / 2);
         let watermark_path = path.join(WATERMARK);
         let watermark = watermark::read(&watermark_path).map_err(|error| {
             if !watermark::is_corruption(&error) {
@@ -187,6 +190,7 @@ impl Parts {
         let recovered = recovery::recover(db, synced, || {
             let folder = path.join(JOURNAL);
             Segments::open(device.clone(), &folder, sizes.segment_bytes, open_max)
+                .map(|segments| segments.with_freeing(freeing))
                 .map(|segments| segments.with_read_buffers(options.read_buffer_bytes))
         });
         let (index, end) = recovered.map_err(|refusal| match refusal {

@@ -137,7 +137,7 @@ impl Index {
 
     /// Bytes that a segment's file occupies.
     pub(crate) fn bytes_of(&self, segment: u32) -> u64 {
-        (self.segments.get(segment)).map_or(0, |segment| segment.bytes())
+        (self.segments.get(segment)).map_or(0, |segment| self.segments.bytes_of(&segment))
     }
 
     /// The groups with payloads in a complete segment, and their index ranges.

@@ -59,6 +59,8 @@ pub(crate) const UNFLUSHED_BYTES_MAX: u64 = 256 * MIB as u64;
 pub(crate) const MOVED_BYTES: usize = 512 * KIB;
 /// A step of garbage collection punches holes in at most this many bytes of a file.
 pub(crate) const PUNCHED_BYTES_MAX: u32 = 2 * MIB as u32;
+/// Maximum size of the temporary file that measures whether holes free disk space.
+pub(crate) const HOLE_PROBE_BYTES_MAX: u64 = MIB as u64;
 /// Payloads with a smaller gap between them are read together.
 pub(crate) const READ_GAP_BYTES_MAX: u32 = 4 * KIB as u32;
 /// Default size of the block cache, which holds keys, indexes and state.

@@ -45,6 +45,9 @@ pub(crate) const KEEP_BALLAST: PlantedBug = PlantedBug::named("keep-ballast");
 /// Garbage collection behaves on a full disk as it does on an empty one.
 pub(crate) const IGNORE_PRESSURE: PlantedBug = PlantedBug::named("ignore-pressure");
 
+/// Holes count as free space on every file system.
+pub(crate) const TRUST_HOLES: PlantedBug = PlantedBug::named("trust-holes");
+
 /// A truncation deletes the whole pack in which it cuts the log.
 pub(crate) const TRUNCATION_DROPS_PACK: PlantedBug = PlantedBug::named("truncation-drops-pack");
 

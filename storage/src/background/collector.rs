@@ -14,6 +14,8 @@
 //! Under disk pressure, the collector first punches holes in the dead ranges, which needs no free
 //! space. It then moves payloads from the end of the file, and truncates the file after each chunk.
 //! It therefore never needs more free space than one chunk, whatever the size of a segment.
+//! Where holes free no space ([`crate::journal::Freeing`]), they count as dead bytes, and a move
+//! also needs the space of one extent.
 //!
 //! A range is freed only when the index no longer refers to it, and the record that removed the
 //! reference is below the watermark. After a crash at any step, a payload is readable at either its
@@ -214,7 +216,8 @@ fn plan(shared: &Shared, survey: Survey, pressure: Pressure) -> Result<Option<Ta
     let Some(segment) = shared.index.segments.get(survey.segment) else {
         return Ok(None);
     };
-    let (bytes, live_bytes, live_end) = (segment.bytes(), survey.live_bytes, survey.live_end);
+    let bytes = shared.index.segments.bytes_of(&segment);
+    let (live_bytes, live_end) = (survey.live_bytes, survey.live_end);
     let is_worth_moving =
         |bytes| Victim::is_worth_moving(Victim::gain(bytes, live_bytes), bytes, pressure);
     if live_bytes == 0 || !is_worth_moving(bytes) {

@@ -267,6 +267,7 @@ impl Evacuation {
                 from,
                 self.corrupt.iter().map(Live::range),
             )?;
+            shared.index.segments.commit_frees();
         }
         Ok(Progress::Worked)
     }

@@ -220,10 +220,7 @@ pub(super) fn release(
     from: u64,
     live: impl Iterator<Item = Range<u64>>,
 ) -> Result<(), StorageError> {
-    let segment = shared.index.segments.get(segment);
-    segment
-        .map_or(Ok(()), |it| it.release(from, live))
-        .map_err(freeing)
+    (shared.index.segments.release(segment, from, live)).map_err(freeing)
 }
 
 pub(super) fn freeing(source: io::Error) -> StorageError {

@@ -131,10 +131,15 @@ impl Ballast {
     /// Deletes the ballast if fewer than `bytes` are free. Returns the free bytes afterwards.
     pub(crate) fn free_up(&self, bytes: u64) -> io::Result<u64> {
         let free = self.device.space()?.free;
-        if free < bytes && self.delete() {
-            return Ok(self.device.space()?.free);
+        if free >= bytes || !self.delete() {
+            return Ok(free);
         }
-        Ok(free)
+        if self.device.space()?.free <= free
+            && let Err(error) = self.device.commit()
+        {
+            tracing::warn!(%error, "failed to sync the file system");
+        }
+        Ok(self.device.space()?.free)
     }
 
     /// Runs `write`. If the disk is full, deletes the ballast and runs `write` once more.

@@ -38,6 +38,8 @@ pub(crate) trait Device: Send + Sync {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DeviceFile>>;
     fn remove(&self, path: &Path) -> io::Result<()>;
     fn space(&self) -> io::Result<DiskSpace>;
+    /// Syncs the whole file system, after which [`Device::space`] includes all that was freed.
+    fn commit(&self) -> io::Result<()>;
 }
 
 /// An open file of a [`Device`].
@@ -113,6 +115,10 @@ impl Device for FileSystem {
 
     fn space(&self) -> io::Result<DiskSpace> {
         DiskSpace::at(&self.0)
+    }
+
+    fn commit(&self) -> io::Result<()> {
+        Ok(rustix::fs::syncfs(File::open(&self.0)?)?)
     }
 }
 

@@ -47,6 +47,7 @@ mod disk_reads;
 mod fuzz_tests;
 mod gather;
 mod holdings;
+mod holes;
 mod loading;
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a panic fails the test")]
@@ -86,6 +87,7 @@ pub(crate) use device::{Device, FileSystem, is_out_of_space};
 pub(crate) use direct_writes::DirectWrites;
 pub(crate) use gather::Gather;
 pub(crate) use holdings::Held;
+pub(crate) use holes::Freeing;
 pub(crate) use occupancy::{Baseline, Occupancy, Victim};
 pub(crate) use pack_writer::PackWriter;
 pub(crate) use record::{Place, ReadRecord, Record};

@@ -41,7 +41,7 @@ pub(crate) struct Segment {
     /// The open file, or `None` if the file is opened for each read.
     file: RwLock<Option<Arc<dyn DeviceFile>>>,
     length: AtomicU64,
-    /// Bytes within the length that do not occupy the disk.
+    /// Bytes within the length that are not allocated.
     hole_bytes: AtomicU64,
 }
 
@@ -218,7 +218,7 @@ impl Segment {
 
     /// Frees every page from `from` on that overlaps no range of `live`, which is sorted by start.
     /// The end of the file is truncated, which every file system supports. Gaps become holes.
-    pub(crate) fn release(
+    pub(super) fn release(
         &self,
         from: u64,
         live: impl Iterator<Item = Range<u64>>,
@@ -251,8 +251,8 @@ impl Segment {
         self.length.load(Ordering::Relaxed)
     }
 
-    /// Bytes that the file occupies on the disk.
-    pub(crate) fn bytes(&self) -> u64 {
+    /// The length of the file without its holes.
+    pub(super) fn bytes(&self) -> u64 {
         (self.length()).saturating_sub(self.hole_bytes.load(Ordering::Relaxed))
     }
 

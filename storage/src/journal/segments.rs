@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 
 use drave_primitives::Unpoisoned;
@@ -12,6 +13,7 @@ use super::Position;
 use super::claims::Claims;
 use super::device::{Device, DeviceFile, FileSize};
 use super::disk_reads::DiskReads;
+use super::holes::Freeing;
 use super::segment::{Found, Segment};
 use super::sharing::Sharing;
 use super::windows::Windows;
@@ -41,6 +43,9 @@ pub(crate) struct Segments {
     /// The highest segment number assigned so far. The committer and the packer both take numbers.
     last_number: AtomicU32,
     spare: Mutex<Spare>,
+    freeing: Freeing,
+    /// Whether pages were freed since the last [`Segments::commit_frees`].
+    has_freed: AtomicBool,
     /// Files without a valid header, or with a duplicate segment number. They are never modified.
     pub(crate) unrecognized: Vec<PathBuf>,
     pub(super) reads: DiskReads,
@@ -103,6 +108,8 @@ impl Segments {
             last_number: AtomicU32::new(in_use.keys().next_back().copied().unwrap_or(0)),
             in_use: RwLock::new(in_use),
             spare: Mutex::new(spare),
+            freeing: Freeing::default(),
+            has_freed: AtomicBool::new(true),
             unrecognized,
             reads: DiskReads::default(),
             claims: Claims::default(),
@@ -118,6 +125,11 @@ impl Segments {
             slabs: Slabs::new(bytes),
             ..self
         }
+    }
+
+    /// Sets how the file system frees space.
+    pub(crate) fn with_freeing(self, freeing: Freeing) -> Segments {
+        Segments { freeing, ..self }
     }
 
     pub(crate) fn get(&self, number: u32) -> Option<Arc<Segment>> {
@@ -203,10 +215,18 @@ impl Segments {
         self.reads.written_bytes()
     }
 
+    /// Bytes that a segment may occupy on the disk.
+    pub(crate) fn bytes_of(&self, segment: &Segment) -> u64 {
+        match self.freeing {
+            Freeing::Immediate => segment.bytes(),
+            Freeing::Deferred => segment.length(),
+        }
+    }
+
     /// Bytes of all files, including the spare ones.
     pub(crate) fn bytes(&self) -> u64 {
         let in_use = self.in_use.read().unpoisoned();
-        let bytes: u64 = in_use.values().map(|segment| segment.bytes()).sum();
+        let bytes: u64 = in_use.values().map(|segment| self.bytes_of(segment)).sum();
         bytes + self.spare_bytes()
     }
 
@@ -224,6 +244,29 @@ impl Segments {
         spare.collect();
     }
 
+    /// Frees a part of a segment: see [`Segment::release`].
+    pub(crate) fn release(
+        &self,
+        number: u32,
+        from: u64,
+        live: impl Iterator<Item = Range<u64>>,
+    ) -> io::Result<()> {
+        let released = self.get(number).map_or(Ok(()), |it| it.release(from, live));
+        self.has_freed.store(true, Ordering::Release);
+        released
+    }
+
+    /// Makes the freed pages count as free space now, instead of with the file system's next
+    /// periodic commit. This can take as long as writing all dirty pages of the file system.
+    pub(crate) fn commit_frees(&self) {
+        if self.freeing == Freeing::Deferred
+            && self.has_freed.swap(false, Ordering::AcqRel)
+            && let Err(error) = self.device.commit()
+        {
+            tracing::warn!(%error, "failed to sync the file system");
+        }
+    }
+
     /// Whether a freed segment waits for a reader before its file can be reused or deleted.
     pub(crate) fn awaits_readers(&self) -> bool {
         !self.spare.lock().unpoisoned().being_read.is_empty()
@@ -233,6 +276,9 @@ impl Segments {
     /// are surplus, because RocksDB cannot use their space. Returns whether a surplus file existed.
     pub(crate) fn delete_surplus(&self, pressure: Pressure) -> bool {
         let Some((path, mut size)) = self.take_surplus(pressure) else {
+            if pressure > Pressure::None {
+                self.commit_frees();
+            }
             return false;
         };
         size.length = size.length.saturating_sub(match pressure {
@@ -249,6 +295,7 @@ impl Segments {
                 "failed to delete a journal file; the next startup will try again"
             );
         }
+        self.has_freed.store(true, Ordering::Release);
         true
     }
 

@@ -17,6 +17,8 @@ use super::{PAGE_BYTES, Route};
 use crate::space::disk_space::DiskSpace;
 
 const SECTOR_BYTES: usize = 512;
+/// The size of an extent, for [`State::frees_extents`].
+const EXTENT_PAGES: usize = 4;
 
 /// A seeded random source (SplitMix64).
 #[derive(Clone, Default)]
@@ -47,11 +49,18 @@ pub(crate) struct Inode {
     pub(crate) disk: Vec<u8>,
     dirty: BTreeSet<usize>,
     allocated: BTreeSet<usize>,
+    /// The pages that are no longer allocated, but occupy the disk with the rest of their extent.
+    retained: BTreeSet<usize>,
     /// The pages whose next read needs the device.
     evicted: BTreeSet<usize>,
 }
 
 impl Inode {
+    /// The pages that the file occupies on the disk.
+    fn pages(&self) -> usize {
+        self.allocated.len() + self.retained.len()
+    }
+
     /// Writes the dirty sectors that `keeps` selects, and marks every page clean.
     fn write_back(&mut self, mut keeps: impl FnMut() -> bool) {
         self.disk.resize(self.cache.len(), 0);
@@ -98,6 +107,9 @@ pub(crate) struct State {
     /// Bytes used by another process.
     pub(crate) foreign_bytes: u64,
     pub(crate) punches_holes: bool,
+    /// Only whole extents are freed, and they are reported as free after a commit, as on btrfs.
+    pub(crate) frees_extents: bool,
+    uncommitted_bytes: u64,
     /// Direct reads and writes fail, as on a file system that needs a larger alignment.
     pub(crate) refuses_direct_io: bool,
     /// Bytes of the direct writes.
@@ -115,7 +127,7 @@ pub(crate) struct State {
 
 impl State {
     pub(crate) fn used(&self) -> u64 {
-        let pages: usize = self.files.values().map(|file| file.allocated.len()).sum();
+        let pages: usize = self.files.values().map(Inode::pages).sum();
         (pages * PAGE_BYTES) as u64 + self.table_bytes + self.foreign_bytes
     }
 
@@ -123,7 +135,26 @@ impl State {
         self.capacity.saturating_sub(self.used())
     }
 
+    /// Deallocates a range of pages.
+    fn deallocate(&mut self, path: &Path, pages: Range<usize>) -> io::Result<()> {
+        let frees_extents = self.frees_extents;
+        let file = self.inode(path)?;
+        let before = file.pages();
+        let (freed, kept): (BTreeSet<usize>, _) =
+            file.allocated.iter().partition(|it| pages.contains(it));
+        file.allocated = kept;
+        if frees_extents {
+            let used: BTreeSet<_> = file.allocated.iter().map(|it| it / EXTENT_PAGES).collect();
+            file.retained.extend(freed);
+            (file.retained).retain(|page| used.contains(&(page / EXTENT_PAGES)));
+            let bytes = (before - file.pages()) * PAGE_BYTES;
+            self.uncommitted_bytes += bytes as u64;
+        }
+        Ok(())
+    }
+
     pub(crate) fn cut_power(&mut self) {
+        self.uncommitted_bytes = 0;
         for file in self.files.values_mut() {
             let (length, lost_in_8) = (file.disk.len(), self.random.pick(&[0, 1, 4, 8]));
             file.write_back(|| self.random.below(8) >= lost_in_8);
@@ -175,6 +206,7 @@ impl State {
         if (new.count() * PAGE_BYTES) as u64 > free {
             return Err(io::ErrorKind::StorageFull.into());
         }
+        file.retained.retain(|page| !pages.contains(page));
         file.allocated.extend(pages);
         file.cache.resize(file.cache.len().max(range.end), 0);
         Ok(file)
@@ -235,16 +267,23 @@ impl Device for SimulatedDevice {
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        let removed = self.state().files.remove(path);
-        removed.map(drop).ok_or(io::ErrorKind::NotFound.into())
+        let mut state = self.state();
+        state.deallocate(path, 0..usize::MAX)?;
+        state.files.remove(path);
+        Ok(())
     }
 
     fn space(&self) -> io::Result<DiskSpace> {
         let state = self.state();
         Ok(DiskSpace {
             total: state.capacity,
-            free: state.free(),
+            free: state.free().saturating_sub(state.uncommitted_bytes),
         })
+    }
+
+    fn commit(&self) -> io::Result<()> {
+        self.state().uncommitted_bytes = 0;
+        Ok(())
     }
 }
 
@@ -337,9 +376,7 @@ impl DeviceFile for SimulatedFile {
             let length = bytes.len();
             bytes[from.min(length)..to.min(length)].fill(0);
         }
-        let pages = from.div_ceil(PAGE_BYTES)..to / PAGE_BYTES;
-        file.allocated.retain(|page| !pages.contains(page));
-        Ok(())
+        state.deallocate(&self.1, from.div_ceil(PAGE_BYTES)..to / PAGE_BYTES)
     }
 
     fn truncate(&self, length: u64) -> io::Result<()> {
@@ -347,8 +384,7 @@ impl DeviceFile for SimulatedFile {
         let (file, length) = (state.inode(&self.1)?, length as usize);
         file.cache.truncate(length);
         file.disk.truncate(length);
-        file.allocated.retain(|page| page * PAGE_BYTES < length);
-        Ok(())
+        state.deallocate(&self.1, length.div_ceil(PAGE_BYTES)..usize::MAX)
     }
 
     fn size(&self) -> io::Result<FileSize> {

@@ -71,7 +71,7 @@ fn garbage_collection_reports_a_corrupt_payload_and_frees_its_segment_after_the_
         "{reported:?}"
     );
     assert!(
-        segments.get(place.segment).unwrap().bytes() <= 3 * 4_096,
+        process.shared.index.bytes_of(place.segment) <= 3 * 4_096,
         "the rest is freed"
     );
     world.check_all().unwrap();

@@ -92,6 +92,7 @@ planted! {
     finds_a_ledger_that_reserves_no_space_for_rocksdb: SPARE_FILES_COUNT_AS_FREE,
     finds_a_startup_that_fails_on_a_full_disk: KEEP_BALLAST,
     finds_a_disk_that_stays_full: IGNORE_PRESSURE,
+    finds_holes_that_free_no_space: TRUST_HOLES,
     finds_the_early_reuse_of_segments: REUSE_SEGMENTS_EARLY,
     finds_a_replay_that_skips_a_record: SKIP_RECORDS,
     finds_a_replay_that_stops_early: STOP_REPLAY_EARLY,

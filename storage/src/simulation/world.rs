@@ -84,6 +84,12 @@ impl World {
         world.device.state().foreign_bytes = foreign_bytes;
         world.device.state().punches_holes = !world.random.one_in(4);
         world.device.state().refuses_direct_io = seed % 7 == 6;
+        if seed % 9 >= 6 {
+            // Only a startup measures how the file system frees space.
+            world.crash(false);
+            world.device.state().frees_extents = true;
+            world.start()?;
+        }
         // 25% of the seeds never pack, and 25% start packing halfway through the run.
         let packs_from = [0, 0, STEPS / 2, u64::MAX][(seed / 5 % 4) as usize];
         for step in 0..if fills { STEPS / 3 } else { STEPS } {
