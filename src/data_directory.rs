@@ -88,7 +88,7 @@ async fn open_store(
             read_buffer_bytes: memory.read_ahead,
             open_files_max: Some(open_files_max),
             reserve_bytes: config.disk_reserve_bytes,
-            keeps_ballast: true,
+            keeps_ballast: config.disk_ballast_enable,
             on_corruption,
             ..EngineOptions::default()
         };

@@ -143,12 +143,15 @@ fn crates_respect_their_layers() {
 
 /// The workspace's lints forbid `unsafe`.
 #[test]
-fn only_the_bindings_to_aws_lc_have_their_own_lints() {
+fn only_the_bindings_to_c_libraries_have_their_own_lints() {
     let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("crates");
     for folder in fs::read_dir(crates).expect("the crates").flatten() {
         let manifest = fs::read_to_string(folder.path().join("Cargo.toml")).expect("a manifest");
         let inherits = manifest.contains("[lints]\nworkspace = true");
-        assert_eq!(inherits, folder.file_name() != "x509", "{folder:?}");
+        let is_binding = ["gssapi", "x509"]
+            .iter()
+            .any(|it| folder.file_name() == *it);
+        assert_eq!(inherits, !is_binding, "{folder:?}");
     }
 }
 

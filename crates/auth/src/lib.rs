@@ -4,7 +4,8 @@
 //!   [`drave_tls`]. [`drave_config::principal_rules`] maps a certificate to a principal.
 //!   [`ca`] issues certificates, and [`expiry`] tracks when they expire.
 //! - SASL: [`sasl`] is the state of a connection, [`scram`] the server side of RFC 5802, and
-//!   [`accounts`] the known credentials. [`oauth`] maps a token to a principal.
+//!   [`accounts`] the known credentials. [`oauth`] maps a token to a principal, and [`kerberos`]
+//!   a ticket.
 //! - [`authorizer`] enforces ACLs, [`quotas`] throttles clients, and [`audit`] queues the events
 //!   of the audit log.
 
@@ -22,6 +23,7 @@ mod failures;
 pub mod files;
 #[cfg(test)]
 mod fuzz_tests;
+pub mod kerberos;
 pub mod oauth;
 pub mod peers;
 pub mod quotas;

@@ -54,6 +54,8 @@ pub enum Step {
     Chosen(Mechanism),
     /// The client has sent its first SCRAM message.
     Named(Box<scram::Exchange>),
+    /// The client has sent its first Kerberos token.
+    Kerberos(drave_gssapi::ServerExchange),
     /// The client is authenticated.
     Proven(ClientIdentity),
     /// The broker has rejected the client's token and waits for the acknowledgement.
@@ -198,7 +200,10 @@ impl Login {
             );
         }
         let progress = self.progress.lock().unpoisoned();
-        let is_under_way = matches!(progress.step, Step::Chosen(_) | Step::Named(_));
+        let is_under_way = matches!(
+            progress.step,
+            Step::Chosen(_) | Step::Named(_) | Step::Kerberos(_)
+        );
         (is_under_way && api_key == ApiKey::ApiVersions as i16)
             .then_some("the client sent an unexpected request during SASL authentication")
     }
@@ -222,7 +227,12 @@ impl Login {
         }
         let progress = self.progress.lock().unpoisoned();
         let session = progress.session.as_ref();
-        let session = session.filter(|it| it.mechanism != Some(Mechanism::OAuthBearer))?;
+        let session = session.filter(|it| {
+            !matches!(
+                it.mechanism,
+                Some(Mechanism::OAuthBearer | Mechanism::Gssapi)
+            )
+        })?;
         let proof = &session.proof;
         Some(match &proof.token {
             Some(token) => SessionCredential::Token(token.clone()),
@@ -396,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn only_scram_is_offered_on_a_connection_that_is_not_private() {
+    fn no_mechanism_that_exposes_credentials_is_offered_on_a_connection_that_is_not_private() {
         let names = |rule| {
             Login::new(rule)
                 .mechanisms()
@@ -405,9 +415,18 @@ mod tests {
         };
         assert_eq!(
             names(Rule::Private),
-            ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN", "OAUTHBEARER"]
+            [
+                "SCRAM-SHA-512",
+                "SCRAM-SHA-256",
+                "PLAIN",
+                "OAUTHBEARER",
+                "GSSAPI"
+            ]
         );
-        assert_eq!(names(Rule::Unencrypted), ["SCRAM-SHA-512", "SCRAM-SHA-256"]);
+        assert_eq!(
+            names(Rule::Unencrypted),
+            ["SCRAM-SHA-512", "SCRAM-SHA-256", "GSSAPI"]
+        );
         assert!(names(Rule::Disabled).is_empty());
     }
 }

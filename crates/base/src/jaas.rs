@@ -95,6 +95,13 @@ pub fn quote(value: &str) -> String {
     format!("\"{}\"", escaped.replace('\n', "\\n").replace('\r', "\\r"))
 }
 
+/// The path in the option `keyTab`, which Java also accepts as a `file:` URL.
+pub fn keytab_path(option: &str) -> &str {
+    let prefixes = ["file://", "file:", "FILE:"];
+    let path = prefixes.iter().find_map(|it| option.strip_prefix(it));
+    path.unwrap_or(option)
+}
+
 fn login_module(tokens: &mut impl Iterator<Item = Token>) -> Result<LoginModule, ParseError> {
     let class = tokens.next().and_then(Token::into_text);
     let class = class.ok_or(ParseError::LoginModule)?;

@@ -25,8 +25,9 @@ pub use scaled;
 /// Whether this build is for the simulation of whole brokers.
 pub const IS_SIMULATED: bool = cfg!(feature = "simulation");
 
-/// Maximum size of a request from an unauthenticated client.
-pub const LOGIN_REQUEST_BYTES_MAX: usize = 64 * KIB;
+/// Maximum size of a request from an unauthenticated client. A Kerberos ticket from Active Directory
+/// can have 64 KiB.
+pub const LOGIN_REQUEST_BYTES_MAX: usize = 96 * KIB;
 /// Maximum total size of the requests of all unauthenticated clients.
 pub const LOGIN_BYTES_MAX: usize = 32 * MIB;
 /// Maximum number of connections that have not completed the TLS handshake or authentication.

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use drave_auth::accounts::Accounts;
 use drave_auth::audit::recorder::Recorder;
 use drave_auth::authorizer::Authorizer;
+use drave_auth::kerberos::Kerberos;
 use drave_auth::oauth::Provider;
 use drave_auth::quotas::ClientQuotas;
 use drave_config::Config;
@@ -51,6 +52,8 @@ pub struct Broker {
     pub accounts: Accounts,
     /// The OAuth provider whose tokens authenticate users; `None` unless configured.
     pub token_provider: Option<Provider>,
+    /// Verifies Kerberos tickets, if a listener offers GSSAPI.
+    pub kerberos: Option<Arc<Kerberos>>,
     /// Evaluates ACLs.
     pub authorizer: Arc<Authorizer>,
     /// Records events for the audit log.

@@ -8,6 +8,7 @@ use axum::Router;
 use drave_auth::accounts::Accounts;
 use drave_auth::audit::recorder::Recorder;
 use drave_auth::authorizer::Authorizer;
+use drave_auth::kerberos::Kerberos;
 use drave_auth::oauth::Provider;
 use drave_config::memory::Memory;
 use drave_config::{AuditFailurePolicy, Config};
@@ -84,6 +85,7 @@ pub(crate) async fn assemble(
     });
     let accounts = Accounts::load(config.sasl_admin_password_file.as_deref())?;
     let token_provider = Provider::load(&config).await?;
+    let kerberos = Kerberos::load(&config).await?;
     let settings = drave_metadata::Settings {
         endpoints,
         peer_address: config.peer_advertised().clone(),
@@ -177,6 +179,7 @@ pub(crate) async fn assemble(
         registry,
         accounts,
         token_provider,
+        kerberos,
         authorizer,
         audit,
         quotas: Arc::default(),

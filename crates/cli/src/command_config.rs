@@ -312,8 +312,9 @@ mod tests {
         assert!(refused("security.protocol=TLS").contains("TLS"));
         assert!(refused("security.protocol=").contains("security.protocol"));
         assert!(refused("security.protocol=SASL_PLAINTEXT").contains("sasl.mechanism"));
-        let kerberos = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=GSSAPI";
-        assert!(refused(kerberos).contains("GSSAPI"));
+        let kerberos = "security.protocol=SASL_PLAINTEXT\nsasl.kerberos.keytab=/missing";
+        assert!(refused(kerberos).contains("keytab /missing"));
+        assert!(refused("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=NTLM").contains("NTLM"));
         assert!(refused(SCRAM).contains("sasl.username"));
         let unquoted = refused(&format!(
             "{SCRAM}sasl.jaas.config=a.B required password=top secret;"

@@ -17,7 +17,7 @@ use super::command_config;
 /// The key for the bootstrap brokers, in drave and in Kafka.
 const BOOTSTRAP: [&str; 2] = ["bootstrap", "bootstrap.servers"];
 /// The other allowed keys. An unknown key may be a typo that would send passwords in plaintext.
-const KEYS: [&str; 24] = [
+const KEYS: [&str; 27] = [
     "security.protocol",
     "ssl.endpoint.identification.algorithm",
     "ssl.truststore.type",
@@ -37,6 +37,9 @@ const KEYS: [&str; 24] = [
     "sasl.username",
     "sasl.password",
     "sasl.jaas.config",
+    "sasl.kerberos.service.name",
+    "sasl.kerberos.principal",
+    "sasl.kerberos.keytab",
     "sasl.oauthbearer.token.endpoint.url",
     "sasl.oauthbearer.client.id",
     "sasl.oauthbearer.client.secret",
@@ -74,7 +77,8 @@ pub fn read(profile: &str) -> Result<Profile, String> {
         return Err(format!("{shown}: unknown key `{unknown}`"));
     }
     let folder = file.parent().unwrap_or(Path::new(""));
-    for (_, path) in (settings.iter_mut()).filter(|(key, _)| key.ends_with(".location")) {
+    let is_path = |key: &str| key.ends_with(".location") || key.ends_with(".keytab");
+    for (_, path) in settings.iter_mut().filter(|(key, _)| is_path(key)) {
         *path = folder.join(&*path).display().to_string();
     }
     let checked = bootstrap.map(|it| addresses(&it)).transpose();

@@ -24,6 +24,7 @@ mod group;
 mod group_admin;
 mod group_coordinator;
 mod group_member;
+mod kerberos;
 mod offsets;
 mod producer;
 mod response_guard;
@@ -50,6 +51,7 @@ pub use error::{ClientError, check, check_topic, error_name};
 pub use group::{ByTopic, HEARTBEAT_INTERVAL, Member, MemberState};
 pub use group_admin::{delete_group, set_group_config};
 pub use group_member::GroupMember;
+pub use kerberos::Kerberos;
 pub use offsets::{
     Committer, EARLIEST, LATEST, available_offsets, commit_offsets, last_stable_offsets,
     leader_epochs, list_offsets, list_offsets_of, stable_offsets,

@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use drave_gssapi::Error;
 use kafka_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use kafka_protocol::protocol::StrBytes;
 
 use super::connection::Connection;
 use super::error::{ClientError, check};
+use super::kerberos::Kerberos;
 use super::scram::Exchange;
-use super::security::{Account, Bearer, Sasl, SaslMechanism};
+use super::security::{Account, Bearer, Sasl, SaslMechanism, host_of};
 
 /// Kafka's SASL_AUTHENTICATION_FAILED.
 pub(super) const AUTHENTICATION_FAILED: i16 = 58;
@@ -29,6 +31,7 @@ pub(super) async fn authenticate(
     match sasl {
         Sasl::Password(account) => login.by_password(account).await,
         Sasl::Bearer(bearer) => login.by_bearer(bearer).await,
+        Sasl::Kerberos(kerberos) => login.by_kerberos(kerberos).await,
     }
 }
 
@@ -90,6 +93,31 @@ impl Login<'_> {
         Err(error)
     }
 
+    /// Authenticates with SASL GSSAPI (RFC 4752).
+    async fn by_kerberos(&self, kerberos: &Kerberos) -> Result<(), ClientError> {
+        self.handshake("GSSAPI").await?;
+        let address = self.connection.address();
+        let (mut exchange, mut challenge) = (None, Vec::new());
+        loop {
+            let step = kerberos.step(host_of(address), exchange, challenge);
+            let unreachable = |reason: String| ClientError::Unreachable {
+                address: address.to_owned(),
+                reason: format!("{}: {reason}", self.about()),
+                tls: None,
+            };
+            let (next, message, is_last) = match tokio::time::timeout(self.timeout, step).await {
+                Ok(Ok(stepped)) => stepped,
+                Ok(Err(error @ Error::Transient(_))) => return Err(unreachable(error.to_string())),
+                Ok(Err(error)) => return Err(self.failed(&error.to_string())),
+                Err(_) => return Err(unreachable("timed out waiting for the KDC".to_owned())),
+            };
+            (exchange, challenge) = (Some(next), self.step(message).await?.into());
+            if is_last {
+                return Ok(());
+            }
+        }
+    }
+
     async fn handshake(&self, mechanism: &'static str) -> Result<(), ClientError> {
         let request =
             SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(mechanism));
@@ -103,7 +131,7 @@ impl Login<'_> {
         check(response.error_code, || self.about(), Some(&offered))
     }
 
-    async fn step(&self, message: String) -> Result<Bytes, ClientError> {
+    async fn step(&self, message: impl Into<Bytes>) -> Result<Bytes, ClientError> {
         let request = SaslAuthenticateRequest::default().with_auth_bytes(message.into());
         let timeout = self.timeout + REFUSAL_DELAY_MAX;
         let response = self.connection.call(&request, timeout).await?;

@@ -11,6 +11,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
 use super::error::ClientError;
+use super::kerberos::Kerberos;
 use super::restrictions::Restrictions;
 use super::scram::ScramHash;
 use super::tls_fault::TlsFault;
@@ -90,6 +91,7 @@ pub struct Bearer {
 pub(super) enum Sasl {
     Password(Account),
     Bearer(Bearer),
+    Kerberos(Kerberos),
 }
 
 impl Sasl {
@@ -97,6 +99,7 @@ impl Sasl {
         match self {
             Sasl::Password(account) => &account.user,
             Sasl::Bearer(bearer) => &bearer.client_id,
+            Sasl::Kerberos(kerberos) => kerberos.principal(),
         }
     }
 }
@@ -141,6 +144,15 @@ impl Security {
         }
     }
 
+    /// Uses SASL GSSAPI, and TLS if there is a connector.
+    pub fn with_kerberos(tls: Option<Connector>, kerberos: Kerberos) -> Security {
+        Security {
+            tls,
+            sasl: Some(Arc::new(Sasl::Kerberos(kerberos))),
+            ..Security::default()
+        }
+    }
+
     /// Connects through `dial`, which also determines the client's principal.
     pub fn dialed(dial: Dial) -> Security {
         Security {
@@ -170,7 +182,7 @@ impl Security {
     pub fn account(&self) -> Option<&Account> {
         match self.sasl.as_deref()? {
             Sasl::Password(account) => Some(account),
-            Sasl::Bearer(_) => None,
+            Sasl::Bearer(_) | Sasl::Kerberos(_) => None,
         }
     }
 
@@ -178,7 +190,7 @@ impl Security {
     pub fn bearer(&self) -> Option<&Bearer> {
         match self.sasl.as_deref()? {
             Sasl::Bearer(bearer) => Some(bearer),
-            Sasl::Password(_) => None,
+            Sasl::Password(_) | Sasl::Kerberos(_) => None,
         }
     }
 
@@ -196,10 +208,14 @@ impl Security {
         let Some(tls) = &self.tls else {
             return Ok(Err(socket));
         };
-        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        let host = host.trim_start_matches('[').trim_end_matches(']');
-        tls.connect(host, socket).await.map(Ok)
+        tls.connect(host_of(address), socket).await.map(Ok)
     }
+}
+
+/// The host of `HOST:PORT`, without the brackets of an IPv6 address.
+pub(super) fn host_of(address: &str) -> &str {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    host.trim_start_matches('[').trim_end_matches(']')
 }
 
 /// Converts a TLS handshake error. For an untrusted CA, the message names the truststore settings.

@@ -176,8 +176,9 @@ pub const KAFKA_SETTINGS: &[KafkaSettings] = &[
          sasl.mechanism.inter.broker.protocol sasl.oauthbearer.assertion.* sasl.oauthbearer.client.credentials.*
          sasl.oauthbearer.jwt.retriever.class sasl.oauthbearer.scope sasl.oauthbearer.token.endpoint.url
          ssl.allow.dn.changes ssl.allow.san.changes ssl.endpoint.identification.algorithm"),
-    row(Irrelevant("Internals of Java's TLS and SASL. GSSAPI is refused in `sasl.enabled.mechanisms`"),
-        "password.encoder.* sasl.kerberos.* sasl.oauthbearer.jwks.endpoint.retry.* sasl.oauthbearer.scope.claim.name
+    row(Irrelevant("Internals of Java's TLS and SASL"),
+        "password.encoder.* sasl.kerberos.kinit.cmd sasl.kerberos.min.time.before.relogin sasl.kerberos.ticket.renew.*
+         sasl.oauthbearer.jwks.endpoint.retry.* sasl.oauthbearer.scope.claim.name
          ssl.keymanager.algorithm ssl.protocol ssl.secure.random.implementation ssl.trustmanager.algorithm"),
     row(Irrelevant("Delegation tokens are always enabled, and each has its own secret"),
         "delegation.token.expiry.check.interval.ms delegation.token.master.key delegation.token.secret.key"),

@@ -235,7 +235,11 @@ fn only_the_enabled_sasl_mechanisms_are_offered() {
     let own = format!("{all}listener.name.sasl_plaintext.sasl.enabled.mechanisms=SCRAM-SHA-256");
     assert_eq!(offered(&own), ["SCRAM-SHA-256"]);
     for (mechanism, error) in [
-        ("GSSAPI", "GSSAPI is not supported"),
+        ("NTLM", "NTLM is not supported"),
+        (
+            "GSSAPI",
+            "listener.name.sasl_plaintext.gssapi.sasl.jaas.config",
+        ),
         ("OAUTHBEARER", "jwks"),
     ] {
         let setup = Setup::properties(&format!("{SASL}sasl.enabled.mechanisms={mechanism}"));

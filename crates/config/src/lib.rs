@@ -19,6 +19,7 @@ mod kafka_defaults;
 mod kafka_settings;
 #[cfg(test)]
 mod kafka_tests;
+pub mod kerberos;
 pub mod listeners;
 mod load;
 mod membership;

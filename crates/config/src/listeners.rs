@@ -8,6 +8,7 @@ use drave_tls::Secret;
 use super::tls::{self, CLIENT_AUTH, KEYSTORE, ListenerSettings};
 use super::value::Value;
 use super::{ClientAuth, Config, HostPort, canonical};
+use crate::kerberos::{self, JAAS, Rules};
 use crate::protocol::SecurityProtocol;
 use crate::sasl::Mechanism;
 use crate::tls_settings::TlsSettings;
@@ -29,6 +30,8 @@ pub struct Listener {
     pub tls: Option<TlsSettings>,
     /// `sasl.enabled.mechanisms`; empty for the default.
     pub mechanisms: Vec<Mechanism>,
+    /// `None` if the listener does not offer GSSAPI.
+    pub kerberos: Option<kerberos::Service>,
 }
 
 impl Listener {
@@ -88,6 +91,7 @@ pub(crate) fn collect(config: &Config, problems: &mut Vec<String>) -> Vec<Listen
             advertised: config.advertise.clone(),
             tls: None,
             mechanisms: Vec::new(),
+            kerberos: None,
         }]
     } else {
         named(config, problems)
@@ -104,6 +108,11 @@ pub(crate) fn collect(config: &Config, problems: &mut Vec<String>) -> Vec<Listen
         };
         check(settings.tls().map(|it| listener.tls = it));
         check(mechanisms(config, listener).map(|it| listener.mechanisms = it));
+        check(kerberos_service(config, listener).map(|it| listener.kerberos = it));
+    }
+    if listeners.iter().any(|it| it.kerberos.is_some()) {
+        let rules = Rules::parse(&config.sasl_kerberos_principal_to_local_rules);
+        check(rules.map(drop).map_err(|error| error.to_string()));
     }
     if config.ssl_client_auth != ClientAuth::None {
         let is_ssl = |protocol| protocol == SecurityProtocol::Ssl;
@@ -118,12 +127,16 @@ pub(crate) fn collect(config: &Config, problems: &mut Vec<String>) -> Vec<Listen
         ));
     }
     let has_password = config.sasl_admin_password_file.is_some();
-    check(check_use(
-        &listeners,
-        SecurityProtocol::has_sasl,
-        PASSWORD,
-        has_password,
-    ));
+    let needs_password =
+        |it: &Listener| it.protocol.has_sasl() && it.mechanisms != [Mechanism::Gssapi];
+    if has_password || listeners.iter().any(needs_password) {
+        check(check_use(
+            &listeners,
+            SecurityProtocol::has_sasl,
+            PASSWORD,
+            has_password,
+        ));
+    }
     let names: BTreeSet<_> = config.per_listener.names().collect();
     for name in names.into_iter().filter(|name| !has(&listeners, name)) {
         problems.push(format!(
@@ -150,10 +163,33 @@ fn mechanisms(config: &Config, listener: &Listener) -> Result<Vec<Mechanism>, St
         }
         Some(mechanism) => Ok(mechanism),
         None => Err(format!(
-            "{name} is not supported: use SCRAM-SHA-512, SCRAM-SHA-256, PLAIN or OAUTHBEARER"
+            "{name} is not supported: use SCRAM-SHA-512, SCRAM-SHA-256, PLAIN, OAUTHBEARER or GSSAPI"
         )),
     });
     mechanisms.collect::<Result<_, _>>().map_err(fault)
+}
+
+/// The Kerberos identity of a listener. A JAAS line enables GSSAPI unless the mechanisms are listed.
+fn kerberos_service(
+    config: &Config,
+    listener: &Listener,
+) -> Result<Option<kerberos::Service>, String> {
+    let key = format!("listener.name.{}.{JAAS}", listener.name.to_lowercase());
+    let is_listed = listener.mechanisms.contains(&Mechanism::Gssapi);
+    let is_default = listener.protocol.has_sasl() && listener.mechanisms.is_empty();
+    match config.per_listener.get(&listener.name, JAAS) {
+        Some(line) if is_listed || is_default => {
+            let service =
+                kerberos::Service::parse(line, config.sasl_kerberos_service_name.as_deref());
+            service.map(Some).map_err(|why| format!("{key}: {why}"))
+        }
+        None if is_listed => Err(format!(
+            "listener {}: GSSAPI needs {key}, with the options keyTab and principal; a JAAS file \
+             is not read",
+            listener.name
+        )),
+        _ => Ok(None),
+    }
 }
 
 /// The known protocols of the client listeners.
@@ -219,6 +255,7 @@ fn named(config: &Config, problems: &mut Vec<String>) -> Vec<Listener> {
             advertised,
             tls: None,
             mechanisms: Vec::new(),
+            kerberos: None,
         })
     };
     let outcomes: Vec<_> = own(&config.listeners).into_iter().map(listener).collect();
@@ -408,7 +445,7 @@ impl PerListenerSettings {
     pub(crate) fn set(&mut self, key: &str, text: &str) -> Option<Result<(), String>> {
         let key = canonical(key).to_lowercase();
         let rest = key.strip_prefix("listener_name_")?;
-        let keys = [&tls::KEYS[..], &[MECHANISMS]].concat();
+        let keys = [&tls::KEYS[..], &[MECHANISMS, JAAS]].concat();
         let found = keys.iter().find_map(|key| {
             let name = rest.strip_suffix(&canonical(key))?.strip_suffix('_')?;
             Some((name.to_owned(), *key))
@@ -437,7 +474,9 @@ impl PerListenerSettings {
     }
 
     fn names(&self) -> impl Iterator<Item = &str> {
-        self.0.keys().map(|(name, _)| name.as_str())
+        // Kafka's controller listener may have a JAAS line, which drave does not need.
+        let keys = self.0.keys().filter(|(_, key)| *key != JAAS);
+        keys.map(|(name, _)| name.as_str())
     }
 }
 

@@ -37,8 +37,9 @@ enum Rule {
     Rewrite(Box<Rewrite>),
 }
 
+/// A pattern and its replacement, in Java's syntax.
 #[derive(Debug)]
-struct Rewrite {
+pub(crate) struct Rewrite {
     pattern: Regex,
     /// `pattern`, anchored to match the whole subject.
     whole: Regex,
@@ -54,10 +55,29 @@ enum Piece {
 }
 
 #[derive(Debug)]
-enum Case {
+pub(crate) enum Case {
     Kept,
     Lower,
     Upper,
+}
+
+impl Case {
+    /// Reads the letter at the end of a rule.
+    pub(crate) fn of(suffix: &str) -> Case {
+        match suffix {
+            "L" => Case::Lower,
+            "U" => Case::Upper,
+            _ => Case::Kept,
+        }
+    }
+
+    pub(crate) fn apply(&self, name: String) -> String {
+        match self {
+            Case::Kept => name,
+            Case::Lower => name.to_lowercase(),
+            Case::Upper => name.to_uppercase(),
+        }
+    }
 }
 
 /// Why a text is not a valid value of `ssl.principal.mapping.rules`.
@@ -89,11 +109,7 @@ impl PrincipalRules {
                 .ok_or_else(|| RulesError::Syntax(rest.to_owned()))?;
             let shown = found[0].trim().trim_end_matches(',');
             if let (Some(pattern), Some(replacement)) = (found.get(1), found.get(2)) {
-                let case = match &found[3] {
-                    "L" => Case::Lower,
-                    "U" => Case::Upper,
-                    _ => Case::Kept,
-                };
+                let case = Case::of(&found[3]);
                 let rewrite = Rewrite::parse(pattern.as_str(), replacement.as_str(), case);
                 let rewrite = rewrite.map_err(|reason| RulesError::Rewrite {
                     rule: shown.to_owned(),
@@ -124,7 +140,7 @@ impl PrincipalRules {
 }
 
 impl Rewrite {
-    fn parse(pattern: &str, replacement: &str, case: Case) -> Result<Rewrite, String> {
+    pub(crate) fn parse(pattern: &str, replacement: &str, case: Case) -> Result<Rewrite, String> {
         let compile = |text: &str| {
             let error = |error: regex::Error| {
                 let lines = error.to_string();
@@ -142,22 +158,22 @@ impl Rewrite {
     }
 
     fn apply(&self, subject: &str) -> Option<String> {
-        if !self.whole.is_match(subject) {
-            return None;
-        }
-        let name = self.replace(subject);
-        Some(match self.case {
-            Case::Kept => name,
-            Case::Lower => name.to_lowercase(),
-            Case::Upper => name.to_uppercase(),
-        })
+        (self.matches(subject)).then(|| self.case.apply(self.replace(subject, usize::MAX)))
     }
 
-    /// Behaves like Java's `replaceAll`, which also replaces an empty match after a match: `.*`
-    /// matches twice.
-    fn replace(&self, subject: &str) -> String {
+    /// Whether the pattern matches the whole subject.
+    pub(crate) fn matches(&self, subject: &str) -> bool {
+        self.whole.is_match(subject)
+    }
+
+    /// Replaces the first `count` matches. Like Java's `replaceAll`, it also replaces an empty match
+    /// after a match: `.*` matches twice.
+    pub(crate) fn replace(&self, subject: &str, count: usize) -> String {
         let (mut name, mut copied, mut from) = (String::new(), 0, 0);
-        while let Some(groups) = self.pattern.captures_at(subject, from) {
+        for _ in 0..count {
+            let Some(groups) = self.pattern.captures_at(subject, from) else {
+                break;
+            };
             let found = groups.get_match();
             name.push_str(&subject[copied..found.start()]);
             self.expand(&groups, &mut name);

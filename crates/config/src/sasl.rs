@@ -9,15 +9,18 @@ pub enum Mechanism {
     Plain,
     /// A token of an identity provider.
     OAuthBearer,
+    /// A Kerberos ticket.
+    Gssapi,
 }
 
 impl Mechanism {
     /// All mechanisms, in the order in which a broker offers them.
-    pub const ALL: [Mechanism; 4] = [
+    pub const ALL: [Mechanism; 5] = [
         Mechanism::Scram(ScramMechanism::Sha512),
         Mechanism::Scram(ScramMechanism::Sha256),
         Mechanism::Plain,
         Mechanism::OAuthBearer,
+        Mechanism::Gssapi,
     ];
 
     /// The name in SaslHandshake and in `sasl.enabled.mechanisms`.
@@ -26,6 +29,7 @@ impl Mechanism {
             Mechanism::Scram(mechanism) => mechanism.name(),
             Mechanism::Plain => "PLAIN",
             Mechanism::OAuthBearer => "OAUTHBEARER",
+            Mechanism::Gssapi => "GSSAPI",
         }
     }
 

@@ -116,12 +116,18 @@ settings! {
     /// Maps the subject of a client certificate to a principal: RULE:PATTERN/REPLACEMENT/ (then L or U for lower or upper case) or
     /// DEFAULT (the subject), separated by commas. The first matching rule applies; a client that matches none is refused.
     "ssl.principal.mapping.rules" ssl_principal_mapping_rules: String = "DEFAULT".to_owned();
-    /// SASL mechanisms that clients can use, separated by commas: SCRAM-SHA-512, SCRAM-SHA-256, PLAIN, OAUTHBEARER. Default: all,
-    /// but PLAIN and OAUTHBEARER only over TLS or loopback. For one listener: listener.name.NAME.sasl.enabled.mechanisms.
+    /// SASL mechanisms that clients can use, separated by commas: SCRAM-SHA-512, SCRAM-SHA-256, PLAIN, OAUTHBEARER, GSSAPI. Default:
+    /// all that are configured, but PLAIN and OAUTHBEARER only over TLS or loopback. For one listener: listener.name.NAME.sasl.enabled.mechanisms.
     "sasl.enabled.mechanisms" sasl_enabled_mechanisms: Names = Names::default();
     /// File with the password of the superuser admin, who creates the other users. Required for
-    /// SASL. Use the same password on all brokers.
+    /// SASL, unless only GSSAPI is enabled. Use the same password on all brokers.
     "sasl.admin.password.file" sasl_admin_password_file: Option<String> = None;
+    /// The first component of the broker's Kerberos principal. If it is set, the principal in
+    /// listener.name.NAME.gssapi.sasl.jaas.config must match it.
+    "sasl.kerberos.service.name" sasl_kerberos_service_name: Option<String> = None;
+    /// Maps a Kerberos principal to a user name: Kafka's rules that begin with RULE, or DEFAULT (the first component of a
+    /// principal in the default realm), separated by commas. A client that matches no rule is refused.
+    "sasl.kerberos.principal.to.local.rules" sasl_kerberos_principal_to_local_rules: String = "DEFAULT".to_owned();
     /// URL of the identity provider's public keys (JWKS): https://HOST/PATH or file:///PATH.
     /// Enables SASL OAUTHBEARER.
     "sasl.oauthbearer.jwks.endpoint.url" sasl_oauthbearer_jwks_endpoint_url: Option<String> = None;
@@ -224,6 +230,9 @@ settings! {
     /// Free disk space below which producers get a retriable error; default: 1 GiB, or 5% of the
     /// disk if that is less.
     "disk.reserve.bytes" disk_reserve_bytes: Option<u64> = None;
+    /// Whether the broker allocates up to 128 MiB, with which it can still start and delete data after
+    /// another program has filled the disk. Disable it only for tests.
+    "disk.ballast.enable" disk_ballast_enable: bool = true;
     /// Handling of a data directory that is corrupt beyond repair or outdated: replace (quarantine
     /// it and copy the data from the other brokers if they have all of it, otherwise stop) or stop.
     "on.corruption" | "on.damage" on_corruption: OnCorruption = OnCorruption::Replace;

@@ -5,6 +5,7 @@
 //! to [`portable`] properties for a mirror. The broker accepts only portable properties, so that a
 //! request cannot make the broker read its own files or environment.
 
+mod kerberos;
 mod oauth;
 pub mod registry;
 mod sasl;
@@ -108,6 +109,7 @@ impl Client {
             None => Security::new(tls, None),
             Some(Sasl::Password(account)) => Security::new(tls, Some(account)),
             Some(Sasl::OAuth(oauth)) => Security::with_bearer(tls, oauth.bearer()?),
+            Some(Sasl::Kerberos(kerberos)) => Security::with_kerberos(tls, kerberos),
         })
     }
 }

@@ -1,27 +1,37 @@
 //! The `sasl.*` properties of a client.
 
-use anyhow::Context;
-use drave_client::{Account, SaslMechanism};
+use anyhow::{Context, bail};
+use drave_client::{Account, Kerberos, SaslMechanism};
 
+use super::kerberos;
 use super::oauth::{self, OAuth};
 use super::settings::{Pairs, Settings, quoted};
 
 pub(super) enum Sasl {
     Password(Account),
     OAuth(Box<OAuth>),
+    Kerberos(Kerberos),
 }
 
 impl Sasl {
     pub(super) fn read(settings: Settings<'_>) -> anyhow::Result<Sasl> {
         let name = settings.get(&["sasl.mechanism", "sasl.mechanisms"])?;
-        let name = name.context("sasl.mechanism is missing")?;
+        let name = match name {
+            Some(name) => name,
+            None if kerberos::is_implied(settings)? => kerberos::MECHANISM.to_owned(),
+            None => bail!("sasl.mechanism is missing"),
+        };
+        if name.trim().eq_ignore_ascii_case(kerberos::MECHANISM) {
+            return Ok(Sasl::Kerberos(kerberos::read(settings)?));
+        }
         if name.trim().eq_ignore_ascii_case(oauth::MECHANISM) {
             return Ok(Sasl::OAuth(Box::new(OAuth::read(settings)?)));
         }
         let mechanism = SaslMechanism::by_name(name.trim()).with_context(|| {
             let name = quoted(&name);
             format!(
-                "sasl.mechanism is {name}: use SCRAM-SHA-512, SCRAM-SHA-256, PLAIN or OAUTHBEARER"
+                "sasl.mechanism is {name}: use SCRAM-SHA-512, SCRAM-SHA-256, PLAIN, OAUTHBEARER or \
+                 GSSAPI"
             )
         })?;
         let mut options = settings.jaas_options()?;
@@ -46,6 +56,7 @@ impl Sasl {
         let account = match self {
             Sasl::Password(account) => account,
             Sasl::OAuth(oauth) => return oauth.portable(),
+            Sasl::Kerberos(_) => bail!(kerberos::NOT_PORTABLE),
         };
         let mut pairs = vec![
             ("sasl.mechanism", account.mechanism.name().to_owned()),

@@ -18,12 +18,12 @@ async fn an_unauthenticated_client_cannot_send_a_large_request() {
     let (server, _) = start_with(options(), access).await;
     let mut client = TcpStream::connect(server.address()).await.unwrap();
     client
-        .write_all(&frame(METADATA, 1, &[7; 60_000]))
+        .write_all(&frame(METADATA, 1, &[7; 90_000]))
         .await
         .unwrap();
-    assert_eq!(reply(&mut client).await.1.len(), 60_000);
+    assert_eq!(reply(&mut client).await.1.len(), 90_000);
     client
-        .write_all(&frame(METADATA, 2, &[7; 70_000]))
+        .write_all(&frame(METADATA, 2, &[7; 100_000]))
         .await
         .unwrap();
     assert!(is_closed(&mut client).await);

@@ -8,6 +8,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD_NO_PAD;
 use bytes::Bytes;
 use drave_auth::accounts::{self, ADMIN};
+use drave_auth::kerberos::Failure;
 use drave_auth::oauth::INVALID_TOKEN;
 use drave_auth::sasl::{ANY_MECHANISM, ClientIdentity, Mechanism, Step};
 use drave_auth::scram::{self, ClientFirst, Refused};
@@ -48,8 +49,15 @@ pub(crate) async fn sasl_handshake(
     request: SaslHandshakeRequest,
 ) -> SaslHandshakeResponse {
     let login = &session.connection.login;
-    let has_provider = session.broker.token_provider.is_some();
-    let is_offered = |it: &Mechanism| has_provider || *it != Mechanism::OAuthBearer;
+    let (broker, listener) = (&session.broker, &session.connection.listener.name);
+    let is_offered = |mechanism: &Mechanism| match mechanism {
+        Mechanism::OAuthBearer => broker.token_provider.is_some(),
+        Mechanism::Gssapi => broker
+            .kerberos
+            .as_ref()
+            .is_some_and(|it| it.serves(listener)),
+        Mechanism::Scram(_) | Mechanism::Plain => true,
+    };
     let offered: Vec<Mechanism> = login.mechanisms().filter(is_offered).collect();
     let names = offered
         .iter()
@@ -144,7 +152,7 @@ pub(crate) async fn sasl_authenticate(
                 } else {
                     ClientIdentity::of(user)
                 };
-                Ok((Step::Proven(proof), reply))
+                Ok((Step::Proven(proof), reply.into_bytes()))
             });
             ("SCRAM", proven)
         }
@@ -155,7 +163,7 @@ pub(crate) async fn sasl_authenticate(
             match provider.check(&request.auth_bytes).await {
                 Ok((proof, left)) => {
                     lifetime = Some(lifetime.map_or(left, |lifetime| lifetime.min(left)));
-                    (name, Ok((Step::Proven(proof), String::new())))
+                    (name, Ok((Step::Proven(proof), Vec::new())))
                 }
                 Err(refused) => {
                     delay_refusal(&session, &context, name, refused.to_string()).await;
@@ -163,6 +171,12 @@ pub(crate) async fn sasl_authenticate(
                     let response = SaslAuthenticateResponse::default().with_error_message(None);
                     return Ok(response.with_auth_bytes(INVALID_TOKEN.into()));
                 }
+            }
+        }
+        step @ (Step::Chosen(Mechanism::Gssapi) | Step::Kerberos(_)) => {
+            match kerberos(&session, &context, step, &request.auth_bytes).await? {
+                Ok(stepped) => (Mechanism::Gssapi.name(), Ok(stepped)),
+                Err(message) => return refusal(ResponseError::SaslAuthenticationFailed, message),
             }
         }
         Step::TokenRejected => {
@@ -191,12 +205,44 @@ pub(crate) async fn sasl_authenticate(
                 audit.login(Some(&login.principal()), client, mechanism, None);
                 response.session_lifetime_ms = lifetime.map_or(0, |it| it.as_millis() as i64);
             }
-            Ok(response.with_auth_bytes(reply.into_bytes().into()))
+            Ok(response.with_auth_bytes(reply.into()))
         }
         Err(refused) => {
             delay_refusal(&session, &context, mechanism, refused.to_string()).await;
             let message = refusal_message(mechanism);
             refusal(ResponseError::SaslAuthenticationFailed, message)
+        }
+    }
+}
+
+/// Continues a GSSAPI exchange. The inner error is the message for the client. It has the reason,
+/// because that reveals nothing about other users.
+async fn kerberos(
+    session: &Session,
+    context: &Context,
+    step: Step,
+    message: &[u8],
+) -> Result<Result<(Step, Vec<u8>), String>, CloseConnection> {
+    let (name, listener) = (Mechanism::Gssapi.name(), &session.connection.listener.name);
+    let kerberos = session.broker.kerberos.clone();
+    let kerberos = kerberos.expect("GSSAPI is offered only with a keytab");
+    match kerberos
+        .step(listener.clone(), step, message.to_vec())
+        .await
+    {
+        Ok(stepped) => Ok(Ok(stepped)),
+        Err(Failure::Refused(reason, principal)) => {
+            session.connection.claim(&principal.unwrap_or_default());
+            let message = format!("{}: {reason}", refusal_message(name));
+            delay_refusal(session, context, name, reason).await;
+            Ok(Err(message))
+        }
+        // Clients retry after a closed connection, but not after a refusal.
+        Err(Failure::Unavailable(reason)) => {
+            delay_refusal(session, context, name, reason).await;
+            Err(CloseConnection::because(
+                "Kerberos authentication failed, but may succeed later",
+            ))
         }
     }
 }
@@ -218,7 +264,7 @@ fn refusal_message(mechanism: &str) -> String {
 }
 
 /// The result of an authentication step, with the message for the client.
-type Stepped = Result<(Step, String), Refused>;
+type Stepped = Result<(Step, Vec<u8>), Refused>;
 
 /// Waits until a starting broker has loaded the users. The admin does not wait: its password is in
 /// a local file, so that an operator can inspect a cluster without a controller.
@@ -251,7 +297,7 @@ async fn name(
     }
     let nonce = BASE64_STANDARD_NO_PAD.encode(nonce);
     let (exchange, reply) = first.answer(mechanism, credential, &nonce);
-    Ok(Ok((Step::Named(Box::new(exchange)), reply)))
+    Ok(Ok((Step::Named(Box::new(exchange)), reply.into_bytes())))
 }
 
 /// The owner of a delegation token and its remaining lifetime; `None` if it has expired.
@@ -284,7 +330,7 @@ async fn plain(broker: &Broker, message: &[u8]) -> Result<Stepped, CloseConnecti
         return Ok(Err(Refused::Malformed));
     }
     match is_password(broker, user, password.to_vec()).await {
-        Some(true) => Ok(Ok((Step::Proven(ClientIdentity::of(user)), String::new()))),
+        Some(true) => Ok(Ok((Step::Proven(ClientIdentity::of(user)), Vec::new()))),
         Some(false) => Ok(Err(Refused::Wrong)),
         None => Err(CloseConnection::because(
             "password verification is temporarily unavailable",

@@ -127,7 +127,7 @@ async fn store(broker: &Broker, user: &str, change: Change) -> Result<(), Refusa
     if broker.config.sasl_admin_password_file.is_none() {
         warn!(
             user,
-            "storing SCRAM credentials, but this broker has no SASL listener"
+            "storing SCRAM credentials, but this broker has no listener that accepts them"
         );
     }
     let command = Command::AlterConfigs {
