@@ -70,6 +70,7 @@ mod stale_metadata;
 mod stalls;
 mod startup;
 mod streams_groups;
+mod temporary;
 mod tenants;
 mod topics;
 mod transaction_faults;

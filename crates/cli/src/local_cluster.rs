@@ -24,7 +24,7 @@ use super::secrets::Secrets;
 /// A file in the cluster's directory that requests a restart of exited brokers.
 const START_FILE: &str = "start";
 /// Distance between the ports of two brokers.
-const PORTS_PER_NODE: u16 = 10;
+pub(crate) const PORTS_PER_NODE: u16 = 10;
 
 /// Retry timeout for this command's own requests.
 const CLIENT_RETRY: Duration = Duration::from_secs(30);
@@ -78,6 +78,11 @@ impl Process {
             started,
             registry_port: None,
         })
+    }
+
+    /// The process with this id, if it runs.
+    pub(crate) fn of(pid: u32) -> Option<Process> {
+        Process::new(0, pid).ok()
     }
 
     pub(crate) fn this() -> anyhow::Result<Process> {
@@ -174,8 +179,18 @@ pub(crate) struct Plan {
     pub(crate) base_port: u16,
     /// Keys and passwords, if the cluster requires authentication.
     pub(crate) secrets: Option<Secrets>,
-    /// Whether the brokers continue to run after this process has exited.
-    pub(crate) detach: bool,
+    pub(crate) lifetime: Lifetime,
+}
+
+/// How long the brokers of a local cluster and their data exist.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Lifetime {
+    /// The brokers stop when this process exits, and their data stays.
+    Supervised,
+    /// The brokers continue to run after this process has exited.
+    Detached,
+    /// The brokers stop when this process exits, and their data is removed.
+    Temporary,
 }
 
 impl Plan {
@@ -239,16 +254,25 @@ impl Plan {
     }
 
     /// Port of a broker; `which` is 0 for clients, 1 for peers, 2 for HTTP.
-    fn port(&self, node: u32, which: u16) -> u16 {
+    pub(crate) fn port(&self, node: u32, which: u16) -> u16 {
         self.base_port + (node as u16 - 1) * PORTS_PER_NODE + which
+    }
+
+    pub(crate) fn is_detached(&self) -> bool {
+        self.lifetime == Lifetime::Detached
+    }
+
+    pub(crate) fn check_nodes(&self) -> anyhow::Result<()> {
+        if !(1..=64).contains(&self.nodes) {
+            bail!("--nodes must be from 1 to 64");
+        }
+        Ok(())
     }
 
     /// Validates the settings, the directory and the ports of the brokers to start, before anything
     /// is changed. If some brokers are already running, returns which ones are missing.
     pub(crate) fn check(&mut self) -> anyhow::Result<Option<Partial>> {
-        if !(1..=64).contains(&self.nodes) {
-            bail!("--nodes must be from 1 to 64");
-        }
+        self.check_nodes()?;
         let last = u32::from(self.base_port) + (self.nodes - 1) * u32::from(PORTS_PER_NODE) + 2;
         if self.base_port < 1 || last > u32::from(u16::MAX) {
             bail!(
@@ -351,7 +375,10 @@ impl Plan {
             .arg(&data)
             .stdout(Stdio::null())
             .stderr(log);
-        if self.detach {
+        if self.lifetime == Lifetime::Temporary {
+            command.arg("--disk-ballast-enable=false");
+        }
+        if self.is_detached() {
             command.arg("--new-session").stdin(Stdio::null());
         } else {
             // A Ctrl-C in the terminal must only reach the supervisor.
@@ -451,7 +478,7 @@ mod tests {
             directory,
             nodes: 1,
             base_port: 39_092,
-            detach: false,
+            lifetime: Lifetime::Supervised,
             secrets: None,
         };
         let refused = plan.check().err().unwrap().to_string();
@@ -471,7 +498,7 @@ mod tests {
             directory,
             nodes: 1,
             base_port: port.min(65_000),
-            detach: false,
+            lifetime: Lifetime::Supervised,
             secrets: None,
         };
         let refused = plan.check().err().unwrap().to_string();

@@ -3,6 +3,8 @@
 //! Unless `--detach` is given, `drave up` supervises the processes: it stops them on Ctrl-C and
 //! restarts those that exit. They also stop when the supervisor dies.
 
+mod temporary;
+
 use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::process::Child;
@@ -16,7 +18,7 @@ use drave_client::Cluster;
 
 use super::cancellation::Signals;
 use super::local_bucket;
-use super::local_cluster::{Directory, Partial, Plan, Process, Running, last_line, stop};
+use super::local_cluster::{Directory, Lifetime, Partial, Plan, Process, Running, last_line, stop};
 use super::output::{count, print_line, table};
 use super::secrets::Secrets;
 
@@ -54,6 +56,13 @@ pub struct UpArgs {
     /// Leave the brokers running in the background
     #[arg(long)]
     detach: bool,
+    /// For tests: use free ports and a temporary directory, print the addresses as one line of JSON,
+    /// and remove everything when this command or its parent exits (with --detach, only its parent)
+    #[arg(long, conflicts_with_all = ["data", "base_port", "secure", "remote"])]
+    temporary: bool,
+    /// Keep a temporary cluster until one of these processes exits
+    #[arg(long, hide = true, requires = "temporary", value_name = "JSON")]
+    owners: Option<String>,
 }
 
 /// Arguments of `drave down`.
@@ -78,15 +87,47 @@ enum State {
     Ended(Option<Instant>),
 }
 
+/// The state of a cluster whose brokers all respond.
+#[derive(PartialEq, Eq)]
+enum Readiness {
+    Complete,
+    /// Some coordinators have no leader or are under-replicated.
+    Degraded,
+}
+
+impl Readiness {
+    /// A degraded cluster is not an error, because an operator needs a running cluster to repair it.
+    fn warn(self) {
+        if self == Readiness::Degraded {
+            eprintln!(
+                "warning: some coordinators have no leader or are under-replicated after {} s: run \
+                 `drave cluster health`",
+                COORDINATORS_TIMEOUT.as_secs()
+            );
+        }
+    }
+}
+
 /// Runs `drave up`: starts a local cluster.
 pub async fn up(args: UpArgs) -> anyhow::Result<()> {
+    if args.temporary {
+        let nodes = args.nodes.unwrap_or(1);
+        return match &args.owners {
+            None => temporary::run(nodes, args.detach).await,
+            Some(owners) => temporary::keep(nodes, owners).await,
+        };
+    }
     let directory = Directory(args.data.clone());
     let nodes = args.nodes.unwrap_or_else(|| directory.nodes().max(1));
     let mut plan = Plan {
         directory,
         nodes,
         base_port: args.base_port,
-        detach: args.detach,
+        lifetime: if args.detach {
+            Lifetime::Detached
+        } else {
+            Lifetime::Supervised
+        },
         secrets: None,
     };
     let partial = plan.check()?;
@@ -121,7 +162,7 @@ pub async fn up(args: UpArgs) -> anyhow::Result<()> {
     let mut signals = Signals::for_supervisor()?;
     let mut started = Vec::new();
     let outcome = run(&plan, &mut started, &mut signals, &args.data).await;
-    if plan.detach && outcome.is_ok() {
+    if plan.is_detached() && outcome.is_ok() {
         return outcome;
     }
     if started.iter_mut().any(|node| node.process.is_alive()) {
@@ -169,7 +210,7 @@ async fn complete(mut plan: Plan, partial: Partial, data: &Path) -> anyhow::Resu
         plan.directory.request_restart()?;
     } else {
         // Detach the new brokers, like the running ones.
-        plan.detach = true;
+        plan.lifetime = Lifetime::Detached;
         for node in missing {
             let node = start(&plan, node)?;
             running.processes.push(node.process.clone());
@@ -186,7 +227,7 @@ async fn complete(mut plan: Plan, partial: Partial, data: &Path) -> anyhow::Resu
         }
     };
     tokio::select! {
-        ready = wait_until_ready(&plan, &mut started, &cluster) => ready?,
+        ready = wait_until_ready(&plan, &mut started, &cluster) => ready?.warn(),
         () = supervisor_ended => bail!("the supervising `drave up` exited and stopped the cluster"),
     }
     drop(print_detached(&plan, data, &cluster).await);
@@ -205,10 +246,10 @@ async fn run(
     }
     let cluster = plan.client(&plan.bootstrap())?;
     tokio::select! {
-        ready = wait_until_ready(plan, nodes, &cluster) => ready?,
+        ready = wait_until_ready(plan, nodes, &cluster) => ready?.warn(),
         _ = signals.any() => return Ok(()),
     }
-    if plan.detach {
+    if plan.is_detached() {
         // Ignore a closed pipe, because the cluster is up: `grep -q` stops at the first match.
         drop(print_detached(plan, data, &cluster).await);
         return Ok(());
@@ -263,7 +304,7 @@ fn start(plan: &Plan, node: u32) -> anyhow::Result<Node> {
 
 fn save(plan: &Plan, nodes: &[Node]) -> anyhow::Result<()> {
     let processes = nodes.iter().map(|node| node.process.clone()).collect();
-    let supervisor = if plan.detach {
+    let supervisor = if plan.is_detached() {
         None
     } else {
         Some(Process::this()?)
@@ -280,7 +321,7 @@ async fn wait_until_ready(
     plan: &Plan,
     nodes: &mut [Node],
     cluster: &Cluster,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Readiness> {
     let deadline = Instant::now() + READY_TIMEOUT;
     loop {
         for node in nodes.iter_mut() {
@@ -302,8 +343,9 @@ async fn wait_until_ready(
             }
         }
         if ready == plan.nodes {
-            wait_for_coordinators(plan, cluster).await;
-            return cluster.any().await.map(drop).map_err(Into::into);
+            let readiness = wait_for_coordinators(plan, cluster).await;
+            cluster.any().await?;
+            return Ok(readiness);
         }
         if Instant::now() > deadline {
             bail!(
@@ -318,8 +360,8 @@ async fn wait_until_ready(
 }
 
 /// Waits until every broker knows a leader for each coordinator, and all their replicas are in
-/// sync. A timeout is only a warning, because an operator needs a running cluster to repair it.
-async fn wait_for_coordinators(plan: &Plan, cluster: &Cluster) {
+/// sync.
+async fn wait_for_coordinators(plan: &Plan, cluster: &Cluster) -> Readiness {
     let is_ready = async |node| {
         let connection = cluster.connection(&plan.address(node)).await.ok()?;
         let state = coordinators(&connection).await?;
@@ -332,15 +374,9 @@ async fn wait_for_coordinators(plan: &Plan, cluster: &Cluster) {
             }
         }
     };
-    if tokio::time::timeout(COORDINATORS_TIMEOUT, all_ready)
-        .await
-        .is_err()
-    {
-        eprintln!(
-            "warning: some coordinators have no leader or are under-replicated after {} s: run \
-             `drave cluster health`",
-            COORDINATORS_TIMEOUT.as_secs()
-        );
+    match tokio::time::timeout(COORDINATORS_TIMEOUT, all_ready).await {
+        Ok(()) => Readiness::Complete,
+        Err(_) => Readiness::Degraded,
     }
 }
 
