@@ -53,7 +53,7 @@ struct Cli {
 enum Command {
     /// Run one broker
     Server(server::ServerArgs),
-    /// Convert a Kafka configuration file
+    /// Check a configuration file, or convert one from Kafka
     #[command(subcommand)]
     Config(config::ConfigCommand),
     /// Start a local cluster for development

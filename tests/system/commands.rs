@@ -4,6 +4,7 @@ mod cancellation;
 mod deletion;
 mod everyday;
 mod expect_offset;
+mod first_use;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};

@@ -21,5 +21,6 @@ pub mod planted_bugs;
 pub mod request_charge;
 pub mod spelling;
 pub mod text;
+pub mod units;
 pub mod utc;
 pub mod version;

@@ -106,6 +106,8 @@ proptest! {
             .filter(|it| it.transaction.is_some_and(|it| !committed(&history, it)))
             .count() as u64;
         prop_assert!(counts.acknowledged <= counts.read_back + hidden);
+        prop_assert!(counts.acknowledged <= counts.read_back + counts.absent_uncommitted);
+        prop_assert!(counts.absent_uncommitted <= hidden && counts.absent_unexplained == 0);
         prop_assert!(counts.read_back <= counts.sent);
         prop_assert_eq!(counts.transactions(), history.transactions.len() as u64);
         prop_assert!(counts.seen_live <= counts.read_back);

@@ -17,6 +17,13 @@ pub(crate) fn key_value(text: &str) -> Result<(String, String), String> {
     }
 }
 
+/// Parses `KEY=VALUE`, and converts a value such as `7d` or `4GB` to the plain number of the key.
+pub(crate) fn config_value(text: &str) -> Result<(String, String), String> {
+    let (key, value) = key_value(text)?;
+    let value = drave_base::units::plain(&key, &value);
+    Ok((key, value))
+}
+
 /// Arguments of `drave cluster config`.
 #[derive(Args)]
 pub struct ConfigArgs {
@@ -24,7 +31,7 @@ pub struct ConfigArgs {
     #[arg(long, value_name = "ID")]
     broker: Option<u32>,
     /// Set a config; may be repeated
-    #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = config_value)]
     config: Vec<(String, String)>,
     /// Reset a config to its default; may be repeated
     #[arg(long, value_name = "KEY")]

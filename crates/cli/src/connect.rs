@@ -84,12 +84,11 @@ impl Args for Connect {
 }
 
 pub(crate) fn seconds(text: &str) -> Result<Duration, String> {
-    let seconds = text
-        .parse()
-        .ok()
-        .filter(|seconds| *seconds > 0.0 && *seconds < 1e9);
+    let seconds = crate::units::seconds(text).filter(|seconds| *seconds > 0.0 && *seconds < 1e9);
     let duration = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-    duration.ok_or_else(|| "expected a positive number of seconds".to_owned())
+    duration.ok_or_else(|| {
+        "expected a positive number of seconds, or a duration such as 15m".to_owned()
+    })
 }
 
 impl Connect {

@@ -44,6 +44,7 @@ pub mod topic;
 mod topic_names;
 pub mod transactions;
 mod trim;
+mod units;
 pub mod unsafe_change;
 pub mod up;
 mod upgrade;

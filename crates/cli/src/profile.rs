@@ -89,8 +89,14 @@ pub fn read(profile: &str) -> Result<Profile, String> {
     })
 }
 
-/// Validates a comma-separated list of broker addresses.
+/// Validates a comma-separated list of broker addresses, and removes `PLAINTEXT://` from them. Other
+/// prefixes are refused, because they would suggest a security that only the settings provide.
 pub(crate) fn addresses(text: &str) -> Result<String, String> {
+    let plain = text.split(',').map(|it| match it.trim().split_once("://") {
+        Some((prefix, address)) if prefix.eq_ignore_ascii_case("PLAINTEXT") => address,
+        _ => it,
+    });
+    let text = plain.collect::<Vec<_>>().join(",");
     let addresses = text.split(',').map(str::trim);
     let mut addresses = addresses.filter(|address| !address.is_empty()).peekable();
     if addresses.peek().is_none() {
@@ -100,7 +106,7 @@ pub(crate) fn addresses(text: &str) -> Result<String, String> {
         let parsed = address.parse::<HostPort>();
         parsed.map(drop).map_err(|why| format!("{address}: {why}"))
     })?;
-    Ok(text.to_owned())
+    Ok(text)
 }
 
 fn find(profile: &str) -> Result<PathBuf, String> {
@@ -155,6 +161,11 @@ mod tests {
         let refused = addresses("10.0.0.1:9092,10.0.0.2").unwrap_err();
         assert_eq!(refused, "10.0.0.2: HOST:PORT is expected");
         assert!(addresses(" ,").is_err());
+        assert_eq!(
+            addresses("PLAINTEXT://a:1, plaintext://b:2").unwrap(),
+            "a:1,b:2"
+        );
+        assert!(addresses("SASL_PLAINTEXT://a:1").is_err() && addresses("SSL://a:1").is_err());
     }
 
     #[test]

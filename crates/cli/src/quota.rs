@@ -111,7 +111,7 @@ impl fmt::Display for QuotaEntity {
 }
 
 pub(crate) fn quota(text: &str) -> Result<(String, f64), String> {
-    let (name, value) = super::configs::key_value(text)?;
+    let (name, value) = super::configs::config_value(text)?;
     let value = value
         .parse()
         .map_err(|_| format!("{value} is not a number"))?;

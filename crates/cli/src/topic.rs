@@ -14,7 +14,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::Connect;
-use super::configs::key_value;
+use super::configs::config_value;
 use super::explained::client_error;
 use super::hints;
 use super::output::{
@@ -117,7 +117,7 @@ pub struct CreateArgs {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
     /// A config of the topic; may be repeated
-    #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = config_value)]
     config: Vec<(String, String)>,
     #[command(flatten)]
     connect: Connect,
@@ -132,7 +132,7 @@ pub struct AlterArgs {
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
     /// Set a config; may be repeated
-    #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = config_value)]
     config: Vec<(String, String)>,
     /// Reset a config to its default; may be repeated
     #[arg(long, value_name = "KEY")]

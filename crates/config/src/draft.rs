@@ -4,6 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use drave_base::units::{self, Unit};
+
 use super::classify::{Classification, classify, has_no_effect};
 use super::report::Report;
 use super::sources::{Entry, Source};
@@ -43,7 +45,8 @@ impl Draft {
         });
         let mut settings = BTreeMap::new();
         let (mut topic_defaults, mut of_plugins) = (Vec::new(), Vec::new());
-        for entry in entries {
+        for mut entry in entries {
+            entry.value = units::plain(&entry.key, &entry.value);
             match classify(&entry) {
                 Classification::Setting(setting) => draft.choose(&mut settings, setting.key, entry),
                 Classification::TopicDefault => topic_defaults.push(entry),
@@ -102,7 +105,9 @@ impl Draft {
     pub(crate) fn apply(&mut self, key: &'static str, entry: Entry) {
         let setting = find(key).expect("the key is in SETTINGS");
         if let Err(reason) = setting.set(&mut self.config, &entry.value) {
-            self.report.errors.push(entry.invalid(key, &reason.0));
+            let or_unit = Unit::of_key(key).map(|it| format!(", or {}", it.examples()));
+            let reason = reason.0 + &or_unit.unwrap_or_default();
+            self.report.errors.push(entry.invalid(key, &reason));
             self.invalid.insert(key);
         }
         self.applied.insert(key.to_owned(), entry);

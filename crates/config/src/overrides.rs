@@ -17,6 +17,22 @@ pub struct Overrides {
 }
 
 impl Overrides {
+    /// The variables of this process, without flags.
+    pub fn of_environment() -> Overrides {
+        let variables = std::env::vars_os().filter_map(|(name, value)| {
+            Some((
+                name.into_string().ok()?,
+                value.to_string_lossy().into_owned(),
+            ))
+        });
+        let mut variables: Vec<_> = variables.collect();
+        variables.sort();
+        Overrides {
+            variables,
+            ..Overrides::default()
+        }
+    }
+
     /// Also reads the variables, files and volumes of Kafka's container images.
     pub fn for_container(&mut self) {
         self.container = Some(Container::current());
@@ -61,18 +77,9 @@ impl clap::FromArgMatches for Overrides {
                 origin: format!("--{}", setting.flag()),
             })
         });
-        let variables = std::env::vars_os().filter_map(|(name, value)| {
-            Some((
-                name.into_string().ok()?,
-                value.to_string_lossy().into_owned(),
-            ))
-        });
-        let mut variables: Vec<_> = variables.collect();
-        variables.sort();
         Ok(Overrides {
             flags: flags.collect(),
-            variables,
-            container: None,
+            ..Overrides::of_environment()
         })
     }
 

@@ -44,8 +44,11 @@ pub struct Overview {
     /// How long the broker that provided the data has been without a controller. 0 means that the
     /// data is current.
     pub(crate) age_ms: Option<u64>,
-    /// Number of topics.
+    /// Number of topics, without the internal ones, as `drave topic list` shows them.
     pub topics: usize,
+    /// Whether `partitions` includes those of internal topics.
+    #[serde(skip)]
+    pub has_internal_topics: bool,
     /// Number of partitions.
     pub partitions: usize,
     /// Number of partitions without a leader, which can't be read or written.
@@ -194,6 +197,9 @@ impl Overview {
             count(self.partitions, "partition"),
         );
         let mut sentence = format!("{topics}, {partitions}");
+        if self.has_internal_topics {
+            sentence += " (including those of internal topics)";
+        }
         if self.under_replicated > 0 {
             sentence += &format!(", {} under-replicated", self.under_replicated);
         }
@@ -534,7 +540,8 @@ fn count_partitions(
         .filter(|topic| !is_coordinators(topic))
     {
         let name = topic.name.as_ref().map_or("", |name| name.as_str());
-        overview.topics += 1;
+        overview.topics += usize::from(!topic.is_internal);
+        overview.has_internal_topics |= topic.is_internal;
         let mut replicas = topic.partitions.iter().map(|it| it.replica_nodes.len());
         let default = overview.default_replicas.map_or(0, |count| count as usize);
         if replicas.any(|count| count < default) {

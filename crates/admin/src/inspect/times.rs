@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use chrono::{DateTime, NaiveDate, NaiveDateTime};
+use drave_base::units::Unit;
 pub use drave_base::utc::text as utc;
 
 /// Formats without a time zone, which are interpreted as UTC.
@@ -35,7 +36,8 @@ pub fn time(text: &str) -> Result<i64, String> {
     {
         return Ok(time.and_utc().timestamp_millis());
     }
-    let ago = ago(text).ok_or_else(|| format!("expected {EXPECTED}"))?;
+    let ago = Unit::MILLISECOND.convert(text).map(Duration::from_millis);
+    let ago = ago.ok_or_else(|| format!("expected {EXPECTED}"))?;
     #[expect(
         clippy::disallowed_methods,
         reason = "relative times refer to the local clock"
@@ -43,19 +45,6 @@ pub fn time(text: &str) -> Result<i64, String> {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     let then = now.unwrap_or_default().saturating_sub(ago);
     Ok(then.as_millis() as i64)
-}
-
-fn ago(text: &str) -> Option<Duration> {
-    let unit = text.chars().last()?;
-    let number: u64 = text[..text.len() - unit.len_utf8()].parse().ok()?;
-    let seconds = match unit {
-        's' => 1,
-        'm' => 60,
-        'h' => 3600,
-        'd' => 86_400,
-        _ => return None,
-    };
-    Some(Duration::from_secs(number.checked_mul(seconds)?))
 }
 
 #[cfg(test)]

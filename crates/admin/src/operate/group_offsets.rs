@@ -30,6 +30,8 @@ pub struct ResetLine {
 pub struct IdleGroup {
     name: String,
     is_share: bool,
+    /// Whether the coordinator knows the group.
+    pub exists: bool,
     /// The committed offsets.
     pub before: Offsets,
 }
@@ -45,8 +47,8 @@ pub enum To {
 impl IdleGroup {
     /// Looks up a group. Fails if it has members, which would overwrite the new offsets.
     pub async fn find(cluster: &Cluster, name: &str) -> anyhow::Result<IdleGroup> {
-        let is_share = match members::describe(cluster, name).await {
-            Err(error) if error.code() == Some(GROUP_ID_NOT_FOUND) => false,
+        let (exists, is_share) = match members::describe(cluster, name).await {
+            Err(error) if error.code() == Some(GROUP_ID_NOT_FOUND) => (false, false),
             group => {
                 let group = group?;
                 let members = group.members.len();
@@ -55,12 +57,13 @@ impl IdleGroup {
                     "group {name} has {}: stop its consumers first",
                     count(members, "member")
                 );
-                group.protocol == share::PROTOCOL
+                (true, group.protocol == share::PROTOCOL)
             }
         };
         Ok(IdleGroup {
             name: name.to_owned(),
             is_share,
+            exists,
             before: committed(cluster, name, is_share).await?,
         })
     }

@@ -7,7 +7,7 @@ use drave_protocol::conditional_append::EXPECTED_OFFSET_HEADER;
 use futures_util::future::LocalBoxFuture;
 use tokio::time::Instant;
 
-use super::input::{InputOptions, RecordReader};
+use super::input::{InputFormat, InputOptions, RecordReader};
 
 /// Number of consecutive records without a key that go to the same partition. Larger runs make
 /// larger batches.
@@ -30,10 +30,23 @@ pub fn copy_records<'a>(
         let (start, partitions) = (Instant::now(), producer.partitions());
         // Start at a random partition, or many short invocations would all write to partition 0.
         let first = rand::random_range(0..partitions);
-        let mut number: u64 = 0;
+        let (mut number, mut without_key): (u64, u64) = (0, 0);
+        let separator = options.key_separator.as_ref();
+        let separator = separator.filter(|_| options.format != InputFormat::Json);
+        let warn = |text: String| options.warn.iter().for_each(|warn| warn(&text));
         while let Some(mut record) = input.next().await? {
             if record.is_blank(options) {
                 continue;
+            }
+            if let (Some(separator), None) = (separator, &record.key) {
+                without_key += 1;
+                // The input may never end, so the first case is reported at once.
+                if without_key == 1 {
+                    let line = record.line;
+                    warn(format!(
+                        "line {line} lacks the separator {separator:?}, so it has no key"
+                    ));
+                }
             }
             record.encode(options)?;
             if let Some(first_offset) = options.expected_offset {
@@ -66,6 +79,11 @@ pub fn copy_records<'a>(
                 progress();
             }
             number += 1;
+        }
+        if without_key > 1 {
+            warn(format!(
+                "{without_key} of {number} lines lack the separator, and have no key"
+            ));
         }
         Ok(())
     })

@@ -58,6 +58,8 @@ pub struct InputOptions {
     pub encoders: [Option<Encoder>; 2],
     /// The offset that the first record must get, for a conditional append.
     pub expected_offset: Option<u64>,
+    /// Reports a likely mistake in the input.
+    pub warn: Option<fn(&str)>,
 }
 
 /// An input record with the command-line options applied.
@@ -186,8 +188,14 @@ impl<'a> RecordReader<'a> {
             return Ok(None);
         }
         self.line += 1;
-        self.check_size()?;
-        self.text.pop_if(|last| *last == b'\n');
+        let has_lf = self.text.pop_if(|last| *last == b'\n').is_some();
+        let is_all_input = self.line == 1 && !has_lf && !self.options.keep_bytes;
+        ensure!(
+            !(is_all_input && self.text.trim_ascii_end().contains(&b'\r')),
+            "the lines of the input end in CR without LF: convert it with `tr '\\r' '\\n'`, or pass \
+             --whole to write it as one record"
+        );
+        self.check_size(usize::from(has_lf))?;
         // The last line can end in CR without LF, for example after a shell's `$(…)`.
         if !self.options.keep_bytes {
             self.text.pop_if(|last| *last == b'\r');
@@ -200,12 +208,12 @@ impl<'a> RecordReader<'a> {
         let read = limited.read_to_end(&mut self.text).await;
         read.context("cannot read the input")?;
         self.line = 1;
-        self.check_size()?;
+        self.check_size(0)?;
         Ok(self.of_text())
     }
 
-    fn check_size(&self) -> anyhow::Result<()> {
-        let is_whole = self.text.len() < INPUT_RECORD_BYTES_MAX;
+    fn check_size(&self, removed_bytes: usize) -> anyhow::Result<()> {
+        let is_whole = self.text.len() + removed_bytes < INPUT_RECORD_BYTES_MAX;
         ensure!(is_whole, "line {} is too long", self.line);
         Ok(())
     }
@@ -343,6 +351,20 @@ mod tests {
         assert!(refusal(InputFormat::Lines, "{").ends_with(ONE_VALUE_PER_LINE));
         assert!(!refusal(InputFormat::Lines, "{}").contains("jq"));
         assert!(!refusal(InputFormat::Whole, "{").contains("jq"));
+    }
+
+    #[test]
+    fn input_whose_lines_end_in_cr_is_refused() {
+        let refusal = made(InputOptions::default(), "a\rb\r").unwrap_err();
+        assert!(refusal.to_string().contains("end in CR"), "{refusal}");
+        assert_eq!(
+            made(InputOptions::default(), "a\r").unwrap().value,
+            bytes("a")
+        );
+        assert_eq!(
+            made(InputOptions::default(), "a\rb\n").unwrap().value,
+            bytes("a\rb")
+        );
     }
 
     #[test]

@@ -334,6 +334,15 @@ impl Checker<'_> {
                 Outcome::Acknowledged { .. } => counts.acknowledged += 1,
                 Outcome::GivenUp { .. } => counts.given_up += 1,
             }
+            if state.read == 0 && matches!(write.outcome, Outcome::Acknowledged { .. }) {
+                if self.transactions.presence(write) != Presence::There {
+                    counts.absent_uncommitted += 1;
+                } else if self.may_be_cleaned(write.id) {
+                    counts.absent_cleaned += 1;
+                } else {
+                    counts.absent_unexplained += 1;
+                }
+            }
             counts.read_back += u64::from(state.read > 0);
             counts.seen_live += u64::from(state.seen_live);
         }

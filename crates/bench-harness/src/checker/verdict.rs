@@ -43,6 +43,15 @@ pub struct Counts {
     pub given_up: u64,
     /// Records in at least one final read.
     pub read_back: u64,
+    /// Acknowledged records in no final read, whose transaction is not known to be committed.
+    #[serde(default)]
+    pub absent_uncommitted: u64,
+    /// Other acknowledged records in no final read, which compaction may have removed.
+    #[serde(default)]
+    pub absent_cleaned: u64,
+    /// All other acknowledged records in no final read.
+    #[serde(default)]
+    pub absent_unexplained: u64,
     /// Records that at least one consumer read during the faults.
     pub seen_live: u64,
     /// Transactions with a confirmed commit.

@@ -63,6 +63,7 @@ fn details(run: &ScenarioReport, scale: &Scale) -> Markup {
 fn counts(run: &ScenarioReport) -> Markup {
     let counts = &run.verdict.counts;
     let transactions = counts.transactions();
+    let absent = counts.absent_uncommitted + counts.absent_cleaned + counts.absent_unexplained;
     html! {
         @if run.was_run() {
             p {
@@ -76,6 +77,17 @@ fn counts(run: &ScenarioReport) -> Markup {
                     (units::count(counts.transactions_committed)) " committed, "
                     (units::count(counts.transactions_aborted)) " aborted, "
                     (units::count(counts.transactions_unknown)) " with an unknown result."
+                }
+            }
+            @if absent > 0 {
+                p {
+                    "Of the acknowledged records, "
+                    (units::count(counts.acknowledged.saturating_sub(absent)))
+                    " are in the final read, "
+                    (units::count(counts.absent_uncommitted))
+                    " belong to transactions without a confirmed commit, "
+                    (units::count(counts.absent_cleaned)) " were removed by compaction, and "
+                    (units::count(counts.absent_unexplained)) " are missing."
                 }
             }
             @if counts.shared > 0 {

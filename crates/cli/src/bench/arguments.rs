@@ -4,11 +4,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use drave_base::units::Unit;
 use drave_bench::disk::{NamesPolicy, Torn};
 use drave_bench::durability::{Ageing, Implementation, Load, Runner, Scenario};
 
 use crate::output::OutputArgs;
 use crate::profile::addresses;
+use crate::units;
 
 /// Arguments of `drave bench durability`.
 #[derive(Args)]
@@ -93,19 +95,19 @@ pub struct DurabilityArgs {
     #[arg(long, default_value_t = 2_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     rate: u32,
     /// Size of each record value in bytes
-    #[arg(long, default_value_t = 512, value_parser = clap::value_parser!(u32).range(16..=900_000))]
+    #[arg(long, default_value_t = 512, value_parser = units::within::<u32>(Unit::BYTE, 16..=900_000))]
     value_bytes: u32,
     /// Compact the topic, in every scenario: records get keys, and all producers are idempotent
     #[arg(long)]
     compacted: bool,
     /// Duration of the `ageing` scenario, excluding its final reads
-    #[arg(long, value_name = "SECONDS", default_value_t = 120, value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 120, value_parser = units::within::<u64>(Unit::SECOND, 1..=86_400))]
     ageing_seconds: u64,
     /// Capacity of each broker's disk in the `ageing` scenario
-    #[arg(long, value_name = "MIB", default_value_t = 256, value_parser = clap::value_parser!(u64).range(128..=1 << 20))]
+    #[arg(long, value_name = "MIB", default_value_t = 256, value_parser = units::within::<u64>(Unit::Bytes(1 << 20), 128..=1 << 20))]
     ageing_disk_mib: u64,
     /// Write rate in the `ageing` scenario
-    #[arg(long, value_name = "MIB", default_value_t = 8, value_parser = clap::value_parser!(u64).range(1..=1_000))]
+    #[arg(long, value_name = "MIB", default_value_t = 8, value_parser = units::within::<u64>(Unit::Bytes(1 << 20), 1..=1_000))]
     ageing_mib_per_second: u64,
     /// Run the `ageing` scenario without tiered topics and backup
     #[arg(long)]

@@ -5,15 +5,17 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use clap::Args;
+use drave_base::units::Unit;
 use drave_bench::durability::{Application, Chaos};
 
 use crate::output::print_line;
+use crate::units;
 
 /// Arguments of `drave bench chaos`.
 #[derive(Args)]
 pub struct ChaosArgs {
     /// Duration of fault injection in seconds
-    #[arg(long, value_name = "N", default_value_t = 300)]
+    #[arg(long, value_name = "N", default_value_t = 300, value_parser = units::any::<u64>(Unit::SECOND))]
     seconds: u64,
     /// Records per second
     #[arg(long, value_name = "N", default_value_t = 500)]

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use drave_base::units::Unit;
 use drave_bench::load::{
     self, ConsumeLoad, LatencyLoad, Measurement, ProduceLoad, Progress, ShareLoad,
 };
@@ -13,6 +14,7 @@ use serde::Serialize;
 use crate::Connect;
 use crate::output::{Output, OutputArgs, print_json, print_line};
 use crate::produce::Acks;
+use crate::units;
 use crate::waiting::{with_messages, with_timeout};
 
 /// Duration of the measurement if neither `--seconds` nor `--records` is given.
@@ -28,7 +30,7 @@ pub struct ProduceBenchArgs {
     /// The topic; records are distributed round-robin over its partitions
     topic: String,
     /// Size of each record in bytes
-    #[arg(long, value_name = "BYTES", default_value_t = 1024)]
+    #[arg(long, value_name = "BYTES", default_value_t = 1024, value_parser = units::any::<usize>(Unit::BYTE))]
     record_bytes: usize,
     /// Number of distinct keys, used in random order [default: no keys]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
@@ -40,10 +42,10 @@ pub struct ProduceBenchArgs {
     #[arg(long, value_name = "N", conflicts_with = "seconds", value_parser = clap::value_parser!(u64).range(1..))]
     records: Option<u64>,
     /// Duration of the measurement in seconds
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "N", value_parser = units::within::<u64>(Unit::SECOND, 1..=u64::MAX))]
     seconds: Option<u64>,
     /// Seconds of load before the measurement [default: 3, with --records 0]
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", value_parser = units::any::<u64>(Unit::SECOND))]
     warm_up: Option<u64>,
     /// When the producer considers a record written
     #[arg(long, value_enum, default_value_t = Acks::All, value_name = "WHEN")]
@@ -52,10 +54,10 @@ pub struct ProduceBenchArgs {
     #[arg(long, value_enum, default_value_t = Compression::None, value_name = "KIND")]
     compression: Compression,
     /// How long a batch waits for more records, in ms
-    #[arg(long, default_value_t = 5, value_name = "MS")]
+    #[arg(long, default_value_t = 5, value_name = "MS", value_parser = units::any::<u64>(Unit::MILLISECOND))]
     linger_ms: u64,
     /// Maximum size of a batch
-    #[arg(long, default_value_t = 1_000_000, value_name = "BYTES")]
+    #[arg(long, default_value_t = 1_000_000, value_name = "BYTES", value_parser = units::any::<usize>(Unit::BYTE))]
     batch_bytes: usize,
     #[command(flatten)]
     common: Common,
@@ -100,7 +102,7 @@ pub struct LatencyBenchArgs {
     #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..))]
     records: u64,
     /// Size of each record in bytes
-    #[arg(long, value_name = "BYTES", default_value_t = 100)]
+    #[arg(long, value_name = "BYTES", default_value_t = 100, value_parser = units::any::<usize>(Unit::BYTE))]
     record_bytes: usize,
     /// When the producer considers a record written
     #[arg(long, value_enum, default_value_t = Acks::All, value_name = "WHEN")]

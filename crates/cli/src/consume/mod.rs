@@ -10,6 +10,7 @@ use clap::{Args, ValueEnum};
 use drave_admin::records::{
     Columns, Decoding, Escaping, FORMAT_HELP, Format, Parts, Printer, Style,
 };
+use drave_base::units::Unit;
 use drave_client::{GroupMember, HEARTBEAT_INTERVAL, MemberState};
 use tokio::time::{Instant, MissedTickBehavior};
 
@@ -21,6 +22,7 @@ use super::output::{Output, OutputArgs, print_message};
 use super::registry_connect::RegistryConnect;
 use super::start_position::StartPosition;
 use super::waiting::{with_messages, with_timeout};
+use crate::units;
 
 const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -48,7 +50,7 @@ pub struct ConsumeArgs {
     #[arg(long, value_name = "N")]
     max_messages: Option<u64>,
     /// Stop when no record has arrived for this time
-    #[arg(long, value_name = "MS")]
+    #[arg(long, value_name = "MS", value_parser = units::any::<u64>(Unit::MILLISECOND))]
     timeout_ms: Option<u64>,
     #[arg(short, long, value_name = "FORMAT", help = FORMAT_HELP, conflicts_with = "output")]
     format: Option<Format>,

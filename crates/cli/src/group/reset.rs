@@ -11,7 +11,7 @@ use drave_base::text;
 use drave_client::Cluster;
 
 use crate::Connect;
-use crate::output::{OutputArgs, print_list};
+use crate::output::{OutputArgs, print_list, print_message};
 use crate::start_position::StartPosition;
 
 /// Arguments of `drave group reset-offsets`.
@@ -81,6 +81,13 @@ pub(super) async fn run(cluster: &Cluster, args: ResetArgs) -> anyhow::Result<()
     }
     if !args.dry_run {
         group.set(cluster, &after).await?;
+    }
+    if !group.exists && group.before.is_empty() {
+        let verb = if args.dry_run { "would be" } else { "was" };
+        print_message(
+            "note",
+            &format!("group {name} did not exist, and {verb} created"),
+        );
     }
     let header = ["TOPIC", "PARTITION", "BEFORE", "AFTER"];
     print_list(args.output, &group.lines(&after), &header, |line| {

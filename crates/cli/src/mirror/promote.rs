@@ -58,10 +58,7 @@ pub struct PromoteArgs {
 }
 
 fn millis(text: &str) -> Result<u32, String> {
-    let seconds = text
-        .parse::<f64>()
-        .ok()
-        .filter(|it| (0.0..=86_400.0).contains(it));
+    let seconds = crate::units::seconds(text).filter(|it| (0.0..=86_400.0).contains(it));
     let ms = seconds.map(|it| (it * 1000.0) as u32);
     ms.ok_or_else(|| "expected 0 to 86400 seconds".to_owned())
 }

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use clap::{Args, value_parser};
+use clap::Args;
+use drave_base::units::Unit;
 use drave_metadata::mirror_api::Action;
 use drave_metadata::state::mirror_schemas::is_valid_url;
 use drave_metadata::state::mirrors::{Credentials, Settings};
@@ -14,6 +15,7 @@ use super::{describe, readiness};
 use crate::command_config::MirrorConfig;
 use crate::output::{Output, causes, print_json, print_line, print_message};
 use crate::profile::addresses;
+use crate::units;
 
 /// How long a command waits for the controller's first attempt to reach the source.
 const FIRST_PASS_TIMEOUT: Duration = Duration::from_secs(10);
@@ -80,7 +82,7 @@ struct Options {
     #[arg(long, value_name = "URL", value_parser = registry_url)]
     schema_registry: Option<String>,
     /// Limit the rate at which the whole cluster fetches from the source
-    #[arg(long, value_name = "BYTES_PER_SECOND", value_parser = value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "BYTES_PER_SECOND", value_parser = units::within::<u64>(Unit::BYTE, 1..=u64::MAX))]
     rate: Option<u64>,
 }
 

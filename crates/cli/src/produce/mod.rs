@@ -2,6 +2,7 @@
 
 mod conditional;
 mod encoding;
+mod separator;
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -13,6 +14,7 @@ use anyhow::{Context, ensure};
 use clap::{Args, ValueEnum};
 use drave_admin::inspect::times;
 use drave_admin::records::{InputFormat, InputOptions, copy_records};
+use drave_base::units::Unit;
 use drave_client::{BatchReport, Compression, Producer, ProducerConfig};
 use drave_primitives::Unpoisoned;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -22,8 +24,9 @@ use serde_json::json;
 use self::conditional::ignored_condition;
 use self::encoding::EncodingArgs;
 use super::Connect;
-use super::output::{Output, OutputArgs, count, print_json};
+use super::output::{Output, OutputArgs, count, print_json, print_message};
 use super::waiting::{with_messages, with_timeout};
+use crate::units;
 
 /// Arguments of `drave produce`.
 #[derive(Args)]
@@ -50,7 +53,7 @@ pub struct ProduceArgs {
     /// Key of every record
     #[arg(long, value_name = "KEY", conflicts_with = "key_separator")]
     key: Option<String>,
-    /// Split each line at the first SEPARATOR into key and value
+    /// Split each line at the first SEPARATOR into key and value; \t, \0 and \xHH are escapes
     #[arg(long, value_name = "SEPARATOR")]
     key_separator: Option<String>,
     /// Write a tombstone for each line, with the line as key: compaction deletes the key
@@ -76,7 +79,7 @@ pub struct ProduceArgs {
     #[arg(long, value_name = "N")]
     partition: Option<usize>,
     /// How long a batch waits for more records, in ms
-    #[arg(long, default_value_t = 5, value_name = "MS")]
+    #[arg(long, default_value_t = 5, value_name = "MS", value_parser = units::any::<u64>(Unit::MILLISECOND))]
     linger_ms: u64,
     /// Append only if the first record gets this offset, and stop when another producer writes in
     /// between. The topic needs conditional.append.enable=true, and one partition or --partition
@@ -178,9 +181,18 @@ pub async fn run(args: ProduceArgs) -> anyhow::Result<()> {
     let report = move |batch: BatchReport| counted.add(&batch, expected_offset);
     let config = producer_config(&args);
     let start = async {
-        let started = Producer::new(cluster.clone(), &args.topic, config, report).await;
-        started.with_context(|| format!("topic {}", args.topic))
+        let topic = &*args.topic;
+        let metadata = cluster.metadata_with_retry(Some(&[topic])).await?;
+        let unknown = ResponseError::UnknownTopicOrPartition.code();
+        let is_new = metadata.topics.iter().any(|it| it.error_code == unknown);
+        let producer = Producer::new(cluster.clone(), topic, config, report).await?;
+        if is_new {
+            let partitions = count(producer.partitions(), "partition");
+            print_message("note", &format!("created topic {topic} with {partitions}"));
+        }
+        anyhow::Ok(producer)
     };
+    let start = async { start.await.with_context(|| format!("topic {}", args.topic)) };
     let producer = with_timeout(&cluster, timeout, start).await?;
     let mut is_flushed = false;
     let copy = async {
@@ -269,7 +281,7 @@ fn input_options(args: &ProduceArgs) -> InputOptions {
             Input::Lines if args.whole => InputFormat::Whole,
             Input::Lines => InputFormat::Lines,
         },
-        key_separator: args.key_separator.clone(),
+        key_separator: args.key_separator.as_deref().map(separator::unescape),
         tombstones: args.tombstones,
         keep_bytes: args.keep_bytes,
         repartition: args.repartition,
@@ -279,6 +291,7 @@ fn input_options(args: &ProduceArgs) -> InputOptions {
         partition: args.partition,
         encoders: [None, None],
         expected_offset: args.expect_offset,
+        warn: Some(|text| print_message("warning", text)),
     }
 }
 

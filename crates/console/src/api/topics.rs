@@ -43,7 +43,8 @@ pub(super) async fn list(
             bytes: sizes.get(&topic.name).map(|size| size.values().sum()),
             remote_bytes: tiers.get(&topic.name).map(|it| it.sizes.remote_bytes),
         });
-        Ok(json!({ "topics": sized.collect::<Vec<_>>() }))
+        let internal = lines.iter().filter(|line| line.internal).count();
+        Ok(json!({ "topics": sized.collect::<Vec<_>>(), "internal": internal }))
     };
     let shared = console.shared(&caller, CachedQuery::Topics, load);
     Ok(UncachedJson(page.of(&*shared.await?, "topics", "name")))

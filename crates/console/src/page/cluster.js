@@ -32,7 +32,7 @@ const broker = [
     kind: 'number',
     cell: (it) =>
       it.disk_bytes
-        ? html`${bytes(it.disk_free_bytes)} <progress aria-label="Disk in use" max=${it.disk_bytes} value=${it.disk_bytes - it.disk_free_bytes}></progress>`
+        ? html`${bytes(it.disk_free_bytes)} <progress aria-label="Disk free" max=${it.disk_bytes} value=${it.disk_free_bytes}></progress>`
         : '–',
   },
   { title: 'Rack', cell: (it) => it.rack || '–' },

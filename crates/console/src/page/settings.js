@@ -3,7 +3,7 @@
 
 import { useAnswer } from './ask.js';
 import { ChangeSetting } from './change.js';
-import { Table, number } from './parts.js';
+import { Table, bytes, counted, number } from './parts.js';
 import { html } from './vendor/preact.js';
 
 const SOURCES = {
@@ -13,9 +13,21 @@ const SOURCES = {
   config_file: 'static broker config',
 };
 
+const DURATIONS = { day: 86_400_000, hour: 3_600_000, minute: 60_000, second: 1000 };
+
+/** A duration or size in the largest unit that fits; null for other values. */
+function readable({ name, value }) {
+  const amount = Number(value);
+  // Kafka writes "unlimited" as the largest 64-bit integer.
+  if (!Number.isSafeInteger(amount) || amount < 1000) return null;
+  if (name.split('.').includes('bytes')) return bytes(amount);
+  const unit = name.endsWith('.ms') && Object.entries(DURATIONS).find(([, ms]) => amount % ms === 0);
+  return unit ? counted(amount / unit[1], unit[0]) : null;
+}
+
 const columns = [
   { title: 'Config', cell: (it) => it.name },
-  { title: 'Value', cell: (it) => html`<code>${it.value}</code>` },
+  { title: 'Value', cell: (it) => (readable(it) ? html`${readable(it)} <code class="quiet">${it.value}</code>` : html`<code>${it.value}</code>`) },
   { title: 'Source', cell: (it) => SOURCES[it.source] || it.source },
 ];
 

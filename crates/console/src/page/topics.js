@@ -46,6 +46,7 @@ export function Topics({ route, known }) {
   const columns = topics(answer?.topics.some((it) => 'remote_bytes' in it));
   return html`<${List} title="Topics" find="Find a topic" route=${route} answer=${answer} error=${error}
     columns=${columns} rows=${answer?.topics} empty="No topics.">
+    ${answer?.internal > 0 && html`<p class="quiet">${counted(answer.all - answer.internal, 'topic')} and ${counted(answer.internal, 'internal topic')}</p>`}
     ${allows(known, 'topics') && html`<${NewTopic} again=${again} />`}
   <//>`;
 }

@@ -1,0 +1,98 @@
+//! What a new user types, and the notices about likely mistakes.
+
+use super::{cluster, refused, run, stdout_of, unique};
+
+/// Runs a command that must succeed; returns its standard error.
+fn notices(arguments: &[&str], input: &[u8]) -> String {
+    let output = run(arguments, input);
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stderr).unwrap()
+}
+
+#[test]
+fn produce_understands_an_escaped_separator_and_reports_lines_without_it() {
+    let topic = unique("tabs");
+    stdout_of(&["topic", "create", &topic, "--partitions", "1"], b"");
+    let produce = ["produce", &topic, "--key-separator", r"\t"];
+    let printed = notices(&produce, b"k\tv\nalone\n\n");
+    assert!(printed.contains("line 2 lacks the separator"), "{printed}");
+    assert!(
+        printed.contains("2 of 3 lines") && !printed.contains("created"),
+        "{printed}"
+    );
+    assert!(refused(&produce, b"a\tb\rc\td\r").contains("end in CR"));
+    let consume = [
+        "consume",
+        &topic,
+        "--from-beginning",
+        "--max-messages",
+        "1",
+        "--output",
+        "json",
+    ];
+    let record: serde_json::Value = serde_json::from_str(&stdout_of(&consume, b"")).unwrap();
+    assert_eq!(
+        (&record["key"], &record["value"]),
+        (&"k".into(), &"v".into())
+    );
+}
+
+#[test]
+fn commands_report_the_topic_or_group_that_they_create() {
+    let (topic, group) = (unique("ordres"), unique("biling"));
+    assert!(notices(&["produce", &topic], b"a").contains(&format!("created topic {topic}")));
+    let reset = [
+        "group",
+        "reset-offsets",
+        &group,
+        "--topic",
+        &topic,
+        "--to-earliest",
+    ];
+    assert!(notices(&reset, b"").contains("did not exist, and was created"));
+    assert_eq!(notices(&reset, b""), "");
+}
+
+#[test]
+fn options_accept_units_and_a_plaintext_url() {
+    let topic = unique("units");
+    let url = format!("PLAINTEXT://{}", cluster::shared().bootstrap());
+    let configs = [
+        "--config",
+        "retention.ms=7d",
+        "--config",
+        "retention.bytes=4GB",
+    ];
+    let create = [
+        "topic",
+        "create",
+        &topic,
+        "--timeout",
+        "1m",
+        "--bootstrap",
+        &url,
+    ];
+    stdout_of(&[&create[..], &configs].concat(), b"");
+    let shown = stdout_of(&["topic", "config", &topic], b"");
+    assert!(
+        shown.contains("4000000000") && shown.contains("604800000"),
+        "{shown}"
+    );
+}
+
+#[test]
+fn config_check_reports_the_errors_of_a_file_without_starting_a_broker() {
+    let folder = tempfile::tempdir().unwrap();
+    let (file, data) = (folder.path().join("node.toml"), folder.path().join("data"));
+    let check = ["config", "check", file.to_str().unwrap()];
+    let write = |size: &str| {
+        let text =
+            format!("data = {data:?}\nmemory.max.bytes = {size:?}\nlog.retention.ms = \"3d\"");
+        std::fs::write(&file, text).unwrap();
+    };
+    write("4GB");
+    assert!(stdout_of(&check, b"").contains("the settings are valid"));
+    write("4G");
+    assert!(refused(&check, b"").contains("a size such as"));
+    assert!(!data.exists());
+}
