@@ -75,7 +75,9 @@ impl ServerExchange {
             // As in Kafka, the authorization identity in the rest of the message is ignored.
             ServerState::Offered(client) => {
                 return match context.verify(message)?[..] {
-                    [1, _, _, _, ..] => Ok(ServerStep::Authenticated(client)),
+                    [layers, _, _, _, ..] if layers & NO_LAYER[0] != 0 => {
+                        Ok(ServerStep::Authenticated(client))
+                    }
                     _ => Err(Error::Protocol(
                         "the client wants a SASL security layer: use SASL_SSL for encryption",
                     )),
