@@ -87,10 +87,16 @@ fn a_temporary_broker_is_small_serves_a_group_and_is_removed_before_its_command_
 }
 
 #[test]
-fn a_temporary_cluster_is_removed_after_its_command_is_killed() {
+fn a_temporary_cluster_restarts_a_broker_on_request_and_is_removed_after_its_command_is_killed() {
     let arguments = ["up", "--temporary", "--nodes", "3"];
     let mut cluster = Temporary::of(Command::new(drave()).args(arguments));
     assert_eq!(cluster.get("bootstrap_servers").split(',').count(), 3);
+    cluster.run(
+        r#"pid=$(sed -n 's/.*"pid": \([0-9]*\).*/\1/p' "$DATA/cluster.json" | tail -n 1)
+           kill -9 $pid
+           while grep -qs 'State:.[^Z]' /proc/$pid/status; do sleep 0.02; done
+           "$0" up --data "$DATA""#,
+    );
     cluster.process.kill().unwrap();
     cluster.wait_until_removed();
 }
@@ -99,7 +105,7 @@ fn a_temporary_cluster_is_removed_after_its_command_is_killed() {
 fn a_temporary_broker_lives_as_long_as_the_parent_of_its_command() {
     for script in [
         r#""$0" up --temporary; exit"#,
-        r#"addresses=$("$0" up --temporary --detach 2>&1); echo "$addresses"; read -r _"#,
+        r#"addresses=$("$0" up --temporary --detach --owner $$ 2>&1 | cat); echo "$addresses"; read -r _"#,
     ] {
         let mut shell = Command::new("sh");
         shell.args(["-c", script]).arg(drave());

@@ -26,6 +26,9 @@ const START_FILE: &str = "start";
 /// Distance between the ports of two brokers.
 pub(crate) const PORTS_PER_NODE: u16 = 10;
 
+const SESSION_FIELD: usize = 6;
+const START_TIME_FIELD: usize = 22;
+
 /// Retry timeout for this command's own requests.
 const CLIENT_RETRY: Duration = Duration::from_secs(30);
 
@@ -85,6 +88,15 @@ impl Process {
         Process::new(0, pid).ok()
     }
 
+    /// The parent of this process. `None` if it has exited or is outside the container.
+    pub(crate) fn parent() -> Option<Process> {
+        let (this, parent) = (std::process::id(), std::os::unix::process::parent_id());
+        let session = |pid| stat_field(pid, SESSION_FIELD);
+        // A process whose parent has exited is adopted by a process in another session.
+        let is_original = [Some(this.into()), session(parent)].contains(&session(this));
+        Process::of(parent).filter(|_| is_original)
+    }
+
     pub(crate) fn this() -> anyhow::Result<Process> {
         Process::new(0, std::process::id())
     }
@@ -104,14 +116,18 @@ impl Process {
     }
 }
 
-/// Start time from field 22 of `/proc/PID/stat`. `None` if the process is gone or a zombie.
 fn start_time(pid: u32) -> Option<u64> {
+    stat_field(pid, START_TIME_FIELD)
+}
+
+/// A field of `/proc/PID/stat`, counted from 1. `None` if the process is gone or a zombie.
+fn stat_field(pid: u32, number: usize) -> Option<u64> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let mut fields = stat[stat.rfind(')')? + 1..].split_whitespace();
     if fields.next()? == "Z" {
         return None;
     }
-    fields.nth(18)?.parse().ok()
+    fields.nth(number - 4)?.parse().ok()
 }
 
 /// Directory of a local cluster, `--data`.

@@ -57,9 +57,13 @@ pub struct UpArgs {
     #[arg(long)]
     detach: bool,
     /// For tests: use free ports and a temporary directory, print the addresses as one line of JSON,
-    /// and remove everything when this command or its parent exits (with --detach, only its parent)
+    /// and remove everything when this command or its parent exits
     #[arg(long, conflicts_with_all = ["data", "base_port", "secure", "remote"])]
     temporary: bool,
+    /// Remove the temporary cluster when this process exits, instead of the parent. Required with
+    /// --detach; a shell script passes $$
+    #[arg(long, requires = "temporary", value_name = "PID")]
+    owner: Option<u32>,
     /// Keep a temporary cluster until one of these processes exits
     #[arg(long, hide = true, requires = "temporary", value_name = "JSON")]
     owners: Option<String>,
@@ -113,7 +117,7 @@ pub async fn up(args: UpArgs) -> anyhow::Result<()> {
     if args.temporary {
         let nodes = args.nodes.unwrap_or(1);
         return match &args.owners {
-            None => temporary::run(nodes, args.detach).await,
+            None => temporary::run(nodes, args.owner, args.detach).await,
             Some(owners) => temporary::keep(nodes, owners).await,
         };
     }
@@ -348,11 +352,18 @@ async fn wait_until_ready(
             return Ok(readiness);
         }
         if Instant::now() > deadline {
+            let logs = if plan.lifetime == Lifetime::Temporary {
+                format!("node 1 last logged: {}", last_line(&plan.directory.log(1)))
+            } else {
+                format!(
+                    "see the logs in {}",
+                    plan.directory.0.join("node-*/log").display()
+                )
+            };
             bail!(
-                "timed out after {} s with {ready} of {} brokers ready; see the logs in {}",
+                "timed out after {} s with {ready} of {} brokers ready; {logs}",
                 READY_TIMEOUT.as_secs(),
                 plan.nodes,
-                plan.directory.0.join("node-*/log").display()
             );
         }
         tokio::time::sleep(Duration::from_millis(100)).await;

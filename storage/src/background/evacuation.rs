@@ -267,7 +267,7 @@ impl Evacuation {
                 from,
                 self.corrupt.iter().map(Live::range),
             )?;
-            shared.index.segments.commit_frees();
+            shared.index.segments.commit_frees(self.pressure);
         }
         Ok(Progress::Worked)
     }

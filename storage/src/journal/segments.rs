@@ -215,7 +215,7 @@ impl Segments {
         self.reads.written_bytes()
     }
 
-    /// Bytes that a segment may occupy on the disk.
+    /// Bytes that a segment occupies on the disk, apart from the rest of a truncated extent.
     pub(crate) fn bytes_of(&self, segment: &Segment) -> u64 {
         match self.freeing {
             Freeing::Immediate => segment.bytes(),
@@ -257,9 +257,11 @@ impl Segments {
     }
 
     /// Makes the freed pages count as free space now, instead of with the file system's next
-    /// periodic commit. This can take as long as writing all dirty pages of the file system.
-    pub(crate) fn commit_frees(&self) {
-        if self.freeing == Freeing::Deferred
+    /// periodic commit. That writes all dirty pages of the file system, so only critical pressure
+    /// justifies it.
+    pub(crate) fn commit_frees(&self, pressure: Pressure) {
+        if pressure == Pressure::Critical
+            && self.freeing == Freeing::Deferred
             && self.has_freed.swap(false, Ordering::AcqRel)
             && let Err(error) = self.device.commit()
         {
@@ -276,9 +278,7 @@ impl Segments {
     /// are surplus, because RocksDB cannot use their space. Returns whether a surplus file existed.
     pub(crate) fn delete_surplus(&self, pressure: Pressure) -> bool {
         let Some((path, mut size)) = self.take_surplus(pressure) else {
-            if pressure > Pressure::None {
-                self.commit_frees();
-            }
+            self.commit_frees(pressure);
             return false;
         };
         size.length = size.length.saturating_sub(match pressure {

@@ -1,8 +1,8 @@
 //! `drave up --temporary`: a cluster for tests, which leaves nothing behind.
 //!
 //! The command starts a second process, the *keeper*, which owns the brokers and the directory. The
-//! keeper removes them when one of its *owners* exits: the command's parent or, without `--detach`,
-//! the command. The cleanup therefore also runs after an owner is killed with SIGKILL.
+//! keeper removes them when one of its *owners* exits: the command's parent or `--owner` and,
+//! without `--detach`, the command. The cleanup therefore also runs after an owner is killed with SIGKILL.
 
 use std::net::TcpListener;
 use std::process::Stdio;
@@ -27,15 +27,18 @@ const PORT_ATTEMPTS: usize = 100;
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Starts the keeper, and prints the addresses that it reports.
-pub(super) async fn run(nodes: u32, detach: bool) -> anyhow::Result<()> {
+pub(super) async fn run(nodes: u32, owner: Option<u32>, detach: bool) -> anyhow::Result<()> {
     let mut signals = Signals::for_supervisor()?;
-    let parent = Process::of(std::os::unix::process::parent_id());
+    let owner = match owner {
+        Some(pid) => Some(Process::of(pid).with_context(|| format!("--owner {pid} does not run"))?),
+        // In `$(…)`, the parent can be a subshell that exits with the command.
+        None if detach => bail!("--temporary --detach requires --owner: in a script, pass $$"),
+        // The parent of a container's first process is not visible.
+        None if std::os::unix::process::parent_id() == 0 => None,
+        None => Some(Process::parent().context("the parent process has exited: pass --owner")?),
+    };
     let this = (!detach).then(Process::this).transpose()?;
-    let owners: Vec<Process> = parent.into_iter().chain(this).collect();
-    ensure!(
-        !owners.is_empty(),
-        "--temporary --detach needs a parent process, whose exit stops the cluster"
-    );
+    let owners: Vec<Process> = owner.into_iter().chain(this).collect();
     let executable = std::env::current_exe().context("cannot locate the drave binary")?;
     let mut keeper = Command::new(executable)
         .args(["up", "--temporary", "--nodes", &nodes.to_string()])
@@ -161,9 +164,16 @@ async fn serve(plan: &Plan, nodes: &mut Vec<Node>) -> anyhow::Result<()> {
         "pid": std::process::id(),
     });
     print_line(&addresses.to_string())?;
-    // A test may kill a broker on purpose, so none is restarted.
+    // A test may kill a broker on purpose, so it restarts only with `drave up --data`.
     while nodes.iter().any(|node| node.process.is_alive()) {
         tokio::time::sleep(CHECK_INTERVAL).await;
+        if plan.directory.take_restart_request() {
+            for node in nodes.iter_mut().filter(|node| !node.process.is_alive()) {
+                node.child.wait()?;
+                *node = start(plan, node.process.node)?;
+            }
+            save(plan, nodes)?;
+        }
     }
     let why = last_line(&plan.directory.log(1));
     bail!("all brokers have exited; the last log line of node 1 is: {why}")
