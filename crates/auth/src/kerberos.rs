@@ -1,29 +1,30 @@
 //! SASL GSSAPI on the broker: verifies Kerberos tickets, and maps their principals to users.
 
 use std::collections::BTreeMap;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, ensure};
-use drave_config::kerberos::Rules;
+use drave_config::kerberos::{Rules, Service};
 use drave_config::{Config, listeners};
 use drave_gssapi::{Error, ServerExchange, ServerKeys, ServerStep};
+use rustix::fs::{MemfdFlags, memfd_create};
 use tokio::sync::Semaphore;
 
 use super::accounts::ADMIN;
 use super::files::check_private;
 use super::sasl::{ClientIdentity, Step};
 
-/// The file in the data directory in which the library records recent tokens. Its default directory
-/// is read-only in a hardened container.
-const REPLAY_CACHE: &str = ".kerberos-replays";
 /// The number of threads that clients which are not yet authenticated can keep busy.
 const THREADS_MAX: usize = 2;
 
 /// Authenticates the Kerberos clients of all listeners.
 pub struct Kerberos {
-    listeners: BTreeMap<String, ServerKeys>,
-    rules: Rules,
+    listeners: BTreeMap<String, (ServerKeys, Rules)>,
+    /// The library records recent tokens in this file, which is in memory so that clients can
+    /// authenticate when the disk is full or read-only.
+    _replay_cache: OwnedFd,
     default_realm: String,
     /// Whether `super.users` names the built-in superuser.
     accepts_admin: bool,
@@ -51,38 +52,27 @@ impl From<Error> for Failure {
 impl Kerberos {
     /// Loads the library and checks the keytabs. Returns `None` if no listener uses Kerberos.
     pub async fn load(config: &Config) -> anyhow::Result<Option<Arc<Kerberos>>> {
-        let replay_cache = config.data.join(REPLAY_CACHE);
-        let keys = listeners::of(config)?.into_iter().filter_map(|listener| {
-            let service = listener.kerberos?;
-            let keys = ServerKeys {
-                principal: service.principal,
-                keytab: service.keytab,
-                replay_cache: replay_cache.to_string_lossy().into_owned(),
-            };
-            Some((listener.name, keys))
-        });
-        let listeners: BTreeMap<_, _> = keys.collect();
-        if listeners.is_empty() {
+        let services = listeners::of(config)?.into_iter();
+        let services: Vec<_> = services
+            .filter_map(|it| Some((it.name, it.kerberos?)))
+            .collect();
+        if services.is_empty() {
             return Ok(None);
         }
-        let rules = Rules::parse(&config.sasl_kerberos_principal_to_local_rules)?;
         let mut superusers = config.super_users.iter().flat_map(|it| it.split(';'));
         let accepts_admin = superusers.any(|it| it.trim().strip_prefix("User:") == Some(ADMIN));
         let load = move || {
             let default_realm = drave_gssapi::default_realm()?;
-            ensure!(
-                default_realm.is_some() || !rules.needs_default_realm(),
-                "the rule DEFAULT in sasl.kerberos.principal.to.local.rules needs default_realm in \
-                 /etc/krb5.conf, or in the file that KRB5_CONFIG names"
-            );
-            for (name, keys) in &listeners {
-                let checked = check_private(Path::new(&keys.keytab))
-                    .and_then(|()| Ok(ServerExchange::begin(keys)?));
-                checked.with_context(|| format!("listener {name}: keytab {}", keys.keytab))?;
+            let replay_cache = memfd_create("kerberos-replays", MemfdFlags::CLOEXEC)?;
+            let mut listeners = BTreeMap::new();
+            for (name, service) in services {
+                let loaded = load_service(service, default_realm.as_deref(), &replay_cache);
+                let loaded = loaded.with_context(|| format!("listener {name}"))?;
+                listeners.insert(name, loaded);
             }
             Ok(Some(Arc::new(Kerberos {
                 listeners,
-                rules,
+                _replay_cache: replay_cache,
                 default_realm: default_realm.unwrap_or_default(),
                 accepts_admin,
                 threads: Arc::new(Semaphore::new(THREADS_MAX)),
@@ -108,22 +98,23 @@ impl Kerberos {
         let thread = self.threads.clone().acquire_owned().await;
         let step = move || {
             let _thread = thread;
-            let exchange = match current {
-                Step::Kerberos(exchange) => exchange,
-                _ => ServerExchange::begin(&self.listeners[&listener])?,
+            let (keys, rules) = &self.listeners[&listener];
+            let stepped = match current {
+                Step::Kerberos(exchange) => exchange.step(&message),
+                _ => ServerExchange::begin(keys, &message),
             };
-            match exchange.step(&message)? {
+            match stepped? {
                 ServerStep::Challenge(exchange, reply) => Ok((Step::Kerberos(exchange), reply)),
                 ServerStep::Authenticated(principal) => {
-                    Ok((Step::Proven(self.identity(principal)?), Vec::new()))
+                    Ok((Step::Proven(self.identity(rules, principal)?), Vec::new()))
                 }
             }
         };
         (tokio::task::spawn_blocking(step).await).map_err(|_| stopping())?
     }
 
-    fn identity(&self, principal: String) -> Result<ClientIdentity, Failure> {
-        let reason = match self.rules.apply(&principal, &self.default_realm) {
+    fn identity(&self, rules: &Rules, principal: String) -> Result<ClientIdentity, Failure> {
+        let reason = match rules.apply(&principal, &self.default_realm) {
             // A realm's ordinary principal `admin` must not become a superuser by its name alone.
             Ok(user) if user == ADMIN && !self.accepts_admin => format!(
                 "the principal {principal} maps to the built-in superuser {ADMIN}: add User:{ADMIN} \
@@ -134,4 +125,36 @@ impl Kerberos {
         };
         Err(Failure::Refused(reason, Some(principal)))
     }
+}
+
+/// Checks a listener's keytab, and parses its rules. Blocks.
+fn load_service(
+    service: Service,
+    default_realm: Option<&str>,
+    replay_cache: &OwnedFd,
+) -> anyhow::Result<(ServerKeys, Rules)> {
+    let Service {
+        mut principal,
+        keytab,
+        rules,
+    } = service;
+    let (rules, has_realm) = (Rules::parse(&rules)?, principal.contains('@'));
+    ensure!(
+        default_realm.is_some() || has_realm && !rules.needs_default_realm(),
+        "a principal without a realm, and the rule DEFAULT in \
+         sasl.kerberos.principal.to.local.rules, need default_realm in /etc/krb5.conf, or in the \
+         file that KRB5_CONFIG names"
+    );
+    if !has_realm {
+        principal = format!("{principal}@{}", default_realm.unwrap_or_default());
+    }
+    check_private(Path::new(&keytab)).context("keytab")?;
+    let keys = ServerKeys {
+        principal,
+        keytab,
+        replay_cache: format!("/proc/self/fd/{}", replay_cache.as_raw_fd()),
+    };
+    keys.check()
+        .with_context(|| format!("keytab {}", keys.keytab))?;
+    Ok((keys, rules))
 }

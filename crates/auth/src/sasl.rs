@@ -121,6 +121,8 @@ pub struct Login {
     certified: Option<Arc<str>>,
     progress: Mutex<Progress>,
     proven: Notify,
+    /// Notified after each raw SASL token.
+    pub raw_token_handled: Notify,
 }
 
 struct Progress {
@@ -162,6 +164,7 @@ impl Login {
                 session: None,
             }),
             proven: Notify::new(),
+            raw_token_handled: Notify::new(),
         }
     }
 
@@ -310,6 +313,12 @@ impl Login {
         }
         let progress = self.progress.lock().unpoisoned();
         progress.uses_raw_tokens && !matches!(progress.step, Step::Proven(_))
+    }
+
+    /// Whether the client has completed a GSSAPI exchange.
+    pub fn is_proven_by_kerberos(&self) -> bool {
+        let progress = self.progress.lock().unpoisoned();
+        matches!(progress.step, Step::Proven(_)) && progress.mechanism == Some(Mechanism::Gssapi)
     }
 
     /// Takes the current step. The state is [`Step::Failed`] until [`Login::put`] is called.

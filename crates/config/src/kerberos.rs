@@ -14,8 +14,10 @@ use crate::principal_rules::{Case, Rewrite};
 
 /// The per-listener key of the JAAS line.
 pub(crate) const JAAS: &str = "gssapi.sasl.jaas.config";
-const SERVICE_NAME: &str = "sasl.kerberos.service.name";
-const RULES: &str = "sasl.kerberos.principal.to.local.rules";
+pub(crate) const SERVICE_NAME: &str = "sasl.kerberos.service.name";
+pub(crate) const RULES: &str = "sasl.kerberos.principal.to.local.rules";
+/// The keys that a listener can override.
+pub(crate) const KEYS: [&str; 3] = [JAAS, SERVICE_NAME, RULES];
 
 #[expect(clippy::unwrap_used, reason = "the pattern is a valid constant")]
 static RULE: LazyLock<Regex> = LazyLock::new(|| {
@@ -31,11 +33,17 @@ pub struct Service {
     pub principal: String,
     /// The path of the keytab.
     pub keytab: String,
+    /// The listener's [`Rules`], which are valid.
+    pub rules: String,
 }
 
 impl Service {
     /// Reads a JAAS line. The error does not quote it, because it could contain a password.
-    pub(crate) fn parse(line: &str, service_name: Option<&str>) -> Result<Service, String> {
+    pub(crate) fn parse(
+        line: &str,
+        service_name: Option<&str>,
+        rules: &str,
+    ) -> Result<Service, String> {
         let modules = jaas::parse(line).map_err(|error| error.to_string())?;
         let options = match &modules[..] {
             [module] if module.class.ends_with(".Krb5LoginModule") => &module.options,
@@ -59,7 +67,11 @@ impl Service {
             ));
         }
         let keytab = jaas::keytab_path(&keytab).to_owned();
-        Ok(Service { principal, keytab })
+        Ok(Service {
+            principal,
+            keytab,
+            rules: rules.to_owned(),
+        })
     }
 }
 
@@ -241,7 +253,7 @@ mod tests {
     fn a_jaas_line_needs_a_keytab_and_a_principal_of_the_service() {
         let parse = |options: &str, name| {
             let line = format!("com.sun.security.auth.module.Krb5LoginModule required {options};");
-            Service::parse(&line, name)
+            Service::parse(&line, name, "DEFAULT")
         };
         let options = r#"useKeyTab=true keyTab="file:/etc/k.keytab" principal="kafka/h@R""#;
         assert_eq!(

@@ -8,7 +8,7 @@ use drave_tls::Secret;
 use super::tls::{self, CLIENT_AUTH, KEYSTORE, ListenerSettings};
 use super::value::Value;
 use super::{ClientAuth, Config, HostPort, canonical};
-use crate::kerberos::{self, JAAS, Rules};
+use crate::kerberos::{self, JAAS, RULES, Rules, SERVICE_NAME};
 use crate::protocol::SecurityProtocol;
 use crate::sasl::Mechanism;
 use crate::tls_settings::TlsSettings;
@@ -110,10 +110,6 @@ pub(crate) fn collect(config: &Config, problems: &mut Vec<String>) -> Vec<Listen
         check(mechanisms(config, listener).map(|it| listener.mechanisms = it));
         check(kerberos_service(config, listener).map(|it| listener.kerberos = it));
     }
-    if listeners.iter().any(|it| it.kerberos.is_some()) {
-        let rules = Rules::parse(&config.sasl_kerberos_principal_to_local_rules);
-        check(rules.map(drop).map_err(|error| error.to_string()));
-    }
     if config.ssl_client_auth != ClientAuth::None {
         let is_ssl = |protocol| protocol == SecurityProtocol::Ssl;
         check(check_use(&listeners, is_ssl, CLIENT_AUTH, true));
@@ -179,8 +175,11 @@ fn kerberos_service(
     let is_default = listener.protocol.has_sasl() && listener.mechanisms.is_empty();
     match config.per_listener.get(&listener.name, JAAS) {
         Some(line) if is_listed || is_default => {
-            let service =
-                kerberos::Service::parse(line, config.sasl_kerberos_service_name.as_deref());
+            let own = |key| config.per_listener.get(&listener.name, key);
+            let name = own(SERVICE_NAME).or(config.sasl_kerberos_service_name.as_deref());
+            let rules = own(RULES).unwrap_or(&config.sasl_kerberos_principal_to_local_rules);
+            Rules::parse(rules).map_err(|error| format!("listener {}: {error}", listener.name))?;
+            let service = kerberos::Service::parse(line, name, rules);
             service.map(Some).map_err(|why| format!("{key}: {why}"))
         }
         None if is_listed => Err(format!(
@@ -445,7 +444,7 @@ impl PerListenerSettings {
     pub(crate) fn set(&mut self, key: &str, text: &str) -> Option<Result<(), String>> {
         let key = canonical(key).to_lowercase();
         let rest = key.strip_prefix("listener_name_")?;
-        let keys = [&tls::KEYS[..], &[MECHANISMS, JAAS]].concat();
+        let keys = [&tls::KEYS[..], &[MECHANISMS], &kerberos::KEYS].concat();
         let found = keys.iter().find_map(|key| {
             let name = rest.strip_suffix(&canonical(key))?.strip_suffix('_')?;
             Some((name.to_owned(), *key))
@@ -474,8 +473,11 @@ impl PerListenerSettings {
     }
 
     fn names(&self) -> impl Iterator<Item = &str> {
-        // Kafka's controller listener may have a JAAS line, which drave does not need.
-        let keys = self.0.keys().filter(|(_, key)| *key != JAAS);
+        // Kafka's controller listener may have Kerberos settings, which drave does not need.
+        let keys = self
+            .0
+            .keys()
+            .filter(|(_, key)| !kerberos::KEYS.contains(key));
         keys.map(|(name, _)| name.as_str())
     }
 }

@@ -25,8 +25,10 @@ const INTEGRITY_FLAG: u32 = 32;
 const ANONYMOUS_FLAG: u32 = 64;
 /// The minor status of the error code 0 of RFC 4120.
 const KERBEROS_ERRORS: u32 = -1_765_328_384_i32 as u32;
-/// The codes for a client or ticket that is not yet valid, and for a replay. Kafka retries these.
-const TRANSIENT_ERRORS: [u32; 3] = [21, 33, 34];
+/// The codes for a client or ticket that is not yet valid, a replay, and an unreachable KDC.
+const TRANSIENT_ERRORS: [u32; 4] = [21, 33, 34, 156];
+/// The minor statuses that are errors of the operating system, such as a lack of file descriptors.
+const SYSTEM_ERRORS: std::ops::Range<u32> = 1..4_096;
 /// A message can quote names from an unverified ticket.
 const MESSAGE_CHARACTERS_MAX: usize = 400;
 
@@ -94,7 +96,8 @@ fn call(
         (FAILURE, _) => text(minor, MINOR_STATUS),
         _ => [text(major, MAJOR_STATUS), text(minor, MINOR_STATUS)].join(": "),
     };
-    let is_transient = TRANSIENT_ERRORS.contains(&minor.wrapping_sub(KERBEROS_ERRORS));
+    let is_transient = SYSTEM_ERRORS.contains(&minor)
+        || TRANSIENT_ERRORS.contains(&minor.wrapping_sub(KERBEROS_ERRORS));
     Err(if is_transient {
         Error::Transient(message)
     } else {
@@ -192,8 +195,11 @@ impl Credential {
                 null_mut(),
             )
         });
-        acquired.map_err(|error| unusable(&error))?;
-        Ok(credential)
+        match acquired {
+            Ok(_) => Ok(credential),
+            Err(Error::Refused(reason)) => Err(Error::Credentials(reason)),
+            Err(error) => Err(error),
+        }
     }
 }
 
@@ -261,6 +267,27 @@ impl Context {
                 null_mut(),
             )
         })
+    }
+
+    /// The principal whose key has decrypted the client's ticket.
+    pub(crate) fn server(&self) -> Result<String, Error> {
+        let mut server = Name(self.0, null_mut());
+        // SAFETY: The handle is valid or null, for which the library returns an error. Every output
+        // may be null.
+        call(self.0, |minor, _| unsafe {
+            (self.0.gss_inquire_context)(
+                minor,
+                self.1,
+                null_mut(),
+                &raw mut server.1,
+                null_mut(),
+                null_mut(),
+                null_mut(),
+                null_mut(),
+                null_mut(),
+            )
+        })?;
+        server.text()
     }
 
     /// Signs a message.

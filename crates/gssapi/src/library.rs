@@ -72,6 +72,10 @@ functions! {
         *mut u32, Handle, *mut Handle, Handle, *const Oid, u32, u32, Handle, *const Buffer,
         *mut *const Oid, *mut Buffer, *mut u32, *mut u32
     ) -> u32;
+    gss_inquire_context(
+        *mut u32, Handle, *mut Handle, *mut Handle, *mut u32, *mut *const Oid, *mut u32, *mut c_int,
+        *mut c_int
+    ) -> u32;
     gss_wrap(*mut u32, Handle, c_int, u32, *const Buffer, *mut c_int, *mut Buffer) -> u32;
     gss_unwrap(*mut u32, Handle, *const Buffer, *mut Buffer, *mut c_int, *mut u32) -> u32;
     gss_release_buffer(*mut u32, *mut Buffer) -> u32;

@@ -25,7 +25,6 @@ pub struct ServerExchange {
 }
 
 enum ServerState {
-    Accepting(Credential),
     /// The client with this name acknowledges the last token of the context.
     Accepted(String),
     /// The client with this name chooses the security layer.
@@ -40,32 +39,59 @@ pub enum ServerStep {
     Authenticated(String),
 }
 
-impl ServerExchange {
+impl ServerKeys {
     /// Fails if the keytab has no key for the principal.
-    pub fn begin(keys: &ServerKeys) -> Result<ServerExchange, Error> {
+    pub fn check(&self) -> Result<(), Error> {
+        self.credential(Some(&self.principal)).map(drop)
+    }
+
+    fn credential(&self, principal: Option<&str>) -> Result<Credential, Error> {
         let store = [
-            (c"keytab", format!("FILE:{}", keys.keytab)),
-            (c"rcache", format!("file2:{}", keys.replay_cache)),
+            (c"keytab", format!("FILE:{}", self.keytab)),
+            (c"rcache", format!("file2:{}", self.replay_cache)),
         ];
-        let credential = Credential::acquire(Some(&keys.principal), Usage::Accept, &store)?;
-        Ok(ServerExchange {
-            context: Context::new()?,
-            state: ServerState::Accepting(credential),
-        })
+        Credential::acquire(principal, Usage::Accept, &store)
+    }
+
+    /// Verifies a ticket with the principal's key of the same version. Without a principal, the
+    /// library tries all keys.
+    fn accept(&self, principal: Option<&str>, token: &[u8]) -> Result<Accepted, Error> {
+        let mut context = Context::new()?;
+        let (reply, client) = context.accept(&self.credential(principal)?, token)?;
+        let client = client.ok_or(Error::Protocol("the token is not a Kerberos ticket"))?;
+        Ok((context, reply, client))
+    }
+}
+
+/// A complete context, its last token, and the client's principal.
+type Accepted = (Context, Vec<u8>, String);
+
+impl ServerExchange {
+    /// Processes the client's first message, which has its ticket.
+    pub fn begin(keys: &ServerKeys, token: &[u8]) -> Result<ServerStep, Error> {
+        let accepted = keys.accept(Some(&keys.principal), token);
+        let (mut context, reply, client) = accepted.or_else(|error| {
+            // Keytabs for Active Directory often have the right key under a wrong version number,
+            // which Kafka accepts. The library ignores that number only without a principal.
+            let is_own = |it: &Accepted| it.0.server().is_ok_and(|it| it == keys.principal);
+            keys.accept(None, token).ok().filter(is_own).ok_or(error)
+        })?;
+        // Without mutual authentication, the context has no last token.
+        let (challenge, state) = if reply.is_empty() {
+            (context.wrap(&NO_LAYER)?, ServerState::Offered(client))
+        } else {
+            (reply, ServerState::Accepted(client))
+        };
+        Ok(ServerStep::Challenge(
+            ServerExchange { context, state },
+            challenge,
+        ))
     }
 
     /// Processes the client's next message.
     pub fn step(self, message: &[u8]) -> Result<ServerStep, Error> {
         let ServerExchange { mut context, state } = self;
         let (challenge, state) = match state {
-            ServerState::Accepting(credential) => match context.accept(&credential, message)? {
-                (reply, None) => (reply, ServerState::Accepting(credential)),
-                // Without mutual authentication, the context has no last token.
-                (reply, Some(client)) if reply.is_empty() => {
-                    (context.wrap(&NO_LAYER)?, ServerState::Offered(client))
-                }
-                (reply, Some(client)) => (reply, ServerState::Accepted(client)),
-            },
             ServerState::Accepted(client) if message.is_empty() => {
                 (context.wrap(&NO_LAYER)?, ServerState::Offered(client))
             }

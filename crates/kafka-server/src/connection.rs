@@ -269,7 +269,8 @@ async fn read<R: AsyncRead + Unpin>(
             }
             Err(error) => return ReadEnd::Frame(error),
         };
-        let decoded = if connection.login.uses_raw_tokens() {
+        let is_raw_token = connection.login.uses_raw_tokens();
+        let decoded = if is_raw_token {
             Ok(header::bare_sasl(frame.bytes.clone()))
         } else {
             header::decode(&frame.bytes)
@@ -294,6 +295,14 @@ async fn read<R: AsyncRead + Unpin>(
             .is_err()
         {
             return ReadEnd::WorkerStopped;
+        }
+        if is_raw_token {
+            // The outcome decides whether the next frame is a token. A Kerberos client sends its
+            // first request without waiting.
+            tokio::select! {
+                () = connection.login.raw_token_handled.notified() => {}
+                () = queue.closed() => return ReadEnd::WorkerStopped,
+            }
         }
     }
 }

@@ -24,7 +24,10 @@ pub(super) fn is_implied(settings: Settings<'_>) -> anyhow::Result<bool> {
 pub(super) fn read(settings: Settings<'_>) -> anyhow::Result<Kerberos> {
     ensure!(settings.local.is_some(), NOT_PORTABLE);
     let mut options = settings.jaas_options()?;
-    if (options.get("useKeyTab")).is_some_and(|it| !it.eq_ignore_ascii_case("true")) {
+    let uses_keytab = options
+        .get("useKeyTab")
+        .map(|it| it.eq_ignore_ascii_case("true"));
+    if uses_keytab == Some(false) {
         options.remove("keyTab");
     }
     let mut get =
@@ -35,6 +38,10 @@ pub(super) fn read(settings: Settings<'_>) -> anyhow::Result<Kerberos> {
         keytab: get(KEYTAB, "keyTab")?.map(|it| keytab_path(&it).to_owned()),
         ticket_cache: options.remove("ticketCache"),
     };
+    ensure!(
+        uses_keytab != Some(true) || keys.keytab.is_some(),
+        "sasl.jaas.config has useKeyTab=true, but no keyTab"
+    );
     // The library reports an unreadable keytab only as a lack of credentials.
     if let Some(keytab) = &keys.keytab {
         std::fs::File::open(keytab).with_context(|| format!("keytab {keytab}"))?;

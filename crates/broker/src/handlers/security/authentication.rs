@@ -95,13 +95,15 @@ pub(crate) async fn bare_message(
     message: Bytes,
 ) -> Outcome {
     let request = SaslAuthenticateRequest::default().with_auth_bytes(message);
+    let connection = session.connection.clone();
     let reply = sasl_authenticate(session, context, request).await?;
     if reply.error_code != 0 {
         return Err(CloseConnection::because("authentication failed"));
     }
-    Ok(Some(Response {
-        chunks: vec![reply.auth_bytes],
-    }))
+    connection.login.raw_token_handled.notify_one();
+    // The last token of GSSAPI has no response.
+    let chunks = vec![reply.auth_bytes];
+    Ok((!connection.login.is_proven_by_kerberos()).then_some(Response { chunks }))
 }
 
 pub(crate) async fn sasl_authenticate(
