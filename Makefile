@@ -17,9 +17,10 @@ DRAVE := $(CARGO_TARGET_DIR)/release/drave
 DATA ?= data
 NODES ?= 3
 PACKAGES ?= target/packages
+DIST ?= target/dist
 ENGINE ?= docker
 
-.PHONY: up build tools test test-extended release-check nightly test-long compat kafka-suite differential soak ageing programs migration remote trials console monitoring lint docs bench install fresh packages container
+.PHONY: up build tools test test-extended release-check nightly test-long compat kafka-suite differential soak ageing programs migration remote trials console monitoring lint docs bench install fresh packages container dist publish
 
 up: build
 	@$(DRAVE) up --nodes $(NODES) --data $(DATA)
@@ -28,8 +29,9 @@ build: tools
 	@[ -e '$(DRAVE)' ] || echo 'The first build takes 30 to 50 CPU minutes, which is 15 to 25 minutes on two cores. Later builds reuse $(CARGO_TARGET_DIR).'
 	cargo build --release --locked
 
+# TOOLS=--bench and the other options of the script add further tools.
 tools:
-	@scripts/install-tools
+	@scripts/install-tools $(TOOLS)
 
 test:
 	@scripts/install-tools --tests
@@ -119,7 +121,7 @@ install: build
 	install -d $(or $(DESTDIR),/usr/local/bin)
 	strip --strip-debug -o $(or $(DESTDIR),/usr/local/bin)/drave $(DRAVE)
 
-# A .deb and an .rpm; PACKAGES= is the folder that gets them.
+# A tarball, a .deb and an .rpm for this machine; PACKAGES= is the folder that gets them.
 packages: build
 	@scripts/install-tools --packages
 	@packages/build $(DRAVE) $(PACKAGES)
@@ -132,3 +134,12 @@ container: packages
 # Whether a new machine has all it needs: a minimal Debian 12 made for the purpose.
 fresh: build
 	scripts/fresh
+
+# The release files for x86-64 and ARM, in the folder DIST=. Run it on Debian 12 for x86-64.
+dist: build
+	@scripts/install-tools --packages
+	@arm=$$(scripts/cross-build aarch64) && packages/dist $(DIST) $(DRAVE) "$$arm"
+
+# Pushes the images as IMAGE=, and drafts the GitHub release TAG= with the files in DIST=.
+publish:
+	@packages/publish $(DIST) $(TAG) $(IMAGE)
