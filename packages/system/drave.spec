@@ -7,6 +7,7 @@ License: Apache-2.0
 Requires(post): shadow-utils
 Recommends: ca-certificates
 Recommends: bash-completion
+Suggests: krb5-libs
 
 # The program is built and stripped already.
 %global debug_package %{nil}
