@@ -1,12 +1,12 @@
 //! The file descriptor budget: divides the process's limit among client connections, peers, HTTP,
-//! the schema registry, remote storage and the store.
+//! the schema registry, HTTP produce, remote storage and the store.
 //!
 //! The process exits if the store can't open a file. Each component therefore gets a limit at
 //! startup, and connections above the limit are refused.
 
 use std::io;
 
-use drave_base::limits::{HTTP_CONNECTIONS_MAX, PEERS_MAX, REGISTRY_CONNECTIONS_MAX};
+use drave_base::limits::{API_CONNECTIONS_MAX, HTTP_CONNECTIONS_MAX, PEERS_MAX};
 use drave_config::Config;
 use rustix::process::{Resource, getrlimit, setrlimit};
 
@@ -30,6 +30,8 @@ pub(crate) struct DescriptorBudget {
     pub http: usize,
     /// Connections to the schema registry's listener.
     pub registry: usize,
+    /// Connections to the listener for HTTP produce.
+    pub rest: usize,
     /// Other brokers that may be connected; each takes up to [`PER_PEER`] descriptors.
     pub peers: usize,
     /// Connections or files of remote storage.
@@ -43,6 +45,7 @@ pub(crate) struct DescriptorBudget {
 pub(crate) struct Optional {
     has_remote: bool,
     has_registry: bool,
+    has_rest: bool,
 }
 
 impl Optional {
@@ -50,6 +53,7 @@ impl Optional {
         Optional {
             has_remote: config.remote_url().is_some(),
             has_registry: config.schema_registry_listen.is_some(),
+            has_rest: config.rest_listen.is_some(),
         }
     }
 }
@@ -95,15 +99,16 @@ impl DescriptorBudget {
         let http = (limit / 32).clamp(8, HTTP_CONNECTIONS_MAX);
         let strangers = peers.min(drave_raft::PEER_HANDSHAKES_MAX);
         let remote = usize::from(optional.has_remote) * drave_remote::descriptors_max(limit);
-        let registry = (limit / 16).min(REGISTRY_CONNECTIONS_MAX);
-        let registry = usize::from(optional.has_registry) * registry;
-        let kept = OWN + peers * PER_PEER + strangers + http + registry + remote;
-        let rest = limit.saturating_sub(kept);
-        let clients = rest.saturating_sub(limit / 4).min(clients_max);
+        let api = (limit / 16).min(API_CONNECTIONS_MAX);
+        let registry = usize::from(optional.has_registry) * api;
+        let rest = usize::from(optional.has_rest) * api;
+        let kept = OWN + peers * PER_PEER + strangers + http + registry + rest + remote;
+        let left = limit.saturating_sub(kept);
+        let clients = left.saturating_sub(limit / 4).min(clients_max);
         if clients == 0 {
             return Err(DescriptorsError::TooFew(limit));
         }
-        let store = (rest - clients).min(STORE_MAX);
+        let store = (left - clients).min(STORE_MAX);
         assert!(
             kept + clients + store <= limit,
             "the file descriptor budget exceeds the limit"
@@ -113,6 +118,7 @@ impl DescriptorBudget {
             clients,
             http,
             registry,
+            rest,
             peers,
             remote,
             store,
@@ -137,10 +143,12 @@ mod tests {
             let optional = Optional {
                 has_remote: true,
                 has_registry: true,
+                has_rest: true,
             };
             let full = DescriptorBudget::of(limit, 10_000, 3, optional).unwrap();
             assert!(full.remote >= 16 && full.registry >= 12, "{full:?}");
-            assert!(all + full.remote + full.registry + full.clients + full.store <= limit);
+            let optional = full.remote + full.registry + full.rest;
+            assert!(all + optional + full.clients + full.store <= limit);
         }
         assert!(DescriptorBudget::of(191, 10_000, 3, Optional::default()).is_err());
         assert!(

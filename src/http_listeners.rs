@@ -1,14 +1,14 @@
-//! Chooses the TLS and authentication settings of the HTTP listeners, and opens the schema
-//! registry's listener.
+//! Chooses the TLS and authentication settings of the HTTP listeners, and opens the listeners
+//! of the schema registry and of HTTP produce.
 
 use std::sync::Arc;
 
 use anyhow::ensure;
 use drave_broker::broker::Broker;
 use drave_broker::http_server::Access;
-use drave_config::Config;
 use drave_config::listeners::{self, Listener};
 use drave_config::protocol::SecurityProtocol;
+use drave_config::{Config, HostPort};
 use tokio::net::TcpListener;
 use tracing::{info, warn};
 
@@ -29,41 +29,67 @@ pub(crate) fn console_access(broker: &Arc<Broker>, opened: &Opened) -> anyhow::R
     access(broker, opened, "http.security.protocol", protocol)
 }
 
-/// The bound socket of `schema.registry.listen`.
-pub(crate) struct RegistryListener {
+/// The names of an API listener.
+pub(crate) struct Api {
+    /// What the listener serves, for log messages.
+    name: &'static str,
+    /// The beginning of the keys of its settings.
+    prefix: &'static str,
+    protocol: fn(&Config) -> SecurityProtocol,
+}
+
+pub(crate) const REGISTRY: Api = Api {
+    name: "the schema registry",
+    prefix: "schema.registry",
+    protocol: listeners::registry_protocol,
+};
+
+pub(crate) const REST: Api = Api {
+    name: "the REST API",
+    prefix: "rest",
+    protocol: listeners::rest_protocol,
+};
+
+/// The bound socket of an API listener.
+pub(crate) struct ApiListener {
     pub socket: TcpListener,
     pub access: Access,
     /// Whether other machines can reach the listener without authentication.
     pub is_open: bool,
 }
 
-/// Binds `schema.registry.listen` if it is set. Stores the bound port in `config`, because clients
-/// discover the listener with DescribeConfigs.
-pub(crate) async fn bind_registry(config: &mut Config) -> anyhow::Result<Option<TcpListener>> {
-    let Some(address) = &mut config.schema_registry_listen else {
-        return Ok(None);
-    };
-    let socket = bind("schema.registry.listen", address).await?;
-    address.port = socket.local_addr()?.port();
-    Ok(Some(socket))
-}
+impl Api {
+    /// Binds `address` if it is set. Stores the bound port in it, because clients discover the
+    /// listener with DescribeConfigs.
+    pub(crate) async fn bind(
+        &self,
+        address: &mut Option<HostPort>,
+    ) -> anyhow::Result<Option<TcpListener>> {
+        let Some(address) = address else {
+            return Ok(None);
+        };
+        let socket = bind(&format!("{}.listen", self.prefix), address).await?;
+        address.port = socket.local_addr()?.port();
+        Ok(Some(socket))
+    }
 
-impl RegistryListener {
-    pub(crate) fn new(
+    pub(crate) fn secure(
+        &self,
         broker: &Arc<Broker>,
         opened: &Opened,
         socket: TcpListener,
-    ) -> anyhow::Result<RegistryListener> {
-        let protocol = listeners::registry_protocol(&broker.config);
-        let setting = "schema.registry.security.protocol";
-        let access = access(broker, opened, setting, protocol)?;
+    ) -> anyhow::Result<ApiListener> {
+        let Api { name, prefix, .. } = self;
+        let protocol = (self.protocol)(&broker.config);
+        let setting = format!("{prefix}.security.protocol");
+        let access = access(broker, opened, &setting, protocol)?;
         let address = socket.local_addr()?;
-        info!(%address, protocol = protocol.name(), "serving the schema registry");
+        info!(%address, protocol = protocol.name(), "serving {name}");
         let is_remote = !address.ip().is_loopback();
         let is_open = is_remote && !access.requires_authentication();
         if is_open {
             warn!(
-                listener = "schema.registry.listen",
+                listener = format!("{prefix}.listen"),
                 protocol = protocol.name(),
                 %address,
                 "listener has no authentication: every client that reaches this address has the \
@@ -72,11 +98,11 @@ impl RegistryListener {
         } else if is_remote && !protocol.has_tls() {
             warn!(
                 %address,
-                "clients on other machines cannot authenticate to the schema registry without TLS: \
-                 set schema.registry.security.protocol to SASL_SSL"
+                "clients on other machines cannot authenticate to {name} without TLS: set \
+                 {setting} to SASL_SSL"
             );
         }
-        Ok(RegistryListener {
+        Ok(ApiListener {
             socket,
             access,
             is_open,

@@ -26,6 +26,7 @@ use drave_broker::envelope;
 use drave_broker::lag;
 use drave_broker::metrics::collectors::ScrubMetrics;
 use drave_broker::recovery;
+use drave_broker::rest;
 use drave_broker::schema_registry;
 use drave_broker::scrub;
 use drave_broker::startup::{serve_clients, serve_http, start_parts};
@@ -47,7 +48,7 @@ use crate::client_listeners::{ClientListeners, bind};
 use crate::data_directory;
 use crate::descriptors::{DescriptorBudget, Optional, raise_limit};
 use crate::divergence;
-use crate::http_listeners::{RegistryListener, bind_registry, console_access};
+use crate::http_listeners::{REGISTRY, REST, console_access};
 use crate::service_manager;
 use crate::shutdown::with_deadlines;
 
@@ -55,7 +56,8 @@ struct Running {
     broker: Arc<Broker>,
     clients: Server,
     http: JoinHandle<()>,
-    registry: Option<JoinHandle<()>>,
+    /// The listeners of the schema registry and of HTTP produce.
+    apis: Vec<JoinHandle<()>>,
     tasks: Vec<JoinHandle<()>>,
     /// Locks the data directory for as long as the broker runs.
     directory: Arc<DataDirectory>,
@@ -129,7 +131,8 @@ async fn start(mut config: Config) -> anyhow::Result<Running> {
     let peers =
         peers.with_context(|| format!("cannot listen for peers on {}", config.peer_listen))?;
     let http = bind("http", &config.http_listen).await?;
-    let registry = bind_registry(&mut config).await?;
+    let registry = REGISTRY.bind(&mut config.schema_registry_listen).await?;
+    let rest = REST.bind(&mut config.rest_listen).await?;
     let config = Arc::new(config);
     let peer_tls = PeerTls::of(&config)?;
     let security = peer_tls.clone().map(|tls| tls as Arc<dyn Security>);
@@ -224,8 +227,10 @@ async fn start(mut config: Config) -> anyhow::Result<Running> {
     }
     tasks.push(tokio::spawn(expiry::remind(expiries.clone())));
     let http_access = console_access(&broker, &sockets)?;
-    let registry = registry.map(|socket| RegistryListener::new(&broker, &sockets, socket));
-    let registry = registry.transpose()?;
+    let registry = registry.map(|socket| REGISTRY.secure(&broker, &sockets, socket));
+    let rest = rest.map(|socket| REST.secure(&broker, &sockets, socket));
+    let (registry, rest) = (registry.transpose()?, rest.transpose()?);
+    let open = open + usize::from(rest.as_ref().is_some_and(|it| it.is_open));
     let is_registry_open = registry.as_ref().is_some_and(|it| it.is_open);
     let is_only_registry_open = is_registry_open && open == 0;
     let open = open + usize::from(is_registry_open);
@@ -263,11 +268,12 @@ async fn start(mut config: Config) -> anyhow::Result<Running> {
     let http = serve_http(&broker, http, files.http, console.router, http_access);
     let registry =
         registry.map(|it| schema_registry::serve(&broker, it.socket, files.registry, it.access));
+    let rest = rest.map(|it| rest::serve(&broker, it.socket, files.rest, it.access));
     Ok(Running {
         broker,
         clients,
         http,
-        registry,
+        apis: registry.into_iter().chain(rest).collect(),
         tasks,
         directory,
     })
@@ -290,13 +296,14 @@ fn log_shares(config: &Config, shares: &DescriptorBudget) {
         clients,
         http,
         registry,
+        rest,
         peers,
         remote,
         store,
     } = *shares;
     info!(
         limit,
-        clients, http, registry, peers, remote, store, "file descriptor budget"
+        clients, http, registry, rest, peers, remote, store, "file descriptor budget"
     );
     let configured = config.max_connections as usize;
     if clients < configured {
@@ -318,9 +325,7 @@ impl Running {
             self.broker.metadata.fence_before_exit().await;
         }
         self.clients.stop().await;
-        if let Some(registry) = &self.registry {
-            registry.abort();
-        }
+        self.apis.iter().for_each(JoinHandle::abort);
         if self.broker.audit.is_on() && !matches!(end, End::Outdated(_)) {
             audit_writer::finish(&self.broker).await;
         }

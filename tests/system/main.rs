@@ -57,6 +57,7 @@ mod recover;
 mod registry;
 mod remote;
 mod resource_limits;
+mod rest;
 mod retention;
 mod revocation;
 mod schema_commands;

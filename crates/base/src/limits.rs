@@ -80,15 +80,32 @@ pub const WRITE_STALLED_CROWDED_MS_MAX: u64 = 2_000;
 pub const PEERS_MAX: usize = 4_096;
 /// Maximum number of HTTP connections. Each may hold a whole `/metrics` response in memory.
 pub const HTTP_CONNECTIONS_MAX: usize = 64;
-/// Maximum number of connections to the schema registry's listener.
-pub const REGISTRY_CONNECTIONS_MAX: usize = 1_024;
-/// Maximum size of the request line and headers of a schema registry request, which may include a
-/// token.
-pub const REGISTRY_HEAD_BYTES_MAX: usize = 64 * KIB;
-/// A request or response body up to this size does not count toward [`REGISTRY_BODIES_BYTES_MAX`].
-pub const REGISTRY_SMALL_BODY_BYTES_MAX: usize = 64 * KIB;
-/// Maximum total size of the larger request and response bodies on the schema registry's listener.
-pub const REGISTRY_BODIES_BYTES_MAX: usize = 64 * MIB;
+/// Maximum number of connections to an API listener: that of the schema registry, or of HTTP
+/// produce.
+pub const API_CONNECTIONS_MAX: usize = 1_024;
+/// Maximum size of the request line and headers on an API listener, which may include a token.
+pub const API_HEAD_BYTES_MAX: usize = 64 * KIB;
+/// A request or response body up to this size does not count toward [`API_BODIES_BYTES_MAX`].
+pub const API_SMALL_BODY_BYTES_MAX: usize = 64 * KIB;
+/// Maximum total size of the larger request and response bodies on each API listener.
+pub const API_BODIES_BYTES_MAX: usize = 64 * MIB;
+/// Maximum size of the body of an HTTP produce request, and of one record of a stream.
+pub const REST_REQUEST_BYTES_MAX: usize = 8 * MIB;
+/// Maximum number of records in an HTTP produce request that is not a stream.
+pub const REST_REQUEST_RECORDS_MAX: usize = 10_000;
+/// The memory that a record of HTTP produce is charged besides its content, for its place in a
+/// queue and for its result.
+pub const REST_RECORD_OVERHEAD_BYTES: usize = 256;
+/// The least budget for the records of HTTP produce that wait for their leader.
+pub const REST_QUEUED_BYTES_MIN: usize = 32 * MIB;
+/// Maximum size of a batch that HTTP produce builds from several records.
+pub const REST_BATCH_BYTES_MAX: usize = MIB;
+/// Maximum bytes of HTTP produce in flight to one leader. Replication shares the connection.
+pub const REST_IN_FLIGHT_BYTES_MAX: usize = 16 * MIB;
+/// Maximum number of a stream's records whose results are not sent yet.
+pub const REST_STREAM_RECORDS_MAX: usize = 256;
+/// Maximum bytes of those records. A larger record is written alone.
+pub const REST_STREAM_BYTES_MAX: usize = 2 * MIB;
 /// Bytes of one read of the schema registry's topic, unless one batch is larger.
 pub const SCHEMAS_READ_BYTES: usize = scaled!(MIB, 2 * KIB);
 /// Maximum size of a request that the console forwards to another broker.

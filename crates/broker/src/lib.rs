@@ -6,6 +6,7 @@
 #[cfg(feature = "simulation")]
 extern crate drave_simulation as tokio;
 
+mod api_listener;
 pub mod audit_writer;
 pub mod broker;
 pub mod broker_records;
@@ -21,6 +22,7 @@ pub mod lag;
 pub mod metrics;
 pub mod recovery;
 pub(crate) mod replica_digests;
+pub mod rest;
 pub mod restart;
 pub mod schema_registry;
 pub mod scrub;

@@ -188,6 +188,7 @@ pub(crate) async fn assemble(
     });
     schemas.attach(&broker);
     broker_records::serve(&broker);
+    crate::rest::leader::serve(&broker);
     tasks.push(dead_letters::start(&broker));
     tasks.extend(crate::audit_writer::start(&broker));
     Ok((broker, tasks))

@@ -67,6 +67,9 @@ pub(crate) struct Process {
     /// The port on which the broker serves the schema registry.
     #[serde(default)]
     registry_port: Option<u16>,
+    /// The port on which the broker serves HTTP produce.
+    #[serde(default)]
+    rest_port: Option<u16>,
 }
 
 impl Process {
@@ -77,6 +80,7 @@ impl Process {
             pid,
             started,
             registry_port: None,
+            rest_port: None,
         })
     }
 
@@ -199,20 +203,27 @@ impl Plan {
 
     /// The schema registry URL of the first broker that runs a registry.
     pub(crate) fn registry(&self) -> anyhow::Result<Option<String>> {
-        let processes = self.directory.running()?.map(|it| it.processes);
-        let mut processes = processes.into_iter().flatten();
-        Ok(processes
-            .find_map(|it| it.registry_port)
-            .map(|it| self.url(it)))
+        self.first_url(|it| it.registry_port)
     }
 
-    /// Returns the port of a broker's schema registry. `None` if the port is in use: the broker
-    /// then runs without a registry.
-    fn free_registry_port(&self, node: u32) -> Option<u16> {
-        let port = self.port(node, 2).checked_add(1)?;
+    /// The URL for HTTP produce of the first broker that serves it.
+    pub(crate) fn rest(&self) -> anyhow::Result<Option<String>> {
+        self.first_url(|it| it.rest_port)
+    }
+
+    fn first_url(&self, port: fn(Process) -> Option<u16>) -> anyhow::Result<Option<String>> {
+        let processes = self.directory.running()?.map(|it| it.processes);
+        let mut processes = processes.into_iter().flatten();
+        Ok(processes.find_map(port).map(|it| self.url(it)))
+    }
+
+    /// Returns the port of an optional listener, at `offset` from the client port. `None` if the
+    /// port is in use: the broker then runs without the `service`.
+    fn free_port(&self, node: u32, offset: u16, service: &str) -> Option<u16> {
+        let port = self.port(node, 0).checked_add(offset)?;
         let free = wait_for_port(port, Duration::ZERO).inspect_err(|error| {
             eprintln!(
-                "warning: node {node} serves no schema registry, because port {port} is not \
+                "warning: node {node} serves no {service}, because port {port} is not \
                  available: {error}"
             );
         });
@@ -327,7 +338,8 @@ impl Plan {
         let log = open_log(&self.directory.log(node))?;
         let peers = (1..=self.nodes).map(|node| format!("{node}@127.0.0.1:{}", self.port(node, 1)));
         let executable = std::env::current_exe().context("cannot locate the drave binary")?;
-        let registry_port = self.free_registry_port(node);
+        let registry_port = self.free_port(node, 3, "schema registry");
+        let rest_port = self.free_port(node, 4, "HTTP produce");
         let mut command = Command::new(executable);
         command
             .arg("server")
@@ -342,6 +354,7 @@ impl Plan {
                 &format!("127.0.0.1:{}", self.port(node, 2)),
             ])
             .args(registry_port.map(|port| format!("--schema-registry-listen=127.0.0.1:{port}")))
+            .args(rest_port.map(|port| format!("--rest-listen=127.0.0.1:{port}")))
             .args(["--peers", &peers.collect::<Vec<_>>().join(",")])
             .args(["--local-brokers", &self.nodes.to_string()])
             .args(["--group-initial-rebalance-delay-ms", "0"])
@@ -365,6 +378,7 @@ impl Plan {
             .with_context(|| format!("failed to start node {node}"))?;
         let process = Process {
             registry_port,
+            rest_port,
             ..Process::new(node, child.id())?
         };
         Ok((process, child))

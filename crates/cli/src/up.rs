@@ -415,6 +415,8 @@ fn print_welcome(plan: &Plan, data: &Path) -> anyhow::Result<()> {
         .registry()?
         .map(|url| format!("\n  schema registry     {url}"));
     let registry = registry.unwrap_or_default();
+    let rest = (plan.rest()?).map(|url| format!("\n  HTTP produce        {url}"));
+    let rest = rest.unwrap_or_default();
     print_line(&format!(
         "drave is up: {} {brokers}, data in {}
 
@@ -423,7 +425,7 @@ fn print_welcome(plan: &Plan, data: &Path) -> anyhow::Result<()> {
   produce             echo 'hello' | drave produce orders{option}
   consume             drave consume orders --from-beginning{option}
   any Kafka client    echo 'hello' | kcat {kcat} -t orders -P{java}
-  web console         {}{registry}
+  web console         {}{registry}{rest}
   logs                {}{remote}
 ",
         plan.nodes,

@@ -54,7 +54,7 @@ pub use offsets::{
     Committer, EARLIEST, LATEST, available_offsets, commit_offsets, last_stable_offsets,
     leader_epochs, list_offsets, list_offsets_of, stable_offsets,
 };
-pub use producer::{BatchReport, NewRecord, Producer, ProducerConfig};
+pub use producer::{BatchReport, NewRecord, Producer, ProducerConfig, partition_of};
 pub use restrictions::Restrictions;
 pub use scram::{ScramHash, random_text};
 pub use security::{Account, Bearer, Dial, SaslMechanism, Security, TokenSource};

@@ -70,12 +70,19 @@ pub fn of(config: &Config) -> Result<Vec<Listener>, ListenerError> {
 /// The protocol of `schema.registry.listen`. The default is the protocol of the most secure client
 /// listener, because the registry reveals as much data as any client listener.
 pub fn registry_protocol(config: &Config) -> SecurityProtocol {
-    config.schema_registry_security_protocol.unwrap_or_else(|| {
-        // Of equally secure listeners, the first one is chosen.
-        let listeners = collect(config, &mut Vec::new()).into_iter().rev();
-        let best = listeners.max_by_key(|it| (it.authenticates_clients(), it.protocol.has_tls()));
-        best.map_or(SecurityProtocol::Plaintext, |it| it.protocol)
-    })
+    (config.schema_registry_security_protocol).unwrap_or_else(|| most_secure_protocol(config))
+}
+
+/// The protocol of `rest.listen`, with the same default as [`registry_protocol`].
+pub fn rest_protocol(config: &Config) -> SecurityProtocol {
+    (config.rest_security_protocol).unwrap_or_else(|| most_secure_protocol(config))
+}
+
+fn most_secure_protocol(config: &Config) -> SecurityProtocol {
+    // Of equally secure listeners, the first one is chosen.
+    let listeners = collect(config, &mut Vec::new()).into_iter().rev();
+    let best = listeners.max_by_key(|it| (it.authenticates_clients(), it.protocol.has_tls()));
+    best.map_or(SecurityProtocol::Plaintext, |it| it.protocol)
 }
 
 /// Like [`of`], but reports all problems. If there are any, the listeners are incomplete.

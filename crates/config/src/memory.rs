@@ -3,7 +3,7 @@
 //! The budgets overlap, and rarely fill together. Apart from the replicas, they must total at most
 //! twice the setting, as the formula in `docs/DEPLOYING.md` states. Replicas, connections and
 //! idempotent producers are further terms: their memory grows with their number, not with the load.
-//! The two budgets for schemas belong to the formula's term for state.
+//! The budgets for schemas and for HTTP produce belong to the formula's term for state.
 
 use std::fs;
 use std::path::Path;
@@ -11,6 +11,7 @@ use std::sync::LazyLock;
 
 use drave_base::limits::{
     FETCH_BYTES_MAX, FETCH_SESSION_PARTITIONS_MIN, FETCH_SESSIONS_MIN, PARTITION_QUEUED_BYTES_MAX,
+    REST_QUEUED_BYTES_MIN,
 };
 
 use crate::Config;
@@ -61,6 +62,8 @@ pub struct Memory {
     pub stored_schemas: usize,
     /// Parsed schemas and decoded registry requests, including those of the console.
     pub parsed_schemas: usize,
+    /// Records of HTTP produce that wait for their partition's leader.
+    pub rest_queued: usize,
     /// The number of fetch sessions.
     pub fetch_sessions: usize,
     /// The number of partitions in all fetch sessions. Each uses about 250 unbudgeted bytes.
@@ -98,6 +101,7 @@ impl Memory {
             store_cache: share(64).max(4 << 20),
             stored_schemas: set(config.schema_registry_max_bytes).unwrap_or(schemas),
             parsed_schemas: schemas,
+            rest_queued: share(16).max(REST_QUEUED_BYTES_MIN),
             fetch_sessions: set(config.max_incremental_fetch_session_cache_slots)
                 .unwrap_or(share(1 << 20).max(FETCH_SESSIONS_MIN)),
             fetch_session_partitions: share(4 << 10).max(FETCH_SESSION_PARTITIONS_MIN),

@@ -198,6 +198,12 @@ settings! {
     /// Memory of the registry's schemas, versions and configs, above which additions are refused.
     /// Default: 25% of memory.max.bytes, and at least 256 MiB.
     "schema.registry.max.bytes" schema_registry_max_bytes: Option<u64> = None;
+    /// Address for producing over HTTP, with the API of Confluent's REST Proxy (HOST:PORT);
+    /// default: no listener.
+    "rest.listen" rest_listen: Option<HostPort> = None;
+    /// Security protocol of rest.listen, with the values and the default of
+    /// schema.registry.security.protocol.
+    "rest.security.protocol" rest_security_protocol: Option<SecurityProtocol> = None;
     /// Whether the web console is served. ACLs apply to its users. By default it is enabled for
     /// local and for authenticated users. It is never served without authentication if clients must
     /// authenticate.

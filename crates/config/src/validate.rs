@@ -122,6 +122,7 @@ impl Config {
         let listeners: Vec<_> = clients
             .chain([&self.peer_listen, &self.http_listen])
             .chain(&self.schema_registry_listen)
+            .chain(&self.rest_listen)
             .collect();
         for (position, address) in listeners.iter().enumerate() {
             if listeners[..position]

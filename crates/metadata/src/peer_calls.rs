@@ -113,6 +113,8 @@ pub enum Service {
     RestartCoordinator = 66,
     /// Queries a leader for the groups in which it has a quorum.
     CheckQuorums = 67,
+    /// Appends the records of HTTP produce.
+    RestRecords = 68,
 }
 
 /// An inter-broker request. Its field and variant order is the wire format: never reorder them.

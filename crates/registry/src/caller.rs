@@ -28,6 +28,12 @@ pub enum Resource<'a> {
     Cluster,
 }
 
+/// The topic whose permissions apply to a subject.
+pub fn topic_of(subject: &str) -> &str {
+    let topic = (subject.strip_suffix("-value")).or_else(|| subject.strip_suffix("-key"));
+    topic.filter(|it| !it.is_empty()).unwrap_or(subject)
+}
+
 /// An attempted change, for the audit log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change<'a> {

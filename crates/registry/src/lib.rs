@@ -11,6 +11,7 @@ mod caller;
 mod config;
 mod content;
 mod contract;
+mod encoding;
 mod error;
 mod follower;
 mod limits;
@@ -27,7 +28,8 @@ mod tests;
 mod writer;
 
 pub use self::budget::Budgets;
-pub use self::caller::{Caller, Change, Internal, Operation, Resource};
+pub use self::caller::{Caller, Change, Internal, Operation, Resource, topic_of};
+pub use self::encoding::EncodeError;
 pub use self::limits::REQUEST_BYTES_MAX;
 pub use self::log::{APPEND_BYTES_MAX, Appended, Fetched, Head, Log, Record, Unavailable};
 pub use self::registry::{Registry, Statistics};

@@ -27,5 +27,7 @@ pub(crate) const SKIP_SPREAD: u128 = 10_000_000;
 
 /// Timeout of one attempt to catch up with the log.
 pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(8);
+/// Time after which a job stops encoding records, because other requests wait for its thread.
+pub(crate) const ENCODE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout of a request, including its retries.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);

@@ -10,6 +10,7 @@ use tokio::sync::Mutex;
 use crate::api::Api;
 use crate::budget::{Budgets, Leases};
 use crate::caller::Caller;
+use crate::encoding::{self, EncodeError};
 use crate::error::TOO_LARGE_TO_PARSE;
 use crate::follower::Follower;
 use crate::limits::REQUEST_TIMEOUT;
@@ -138,7 +139,26 @@ impl Registry {
         })
     }
 
-    /// Changes whenever the local state does. A cache of the three lookups above is valid while
+    /// Encodes JSON texts in the standard notation with a schema in the local state, as Confluent's
+    /// serializers do. Fails if the results together exceed `bytes_max`.
+    pub fn encode(
+        &self,
+        id: u32,
+        texts: Vec<Vec<u8>>,
+        bytes_max: usize,
+    ) -> BoxFuture<'_, Result<Vec<Vec<u8>>, EncodeError>> {
+        Box::pin(async move {
+            let state = self.follower.state();
+            let missing = || EncodeError::Schema(format!("schema {id} does not exist"));
+            let source = Source::of(&state, state.schema(id).ok_or_else(missing)?)?;
+            let encoded = self.parser.with_schemas([source], move |[schema]| {
+                Ok(encoding::encode_all(schema, id, &texts, bytes_max))
+            });
+            encoded.await?
+        })
+    }
+
+    /// Changes whenever the local state does. A cache of the lookups above is valid while
     /// this is unchanged.
     pub fn revision(&self) -> u64 {
         self.follower.revision()

@@ -54,6 +54,10 @@ clusterDomain: cluster.local
 schemaRegistry:
   enabled: false
 
+# Serve HTTP produce on port 8082, with the protocol of the most secure listener.
+rest:
+  enabled: false
+
 # A listener for clients outside Kubernetes, with one Service per broker.
 outside:
   enabled: false

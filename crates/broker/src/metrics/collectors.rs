@@ -26,10 +26,34 @@ pub struct Collected {
     pub scrub: ScrubMetrics,
     /// Numbers of console requests rejected for their Origin header and for their Host header.
     pub forged: (u64, u64),
-    /// Open connections to the schema registry's listener.
-    pub registry_connections: usize,
-    /// The responses of that listener, by HTTP status.
-    pub registry_responses: BTreeMap<u16, u64>,
+    /// The schema registry's listener.
+    pub registry_listener: ListenerMetrics,
+    /// HTTP produce.
+    pub rest: RestMetrics,
+}
+
+/// The metrics of an API listener.
+#[derive(Clone, Debug, Default)]
+pub struct ListenerMetrics {
+    /// Open connections.
+    pub connections: usize,
+    /// The number of responses with each HTTP status.
+    pub responses: BTreeMap<u16, u64>,
+}
+
+/// The metrics of HTTP produce.
+#[derive(Clone, Debug, Default)]
+pub struct RestMetrics {
+    /// The listener `rest.listen`.
+    pub listener: ListenerMetrics,
+    /// Records that were written.
+    pub written: u64,
+    /// Records that were queued, and certainly not written.
+    pub failed: u64,
+    /// Records that may have been written.
+    pub unknown: u64,
+    /// The memory of the records that wait for their leader.
+    pub queued_bytes: usize,
 }
 
 /// The scrubber's metrics. Counters start at zero with the process.

@@ -1,6 +1,7 @@
 //! Builds labelled samples from a snapshot, for the rows of [`super::series`].
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use drave_auth::quotas::ThrottledUser;
 use drave_kafka_server::request_metrics::ApiRequestMetrics;
@@ -157,4 +158,13 @@ fn partition_labels(offsets: &PartitionMetrics) -> Vec<Cow<'_, str>> {
         Cow::Borrowed(offsets.topic.as_str()),
         label(offsets.partition),
     ]
+}
+
+/// One counter for each HTTP status.
+pub(super) fn per_status(responses: &BTreeMap<u16, u64>) -> Vec<Sample> {
+    let sample = |(status, count): (&u16, &u64)| Sample {
+        labels: vec![status.to_string().into()],
+        value: Value::Counter(*count),
+    };
+    responses.iter().map(sample).collect()
 }

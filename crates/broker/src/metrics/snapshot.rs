@@ -15,7 +15,7 @@ use drave_partition::traffic::{self, Totals};
 use drave_protocol::cleaning_status::CleaningStatus;
 use drave_storage::{DiskSpace, StoreActivity, Unpoisoned};
 
-use super::collectors::ScrubMetrics;
+use super::collectors::{ListenerMetrics, RestMetrics, ScrubMetrics};
 use super::mirrors::MirrorMetrics;
 use super::process::Process;
 use crate::broker::Broker;
@@ -62,10 +62,8 @@ pub(crate) struct Snapshot {
     pub mirrors: Vec<MirrorMetrics>,
     pub remote: drave_remote::metrics::Metrics,
     pub registry: drave_registry::Statistics,
-    /// Open connections to the schema registry's listener.
-    pub registry_connections: usize,
-    /// The responses of that listener, by HTTP status.
-    pub registry_responses: BTreeMap<u16, u64>,
+    pub registry_listener: ListenerMetrics,
+    pub rest: RestMetrics,
     pub process: Process,
     /// Replicas on this broker that are still being rebuilt; `None` until the broker is registered.
     pub replicas_catching_up: Option<u32>,
@@ -211,8 +209,8 @@ impl Snapshot {
             mirrors: MirrorMetrics::all(broker),
             remote: broker.remote.metrics(),
             registry: broker.registry.statistics(),
-            registry_connections: collected.registry_connections,
-            registry_responses: collected.registry_responses,
+            registry_listener: collected.registry_listener,
+            rest: collected.rest,
             process: Process::this(),
             ..Snapshot::default()
         };

@@ -5,10 +5,9 @@
 //! - `validation` checks the schema ids of produced batches.
 //! - `status` checks the registry for `drave doctor`.
 //! - [`respond`] serves a request with the principal's ACLs and the audit log.
-//! - [`serve`] runs the listener `schema.registry.listen`, within the limits of `connections`.
+//! - [`serve`] runs the listener `schema.registry.listen`.
 
 mod caller;
-mod connections;
 mod leader;
 mod listener;
 pub(crate) mod log;

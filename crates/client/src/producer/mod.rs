@@ -30,7 +30,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 
 use self::accumulator::Accumulator;
-use self::partitioner::murmur2;
+pub use self::partitioner::partition_of;
 use self::sender::{Numbering, Sender};
 use super::batch::{BatchBuilder, Compression};
 use super::cluster::Cluster;
@@ -204,7 +204,7 @@ impl Producer {
 
     /// Chooses the partition for a key as Kafka's default partitioner does.
     pub fn partition_of(&self, key: &[u8]) -> usize {
-        (murmur2(key) & 0x7fff_ffff) as usize % self.partitions
+        partition_of(key, self.partitions)
     }
 
     /// Sends a record with the current time and without headers; waits while the buffer is

@@ -1,7 +1,12 @@
 //! Hashes keys as Kafka's default partitioner does.
 
+/// Chooses one of `partitions` partitions for a key.
+pub fn partition_of(key: &[u8], partitions: usize) -> usize {
+    (murmur2(key) & 0x7fff_ffff) as usize % partitions
+}
+
 /// Kafka's variant of MurmurHash2, applied to a record's key.
-pub(super) fn murmur2(data: &[u8]) -> u32 {
+fn murmur2(data: &[u8]) -> u32 {
     const M: u32 = 0x5bd1_e995;
     let mut hash = 0x9747_b28c ^ data.len() as u32;
     let mut words = data.chunks_exact(4);

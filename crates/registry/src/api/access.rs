@@ -7,7 +7,7 @@ use std::collections::HashSet;
 
 use tokio::task::coop::consume_budget;
 
-use crate::caller::{Caller, Change, Operation, Resource};
+use crate::caller::{Caller, Change, Operation, Resource, topic_of};
 use crate::error::{ApiError, FORBIDDEN, OUTCOME_UNKNOWN, Result};
 use crate::state::State;
 
@@ -16,10 +16,7 @@ const AUDIT_MESSAGE_CHARS_MAX: usize = 300;
 
 /// The resource of a subject, or of the whole registry.
 fn resource(subject: Option<&str>) -> Resource<'_> {
-    subject.map_or(Resource::Cluster, |subject| {
-        let topic = (subject.strip_suffix("-value")).or_else(|| subject.strip_suffix("-key"));
-        Resource::Topic(topic.filter(|it| !it.is_empty()).unwrap_or(subject))
-    })
+    subject.map_or(Resource::Cluster, |it| Resource::Topic(topic_of(it)))
 }
 
 /// The permissions of one request.

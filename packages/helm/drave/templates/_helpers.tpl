@@ -51,6 +51,10 @@ that a value is absent.
 {{- if $rack.enabled }}{{ $rack.nodeLabel | default "topology.kubernetes.io/zone" }}{{ end }}
 {{- end }}
 
+{{- define "drave.hasRest" -}}
+{{- if (.Values.rest | default dict).enabled }}true{{ end }}
+{{- end }}
+
 {{- define "drave.hasRegistry" -}}
 {{- if (.Values.schemaRegistry | default dict).enabled }}true{{ end }}
 {{- end }}
@@ -107,10 +111,15 @@ authorizer on all of them, and a client of an internal listener without SASL has
 {{- end }}
 {{- end }}
 
-{{- define "drave.registryPort" -}}
+{{- define "drave.apiPorts" -}}
 {{- if include "drave.hasRegistry" . }}
     - name: registry
       port: 8081
       targetPort: registry
+{{- end }}
+{{- if include "drave.hasRest" . }}
+    - name: rest
+      port: 8082
+      targetPort: rest
 {{- end }}
 {{- end }}

@@ -155,6 +155,9 @@ spec:
               {{- if include "drave.hasRegistry" . }}
               export DRAVE_SCHEMA_REGISTRY_LISTEN="$any:8081"
               {{- end }}
+              {{- if include "drave.hasRest" . }}
+              export DRAVE_REST_LISTEN="$any:8082"
+              {{- end }}
               {{- if .Values.brokerSecret }}
               keys=/etc/drave/keys
               export DRAVE_PEER_SSL_KEYSTORE_LOCATION="$keys/broker-$id.pem" DRAVE_PEER_SSL_TRUSTSTORE_LOCATION="$keys/ca.pem"
@@ -220,6 +223,10 @@ spec:
             {{- if include "drave.hasRegistry" . }}
             - name: registry
               containerPort: 8081
+            {{- end }}
+            {{- if include "drave.hasRest" . }}
+            - name: rest
+              containerPort: 8082
             {{- end }}
             - name: http
               containerPort: 9644

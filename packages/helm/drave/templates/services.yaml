@@ -13,7 +13,7 @@ spec:
       port: 9092
       targetPort: kafka
     {{- include "drave.adminPort" . }}
-    {{- include "drave.registryPort" . }}
+    {{- include "drave.apiPorts" . }}
     - name: http
       port: 9644
       targetPort: http
@@ -59,7 +59,7 @@ spec:
       port: 9093
       targetPort: peers
     {{- include "drave.adminPort" $ }}
-    {{- include "drave.registryPort" $ }}
+    {{- include "drave.apiPorts" $ }}
 {{- if $.Values.outside.enabled }}
 ---
 apiVersion: v1

@@ -257,6 +257,9 @@ impl Describer<'_> {
                     ("schema.registry.security.protocol", _) => {
                         listeners::registry_protocol(config).name().to_owned()
                     }
+                    ("rest.security.protocol", _) => {
+                        listeners::rest_protocol(config).name().to_owned()
+                    }
                     (_, value) => value,
                 };
                 let is_set =

@@ -8,6 +8,7 @@ mod partitions;
 mod process;
 mod remote;
 mod requests;
+mod rest;
 mod schemas;
 mod storage;
 
@@ -26,6 +27,7 @@ pub static SERIES: LazyLock<Vec<&Series>> = LazyLock::new(|| {
         mirrors::SERIES,
         remote::SERIES,
         schemas::SERIES,
+        rest::SERIES,
         process::SERIES,
     ];
     subjects.into_iter().flatten().collect()

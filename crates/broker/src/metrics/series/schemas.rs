@@ -1,11 +1,9 @@
 //! The metrics of the schema registry.
 
-use std::borrow::Cow;
-
 use prometheus_client::metrics::MetricType;
 
-use crate::metrics::samples::{one, whole};
-use crate::metrics::types::{Sample, Series, Value};
+use crate::metrics::samples::{one, per_status, whole};
+use crate::metrics::types::{Series, Value};
 
 pub(super) const SERIES: &[Series] = &[
     Series {
@@ -13,20 +11,14 @@ pub(super) const SERIES: &[Series] = &[
         kind: MetricType::Counter,
         labels: &["status"],
         help: "Requests completed on schema.registry.listen, by HTTP status.",
-        samples: |now| {
-            let sample = |(status, count): (&u16, &u64)| Sample {
-                labels: vec![Cow::Owned(status.to_string())],
-                value: Value::Counter(*count),
-            };
-            now.registry_responses.iter().map(sample).collect()
-        },
+        samples: |now| per_status(&now.registry_listener.responses),
     },
     Series {
         name: "schema_registry_connections",
         kind: MetricType::Gauge,
         labels: &[],
         help: "Open connections to schema.registry.listen.",
-        samples: |now| one(Value::Gauge(now.registry_connections as i64)),
+        samples: |now| one(Value::Gauge(now.registry_listener.connections as i64)),
     },
     Series {
         name: "schema_registry_subjects",

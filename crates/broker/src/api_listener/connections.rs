@@ -1,4 +1,4 @@
-//! Limits the connections of the registry's listener, and the memory of their HTTP bodies.
+//! Limits the connections of an API listener, and the memory of their HTTP bodies.
 //!
 //! No client waits for another. At the connection limit, a new connection evicts the least recently
 //! active connection of the IP address with the most connections. A small body is always admitted,
@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use drave_base::limits::{REGISTRY_BODIES_BYTES_MAX, REGISTRY_SMALL_BODY_BYTES_MAX};
+use drave_base::limits::{API_BODIES_BYTES_MAX, API_SMALL_BODY_BYTES_MAX};
 use drave_storage::Unpoisoned;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
@@ -46,14 +46,14 @@ struct Open {
 }
 
 /// A connection's place among [`Connections`].
-pub(super) struct Slot {
+pub(crate) struct Slot {
     connections: Arc<Connections>,
     id: u64,
     close: Arc<Notify>,
 }
 
 /// A share of the budget for large bodies, which is returned on drop.
-pub(super) struct Charge {
+pub(crate) struct Charge {
     connections: Arc<Connections>,
     id: u64,
     bytes: usize,
@@ -113,7 +113,7 @@ impl State {
 
 impl Slot {
     /// Records that a request has arrived, or that its response is ready.
-    pub(super) fn touch(&self) {
+    pub(crate) fn touch(&self) {
         if let Some(open) = self.connections.lock().open.get_mut(&self.id) {
             open.active_at = Instant::now();
         }
@@ -136,13 +136,13 @@ impl Slot {
 
     /// Reserves memory for a body; `None` if the budget is exhausted. A body that exceeds the whole
     /// budget is admitted alone.
-    pub(super) fn charge(&self, bytes: usize) -> Option<Charge> {
+    pub(crate) fn charge(&self, bytes: usize) -> Option<Charge> {
         let bytes = match bytes {
-            ..=REGISTRY_SMALL_BODY_BYTES_MAX => 0,
-            _ => bytes.min(REGISTRY_BODIES_BYTES_MAX),
+            ..=API_SMALL_BODY_BYTES_MAX => 0,
+            _ => bytes.min(API_BODIES_BYTES_MAX),
         };
         let mut state = self.connections.lock();
-        if state.bytes + bytes > REGISTRY_BODIES_BYTES_MAX {
+        if state.bytes + bytes > API_BODIES_BYTES_MAX {
             let is_slow = |open: &&Open| open.bytes > 0 && open.active_at.elapsed() >= SLOW_AFTER;
             for slow in state.open.values().filter(is_slow) {
                 slow.close.notify_one();
@@ -169,7 +169,7 @@ impl Drop for Slot {
 
 impl Charge {
     /// Keeps the charge for as long as any part of `body` is in memory.
-    pub(super) fn attach(self, body: Bytes) -> Bytes {
+    pub(crate) fn attach(self, body: Bytes) -> Bytes {
         if self.bytes == 0 {
             return body;
         }
@@ -247,7 +247,7 @@ mod tests {
         let connections = Connections::new(2);
         let [slow, other] = [1, 2].map(|number| connections.admit(host(number)));
         let held = slow.charge(usize::MAX).unwrap().attach(Bytes::from("body"));
-        let large = REGISTRY_SMALL_BODY_BYTES_MAX + 1;
+        let large = API_SMALL_BODY_BYTES_MAX + 1;
         assert!(other.charge(large - 1).is_some());
         assert!(other.charge(large).is_none() && !is_closed(&slow));
         age(&slow, SLOW_AFTER);

@@ -1,0 +1,134 @@
+//! Works on JSON as text: splits a stream into objects, and removes formatting. A tree would take
+//! many times the memory, and would round numbers.
+
+use bytes::{Buf, Bytes, BytesMut};
+
+use super::error::{Error, Result, code};
+
+/// Removes the whitespace of valid JSON, and the escapes that are not necessary. Confluent's proxy
+/// writes these bytes too, and the partition of a key must not depend on its formatting.
+pub(super) fn compact(mut json: &str) -> Vec<u8> {
+    let mut compacted = Vec::with_capacity(json.len());
+    loop {
+        let (tokens, rest) = json.split_at(json.find('"').unwrap_or(json.len()));
+        compacted.extend(tokens.bytes().filter(|it| !it.is_ascii_whitespace()));
+        let Some(length) = string_length(rest) else {
+            return compacted;
+        };
+        let string;
+        (string, json) = rest.split_at(length);
+        // Half of a surrogate pair cannot be decoded, and stays as it is.
+        let decoded = string
+            .contains('\\')
+            .then(|| serde_json::from_str::<String>(string).ok());
+        match decoded.flatten() {
+            Some(text) => compacted.extend(serde_json::Value::from(text).to_string().bytes()),
+            None => compacted.extend_from_slice(string.as_bytes()),
+        }
+    }
+}
+
+/// The length of the string at the start of `json`, with both quotes.
+fn string_length(json: &str) -> Option<usize> {
+    let mut length = 1;
+    loop {
+        length += json.get(length..)?.find('"')?;
+        let backslashes = json[..length].bytes().rev().take_while(|it| *it == b'\\');
+        let is_escaped = backslashes.count() % 2 == 1;
+        length += 1;
+        if !is_escaped {
+            return Some(length);
+        }
+    }
+}
+
+/// Splits concatenated JSON objects. Each byte is scanned once.
+#[derive(Default)]
+pub(super) struct Splitter {
+    buffer: BytesMut,
+    scanned: usize,
+    depth: usize,
+    is_in_string: bool,
+    is_escaped: bool,
+}
+
+impl Splitter {
+    pub(super) fn push(&mut self, chunk: &[u8]) {
+        self.buffer.extend_from_slice(chunk);
+    }
+
+    /// The bytes that were not returned yet.
+    pub(super) fn buffered(&self) -> usize {
+        self.buffer.len()
+    }
+
+    /// Frees the space of the objects that were returned.
+    pub(super) fn shrink(&mut self) {
+        self.buffer = BytesMut::from(&self.buffer[..]);
+    }
+
+    /// Returns the next object, or `None` if it is not complete yet. The object may be malformed.
+    pub(super) fn next_object(&mut self) -> Result<Option<Bytes>> {
+        if self.scanned == 0 {
+            let spaces = self.buffer.len() - self.buffer.trim_ascii_start().len();
+            self.buffer.advance(spaces);
+            if self.buffer.first().is_some_and(|it| *it != b'{') {
+                let message = "the body must be a sequence of JSON objects, without commas";
+                return Err(Error::new(code::BAD_REQUEST, message));
+            }
+        }
+        while let Some(&byte) = self.buffer.get(self.scanned) {
+            self.scanned += 1;
+            match (self.is_in_string, byte) {
+                (true, _) if self.is_escaped => self.is_escaped = false,
+                (true, b'\\') => self.is_escaped = true,
+                (_, b'"') => self.is_in_string = !self.is_in_string,
+                (false, b'{') => self.depth += 1,
+                (false, b'}') => self.depth -= 1,
+                _ => {}
+            }
+            if self.depth == 0 {
+                let length = std::mem::take(&mut self.scanned);
+                return Ok(Some(self.buffer.split_to(length).freeze()));
+            }
+        }
+        Ok(None)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn compacting_keeps_the_order_of_keys_the_digits_of_numbers_and_the_content_of_strings() {
+        for (json, expected) in [
+            (
+                "{ \"b\" : 1.10,\n\"a\": [1e400] }",
+                r#"{"b":1.10,"a":[1e400]}"#,
+            ),
+            (r#"[" a ", "\\", "\" ", ""]"#, r#"[" a ","\\","\" ",""]"#),
+            (r#""caf\u00e9\/\n""#, r#""café/\n""#),
+            (r#""\ud800""#, r#""\ud800""#),
+        ] {
+            assert_eq!(String::from_utf8(compact(json)).unwrap(), expected);
+        }
+    }
+
+    #[test]
+    fn objects_are_split_at_the_same_places_for_every_chunk_size() {
+        let objects = [r#"{"a":{"b":"}\"{"}}"#, "{}", r#"{"c":"\\"}"#];
+        let stream = format!(" {}\r\n{}{}\n", objects[0], objects[1], objects[2]);
+        for size in 1..=stream.len() {
+            let (mut splitter, mut found) = (Splitter::default(), Vec::new());
+            for chunk in stream.as_bytes().chunks(size) {
+                splitter.push(chunk);
+                found.extend(std::iter::from_fn(|| splitter.next_object().unwrap()));
+            }
+            assert_eq!(found, objects);
+            assert_eq!(splitter.buffered(), 0);
+            splitter.push(b"}");
+            assert!(splitter.next_object().is_err());
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! A record of HTTP produce, and the formats in which a request gives its key and value.
+
+use base64::Engine;
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use bytes::Bytes;
+use drave_base::limits::REST_RECORD_OVERHEAD_BYTES;
+use drave_client::BatchBuilder;
+use drave_schema::SchemaType;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use super::error::{Error, Result, code};
+use super::json_text;
+
+/// As in Confluent's proxy, the padding is optional.
+const BASE64: GeneralPurpose = GeneralPurpose::new(
+    &base64::alphabet::STANDARD,
+    GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
+);
+
+pub(super) type Headers = Vec<(String, Option<Bytes>)>;
+
+pub(super) struct Record {
+    /// `None` if the key selects the partition.
+    pub partition: Option<i32>,
+    pub timestamp_ms: i64,
+    pub key: Option<Vec<u8>>,
+    pub value: Option<Vec<u8>>,
+    pub headers: Headers,
+}
+
+impl Record {
+    /// An upper bound of the record's size in a batch.
+    pub(super) fn bytes(&self) -> usize {
+        BatchBuilder::record_bytes_max(self.key.as_deref(), self.value.as_deref(), &self.headers)
+    }
+
+    /// The memory that the record is charged.
+    pub(super) fn weight(&self) -> usize {
+        self.bytes() + size_of_val(&self.headers[..]) + REST_RECORD_OVERHEAD_BYTES
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub(super) enum Format {
+    Binary,
+    Json,
+    String,
+    Avro,
+    Protobuf,
+    JsonSchema,
+}
+
+impl Format {
+    pub(super) fn of_schema(kind: SchemaType) -> Format {
+        match kind {
+            SchemaType::Avro => Format::Avro,
+            SchemaType::Protobuf => Format::Protobuf,
+            SchemaType::Json => Format::JsonSchema,
+        }
+    }
+
+    pub(super) fn schema_type(self) -> Option<SchemaType> {
+        match self {
+            Format::Binary | Format::Json | Format::String => None,
+            Format::Avro => Some(SchemaType::Avro),
+            Format::Protobuf => Some(SchemaType::Protobuf),
+            Format::JsonSchema => Some(SchemaType::Json),
+        }
+    }
+
+    /// The bytes of a key or value. With a schema, they are JSON that is not encoded yet.
+    pub(super) fn decode(self, data: Option<&RawValue>) -> Result<Option<Vec<u8>>> {
+        let Some(json) = data.map(RawValue::get) else {
+            return Ok(None);
+        };
+        let invalid = |_| Error::new(code::BAD_REQUEST, "this format needs a JSON string");
+        let text = || serde_json::from_str::<String>(json).map_err(invalid);
+        Ok(Some(match self {
+            Format::Binary => from_base64(&text()?)?,
+            Format::String => text()?.into_bytes(),
+            Format::Json => json_text::compact(json),
+            Format::Avro | Format::Protobuf | Format::JsonSchema => json.as_bytes().to_vec(),
+        }))
+    }
+}
+
+fn from_base64(text: &str) -> Result<Vec<u8>> {
+    let invalid = |error| Error::new(code::BAD_REQUEST, format_args!("invalid base64: {error}"));
+    BASE64.decode(text).map_err(invalid)
+}
+
+/// A record header in a request. Its name is `name` in v3, and `key` in v2.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Header {
+    #[serde(alias = "key")]
+    name: String,
+    value: Option<String>,
+}
+
+pub(super) fn decode_headers(headers: Option<Vec<Header>>) -> Result<Headers> {
+    let decode = |Header { name, value }| {
+        let value = value.as_deref().map(from_base64).transpose();
+        let value = value.map_err(|error| error.within(format_args!("header {name}")))?;
+        Ok((name, value.map(Bytes::from)))
+    };
+    headers.into_iter().flatten().map(decode).collect()
+}

@@ -1,0 +1,235 @@
+//! `POST /topics/T` and `POST /topics/T/partitions/P`: records in one format, which the content
+//! type names.
+
+use axum::response::Response;
+use drave_base::limits::{REST_REQUEST_BYTES_MAX, REST_REQUEST_RECORDS_MAX};
+use drave_metadata::state::acls::Operation;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use super::batcher::Written;
+use super::error::{Error, Result, V2_JSON, code, respond_charged, to_json};
+use super::record::{Format, Header, Record, decode_headers};
+use super::schemas::{Lookup, Selector, Strategy};
+use super::session::{Session, media_type};
+use crate::api_listener::{BodyError, Exchange};
+
+/// Unknown fields are refused, because a misspelled `value` would write a tombstone.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, expecting = "an object with records")]
+struct RequestBody<'a> {
+    #[serde(borrow)]
+    records: Vec<&'a RawValue>,
+    key_schema: Option<String>,
+    key_schema_id: Option<&'a RawValue>,
+    value_schema: Option<String>,
+    value_schema_id: Option<&'a RawValue>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, expecting = "an object with a key or a value")]
+struct RequestRecord<'a> {
+    #[serde(borrow)]
+    key: Option<&'a RawValue>,
+    value: Option<&'a RawValue>,
+    partition: Option<i32>,
+    headers: Option<Vec<Header>>,
+}
+
+struct Decoded {
+    records: Vec<Record>,
+    key_schema: Option<Selector>,
+    value_schema: Option<Selector>,
+}
+
+#[derive(Serialize)]
+struct ResponseBody {
+    offsets: Vec<Offset>,
+    key_schema_id: Option<u32>,
+    value_schema_id: Option<u32>,
+}
+
+#[derive(Default, Serialize)]
+struct Offset {
+    partition: Option<i32>,
+    offset: Option<i64>,
+    error_code: Option<u32>,
+    error: Option<String>,
+}
+
+impl From<Result<Written>> for Offset {
+    fn from(result: Result<Written>) -> Offset {
+        match result {
+            Ok(written) => Offset {
+                partition: Some(written.partition),
+                offset: Some(written.offset),
+                ..Offset::default()
+            },
+            Err(error) => Offset {
+                error_code: Some(error.code),
+                error: Some(error.message),
+                ..Offset::default()
+            },
+        }
+    }
+}
+
+/// The key or the value of records.
+struct Part {
+    name: &'static str,
+    of: fn(&mut Record) -> Option<&mut Vec<u8>>,
+    /// The error code for a missing schema.
+    missing: u32,
+}
+
+const KEY: Part = Part {
+    name: "key",
+    of: |record| record.key.as_mut(),
+    missing: code::KEY_SCHEMA_MISSING,
+};
+const VALUE: Part = Part {
+    name: "value",
+    of: |record| record.value.as_mut(),
+    missing: code::VALUE_SCHEMA_MISSING,
+};
+
+/// `partition` applies to the records that name none.
+pub(super) async fn produce(
+    session: &Session,
+    exchange: &mut Exchange,
+    topic: &str,
+    partition: Option<i32>,
+) -> Result<Response> {
+    let format = format_of(&media_type(&exchange.head.headers))?;
+    session.topic(Operation::Write, topic)?;
+    session.throttle().await?;
+    let body = exchange.read_body(REST_REQUEST_BYTES_MAX).await?;
+    let now_ms = session.rest.broker.partitions.now_ms();
+    let decoded = session.decode(body.len(), move || decode(&body, format, partition, now_ms));
+    let Decoded {
+        mut records,
+        key_schema,
+        value_schema,
+    } = decoded.await?;
+    // This also covers the response, which must not be refused after records were written.
+    let charge = (exchange.slot).charge(records.iter().map(Record::weight).sum());
+    let charge = charge.ok_or(BodyError::OutOfMemory)?;
+    let (mut key_schema_id, mut value_schema_id) = (None, None);
+    if format.schema_type().is_some() {
+        let to = (session, topic, format);
+        key_schema_id = Box::pin(encode(to, KEY, key_schema, &mut records)).await?;
+        value_schema_id = Box::pin(encode(to, VALUE, value_schema, &mut records)).await?;
+    }
+    let mut offsets = Vec::with_capacity(records.len());
+    for pending in session.submit(topic, records)? {
+        offsets.push(pending.result().await.into());
+    }
+    let body = ResponseBody {
+        offsets,
+        key_schema_id,
+        value_schema_id,
+    };
+    Ok(respond_charged(V2_JSON, to_json(&body), charge))
+}
+
+/// A type without a format is refused: a string could be meant as JSON, as text or as base64.
+fn format_of(media_type: &str) -> Result<Format> {
+    let name = media_type.strip_prefix("application/vnd.kafka.");
+    match name.and_then(|it| it.strip_suffix(".v2+json")) {
+        Some("json") => Ok(Format::Json),
+        Some("binary") => Ok(Format::Binary),
+        Some("string") => Ok(Format::String),
+        Some("avro") => Ok(Format::Avro),
+        Some("protobuf") => Ok(Format::Protobuf),
+        Some("jsonschema") => Ok(Format::JsonSchema),
+        _ => Err(Error::new(
+            code::UNSUPPORTED_MEDIA_TYPE,
+            "set Content-Type to application/vnd.kafka.FORMAT.v2+json, where FORMAT is json, \
+             binary, string, avro, protobuf or jsonschema",
+        )),
+    }
+}
+
+fn decode(body: &[u8], format: Format, partition: Option<i32>, now_ms: i64) -> Result<Decoded> {
+    let body: RequestBody<'_> = serde_json::from_slice(body)?;
+    if !(1..=REST_REQUEST_RECORDS_MAX).contains(&body.records.len()) {
+        let message = format_args!("a request must have 1 to {REST_REQUEST_RECORDS_MAX} records");
+        return Err(Error::new(code::UNPROCESSABLE, message));
+    }
+    let record = |json: &RawValue| {
+        let record: RequestRecord<'_> = serde_json::from_str(json.get())?;
+        Ok(Record {
+            partition: record.partition.or(partition),
+            timestamp_ms: now_ms,
+            key: format.decode(record.key).map_err(|it| it.within("key"))?,
+            value: (format.decode(record.value)).map_err(|it| it.within("value"))?,
+            headers: decode_headers(record.headers)?,
+        })
+    };
+    let records = body.records.iter().enumerate().map(|(index, json)| {
+        record(json).map_err(|error: Error| error.within(format_args!("records[{index}]")))
+    });
+    Ok(Decoded {
+        records: records.collect::<Result<_>>()?,
+        key_schema: selector(format, body.key_schema_id, body.key_schema)?,
+        value_schema: selector(format, body.value_schema_id, body.value_schema)?,
+    })
+}
+
+fn selector(
+    format: Format,
+    id: Option<&RawValue>,
+    text: Option<String>,
+) -> Result<Option<Selector>> {
+    let invalid = |message| Error::new(code::UNPROCESSABLE, message);
+    match (format.schema_type(), id, text) {
+        (_, None, None) => Ok(None),
+        (None, ..) => Err(invalid(
+            "a schema needs the content type for Avro, Protobuf or JSON Schema",
+        )),
+        (_, Some(_), Some(_)) => Err(invalid("give either a schema or its id, not both")),
+        (Some(kind), None, Some(text)) => Ok(Some(Selector::Text(kind, text))),
+        // Clients also send the id as a string.
+        (_, Some(id), None) => match id.get().trim_matches('"').parse() {
+            Ok(id) => Ok(Some(Selector::Id(id))),
+            Err(_) => Err(invalid("a schema id must be a positive integer")),
+        },
+    }
+}
+
+/// Encodes one part of all records. Returns the schema id.
+async fn encode(
+    (session, topic, format): (&Session, &str, Format),
+    part: Part,
+    selector: Option<Selector>,
+    records: &mut [Record],
+) -> Result<Option<u32>> {
+    let Part { name, of, missing } = part;
+    let present = records.iter_mut().enumerate();
+    let present = present.filter_map(|(index, record)| Some((index, of(record)?)));
+    let (indexes, texts): (Vec<usize>, Vec<_>) = present.unzip();
+    let Some(selector) = selector else {
+        if texts.is_empty() {
+            return Ok(None);
+        }
+        let message = format_args!("records with a {name} need {name}_schema or {name}_schema_id");
+        return Err(Error::new(missing, message));
+    };
+    let lookup = Lookup {
+        topic,
+        part: name,
+        subject: None,
+        strategy: Strategy::Topic,
+        selector,
+    };
+    let schemas = &session.rest.schemas;
+    let schema = schemas.find(&session.caller, lookup).await?;
+    if Format::of_schema(schema.kind) != format {
+        let (id, kind) = (schema.id, schema.kind.name());
+        let message = format_args!("schema {id} has type {kind}, unlike the content type");
+        return Err(Error::new(code::INVALID_SCHEMA, message));
+    }
+    let place = |index: usize| format!("records[{}].{name}", indexes[index]);
+    schemas.encode(&schema, texts, place).await?;
+    Ok(Some(schema.id))
+}

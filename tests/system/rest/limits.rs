@@ -1,0 +1,107 @@
+//! The limits on bodies, connections and queued records.
+
+use std::thread;
+
+use serde_json::json;
+
+use super::{Http, JSON, assert_error, one, start, v2_type, v3_string};
+use crate::cluster::Cluster;
+use crate::cluster::kafka::eventually;
+use crate::cluster::ports::free_ports;
+
+const BODY_BYTES: usize = 8 << 20;
+
+#[test]
+fn a_body_past_the_limit_is_refused_before_it_is_sent() {
+    let cluster = start(1, &[]);
+    cluster.kafka().create("orders", 1, &[]);
+    let (path, json) = ("/topics/orders", v2_type("json"));
+    for expect in ["", "\r\nExpect: 100-continue"] {
+        let mut http = Http::to(&cluster, 1);
+        let framing = format!("Content-Length: {}{expect}", BODY_BYTES + 1);
+        http.begin(path, &json, &framing).unwrap();
+        assert_error(http.response().unwrap(), 413, "8 MiB");
+    }
+    let huge = "x".repeat(BODY_BYTES);
+    let mut http = Http::to(&cluster, 1);
+    assert_error(http.produce("orders", "json", &one(&*huge)), 413, "8 MiB");
+
+    let mut http = Http::to(&cluster, 1);
+    (http.begin(path, &json, "Transfer-Encoding: chunked")).unwrap();
+    http.chunk(&one(&*huge).to_string());
+    assert_error(http.response().unwrap(), 413, "8 MiB");
+
+    let mut http = Http::to(&cluster, 1);
+    let many = |count| json!({ "records": vec![json!({ "value": "x".repeat(200) }); count] });
+    assert_error(http.produce("orders", "json", &many(10_001)), 422, "10000");
+    // These records exceed the topic's batch size.
+    let response = http.written("orders", "json", &many(10_000));
+    assert_eq!(response["offsets"][9_999]["offset"], 9_999);
+
+    http.open_stream("orders", &v3_string("small"));
+    http.chunk(&v3_string(&huge));
+    assert_eq!(http.report().unwrap()["error_code"], 200);
+    assert_eq!(http.report().unwrap()["error_code"], 413);
+    assert_eq!(http.report(), None);
+}
+
+#[test]
+fn a_client_that_expects_100_continue_gets_it() {
+    let cluster = start(1, &[]);
+    cluster.kafka().create("orders", 1, &[]);
+    let mut http = Http::to(&cluster, 1);
+    let path = http.records_path("orders");
+    let framing = "Transfer-Encoding: chunked\r\nExpect: 100-continue";
+    http.begin(&path, JSON, framing).unwrap();
+    assert_eq!(http.head().unwrap().0, 100);
+    http.chunk(&v3_string("a"));
+    assert_eq!(http.head().unwrap().0, 200);
+    assert_eq!(http.report().unwrap()["offset"], 0);
+}
+
+#[test]
+fn stalled_connections_do_not_lock_clients_out() {
+    const OPEN_FILES: u32 = 512;
+    let flag = format!("--rest-listen=127.0.0.1:{}", free_ports(1)[0]);
+    let cluster = Cluster::start_with_open_files(1, &[&flag], OPEN_FILES);
+    cluster.kafka().create("orders", 1, &[]);
+    let stall = |_| {
+        let mut http = Http::to(&cluster, 1);
+        (http.begin("/topics/orders", &v2_type("json"), "Content-Length: 9")).unwrap();
+        http
+    };
+    let stalled: Vec<Http> = (0..OPEN_FILES / 4).map(stall).collect();
+    Http::to(&cluster, 1).written("orders", "json", &one(1));
+    let open = cluster.node(1).metric("drave_rest_connections");
+    assert!(open <= f64::from(OPEN_FILES / 16), "{open} connections");
+    drop(stalled);
+}
+
+#[test]
+fn records_without_a_quorum_fail_within_the_memory_budget() {
+    const BUDGET_BYTES: f64 = (32 << 20) as f64;
+    let mut cluster = start(3, &["--memory-max-bytes=268435456"]);
+    cluster.kafka().create("orders", 1, &[]);
+    Http::to(&cluster, 1).written("orders", "json", &one(1));
+    cluster.node_mut(2).kill();
+    cluster.node_mut(3).kill();
+    let body = one("x".repeat(900_000));
+    let produce = || Http::to(&cluster, 1).produce("orders", "string", &body);
+    let queued = || cluster.node(1).metric("drave_rest_queued_bytes");
+    let responses = thread::scope(|scope| {
+        let clients = [(); 48].map(|()| scope.spawn(produce));
+        eventually("a scarce budget", || {
+            (queued() > BUDGET_BYTES / 2.0).then_some(())
+        });
+        assert!(queued() <= BUDGET_BYTES);
+        clients.map(|it| it.join().unwrap())
+    });
+    let mut refused = 0;
+    for (status, body) in responses {
+        let result = &body["offsets"][0];
+        assert!(status == 503 || result["error_code"] == 50003, "{body}");
+        refused += usize::from(body.to_string().contains("too many"));
+    }
+    assert!(refused > 0);
+    eventually("a free budget", || (queued() == 0.0).then_some(()));
+}

@@ -1,0 +1,103 @@
+//! Records that are encoded with schemas of the built-in registry.
+
+use serde_json::{Value, json};
+
+use super::{Http, assert_error, one, start, values};
+use crate::cluster::registry::avro_record;
+
+const AVRO: &str =
+    r#"{"type":"record","name":"Order","fields":[{"name":"a","type":["null","int"]}]}"#;
+const PROTOBUF: &str = r#"syntax = "proto3"; message Order { int32 a = 1; }"#;
+const JSON_SCHEMA: &str = r#"{"properties":{"a":{"type":"integer"}}}"#;
+
+/// Confluent's wire format.
+fn framed(id: &Value, payload: &[u8]) -> Vec<u8> {
+    let id = u32::try_from(id.as_u64().unwrap()).unwrap();
+    [&[0][..], &id.to_be_bytes(), payload].concat()
+}
+
+#[test]
+fn each_schema_type_is_registered_and_written_in_confluents_wire_format() {
+    let cluster = start(1, &[]);
+    let mut http = Http::to(&cluster, 1);
+    for (format, schema, value, payload) in [
+        ("avro", AVRO, json!({ "a": { "int": 7 } }), &[2, 14][..]),
+        ("protobuf", PROTOBUF, json!({ "a": 7 }), &[0, 8, 7]),
+        ("jsonschema", JSON_SCHEMA, json!({ "a": 7 }), br#"{"a":7}"#),
+    ] {
+        let topic = format;
+        (cluster.kafka()).create(topic, 1, &[("confluent.value.schema.validation", "true")]);
+        let with_text = json!({ "value_schema": schema, "records": [{ "value": value }] });
+        let id = http.written(topic, format, &with_text)["value_schema_id"].clone();
+        let registered = cluster
+            .registry(1)
+            .get(&format!("/subjects/{topic}-value/versions/1"));
+        assert_eq!(registered.1["id"], id);
+        let with_id = |records| json!({ "value_schema_id": id, "records": records });
+        http.written(topic, format, &with_id(json!([{ "value": value }])));
+        let mismatch = with_id(json!([{ "value": value }, {}, { "value": { "a": "x" } }]));
+        assert_error(
+            http.produce(topic, format, &mismatch),
+            42203,
+            "records[2].value",
+        );
+        assert_error(
+            http.produce(topic, format, &one(value)),
+            42202,
+            "value_schema",
+        );
+        let (_, unframed) = http.produce(topic, "string", &one("no schema id"));
+        assert_eq!(unframed["offsets"][0]["error_code"], 50002, "{unframed}");
+        assert_eq!(values(&cluster, topic), vec![framed(&id, payload); 2]);
+    }
+    let other_subject = json!({ "value_schema_id": 1, "records": [{}] });
+    assert_error(
+        http.produce("protobuf", "avro", &other_subject),
+        42207,
+        "not in subject",
+    );
+    assert_error(
+        http.produce("avro", "protobuf", &other_subject),
+        42205,
+        "type AVRO",
+    );
+    for (schema, code, text) in [
+        ("{", 42205, "Invalid schema"),
+        ("\"int\"", 42207, "incompatible"),
+    ] {
+        let body = json!({ "value_schema": schema, "records": [{}] });
+        assert_error(http.produce("avro", "avro", &body), code, text);
+    }
+}
+
+#[test]
+fn a_stream_follows_the_versions_of_a_subject() {
+    let cluster = start(1, &[]);
+    cluster.kafka().create("orders", 1, &[]);
+    let registry = cluster.registry(1);
+    let first = registry.register("orders-value", &avro_record("Order", &["a"]));
+    registry.register("Order", &avro_record("Order", &["a"]));
+    let mut http = Http::to(&cluster, 1);
+    http.open_stream("orders", r#"{"value": {"data": {"a": 1}}}"#);
+    let expected = json!({
+        "type": "AVRO", "subject": "orders-value", "schema_id": first, "schema_version": 1, "size": 6,
+    });
+    assert_eq!(http.report().unwrap()["value"], expected);
+    let mut send = |value: Value| {
+        http.chunk(&json!({ "value": value }).to_string());
+        http.report().unwrap()
+    };
+    let old = json!({ "a": 1 });
+    assert_eq!(send(json!({ "data": old }))["value"], expected);
+    let second = registry.register("orders-value", &avro_record("Order", &["a", "b"]));
+    let latest = send(json!({ "data": { "a": 1, "b": 2 } }));
+    assert_eq!(latest["value"]["schema_id"], second, "{latest}");
+    let by_version = json!({ "schema_version": 1, "data": old });
+    assert_eq!(send(by_version.clone())["value"], expected);
+    let by_name =
+        json!({ "schema_id": first, "subject_name_strategy": "RECORD_NAME", "data": old });
+    assert_eq!(send(by_name)["value"]["subject"], "Order");
+    let deleted = registry.call("DELETE", "/subjects/orders-value/versions/1", &Value::Null);
+    assert_eq!(deleted.0, 200);
+    assert_eq!(send(by_version)["error_code"], 42207);
+}
