@@ -15,8 +15,28 @@ from pathlib import Path
 
 import gssapi
 from client import poll
-from clients import NO_LAYER, Exchange, Java, Refused, drave, initiator, kcat, kcat_topics, outcome, properties
-from realms import HOME, PARTNER, SERVICE, STRANGER, Realms, hide_expiry, run, shifted_clock
+from clients import (
+    NO_LAYER,
+    Exchange,
+    Java,
+    Refused,
+    drave,
+    initiator,
+    kcat,
+    kcat_topics,
+    outcome,
+    properties,
+)
+from realms import (
+    HOME,
+    PARTNER,
+    SERVICE,
+    STRANGER,
+    Realms,
+    hide_expiry,
+    run,
+    shifted_clock,
+)
 from servers import DRAVE, SESSION_SECONDS, Broker, jaas, keytab_login
 
 ALICE = f"alice@{HOME}"
@@ -71,7 +91,9 @@ class Fixture:
         """Compares all of the result, or the beginning of an error."""
         matches = re.match if pattern.startswith("error") else re.fullmatch
         passed = bool(matches(pattern, result, re.DOTALL))
-        self.record(passed, f"{broker.name}: {subject}", result + f" (not {pattern})" * (not passed))
+        self.record(
+            passed, f"{broker.name}: {subject}", result + f" (not {pattern})" * (not passed)
+        )
 
     def refused(
         self, broker: Broker, attempts: Mapping[str, tuple[Callable[[], str], str]]
@@ -192,7 +214,7 @@ def invalid_tickets(it: Fixture) -> None:
         late = first_token(valid, **shifted_clock("-10m"))
         attempts = {
             "clock 10 min ahead": (partial(topics, valid, **shifted_clock("+10m")), "skew"),
-            "clock 10 min behind": (partial(first_step, broker, late), "skew"),
+            "clock 10 min behind": (partial(replay, broker, [late]), "skew"),
             "expired ticket": (partial(topics, expired), "expired"),
             "wrong realm": (partial(topics, stranger, KRB5_CONFIG=stranger_config), STRANGER),
             "wrong service": (partial(topics, cache, f"{service}other"), "other/localhost"),
@@ -282,7 +304,10 @@ def exchanges(it: Fixture) -> None:
             f"choice {choice!r}": (partial(Exchange(broker).attempt, initiator(cache), choice), "")
             for choice in (b"\0\0\0\0", b"\2\1\0\0", b"\4\1\0\0", b"\1")
         }
-        attempts["replayed token"] = partial(first_step, broker, first.first_token), ""
+        attempts["replayed exchange"] = partial(replay, broker, first.sent), ""
+        single = Exchange(broker)
+        single.authenticate(initiator(cache, mutual=False))
+        attempts["replayed exchange, not mutual"] = partial(replay, broker, single.sent), ""
         it.refused(broker, attempts)
         unfinished = Exchange(broker)
         unfinished.handshake()
@@ -290,11 +315,11 @@ def exchanges(it: Fixture) -> None:
         it.expect(broker, "request before the last step", unfinished.topics(), "|closed")
 
 
-def first_step(broker: Broker, token: bytes) -> str:
+def replay(broker: Broker, tokens: list[bytes]) -> str:
     connection = Exchange(broker)
     connection.handshake()
     try:
-        return f"continued with {connection.step(token).hex()}"
+        return f"accepted: {[connection.step(token) for token in tokens]}"
     except Refused as refusal:
         return f"error: Authentication failed: {refusal}"
 
@@ -309,7 +334,7 @@ def invalid_tokens(it: Fixture) -> None:
     tokens += [token[:size] + generator.randbytes(len(token) - size) for size in range(0, 400, 20)]
     for broker in it.brokers:
         with ThreadPoolExecutor(len(tokens)) as pool:
-            results = list(pool.map(partial(first_step, broker), tokens))
+            results = list(pool.map(partial(replay, broker), ([it] for it in tokens)))
         accepted = [result for result in results if not re.match(REFUSED, result)]
         it.expect(broker, f"accepted of {len(tokens)} invalid tokens", str(accepted), r"\[\]")
         with ThreadPoolExecutor(8) as pool:
@@ -376,7 +401,9 @@ def mirror(it: Fixture) -> None:
 
 @case
 def missing_library(it: Fixture) -> None:
-    hide = 'for it in /usr/lib/*/libgssapi_krb5.so.2; do mount --bind /dev/null "$it"; done; exec "$@"'
+    hide = (
+        'for it in /usr/lib/*/libgssapi_krb5.so.2; do mount --bind /dev/null "$it"; done; exec "$@"'
+    )
     hidden = ["unshare", "--mount", "sh", "-ec", hide, "sh"]
     for broker in it.draves:
         package = "error: .*libgssapi-krb5-2"
@@ -411,7 +438,7 @@ def keytab_rotation(it: Fixture) -> None:
 
 @case
 def key_version_mismatch(it: Fixture) -> None:
-    """A keytab that ktutil derives from an Active Directory password often has the wrong version."""
+    """A keytab that is derived from an Active Directory password often has the wrong version."""
     it.realms.admin(HOME, "modprinc", "-kvno", 7, SERVICE)
     cache = it.realms.ticket_cache(ALICE)
     for broker in it.brokers:

@@ -55,7 +55,12 @@ class Java:
             )
 
     def __call__(
-        self, broker: Broker, login: str, operation: str, topic: str = "", listener: str = "KERBEROS"
+        self,
+        broker: Broker,
+        login: str,
+        operation: str,
+        topic: str = "",
+        listener: str = "KERBEROS",
     ) -> str:
         assert self.process.stdin and self.process.stdout
         path = properties(broker, login, listener)
@@ -124,11 +129,13 @@ class Exchange(Client):
 
     def __init__(self, broker: Broker) -> None:
         super().__init__(broker.ports["KERBEROS"])
+        self.sent: list[bytes] = []
 
     def handshake(self) -> None:
         assert succeeded(self.call("SaslHandshake", 1, Mechanism="GSSAPI"))
 
     def step(self, token: bytes) -> bytes:
+        self.sent.append(token)
         try:
             response = self.call("SaslAuthenticate", 2, AuthBytes=token)
         except ConnectionError as error:
@@ -140,8 +147,7 @@ class Exchange(Client):
     def authenticate(self, context: gssapi.SecurityContext, choice: bytes = NO_LAYER) -> bytes:
         """Sends `choice` as the security layer and identity, and returns the broker's offer."""
         self.handshake()
-        self.first_token = context.step()
-        token = self.step(self.first_token)
+        token = self.step(context.step())
         if not context.complete:
             token = self.step(context.step(token) or b"")
         offer: bytes = context.unwrap(token).message

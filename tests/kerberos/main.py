@@ -47,7 +47,7 @@ def main() -> int:
         for name in arguments.cases or CASES:
             try:
                 CASES[name](fixture)
-            except Exception:
+            except Exception:  # noqa: BLE001 - the other cases still run
                 traceback.print_exc()
                 fixture.record(False, name, "the case did not finish")
     print(f"kerberos: {fixture.passed} passed, {fixture.failed} failed")

@@ -21,7 +21,12 @@ PROGRAMS = Path(os.environ["KERBEROS_DIR"]) / "usr"
 def run(*command: object, **environment: str) -> str:
     words = [str(it) for it in command]
     done = subprocess.run(
-        words, env=os.environ | environment, capture_output=True, text=True, timeout=120, check=False
+        words,
+        env=os.environ | environment,
+        capture_output=True,
+        text=True,
+        timeout=120,
+        check=False,
     )
     assert done.returncode == 0, f"{words}: {done.stdout}{done.stderr}"
     return done.stdout
@@ -100,7 +105,9 @@ class Realms:
     @contextlib.contextmanager
     def kdc(self, port: int, **environment: str) -> Iterator[None]:
         command = ["krb5kdc", "-n", *(f"-r{it}" for it in REALMS)]
-        with subprocess.Popen(command, env=os.environ | environment, stderr=subprocess.DEVNULL) as it:
+        with subprocess.Popen(
+            command, env=os.environ | environment, stderr=subprocess.DEVNULL
+        ) as it:
             try:
                 poll(lambda: accepts_connections(port))
                 yield
@@ -143,7 +150,11 @@ def hide_expiry(cache: Path, lifetime_seconds: int) -> None:
     data, now = cache.read_bytes(), int(time.time())
     for at in range(len(data) - 12):
         issued, start, end = struct.unpack_from(">III", data, at)
-        if abs(now - issued) < 86400 and start in (0, issued) and 0 < end - issued <= lifetime_seconds:
+        if (
+            abs(now - issued) < 86400
+            and start in (0, issued)
+            and 0 < end - issued <= lifetime_seconds
+        ):
             cache.write_bytes(data[: at + 8] + struct.pack(">I", now + 3600) + data[at + 12 :])
             return
     raise AssertionError(f"no ticket in {cache}")

@@ -142,5 +142,7 @@ class Broker:
         wanted |= {"ResourceTypeFilter": TOPIC}
         unset = {"PrincipalFilter": None, "HostFilter": None}
         poll(
-            lambda: admin.call("DescribeAcls", 3, ResourceNameFilter=last, **wanted, **unset).Resources
+            lambda: (
+                admin.call("DescribeAcls", 3, ResourceNameFilter=last, **wanted, **unset).Resources
+            )
         )
