@@ -124,9 +124,11 @@ packages: build
 	@scripts/install-tools --packages
 	@packages/build $(DRAVE) $(PACKAGES)
 
-# The container image `drave`, by docker, or podman as ENGINE=.
+# The container images `drave` and `drave-testcontainers:8.0.0`, by docker, or podman as ENGINE=.
 container: packages
-	cp packages/container/run $(PACKAGES)/
+	cp -r packages/container/run packages/container/confluent $(PACKAGES)/
+	BUILDAH_FORMAT=docker $(ENGINE) build --tag drave-testcontainers:8.0.0 --target testcontainers \
+	  --file packages/container/Containerfile $(PACKAGES)
 	BUILDAH_FORMAT=docker $(ENGINE) build --tag drave --file packages/container/Containerfile $(PACKAGES)
 
 # Whether a new machine has all it needs: a minimal Debian 12 made for the purpose.
