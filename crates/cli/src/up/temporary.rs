@@ -159,6 +159,7 @@ async fn serve(plan: &Plan, nodes: &mut Vec<Node>) -> anyhow::Result<()> {
     let addresses = json!({
         "bootstrap_servers": plan.bootstrap(),
         "schema_registry": plan.registry()?,
+        "rest_proxy": plan.rest()?,
         "console": plan.console(),
         "data": plan.directory.0.to_string_lossy(),
         "pid": std::process::id(),
