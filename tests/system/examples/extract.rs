@@ -74,7 +74,8 @@ pub(super) fn manual() -> Vec<Example> {
         for entry in fs::read_dir(Path::new(ROOT).join(&directory)).unwrap() {
             let entry = entry.unwrap();
             let name = format!("{directory}/{}", entry.file_name().to_string_lossy());
-            if entry.path().is_dir() {
+            // Running a client example installs packages there, which have their own pages.
+            if entry.path().is_dir() && name != "docs/examples" {
                 directories.push(name);
             } else if name.ends_with(".md") {
                 pages.push(name);
