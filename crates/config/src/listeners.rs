@@ -140,7 +140,15 @@ pub(crate) fn collect(config: &Config, problems: &mut Vec<String>) -> Vec<Listen
             has_password,
         ));
     }
-    let names: BTreeSet<_> = config.per_listener.names().collect();
+    // Kerberos settings of another listener are harmless, except rules that were meant to apply.
+    let has_kerberos = listeners.iter().any(|it| it.kerberos.is_some());
+    let is_ignored = |(name, key): &(&str, &str)| {
+        let mut controllers = config.controller_listener_names.0.iter();
+        let is_controller = controllers.any(|it| canonical(it).eq_ignore_ascii_case(name));
+        kerberos::KEYS.contains(key) && (*key != RULES || is_controller || !has_kerberos)
+    };
+    let keys = config.per_listener.keys().filter(|it| !is_ignored(it));
+    let names: BTreeSet<_> = keys.map(|(name, _)| name).collect();
     for name in names.into_iter().filter(|name| !has(&listeners, name)) {
         problems.push(format!(
             "listener.name.{name}: listeners has no client listener named {name}. Remove its \
@@ -479,13 +487,9 @@ impl PerListenerSettings {
         value.map(Secret::expose)
     }
 
-    fn names(&self) -> impl Iterator<Item = &str> {
-        // Kafka's controller listener may have Kerberos settings, which drave does not need.
-        let keys = self
-            .0
-            .keys()
-            .filter(|(_, key)| !kerberos::KEYS.contains(key));
-        keys.map(|(name, _)| name.as_str())
+    /// The listener of each setting, and the setting's key.
+    fn keys(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.keys().map(|(name, key)| (name.as_str(), *key))
     }
 }
 
