@@ -62,8 +62,9 @@ def the_scrubber_reads_sectors_of_16_kib() -> None:
 
 
 def are_writes_accepted(*topics: str) -> bool:
-    """Writes to all topics at once, so that their records share the extents of the journal."""
-    options = ["-P", "-X", "message.timeout.ms=20000", *[str(WORK / "value")] * RECORDS]
+    """Writes to all topics at once, record by record, so that they share the journal's extents."""
+    settings = ["message.timeout.ms=20000", "batch.num.messages=1", "max.in.flight=1"]
+    options = ["-P", *(f"-X{it}" for it in settings), *[str(WORK / "value")] * RECORDS]
     producers = [subprocess.Popen([*KCAT, "-t", it, *options], stderr=subprocess.DEVNULL) for it in topics]
     statuses = [it.wait(TIMEOUT_SECONDS) for it in producers]
     return not any(statuses)
@@ -82,8 +83,8 @@ def a_full_btrfs_disk_recovers_after_a_deletion() -> None:
         assert acknowledged * RECORD_BYTES > DISK_BYTES / 8, "writes failed long before the disk was full"
         drave("topic", "delete", "deleted", "--yes")
         deleted_at = time.monotonic()
-        # A refused attempt may write some records too. Three successes need the deleted topic's space.
-        for _ in range(3):
+        # Some extents hold only deleted records, so a few writes would prove nothing.
+        for _ in range(acknowledged // RECORDS * 2 // 3):
             wait_until("the broker accepts writes again", lambda: are_writes_accepted("new"))
-        print(f"measured: btrfs accepted 96 MiB within {time.monotonic() - deleted_at:.0f} s of the deletion")
+        print(f"measured: btrfs: two thirds of the deleted bytes were reused after {time.monotonic() - deleted_at:.0f} s")
         assert consume("kept", "%S")[:acknowledged] == [str(RECORD_BYTES)] * acknowledged
