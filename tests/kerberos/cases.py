@@ -163,6 +163,8 @@ def principals(it: Fixture) -> None:
                 it.expect(broker, f"{principal}, kcat", with_kcat(), TOPICS[user])
             else:
                 unmapped[f"{principal}, kcat"] = with_kcat, f"rules.*{re.escape(principal)}"
+        seen = it.java(broker, it.login(f"kept@{HOME}"), "topics", listener="TLS")
+        it.expect(broker, "a listener's own rules", seen, "bob")
         if broker.is_drave:
             login = it.login(f"alice/web@{PARTNER}")
             unmapped["no rule, Java"] = partial(it.java, broker, login, "topics"), "no rule"
@@ -206,19 +208,22 @@ def invalid_tickets(it: Fixture) -> None:
     cache = realms.ticket_cache(ALICE)
     realms.keytab(f"other/localhost@{HOME}")
     # A host's keytab often has the keys of other services.
-    realms.keytab(f"HTTP/localhost@{HOME}", realms.service_keytab)
+    realms.keytab(f"hbase/localhost@{HOME}", realms.service_keytab)
     for broker in it.brokers:
         topics, service = partial(kcat_topics, broker), "sasl.kerberos.service.name="
         it.expect(broker, "clock 2 min ahead", topics(valid, **shifted_clock("+2m")), "alice")
         # kcat does not start reliably with a clock in the past.
         late = first_token(valid, **shifted_clock("-10m"))
+        # The name of a ticket's service is not encrypted.
+        relabelled = initiator(cache, service="hbase").step().replace(b"hbase", b"kafka")
         attempts = {
             "clock 10 min ahead": (partial(topics, valid, **shifted_clock("+10m")), "skew"),
             "clock 10 min behind": (partial(replay, broker, [late]), "skew"),
             "expired ticket": (partial(topics, expired), "expired"),
             "wrong realm": (partial(topics, stranger, KRB5_CONFIG=stranger_config), STRANGER),
             "wrong service": (partial(topics, cache, f"{service}other"), "other/localhost"),
-            "service in the keytab": (partial(topics, cache, f"{service}HTTP"), "HTTP/localhost"),
+            "service in the keytab": (partial(topics, cache, f"{service}hbase"), "hbase/"),
+            "relabelled ticket": (partial(replay, broker, [relabelled]), ""),
         }
         it.refused(broker, attempts)
 

@@ -169,10 +169,13 @@ class Exchange(Client):
 
 
 def initiator(
-    cache: Path, mutual: bool = True, mechanism: gssapi.OID = gssapi.MechType.kerberos
+    cache: Path,
+    service: str = "kafka",
+    mutual: bool = True,
+    mechanism: gssapi.OID = gssapi.MechType.kerberos,
 ) -> gssapi.SecurityContext:
     return gssapi.SecurityContext(
-        name=gssapi.Name("kafka@localhost", gssapi.NameType.hostbased_service),
+        name=gssapi.Name(f"{service}@localhost", gssapi.NameType.hostbased_service),
         creds=gssapi.Credentials(usage="initiate", store={"ccache": str(cache)}),
         flags=[FLAGS.integrity, *[FLAGS.mutual_authentication] * mutual],
         mech=mechanism,

@@ -35,6 +35,7 @@ RULES = [
     "RULE:[2:$1](first.*)s/.*/two-components/",
     "DEFAULT",
 ]
+TLS_RULES = "RULE:[1:$1](kept)s/.*/bob/,DEFAULT"
 SESSION_SECONDS = 12
 TOPIC, GROUP = 2, 3
 ALL = 2
@@ -74,6 +75,7 @@ class Broker:
             "sasl.kerberos.principal.to.local.rules": ",".join(RULES),
             "listener.name.kerberos.gssapi.sasl.jaas.config": keytab_login(keytab, SERVICE),
             "listener.name.tls.gssapi.sasl.jaas.config": keytab_login(keytab, SERVICE),
+            "listener.name.tls.sasl.kerberos.principal.to.local.rules": TLS_RULES,
             "ssl.keystore.type": "PEM",
             "ssl.keystore.location": str(directory / "broker.pem"),
             "super.users": "User:ANONYMOUS",
