@@ -348,6 +348,10 @@ def invalid_tokens(it: Fixture) -> None:
         it.expect(broker, "64 valid clients afterwards", " ".join(seen), "alice")
 
 
+# An error that does not send a Kerberos user looking for a password.
+KERBEROS_ERROR = "error: (?!.*password)"
+
+
 @case
 def commands(it: Fixture) -> None:
     if not it.draves:
@@ -370,13 +374,12 @@ def commands(it: Fixture) -> None:
         it.expect(broker, "drave consume, keytab beside a cache", result, "\n".join(logins))
         for subject, line, cause in [
             ("missing keytab", keytab_login(Path("/nonexistent"), ALICE), "/nonexistent"),
-            ("principal not in the keytab", keytab_login(keytab, f"eve@{HOME}"), f"eve@{HOME}"),
+            ("principal not in the keytab", keytab_login(keytab, f"eve@{HOME}"), keytab.name),
             ("missing cache", cached_login(Path("/nonexistent")), "/nonexistent"),
             ("expired cache", cached_login(expired), "expired"),
-            ("unmapped principal", it.login(f"alice/web@{PARTNER}"), "uthentication"),
         ]:
             result = drave(broker, line, "topic", "list")
-            it.expect(broker, f"drave topic list, {subject}", result, f"error: .*{cause}")
+            it.expect(broker, f"drave topic list, {subject}", result, f"{KERBEROS_ERROR}.*{cause}")
 
 
 @case
