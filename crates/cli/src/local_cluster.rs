@@ -24,7 +24,10 @@ use super::secrets::Secrets;
 /// A file in the cluster's directory that requests a restart of exited brokers.
 const START_FILE: &str = "start";
 /// Distance between the ports of two brokers.
-const PORTS_PER_NODE: u16 = 10;
+pub(crate) const PORTS_PER_NODE: u16 = 10;
+
+const SESSION_FIELD: usize = 6;
+const START_TIME_FIELD: usize = 22;
 
 /// Retry timeout for this command's own requests.
 const CLIENT_RETRY: Duration = Duration::from_secs(30);
@@ -67,6 +70,9 @@ pub(crate) struct Process {
     /// The port on which the broker serves the schema registry.
     #[serde(default)]
     registry_port: Option<u16>,
+    /// The port on which the broker serves HTTP produce.
+    #[serde(default)]
+    rest_port: Option<u16>,
 }
 
 impl Process {
@@ -77,7 +83,22 @@ impl Process {
             pid,
             started,
             registry_port: None,
+            rest_port: None,
         })
+    }
+
+    /// The process with this id, if it runs.
+    pub(crate) fn of(pid: u32) -> Option<Process> {
+        Process::new(0, pid).ok()
+    }
+
+    /// The parent of this process. `None` if it has exited or is outside the container.
+    pub(crate) fn parent() -> Option<Process> {
+        let (this, parent) = (std::process::id(), std::os::unix::process::parent_id());
+        let session = |pid| stat_field(pid, SESSION_FIELD);
+        // A process whose parent has exited is adopted by a process in another session.
+        let is_original = [Some(this.into()), session(parent)].contains(&session(this));
+        Process::of(parent).filter(|_| is_original)
     }
 
     pub(crate) fn this() -> anyhow::Result<Process> {
@@ -99,14 +120,18 @@ impl Process {
     }
 }
 
-/// Start time from field 22 of `/proc/PID/stat`. `None` if the process is gone or a zombie.
 fn start_time(pid: u32) -> Option<u64> {
+    stat_field(pid, START_TIME_FIELD)
+}
+
+/// A field of `/proc/PID/stat`, counted from 1. `None` if the process is gone or a zombie.
+fn stat_field(pid: u32, number: usize) -> Option<u64> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let mut fields = stat[stat.rfind(')')? + 1..].split_whitespace();
     if fields.next()? == "Z" {
         return None;
     }
-    fields.nth(18)?.parse().ok()
+    fields.nth(number - 4)?.parse().ok()
 }
 
 /// Directory of a local cluster, `--data`.
@@ -174,8 +199,18 @@ pub(crate) struct Plan {
     pub(crate) base_port: u16,
     /// Keys and passwords, if the cluster requires authentication.
     pub(crate) secrets: Option<Secrets>,
-    /// Whether the brokers continue to run after this process has exited.
-    pub(crate) detach: bool,
+    pub(crate) lifetime: Lifetime,
+}
+
+/// How long the brokers of a local cluster and their data exist.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Lifetime {
+    /// The brokers stop when this process exits, and their data stays.
+    Supervised,
+    /// The brokers continue to run after this process has exited.
+    Detached,
+    /// The brokers stop when this process exits, and their data is removed.
+    Temporary,
 }
 
 impl Plan {
@@ -199,20 +234,27 @@ impl Plan {
 
     /// The schema registry URL of the first broker that runs a registry.
     pub(crate) fn registry(&self) -> anyhow::Result<Option<String>> {
-        let processes = self.directory.running()?.map(|it| it.processes);
-        let mut processes = processes.into_iter().flatten();
-        Ok(processes
-            .find_map(|it| it.registry_port)
-            .map(|it| self.url(it)))
+        self.first_url(|it| it.registry_port)
     }
 
-    /// Returns the port of a broker's schema registry. `None` if the port is in use: the broker
-    /// then runs without a registry.
-    fn free_registry_port(&self, node: u32) -> Option<u16> {
-        let port = self.port(node, 2).checked_add(1)?;
+    /// The URL for HTTP produce of the first broker that serves it.
+    pub(crate) fn rest(&self) -> anyhow::Result<Option<String>> {
+        self.first_url(|it| it.rest_port)
+    }
+
+    fn first_url(&self, port: fn(Process) -> Option<u16>) -> anyhow::Result<Option<String>> {
+        let processes = self.directory.running()?.map(|it| it.processes);
+        let mut processes = processes.into_iter().flatten();
+        Ok(processes.find_map(port).map(|it| self.url(it)))
+    }
+
+    /// Returns the port of an optional listener, at `offset` from the client port. `None` if the
+    /// port is in use: the broker then runs without the `service`.
+    fn free_port(&self, node: u32, offset: u16, service: &str) -> Option<u16> {
+        let port = self.port(node, 0).checked_add(offset)?;
         let free = wait_for_port(port, Duration::ZERO).inspect_err(|error| {
             eprintln!(
-                "warning: node {node} serves no schema registry, because port {port} is not \
+                "warning: node {node} serves no {service}, because port {port} is not \
                  available: {error}"
             );
         });
@@ -239,16 +281,25 @@ impl Plan {
     }
 
     /// Port of a broker; `which` is 0 for clients, 1 for peers, 2 for HTTP.
-    fn port(&self, node: u32, which: u16) -> u16 {
+    pub(crate) fn port(&self, node: u32, which: u16) -> u16 {
         self.base_port + (node as u16 - 1) * PORTS_PER_NODE + which
+    }
+
+    pub(crate) fn is_detached(&self) -> bool {
+        self.lifetime == Lifetime::Detached
+    }
+
+    pub(crate) fn check_nodes(&self) -> anyhow::Result<()> {
+        if !(1..=64).contains(&self.nodes) {
+            bail!("--nodes must be from 1 to 64");
+        }
+        Ok(())
     }
 
     /// Validates the settings, the directory and the ports of the brokers to start, before anything
     /// is changed. If some brokers are already running, returns which ones are missing.
     pub(crate) fn check(&mut self) -> anyhow::Result<Option<Partial>> {
-        if !(1..=64).contains(&self.nodes) {
-            bail!("--nodes must be from 1 to 64");
-        }
+        self.check_nodes()?;
         let last = u32::from(self.base_port) + (self.nodes - 1) * u32::from(PORTS_PER_NODE) + 2;
         if self.base_port < 1 || last > u32::from(u16::MAX) {
             bail!(
@@ -327,7 +378,8 @@ impl Plan {
         let log = open_log(&self.directory.log(node))?;
         let peers = (1..=self.nodes).map(|node| format!("{node}@127.0.0.1:{}", self.port(node, 1)));
         let executable = std::env::current_exe().context("cannot locate the drave binary")?;
-        let registry_port = self.free_registry_port(node);
+        let registry_port = self.free_port(node, 3, "schema registry");
+        let rest_port = self.free_port(node, 4, "HTTP produce");
         let mut command = Command::new(executable);
         command
             .arg("server")
@@ -342,6 +394,7 @@ impl Plan {
                 &format!("127.0.0.1:{}", self.port(node, 2)),
             ])
             .args(registry_port.map(|port| format!("--schema-registry-listen=127.0.0.1:{port}")))
+            .args(rest_port.map(|port| format!("--rest-listen=127.0.0.1:{port}")))
             .args(["--peers", &peers.collect::<Vec<_>>().join(",")])
             .args(["--local-brokers", &self.nodes.to_string()])
             .args(["--group-initial-rebalance-delay-ms", "0"])
@@ -351,7 +404,10 @@ impl Plan {
             .arg(&data)
             .stdout(Stdio::null())
             .stderr(log);
-        if self.detach {
+        if self.lifetime == Lifetime::Temporary {
+            command.arg("--disk-ballast-enable=false");
+        }
+        if self.is_detached() {
             command.arg("--new-session").stdin(Stdio::null());
         } else {
             // A Ctrl-C in the terminal must only reach the supervisor.
@@ -365,6 +421,7 @@ impl Plan {
             .with_context(|| format!("failed to start node {node}"))?;
         let process = Process {
             registry_port,
+            rest_port,
             ..Process::new(node, child.id())?
         };
         Ok((process, child))
@@ -451,7 +508,7 @@ mod tests {
             directory,
             nodes: 1,
             base_port: 39_092,
-            detach: false,
+            lifetime: Lifetime::Supervised,
             secrets: None,
         };
         let refused = plan.check().err().unwrap().to_string();
@@ -471,7 +528,7 @@ mod tests {
             directory,
             nodes: 1,
             base_port: port.min(65_000),
-            detach: false,
+            lifetime: Lifetime::Supervised,
             secrets: None,
         };
         let refused = plan.check().err().unwrap().to_string();

@@ -17,7 +17,7 @@ use super::command_config;
 /// The key for the bootstrap brokers, in drave and in Kafka.
 const BOOTSTRAP: [&str; 2] = ["bootstrap", "bootstrap.servers"];
 /// The other allowed keys. An unknown key may be a typo that would send passwords in plaintext.
-const KEYS: [&str; 24] = [
+const KEYS: [&str; 27] = [
     "security.protocol",
     "ssl.endpoint.identification.algorithm",
     "ssl.truststore.type",
@@ -37,6 +37,9 @@ const KEYS: [&str; 24] = [
     "sasl.username",
     "sasl.password",
     "sasl.jaas.config",
+    "sasl.kerberos.service.name",
+    "sasl.kerberos.principal",
+    "sasl.kerberos.keytab",
     "sasl.oauthbearer.token.endpoint.url",
     "sasl.oauthbearer.client.id",
     "sasl.oauthbearer.client.secret",
@@ -74,7 +77,8 @@ pub fn read(profile: &str) -> Result<Profile, String> {
         return Err(format!("{shown}: unknown key `{unknown}`"));
     }
     let folder = file.parent().unwrap_or(Path::new(""));
-    for (_, path) in (settings.iter_mut()).filter(|(key, _)| key.ends_with(".location")) {
+    let is_path = |key: &str| key.ends_with(".location") || key.ends_with(".keytab");
+    for (_, path) in settings.iter_mut().filter(|(key, _)| is_path(key)) {
         *path = folder.join(&*path).display().to_string();
     }
     let checked = bootstrap.map(|it| addresses(&it)).transpose();
@@ -85,8 +89,14 @@ pub fn read(profile: &str) -> Result<Profile, String> {
     })
 }
 
-/// Validates a comma-separated list of broker addresses.
+/// Validates a comma-separated list of broker addresses, and removes `PLAINTEXT://` from them. Other
+/// prefixes are refused, because they would suggest a security that only the settings provide.
 pub(crate) fn addresses(text: &str) -> Result<String, String> {
+    let plain = text.split(',').map(|it| match it.trim().split_once("://") {
+        Some((prefix, address)) if prefix.eq_ignore_ascii_case("PLAINTEXT") => address,
+        _ => it,
+    });
+    let text = plain.collect::<Vec<_>>().join(",");
     let addresses = text.split(',').map(str::trim);
     let mut addresses = addresses.filter(|address| !address.is_empty()).peekable();
     if addresses.peek().is_none() {
@@ -96,7 +106,7 @@ pub(crate) fn addresses(text: &str) -> Result<String, String> {
         let parsed = address.parse::<HostPort>();
         parsed.map(drop).map_err(|why| format!("{address}: {why}"))
     })?;
-    Ok(text.to_owned())
+    Ok(text)
 }
 
 fn find(profile: &str) -> Result<PathBuf, String> {
@@ -151,6 +161,11 @@ mod tests {
         let refused = addresses("10.0.0.1:9092,10.0.0.2").unwrap_err();
         assert_eq!(refused, "10.0.0.2: HOST:PORT is expected");
         assert!(addresses(" ,").is_err());
+        assert_eq!(
+            addresses("PLAINTEXT://a:1, plaintext://b:2").unwrap(),
+            "a:1,b:2"
+        );
+        assert!(addresses("SASL_PLAINTEXT://a:1").is_err() && addresses("SSL://a:1").is_err());
     }
 
     #[test]
