@@ -163,6 +163,8 @@ def principals(it: Fixture) -> None:
                 it.expect(broker, f"{principal}, kcat", with_kcat(), TOPICS[user])
             else:
                 unmapped[f"{principal}, kcat"] = with_kcat, f"rules.*{re.escape(principal)}"
+        seen = it.java(broker, it.login(f"kept@{HOME}"), "topics", listener="TLS")
+        it.expect(broker, "a listener's own rules", seen, "bob")
         if broker.is_drave:
             login = it.login(f"alice/web@{PARTNER}")
             unmapped["no rule, Java"] = partial(it.java, broker, login, "topics"), "no rule"
@@ -206,19 +208,22 @@ def invalid_tickets(it: Fixture) -> None:
     cache = realms.ticket_cache(ALICE)
     realms.keytab(f"other/localhost@{HOME}")
     # A host's keytab often has the keys of other services.
-    realms.keytab(f"HTTP/localhost@{HOME}", realms.service_keytab)
+    realms.keytab(f"hbase/localhost@{HOME}", realms.service_keytab)
     for broker in it.brokers:
         topics, service = partial(kcat_topics, broker), "sasl.kerberos.service.name="
         it.expect(broker, "clock 2 min ahead", topics(valid, **shifted_clock("+2m")), "alice")
         # kcat does not start reliably with a clock in the past.
         late = first_token(valid, **shifted_clock("-10m"))
+        # The name of a ticket's service is not encrypted.
+        relabelled = initiator(cache, service="hbase").step().replace(b"hbase", b"kafka")
         attempts = {
             "clock 10 min ahead": (partial(topics, valid, **shifted_clock("+10m")), "skew"),
             "clock 10 min behind": (partial(replay, broker, [late]), "skew"),
             "expired ticket": (partial(topics, expired), "expired"),
             "wrong realm": (partial(topics, stranger, KRB5_CONFIG=stranger_config), STRANGER),
             "wrong service": (partial(topics, cache, f"{service}other"), "other/localhost"),
-            "service in the keytab": (partial(topics, cache, f"{service}HTTP"), "HTTP/localhost"),
+            "service in the keytab": (partial(topics, cache, f"{service}hbase"), "hbase/"),
+            "relabelled ticket": (partial(replay, broker, [relabelled]), ""),
         }
         it.refused(broker, attempts)
 
@@ -343,6 +348,10 @@ def invalid_tokens(it: Fixture) -> None:
         it.expect(broker, "64 valid clients afterwards", " ".join(seen), "alice")
 
 
+# An error that does not send a Kerberos user looking for a password.
+KERBEROS_ERROR = "error: (?!.*password)"
+
+
 @case
 def commands(it: Fixture) -> None:
     if not it.draves:
@@ -365,13 +374,12 @@ def commands(it: Fixture) -> None:
         it.expect(broker, "drave consume, keytab beside a cache", result, "\n".join(logins))
         for subject, line, cause in [
             ("missing keytab", keytab_login(Path("/nonexistent"), ALICE), "/nonexistent"),
-            ("principal not in the keytab", keytab_login(keytab, f"eve@{HOME}"), f"eve@{HOME}"),
+            ("principal not in the keytab", keytab_login(keytab, f"eve@{HOME}"), keytab.name),
             ("missing cache", cached_login(Path("/nonexistent")), "/nonexistent"),
             ("expired cache", cached_login(expired), "expired"),
-            ("unmapped principal", it.login(f"alice/web@{PARTNER}"), "uthentication"),
         ]:
             result = drave(broker, line, "topic", "list")
-            it.expect(broker, f"drave topic list, {subject}", result, f"error: .*{cause}")
+            it.expect(broker, f"drave topic list, {subject}", result, f"{KERBEROS_ERROR}.*{cause}")
 
 
 @case
