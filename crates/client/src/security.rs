@@ -173,6 +173,11 @@ impl Security {
         self.tls.is_some()
     }
 
+    /// Whether connections use SASL GSSAPI.
+    pub fn has_kerberos(&self) -> bool {
+        matches!(self.sasl.as_deref(), Some(Sasl::Kerberos(_)))
+    }
+
     /// The TLS settings, if connections use TLS.
     pub fn tls(&self) -> Option<&Connector> {
         self.tls.as_ref()

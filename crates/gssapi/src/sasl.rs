@@ -74,7 +74,12 @@ impl ServerExchange {
             // Keytabs for Active Directory often have the right key under a wrong version number,
             // which Kafka accepts. The library ignores that number only without a principal.
             let is_own = |it: &Accepted| it.0.server().is_ok_and(|it| it == keys.principal);
-            keys.accept(None, token).ok().filter(is_own).ok_or(error)
+            match keys.accept(None, token) {
+                Ok(accepted) if is_own(&accepted) => Ok(accepted),
+                // A replay, for example, must not be reported as a missing key.
+                Err(transient @ Error::Transient(_)) => Err(transient),
+                _ => Err(error),
+            }
         })?;
         // Without mutual authentication, the context has no last token.
         let (challenge, state) = if reply.is_empty() {
@@ -146,9 +151,20 @@ impl ClientExchange {
             ],
             None => Vec::from_iter(keys.ticket_cache.clone().map(|it| (c"ccache", it))),
         };
+        // The library's message names no file.
+        let named = |error| match (error, &keys.keytab, &keys.ticket_cache) {
+            (Error::Credentials(reason), Some(keytab), _) => Error::Credentials(format!(
+                "check that the keytab {keytab} has the principal's current key: {reason}"
+            )),
+            (Error::Credentials(reason), None, cache) => {
+                let cache = cache.as_deref().unwrap_or("of this user");
+                Error::Credentials(format!("run kinit for the ticket cache {cache}: {reason}"))
+            }
+            (error, ..) => error,
+        };
         Ok(ClientExchange {
             context: Context::new()?,
-            credential: Credential::acquire(principal, Usage::Initiate, &store)?,
+            credential: Credential::acquire(principal, Usage::Initiate, &store).map_err(named)?,
             server: Name::parse(&format!("{service}@{host}"), HOST_BASED)?,
             is_established: false,
         })

@@ -1,6 +1,6 @@
 //! Turns a failed connection attempt into one sentence of advice.
 
-use drave_client::{ClientError, TlsFault};
+use drave_client::{ClientError, Security, TlsFault};
 
 use super::port::Port;
 
@@ -71,7 +71,12 @@ pub(super) fn on_port(place: Address<'_>, port: &Port, speaks_tls: bool) -> Opti
 }
 
 /// Returns advice for a failed connection to a reachable broker, whose certificate has `names`.
-pub(super) fn on_error(place: Address<'_>, error: &ClientError, names: &[String]) -> String {
+pub(super) fn on_error(
+    place: Address<'_>,
+    error: &ClientError,
+    names: &[String],
+    security: &Security,
+) -> String {
     let address = place.address();
     let text = error.to_string();
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
@@ -108,6 +113,10 @@ pub(super) fn on_error(place: Address<'_>, error: &ClientError, names: &[String]
         );
     }
     match error.code() {
+        Some(AUTHENTICATION_FAILED) if security.has_kerberos() => format!(
+            "{text}: check the ticket with `klist`, the clocks, and that the KDC knows the \
+             principal sasl.kerberos.service.name/{host}"
+        ),
         Some(AUTHENTICATION_FAILED) => format!(
             "authentication failed at {address}: check the username and password, or reset the \
              password with `drave user add`"
@@ -131,7 +140,12 @@ mod tests {
                 reason: String::new(),
                 tls: Some(fault),
             };
-            on_error(Address::Bootstrap("kafka:9092"), &error, &[])
+            on_error(
+                Address::Bootstrap("kafka:9092"),
+                &error,
+                &[],
+                &Security::default(),
+            )
         };
         let client = advice(TlsFault::ClientCertificateExpired);
         assert!(client.contains("`drave cert client`"), "{client}");

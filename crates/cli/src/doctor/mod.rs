@@ -211,7 +211,7 @@ async fn examine_address(
                 Port::Tls(names) => &names[..],
                 _ => &[],
             };
-            let advice = advice::on_error(place, &error, names);
+            let advice = advice::on_error(place, &error, names, security);
             found.note(check, error.to_string(), Some(advice));
             return None;
         }
