@@ -101,7 +101,8 @@ impl DescriptorBudget {
         let remote = usize::from(optional.has_remote) * drave_remote::descriptors_max(limit);
         let api = (limit / 16).min(API_CONNECTIONS_MAX);
         let registry = usize::from(optional.has_registry) * api;
-        let rest = usize::from(optional.has_rest) * api;
+        // At the lowest limit, clients must still get some descriptors.
+        let rest = usize::from(optional.has_rest) * api.min(4 + (limit - LIMIT_MIN) / 4);
         let kept = OWN + peers * PER_PEER + strangers + http + registry + rest + remote;
         let left = limit.saturating_sub(kept);
         let clients = left.saturating_sub(limit / 4).min(clients_max);

@@ -88,6 +88,7 @@ fn an_invalid_request_writes_none_of_its_records() {
             400,
             "records[1]: value: invalid base64",
         ),
+        (json!("text"), 400, "expected an object"),
         (json!({ "value": 7 }), 400, "needs a JSON string"),
         (json!({ "valeu": "" }), 422, "unknown field `valeu`"),
         (json!({ "partition": 1 }), 40402, "Partition 1"),

@@ -38,7 +38,7 @@ fn each_schema_type_is_registered_and_written_in_confluents_wire_format() {
         let mismatch = with_id(json!([{ "value": value }, {}, { "value": { "a": "x" } }]));
         assert_error(
             http.produce(topic, format, &mismatch),
-            42203,
+            400,
             "records[2].value",
         );
         assert_error(

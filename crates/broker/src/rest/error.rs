@@ -28,7 +28,6 @@ pub(super) mod code {
     pub(crate) const UNPROCESSABLE: u32 = 422;
     pub(crate) const KEY_SCHEMA_MISSING: u32 = 42201;
     pub(crate) const VALUE_SCHEMA_MISSING: u32 = 42202;
-    pub(crate) const SCHEMA_MISMATCH: u32 = 42203;
     pub(crate) const INVALID_SCHEMA: u32 = 42205;
     pub(crate) const SCHEMA_REFUSED: u32 = 42207;
     pub(crate) const INVALID_BATCH: u32 = 42208;

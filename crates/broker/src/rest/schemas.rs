@@ -206,7 +206,7 @@ impl Schemas {
             EncodeError::Record(index, reason) => {
                 let (name, id) = (name(index), schema.id);
                 let message = format_args!("{name} does not match schema {id}: {reason}");
-                Error::new(code::SCHEMA_MISMATCH, message)
+                Error::new(code::BAD_REQUEST, message)
             }
         })?;
         for (text, bytes) in texts.into_iter().zip(encoded) {

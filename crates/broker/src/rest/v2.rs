@@ -105,7 +105,9 @@ pub(super) async fn produce(
     session.throttle().await?;
     let body = exchange.read_body(REST_REQUEST_BYTES_MAX).await?;
     let now_ms = session.rest.broker.partitions.now_ms();
-    let decoded = session.decode(body.len(), move || decode(&body, format, partition, now_ms));
+    let decoded = session.decode(body.len(), move || {
+        decode(&body, format, partition, now_ms).map_err(|error| classify(error, &body))
+    });
     let Decoded {
         mut records,
         key_schema,
@@ -174,6 +176,21 @@ fn decode(body: &[u8], format: Format, partition: Option<i32>, now_ms: i64) -> R
         key_schema: selector(format, body.key_schema_id, body.key_schema)?,
         value_schema: selector(format, body.value_schema_id, body.value_schema)?,
     })
+}
+
+/// As in Confluent's proxy, a body is a bad request unless its records are a list of objects.
+fn classify(error: Error, body: &[u8]) -> Error {
+    #[derive(Deserialize)]
+    struct Object {}
+    #[derive(Deserialize)]
+    struct Outline {
+        #[serde(rename = "records")]
+        _records: Option<Vec<Object>>,
+    }
+    match serde_json::from_slice::<Outline>(body) {
+        Ok(_) => error,
+        Err(_) => Error::new(code::BAD_REQUEST, error.message),
+    }
 }
 
 fn selector(
