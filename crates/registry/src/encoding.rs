@@ -17,7 +17,7 @@ pub enum EncodeError {
     #[error("{1}")]
     Record(usize, drave_schema::Error),
     /// The records together need too much memory or time.
-    #[error("the records are too large to encode in one request")]
+    #[error("the records take too much space or time to encode: send fewer records")]
     TooLarge,
 }
 

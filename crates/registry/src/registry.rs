@@ -1,6 +1,7 @@
 //! One broker's view of the registry.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drave_schema::SchemaId;
@@ -140,19 +141,24 @@ impl Registry {
     }
 
     /// Encodes JSON texts in the standard notation with a schema in the local state, as Confluent's
-    /// serializers do. Fails if the results together exceed `bytes_max`.
+    /// serializers do. Fails if the results together exceed `bytes_max`. `meter` gets the thread
+    /// time.
     pub fn encode(
         &self,
         id: u32,
         texts: Vec<Vec<u8>>,
         bytes_max: usize,
+        meter: Box<dyn Fn(Duration) + Send>,
     ) -> BoxFuture<'_, Result<Vec<Vec<u8>>, EncodeError>> {
         Box::pin(async move {
             let state = self.follower.state();
             let missing = || EncodeError::Schema(format!("schema {id} does not exist"));
             let source = Source::of(&state, state.schema(id).ok_or_else(missing)?)?;
             let encoded = self.parser.with_schemas([source], move |[schema]| {
-                Ok(encoding::encode_all(schema, id, &texts, bytes_max))
+                let started = Instant::now();
+                let encoded = encoding::encode_all(schema, id, &texts, bytes_max);
+                meter(started.elapsed());
+                Ok(encoded)
             });
             encoded.await?
         })

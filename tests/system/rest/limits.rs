@@ -46,6 +46,62 @@ fn a_body_past_the_limit_is_refused_before_it_is_sent() {
 }
 
 #[test]
+fn bodies_without_a_declared_size_are_charged_as_they_arrive() {
+    let cluster = start(1, &[]);
+    cluster.kafka().create("orders", 1, &[]);
+    let body = one("x".repeat(100_000)).to_string();
+    let begin = |_| {
+        let mut http = Http::to(&cluster, 1);
+        (http.begin(
+            "/topics/orders",
+            &v2_type("json"),
+            "Transfer-Encoding: chunked",
+        ))
+        .unwrap();
+        http.chunk(&body);
+        http
+    };
+    let uploads: Vec<Http> = (0..20).map(begin).collect();
+    for mut http in uploads {
+        http.chunk("");
+        assert_eq!(http.response().unwrap().0, 200);
+    }
+}
+
+#[test]
+fn defaults_and_headers_cannot_multiply_the_size_of_a_request() {
+    let cluster = start(1, &[]);
+    cluster.kafka().create("orders", 1, &[]);
+    let field = json!({ "name": "a", "type": "string", "default": "x".repeat(60_000) });
+    let schema = json!({ "type": "record", "name": "Order", "fields": [field] }).to_string();
+    let id = cluster.registry(1).register("orders-value", &schema);
+    let mut http = Http::to(&cluster, 1);
+    let v2 =
+        |count| json!({ "value_schema_id": id, "records": vec![json!({ "value": {} }); count] });
+    http.written("orders", "avro", &v2(10));
+    assert_error(
+        http.produce("orders", "avro", &v2(500)),
+        413,
+        "fewer records",
+    );
+    let entry = |id: usize| json!({ "id": id.to_string(), "value": { "data": {} } });
+    let batch = json!({ "entries": (0..500).map(entry).collect::<Vec<_>>() }).to_string();
+    let path = http.records_path("orders") + ":batch";
+    assert_error(
+        http.post(&path, JSON, &batch).unwrap(),
+        413,
+        "fewer records",
+    );
+    let headers = json!({ "records": [{ "headers": vec![json!({ "key": "" }); 1_001] }] });
+    assert_error(
+        http.produce("orders", "json", &headers),
+        422,
+        "more than 1000",
+    );
+    assert_eq!(cluster.kafka().end("orders", 0), 10);
+}
+
+#[test]
 fn a_client_that_expects_100_continue_gets_it() {
     let cluster = start(1, &[]);
     cluster.kafka().create("orders", 1, &[]);

@@ -88,7 +88,7 @@ fn an_invalid_request_writes_none_of_its_records() {
             400,
             "records[1]: value: invalid base64",
         ),
-        (json!("text"), 400, "expected an object"),
+        (json!(["", "", 0, null]), 400, "expected an object"),
         (json!({ "value": 7 }), 400, "needs a JSON string"),
         (json!({ "valeu": "" }), 422, "unknown field `valeu`"),
         (json!({ "partition": 1 }), 40402, "Partition 1"),
@@ -163,6 +163,16 @@ fn the_condition_of_an_append_applies_only_to_its_own_request() {
     codes.sort_unstable();
     assert_eq!(codes[0], None);
     assert_eq!(codes[1..], [Some(50002); 7]);
+    // The second entry expects the right offset, but depends on the first.
+    let entry = |offset: &str| {
+        let headers = json!([{ "name": "drave.expected.offset", "value": offset }]);
+        json!({ "id": offset, "headers": headers })
+    };
+    let batch = json!({ "entries": [entry("MA=="), entry("MQ==")] }).to_string();
+    let mut http = Http::to(&cluster, 1);
+    let path = http.records_path("account") + ":batch";
+    let (status, body) = http.post(&path, JSON, &batch).unwrap();
+    assert_eq!((status, &body["successes"]), (207, &json!([])));
     assert_eq!(values(&cluster, "account"), [b"first"]);
 }
 

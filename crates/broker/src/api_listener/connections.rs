@@ -40,6 +40,7 @@ struct State {
 struct Open {
     address: IpAddr,
     active_at: Instant,
+    is_waiting: bool,
     /// The bytes of its large bodies.
     bytes: usize,
     close: Arc<Notify>,
@@ -84,6 +85,7 @@ impl Connections {
         let open = Open {
             address,
             active_at: Instant::now(),
+            is_waiting: false,
             bytes: 0,
             close: close.clone(),
         };
@@ -115,7 +117,7 @@ impl Slot {
     /// Records that a request has arrived, or that its response is ready.
     pub(crate) fn touch(&self) {
         if let Some(open) = self.connections.lock().open.get_mut(&self.id) {
-            open.active_at = Instant::now();
+            (open.active_at, open.is_waiting) = (Instant::now(), false);
         }
     }
 
@@ -134,30 +136,26 @@ impl Slot {
         Some(state.open.get(&self.id)?.active_at + IDLE_MAX)
     }
 
-    /// Reserves memory for a body; `None` if the budget is exhausted. A body that exceeds the whole
-    /// budget is admitted alone.
+    /// Records that the client waits for the broker until the next [`Slot::touch`], so that it does
+    /// not count as slow.
+    pub(crate) fn begin_wait(&self) {
+        if let Some(open) = self.connections.lock().open.get_mut(&self.id) {
+            open.is_waiting = true;
+        }
+    }
+
+    /// Reserves memory for a body; `None` if the budget is exhausted.
     pub(crate) fn charge(&self, bytes: usize) -> Option<Charge> {
-        let bytes = match bytes {
-            ..=API_SMALL_BODY_BYTES_MAX => 0,
-            _ => bytes.min(API_BODIES_BYTES_MAX),
-        };
-        let mut state = self.connections.lock();
-        if state.bytes + bytes > API_BODIES_BYTES_MAX {
-            let is_slow = |open: &&Open| open.bytes > 0 && open.active_at.elapsed() >= SLOW_AFTER;
-            for slow in state.open.values().filter(is_slow) {
-                slow.close.notify_one();
-            }
-            return None;
-        }
-        state.bytes += bytes;
-        if let Some(open) = state.open.get_mut(&self.id) {
-            open.bytes += bytes;
-        }
-        Some(Charge {
+        let mut charge = self.empty_charge();
+        charge.resize(bytes).then_some(charge)
+    }
+
+    pub(crate) fn empty_charge(&self) -> Charge {
+        Charge {
             connections: self.connections.clone(),
             id: self.id,
-            bytes,
-        })
+            bytes: 0,
+        }
     }
 }
 
@@ -168,6 +166,35 @@ impl Drop for Slot {
 }
 
 impl Charge {
+    /// Changes the size of the body. Returns `false`, and changes nothing, if the budget is
+    /// exhausted. A body that exceeds the whole budget is admitted alone.
+    pub(crate) fn resize(&mut self, bytes: usize) -> bool {
+        let bytes = match bytes {
+            ..=API_SMALL_BODY_BYTES_MAX => 0,
+            _ => bytes.min(API_BODIES_BYTES_MAX),
+        };
+        if bytes == self.bytes {
+            return true;
+        }
+        let mut state = self.connections.lock();
+        let total = state.bytes - self.bytes + bytes;
+        if total > API_BODIES_BYTES_MAX {
+            let is_slow = |open: &&Open| {
+                open.bytes > 0 && !open.is_waiting && open.active_at.elapsed() >= SLOW_AFTER
+            };
+            for slow in state.open.values().filter(is_slow) {
+                slow.close.notify_one();
+            }
+            return false;
+        }
+        state.bytes = total;
+        if let Some(open) = state.open.get_mut(&self.id) {
+            open.bytes = open.bytes - self.bytes + bytes;
+        }
+        self.bytes = bytes;
+        true
+    }
+
     /// Keeps the charge for as long as any part of `body` is in memory.
     pub(crate) fn attach(self, body: Bytes) -> Bytes {
         if self.bytes == 0 {
@@ -182,11 +209,7 @@ impl Charge {
 
 impl Drop for Charge {
     fn drop(&mut self) {
-        let mut state = self.connections.lock();
-        state.bytes -= self.bytes;
-        if let Some(open) = state.open.get_mut(&self.id) {
-            open.bytes -= self.bytes;
-        }
+        self.resize(0);
     }
 }
 

@@ -196,6 +196,14 @@ impl BodyError {
     }
 }
 
+/// Changes a charge to `bytes`.
+pub(crate) fn reserve(charge: &mut Charge, bytes: usize) -> Result<(), BodyError> {
+    charge
+        .resize(bytes)
+        .then_some(())
+        .ok_or(BodyError::OutOfMemory)
+}
+
 /// Returns the next bytes of a body, or `None` at its end.
 pub(crate) async fn next_chunk(body: &mut Body) -> Result<Option<Bytes>, BodyError> {
     while let Some(frame) = poll_fn(|context| Pin::new(&mut *body).poll_frame(context)).await {
@@ -223,26 +231,24 @@ impl Exchange {
     pub(crate) async fn read_body(&mut self, bytes_max: usize) -> Result<Bytes, BodyError> {
         let declared = self.body.size_hint().exact();
         let declared = declared.map(|it| usize::try_from(it).unwrap_or(usize::MAX));
-        let total = declared.unwrap_or(bytes_max);
-        if total > bytes_max {
+        if declared.is_some_and(|it| it > bytes_max) {
             return Err(BodyError::TooLarge(bytes_max));
         }
-        let (mut bytes, mut charge) = (Vec::new(), None::<Charge>);
+        let (mut bytes, mut charge) = (Vec::new(), self.slot.empty_charge());
+        let mut capacity = API_SMALL_BODY_BYTES_MAX;
         while let Some(chunk) = next_chunk(&mut self.body).await? {
             let received = bytes.len() + chunk.len();
             if received > bytes_max {
                 return Err(BodyError::TooLarge(bytes_max));
             }
-            if received > API_SMALL_BODY_BYTES_MAX && charge.is_none() {
-                charge = Some(self.slot.charge(total).ok_or(BodyError::OutOfMemory)?);
-                bytes.reserve_exact(total - bytes.len());
+            if received > capacity {
+                capacity = declared.unwrap_or(2 * received).clamp(received, bytes_max);
+                reserve(&mut charge, capacity)?;
+                bytes.reserve_exact(capacity - bytes.len());
             }
             bytes.extend_from_slice(&chunk);
         }
         self.slot.touch();
-        Ok(match charge {
-            Some(charge) => charge.attach(bytes.into()),
-            None => bytes.into(),
-        })
+        Ok(charge.attach(bytes.into()))
     }
 }

@@ -1,12 +1,15 @@
 //! A record of HTTP produce, and the formats in which a request gives its key and value.
 
+use std::fmt;
+
 use base64::Engine;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use bytes::Bytes;
-use drave_base::limits::REST_RECORD_OVERHEAD_BYTES;
+use drave_base::limits::{REST_RECORD_OVERHEAD_BYTES, REST_REQUEST_BYTES_MAX};
 use drave_client::BatchBuilder;
 use drave_schema::SchemaType;
-use serde::{Deserialize, Serialize};
+use serde::de::{self, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
 use super::error::{Error, Result, code};
@@ -18,6 +21,48 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
+/// The maximum number of a record's headers.
+const HEADERS_MAX: usize = 1_000;
+
+/// A JSON array that is refused at element `N + 1`, before it takes much memory.
+pub(super) struct Bounded<T, const N: usize>(pub Vec<T>);
+
+impl<'de, T: Deserialize<'de>, const N: usize> Deserialize<'de> for Bounded<T, N> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> std::result::Result<Self, D::Error> {
+        from.deserialize_seq(Bounded::<T, N>(Vec::new()))
+    }
+}
+
+impl<'de, T: Deserialize<'de>, const N: usize> Visitor<'de> for Bounded<T, N> {
+    type Value = Self;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "an array of at most {N} elements")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut array: A) -> std::result::Result<Self, A::Error> {
+        while let Some(element) = array.next_element()? {
+            if self.0.len() == N {
+                return Err(de::Error::custom(format_args!("more than {N} elements")));
+            }
+            self.0.push(element);
+        }
+        Ok(self)
+    }
+}
+
+/// Adds a record to the `weight` of its request. Headers and schemas can make records much larger
+/// than their JSON.
+pub(super) fn add_weight(weight: &mut usize, record: &Record) -> Result<()> {
+    *weight += record.weight();
+    if *weight > 2 * REST_REQUEST_BYTES_MAX {
+        let message = "the decoded records are too large: send fewer records";
+        return Err(Error::new(code::TOO_LARGE, message));
+    }
+    Ok(())
+}
+
+pub(super) type RequestHeaders = Option<Bounded<Header, HEADERS_MAX>>;
 pub(super) type Headers = Vec<(String, Option<Bytes>)>;
 
 pub(super) struct Record {
@@ -100,11 +145,15 @@ pub(super) struct Header {
     value: Option<String>,
 }
 
-pub(super) fn decode_headers(headers: Option<Vec<Header>>) -> Result<Headers> {
+pub(super) fn decode_headers(headers: RequestHeaders) -> Result<Headers> {
     let decode = |Header { name, value }| {
         let value = value.as_deref().map(from_base64).transpose();
         let value = value.map_err(|error| error.within(format_args!("header {name}")))?;
         Ok((name, value.map(Bytes::from)))
     };
-    headers.into_iter().flatten().map(decode).collect()
+    headers
+        .into_iter()
+        .flat_map(|it| it.0)
+        .map(decode)
+        .collect()
 }

@@ -5,14 +5,13 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use axum::http::{Request, Response};
 use bytes::Bytes;
 use drave_auth::authorizer::Resource;
-use drave_base::limits::{
-    API_SMALL_BODY_BYTES_MAX, REST_RECORD_OVERHEAD_BYTES, REST_REQUEST_BYTES_MAX,
-};
+use drave_base::limits::REST_REQUEST_BYTES_MAX;
 use drave_metadata::state::acls::Operation;
 use drave_registry::{EncodeError, topic_of};
 use drave_registry_client::{ApiError, Client, Definition, Deleted, Transport, Version, optional};
@@ -30,8 +29,6 @@ use crate::schema_registry;
 const LISTENER: &str = "REST";
 /// The cache is cleared at this number of entries. The registry limits the size of a subject.
 const CACHED_MAX: usize = 10_000;
-/// How much larger than their JSON the encoded records may be. Defaults have no other limit.
-const GROWTH_MAX: usize = 8;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Strategy {
@@ -145,7 +142,9 @@ impl Schemas {
                 let subject = self.subject(&lookup).await?;
                 let version = optional(client.look_up(&subject, &definition).await)?;
                 let version = version.map(|version| Version { id: *id, ..version });
-                version.ok_or_else(|| anyhow::anyhow!("schema {id} is not in subject {subject}"))
+                version.ok_or_else(|| {
+                    anyhow::anyhow!("schema {id} is not in subject {subject}: register it there")
+                })
             }
             Selector::Version(number) => {
                 let subject = self.subject(&lookup).await?;
@@ -190,16 +189,11 @@ impl Schemas {
         schema: &Found,
         mut texts: Vec<&mut Vec<u8>>,
         name: impl Fn(usize) -> String,
+        meter: Box<dyn Fn(Duration) + Send>,
     ) -> Result<()> {
-        let allowance = |text: &&mut Vec<u8>| GROWTH_MAX * text.len() + REST_RECORD_OVERHEAD_BYTES;
-        let bytes_max = texts.iter().map(allowance).sum::<usize>();
-        let bytes_max = bytes_max.clamp(API_SMALL_BODY_BYTES_MAX, REST_REQUEST_BYTES_MAX);
         let taken = texts.iter_mut().map(|it| std::mem::take(*it)).collect();
-        let encoded = self
-            .broker
-            .registry
-            .encode(schema.id, taken, bytes_max)
-            .await;
+        let registry = &self.broker.registry;
+        let encoded = (registry.encode(schema.id, taken, REST_REQUEST_BYTES_MAX, meter)).await;
         let encoded = encoded.map_err(|error| match error {
             EncodeError::Schema(_) => Error::new(code::INVALID_SCHEMA, error),
             EncodeError::TooLarge => Error::new(code::TOO_LARGE, error),

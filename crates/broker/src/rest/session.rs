@@ -118,6 +118,16 @@ impl Session {
         polled.await
     }
 
+    /// Charges the time of work on another thread to the request quota.
+    pub(super) fn meter(&self) -> Box<dyn Fn(Duration) + Send> {
+        let quotas = self.quotas.clone();
+        Box::new(move |time| {
+            if let Some(quotas) = &quotas {
+                quotas.work(time, Instant::now());
+            }
+        })
+    }
+
     /// Waits until the caller is within its quotas. Fails after a shorter wait if that is far off.
     pub(super) async fn throttle(&self) -> Result<()> {
         let Some(quotas) = &self.quotas else {
@@ -195,7 +205,14 @@ impl Session {
         if bytes <= API_SMALL_BODY_BYTES_MAX {
             return work();
         }
-        let done = self.rest.broker.partitions.run_cpu_bound(work).await;
+        let meter = self.meter();
+        let timed = move || {
+            let begun = Instant::now();
+            let done = work();
+            meter(begun.elapsed());
+            done
+        };
+        let done = self.rest.broker.partitions.run_cpu_bound(timed).await;
         done.ok_or_else(Error::stopping)?
     }
 

@@ -2,24 +2,26 @@
 //! type names.
 
 use axum::response::Response;
-use drave_base::limits::{REST_REQUEST_BYTES_MAX, REST_REQUEST_RECORDS_MAX};
+use drave_base::limits::{
+    REST_RECORD_OVERHEAD_BYTES, REST_REQUEST_BYTES_MAX, REST_REQUEST_RECORDS_MAX,
+};
 use drave_metadata::state::acls::Operation;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::batcher::Written;
 use super::error::{Error, Result, V2_JSON, code, respond_charged, to_json};
-use super::record::{Format, Header, Record, decode_headers};
+use super::record::{Bounded, Format, Record, RequestHeaders, add_weight, decode_headers};
 use super::schemas::{Lookup, Selector, Strategy};
 use super::session::{Session, media_type};
-use crate::api_listener::{BodyError, Exchange};
+use crate::api_listener::{Exchange, reserve};
 
 /// Unknown fields are refused, because a misspelled `value` would write a tombstone.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, expecting = "an object with records")]
 struct RequestBody<'a> {
     #[serde(borrow)]
-    records: Vec<&'a RawValue>,
+    records: Bounded<&'a RawValue, REST_REQUEST_RECORDS_MAX>,
     key_schema: Option<String>,
     key_schema_id: Option<&'a RawValue>,
     value_schema: Option<String>,
@@ -33,7 +35,7 @@ struct RequestRecord<'a> {
     key: Option<&'a RawValue>,
     value: Option<&'a RawValue>,
     partition: Option<i32>,
-    headers: Option<Vec<Header>>,
+    headers: RequestHeaders,
 }
 
 struct Decoded {
@@ -113,16 +115,20 @@ pub(super) async fn produce(
         key_schema,
         value_schema,
     } = decoded.await?;
-    // This also covers the response, which must not be refused after records were written.
-    let charge = (exchange.slot).charge(records.iter().map(Record::weight).sum());
-    let charge = charge.ok_or(BodyError::OutOfMemory)?;
+    let weight = |records: &[Record]| records.iter().map(Record::weight).sum::<usize>();
+    let mut charge = exchange.slot.empty_charge();
     let (mut key_schema_id, mut value_schema_id) = (None, None);
     if format.schema_type().is_some() {
         let to = (session, topic, format);
+        reserve(&mut charge, weight(&records))?;
         key_schema_id = Box::pin(encode(to, KEY, key_schema, &mut records)).await?;
+        reserve(&mut charge, weight(&records))?;
         value_schema_id = Box::pin(encode(to, VALUE, value_schema, &mut records)).await?;
     }
+    // The queues charge the records. The response must not be refused after they were written.
+    reserve(&mut charge, records.len() * REST_RECORD_OVERHEAD_BYTES / 2)?;
     let mut offsets = Vec::with_capacity(records.len());
+    exchange.slot.begin_wait();
     for pending in session.submit(topic, records)? {
         offsets.push(pending.result().await.into());
     }
@@ -154,21 +160,28 @@ fn format_of(media_type: &str) -> Result<Format> {
 
 fn decode(body: &[u8], format: Format, partition: Option<i32>, now_ms: i64) -> Result<Decoded> {
     let body: RequestBody<'_> = serde_json::from_slice(body)?;
-    if !(1..=REST_REQUEST_RECORDS_MAX).contains(&body.records.len()) {
+    if body.records.0.is_empty() {
         let message = format_args!("a request must have 1 to {REST_REQUEST_RECORDS_MAX} records");
         return Err(Error::new(code::UNPROCESSABLE, message));
     }
-    let record = |json: &RawValue| {
+    let mut weight = 0;
+    let mut record = |json: &RawValue| -> Result<Record> {
+        // serde would also read a struct from an array.
+        if !json.get().starts_with('{') {
+            return Err(Error::new(code::BAD_REQUEST, "expected an object"));
+        }
         let record: RequestRecord<'_> = serde_json::from_str(json.get())?;
-        Ok(Record {
+        let record = Record {
             partition: record.partition.or(partition),
             timestamp_ms: now_ms,
             key: format.decode(record.key).map_err(|it| it.within("key"))?,
             value: (format.decode(record.value)).map_err(|it| it.within("value"))?,
             headers: decode_headers(record.headers)?,
-        })
+        };
+        add_weight(&mut weight, &record)?;
+        Ok(record)
     };
-    let records = body.records.iter().enumerate().map(|(index, json)| {
+    let records = body.records.0.iter().enumerate().map(|(index, json)| {
         record(json).map_err(|error: Error| error.within(format_args!("records[{index}]")))
     });
     Ok(Decoded {
@@ -247,6 +260,8 @@ async fn encode(
         return Err(Error::new(code::INVALID_SCHEMA, message));
     }
     let place = |index: usize| format!("records[{}].{name}", indexes[index]);
-    schemas.encode(&schema, texts, place).await?;
+    schemas
+        .encode(&schema, texts, place, session.meter())
+        .await?;
     Ok(Some(schema.id))
 }

@@ -7,6 +7,7 @@
 use std::collections::HashSet;
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use axum::body::Body;
 use axum::http::{HeaderMap, StatusCode};
@@ -27,14 +28,16 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::batcher::Pending;
 use super::error::{Error, JSON, Result, code, respond, respond_charged, to_json};
 use super::json_text::Splitter;
-use super::record::{Format, Header, Record, decode_headers};
+use super::record::{Bounded, Format, Record, RequestHeaders, add_weight, decode_headers};
 use super::schemas::{Lookup, Selector, Strategy};
 use super::session::{Rest, Session, media_type};
-use crate::api_listener::{BodyError, Charge, Exchange, Slot, discard, next_chunk};
+use crate::api_listener::{BodyError, Charge, Exchange, Slot, discard, next_chunk, reserve};
 use crate::http_server::connection::Client;
 
 /// The maximum length of the id of an entry in a batch.
 const ID_LENGTH_MAX: usize = 80;
+/// How long a stream relies on the verification of a token, which is expensive.
+const PROVEN_FOR: Duration = Duration::from_secs(1);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, expecting = "an object with a key or a value")]
@@ -43,7 +46,7 @@ struct RequestRecord {
     #[serde(rename = "id")]
     _id: Option<serde::de::IgnoredAny>,
     partition_id: Option<i32>,
-    headers: Option<Vec<Header>>,
+    headers: RequestHeaders,
     key: Option<RequestData>,
     value: Option<RequestData>,
     timestamp: Option<String>,
@@ -91,11 +94,33 @@ struct Report<'a> {
     value: Option<DataReport>,
 }
 
-/// A queued record.
-struct Submitted {
-    pending: Pending,
+/// A record that is ready to be queued, or the future result of a queued record.
+struct Entry<T> {
+    record: T,
     key: Option<DataReport>,
     value: Option<DataReport>,
+}
+
+type Submitted = Entry<Pending>;
+
+impl<T> Entry<T> {
+    /// Separates the record from the descriptions of its key and value.
+    fn split(self) -> (T, Entry<()>) {
+        let Entry { record, key, value } = self;
+        (
+            record,
+            Entry {
+                record: (),
+                key,
+                value,
+            },
+        )
+    }
+
+    fn with<U>(self, record: U) -> Entry<U> {
+        let Entry { key, value, .. } = self;
+        Entry { record, key, value }
+    }
 }
 
 /// A key or value whose schema is not looked up yet.
@@ -188,7 +213,9 @@ async fn encode(
             return Err(Error::new(code::INVALID_SCHEMA, message));
         }
         let texts = target.iter_mut().collect();
-        schemas.encode(&found, texts, |_| part.to_owned()).await?;
+        schemas
+            .encode(&found, texts, |_| part.to_owned(), session.meter())
+            .await?;
         schema = Some(SchemaReport {
             subject: found.subject.clone(),
             schema_id: found.id,
@@ -202,20 +229,40 @@ async fn encode(
     }))
 }
 
-async fn submit(session: &Session, topic: &str, json: Bytes) -> Result<Submitted> {
+/// Decodes a record, and encodes it with its schemas.
+async fn prepare(
+    session: &Session,
+    slot: &Slot,
+    topic: &str,
+    json: Bytes,
+) -> Result<Entry<Record>> {
     // Small records would otherwise never yield the thread.
     tokio::task::coop::consume_budget().await;
     let now_ms = session.rest.broker.partitions.now_ms();
-    let decoded = session.decode(json.len(), move || decode(&json, now_ms));
+    let bytes = json.len();
+    let decoded = session.decode(bytes, move || decode(&json, now_ms));
     let (mut record, key, value) = decoded.await?;
+    let mut charge = slot.empty_charge();
+    reserve(&mut charge, bytes + record.weight())?;
     let key = encode((session, topic), ("key", key), &mut record.key).await?;
+    reserve(&mut charge, bytes + record.weight())?;
     let value = encode((session, topic), ("value", value), &mut record.value).await?;
-    let pending = session.submit(topic, vec![record])?.remove(0);
-    Ok(Submitted {
-        pending,
-        key,
-        value,
-    })
+    Ok(Entry { record, key, value })
+}
+
+/// Queues records as one request: if the topic refuses one, it refuses those in the same batch.
+fn submit_all(
+    session: &Session,
+    topic: &str,
+    entries: Vec<Entry<Record>>,
+) -> Result<Vec<Submitted>> {
+    let (records, entries): (Vec<_>, Vec<_>) = entries.into_iter().map(Entry::split).unzip();
+    let queued = entries.into_iter().zip(session.submit(topic, records)?);
+    Ok(queued.map(|(entry, pending)| entry.with(pending)).collect())
+}
+
+fn submit(session: &Session, topic: &str, entry: Result<Entry<Record>>) -> Result<Submitted> {
+    Ok(submit_all(session, topic, vec![entry?])?.remove(0))
 }
 
 async fn report<'a>(
@@ -224,7 +271,7 @@ async fn report<'a>(
     topic_name: &'a str,
 ) -> Result<Report<'a>> {
     let submitted = submitted?;
-    let written = submitted.pending.result().await?;
+    let written = submitted.record.result().await?;
     let time = DateTime::from_timestamp_millis(written.timestamp_ms).unwrap_or_default();
     Ok(Report {
         error_code: StatusCode::OK.as_u16().into(),
@@ -254,20 +301,22 @@ fn entries(body: &Bytes) -> Result<Vec<(String, Bytes)>> {
     #[serde(deny_unknown_fields, expecting = "an object with entries")]
     struct Batch<'a> {
         #[serde(borrow)]
-        entries: Vec<&'a RawValue>,
+        entries: Bounded<&'a RawValue, REST_REQUEST_RECORDS_MAX>,
     }
     #[derive(Deserialize)]
-    struct Entry {
+    struct Named {
         id: String,
     }
-    let Batch { entries } = serde_json::from_slice(body)?;
-    if !(1..=REST_REQUEST_RECORDS_MAX).contains(&entries.len()) {
+    let Batch {
+        entries: Bounded(entries),
+    } = serde_json::from_slice(body)?;
+    if entries.is_empty() {
         let message = format_args!("a batch must have 1 to {REST_REQUEST_RECORDS_MAX} entries");
         return Err(Error::new(code::INVALID_BATCH, message));
     }
     let mut ids = HashSet::new();
     let entry = |json: &RawValue| match serde_json::from_str(json.get()) {
-        Ok(Entry { id }) if (1..=ID_LENGTH_MAX).contains(&id.len()) && ids.insert(id.clone()) => {
+        Ok(Named { id }) if (1..=ID_LENGTH_MAX).contains(&id.len()) && ids.insert(id.clone()) => {
             Ok((id, body.slice_ref(json.get().as_bytes())))
         }
         _ => Err(Error::new(
@@ -298,15 +347,37 @@ pub(super) async fn batch(
     admit(session, &exchange.head.headers, topic).await?;
     let body = exchange.read_body(REST_REQUEST_BYTES_MAX).await?;
     let entries = session.decode(body.len(), move || entries(&body)).await?;
-    // The response must not be refused after records were written.
-    let charge = (exchange.slot).charge(entries.len() * 2 * REST_RECORD_OVERHEAD_BYTES);
-    let charge = charge.ok_or(BodyError::OutOfMemory)?;
-    let mut queued = Vec::with_capacity(entries.len());
+    let count = entries.len();
+    let (mut ids, mut prepared) = (Vec::with_capacity(count), Vec::with_capacity(count));
+    let (mut charge, mut weight) = (exchange.slot.empty_charge(), 0);
     for (id, json) in entries {
-        queued.push((id, Box::pin(submit(session, topic, json)).await));
+        let entry = Box::pin(prepare(session, &exchange.slot, topic, json)).await;
+        if let Ok(entry) = &entry {
+            add_weight(&mut weight, &entry.record)?;
+            reserve(&mut charge, weight)?;
+        }
+        ids.push(id);
+        prepared.push(entry);
     }
+    // The queues charge the records. The response must not be refused after they were written.
+    reserve(&mut charge, count * 2 * REST_RECORD_OVERHEAD_BYTES)?;
+    exchange.slot.begin_wait();
+    let handle = session.topic(Operation::Write, topic)?;
+    let submitted: Vec<Result<Submitted>> = if handle.settings.has_conditional_append {
+        // An entry can depend on the condition of another entry.
+        let entries = prepared.into_iter().collect::<Result<_>>()?;
+        submit_all(session, topic, entries)?
+            .into_iter()
+            .map(Ok)
+            .collect()
+    } else {
+        prepared
+            .into_iter()
+            .map(|it| submit(session, topic, it))
+            .collect()
+    };
     let mut results = Results::default();
-    for (id, submitted) in queued {
+    for (id, submitted) in ids.into_iter().zip(submitted) {
         match report(submitted, cluster, topic).await {
             Ok(result) => results.successes.push(WithId { id, result }),
             Err(result) => results.failures.push(WithId { id, result }),
@@ -330,6 +401,8 @@ struct Source {
     charge: Option<(Charge, usize)>,
     /// One permit for each byte that may still be queued.
     window: Arc<Semaphore>,
+    /// The session of a token or a certificate, and when it was opened.
+    proven: Option<(Session, Instant)>,
 }
 
 /// A record of a stream, or an error. The permit is its part of [`Source::window`].
@@ -366,22 +439,41 @@ impl Source {
         }
     }
 
+    async fn session(&mut self) -> Result<(Session, Instant)> {
+        if let Some(proven) = self.proven.take().filter(|it| it.1.elapsed() < PROVEN_FOR) {
+            return Ok(proven);
+        }
+        match Session::open(self.rest.clone(), &self.headers, &self.client).await {
+            Ok(session) => Ok((session, Instant::now())),
+            Err(refusal) if refusal.status().is_server_error() => {
+                let message = "the broker cannot authenticate the stream now";
+                Err(Error::new(code::UNAVAILABLE, message))
+            }
+            Err(refusal) => {
+                let message = "the credentials of the stream are no longer valid";
+                Err(Error::new(refusal.status().as_u16().into(), message))
+            }
+        }
+    }
+
     /// Waits for the stream's turn, and queues a record. An error ends the stream.
     async fn queue(&mut self, json: Bytes) -> Result<Item> {
         let permits = json.len().min(REST_STREAM_BYTES_MAX) as u32;
         let permit = self.window.clone().acquire_many_owned(permits).await.ok();
-        let session = loop {
-            let opened = Session::open(self.rest.clone(), &self.headers, &self.client).await;
-            let session = opened.map_err(|refusal| {
-                let message = "the credentials of the stream are no longer valid";
-                Error::new(refusal.status().as_u16().into(), message)
-            })?;
+        let (session, opened_at) = loop {
+            let (session, opened_at) = self.session().await?;
             if session.throttle().await.is_ok() {
-                break session;
+                break (session, opened_at);
             }
             self.slot.touch();
         };
-        let submitted = session.metered(submit(&session, &self.topic, json)).await;
+        let entry = session
+            .metered(prepare(&session, &self.slot, &self.topic, json))
+            .await;
+        let submitted = submit(&session, &self.topic, entry);
+        if session.caller.is_known && session.caller.basis.is_none() {
+            self.proven = Some((session, opened_at));
+        }
         Ok((submitted, permit))
     }
 
@@ -421,6 +513,7 @@ pub(super) async fn stream(
         body: std::mem::take(&mut exchange.body),
         splitter: Splitter::default(),
         charge: None,
+        proven: None,
         window: Arc::new(Semaphore::new(REST_STREAM_BYTES_MAX)),
     };
     // A client that expects `100 Continue` gets it only if the body is read before the response.
