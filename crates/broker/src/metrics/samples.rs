@@ -161,7 +161,7 @@ fn partition_labels(offsets: &PartitionMetrics) -> Vec<Cow<'_, str>> {
 }
 
 /// One counter for each HTTP status.
-pub(super) fn per_status(responses: &BTreeMap<u16, u64>) -> Vec<Sample> {
+pub(super) fn per_status(responses: &BTreeMap<u16, u64>) -> Vec<Sample<'_>> {
     let sample = |(status, count): (&u16, &u64)| Sample {
         labels: vec![status.to_string().into()],
         value: Value::Counter(*count),
