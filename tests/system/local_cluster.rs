@@ -408,7 +408,7 @@ fn a_detached_cluster_starts_in_a_pid_namespace() {
     let arguments = [
         cluster::drave().display().to_string(),
         folder.path().display().to_string(),
-        free_ports_in_a_row(4).to_string(),
+        free_ports_in_a_row(5).to_string(),
     ];
     let script = r#""$0" up --detach --data "$1" --base-port "$2" && "$0" down --data "$1""#;
     let output = in_namespace(script, &arguments.each_ref().map(String::as_str)).unwrap();

@@ -21,7 +21,7 @@ impl LocalCluster {
     pub fn prepared() -> LocalCluster {
         LocalCluster {
             folder: tempfile::tempdir().expect("a temporary folder"),
-            base_port: free_ports_in_a_row(24),
+            base_port: free_ports_in_a_row(25),
         }
     }
 
