@@ -358,7 +358,8 @@ fn every_link_in_the_docs_resolves() {
             .skip(1)
             .filter_map(|rest| rest.split(')').next())
         {
-            if link.contains("://") || link.contains(' ') {
+            // A principal mapping rule has a regular expression after `](`.
+            if link.contains("://") || link.contains([' ', '*']) {
                 continue;
             }
             let (path, heading) = link.split_once('#').unwrap_or((link, ""));
