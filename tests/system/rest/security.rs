@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::{Http, assert_error, one, start, v2_type, v3_string};
 use crate::cluster::kafka::eventually;
+use crate::oauthbearer::Provider;
 use crate::security::{Secured, run, succeeds};
 
 fn port(cluster: &Secured) -> u16 {
@@ -51,6 +52,35 @@ fn a_user_produces_over_tls_only_with_a_password_and_an_acl() {
     let mut plain = Http::connect(&format!("127.0.0.1:{}", port(&cluster))).unwrap();
     plain.write("GET /topics HTTP/1.1\r\n\r\n").unwrap();
     assert!(!plain.line().is_ok_and(|it| it.starts_with("HTTP")));
+}
+
+#[test]
+fn a_bearer_token_produces_with_the_acls_of_its_roles() {
+    let (provider, folder) = (Provider::new(), tempfile::tempdir().unwrap());
+    let cluster = provider.secure_cluster(folder.path());
+    let drave = |line: &str| succeeds(&cluster.drave(&Vec::from_iter(line.split(' ')), ""));
+    drave("topic create orders");
+    let produce = |audience: &str| -> Value {
+        let url = format!("https://localhost:{}/topics/orders", port(&cluster));
+        let (ca, token) = (cluster.file("ca.pem"), provider.token("bob", audience));
+        let (header, body) = (
+            format!("Content-Type: {}", v2_type("json")),
+            one(7).to_string(),
+        );
+        let login = [
+            "-s",
+            "--cacert",
+            ca.to_str().unwrap(),
+            "--oauth2-bearer",
+            &token,
+        ];
+        let arguments = [&login[..], &["-H", &header, "-d", &body, &url]].concat();
+        serde_json::from_str(&succeeds(&run("curl", &arguments, ""))).unwrap()
+    };
+    assert_eq!(produce("kafka")["error_code"], 40301);
+    drave("acl allow Role:sellers write topic:orders");
+    assert_eq!(produce("billing")["error_code"], 401);
+    assert_eq!(produce("kafka")["offsets"][0]["offset"], 0);
 }
 
 #[test]
