@@ -11,10 +11,11 @@ const EXAMPLES: &[(&str, &[&str])] = &[
         "drave server --config /etc/drave.toml --log debug",
         "drave server --config config/server.properties",
     ]),
+    ("config check", &["drave config check /etc/drave.toml"]),
     ("config convert", &["drave config convert server.properties > drave.toml"]),
     ("up", &[
         "drave up --nodes 3", "drave up --nodes 3 --secure", "drave up --remote file:///tmp/bucket",
-        "drave up --nodes 3 --data /tmp/try --base-port 19092 --detach",
+        "drave up --nodes 3 --data /tmp/try --base-port 19092 --detach", "drave up --temporary",
     ]),
     ("down", &["drave down --data /tmp/try"]),
     ("recover", &[

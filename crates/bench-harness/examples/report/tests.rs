@@ -159,6 +159,9 @@ fn the_page_counts_transactions_if_there_are_any() {
     counts.transactions_committed = 1_200;
     counts.transactions_aborted = 300;
     counts.transactions_unknown = 2;
+    (counts.acknowledged, counts.absent_uncommitted) = (9_704, 1_085);
+    let absent = "8,619 are in the final read; 1,085 belong to transactions without a confirmed";
+    assert!(rendered(&report).contains(absent));
     let words = "1,502 transactions: 1,200 committed, 300 aborted, 2 with an unknown result.";
     assert!(rendered(&report).contains(words));
 }

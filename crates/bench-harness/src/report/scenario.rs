@@ -63,7 +63,15 @@ fn details(run: &ScenarioReport, scale: &Scale) -> Markup {
 fn counts(run: &ScenarioReport) -> Markup {
     let counts = &run.verdict.counts;
     let transactions = counts.transactions();
-    let absent = counts.absent_uncommitted + counts.absent_cleaned + counts.absent_unexplained;
+    let reasons = [
+        (
+            counts.absent_uncommitted,
+            "belong to transactions without a confirmed commit",
+        ),
+        (counts.absent_cleaned, "were removed by compaction"),
+        (counts.absent_unexplained, "are missing"),
+    ];
+    let absent: u64 = reasons.iter().map(|it| it.0).sum();
     html! {
         @if run.was_run() {
             p {
@@ -83,11 +91,11 @@ fn counts(run: &ScenarioReport) -> Markup {
                 p {
                     "Of the acknowledged records, "
                     (units::count(counts.acknowledged.saturating_sub(absent)))
-                    " are in the final read, "
-                    (units::count(counts.absent_uncommitted))
-                    " belong to transactions without a confirmed commit, "
-                    (units::count(counts.absent_cleaned)) " were removed by compaction, and "
-                    (units::count(counts.absent_unexplained)) " are missing."
+                    " are in the final read"
+                    @for (count, reason) in reasons.into_iter().filter(|it| it.0 > 0) {
+                        "; " (units::count(count)) " " (reason)
+                    }
+                    "."
                 }
             }
             @if counts.shared > 0 {

@@ -215,7 +215,7 @@ fn the_example_files_in_the_manual_are_valid() {
     let files = manual.split("```toml\n").skip(1);
     let files = files.filter_map(|rest| rest.split("```").next());
     let counts: Vec<_> = files.map(|file| listeners(file).len()).collect();
-    assert_eq!(counts, [1, 1, 1, 1, 1, 2, 2]);
+    assert_eq!(counts, [1, 1, 1, 1, 1, 1, 2, 2]);
 }
 
 #[test]
