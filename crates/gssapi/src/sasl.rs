@@ -74,12 +74,8 @@ impl ServerExchange {
             // Keytabs for Active Directory often have the right key under a wrong version number,
             // which Kafka accepts. The library ignores that number only without a principal.
             let is_own = |it: &Accepted| it.0.server().is_ok_and(|it| it == keys.principal);
-            match keys.accept(None, token) {
-                Ok(accepted) if is_own(&accepted) => Ok(accepted),
-                // A replay, for example, must not be reported as a missing key.
-                Err(transient @ Error::Transient(_)) => Err(transient),
-                _ => Err(error),
-            }
+            // The first error has the cause. The second attempt can look like a replay of the first.
+            keys.accept(None, token).ok().filter(is_own).ok_or(error)
         })?;
         // Without mutual authentication, the context has no last token.
         let (challenge, state) = if reply.is_empty() {
