@@ -20,7 +20,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::Connect;
-use super::output::{OutputArgs, print_done, print_list};
+use super::output::{OutputArgs, count, print_done, print_list};
 
 /// Subcommands of `drave acl`.
 #[derive(Subcommand)]
@@ -311,7 +311,7 @@ async fn add(rule: Rule, permission: Permission) -> anyhow::Result<()> {
     let done = json!({ "added": rule.operations.len() });
     print_done(
         rule.output,
-        &format!("added {} ACLs", rule.operations.len()),
+        &format!("added {}", count(rule.operations.len(), "ACL")),
         done,
     )
 }
@@ -323,7 +323,7 @@ pub(crate) async fn create(
     about: &str,
 ) -> anyhow::Result<()> {
     let request = CreateAclsRequest::default().with_creations(creations);
-    for result in cluster.call(&request).await?.results {
+    for result in cluster.wait_and_call(&request).await?.results {
         let message = result.error_message.as_ref().map(|it| it.as_str());
         check(result.error_code, || about.to_owned(), message)?;
     }
@@ -341,7 +341,7 @@ pub(crate) async fn delete_all_of(cluster: &Cluster, principal: &str) -> anyhow:
         .with_operation(ANYTHING)
         .with_permission_type(ANYTHING);
     let request = DeleteAclsRequest::default().with_filters(vec![filter]);
-    for result in cluster.call(&request).await?.filter_results {
+    for result in cluster.wait_and_call(&request).await?.filter_results {
         let message = result.error_message.as_ref().map(|it| it.as_str());
         check(result.error_code, || principal.to_owned(), message)?;
     }
@@ -363,7 +363,7 @@ async fn remove(rule: Rule) -> anyhow::Result<()> {
     let request = DeleteAclsRequest::default().with_filters(filters.collect());
     let delete = async |cluster: &Cluster| -> anyhow::Result<usize> {
         let mut removed = 0;
-        for result in cluster.call(&request).await?.filter_results {
+        for result in cluster.wait_and_call(&request).await?.filter_results {
             let message = result.error_message.as_ref().map(|it| it.as_str());
             check(result.error_code, || rule.resource.to_string(), message)?;
             removed += result.matching_acls.len();
@@ -373,7 +373,8 @@ async fn remove(rule: Rule) -> anyhow::Result<()> {
     let removed = rule.connect.run(delete).await?;
     ensure!(removed > 0, "no matching ACLs: see `drave acl list`");
     let done = json!({ "removed": removed });
-    print_done(rule.output, &format!("removed {removed} ACLs"), done)
+    let sentence = format!("removed {}", count(removed, "ACL"));
+    print_done(rule.output, &sentence, done)
 }
 
 #[cfg(test)]

@@ -78,7 +78,7 @@ async fn cancel(args: MemberArgs) -> anyhow::Result<ExitCode> {
         .with_configs(vec![config]);
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
     let altered = args.connect.run(async |cluster| {
-        let response = cluster.call(&request).await?;
+        let response = cluster.wait_and_call(&request).await?;
         for result in &response.responses {
             let message = result.error_message.as_ref().map(|text| text.as_str());
             check(result.error_code, || format!("broker {broker}"), message)?;
@@ -101,7 +101,7 @@ pub(crate) async fn begin(cluster: &Cluster, broker: i32) -> anyhow::Result<()> 
     request
         .unknown_tagged_fields
         .insert(reassignment_options::TAG, field);
-    let response = cluster.call(&request).await?;
+    let response = cluster.wait_and_call(&request).await?;
     let message = response.error_message.as_ref().map(|text| text.as_str());
     check(response.error_code, || format!("broker {broker}"), message)
         .map_err(unsafe_change::or_other)

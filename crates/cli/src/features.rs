@@ -22,7 +22,7 @@ pub(crate) async fn run(cluster: &Cluster, output: OutputArgs) -> anyhow::Result
     let request = ApiVersionsRequest::default()
         .with_client_software_name(StrBytes::from_static_str("drave"))
         .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
-    let response = cluster.call(&request).await?;
+    let response = cluster.wait_and_call(&request).await?;
     check(response.error_code, || "features".to_owned(), None)?;
     let mut features: BTreeMap<String, Feature> = BTreeMap::new();
     for known in response.supported_features {

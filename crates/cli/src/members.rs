@@ -39,7 +39,7 @@ pub(crate) async fn add_voter(args: MemberArgs) -> anyhow::Result<ExitCode> {
         .with_timeout_ms(TIMEOUT_MS)
         .with_voter_id(broker);
     let changed = args.connect.run(async |cluster| {
-        let response = cluster.call(&request).await?;
+        let response = cluster.wait_and_call(&request).await?;
         let message = response.error_message.as_deref();
         check(response.error_code, || format!("broker {broker}"), message)?;
         print_result(
@@ -85,7 +85,7 @@ pub(crate) async fn stop_voting(cluster: &Cluster, broker: i32) -> anyhow::Resul
     let request = RemoveRaftVoterRequest::default()
         .with_cluster_id(None)
         .with_voter_id(broker);
-    let response = cluster.call(&request).await?;
+    let response = cluster.wait_and_call(&request).await?;
     let message = response.error_message.as_deref();
     check(response.error_code, || format!("broker {broker}"), message)
         .map_err(unsafe_change::or_other)
@@ -94,7 +94,7 @@ pub(crate) async fn stop_voting(cluster: &Cluster, broker: i32) -> anyhow::Resul
 /// Unregisters a broker that is down and has no replicas.
 pub(crate) async fn forget(cluster: &Cluster, broker: i32) -> anyhow::Result<()> {
     let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(broker));
-    let response = cluster.call(&request).await?;
+    let response = cluster.wait_and_call(&request).await?;
     let message = response.error_message.as_deref();
     Ok(check(
         response.error_code,
@@ -124,7 +124,7 @@ pub(crate) async fn voters(cluster: &Cluster) -> anyhow::Result<Vec<i32>> {
         .with_topic_name(topic_name("__cluster_metadata"))
         .with_partitions(vec![PartitionData::default()]);
     let request = DescribeQuorumRequest::default().with_topics(vec![requested]);
-    let response = cluster.call(&request).await?;
+    let response = cluster.wait_and_call(&request).await?;
     let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     let quorum = partitions
         .next()

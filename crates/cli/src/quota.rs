@@ -202,7 +202,7 @@ async fn alter(
     let request = AlterClientQuotasRequest::default()
         .with_entries(vec![entry])
         .with_validate_only(validate_only);
-    let response = cluster.call(&request).await?;
+    let response = cluster.wait_and_call(&request).await?;
     let entry = response
         .entries
         .first()
@@ -260,7 +260,7 @@ async fn describe(
     cluster: &Cluster,
     request: &DescribeClientQuotasRequest,
 ) -> anyhow::Result<Vec<QuotaLine>> {
-    let response = cluster.call(request).await?;
+    let response = cluster.wait_and_call(request).await?;
     let message = response.error_message.as_ref().map(|it| it.as_str());
     check(response.error_code, || "quotas".to_owned(), message)?;
     let mut quotas = Vec::new();

@@ -13,7 +13,7 @@ pub(crate) type Roles = BTreeMap<String, BTreeMap<String, String>>;
 
 pub(crate) async fn all(cluster: &Cluster) -> anyhow::Result<Roles> {
     let request = ListConfigResourcesRequest::default().with_resource_types(vec![ROLE]);
-    let known = cluster.call(&request).await?;
+    let known = cluster.wait_and_call(&request).await?;
     // Older brokers do not support roles.
     if known.error_code == ResponseError::UnsupportedVersion.code() {
         return Ok(Roles::new());
@@ -50,7 +50,7 @@ async fn describe(
     }
     let request = DescribeConfigsRequest::default().with_resources(resources);
     let mut roles = Roles::new();
-    for role in cluster.call(&request).await?.results {
+    for role in cluster.wait_and_call(&request).await?.results {
         let message = role.error_message.as_ref().map(|it| it.as_str());
         let name = role.resource_name.to_string();
         check(role.error_code, || format!("role {name}"), message)?;

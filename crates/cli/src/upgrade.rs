@@ -77,7 +77,7 @@ async fn finalize(cluster: &Cluster) -> anyhow::Result<(i16, i16)> {
         let request = UpdateFeaturesRequest::default()
             .with_timeout_ms(TIMEOUT_MS)
             .with_feature_updates(vec![update]);
-        let response = cluster.call(&request).await?;
+        let response = cluster.wait_and_call(&request).await?;
         let message = response
             .error_message
             .as_ref()

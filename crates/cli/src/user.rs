@@ -172,7 +172,7 @@ async fn alter(
     name: &str,
     request: &AlterUserScramCredentialsRequest,
 ) -> anyhow::Result<()> {
-    for result in cluster.call(request).await?.results {
+    for result in cluster.wait_and_call(request).await?.results {
         let message = result.error_message.as_ref().map(|it| it.as_str());
         check(result.error_code, || format!("user {name}"), message)?;
     }

@@ -273,6 +273,18 @@ impl Cluster {
         self.any().await?.call(request, self.0.retry_timeout).await
     }
 
+    /// Like [`Cluster::call`], but retries until a broker accepts a connection. The request is sent
+    /// only once, so it need not be idempotent.
+    pub async fn wait_and_call<R: Request>(&self, request: &R) -> Result<R::Response, ClientError> {
+        let connection = self.any_with_retry().await?;
+        connection.call(request, self.0.retry_timeout).await
+    }
+
+    /// Like [`Cluster::any`], but retries until a broker accepts a connection.
+    pub fn any_with_retry(&self) -> BoxFuture<'_, Result<Connection, ClientError>> {
+        Box::pin(self.retry(self.0.retry_timeout, || self.any()))
+    }
+
     /// Requests the metadata of the given topics, or of all topics if `None`, and caches addresses
     /// and leaders.
     pub fn metadata<'a>(

@@ -1,6 +1,7 @@
 //! What a new user types, and the notices about likely mistakes.
 
 use super::{cluster, refused, run, stdout_of, unique};
+use crate::cluster::ports::free_ports;
 
 /// Runs a command that must succeed; returns its standard error.
 fn notices(arguments: &[&str], input: &[u8]) -> String {
@@ -81,6 +82,21 @@ fn options_accept_units_and_a_plaintext_url() {
 }
 
 #[test]
+fn the_bootstrap_option_may_come_first_and_topics_and_configs_have_familiar_options() {
+    let topic = unique("spellings");
+    stdout_of(&["topic", "create", &topic, "-c", "retention.ms=7d"], b"");
+    let bootstrap = cluster::shared().bootstrap();
+    let shown = stdout_of(&["-b", &bootstrap, "topic", "config", &topic], b"");
+    assert!(shown.contains("604800000"), "{shown}");
+    let invalid = run(&["-b", "no:port", "topic", "list"], b"");
+    assert!(String::from_utf8_lossy(&invalid.stderr).contains("--bootstrap <HOST:PORT>"));
+    stdout_of(&["produce", &topic], b"a\n");
+    let consume = ["consume", "--topic", &topic, "--from-beginning", "-n", "1"];
+    assert_eq!(stdout_of(&consume, b""), "a\n");
+    assert_eq!(run(&["consume"], b"").status.code(), Some(2));
+}
+
+#[test]
 fn config_check_reports_the_errors_of_a_file_without_starting_a_broker() {
     let folder = tempfile::tempdir().unwrap();
     let (file, data) = (folder.path().join("node.toml"), folder.path().join("data"));
@@ -95,4 +111,23 @@ fn config_check_reports_the_errors_of_a_file_without_starting_a_broker() {
     write("4G");
     assert!(refused(&check, b"").contains("a size such as"));
     assert!(!data.exists());
+}
+
+#[test]
+fn commands_retry_a_connection_until_their_timeout() {
+    let closed = format!("127.0.0.1:{}", free_ports(1)[0]);
+    for command in [
+        "acl allow alice read topic:orders",
+        "acl list",
+        "cluster features",
+        "quota list",
+        "topic create orders",
+        "topic delete orders",
+        "user delete alice",
+        "user list",
+    ] {
+        let line = format!("{command} --timeout 0.3 --bootstrap {closed}");
+        let error = refused(&line.split(' ').collect::<Vec<_>>(), b"");
+        assert!(error.contains("gave up after 0.3 s"), "{command}: {error}");
+    }
 }

@@ -23,7 +23,7 @@ pub async fn list(
         .with_host_filter(None)
         .with_operation(ANYTHING)
         .with_permission_type(ANYTHING);
-    let response = cluster.call(&request).await?;
+    let response = cluster.wait_and_call(&request).await?;
     let message = response.error_message.as_ref().map(|it| it.as_str());
     check(response.error_code, || "ACLs".to_owned(), message)?;
     let mut found = Vec::new();

@@ -129,7 +129,7 @@ pub async fn all(cluster: &Cluster, owner: Owner<'_>) -> anyhow::Result<Vec<Effe
             let broker = cluster.broker(i32::try_from(id)?).await?;
             broker.call(&request, REQUEST_TIMEOUT).await?
         }
-        _ => cluster.call(&request).await?,
+        _ => cluster.wait_and_call(&request).await?,
     };
     let mut all = Vec::new();
     for result in response.results {

@@ -73,7 +73,7 @@ async fn send(
         .as_ref()
         .map(|it| (reassignment_options::TAG, it.encode()));
     request.unknown_tagged_fields.extend(field);
-    let response = cluster.call(&request).await?;
+    let response = cluster.wait_and_call(&request).await?;
     let message = response.error_message.as_ref().map(|text| text.as_str());
     match wanted.keys().next() {
         Some(topic) if wanted.len() == 1 => check_topic(response.error_code, topic, message)?,
@@ -154,7 +154,7 @@ async fn elect(
     let request = ElectLeadersRequest::default()
         .with_topic_partitions(Some(vec![requested]))
         .with_timeout_ms(timeout_ms(cluster));
-    let response = cluster.call(&request).await?;
+    let response = cluster.wait_and_call(&request).await?;
     check_topic(response.error_code, topic, None)?;
     let results = response.replica_election_results.iter();
     let results = results.flat_map(|topic| &topic.partition_result);

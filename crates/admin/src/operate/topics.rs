@@ -39,7 +39,7 @@ pub async fn create(cluster: &Cluster, name: &str, wanted: &TopicSpec) -> Result
     let request = CreateTopicsRequest::default()
         .with_topics(vec![topic])
         .with_timeout_ms(timeout_ms(cluster));
-    for made in cluster.call(&request).await?.topics {
+    for made in cluster.wait_and_call(&request).await?.topics {
         let message = made.error_message.as_ref().map(|message| message.as_str());
         check_topic(made.error_code, name, message)?;
     }
@@ -62,7 +62,7 @@ pub async fn add_partitions(cluster: &Cluster, name: &str, partitions: i32) -> a
     let request = CreatePartitionsRequest::default()
         .with_topics(vec![topic])
         .with_timeout_ms(timeout_ms(cluster));
-    for response in cluster.call(&request).await?.results {
+    for response in cluster.wait_and_call(&request).await?.results {
         let message = response.error_message.as_ref().map(|text| text.as_str());
         check_topic(response.error_code, name, message)?;
     }
@@ -73,7 +73,7 @@ pub async fn add_partitions(cluster: &Cluster, name: &str, partitions: i32) -> a
 /// Deletes a topic and its records.
 pub async fn delete(cluster: &Cluster, name: &str) -> Result<(), ClientError> {
     // Versions up to 5 use `topic_names`, later ones `topics`.
-    let connection = cluster.any().await?;
+    let connection = cluster.any_with_retry().await?;
     let request = if connection.version::<DeleteTopicsRequest>()? >= 6 {
         DeleteTopicsRequest::default().with_topics(vec![
             DeleteTopicState::default().with_name(Some(topic_name(name))),
@@ -82,7 +82,7 @@ pub async fn delete(cluster: &Cluster, name: &str) -> Result<(), ClientError> {
         DeleteTopicsRequest::default().with_topic_names(vec![topic_name(name)])
     };
     let request = request.with_timeout_ms(timeout_ms(cluster));
-    for response in cluster.call(&request).await?.responses {
+    for response in cluster.wait_and_call(&request).await?.responses {
         let message = response.error_message.as_ref().map(|text| text.as_str());
         check_topic(response.error_code, name, message)?;
     }
