@@ -4,6 +4,7 @@ import os
 import re
 import runpy
 import subprocess
+import textwrap
 from collections import namedtuple
 from pathlib import Path
 
@@ -54,6 +55,10 @@ def version(client):
     return found[1]
 
 
+def titles(clients):
+    return ", ".join(CLIENTS[client].title for client in clients)
+
+
 def sections():
     """Titles with their cases: name, text, and whether it has to be refused."""
     found = []
@@ -64,8 +69,8 @@ def sections():
             name, title = line.split(maxsplit=1)
             found[-1][1].append((name, title.lstrip("!"), title.startswith("!")))
     commands = [line.split(": ", 1) for line in (HERE / "tools").read_text().splitlines() if not line.startswith("#")]
-    tools = [(name, "`" + re.sub(r"^[a-z.]+\.", "", command).split(" <<")[0] + "`", False) for name, command in commands]
-    return [*found, ("Kafka's console tools: identical output, except for ids, times and error wording", tools)]
+    tools = [(name, re.sub(r"^[a-z.]+\.", "", command).split()[0], False) for name, command in commands]
+    return [*found, ("Kafka's console tools", tools)]
 
 
 def differences():
@@ -159,22 +164,47 @@ class Tables:
             seen = [f"`{shown[:width].replace('|', '/') or 'nothing'}`" for shown in (here, kafka)]
             yield f"- `{case}` ({', '.join(client for client, _, _ in clients)}): {seen[0]}, with Kafka {seen[1]}"
 
+    def clients(self, case, verdicts=("yes", "as Kafka", "differs", "no")):
+        """The clients that have one of these verdicts; by default, all that run the case."""
+        return tuple(client for client in self.seen if self.cells[case, client] in verdicts)
+
+    def with_verdict(self, verdict):
+        """A line for each case in which a client has this verdict."""
+        found = {case: self.clients(case, [verdict]) for _, cases in sections() for case, _, _ in cases}
+        return "\n".join(f"- `{case}` ({', '.join(clients)})" for case, clients in found.items() if clients) or "None."
+
     def section(self, title, cases):
-        clients = [client for client in self.seen if any(self.cells[case, client] not in ("–", "not tried") for case, _, _ in cases)]
-        rows = [f"## {title}", "", "| | " + " | ".join(CLIENTS[client].title for client in clients) + " |", "| --- |" + " --- |" * len(clients)]
+        """A table with one row for all cases that the same clients run."""
+        rows = {}
         for case, text, is_refusal in cases:
-            cells = [self.cells[case, client] for client in clients]
-            shown = ["**no**" if cell == "no" else cell for cell in cells]
-            if set(cells) - {"–", "not tried"}:
-                rows.append(f"| {text}{' (refused)' if is_refusal else ''} | " + " | ".join(shown) + " |")
-        return "\n".join(rows) + "\n"
+            if clients := self.clients(case):
+                rows.setdefault(clients, []).append(text + " (refused)" * is_refusal)
+        tested = [client for client in self.seen if any(client in clients for clients in rows)]
+        lines = [f"### {title}", "", textwrap.fill(f"Tested with {titles(tested)}.", 100, break_on_hyphens=False), ""]
+        lines += ["| Cases | Clients |", "| --- | --- |"]
+        for clients, texts in rows.items():
+            others = [client for client in tested if client not in clients]
+            shown = "All" if not others else f"All except {titles(others)}" if len(others) < len(clients) else titles(clients)
+            lines.append(f"| {'; '.join(texts)} | {shown} |")
+        return "\n".join(lines) + "\n"
+
+    def tools(self, title, cases):
+        """The number of commands that ran, and their tools."""
+        ran = [tool for case, tool, _ in cases if self.clients(case)]
+        text = (
+            f"The output of [{len(ran)} commands](../tests/compat/tools) is compared with Kafka's, apart from ids, times and "
+            f"the wording of errors. They use {', '.join(dict.fromkeys(ran))}."
+        )
+        return f"### {title}\n\n{textwrap.fill(text, 100)}"
 
     def write(self):
         versions = "\n".join(f"| {CLIENTS[client].title} | {version(CLIENTS[client])} |" for client in self.seen)
         notes = "\n".join(f"- `{case}` ({', '.join(clients)}): {reason}" for (case, reason), clients in self.notes.items())
         failed = "\n".join(self.failures(200)) or "None."
-        tables = "\n".join(self.section(title, cases) for title, cases in sections())
+        *libraries, tools = sections()
+        tables = "\n".join([*(self.section(*section) for section in libraries), self.tools(*tools)])
         template = (HERE / "COMPATIBILITY.template").read_text()
         fields = {"VERSIONS": versions, "TABLES": tables, "DIFFERENCES": notes or "None.", "FAILED": failed}
+        fields |= {"AS_KAFKA": self.with_verdict("as Kafka"), "NOT_TRIED": self.with_verdict("not tried")}
         fields["KAFKA_SUITE"] = runpy.run_path(str(HERE.parent / "kafka-suite/expectations.py"))["section"]()
         DOCUMENT.write_text(re.sub(r"@(\w+)@\n", lambda field: fields[field[1]] + "\n", template))
