@@ -5,12 +5,10 @@
 //! shown in the broker's health and metrics. A task that is no longer attempted, for example after
 //! a leader change, is forgotten after [`FORGOTTEN_AFTER`].
 
-use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::sync::Mutex;
 use std::time::Duration;
 
-use drave_storage::{GroupId, Unpoisoned};
+use drave_storage::{FailureTracker, GroupId};
 use tokio::time::Instant;
 
 const STUCK_AFTER: Duration = Duration::from_secs(30);
@@ -20,15 +18,9 @@ const FORGOTTEN_AFTER: Duration = Duration::from_secs(90);
 /// The name of a task, and the group that it works on, if any.
 type Key = (&'static str, Option<GroupId>);
 
-struct Failures {
-    first_at: Instant,
-    last_at: Instant,
-    error: String,
-}
-
 /// The failing tasks of a node.
 #[derive(Default)]
-pub struct Retries(Mutex<BTreeMap<Key, Failures>>);
+pub struct Retries(FailureTracker<Key>);
 
 /// A task that keeps failing. If it does so in several groups, the fields describe the first group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,7 +53,7 @@ impl Retries {
 
     /// Records a successful attempt.
     pub fn succeeded(&self, task: &'static str, group: Option<GroupId>) {
-        self.0.lock().unpoisoned().remove(&(task, group));
+        self.0.succeed((task, group));
     }
 
     /// Records a failed attempt.
@@ -70,29 +62,17 @@ impl Retries {
     }
 
     fn failed_at(&self, key: Key, error: String, now: Instant) {
-        let mut failing = self.0.lock().unpoisoned();
-        let recent = failing
-            .get(&key)
-            .filter(|it| now - it.last_at < FORGOTTEN_AFTER);
-        let failures = Failures {
-            first_at: recent.map_or(now, |it| it.first_at),
-            last_at: now,
-            error,
-        };
-        failing.insert(key, failures);
+        (self.0).fail(key, error, now.into_std(), FORGOTTEN_AFTER, Duration::MAX);
     }
 
     /// Forgets the failures of a group whose replica was deleted.
     pub fn forget(&self, group: GroupId) {
-        self.0
-            .lock()
-            .unpoisoned()
-            .retain(|key, _| key.1 != Some(group));
+        self.0.retain(|key| key.1 != Some(group));
     }
 
     /// Whether the last attempt has failed.
     pub fn is_failing(&self, task: &'static str, group: Option<GroupId>) -> bool {
-        self.0.lock().unpoisoned().contains_key(&(task, group))
+        self.0.error((task, group)).is_some()
     }
 
     /// Returns the stuck tasks, ordered by name.
@@ -101,10 +81,9 @@ impl Retries {
     }
 
     fn stuck_at(&self, now: Instant) -> Vec<StuckTask> {
-        let mut failing = self.0.lock().unpoisoned();
-        failing.retain(|_, it| now - it.last_at < FORGOTTEN_AFTER);
+        let now = now.into_std();
         let mut stuck: Vec<StuckTask> = Vec::new();
-        for (&(task, group), failures) in failing.iter() {
+        for ((task, group), failures) in self.0.current(now) {
             match stuck.last_mut() {
                 _ if failures.last_at - failures.first_at < STUCK_AFTER => {}
                 Some(last) if last.task == task => last.other_groups += 1,
@@ -113,7 +92,7 @@ impl Retries {
                     group,
                     other_groups: 0,
                     duration: now - failures.first_at,
-                    error: failures.error.clone(),
+                    error: failures.error,
                 }),
             }
         }

@@ -37,7 +37,7 @@ pub use block::{Block, BlockEntry};
 pub use directory::incarnations::Incarnations;
 pub use directory::unusable_directory::UnusableDirectory;
 pub use directory::{DataDirectory, incarnations, unusable_directory};
-pub use drave_primitives::{Unpoisoned, abort};
+pub use drave_primitives::{FailureTracker, RateLimiter, Unpoisoned, abort};
 pub use durations::{DurationCounts, DurationHistogram};
 pub use engine::{Engine, EngineOptions};
 pub use error::StorageError;

@@ -5,11 +5,15 @@
 
 mod address;
 mod crc;
+mod failure_tracker;
 mod fatal;
 mod limits;
 mod poison;
+mod rate_limiter;
 
 pub use address::{HostPort, HostPortError};
 pub use crc::crc32c_append;
+pub use failure_tracker::{Failure, FailureTracker};
 pub use fatal::abort;
 pub use poison::Unpoisoned;
+pub use rate_limiter::RateLimiter;

@@ -1,10 +1,8 @@
 //! The current failures of a broker's remote storage, for its log, health and metrics.
 
-use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::time::Duration;
 
-use drave_storage::Unpoisoned;
+use drave_storage::FailureTracker;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
@@ -50,40 +48,36 @@ impl Activity {
     }
 }
 
+#[derive(Clone)]
 struct Problem {
     message: String,
     /// Whether the error is [`RemoteError::PointOverdue`].
     is_overdue_point: bool,
-    logged_at: Option<Instant>,
-    expires_at: Option<Instant>,
 }
 
 /// The last failure of each activity.
 #[derive(Default)]
-pub struct Problems(Mutex<BTreeMap<Activity, Problem>>);
+pub struct Problems(FailureTracker<Activity, Problem>);
 
 impl Problems {
     /// The failures that have not been resolved.
     pub fn current(&self) -> Vec<(Activity, String)> {
-        let mut all = self.0.lock().unpoisoned();
-        all.retain(|_, it| it.expires_at.is_none_or(|at| at > Instant::now()));
-        all.iter()
-            .map(|(activity, it)| (*activity, it.message.clone()))
+        let all = self.0.current(Instant::now().into_std()).into_iter();
+        all.map(|(activity, it)| (activity, it.error.message))
             .collect()
     }
 
     /// What holds back the backup's consistent point, if it is overdue.
     pub(crate) fn overdue_point(&self) -> Option<String> {
-        let all = self.0.lock().unpoisoned();
-        let problem = all.get(&Activity::Backup).filter(|it| it.is_overdue_point);
-        problem.map(|it| it.message.clone())
+        let problem = self.0.error(Activity::Backup)?;
+        problem.is_overdue_point.then_some(problem.message)
     }
 
     /// Records the outcome of a broker-wide activity.
     pub(crate) fn report<T>(&self, activity: Activity, outcome: &Result<T, RemoteError>) {
         if let Err(error) = outcome {
-            self.add(activity, "", error, None);
-        } else if self.0.lock().unpoisoned().remove(&activity).is_some() {
+            self.add(activity, "", error, Duration::MAX);
+        } else if self.0.succeed(activity) {
             info!(activity = activity.name(), "remote storage no longer fails");
         }
     }
@@ -96,40 +90,26 @@ impl Problems {
         error: &RemoteError,
     ) {
         let prefix = format!("{}-{}: ", replica.topic, replica.index);
-        self.add(activity, &prefix, error, Some(Instant::now() + PERIOD));
+        self.add(activity, &prefix, error, PERIOD);
     }
 
     /// Records the failure of an activity that may not be repeated.
     pub(crate) fn report_once(&self, activity: Activity, error: &RemoteError) {
-        self.add(activity, "", error, Some(Instant::now() + PERIOD));
+        self.add(activity, "", error, PERIOD);
     }
 
-    fn add(
-        &self,
-        activity: Activity,
-        prefix: &str,
-        error: &RemoteError,
-        expires_at: Option<Instant>,
-    ) {
-        let message = format!("{prefix}{error}");
-        let mut all = self.0.lock().unpoisoned();
-        let mut logged_at = all.get(&activity).and_then(|it| it.logged_at);
-        if logged_at.is_none_or(|at| at.elapsed() >= PERIOD) {
+    fn add(&self, activity: Activity, prefix: &str, error: &RemoteError, lifetime: Duration) {
+        let (message, now) = (format!("{prefix}{error}"), Instant::now().into_std());
+        let problem = Problem {
+            message: message.clone(),
+            is_overdue_point: matches!(error, RemoteError::PointOverdue(_)),
+        };
+        if self.0.fail(activity, problem, now, lifetime, PERIOD) {
             warn!(
                 activity = activity.name(),
                 error = message,
                 "remote storage has failed"
             );
-            logged_at = Some(Instant::now());
         }
-        all.insert(
-            activity,
-            Problem {
-                message,
-                is_overdue_point: matches!(error, RemoteError::PointOverdue(_)),
-                logged_at,
-                expires_at,
-            },
-        );
     }
 }

@@ -2,35 +2,34 @@
 
 use std::time::Duration;
 
+use drave_storage::RateLimiter;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
 /// How often a waiting caller reads the limit again.
-const RECHECK_SECONDS: f64 = 0.25;
+const RECHECK: Duration = Duration::from_millis(250);
+/// Timers are too coarse for a shorter wait, so that debt is left to the next transfer.
+const WAIT_MIN: Duration = Duration::from_millis(1);
 
-/// Holds the last transfer's start time, size and rate limit. Callers proceed in FIFO order.
+/// Callers proceed in FIFO order.
 #[derive(Default)]
-pub(crate) struct RateLimit(Mutex<Option<(Instant, usize, u64)>>);
+pub(crate) struct RateLimit(Mutex<RateLimiter>);
 
 impl RateLimit {
     /// Waits until the previous transfer is within the rate, and counts the next one.
     pub(crate) async fn take(&self, bytes: usize, bytes_per_second: impl Fn() -> u64) {
-        let mut last = self.0.lock().await;
-        // Raising the limit ends the wait.
-        while let Some((started, previous, limit)) = *last
-            && bytes_per_second() <= limit
-        {
-            let left =
-                previous as f64 / bytes_per_second() as f64 - started.elapsed().as_secs_f64();
-            if left < 0.001 {
-                // Timers are too coarse for the remainder, so it is added to the next transfer.
-                let unpaid = left.max(0.0) * bytes_per_second() as f64;
-                *last = Some((Instant::now(), bytes + unpaid as usize, bytes_per_second()));
+        let mut limiter = self.0.lock().await;
+        loop {
+            // Raising the limit ends the wait.
+            limiter.set_bytes_per_second(bytes_per_second() as f64);
+            let now = Instant::now().into_std();
+            let left = limiter.paid_at().unwrap_or(now) - now;
+            if left < WAIT_MIN {
+                limiter.charge(bytes as u64, now);
                 return;
             }
-            sleep(Duration::from_secs_f64(left.min(RECHECK_SECONDS))).await;
+            sleep(left.min(RECHECK)).await;
         }
-        *last = Some((Instant::now(), bytes, bytes_per_second()));
     }
 }
 
@@ -50,7 +49,7 @@ mod tests {
         let mut next = pin!(limit.take(1, || rate.get()));
         assert!(next.as_mut().now_or_never().is_none());
         rate.set(1_000);
-        sleep(Duration::from_secs_f64(2.0 * RECHECK_SECONDS)).await;
+        sleep(2 * RECHECK).await;
         assert!(next.now_or_never().is_some());
     }
 }

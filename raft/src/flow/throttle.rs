@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use drave_storage::{GroupId, Unpoisoned};
+use drave_storage::{GroupId, RateLimiter, Unpoisoned};
 use tokio::sync::{OwnedMutexGuard, watch};
 use tokio::time::{Instant, sleep_until};
 
@@ -31,8 +31,7 @@ struct Bucket {
     rate: u64,
     /// Serves the waiting replicas in order.
     queue: Arc<tokio::sync::Mutex<()>>,
-    /// When the bucket's debt will be paid off.
-    paid_at: Mutex<Instant>,
+    limiter: Mutex<RateLimiter>,
 }
 
 impl Bucket {
@@ -41,27 +40,26 @@ impl Bucket {
         let rate = rate.max(1);
         let kept = old.filter(|old| old.rate == rate).cloned();
         kept.unwrap_or_else(|| {
+            let limiter = RateLimiter::new(rate as f64);
             Arc::new(Bucket {
                 rate,
                 queue: Arc::default(),
-                paid_at: Mutex::new(Instant::now()),
+                limiter: Mutex::new(limiter.with_burst(BURST, Instant::now().into_std())),
             })
         })
     }
 
-    fn paid_at(&self) -> Instant {
-        *self.paid_at.lock().unpoisoned()
-    }
-
-    fn cost(&self, bytes: usize) -> Duration {
-        Duration::from_secs_f64(bytes as f64 / self.rate as f64)
+    /// When the debt will be paid off, if there is any.
+    fn paid_at(&self) -> Option<Instant> {
+        let paid_at = Instant::from_std(self.limiter.lock().unpoisoned().paid_at()?);
+        (paid_at > Instant::now()).then_some(paid_at)
     }
 
     /// Waits until earlier callers are served and the token bucket is no longer in debt.
     async fn ready(&self) -> OwnedMutexGuard<()> {
         let turn = self.queue.clone().lock_owned().await;
-        while self.paid_at() > Instant::now() {
-            sleep_until(self.paid_at()).await;
+        while let Some(paid_at) = self.paid_at() {
+            sleep_until(paid_at).await;
         }
         turn
     }
@@ -144,19 +142,18 @@ impl Tokens {
             turns.push(bucket.ready().await);
             bytes = bytes.min(bucket.rate.div_ceil(APPENDS_PER_SECOND));
         }
-        let (now, bytes) = (Instant::now(), bytes as usize);
+        let now = Instant::now().into_std();
         for bucket in &buckets {
-            let mut paid_at = bucket.paid_at.lock().unpoisoned();
-            *paid_at = now.checked_sub(BURST).unwrap_or(now).max(*paid_at) + bucket.cost(bytes);
+            bucket.limiter.lock().unpoisoned().charge(bytes, now);
         }
+        let bytes = bytes as usize;
         Tokens { buckets, bytes }
     }
 
     /// Adjusts the tokens taken to the actual size of the append.
     pub(crate) fn settle(self, bytes: usize) {
         for bucket in &self.buckets {
-            let mut paid_at = bucket.paid_at.lock().unpoisoned();
-            *paid_at = *paid_at + bucket.cost(bytes) - bucket.cost(self.bytes);
+            (bucket.limiter.lock().unpoisoned()).settle(self.bytes as u64, bytes as u64);
         }
     }
 }

@@ -3,15 +3,14 @@
 //! A failed job is retried without a deadline, because the journal keeps all data meanwhile. The
 //! broker polls the failures, and reports a persistent one in its health.
 
-use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::sync::Mutex;
+use std::time::{Duration, Instant};
 
-use drave_primitives::Unpoisoned;
+use drave_primitives::FailureTracker;
 
 /// The last error of each failing job.
 #[derive(Default)]
-pub(crate) struct Failures(Mutex<BTreeMap<&'static str, String>>);
+pub(crate) struct Failures(FailureTracker<&'static str>);
 
 impl Failures {
     /// Records an attempt of `job`, and returns its value.
@@ -27,20 +26,20 @@ impl Failures {
         result: Result<T, impl Display>,
         is_complete: impl FnOnce(&T) -> bool,
     ) -> Option<T> {
-        let errors = || self.0.lock().unpoisoned();
         if let Err(error) = &result {
-            if errors().insert(job, error.to_string()).is_none() {
+            let (now, never) = (Instant::now(), Duration::MAX);
+            if self.0.fail(job, error.to_string(), now, never, never) {
                 tracing::warn!(job, %error, "a storage housekeeping job failed and will be retried");
             }
         } else if result.as_ref().is_ok_and(is_complete) {
-            errors().remove(job);
+            self.0.succeed(job);
         }
         result.ok()
     }
 
     /// Describes one of the failures.
     pub(crate) fn first(&self) -> Option<String> {
-        let errors = self.0.lock().unpoisoned();
-        (errors.first_key_value()).map(|(job, error)| format!("{job}: {error}"))
+        let (job, failure) = self.0.current(Instant::now()).pop_first()?;
+        Some(format!("{job}: {}", failure.error))
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use drave_base::limits::MIRROR_FETCH_BYTES_MAX;
 use drave_config::Config;
 use drave_config::memory::Memory;
-use drave_storage::Unpoisoned;
+use drave_storage::{RateLimiter, Unpoisoned};
 use tokio::time::Instant;
 
 /// The memory of all fetchers of a broker: half the budget of queued batches. Each fetcher holds a
@@ -35,8 +35,7 @@ impl Budget {
 pub(super) struct RateLimit {
     bytes_per_second: Option<u64>,
     brokers: AtomicUsize,
-    /// The time at which the bytes fetched so far no longer exceed the rate limit.
-    paid_at: Mutex<Instant>,
+    limiter: Mutex<RateLimiter>,
 }
 
 impl RateLimit {
@@ -44,7 +43,7 @@ impl RateLimit {
         RateLimit {
             bytes_per_second,
             brokers: AtomicUsize::new(1),
-            paid_at: Mutex::new(Instant::now()),
+            limiter: Mutex::default(),
         }
     }
 
@@ -70,9 +69,8 @@ impl RateLimit {
         let Some(rate) = self.share().filter(|_| bytes > 0) else {
             return sent_at;
         };
-        let mut paid_at = self.paid_at.lock().unpoisoned();
-        *paid_at = sent_at.max(*paid_at) + Duration::from_secs_f64(bytes as f64 / rate as f64);
-        *paid_at
+        let mut limiter = self.limiter.lock().unpoisoned();
+        Instant::from_std(limiter.charge_at_rate(bytes as u64, rate as f64, sent_at.into_std()))
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::{Condvar, Mutex};
 use std::time::{Duration, Instant};
 
 use drave_base::limits::{CLEANER_STEP_BYTES, PREFIX_COPIES_MAX};
-use drave_storage::Unpoisoned;
+use drave_storage::{RateLimiter, Unpoisoned};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::space::{PendingReservation, Space, on_disk};
@@ -21,20 +21,10 @@ const BREAK: Duration = Duration::from_secs(60);
 /// All instants come from the compaction threads, because simulated clocks differ by thread.
 #[derive(Debug)]
 struct Limit {
-    bytes_per_second: f64,
+    rate: RateLimiter,
     /// Start and end of the current period of continuous compaction.
     busy: Option<(Instant, Instant)>,
-    /// The time at which all I/O so far would have completed at the maximum rate.
-    next_allowed_at: Option<Instant>,
     stopped: bool,
-}
-
-impl Limit {
-    /// Returns when another `bytes` of I/O would complete at the maximum rate.
-    fn allowed_after(&self, bytes: u64, now: Instant) -> Instant {
-        let seconds = (bytes as f64 / self.bytes_per_second).min(f64::from(u32::MAX));
-        self.next_allowed_at.unwrap_or(now).max(now) + Duration::from_secs_f64(seconds)
-    }
 }
 
 /// The rate limit of all compaction rounds on this broker.
@@ -63,9 +53,8 @@ pub struct CompactionTotals {
 impl Pace {
     pub(crate) fn new(bytes_per_second: f64, space: impl Space + 'static) -> Pace {
         let limit = Limit {
-            bytes_per_second,
+            rate: RateLimiter::new(bytes_per_second),
             busy: None,
-            next_allowed_at: None,
             stopped: false,
         };
         Pace {
@@ -88,8 +77,8 @@ impl Pace {
     /// Sets the combined limit for reads and writes, and ends the waits based on the old rate.
     pub(crate) fn set_bytes_per_second(&self, bytes_per_second: f64) {
         let mut limit = self.limit.lock().unpoisoned();
-        if limit.bytes_per_second != bytes_per_second {
-            (limit.bytes_per_second, limit.next_allowed_at) = (bytes_per_second, None);
+        if limit.rate.bytes_per_second() != bytes_per_second {
+            limit.rate = RateLimiter::new(bytes_per_second);
             self.changed.notify_all();
         }
     }
@@ -129,11 +118,11 @@ impl Pace {
         };
         let (until, rate) = {
             let (mut limit, now) = (self.limit.lock().unpoisoned(), Instant::now());
-            let next_allowed_at = limit.allowed_after(bytes, now);
+            let next_allowed_at = limit.rate.charge(bytes, now);
             let busy = busy_at(limit.busy.unwrap_or((now, now)), now);
-            (limit.next_allowed_at, limit.busy) = (Some(next_allowed_at), Some(busy));
+            limit.busy = Some(busy);
             let until = next_allowed_at.max(now + pause_after(worked, now - busy.0));
-            (until, limit.bytes_per_second)
+            (until, limit.rate.bytes_per_second())
         };
         self.wait(until, rate)
     }
@@ -143,7 +132,7 @@ impl Pace {
         let mut limit = self.limit.lock().unpoisoned();
         while !limit.stopped {
             let left = until.saturating_duration_since(Instant::now());
-            if left.is_zero() || limit.bytes_per_second != rate {
+            if left.is_zero() || limit.rate.bytes_per_second() != rate {
                 return Ok(());
             }
             limit = self.changed.wait_timeout(limit, left).unpoisoned().0;
@@ -230,24 +219,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_rate_limit_holds_on_average_and_idle_time_earns_no_credit() {
-        let (start, second) = (Instant::now(), Duration::from_secs(1));
-        let limit = |bytes_per_second, next_allowed_at| Limit {
-            bytes_per_second,
-            busy: None,
-            next_allowed_at,
-            stopped: false,
-        };
-        let after = limit(1_000.0, None).allowed_after(3_000, start);
-        assert_eq!(after, start + 3 * second);
-        let busy = limit(1_000.0, Some(after));
-        assert_eq!(busy.allowed_after(500, start), after + second / 2);
-        let late = after + 9 * second;
-        assert_eq!(busy.allowed_after(1_000, late), late + second);
-        assert_eq!(limit(f64::MAX, None).allowed_after(u64::MAX, start), start);
-    }
-
-    #[test]
     fn a_round_pauses_unless_compaction_has_a_backlog() {
         let (worked, from) = (Duration::from_millis(10), Instant::now());
         assert_eq!(pause_after(worked, Duration::ZERO), 4 * worked);
@@ -275,7 +246,7 @@ mod tests {
         let pace = Pace::new(1.0, TestSpace::unlimited());
         std::thread::scope(|scope| {
             let round = scope.spawn(|| Meter::new(&pace).add(CLEANER_STEP_BYTES));
-            while pace.limit.lock().unpoisoned().next_allowed_at.is_none() {
+            while pace.limit.lock().unpoisoned().rate.paid_at().is_none() {
                 std::thread::yield_now();
             }
             pace.set_bytes_per_second(f64::MAX);
