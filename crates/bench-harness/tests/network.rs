@@ -1,7 +1,5 @@
 //! Tests of the simulated network: threads in the brokers' namespaces exchange packets.
 
-#![cfg(target_os = "linux")]
-
 use drave_bench::network::{Link, Network};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::fs::File;

@@ -19,42 +19,22 @@
 //! that owns the disk is killed, the backing directory keeps the current state, as if
 //! everything had been synced.
 
-#[cfg(target_os = "linux")]
 mod allocation;
-#[cfg(target_os = "linux")]
 mod content;
-#[cfg(target_os = "linux")]
 mod directory_entries;
-#[cfg(target_os = "linux")]
 mod extents;
-#[cfg(target_os = "linux")]
 mod file_system;
-#[cfg(target_os = "linux")]
 mod files;
-#[cfg(target_os = "linux")]
 mod fuse;
-#[cfg(target_os = "linux")]
 mod hang;
-#[cfg(target_os = "linux")]
 mod mounted;
-#[cfg(target_os = "linux")]
 mod rate;
-#[cfg(target_os = "linux")]
 mod revert;
-#[cfg(target_os = "linux")]
 mod saved_pages;
-#[cfg(target_os = "linux")]
 mod space;
-#[cfg(target_os = "linux")]
 mod tree;
 
-#[cfg(not(target_os = "linux"))]
-mod unsupported;
-
-#[cfg(target_os = "linux")]
 pub use mounted::Disk;
-#[cfg(not(target_os = "linux"))]
-pub use unsupported::Disk;
 
 use std::time::Duration;
 
@@ -90,7 +70,6 @@ pub enum Torn {
 }
 
 impl Torn {
-    #[cfg(target_os = "linux")]
     fn unit_bytes(self) -> Option<u64> {
         match self {
             Self::No => None,

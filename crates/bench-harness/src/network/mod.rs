@@ -9,24 +9,13 @@
 //! Packets in one direction are never reordered, so a packet with high jitter delays later packets.
 //! Packets are neither corrupted nor duplicated, which TCP would hide anyway.
 
-#[cfg(target_os = "linux")]
 mod connections;
-#[cfg(target_os = "linux")]
 mod links;
-#[cfg(target_os = "linux")]
 mod linux;
-#[cfg(target_os = "linux")]
 mod namespaces;
-#[cfg(target_os = "linux")]
 mod switch;
 
-#[cfg(not(target_os = "linux"))]
-mod unsupported;
-
-#[cfg(target_os = "linux")]
 pub use linux::Network;
-#[cfg(not(target_os = "linux"))]
-pub use unsupported::Network;
 
 use std::time::Duration;
 
