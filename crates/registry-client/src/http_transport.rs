@@ -2,7 +2,6 @@
 //!
 //! A URL can contain a password, so no error quotes more of it than the host and the port.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
@@ -11,14 +10,12 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use drave_base::http_client;
-use drave_primitives::Unpoisoned;
 use drave_tls::{Connector, Trust, Truststore};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use http::header::AUTHORIZATION;
 use http::{HeaderValue, Request, Response, Uri};
 use percent_encoding::percent_decode_str;
-use tokio::time::Instant;
 
 use crate::error::TooLarge;
 use crate::transport::{Listing, Transport};
@@ -28,8 +25,6 @@ const RESPONSE_BYTES_MAX: usize = 8 << 20;
 const LISTING_BYTES_MAX: usize = 64 << 20;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 const IDLE_CONNECTIONS_MAX: usize = 8;
-/// Shorter than the idle timeouts of servers, so that no request races with the closing of its
-/// connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 const INVALID_URL: &str = "invalid URL: expected http://HOST[:PORT][/PATH] or https://HOST[:PORT][/PATH], \
                            with special characters in a password percent-encoded";
@@ -38,8 +33,7 @@ const INVALID_URL: &str = "invalid URL: expected http://HOST[:PORT][/PATH] or ht
 pub struct HttpTransport {
     url: Url,
     connections: http_client::Transport,
-    /// Each connection with the time of its last response.
-    idle: Mutex<Vec<(http_client::Client, Instant)>>,
+    idle: http_client::Pool,
     timeout: Duration,
 }
 
@@ -127,7 +121,7 @@ impl HttpTransport {
         Ok(HttpTransport {
             connections: http_client::Transport::new(url.is_https.then(connector))?,
             url,
-            idle: Mutex::default(),
+            idle: http_client::Pool::new(IDLE_TIMEOUT),
             timeout: RESPONSE_TIMEOUT,
         })
     }
@@ -153,22 +147,6 @@ impl HttpTransport {
         self.url.authorization.is_some()
     }
 
-    fn take_connection(&self) -> http_client::Client {
-        let mut idle = self.idle.lock().unpoisoned();
-        idle.retain(|(_, since)| since.elapsed() < IDLE_TIMEOUT);
-        match idle.pop() {
-            Some((connection, _)) => connection,
-            None => http_client::Client::new(&self.connections),
-        }
-    }
-
-    fn keep_connection(&self, connection: http_client::Client) {
-        let mut idle = self.idle.lock().unpoisoned();
-        if idle.len() < IDLE_CONNECTIONS_MAX {
-            idle.push((connection, Instant::now()));
-        }
-    }
-
     async fn exchange(&self, mut request: Request<Bytes>) -> anyhow::Result<Response<Bytes>> {
         let bytes_max = match request.extensions().get::<Listing>() {
             Some(_) => LISTING_BYTES_MAX,
@@ -181,7 +159,8 @@ impl HttpTransport {
             headers.insert(AUTHORIZATION, authorization.clone());
         }
         let request: Request<Body> = request.map(Body::from);
-        let mut connection = self.take_connection();
+        let idle = self.idle.take(&self.url.host);
+        let mut connection = idle.unwrap_or_else(|| http_client::Client::new(&self.connections));
         let (head, body) = connection.send(request).await?.into_parts();
         let mut chunks = Body::new(body).into_data_stream();
         let mut bytes: Vec<u8> = Vec::new();
@@ -194,7 +173,8 @@ impl HttpTransport {
             }
             bytes.extend_from_slice(&chunk);
         }
-        self.keep_connection(connection);
+        self.idle.put(self.url.host.clone(), connection);
+        self.idle.evict_above(IDLE_CONNECTIONS_MAX);
         Ok(Response::from_parts(head, Bytes::from(bytes)))
     }
 }

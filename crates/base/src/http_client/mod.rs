@@ -4,6 +4,7 @@
 //! could lead anywhere, and uses a proxy if [`PROXY_VARIABLE`] is set.
 
 mod client;
+mod pool;
 mod proxy;
 #[cfg(test)]
 mod proxy_tests;
@@ -11,6 +12,7 @@ mod site;
 mod transport;
 
 pub use client::{Client, RequestError};
+pub use pool::Pool;
 pub use proxy::{PROXY_VARIABLE, Proxies};
 pub use site::{Site, exchange};
 pub use transport::Transport;

@@ -7,13 +7,12 @@ use std::future::poll_fn;
 use std::io;
 use std::net::ToSocketAddrs;
 use std::pin::Pin;
-use std::sync::{LazyLock, Mutex};
-use std::time::{Duration, Instant};
+use std::sync::LazyLock;
+use std::time::Duration;
 
 use bytes::Bytes;
-use drave_base::http_client::{Client, Transport};
+use drave_base::http_client::{Client, Pool, Transport};
 use drave_base::limits::REMOTE_TEXT_BYTES_MAX;
-use drave_primitives::Unpoisoned;
 use drave_tls::{Connector, Trust, Truststore};
 use hyper::body::{Body, Incoming};
 use hyper::{HeaderMap, StatusCode};
@@ -39,17 +38,9 @@ static BUSY: LazyLock<Semaphore> = LazyLock::new(|| {
     let limit = getrlimit(Resource::Nofile).current;
     Semaphore::new(descriptors_max(limit.map_or(usize::MAX, |it| it as usize)))
 });
-/// Idle connections, oldest first. Idle and busy connections together stay within the permits of
-/// [`BUSY`].
-static IDLE: Mutex<Vec<Connection>> = Mutex::new(Vec::new());
+/// Idle and busy connections together stay within the permits of [`BUSY`].
+static IDLE: Pool = Pool::new(IDLE_MAX);
 static SYSTEM_TRUST: LazyLock<Connector> = LazyLock::new(|| Connector::trusting(Trust::system()));
-
-struct Connection {
-    /// The client's id, the scheme and the host.
-    origin: String,
-    client: Client,
-    used_at: Instant,
-}
 
 pub(super) struct Response {
     pub status: StatusCode,
@@ -142,7 +133,10 @@ impl Http {
         };
         let _permit = BUSY.acquire().await;
         let origin = format!("{} {:?} {host}", self.id, uri.scheme_str());
-        let mut client = take_idle(&origin).unwrap_or_else(|| Client::new(&self.transport));
+        let mut client = IDLE.take(&origin).unwrap_or_else(|| {
+            IDLE.evict_above(BUSY.available_permits());
+            Client::new(&self.transport)
+        });
         let has_payload = request.body().content_length() > 0;
         let (head, body) = timeout(stall_max, client.send(request))
             .await
@@ -160,12 +154,7 @@ impl Http {
         // Don't reuse the connection after a server error, because a new one may reach another
         // server. Don't reuse it after a rejected upload, because it may still hold the payload.
         if head.status.is_success() || !(head.status.is_server_error() || has_payload) {
-            let used_at = Instant::now();
-            IDLE.lock().unpoisoned().push(Connection {
-                origin,
-                client,
-                used_at,
-            });
+            IDLE.put(origin, client);
         }
         Ok(Response {
             status: head.status,
@@ -198,19 +187,6 @@ impl Http {
             Failure::transient(format!("{} sent an invalid response", response.host))
         })
     }
-}
-
-/// Takes the newest idle connection to `origin`, or frees a descriptor for a new connection.
-fn take_idle(origin: &str) -> Option<Client> {
-    let mut idle = IDLE.lock().unpoisoned();
-    idle.retain(|it| it.used_at.elapsed() < IDLE_MAX);
-    if let Some(position) = idle.iter().rposition(|it| it.origin == origin) {
-        return Some(idle.remove(position).client);
-    }
-    if idle.len() > BUSY.available_permits() {
-        idle.remove(0);
-    }
-    None
 }
 
 /// Reads the body into consecutive parts. Returns no parts as soon as the body is known to exceed
