@@ -1,18 +1,17 @@
 //! The HTTP listener: serves `/health` for load balancers, scripts and operators, `/metrics` for
 //! Prometheus, and the console. [`access`] authenticates and authorizes the requests.
 //!
-//! One task owns the tasks of all connections. A connection serves one request and lasts at most
-//! [`HTTP_CONNECTION_MS_MAX`]. At the connection limit, a new connection closes the oldest one, so
-//! that idle clients can't lock others out.
+//! A connection serves one request and lasts at most [`HTTP_CONNECTION_MS_MAX`]. Idle clients can't
+//! lock others out: see [`connection_limits`].
 
 pub(crate) mod access;
 pub(crate) mod connection;
+pub(crate) mod connection_limits;
 #[cfg(test)]
 mod fuzz_tests;
 pub mod hosts;
 mod login_cache;
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,7 +22,6 @@ use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
-use drave_auth::tls::Tls;
 use drave_base::limits::{HTTP_CONNECTION_MS_MAX, HTTP_REQUEST_MS_MAX};
 use futures_util::future::BoxFuture;
 use hyper::body::Incoming;
@@ -35,11 +33,10 @@ use serde::Serialize;
 use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
-use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::timeout;
 
 pub use self::access::{Access, Caller};
 use self::connection::{Client, Handler, Responding};
+use self::connection_limits::Connections;
 use crate::metrics::aggregation::Detail;
 use crate::metrics::text_format::TextFormat;
 
@@ -96,8 +93,17 @@ pub(crate) async fn serve(
     access: Access,
 ) {
     let tls = access.tls.clone();
-    let router = routes(health, metrics, console, access);
-    accept(listener, connections_max, router, tls).await;
+    let service = TowerToHyperService::new(routes(health, metrics, console, access));
+    let handler: Handler = Arc::new(
+        move |client: Client, mut request: axum::http::Request<Incoming>| -> Responding {
+            request.extensions_mut().insert(client);
+            Box::pin(service.call(request))
+        },
+    );
+    let connections = Connections::new(connections_max);
+    let lifetime = Duration::from_millis(HTTP_CONNECTION_MS_MAX);
+    let handler = move |_| handler.clone();
+    connection::serve_all(listener, connections, protocol(), tls, lifetime, handler).await;
 }
 
 /// `/health` returns 200 if the broker is ready, else 503. If authentication is required, anonymous
@@ -180,47 +186,6 @@ fn protocol() -> http1::Builder {
         .header_read_timeout(Duration::from_millis(HTTP_REQUEST_MS_MAX))
         .keep_alive(false);
     http
-}
-
-async fn accept(
-    listener: TcpListener,
-    connections_max: usize,
-    router: Router,
-    tls: Option<Arc<Tls>>,
-) {
-    let service = TowerToHyperService::new(router);
-    let handler: Handler = Arc::new(
-        move |client: Client, mut request: axum::http::Request<Incoming>| -> Responding {
-            request.extensions_mut().insert(client);
-            Box::pin(service.call(request))
-        },
-    );
-    let http = protocol();
-    let mut tasks = JoinSet::new();
-    let mut connections: VecDeque<AbortHandle> = VecDeque::new();
-    loop {
-        let accepted = tokio::select! {
-            accepted = connection::accept(&listener) => accepted,
-            Some(_) = tasks.join_next() => continue,
-        };
-        connections.retain(|connection| !connection.is_finished());
-        if connections.len() >= connections_max
-            && let Some(oldest) = connections.pop_front()
-        {
-            oldest.abort();
-        }
-        // A socket is closed when its task has ended.
-        while tasks.len() >= connections_max && tasks.join_next().await.is_some() {}
-        let serve = connection::serve(http.clone(), tls.clone(), accepted, handler.clone());
-        connections.push_back(tasks.spawn(async move {
-            let lasting = Duration::from_millis(HTTP_CONNECTION_MS_MAX);
-            drop(timeout(lasting, serve).await);
-        }));
-        assert!(
-            connections.len() <= connections_max,
-            "more http connections than descriptors"
-        );
-    }
 }
 
 #[cfg(test)]

@@ -1,10 +1,7 @@
-//! The listener of an HTTP API for applications: the schema registry, or HTTP produce. One task
-//! owns the tasks of all connections.
+//! The listener of an HTTP API for applications: the schema registry, or HTTP produce.
 //!
 //! A request is authenticated before its body is read. Connections are kept alive, within the
-//! limits of `connections`.
-
-mod connections;
+//! limits of [`Connections`].
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -25,13 +22,13 @@ use futures_util::future::BoxFuture;
 use hyper::body::{Body as _, Incoming};
 use hyper::server::conn::http1;
 use tokio::net::TcpListener;
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::JoinHandle;
 
-use self::connections::Connections;
-pub(crate) use self::connections::{Charge, Slot};
 use crate::broker::Broker;
 use crate::http_server::access::{Access, Caller};
 use crate::http_server::connection::{self, Client, Handler, Responding};
+use crate::http_server::connection_limits::Connections;
+pub(crate) use crate::http_server::connection_limits::{Charge, Slot};
 use crate::http_server::hosts;
 use crate::metrics::collectors::ListenerMetrics;
 
@@ -54,7 +51,6 @@ pub(crate) trait Api: Send + Sync + 'static {
 /// The state that all connections of a listener share.
 pub(crate) struct Listener {
     connections: Arc<Connections>,
-    connections_max: usize,
     /// The number of responses with each status.
     responses: Mutex<BTreeMap<u16, u64>>,
 }
@@ -63,7 +59,6 @@ impl Listener {
     pub(crate) fn new(connections_max: usize) -> Arc<Listener> {
         Arc::new(Listener {
             connections: Connections::new(connections_max),
-            connections_max,
             // A rate misses the first increase of a series that did not exist before.
             responses: Mutex::new(BTreeMap::from([(200, 0), (503, 0)])),
         })
@@ -83,40 +78,15 @@ impl Listener {
         tls: Option<Arc<Tls>>,
         api: Arc<dyn Api>,
     ) -> JoinHandle<()> {
-        tokio::spawn(self.accept(socket, tls, api))
-    }
-
-    async fn accept(
-        self: Arc<Self>,
-        socket: TcpListener,
-        tls: Option<Arc<Tls>>,
-        api: Arc<dyn Api>,
-    ) {
         let mut http = http1::Builder::new();
         // Without `writev`, hyper would copy a response into a buffer outside the memory budget.
         http.header_read_timeout(None)
             .max_buf_size(API_HEAD_BYTES_MAX)
             .writev(true);
-        let mut tasks = JoinSet::new();
-        loop {
-            let (stream, address) = tokio::select! {
-                accepted = connection::accept(&socket) => accepted,
-                Some(_) = tasks.join_next() => continue,
-            };
-            // Fails only if the client has already disconnected.
-            stream.set_nodelay(true).ok();
-            let slot = Arc::new(self.connections.admit(address));
-            // A socket is closed when its task has ended.
-            while tasks.len() >= self.connections_max && tasks.join_next().await.is_some() {}
-            let handler = self.clone().handler(api.clone(), slot.clone());
-            let served = connection::serve(http.clone(), tls.clone(), (stream, address), handler);
-            tasks.spawn(async move {
-                tokio::select! {
-                    () = served => {}
-                    () = slot.closed() => {}
-                }
-            });
-        }
+        let connections = self.connections.clone();
+        let handler = move |slot| self.clone().handler(api.clone(), slot);
+        let served = connection::serve_all(socket, connections, http, tls, Duration::MAX, handler);
+        tokio::spawn(served)
     }
 
     fn handler(self: Arc<Self>, api: Arc<dyn Api>, slot: Arc<Slot>) -> Handler {

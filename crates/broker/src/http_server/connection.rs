@@ -16,8 +16,11 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::time::sleep;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
+
+use super::connection_limits::{Connections, Slot};
 
 /// The sender of a request.
 #[derive(Clone)]
@@ -32,8 +35,40 @@ pub(crate) type Responding = BoxFuture<'static, Result<Response, Infallible>>;
 /// Handles the requests of a connection.
 pub(crate) type Handler = Arc<dyn Fn(Client, Request<Incoming>) -> Responding + Send + Sync>;
 
+/// Serves each connection for at most `lifetime_max`. Owns the tasks of all connections, so they
+/// end when the future is dropped.
+pub(crate) async fn serve_all(
+    listener: TcpListener,
+    connections: Arc<Connections>,
+    http: http1::Builder,
+    tls: Option<Arc<Tls>>,
+    lifetime_max: Duration,
+    handler: impl Fn(Arc<Slot>) -> Handler,
+) {
+    let mut tasks = JoinSet::new();
+    loop {
+        let (stream, address) = tokio::select! {
+            accepted = accept(&listener) => accepted,
+            Some(_) = tasks.join_next() => continue,
+        };
+        // Fails only if the client has already disconnected.
+        stream.set_nodelay(true).ok();
+        let slot = Arc::new(connections.admit(address));
+        // A socket is closed when its task has ended.
+        while tasks.len() >= connections.limit && tasks.join_next().await.is_some() {}
+        let handler = handler(slot.clone());
+        let served = serve(http.clone(), tls.clone(), (stream, address), handler);
+        tasks.spawn(async move {
+            tokio::select! {
+                _ = timeout(lifetime_max, served) => {}
+                () = slot.closed() => {}
+            }
+        });
+    }
+}
+
 /// Waits for the next connection. Cancel-safe.
-pub(crate) async fn accept(listener: &TcpListener) -> (TcpStream, IpAddr) {
+async fn accept(listener: &TcpListener) -> (TcpStream, IpAddr) {
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => return (stream, peer.ip()),
@@ -48,7 +83,7 @@ pub(crate) async fn accept(listener: &TcpListener) -> (TcpStream, IpAddr) {
 }
 
 /// Serves a connection until it closes.
-pub(crate) async fn serve(
+async fn serve(
     http: http1::Builder,
     tls: Option<Arc<Tls>>,
     (stream, address): (TcpStream, IpAddr),

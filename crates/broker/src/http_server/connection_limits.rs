@@ -1,4 +1,4 @@
-//! Limits the connections of an API listener, and the memory of their HTTP bodies.
+//! Limits the connections of an HTTP listener, and the memory of their HTTP bodies.
 //!
 //! No client waits for another. At the connection limit, a new connection evicts the least recently
 //! active connection of the IP address with the most connections. A small body is always admitted,
@@ -24,8 +24,8 @@ const IDLE_MAX: Duration = Duration::from_secs(120);
 const SLOW_AFTER: Duration = Duration::from_secs(5);
 
 /// The open connections of a listener.
-pub(super) struct Connections {
-    limit: usize,
+pub(crate) struct Connections {
+    pub(super) limit: usize,
     state: Mutex<State>,
 }
 
@@ -61,7 +61,7 @@ pub(crate) struct Charge {
 }
 
 impl Connections {
-    pub(super) fn new(limit: usize) -> Arc<Connections> {
+    pub(crate) fn new(limit: usize) -> Arc<Connections> {
         let state = Mutex::default();
         Arc::new(Connections { limit, state })
     }
@@ -70,7 +70,7 @@ impl Connections {
         self.state.lock().unpoisoned()
     }
 
-    pub(super) fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.lock().open.len()
     }
 
