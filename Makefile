@@ -26,7 +26,7 @@ up: build
 	@$(DRAVE) up --nodes $(NODES) --data $(DATA)
 
 build: tools
-	@[ -e '$(DRAVE)' ] || echo 'The first build takes 30 to 50 CPU minutes, which is 15 to 25 minutes on two cores. Later builds reuse $(CARGO_TARGET_DIR).'
+	@[ -e '$(DRAVE)' ] || echo 'The first build can take half an hour on two cores. Later builds reuse $(CARGO_TARGET_DIR).'
 	cargo build --release --locked
 
 # TOOLS=--bench and the other options of the script add further tools.
@@ -69,9 +69,10 @@ kafka-suite: build
 differential: build
 	@DRAVE=$(DRAVE) tests/differential/run $(DIFFERENTIAL)
 
-# Half an hour of random faults; the tests have some seconds of it.
+# About half an hour of faults; the scenario `mix` requires root. MINUTES= and SEED= change duration and seed.
 soak: build
-	DRAVE_TEST_PROGRAM_TIMEOUT=0 DRAVE_SOAK_MINUTES=$(or $(MINUTES),30) scripts/cargo-test --test faults soak
+	$(DRAVE) bench durability $(addprefix --scenario=,mix kill-leader kill-all pause-leader rolling-restart) \
+	  --rounds $$((2 * $(or $(MINUTES),30))) --rate 500 $(if $(SEED),--seed $(SEED)) --report target/soak
 
 # An hour of retention, compaction and faults on small disks; requires root. MINUTES= and SEED= change duration and seed.
 ageing: build
