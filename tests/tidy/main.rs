@@ -438,6 +438,16 @@ fn shipped_builds_contain_no_planted_bugs() {
     }
 }
 
+/// AWS-LC's jitter entropy source takes 70 ms of CPU time in each process that uses TLS. On a busy
+/// machine, that exceeds the time limit for a connection. `.cargo/config.toml` omits the source.
+#[test]
+fn the_binary_contains_no_jitter_entropy_source() {
+    let binary = env!("CARGO_BIN_EXE_drave");
+    let has = |symbol| Command::new("grep").args(["-qaF", symbol, binary]).status();
+    assert!(has("RAND_bytes").expect("grep runs").success());
+    assert!(!has("jent_read_entropy").expect("grep runs").success());
+}
+
 /// `make monitoring` queries a real Prometheus; this test catches renamed metrics earlier.
 #[test]
 fn alerts_and_the_dashboard_query_only_existing_metrics() {
