@@ -56,7 +56,7 @@ async fn list(cluster: &Cluster) -> anyhow::Result<Vec<OngoingTopicReassignment>
         .with_timeout_ms(REQUEST_TIMEOUT.as_millis() as i32)
         .with_topics(None);
     let list = || async {
-        let response = cluster.wait_and_call(&request).await?;
+        let response = cluster.call(&request).await?;
         let message = response.error_message.as_ref().map(|text| text.as_str());
         check(response.error_code, || "reassignments".to_owned(), message)?;
         Ok(response)
