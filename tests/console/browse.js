@@ -19,7 +19,7 @@ const drave = (arguments_, input = '') =>
 // What others write has to stay text.
 const hostile = '<img src=x onerror="document.title=1">';
 drave(['topic', 'create', 'orders', '--partitions', '6']);
-drave(['topic', 'create', 'payments', '--partitions', '1', '--config', 'retention.ms=86400000']);
+drave(['topic', 'create', 'payments', '--partitions', '1', '--config', 'retention.ms=259200000', '--config', 'retention.bytes=4294967296']);
 const lines = Array.from({ length: 2000 }, (_, at) => `k${at % 50}:{"order":${at},"note":"${at % 500 ? 'ok' : hostile.replaceAll('"', "'") + '.'.repeat(3_000)}"}`);
 drave(['produce', 'orders', '--key-separator', ':'], `${lines.join('\n')}\n`);
 drave(['topic', 'create', 'clicks', '--partitions', '120']);
@@ -134,12 +134,66 @@ function row(page, table, ...cells) {
   return cells.reduce((found, name) => found.filter({ has: page.getByRole('cell', { name, exact: true }) }), rows).waitFor();
 }
 
+/** Waits until a column has this text, in the row that starts with `name`. */
+async function cell(page, table, name, column, text) {
+  const region = page.getByRole('region', { name: table, exact: true });
+  await row(page, table, name);
+  const at = (await region.getByRole('columnheader').allTextContents()).map((it) => it.trim()).indexOf(column);
+  assert.ok(at >= 0, `${table} has no column ${column}`);
+  const line = region.getByRole('row').filter({ has: page.getByRole('cell', { name, exact: true }) });
+  await line.getByRole('cell').nth(at).and(page.getByRole('cell', { name: text, exact: true })).waitFor();
+}
+
+/** The smallest distance, in pixels, between a number and the text of the next column. */
+function gapAfterNumbers() {
+  const box = (element) => {
+    const range = document.createRange();
+    range.selectNodeContents(element);
+    return range.getBoundingClientRect();
+  };
+  const texts = [...document.querySelectorAll('td.number + td:not(.number)')].filter((it) => it.textContent);
+  return Math.min(...texts.map((it) => box(it).left - box(it.previousElementSibling).right));
+}
+
 /** Views whose content is checked: the URL, and a function that waits for the content. */
 const CONTENTS = {
+  'topic-counts': [`${site}#/topics`, async (page) => {
+    await cell(page, 'Topics', 'orders', 'Records', '2,000');
+    await cell(page, 'Topics', 'history', 'Records', '2,000');
+    await cell(page, 'Topics', 'clicks', 'Records', '0');
+    await cell(page, 'Topics', '__consumer_offsets', 'Records', '–');
+    await page.getByText('Record counts come from offsets').waitFor();
+    // The list, the overview and the command count the same topics.
+    const { length } = JSON.parse(drave(['topic', 'list', '--output', 'json']));
+    await page.getByText(new RegExp(`^${length} topics and \\d internal topics?$`)).waitFor();
+    await page.getByRole('link', { name: 'Overview' }).click();
+    await page.locator('.facts').getByText(`${length} topics`, { exact: true }).waitFor();
+    await page.goBack();
+    await row(page, 'Topics', 'orders');
+  }],
+  members: [`${site}#/groups`, async (page) => {
+    await cell(page, 'Groups', 'billing', 'Members', '1');
+    await cell(page, 'Groups', hostile, 'Members', '0');
+    // With only the usual padding of 20 px, a right-aligned number reads as part of the next column.
+    const gap = await page.evaluate(gapAfterNumbers);
+    assert.ok(gap >= 39 && gap < Infinity, `a number is ${gap} px from the next column`);
+  }],
+  units: [`${site}#/topics/payments`, async (page) => {
+    await cell(page, 'Configs', 'retention.ms', 'Value', '3 days 259200000');
+    await cell(page, 'Configs', 'retention.bytes', 'Value', '4.0 GiB 4294967296');
+  }],
+  'disk-free': [`${site}#/brokers/1`, async (page) => {
+    const bar = page.getByRole('progressbar', { name: 'Disk free' });
+    const [free, size, text] = await bar.evaluate((it) => [it.value, it.max, it.parentElement.textContent]);
+    const [amount, unit] = text.trim().split(' ');
+    const printed = amount * 1024 ** ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB'].indexOf(unit);
+    assert.ok(free <= size && Math.abs(free / printed - 1) < 0.06, `the bar shows ${free} of ${size} bytes beside ${text}`);
+  }],
   'topic-groups': [`${site}#/topics/orders`, async (page) => {
     await page.getByText('2,000 records', { exact: true }).waitFor();
     await row(page, 'Consumer groups', hostile, '2,000');
-    await row(page, 'Consumer groups', 'billing', '0');
+    await cell(page, 'Consumer groups', 'billing', 'Lag (records)', '0');
+    await cell(page, 'Consumer groups', 'billing', 'Members', '1');
     assert.equal(await page.getByRole('link', { name: 'ledger' }).count(), 0);
     assert.equal(await page.getByText('This console is read-only').count(), 0);
   }],
@@ -154,6 +208,9 @@ const CONTENTS = {
   }],
   subjects: [`${site}#/schemas`, async (page) => {
     await row(page, 'Subjects', 'refunds-value', 'refunds');
+    await cell(page, 'Subjects', 'refunds-value', 'Type', 'AVRO');
+    await cell(page, 'Subjects', 'refunds-value', 'Latest version', '2');
+    await cell(page, 'Subjects', hostile, 'Latest version', '1');
     await page.getByLabel('Find a subject').fill('onerror');
     await page.getByText('1 of 2').waitFor();
   }],
@@ -226,6 +283,26 @@ try {
   const copies = drave(['consume', 'clicks', '--from-beginning', '--max-messages', '4']).trim().split('\n');
   assert.deepEqual(copies.sort(), lines.filter((line) => line.includes('onerror')).map((line) => line.slice(line.indexOf(':') + 1)).sort());
 
+  // A figure that the broker reports as null is unknown, not 0. The system tests cover when it is null.
+  for (const [view, list, table, line, columns] of [
+    ['topics', 'topics', 'Topics', { name: 'lost', records: null }, ['Records']],
+    ['groups', 'groups', 'Groups', { group: 'lost', members: null }, ['Members']],
+    ['schemas', 'subjects', 'Subjects', { subject: 'lost', type: null, latest: null }, ['Type', 'Latest version']],
+  ]) {
+    await page.route((url) => url.pathname === `/api/v1/${list}`, (route) => route.fulfill({ json: { [list]: [line], all: 1, found: 1 } }));
+    await page.goto(`${site}#/${view}`);
+    for (const column of columns) await cell(page, table, 'lost', column, 'unknown');
+    await look(page, `unknown-${view}`);
+    await page.unrouteAll();
+  }
+
+  // A search sees the decoded value: the Avro data has no field names.
+  await page.goto(`${site}#/topics/refunds/records`);
+  await page.getByLabel('Value contains').fill('"amount":7');
+  await page.getByRole('button', { name: 'Search' }).click();
+  await page.waitForURL(/amount/);
+  await page.getByText('Searched 1 of 1, 1 found').waitFor();
+
   // New records come by themselves.
   await page.goto(`${site}#/topics/orders/records?from=end`);
   await page.getByText('0 found').waitFor();
@@ -277,6 +354,15 @@ try {
   assert.equal(drave(['topic', 'list']).includes('made-here'), false);
   // The page may have asked for it once more meanwhile.
   problems.push(...problems.splice(before).filter((it) => !/404.*\/api\/v1\/topics\/made-here/.test(it)));
+
+  // The picture for docs/console.png: a healthy overview, whose charts have filled by now.
+  await page.goto(site);
+  await page.locator('header .healthy').waitFor();
+  await page.getByRole('link', { name: 'search-index' }).waitFor();
+  await page.getByRole('link', { name: hostile }).waitFor({ state: 'detached' });
+  await page.locator('.plots canvas').nth(5).waitFor();
+  await page.mouse.move(0, 0);
+  await look(page, 'readme');
 
   // A move has a bar, while a throttle keeps it from ending, and can be cancelled.
   drave(['topic', 'create', 'archive', '--partitions', '1', '--replication-factor', '1', '--config', 'leader.replication.throttled.replicas=*']);

@@ -1,4 +1,4 @@
-//! The console's API for a topic's groups, transactions, ACLs and users.
+//! The console's API for record and member counts, a topic's groups, transactions, ACLs and users.
 
 use serde_json::{Value, json};
 
@@ -61,9 +61,72 @@ fn a_topic_reports_its_record_count_and_the_lag_of_its_groups() {
     let before_ms = totals(30);
     drave(&["produce", "orders"], "one more\n");
     assert!(totals(31) > before_ms);
+    for id in 1..=3 {
+        eventually("the record counts in the list", || {
+            let (found, _) = ask(&cluster.node(id).http(), "topics?contains=er", &[]);
+            let counts = rows(&found["topics"], &["name", "records"]);
+            let expected = json!([["__consumer_offsets", null], ["orders", 31], ["other", 7]]);
+            let others = found["all"].as_u64()? - found["internal"].as_u64()?;
+            (counts == expected && others == 2).then_some(())
+        });
+    }
 
     let (acls, _) = ask(&http, "acls", &[]);
     assert!(acls["authorizer"] == "off" && acls["all"] == 0, "{acls}");
+}
+
+#[test]
+fn a_listed_record_count_excludes_trimmed_records_and_is_unknown_without_a_leader() {
+    let mut cluster = Cluster::start();
+    let (bootstrap, http) = (cluster.bootstrap(), cluster.node(1).http());
+    let drave = |command: &str, input: &str| {
+        let command = format!("{command} --bootstrap {bootstrap}");
+        let arguments: Vec<&str> = command.split(' ').collect();
+        succeeds(&run(cluster::drave(), &arguments, input))
+    };
+    let wait_for = |expected: Value| {
+        eventually("the record counts", || {
+            let (found, _) = ask(&http, "topics?contains=counted", &[]);
+            (rows(&found["topics"], &["records"]) == expected).then_some(())
+        });
+    };
+    drave("topic create counted-a -p 1 -r 3", "");
+    // Each broker has the only replica of a partition.
+    drave("topic create counted-b -p 6 -r 1", "");
+    drave("produce counted-a", &"order\n".repeat(10));
+    drave("topic trim counted-a --before-offset 4 --yes", "");
+    wait_for(json!([[6], [0]]));
+    cluster.node_mut(3).kill();
+    wait_for(json!([[6], [null]]));
+}
+
+#[test]
+fn the_group_lists_count_members() {
+    let cluster = Cluster::start();
+    let bootstrap = cluster.bootstrap();
+    cluster.kafka().create("orders", 1, &[]);
+    for group in ["idle", "reading"] {
+        let reset = format!("group reset-offsets {group} --topic orders --to-earliest");
+        let arguments: Vec<&str> = reset.split(' ').chain(["-b", &bootstrap]).collect();
+        succeeds(&run(cluster::drave(), &arguments, ""));
+    }
+    let consume = [
+        "consume", "orders", "-g", "reading", "-n", "1", "-b", &bootstrap,
+    ];
+    std::thread::scope(|scope| {
+        // The consumer is a member until it has read a record, or until its timeout.
+        let consume = [&consume[..], &["--timeout-ms", "120000"]].concat();
+        scope.spawn(move || succeeds(&run(cluster::drave(), &consume, "")));
+        for (id, path) in [(1, "groups"), (2, "groups"), (3, "topics/orders/groups")] {
+            eventually("the member counts", || {
+                let (found, _) = ask(&cluster.node(id).http(), path, &[]);
+                let counts = rows(&found["groups"], &["group", "members"]);
+                (counts == json!([["idle", 0], ["reading", 1]])).then_some(())
+            });
+        }
+        let produce = ["produce", "orders", "-b", &bootstrap];
+        succeeds(&run(cluster::drave(), &produce, "last\n"));
+    });
 }
 
 #[test]
@@ -129,11 +192,12 @@ fn acls_users_and_topic_groups_are_filtered_by_the_viewers_permissions() {
     for user in ["alice", "bob", "carol"] {
         drave(&format!("user add {user}"), "wonderland\n");
     }
+    let added = drave("acl allow alice describe topic:orders", "");
+    assert_eq!(added.trim(), "added 1 ACL");
     for command in [
         "topic create orders secrets",
         "group reset-offsets billing --topic orders --to-earliest",
         "group reset-offsets spies --topic orders --to-earliest",
-        "acl allow alice describe topic:orders",
         "acl allow alice describe group:billing",
         "acl allow bob describe cluster",
         "acl allow bob describe topic:*",
@@ -191,6 +255,13 @@ fn acls_users_and_topic_groups_are_filtered_by_the_viewers_permissions() {
             expected,
             "{user}"
         );
+    }
+    // Carol may list the groups, but not describe them.
+    for (user, members) in [("bob", json!(0)), ("carol", Value::Null)] {
+        eventually("the member counts", || {
+            let counts = rows(&get(user, "groups").0["groups"], &["group", "members"]);
+            (counts == json!([["billing", members], ["spies", members]])).then_some(())
+        });
     }
 }
 

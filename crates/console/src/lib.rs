@@ -21,9 +21,11 @@ mod history;
 mod hosts;
 mod lag_history;
 mod line_diff;
+mod member_counts;
 mod outcomes;
 mod page;
 mod paging;
+mod record_counts;
 mod record_view;
 mod records;
 mod response_cache;
@@ -116,6 +118,7 @@ pub fn start(broker: &Arc<Broker>, access: &Access, is_loopback: bool) -> anyhow
     let (history, lags) = (Arc::<History>::default(), Arc::<LagHistory>::default());
     history::serve(&broker.raft, &history);
     lag_history::serve(&broker.raft, &lags);
+    record_counts::serve(broker);
     let tasks = [
         tokio::spawn(history.sample(broker.clone())),
         tokio::spawn(lags.sample(broker.clone())),

@@ -84,6 +84,13 @@ impl Page {
     }
 }
 
+/// The rows of a page that [`Page::of`] has returned, for figures that are too expensive to compute
+/// for a whole list.
+pub(crate) fn rows_of<'a>(page: &'a mut Value, list: &str) -> &'a mut [Value] {
+    let rows = page[list].as_array_mut();
+    rows.map(Vec::as_mut_slice).unwrap_or_default()
+}
+
 /// Converts a value to lowercase text.
 fn text(value: &Value) -> String {
     match value {

@@ -51,6 +51,8 @@ pub enum Service {
     Unread = 15,
     /// Fetches a broker's recent consumer lag samples for the console.
     LagHistory = 16,
+    /// Counts the records in the partitions that a broker leads, for the console.
+    RecordCounts = 69,
     /// Fetches a broker's disk usage.
     DescribeDisk = 21,
     /// Fetches the progress of a broker's mirrored partitions.

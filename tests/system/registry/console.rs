@@ -90,7 +90,9 @@ fn subjects_are_listed_and_their_versions_are_shown_and_compared() {
         200
     );
 
-    let orders = json!([{ "subject": "orders-value", "topic": "orders" }]);
+    let orders = json!([
+        { "subject": "orders-value", "topic": "orders", "latest": 2, "type": "AVRO" },
+    ]);
     let page = json!({ "subjects": orders, "all": 2, "found": 2 });
     assert_eq!(get(&http, "subjects?per_page=1&page=1"), page);
     assert_eq!(get(&http, "subjects?per_page=1&descending=true"), page);

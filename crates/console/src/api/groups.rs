@@ -17,7 +17,8 @@ use serde_json::{Value, json};
 
 use super::{ApiResult, UncachedJson};
 use crate::error::{ApiError, PathParams, QueryParams};
-use crate::paging::Page;
+use crate::member_counts::{self, Batches};
+use crate::paging::{Page, rows_of};
 use crate::response_cache::CachedQuery;
 use crate::{Console, history, lag_history};
 
@@ -53,7 +54,40 @@ pub(super) async fn list(
         Ok(json!({ "lacks": lacks, "groups": lines.collect::<Vec<_>>() }))
     };
     let shared = console.shared(&caller, CachedQuery::Groups, load);
-    Ok(UncachedJson(page.of(&*shared.await?, "groups", "group")))
+    let response = page.of(&*shared.await?, "groups", "group");
+    Ok(UncachedJson(
+        with_members(&console, &caller, response).await,
+    ))
+}
+
+/// Adds `members` to a page of groups. It is null for a group that the caller may not describe, or
+/// whose coordinator does not respond.
+async fn with_members(console: &Console, caller: &Caller, mut page: Value) -> Value {
+    let permissions = console.permissions(caller);
+    let rows = rows_of(&mut page, "groups");
+    let text = |row: &Value, field: &str| row[field].as_str().unwrap_or_default().to_owned();
+    let mut batches = Batches::new();
+    for row in rows.iter_mut() {
+        row["members"] = Value::Null;
+        let group = text(row, "group");
+        // Describe on the cluster lists all groups. Skip the others, or a denial would be logged.
+        if !permissions.allows(Operation::Describe, Resource::Group(&group)) {
+            continue;
+        }
+        if row["state"] == "Empty" {
+            row["members"] = json!(0);
+        } else if let Some(broker) = row["coordinator"].as_i64() {
+            let batch = (broker as i32, text(row, "protocol"));
+            batches.entry(batch).or_default().push(group);
+        }
+    }
+    let counts = member_counts::of_groups(&console.cluster(caller), &batches).await;
+    for row in rows {
+        if let Some(members) = counts.get(&text(row, "group")) {
+            row["members"] = json!(members);
+        }
+    }
+    page
 }
 
 /// Lists the groups that have offsets in a topic, with their lag in that topic.
@@ -78,7 +112,10 @@ pub(super) async fn of_topic(
         Ok(json!({ "lacks": lacks, "groups": rows }))
     };
     let shared = console.shared(&caller, CachedQuery::TopicGroups(topic.clone()), load);
-    Ok(UncachedJson(page.of(&*shared.await?, "groups", "group")))
+    let response = page.of(&*shared.await?, "groups", "group");
+    Ok(UncachedJson(
+        with_members(&console, &caller, response).await,
+    ))
 }
 
 /// Returns a row for each group. A group's lag is unknown if any partition's lag is unknown.

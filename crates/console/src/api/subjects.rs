@@ -4,6 +4,7 @@
 //! ACLs.
 
 use std::fmt::{self, Write};
+use std::time::Duration;
 
 use axum::extract::{Extension, State};
 use axum::http::StatusCode;
@@ -11,7 +12,7 @@ use drave_auth::authorizer::Resource;
 use drave_base::limits::CONSOLE_SCHEMA_BYTES_MAX;
 use drave_broker::http_server::Caller;
 use drave_metadata::state::acls::Operation;
-use drave_registry_client::{COMPATIBILITY_LEVEL, Definition, Deleted, Version, optional};
+use drave_registry_client::{COMPATIBILITY_LEVEL, Client, Definition, Deleted, Version, optional};
 use drave_schema::SchemaType;
 use drave_schema::json::Json;
 use drave_schema::limits::parsed_bytes;
@@ -19,6 +20,7 @@ use futures_util::future::join_all;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::task::block_in_place;
+use tokio::time::{Instant, timeout_at};
 
 use super::{ApiResult, UncachedJson};
 use crate::error::{ApiError, PathParams, QueryParams};
@@ -32,6 +34,8 @@ const SUFFIXES: [&str; 2] = ["-key", "-value"];
 /// Maximum number of schema versions read concurrently. Concurrent reads share one request to the
 /// leader of the registry's log.
 const CONCURRENT_READS: usize = 20;
+/// Time limit for reading the latest versions of one page of subjects.
+const LATEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn api_error(error: anyhow::Error) -> ApiError {
     let status = drave_registry_client::ApiError::of(&error).map(|it| it.status.as_u16());
@@ -53,24 +57,53 @@ pub(super) async fn list(
     Extension(caller): Extension<Caller>,
     QueryParams(page): QueryParams<Page>,
 ) -> ApiResult<Value> {
+    let client = built_in_registry::client(&console.broker, &caller);
     let load = async {
-        let client = built_in_registry::client(&console.broker, &caller);
         let names = client.subjects_unpaginated().await;
         names.map(Value::from).map_err(api_error)
     };
     let shared = console.shared(&caller, CachedQuery::Subjects, load).await?;
     let names = shared.as_array().map_or(&[][..], Vec::as_slice);
     let (shown, found) = block_in_place(|| page.of_sorted(names));
+    let shown: Vec<&str> = shown.into_iter().filter_map(Value::as_str).collect();
+    let latest = latest_versions(&client, &shown).await;
     let image = console.broker.metadata.image();
-    let rows = shown.into_iter().filter_map(Value::as_str).map(|subject| {
+    let rows = shown.into_iter().zip(latest).map(|(subject, latest)| {
+        let (version, kind) = latest.unzip();
         let topic = SUFFIXES.iter().find_map(|it| subject.strip_suffix(*it));
         let topic = topic.filter(|it| image.topics.contains_key(*it));
-        json!({ "subject": subject, "topic": topic })
+        json!({ "subject": subject, "topic": topic, "latest": version, "type": kind })
     });
     let rows: Vec<Value> = rows.collect();
     Ok(UncachedJson(
         json!({ "subjects": rows, "all": names.len(), "found": found }),
     ))
+}
+
+/// Returns the number and the schema type of each subject's latest version, or `None` if the
+/// version could not be read in time.
+async fn latest_versions(client: &Client, subjects: &[&str]) -> Vec<Option<(i32, &'static str)>> {
+    let deadline = Instant::now() + LATEST_TIMEOUT;
+    let mut found = Vec::new();
+    for batch in subjects.chunks(CONCURRENT_READS) {
+        let mut reads = Vec::new();
+        for subject in batch {
+            reads.push(client.version(subject, None, Deleted::Hidden));
+        }
+        match timeout_at(deadline, join_all(reads)).await {
+            Ok(versions) => found.extend(versions.into_iter().map(|version| {
+                let version = version.ok()?;
+                Some((version.version, version.definition.schema_type.name()))
+            })),
+            Err(_) => break,
+        }
+        // A timeout does not interrupt reads that never wait.
+        if Instant::now() >= deadline {
+            break;
+        }
+    }
+    found.resize(subjects.len(), None);
+    found
 }
 
 /// Returns a topic's key and value subjects. Reads only this broker's memory, so that the topic's

@@ -9,12 +9,12 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{ApiResult, UncachedJson, remote};
-use crate::Console;
 use crate::error::{ApiError, PathParams, QueryParams};
-use crate::paging::Page;
+use crate::paging::{Page, rows_of};
 use crate::record_view::RecordView;
 use crate::records::{self, SearchParams};
 use crate::response_cache::CachedQuery;
+use crate::{Console, record_counts};
 
 #[derive(Serialize)]
 struct SizedTopic<'a> {
@@ -47,7 +47,18 @@ pub(super) async fn list(
         Ok(json!({ "topics": sized.collect::<Vec<_>>(), "internal": internal }))
     };
     let shared = console.shared(&caller, CachedQuery::Topics, load);
-    Ok(UncachedJson(page.of(&*shared.await?, "topics", "name")))
+    let mut response = page.of(&*shared.await?, "topics", "name");
+    // The list has only topics that the caller may describe, which also permits ListOffsets.
+    let rows = rows_of(&mut response, "topics");
+    let names = rows
+        .iter()
+        .map(|row| row["name"].as_str().unwrap_or_default());
+    let names = Vec::from_iter(names.map(str::to_owned));
+    let counts = record_counts::of_topics(&console.broker, names).await;
+    for (row, records) in rows.iter_mut().zip(counts) {
+        row["records"] = json!(records);
+    }
+    Ok(UncachedJson(response))
 }
 
 pub(super) async fn describe(

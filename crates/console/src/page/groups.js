@@ -4,12 +4,13 @@
 import { change, useAnswer } from './ask.js';
 import { Change, Field, allows } from './change.js';
 import { GroupLag } from './lag.js';
-import { Finder, List, Pages, Problem, Table, address, counted, number, paged, seconds } from './parts.js';
+import { Finder, List, Pages, Problem, Table, address, counted, figure, number, paged, seconds } from './parts.js';
 import { html } from './vendor/preact.js';
 
 const groups = [
   { title: 'Group', sort: 'group', cell: (it) => html`<a href=${address(['groups', it.group])}>${it.group}</a>` },
   { title: 'State', sort: 'state', cell: (it) => it.state },
+  { title: 'Members', kind: 'number', cell: (it) => figure(it.members) },
   { title: 'Lag (records)', sort: 'lag', kind: 'number', cell: (it) => number(it.lag) },
   { title: 'Lag (time)', sort: 'lag_seconds', kind: 'number', cell: (it) => seconds(it.lag_seconds) },
   { title: 'Protocol', sort: 'protocol', cell: (it) => it.protocol },

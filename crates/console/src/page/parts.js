@@ -12,6 +12,10 @@ const short = new Intl.NumberFormat('en', { notation: 'compact', maximumSignific
 /** A number for an axis: `1.2M`. */
 export const brief = (value) => short.format(value);
 
+/** A figure that the broker may be unable to report, or that the user may not see. */
+export const figure = (value, show = number) =>
+  value === null || value === undefined ? html`<span class="quiet">unknown</span>` : show(value);
+
 /** A number with its noun: `1 topic`, `2 topics`. */
 export const counted = (value, noun) => `${number(value)} ${noun}${value === 1 ? '' : 's'}`;
 

@@ -2,7 +2,7 @@
 // The subjects of the built-in schema registry, their versions, and the differences between two versions.
 
 import { useAnswer } from './ask.js';
-import { List, Pages, Problem, Sentence, Table, address, counted, paged } from './parts.js';
+import { List, Pages, Problem, Sentence, Table, address, counted, figure, paged } from './parts.js';
 import { html } from './vendor/preact.js';
 
 /** Seconds between requests. Subjects rarely change, and a version's text never does. */
@@ -13,6 +13,8 @@ const subjectLink = (subject, query) => html`<a href=${address(['schemas', subje
 
 const subjects = [
   { title: 'Subject', sort: 'subject', kind: 'long', cell: (it) => subjectLink(it.subject) },
+  { title: 'Type', cell: (it) => figure(it.type, String) },
+  { title: 'Latest version', kind: 'number', cell: (it) => figure(it.latest, String) },
   { title: 'Topic', cell: (it) => it.topic && html`<a href=${address(['topics', it.topic])}>${it.topic}</a>` },
 ];
 

@@ -4,7 +4,7 @@
 import { change, useAnswer } from './ask.js';
 import { Change, Field, allows, typed } from './change.js';
 import { TopicGroups } from './groups.js';
-import { List, Pages, Problem, Table, address, bytes, counted, number, paged } from './parts.js';
+import { List, Pages, Problem, Table, address, bytes, counted, figure, number, paged } from './parts.js';
 import { MODES } from './remote.js';
 import { TopicSubjects } from './schemas.js';
 import { Settings } from './settings.js';
@@ -15,15 +15,20 @@ const flag = (value) => (value > 0 ? html`<b class="bad">${number(value)}</b>` :
 const size = (title, field) => ({ title, sort: field, kind: 'number', cell: (it) => bytes(it[field]) });
 const sizes = (hasBucket) => (hasBucket ? [size('Local size', 'bytes'), size('Remote size', 'remote_bytes')] : [size('Size', 'bytes')]);
 
+/** The partitions of this topic stand for the coordinators, and have no records. */
+const OFFSETS_TOPIC = '__consumer_offsets';
+const RECORDS_NOTE = 'Record counts come from offsets, so they include transaction markers, aborted records and records that compaction removed.';
+
 const topics = (hasBucket) => [
   { title: 'Topic', sort: 'name', cell: (it) => html`<a href=${address(['topics', it.name])}>${it.name}</a>` },
   { title: 'Partitions', sort: 'partitions', kind: 'number', cell: (it) => number(it.partitions) },
   { title: 'Replication factor', sort: 'replication_factor', kind: 'number', cell: (it) => it.replication_factor },
+  { title: 'Records', kind: 'number', cell: (it) => (it.name === OFFSETS_TOPIC ? '–' : figure(it.records)) },
   ...sizes(hasBucket),
   { title: 'Without leader', sort: 'without_leader', kind: 'number', cell: (it) => flag(it.without_leader) },
   { title: 'Under-replicated', sort: 'under_replicated', kind: 'number', cell: (it) => flag(it.under_replicated) },
   {
-    title: 'Records',
+    title: 'Contents',
     cell: (it) => !it.internal && html`<a href=${address(['topics', it.name, 'records'])}>Browse</a>`,
   },
 ];
@@ -48,7 +53,8 @@ export function Topics({ route, known }) {
     columns=${columns} rows=${answer?.topics} empty="No topics.">
     ${answer?.internal > 0 && html`<p class="quiet">${counted(answer.all - answer.internal, 'topic')} and ${counted(answer.internal, 'internal topic')}</p>`}
     ${allows(known, 'topics') && html`<${NewTopic} again=${again} />`}
-  <//>`;
+  <//>
+  ${answer?.found > 0 && html`<p class="quiet">${RECORDS_NOTE}</p>`}`;
 }
 
 function TopicChanges({ name, known, again }) {
@@ -136,7 +142,7 @@ export function Topic({ route, known }) {
     html`
       <p class="quiet">${counted(answer.all, 'partition')}${answer.internal ? ', internal' : ''}${mode ? `, ${mode}` : ''}, id ${answer.id}</p>
       <ul class="facts">
-        <li title="Counted from offsets, so it includes aborted records, transaction markers and records that compaction removed">
+        <li title=${RECORDS_NOTE}>
           <b>${number(answer.records)}</b> ${answer.records === 1 ? 'record' : 'records'}
         </li>
         <li title="Average over up to one minute, while this page is open"><b>${number(rate)}</b> records/s produced</li>
