@@ -138,7 +138,9 @@ pub fn command_line() -> clap::Command {
 
 /// Runs the command given in the process arguments.
 pub fn main() -> ExitCode {
-    let matches = command_line().get_matches();
+    let root = command_line();
+    let arguments = aliases::move_bootstrap(&root, std::env::args_os());
+    let matches = root.get_matches_from(arguments);
     output::set_message_format(output_of(&matches));
     let command = match Cli::from_arg_matches(&matches) {
         Ok(cli) => cli.command,

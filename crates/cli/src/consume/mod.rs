@@ -1,5 +1,6 @@
 //! `drave consume`: prints records.
 
+mod decode_hint;
 mod topic_reader;
 
 use std::io::IsTerminal;
@@ -30,8 +31,11 @@ const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Args)]
 pub struct ConsumeArgs {
     /// The topics to read
-    #[arg(required = true, value_name = "TOPIC")]
+    #[arg(required_unless_present = "topic", value_name = "TOPIC")]
     topics: Vec<String>,
+    /// A topic to read, as in Kafka's tools and kcat; may be repeated
+    #[arg(short, long, value_name = "TOPIC")]
+    topic: Vec<String>,
     /// Start with the first record instead of new ones
     #[arg(long, conflicts_with = "from")]
     from_beginning: bool,
@@ -114,7 +118,8 @@ async fn decoding(args: &ConsumeArgs) -> anyhow::Result<Option<Decoding>> {
 }
 
 /// Runs `drave consume`.
-pub async fn run(args: ConsumeArgs) -> anyhow::Result<()> {
+pub async fn run(mut args: ConsumeArgs) -> anyhow::Result<()> {
+    args.topics.append(&mut args.topic);
     let decoding = decoding(&args).await?;
     let cluster = args.connect.cluster();
     let mut reader = TopicReader::new(&args, &cluster);
@@ -169,6 +174,8 @@ async fn print_records(
     let mut printer = printer(args);
     let idle = args.timeout_ms.map(Duration::from_millis);
     let mut idle_since = Instant::now();
+    // A program that reads the output expects the bytes, so the hint is only for a terminal.
+    let mut may_hint = decoding.is_none() && std::io::stdout().is_terminal();
     // Commit immediately, so that a successor can start where this member started.
     let mut commit_at = Instant::now();
     let mut heartbeat = tokio::time::interval(HEARTBEAT_INTERVAL);
@@ -183,6 +190,12 @@ async fn print_records(
         tokio::select! {
             fetched = reader.next() => {
                 let (topic, fetched) = fetched?;
+                if may_hint && let Some(has_schema) = decode_hint::has_schema(&fetched) {
+                    may_hint = false;
+                    if has_schema {
+                        print_message("hint", decode_hint::TEXT);
+                    }
+                }
                 let offsets = reader.offsets.entry(topic.clone()).or_default();
                 let next_offset = offsets.entry(fetched.partition).or_insert(fetched.from_offset);
                 let (mut output, records) = (std::io::stdout(), (topic.as_str(), &fetched));
