@@ -40,6 +40,12 @@ pub(crate) struct FinalResponse<T> {
     pub(crate) is_repeated: bool,
 }
 
+impl<T> FinalResponse<T> {
+    pub(crate) fn into_result(self) -> Result<T, ResponseError> {
+        self.error.map_or(Ok(self.response), Err)
+    }
+}
+
 pub(crate) struct Client {
     pub(crate) cluster: Arc<Cluster>,
     /// If set, a fixed request timeout instead of a random one.
@@ -51,6 +57,11 @@ pub(crate) struct Client {
 
 pub(crate) fn topic_name(topic: &'static str) -> TopicName {
     TopicName(StrBytes::from_static_str(topic))
+}
+
+pub(crate) fn metadata_request(topic: &'static str) -> MetadataRequest {
+    let named = MetadataRequestTopic::default().with_name(Some(topic_name(topic)));
+    MetadataRequest::default().with_topics(Some(vec![named]))
 }
 
 impl Client {
@@ -166,8 +177,7 @@ impl Client {
     }
 
     async fn leader(&mut self, via: usize, (topic, partition): TopicPartition) -> Option<i32> {
-        let named = MetadataRequestTopic::default().with_name(Some(topic_name(topic)));
-        let request = MetadataRequest::default().with_topics(Some(vec![named]));
+        let request = metadata_request(topic);
         let response = self.call(via, METADATA_VERSION, &request).await?;
         let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
         let found = partitions.find(|found| found.partition_index == partition)?;

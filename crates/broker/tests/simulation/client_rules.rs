@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
 use kafka_protocol::ResponseError;
 use rand::rngs::StdRng;
@@ -16,7 +16,7 @@ use tracing::info;
 
 use super::client::Client;
 use super::cluster::{Cluster, LEDGER};
-use super::consumer::fetch;
+use super::consumer::read_all;
 use super::faults::Faults;
 use super::nodes::Shape;
 use super::pipeline::{Pipeline, Planned};
@@ -48,9 +48,7 @@ pub(crate) fn run(seed: u64) -> (String, Option<String>) {
         fault_pause_ms: 5_000,
     };
     let mut run = Run::with_shape(seed, shape, &mut rng);
-    let (cluster, clients) = (run.cluster.clone(), run.cluster.clone());
-    run.sim
-        .host("clients", move || run_clients(clients.clone()));
+    let cluster = run.host_clients(run_clients);
     let failed = drive(&mut run, &mut rng, seed.is_multiple_of(2)).err();
     let oracle = cluster.oracle();
     let summary = format!(
@@ -65,11 +63,7 @@ pub(crate) fn run(seed: u64) -> (String, Option<String>) {
 
 fn drive(run: &mut Run<'_>, rng: &mut StdRng, has_other_faults: bool) -> Result<(), String> {
     let cluster = run.cluster.clone();
-    let is_set = |flag: &AtomicBool| {
-        let is_set = flag.load(Ordering::Relaxed);
-        is_set.then_some(()).ok_or("the clients stall".into())
-    };
-    run.poll(SETTLED_MS_MAX, || is_set(&cluster.has_faults))?;
+    run.wait_for(SETTLED_MS_MAX, &cluster.has_faults)?;
     let until_ms = trace::now_ms() + FAULTS_MS;
     let mut faults = Faults::new(cluster.nodes.clone(), rng.random(), until_ms);
     while trace::now_ms() < until_ms {
@@ -87,7 +81,7 @@ fn drive(run: &mut Run<'_>, rng: &mut StdRng, has_other_faults: bool) -> Result<
     faults.clear_expired(&mut run.sim, u64::MAX);
     cluster.faults_ended.store(true, Ordering::Relaxed);
     cluster.writing.store(false, Ordering::Relaxed);
-    run.poll(until_ms + SETTLED_MS_MAX, || is_set(&cluster.is_settled))
+    run.wait_for(until_ms + SETTLED_MS_MAX, &cluster.is_settled)
 }
 
 async fn run_clients(cluster: Arc<Cluster>) -> turmoil::Result {
@@ -119,15 +113,7 @@ async fn run_clients(cluster: Arc<Cluster>) -> turmoil::Result {
     }
     let mut logs = BTreeMap::new();
     for place in (0..PARTITIONS).flat_map(|it| [(LEDGER, it), (CONDITIONAL, it)]) {
-        let (mut records, mut offset) = (Vec::new(), 0);
-        loop {
-            let fetched = fetch(&mut client, place, offset).await?;
-            records.extend(fetched.records);
-            if std::mem::replace(&mut offset, fetched.next_offset) == fetched.next_offset {
-                break;
-            }
-        }
-        logs.insert(place, records);
+        logs.insert(place, read_all(&mut client, place).await?);
     }
     cluster.oracle().check_records(logs);
     cluster.is_settled.store(true, Ordering::Relaxed);

@@ -1,18 +1,24 @@
-//! `read_committed` consumers: one tails the log during the run, and one reads the final log.
+//! The requests of `read_committed` consumers, for all scenarios. In the main scenario, one
+//! consumer tails the log during the run, and one reads the final log.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use drave_client::remove_aborted;
+use drave_client::{remove_aborted, str_bytes};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
-use kafka_protocol::messages::{BrokerId, FetchRequest, GroupId, OffsetFetchRequest};
-use kafka_protocol::protocol::StrBytes;
+use kafka_protocol::messages::offset_fetch_response::OffsetFetchResponsePartition;
+use kafka_protocol::messages::{
+    BrokerId, FetchRequest, GroupId, OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest,
+};
 use tokio::time::sleep;
 
-use super::client::{Client, To, topic_name};
+use super::client::{Client, FinalResponse, To, topic_name};
 use super::cluster::{COPIES, Cluster, LEDGER, PLACES, TopicPartition};
 use super::copiers::COPIERS;
 use super::history::{ReadRecord, records_of};
@@ -58,11 +64,7 @@ pub(crate) async fn fetch(
         let partitions = it.responses.first().map(|topic| &topic.partitions[0]);
         partitions.map_or(it.error_code, |partition| partition.error_code)
     });
-    let reply = reply.await;
-    if let Some(error) = reply.error {
-        return Err(error);
-    }
-    let read = reply.response.responses[0].partitions[0].clone();
+    let read = reply.await.into_result()?.responses[0].partitions[0].clone();
     let mut batches = drave_client::batches(read.records.unwrap_or_default()).expect("batches");
     let next_offset = batches.last().map_or(offset, |last| last.last_offset + 1);
     remove_aborted(&mut batches, read.aborted_transactions.unwrap_or_default());
@@ -73,6 +75,21 @@ pub(crate) async fn fetch(
         next_offset,
         stable_offset: read.last_stable_offset,
     })
+}
+
+/// Reads a partition from offset 0, until a fetch returns no batch.
+pub(crate) async fn read_all(
+    client: &mut Client,
+    place: TopicPartition,
+) -> Result<Vec<ReadRecord>, ResponseError> {
+    let (mut records, mut offset) = (Vec::new(), 0);
+    loop {
+        let fetched = fetch(client, place, offset).await?;
+        records.extend(fetched.records);
+        if std::mem::replace(&mut offset, fetched.next_offset) == fetched.next_offset {
+            return Ok(records);
+        }
+    }
 }
 
 /// Follows a partition that is not compacted, while clients write.
@@ -136,13 +153,29 @@ pub(crate) async fn read_the_rest(cluster: Arc<Cluster>, transactional_ids: &[&s
     cluster.oracle().is_all_read = true;
 }
 
-/// Returns the committed offset of a ledger partition, once no open transaction can change it.
+/// Returns the committed offset of a ledger partition. An error is a violation.
 pub(crate) async fn committed_offset(client: &mut Client, group: &str, partition: i32) -> i64 {
+    match fetch_offset(client, group, (LEDGER, partition)).await {
+        Ok(committed) => committed.committed_offset,
+        Err(error) => {
+            let what = format!("the offset of {group} can't be read: {error}");
+            client.cluster.oracle().violated(what);
+            -1
+        }
+    }
+}
+
+/// Fetches a committed offset, once no open transaction can change it.
+pub(crate) async fn fetch_offset(
+    client: &mut Client,
+    group: &str,
+    place: TopicPartition,
+) -> Result<OffsetFetchResponsePartition, ResponseError> {
     let topic = OffsetFetchRequestTopic::default()
-        .with_name(topic_name(LEDGER))
-        .with_partition_indexes(vec![partition]);
+        .with_name(topic_name(place.0))
+        .with_partition_indexes(vec![place.1]);
     let request = OffsetFetchRequest::default()
-        .with_group_id(GroupId(StrBytes::from_string(group.to_owned())))
+        .with_group_id(GroupId(str_bytes(group)))
         .with_topics(Some(vec![topic]))
         .with_require_stable(true);
     let to = To::GroupCoordinator(group.to_owned());
@@ -150,11 +183,34 @@ pub(crate) async fn committed_offset(client: &mut Client, group: &str, partition
         let partition = it.topics.first().map(|topic| &topic.partitions[0]);
         partition.map_or(it.error_code, |partition| partition.error_code)
     });
-    let reply = reply.await;
-    if let Some(error) = reply.error {
-        let what = format!("the offset of {group} can't be read: {error}");
-        client.cluster.oracle().violated(what);
-        return -1;
-    }
-    reply.response.topics[0].partitions[0].committed_offset
+    Ok(reply.await.into_result()?.topics[0].partitions[0].clone())
+}
+
+/// Builds a request that commits the same offset for all `places`, without a member.
+pub(crate) fn commit_request(
+    group: &str,
+    places: &[TopicPartition],
+    offset: i64,
+) -> OffsetCommitRequest {
+    let topics = places.iter().map(|place| {
+        let partition = OffsetCommitRequestPartition::default()
+            .with_partition_index(place.1)
+            .with_committed_offset(offset);
+        OffsetCommitRequestTopic::default()
+            .with_name(topic_name(place.0))
+            .with_partitions(vec![partition])
+    });
+    OffsetCommitRequest::default()
+        .with_group_id(GroupId(str_bytes(group)))
+        .with_generation_id_or_member_epoch(-1)
+        .with_topics(topics.collect())
+}
+
+pub(crate) async fn commit(
+    client: &mut Client,
+    request: &OffsetCommitRequest,
+) -> FinalResponse<OffsetCommitResponse> {
+    let to = To::GroupCoordinator(request.group_id.0.to_string());
+    let reply = client.request(to, 7, request, |it| it.topics[0].partitions[0].error_code);
+    reply.await
 }

@@ -14,7 +14,7 @@ use super::group_history::Commit;
 use super::members::{LEAVING, Member};
 use super::producer::Outgoing;
 use super::trace::now_ms;
-use super::transactional_producer::{Ended, Offsets, Transactor, is_fencing_error};
+use super::transactional_producer::{Ended, Transactor, is_fencing_error};
 
 pub(crate) const COPIERS: &str = "copiers";
 /// The range of transaction timeouts.
@@ -96,10 +96,7 @@ async fn transact(
 ) -> Result<bool, ResponseError> {
     let cluster = member.client.cluster.clone();
     if !copied.records.is_empty() {
-        transactor.add_partitions(&[COPIES]).await?;
-        let within = Some(transactor.within());
-        let sent = (transactor.producer).send(transactor.client, COPIES, &copied.records, within);
-        sent.await?;
+        transactor.send(COPIES, &copied.records).await?;
     }
     member.maybe_pause().await;
     let generation = member.generation;
@@ -107,13 +104,7 @@ async fn transact(
         member.record(|group| group.begin_commit(generation, *partition, *offset))
     };
     let commits: Vec<Commit> = copied.offsets.iter().map(begin).collect();
-    let offsets = Offsets {
-        group: COPIERS,
-        generation,
-        member_id: member.id.clone(),
-        instance_id: None,
-        offsets: copied.offsets.clone(),
-    };
+    let offsets = member.offsets(copied.offsets.clone());
     let accepted = transactor.commit_offsets(offsets).await;
     if accepted.is_ok() {
         member.maybe_pause().await;

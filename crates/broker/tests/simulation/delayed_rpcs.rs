@@ -4,31 +4,28 @@
 //! offset, and writes the new value as a record. An operator alters and describes a topic config.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
 use kafka_protocol::ResponseError;
+use kafka_protocol::messages::DescribeConfigsRequest;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use kafka_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
-use kafka_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 use kafka_protocol::protocol::StrBytes;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 use tracing::info;
 
-use super::client::{Client, To};
+use super::admin::{self, TOPIC_RESOURCE};
+use super::client::Client;
 use super::cluster::{COPIES, Cluster, LEDGER};
-use super::consumer::{committed_offset, fetch};
-use super::faults::Faults;
+use super::consumer::{committed_offset, read_all};
 use super::members::{Member, requires_rejoin};
 use super::nodes::Shape;
 use super::producer::Outgoing;
 use super::run::{Run, SETTLED_MS_MAX, create_topics};
 use super::seeds::assert_all_pass;
-use super::transactional_producer::{Offsets, Transactor, is_fencing_error};
+use super::transactional_producer::{Transactor, is_fencing_error};
 use super::{call_faults, trace};
 
 pub(crate) const SEED_BASE: u64 = 4_000_000;
@@ -37,7 +34,6 @@ const FAULTS_MS: u64 = 20_000;
 /// The range of transaction timeouts.
 const OPEN_MS: (u64, u64) = (4_000, 8_000);
 const GROUP: &str = "counters";
-const TOPIC_RESOURCE: i8 = 2;
 const CONFIG: &str = "max.message.bytes";
 
 /// Runs a seed. Returns its summary and its violation.
@@ -51,32 +47,18 @@ pub(crate) fn run(seed: u64) -> (String, Option<String>) {
         fault_pause_ms: 8_000,
     };
     let mut run = Run::with_shape(seed, shape, &mut rng);
-    let (cluster, clients) = (run.cluster.clone(), run.cluster.clone());
-    run.sim
-        .host("clients", move || run_clients(clients.clone()));
-    call_faults::inject(cluster.clone(), 2);
+    let cluster = run.host_clients(run_clients);
+    call_faults::inject(cluster, 2);
     let failed = drive(&mut run, rng.random()).err();
     (format!("seed {seed} trace {:016x}", trace::hash()), failed)
 }
 
 fn drive(run: &mut Run<'_>, seed: u64) -> Result<(), String> {
     let cluster = run.cluster.clone();
-    let is_set = |flag: &AtomicBool| {
-        flag.load(Ordering::Relaxed)
-            .then_some(())
-            .ok_or("the clients stall".into())
-    };
-    run.poll(SETTLED_MS_MAX, || is_set(&cluster.has_faults))?;
-    let until_ms = trace::now_ms() + FAULTS_MS;
-    let mut faults = Faults::new(cluster.nodes.clone(), seed, until_ms);
-    while trace::now_ms() < until_ms {
-        faults.step(&mut run.sim, trace::now_ms());
-        run.run_for(1)?;
-    }
-    faults.clear_expired(&mut run.sim, u64::MAX);
-    cluster.faults_ended.store(true, Ordering::Relaxed);
+    run.wait_for(SETTLED_MS_MAX, &cluster.has_faults)?;
+    run.run_faults(seed, FAULTS_MS, |_, _| {})?;
     cluster.writing.store(false, Ordering::Relaxed);
-    run.poll(until_ms + SETTLED_MS_MAX, || is_set(&cluster.is_settled))
+    run.wait_for(trace::now_ms() + SETTLED_MS_MAX, &cluster.is_settled)
 }
 
 async fn run_clients(cluster: Arc<Cluster>) -> turmoil::Result {
@@ -92,14 +74,8 @@ async fn run_clients(cluster: Arc<Cluster>) -> turmoil::Result {
         Transactor::start(&mut client, id, OPEN_MS).await?;
     }
     let value = committed_offset(&mut client, GROUP, 0).await;
-    let (mut written, mut offset) = (Vec::new(), 0);
-    loop {
-        let fetched = fetch(&mut client, COPIES, offset).await?;
-        written.extend(fetched.records.iter().map(|it| it.id as i64));
-        if std::mem::replace(&mut offset, fetched.next_offset) == fetched.next_offset {
-            break;
-        }
-    }
+    let records = read_all(&mut client, COPIES).await?;
+    let written = Vec::from_iter(records.iter().map(|it| it.id as i64));
     if !written.iter().copied().eq(0..=value) {
         let what = format!("the committed records are {written:?}, but the counter is {value}");
         cluster.oracle().violated(what);
@@ -160,23 +136,13 @@ async fn count_until_fenced(
             format!("the counter is back at {value} from {acknowledged:?}"),
         );
         let next = value + 1;
-        transactor.add_partitions(&[COPIES]).await?;
         let record = [Outgoing {
             id: next as _,
             key: "counter".into(),
             value: Some(Vec::new()),
         }];
-        let within = Some(transactor.within());
-        (transactor.producer)
-            .send(transactor.client, COPIES, &record, within)
-            .await?;
-        let offsets = Offsets {
-            group: GROUP,
-            generation: member.generation,
-            member_id: member.id.clone(),
-            instance_id: member.instance_id.clone(),
-            offsets: vec![(0, next)],
-        };
+        transactor.send(COPIES, &record).await?;
+        let offsets = member.offsets(vec![(0, next)]);
         let accepted = transactor.commit_offsets(offsets).await;
         sleep(cluster.random_ms(0, 100)).await;
         let commits = accepted.is_ok() && cluster.random(0..3) > 0;
@@ -206,16 +172,9 @@ async fn configure(cluster: Arc<Cluster>) {
     let mut client = Client::new(&cluster);
     let mut acknowledged = BTreeSet::new();
     for value in (2_000_000u64..).take_while(|_| cluster.is_writing()) {
-        let config = AlterableConfig::default()
-            .with_name(text(CONFIG))
-            .with_value(Some(StrBytes::from_string(value.to_string())));
-        let resource = AlterConfigsResource::default()
-            .with_resource_type(TOPIC_RESOURCE)
-            .with_resource_name(text(LEDGER))
-            .with_configs(vec![config]);
-        let alter = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-        let response = client.try_once(&To::Any, 1, &alter).await;
-        if response.is_some_and(|it| it.responses[0].error_code == 0) {
+        let alter =
+            admin::alter_request((TOPIC_RESOURCE, LEDGER), &[(CONFIG, &*value.to_string())]);
+        if admin::try_alter(&mut client, &alter).await {
             acknowledged.insert(value);
         }
         // Both reads use one connection, so they reach one process, whose metadata only advances.

@@ -18,6 +18,7 @@
 // Tasks that a node spawns belong to its simulated process.
 extern crate drave_simulation as tokio;
 
+mod admin;
 mod call_faults;
 mod client;
 mod client_rules;
@@ -43,6 +44,7 @@ mod replicas;
 mod retention;
 mod run;
 mod share_consumers;
+mod share_session;
 mod transactional_producer;
 mod transactions;
 
@@ -52,6 +54,20 @@ use self::seeds::{assert_all_pass, assert_deterministic, run_here};
 
 /// The default number of seeds. `SIM_SEEDS` overrides it, and `SIM_FIRST` sets the first seed.
 const SEEDS: u64 = 5;
+
+/// Runs a seed. Returns its summary and its violation.
+type Scenario = fn(u64) -> (String, Option<String>);
+/// The scenarios other than the main one, in ascending order of their seeds.
+const SCENARIOS: [(u64, Scenario); 8] = [
+    (mirror::SEED_BASE, mirror::run),
+    (remote::SEED_BASE, remote::run),
+    (overload::SEED_BASE, overload::run),
+    (delayed_rpcs::SEED_BASE, delayed_rpcs::run),
+    (registry::SEED_BASE, registry::run),
+    (client_rules::SEED_BASE, client_rules::run),
+    (operator_commands::SEED_BASE, operator_commands::run),
+    (remote::history::SEED_BASE, remote::history::run),
+];
 
 #[test]
 fn seeds_uphold_all_client_guarantees() {
@@ -67,29 +83,8 @@ fn a_seed_produces_the_same_trace_on_every_run() {
 #[test]
 fn one_seed() {
     run_here(|seed, _| {
-        if seed > remote::history::SEED_BASE {
-            return remote::history::run(seed);
-        }
-        if seed > operator_commands::SEED_BASE {
-            return operator_commands::run(seed);
-        }
-        if seed > client_rules::SEED_BASE {
-            return client_rules::run(seed);
-        }
-        if seed > registry::SEED_BASE {
-            return registry::run(seed);
-        }
-        if seed > delayed_rpcs::SEED_BASE {
-            return delayed_rpcs::run(seed);
-        }
-        if seed > overload::SEED_BASE {
-            return overload::run(seed);
-        }
-        if seed > remote::SEED_BASE {
-            return remote::run(seed);
-        }
-        if seed > mirror::SEED_BASE {
-            return mirror::run(seed);
+        if let Some((_, run)) = SCENARIOS.iter().rfind(|(base, _)| seed > *base) {
+            return run(seed);
         }
         let outcome = run::run(seed);
         (outcome.to_string(), outcome.violation)

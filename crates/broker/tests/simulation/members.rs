@@ -7,23 +7,21 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
-use kafka_protocol::messages::offset_commit_request::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{
     GroupId, HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
-    OffsetCommitRequest, SyncGroupRequest,
+    SyncGroupRequest,
 };
 use kafka_protocol::protocol::StrBytes;
 use tokio::time::sleep;
 use tracing::info;
 
-use super::client::{Client, FinalResponse, To, topic_name};
+use super::client::{Client, To};
 use super::cluster::{Cluster, LEDGER, LEDGER_PARTITIONS};
-use super::consumer::committed_offset;
+use super::consumer::{self, committed_offset};
 use super::group_history::GroupHistory;
 use super::trace::now_ms;
+use super::transactional_producer::Offsets;
 
 /// Group whose members commit offsets without transactions.
 pub(crate) const READERS: &str = "readers";
@@ -47,13 +45,6 @@ pub(crate) fn requires_rejoin(error: ResponseError) -> bool {
             | ResponseError::IllegalGeneration
             | ResponseError::UnknownMemberId
     )
-}
-
-fn check<T>(reply: FinalResponse<T>) -> Result<T, ResponseError> {
-    match reply.error {
-        None => Ok(reply.response),
-        Some(error) => Err(error),
-    }
 }
 
 pub(crate) struct Member {
@@ -112,6 +103,18 @@ impl Member {
 
     fn coordinator(&self) -> To {
         To::GroupCoordinator(self.group.to_owned())
+    }
+
+    /// Offsets by ledger partition, for a transaction that commits them for this member.
+    pub(crate) fn offsets(&self, offsets: Vec<(i32, i64)>) -> Offsets<'static> {
+        Offsets {
+            group: self.group,
+            generation: self.generation,
+            member_id: self.id.clone(),
+            instance_id: self.instance_id.clone(),
+            topic: LEDGER,
+            offsets,
+        }
     }
 
     /// Updates the oracle's history of the group.
@@ -208,7 +211,7 @@ impl Member {
         if reply.error == Some(ResponseError::MemberIdRequired) {
             self.id = reply.response.member_id.clone();
         }
-        let joined = check(reply)?;
+        let joined = reply.into_result()?;
         self.id = joined.member_id.clone();
         self.generation = joined.generation_id;
         Ok(joined)
@@ -234,7 +237,7 @@ impl Member {
             .with_group_instance_id(self.instance_id.clone())
             .with_assignments(assignments.collect());
         let reply = (self.client).request(self.coordinator(), 3, &request, |it| it.error_code);
-        let synced = check(reply.await)?;
+        let synced = reply.await.into_result()?;
         Ok(synced.assignment.iter().map(|it| i32::from(*it)).collect())
     }
 
@@ -244,7 +247,7 @@ impl Member {
             .with_generation_id(self.generation)
             .with_member_id(self.id.clone());
         let reply = (self.client).request(self.coordinator(), 3, &request, |it| it.error_code);
-        check(reply.await).map(drop)
+        reply.await.into_result().map(drop)
     }
 
     async fn leave(&mut self) {
@@ -260,24 +263,13 @@ impl Member {
     async fn commit(&mut self, partition: i32, offset: i64) -> Result<(), ResponseError> {
         let generation = self.generation;
         let commit = self.record(|group| group.begin_commit(generation, partition, offset));
-        let partition = OffsetCommitRequestPartition::default()
-            .with_partition_index(partition)
-            .with_committed_offset(offset);
-        let topic = OffsetCommitRequestTopic::default()
-            .with_name(topic_name(LEDGER))
-            .with_partitions(vec![partition]);
-        let request = OffsetCommitRequest::default()
-            .with_group_id(self.group_id())
+        let request = consumer::commit_request(self.group, &[(LEDGER, partition)], offset)
             .with_generation_id_or_member_epoch(generation)
-            .with_member_id(self.id.clone())
-            .with_topics(vec![topic]);
-        let reply = self.client.request(self.coordinator(), 7, &request, |it| {
-            it.topics[0].partitions[0].error_code
-        });
-        let reply = reply.await;
+            .with_member_id(self.id.clone());
+        let reply = consumer::commit(&mut self.client, &request).await;
         let (is_committed, is_certain) = (reply.error.is_none(), !reply.is_repeated);
         info!(target: "simulation", group = self.group, ?commit, error = ?reply.error, is_certain, "committed");
         self.hold(self.record(|group| group.end_commit(commit, is_committed, is_certain)));
-        check(reply).map(drop)
+        reply.into_result().map(drop)
     }
 }

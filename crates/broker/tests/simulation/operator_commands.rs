@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use drave_metadata::state::image::{Image, Placement};
@@ -14,19 +14,14 @@ use drave_protocol::reassignment_options::{self, ReassignmentOptions};
 use kafka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
-use kafka_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
-use kafka_protocol::messages::{
-    AlterPartitionReassignmentsRequest, BrokerId, IncrementalAlterConfigsRequest,
-};
-use kafka_protocol::protocol::StrBytes;
+use kafka_protocol::messages::{AlterPartitionReassignmentsRequest, BrokerId};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 use tracing::info;
 
+use super::admin::{self, BROKER_RESOURCE, TIMEOUT_MS};
 use super::client::{Client, To, topic_name};
 use super::cluster::Cluster;
 use super::faults::Faults;
@@ -43,10 +38,7 @@ const OUTAGE_MS: u64 = 15_000;
 const BROKERS: u32 = 4;
 const TOPICS: [&str; 2] = ["left", "right"];
 const PARTITIONS: i32 = 6;
-const TIMEOUT_MS: i32 = 3_000;
 const POLL: Duration = Duration::from_millis(50);
-const BROKER_RESOURCE: i8 = 4;
-const DELETE: i8 = 1;
 /// A controller that shuts down is fenced within this time. Its successor would wait for 1 s.
 const FENCED_MS_MAX: u64 = 500;
 
@@ -61,13 +53,12 @@ pub(crate) fn run(seed: u64) -> (String, Option<String>) {
         fault_pause_ms: 20_000,
     };
     let mut run = Run::with_shape(seed, shape, &mut rng);
-    let (cluster, clients) = (run.cluster.clone(), run.cluster.clone());
+    let cluster = run.host_clients(operate);
     let started = cluster.local_clients.set(Box::new(|_, broker| {
         let (metadata, config, client) = broker.balancer_parts();
         tokio::spawn(drave_admin::balancer::task(metadata, config, client));
     }));
     assert!(started.is_ok());
-    run.sim.host("clients", move || operate(clients.clone()));
     call_faults::inject(cluster.clone(), 40);
     let failed = drive(&mut run, rng.random()).err();
     (format!("seed {seed} trace {:016x}", trace::hash()), failed)
@@ -75,27 +66,16 @@ pub(crate) fn run(seed: u64) -> (String, Option<String>) {
 
 fn drive(run: &mut Run<'_>, seed: u64) -> Result<(), String> {
     let cluster = run.cluster.clone();
-    let is_set = |flag: &AtomicBool| {
-        let is_set = flag.load(Ordering::Relaxed);
-        is_set.then_some(()).ok_or("the operator stalls".into())
-    };
-    run.poll(SETTLED_MS_MAX, || is_set(&cluster.is_formed))?;
+    run.wait_for(SETTLED_MS_MAX, &cluster.is_formed)?;
     stop_controller(run, seed)?;
-    cluster.has_faults.store(true, Ordering::Relaxed);
-    let until_ms = trace::now_ms() + FAULTS_MS;
     let outage_ms = trace::now_ms() + cluster.random(0..FAULTS_MS - OUTAGE_MS);
-    let mut faults = Faults::new(cluster.nodes.clone(), seed, until_ms);
-    while trace::now_ms() < until_ms {
+    run.run_faults(seed, FAULTS_MS, |sim, faults| {
         if trace::now_ms() == outage_ms {
             let node = cluster.random(0..BROKERS.into()) as usize;
-            faults.crash(&mut run.sim, node, outage_ms + OUTAGE_MS);
+            faults.crash(sim, node, outage_ms + OUTAGE_MS);
         }
-        faults.step(&mut run.sim, trace::now_ms());
-        run.run_for(1)?;
-    }
-    faults.clear_expired(&mut run.sim, u64::MAX);
-    cluster.faults_ended.store(true, Ordering::Relaxed);
-    run.poll(until_ms + SETTLED_MS_MAX, || is_set(&cluster.is_settled))
+    })?;
+    run.wait_for(trace::now_ms() + SETTLED_MS_MAX, &cluster.is_settled)
 }
 
 /// Shuts the controller down, checks that it is fenced at once, and starts it again.
@@ -302,23 +282,9 @@ impl Operator {
     }
 
     /// Sets or deletes a broker config. Returns whether the change was acknowledged.
-    async fn configure(
-        &mut self,
-        broker: &str,
-        name: &'static str,
-        value: Option<&'static str>,
-    ) -> bool {
-        let config = AlterableConfig::default()
-            .with_name(StrBytes::from_static_str(name))
-            .with_config_operation(if value.is_some() { 0 } else { DELETE })
-            .with_value(value.map(StrBytes::from_static_str));
-        let resource = AlterConfigsResource::default()
-            .with_resource_type(BROKER_RESOURCE)
-            .with_resource_name(StrBytes::from_string(broker.to_owned()))
-            .with_configs(vec![config]);
-        let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-        let response = self.client.try_once(&To::Any, 1, &request).await;
-        response.is_some_and(|it| it.responses[0].error_code == 0)
+    async fn configure(&mut self, broker: &str, name: &str, value: Option<&str>) -> bool {
+        let request = admin::alter_request((BROKER_RESOURCE, broker), &[(name, value)]);
+        admin::try_alter(&mut self.client, &request).await
     }
 }
 

@@ -43,6 +43,14 @@ pub(crate) struct Outgoing {
     pub(crate) value: Option<Vec<u8>>,
 }
 
+impl Outgoing {
+    /// A record whose key is its id.
+    pub(crate) fn keyed_by_id(id: RecordId, value: Option<Vec<u8>>) -> Outgoing {
+        let key = id.to_string().into();
+        Outgoing { id, key, value }
+    }
+}
+
 /// A producer id and its epoch, with the next sequence number of each partition.
 #[derive(Clone, Debug)]
 pub(crate) struct Producer {
@@ -52,6 +60,14 @@ pub(crate) struct Producer {
 }
 
 impl Producer {
+    pub(crate) fn new(ProducerId(id): ProducerId, epoch: i16) -> Producer {
+        Producer {
+            id,
+            epoch,
+            sequences: BTreeMap::new(),
+        }
+    }
+
     /// Calls InitProducerId. A transactional id keeps its producer id, and gets the next epoch.
     pub(crate) async fn init(
         client: &mut Client,
@@ -69,15 +85,8 @@ impl Producer {
             to = To::TransactionCoordinator(id.to_owned());
         }
         let reply = client.request(to, INIT_VERSION, &request, |it| it.error_code);
-        let reply = reply.await;
-        match reply.error {
-            Some(error) => Err(error),
-            None => Ok(Producer {
-                id: reply.response.producer_id.0,
-                epoch: reply.response.producer_epoch,
-                sequences: BTreeMap::new(),
-            }),
-        }
+        let response = reply.await.into_result()?;
+        Ok(Producer::new(response.producer_id, response.producer_epoch))
     }
 
     /// Returns the first of the next `count` sequence numbers of a partition.
@@ -108,27 +117,18 @@ impl Producer {
         within: Option<TransactionContext>,
         timestamp: i64,
     ) -> Result<Option<i64>, ResponseError> {
-        let numbers = (
-            self.id,
-            self.epoch,
-            self.take_sequence(place, records.len()),
-        );
-        let request = request(
-            place,
-            batch(records, numbers, within, timestamp, None),
-            within,
-        );
+        let sequence = self.take_sequence(place, records.len());
+        let numbers = (self.id, self.epoch, sequence);
+        let batch = batch(records, numbers, within, timestamp, None);
+        let request = request(place, batch, within);
         let version = within.map_or(PRODUCE_VERSION, |it| it.version);
         let reply = client.request(To::Leader(place), version, &request, |it| {
             it.responses[0].partition_responses[0].error_code
         });
-        let reply = reply.await;
-        match reply.error {
-            None => Ok(Some(
-                reply.response.responses[0].partition_responses[0].base_offset,
-            )),
-            Some(ResponseError::DuplicateSequenceNumber) => Ok(None),
-            Some(error) => Err(error),
+        match reply.await.into_result() {
+            Ok(it) => Ok(Some(it.responses[0].partition_responses[0].base_offset)),
+            Err(ResponseError::DuplicateSequenceNumber) => Ok(None),
+            Err(error) => Err(error),
         }
     }
 }

@@ -15,7 +15,6 @@ use tokio::time::sleep;
 use tracing::info;
 
 use super::cluster::Cluster;
-use super::faults::Faults;
 use super::nodes::Shape;
 use super::run::{Run, SETTLED_MS_MAX};
 use super::seeds::{assert_all_pass, assert_deterministic};
@@ -76,15 +75,7 @@ pub(crate) fn run(seed: u64) -> (String, Option<String>) {
 fn drive(run: &mut Run<'_>, scenario: &Scenario, seed: u64) -> Result<(), String> {
     let cluster = &scenario.cluster;
     scenario.wait_for_all(run, "registered a schema", |it| &mut it.active)?;
-    cluster.has_faults.store(true, Ordering::Relaxed);
-    let until_ms = trace::now_ms() + FAULTS_MS;
-    let mut faults = Faults::new(cluster.nodes.clone(), seed, until_ms);
-    while trace::now_ms() < until_ms {
-        faults.step(&mut run.sim, trace::now_ms());
-        run.run_for(1)?;
-    }
-    faults.clear_expired(&mut run.sim, u64::MAX);
-    cluster.faults_ended.store(true, Ordering::Relaxed);
+    let mut faults = run.run_faults(seed, FAULTS_MS, |_, _| {})?;
     scenario.wait_for_all(run, "registered after the faults", |it| &mut it.active)?;
     cluster.writing.store(false, Ordering::Relaxed);
     scenario.wait_for_all(run, "read all schemas", |it| &mut it.verified)?;

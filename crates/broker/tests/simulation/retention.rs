@@ -11,31 +11,18 @@ use std::time::{Duration, UNIX_EPOCH};
 use bytes::Bytes;
 use drave_broker::simulated_broker::ReplicaState;
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::delete_records_request::{
-    DeleteRecordsPartition, DeleteRecordsTopic,
-};
-use kafka_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
-use kafka_protocol::messages::offset_commit_request::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
-use kafka_protocol::messages::{
-    DeleteRecordsRequest, GroupId, IncrementalAlterConfigsRequest, OffsetCommitRequest,
-};
 use kafka_protocol::protocol::StrBytes;
 use tokio::time::sleep;
 use tracing::info;
 
-use super::client::{Client, To, topic_name};
+use super::admin::{self, TOPIC_RESOURCE};
+use super::client::{Client, To};
 use super::cluster::{AGEING, Cluster, EXPIRING, TRIMMED, TopicPartition};
-use super::consumer::fetch;
+use super::consumer::{commit, commit_request, fetch};
 use super::history::{ReadRecord, records_of};
 use super::producer::{Outgoing, Producer};
 use super::trace::now_ms;
 
-const TOPIC_RESOURCE: i8 = 2;
-const TIMEOUT_MS: i32 = 3_000;
 /// Maximum number of batches written without a pause. They span more than one checkpoint interval.
 const BURST_BATCHES_MAX: u64 = 12;
 const VALUE_BYTES_MAX: u64 = 200;
@@ -311,22 +298,9 @@ impl Operator {
 
     async fn delete_before(&mut self, offset: i64) -> Result<(), String> {
         self.with_log(|log| log.requested_before = log.requested_before.max(offset));
-        let partition = DeleteRecordsPartition::default().with_offset(offset);
-        let topic = DeleteRecordsTopic::default()
-            .with_name(topic_name(self.place.0))
-            .with_partitions(vec![partition]);
-        let request = DeleteRecordsRequest::default()
-            .with_topics(vec![topic])
-            .with_timeout_ms(TIMEOUT_MS);
-        let reply = self
-            .client
-            .request(To::Leader(self.place), 2, &request, |it| {
-                it.topics[0].partitions[0].error_code
-            });
-        let reply = reply.await;
-        let start = reply.response.topics[0].partitions[0].low_watermark;
+        let (start, error) = admin::delete_records(&mut self.client, self.place, offset).await;
         info!(target: "simulation", place = ?self.place, offset, start, "deleted records");
-        match reply.error {
+        match error {
             None if start >= offset => self.with_log(|log| log.deleted_before = start),
             // The topic is only compacted.
             Some(ResponseError::PolicyViolation) => {}
@@ -349,17 +323,8 @@ impl Operator {
 
     async fn alter_configs(&mut self, configs: Vec<Config>) -> Result<(), String> {
         info!(target: "simulation", place = ?self.place, ?configs, "alters configs");
-        let configs = configs.into_iter().map(|(name, value)| {
-            AlterableConfig::default()
-                .with_name(StrBytes::from_static_str(name))
-                .with_value(Some(StrBytes::from_static_str(value)))
-        });
-        let resource = AlterConfigsResource::default()
-            .with_resource_type(TOPIC_RESOURCE)
-            .with_resource_name(StrBytes::from_static_str(self.place.0))
-            .with_configs(configs.collect());
-        let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-        let reply = (self.client).request(To::Any, 1, &request, |it| it.responses[0].error_code);
+        let request = admin::alter_request((TOPIC_RESOURCE, self.place.0), &configs);
+        let reply = self.client.request(To::Any, 1, &request, admin::alter_code);
         match reply.await.error {
             None => Ok(()),
             Some(error) => Err(format!("a change of configs was refused: {error}")),
@@ -387,21 +352,10 @@ impl Operator {
     async fn commit_large_offsets(&mut self) -> Result<(), String> {
         for number in 0..LARGE_GROUPS {
             let group = format!("{} {number}", self.place.0);
-            let partition = OffsetCommitRequestPartition::default()
-                .with_committed_metadata(Some(StrBytes::from_string("m".repeat(METADATA_BYTES))));
-            let topic = OffsetCommitRequestTopic::default()
-                .with_name(topic_name(self.place.0))
-                .with_partitions(vec![partition]);
-            let request = OffsetCommitRequest::default()
-                .with_group_id(GroupId(StrBytes::from_string(group.clone())))
-                .with_generation_id_or_member_epoch(-1)
-                .with_topics(vec![topic]);
-            let reply = self
-                .client
-                .request(To::GroupCoordinator(group), 7, &request, |it| {
-                    it.topics[0].partitions[0].error_code
-                });
-            if let Some(error) = reply.await.error {
+            let mut request = commit_request(&group, &[self.place], 0);
+            let metadata = StrBytes::from_string("m".repeat(METADATA_BYTES));
+            request.topics[0].partitions[0].committed_metadata = Some(metadata);
+            if let Some(error) = commit(&mut self.client, &request).await.error {
                 return Err(format!("a commit was refused: {error}"));
             }
         }

@@ -1,22 +1,19 @@
 //! One run: a cluster and its clients, faults, the recovery from them, and the final checks.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use drave_broker::simulated_broker::ReplicaState;
-use kafka_protocol::ResponseError;
-use kafka_protocol::messages::CreateTopicsRequest;
-use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use kafka_protocol::protocol::StrBytes;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tracing::info;
 use turmoil::Sim;
 
-use super::client::{Client, To, topic_name};
+use super::client::Client;
 use super::cluster::{
     AGEING, COPIES, Cluster, EXPIRING, LEDGER, LEDGER_PARTITIONS, PLACES, STATE, TRIMMED,
     TopicPartition, all_places, choose_shape, run_node,
@@ -25,8 +22,8 @@ use super::faults::Faults;
 use super::in_sync::CatchingUp;
 use super::nodes::{Shape, name, step};
 use super::{
-    call_faults, consumer, copiers, history, members, producer, reassignments, replicas, retention,
-    share_consumers, trace, transactions,
+    admin, call_faults, consumer, copiers, history, members, producer, reassignments, replicas,
+    retention, share_consumers, trace, transactions,
 };
 
 const FORMED_MS_MAX: u64 = 30_000;
@@ -114,9 +111,7 @@ impl fmt::Display for Outcome {
 pub(crate) fn run(seed: u64) -> Outcome {
     let mut rng = StdRng::seed_from_u64(seed);
     let mut run = Run::new(seed, &mut rng);
-    let (cluster, clients) = (run.cluster.clone(), run.cluster.clone());
-    run.sim
-        .host("clients", move || run_clients(clients.clone()));
+    let cluster = run.host_clients(run_clients);
     call_faults::inject(cluster.clone(), 6);
     let failed = run.drive(rng.random()).err();
     let oracle = cluster.oracle();
@@ -194,28 +189,10 @@ pub(crate) async fn create_topic(
     cluster: &Arc<Cluster>,
     (topic, partitions, configs): (&'static str, i32, Configs),
 ) {
-    let text = StrBytes::from_static_str;
-    let configs = configs.iter().map(|(key, value)| {
-        let config = CreatableTopicConfig::default().with_name(text(key));
-        config.with_value(Some(text(value)))
-    });
-    let topic = CreatableTopic::default()
-        .with_name(topic_name(topic))
-        .with_num_partitions(partitions)
-        .with_replication_factor(3)
-        .with_configs(configs.collect());
-    let request = CreateTopicsRequest::default()
-        .with_topics(vec![topic])
-        .with_timeout_ms(3_000);
-    let mut client = Client::new(cluster);
+    let request = admin::create_request(topic, (partitions, 3), configs);
+    let client = &mut Client::new(cluster);
     // A broker rejects the request until it knows enough other brokers.
-    loop {
-        let response = client.request(To::Any, 5, &request, |it| it.topics[0].error_code);
-        match response.await.error {
-            None | Some(ResponseError::TopicAlreadyExists) => break,
-            Some(_) => tokio::time::sleep(Duration::from_millis(50)).await,
-        }
-    }
+    admin::until_accepted(client, 5, &request, |it| it.topics[0].error_code).await;
 }
 
 pub(crate) struct Run<'a> {
@@ -250,22 +227,67 @@ impl Run<'_> {
         }
     }
 
+    /// Runs `clients` on their own host. Returns their cluster.
+    pub(crate) fn host_clients<F>(&mut self, clients: fn(Arc<Cluster>) -> F) -> Arc<Cluster>
+    where
+        F: Future<Output = turmoil::Result> + 'static,
+    {
+        let cluster = self.cluster.clone();
+        self.sim.host("clients", move || clients(cluster.clone()));
+        self.cluster.clone()
+    }
+
+    /// Starts `work` on a new host. Returns the cell that receives its result.
+    pub(crate) fn spawn<T: 'static>(
+        &mut self,
+        host: &str,
+        work: impl Future<Output = T> + 'static,
+    ) -> Rc<Cell<Option<T>>> {
+        let finished = Rc::new(Cell::new(None));
+        let result = finished.clone();
+        self.sim.client(host, async move {
+            result.set(Some(work.await));
+            Ok(())
+        });
+        finished
+    }
+
+    /// Runs with random faults for `ms`, and ends them. `before_step` can add other faults.
+    pub(crate) fn run_faults(
+        &mut self,
+        seed: u64,
+        ms: u64,
+        before_step: impl Fn(&mut Sim<'_>, &mut Faults),
+    ) -> Result<Faults, String> {
+        self.cluster.has_faults.store(true, Ordering::Relaxed);
+        let until_ms = trace::now_ms() + ms;
+        let mut faults = Faults::new(self.cluster.nodes.clone(), seed, until_ms);
+        while trace::now_ms() < until_ms {
+            before_step(&mut self.sim, &mut faults);
+            faults.step(&mut self.sim, trace::now_ms());
+            self.step()?;
+        }
+        faults.clear_expired(&mut self.sim, u64::MAX);
+        self.cluster.faults_ended.store(true, Ordering::Relaxed);
+        Ok(faults)
+    }
+
+    /// Runs until the clients set `flag`.
+    pub(crate) fn wait_for(&mut self, deadline_ms: u64, flag: &AtomicBool) -> Result<(), String> {
+        self.poll(deadline_ms, || {
+            let is_set = flag.load(Ordering::Relaxed);
+            is_set.then_some(()).ok_or("the clients stall".into())
+        })
+    }
+
     fn drive(&mut self, seed: u64) -> Result<(), String> {
         let cluster = self.cluster.clone();
         self.until(FORMED_MS_MAX, "the cluster is not formed", || {
             let is_formed = cluster.is_formed.load(Ordering::Relaxed);
             is_formed && all_places().all(|place| cluster.replicas(place).is_ok())
         })?;
-        cluster.has_faults.store(true, Ordering::Relaxed);
-        let faults_until = trace::now_ms() + FAULTS_MS;
-        let mut faults = Faults::new(cluster.nodes.clone(), seed, faults_until);
-        while trace::now_ms() < faults_until {
-            faults.step(&mut self.sim, trace::now_ms());
-            self.step()?;
-        }
-        faults.clear_expired(&mut self.sim, u64::MAX);
+        let mut faults = self.run_faults(seed, FAULTS_MS, |_, _| {})?;
         self.faults = faults.count();
-        cluster.faults_ended.store(true, Ordering::Relaxed);
         info!(target: "simulation", "all faults have ended");
         let ended = trace::now_ms();
         self.until(PROGRESS_MS_MAX, "a client completes nothing", || {

@@ -6,35 +6,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
-use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::share_acknowledge_request::{
-    AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch,
-};
-use kafka_protocol::messages::share_fetch_request::{FetchPartition, FetchTopic};
-use kafka_protocol::messages::share_fetch_response::PartitionData;
-use kafka_protocol::messages::{
-    GroupId, IncrementalAlterConfigsRequest, MetadataRequest, ShareAcknowledgeRequest,
-    ShareFetchRequest,
-};
-use kafka_protocol::protocol::StrBytes;
 use tokio::time::sleep;
-use uuid::Uuid;
 
-use super::client::{Client, To, topic_name};
+use super::admin::{self, GROUP_RESOURCE};
+use super::client::Client;
 use super::cluster::{Cluster, LEDGER, SHARE_LOCK_MS, TopicPartition};
 use super::history::ReadRecord;
+use super::share_session::{ACCEPT, RELEASE, ShareSession};
 use super::trace::now_ms;
 
 /// The partition that the share group reads.
 pub(crate) const SHARED: TopicPartition = (LEDGER, 0);
 pub(crate) const GROUP: &str = "sharers";
-/// Kafka's config resource type of groups.
-const GROUP_RESOURCE: i8 = 32;
-pub(crate) const ACCEPT: i8 = 1;
-const RELEASE: i8 = 2;
 const RECORDS_MAX: i32 = 20;
 /// A member abandons its records after 1 in `FORGETTING` fetches, and releases them after 1 in
 /// `RELEASING`.
@@ -87,17 +70,8 @@ impl ShareHistory {
     }
 }
 
-pub(crate) struct ShareConsumer {
-    client: Client,
-    member: StrBytes,
-    topic: Uuid,
-    /// The session epoch of the next request.
-    epoch: i32,
-}
-
-fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
-}
+/// A member of [`GROUP`], which reports its records to the oracle.
+pub(crate) struct ShareConsumer(ShareSession);
 
 /// Configures the group to start at the earliest offset and to skip aborted records.
 pub(crate) async fn configure(cluster: &Arc<Cluster>) {
@@ -105,26 +79,9 @@ pub(crate) async fn configure(cluster: &Arc<Cluster>) {
         ("share.auto.offset.reset", "earliest"),
         ("share.isolation.level", "read_committed"),
     ];
-    let configs = configs.map(|(name, value)| {
-        AlterableConfig::default()
-            .with_name(text(name))
-            .with_value(Some(text(value)))
-    });
-    let resource = AlterConfigsResource::default()
-        .with_resource_type(GROUP_RESOURCE)
-        .with_resource_name(text(GROUP))
-        .with_configs(configs.into());
-    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-    let mut client = Client::new(cluster);
+    let request = admin::alter_request((GROUP_RESOURCE, GROUP), &configs);
     // The request is rejected below the feature level of share groups.
-    while (client
-        .request(To::Any, 1, &request, |it| it.responses[0].error_code)
-        .await)
-        .error
-        .is_some()
-    {
-        sleep(Duration::from_millis(50)).await;
-    }
+    admin::until_accepted(&mut Client::new(cluster), 1, &request, admin::alter_code).await;
 }
 
 /// Consumes records while clients write. `driver` is the number of this client.
@@ -169,56 +126,14 @@ pub(crate) async fn accept_the_rest(cluster: &Arc<Cluster>) {
 
 impl ShareConsumer {
     pub(crate) async fn new(cluster: &Arc<Cluster>, member: &str) -> ShareConsumer {
-        let mut client = Client::new(cluster);
-        let named = MetadataRequestTopic::default().with_name(Some(topic_name(SHARED.0)));
-        let request = MetadataRequest::default().with_topics(Some(vec![named]));
-        let reply = client.request(To::Any, 12, &request, |it| it.topics[0].error_code);
-        let topic = reply.await.response.topics[0].topic_id;
-        ShareConsumer {
-            client,
-            member: text(member),
-            topic,
-            epoch: 0,
-        }
+        ShareConsumer(ShareSession::new(Client::new(cluster), GROUP, member, SHARED).await)
     }
 
-    /// Acquires records, and returns their first and last offsets. Returns `None` on an error or
-    /// without a response.
+    /// Like [`ShareSession::fetch`], but checks that no acquired record was accepted before.
     pub(crate) async fn fetch(&mut self) -> Option<Vec<(i64, i64)>> {
-        let partition = FetchPartition::default().with_partition_index(SHARED.1);
-        let topic = FetchTopic::default()
-            .with_topic_id(self.topic)
-            .with_partitions(vec![partition]);
-        let request = ShareFetchRequest::default()
-            .with_group_id(Some(GroupId(text(GROUP))))
-            .with_member_id(Some(self.member.clone()))
-            .with_share_session_epoch(self.epoch)
-            .with_max_wait_ms(100)
-            .with_min_bytes(1)
-            .with_max_bytes(1 << 20)
-            .with_max_records(RECORDS_MAX)
-            .with_batch_size(RECORDS_MAX)
-            .with_topics(vec![topic]);
         let begun_ms = now_ms();
-        let response = self.client.try_once(&To::Leader(SHARED), 1, &request).await;
-        let response = response.filter(|response| response.error_code == 0);
-        let Some(response) = response else {
-            self.epoch = 0;
-            return None;
-        };
-        self.epoch += 1;
-        let partitions = response.responses.into_iter().flat_map(|it| it.partitions);
-        let partition: PartitionData = partitions.into_iter().next().unwrap_or_default();
-        if partition.error_code != 0 {
-            self.client.forget(&To::Leader(SHARED));
-            self.epoch = 0;
-            return None;
-        }
-        let acquired = partition.acquired_records.iter();
-        let acquired: Vec<_> = acquired
-            .map(|it| (it.first_offset, it.last_offset))
-            .collect();
-        let mut oracle = self.client.cluster.oracle();
+        let acquired = self.0.fetch(RECORDS_MAX).await?;
+        let mut oracle = self.0.client.cluster.oracle();
         for offset in acquired.iter().flat_map(|(first, last)| *first..=*last) {
             if let Err(what) = oracle.shared.got(offset, begun_ms) {
                 oracle.violated(what);
@@ -230,32 +145,7 @@ impl ShareConsumer {
 
     /// Accepts or releases records. Returns whether the broker has confirmed it.
     pub(crate) async fn acknowledge(&mut self, acquired: &[(i64, i64)], kind: i8) -> bool {
-        let batches = acquired.iter().map(|(first, last)| {
-            AcknowledgementBatch::default()
-                .with_first_offset(*first)
-                .with_last_offset(*last)
-                .with_acknowledge_types(vec![kind])
-        });
-        let partition = AcknowledgePartition::default()
-            .with_partition_index(SHARED.1)
-            .with_acknowledgement_batches(batches.collect());
-        let topic = AcknowledgeTopic::default()
-            .with_topic_id(self.topic)
-            .with_partitions(vec![partition]);
-        let request = ShareAcknowledgeRequest::default()
-            .with_group_id(Some(GroupId(text(GROUP))))
-            .with_member_id(Some(self.member.clone()))
-            .with_share_session_epoch(self.epoch)
-            .with_topics(vec![topic]);
-        let response = self.client.try_once(&To::Leader(SHARED), 1, &request).await;
-        let code = response.map(|it| match it.responses.first() {
-            Some(topic) if it.error_code == 0 => topic.partitions[0].error_code,
-            _ => it.error_code,
-        });
-        self.epoch = match code {
-            Some(0) => self.epoch + 1,
-            _ => 0,
-        };
+        let code = self.0.acknowledge(acquired, kind).await;
         let is_refused = |error| {
             matches!(
                 error,
@@ -271,7 +161,7 @@ impl ShareConsumer {
             .is_some_and(is_refused);
         if kind == ACCEPT && !refused {
             let offsets = acquired.iter().flat_map(|(first, last)| *first..=*last);
-            let shared = &mut self.client.cluster.oracle().shared;
+            let shared = &mut self.0.client.cluster.oracle().shared;
             for offset in offsets {
                 match code {
                     Some(0) => drop(shared.accepted.entry(offset).or_insert_with(now_ms)),

@@ -12,8 +12,8 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 
 use super::client::{Client, To, topic_name};
-use super::cluster::{LEDGER, TopicPartition};
-use super::producer::{Producer, TransactionContext};
+use super::cluster::TopicPartition;
+use super::producer::{Outgoing, Producer, TransactionContext};
 
 /// The version of the transaction protocol. In the newer version, brokers add partitions and groups
 /// to a transaction, and each transaction has its own epoch.
@@ -39,8 +39,23 @@ pub(crate) struct Offsets<'a> {
     pub(crate) generation: i32,
     pub(crate) member_id: StrBytes,
     pub(crate) instance_id: Option<StrBytes>,
-    /// The offsets by ledger partition.
+    pub(crate) topic: &'static str,
+    /// The offsets by partition.
     pub(crate) offsets: Vec<(i32, i64)>,
+}
+
+impl Offsets<'_> {
+    /// One offset, committed without a member.
+    pub(crate) fn of(group: &str, (topic, partition): TopicPartition, offset: i64) -> Offsets<'_> {
+        Offsets {
+            group,
+            generation: -1,
+            member_id: StrBytes::default(),
+            instance_id: None,
+            topic,
+            offsets: vec![(partition, offset)],
+        }
+    }
 }
 
 /// The response to EndTxn.
@@ -68,10 +83,6 @@ pub(crate) fn is_fencing_error(error: ResponseError) -> bool {
             | ResponseError::TransactionAbortable
             | ResponseError::InvalidTxnState
     )
-}
-
-fn check(error: Option<ResponseError>) -> Result<(), ResponseError> {
-    error.map_or(Ok(()), Err)
 }
 
 impl Transactor<'_> {
@@ -137,18 +148,21 @@ impl Transactor<'_> {
                 .map(|partition| partition.partition_error_code);
             codes.find(|code| *code != 0).unwrap_or(0)
         });
-        check(reply.await.error)
+        reply.await.into_result().map(drop)
+    }
+
+    /// Adds a partition to the transaction, and writes a batch as [`Producer::send`] does.
+    pub(crate) async fn send(
+        &mut self,
+        place: TopicPartition,
+        records: &[Outgoing],
+    ) -> Result<Option<i64>, ResponseError> {
+        self.add_partitions(&[place]).await?;
+        let within = Some(self.within());
+        (self.producer.send(self.client, place, records, within)).await
     }
 
     pub(crate) async fn commit_offsets(&mut self, of: Offsets<'_>) -> Result<(), ResponseError> {
-        self.commit_offsets_of(LEDGER, of).await
-    }
-
-    pub(crate) async fn commit_offsets_of(
-        &mut self,
-        topic: &'static str,
-        of: Offsets<'_>,
-    ) -> Result<(), ResponseError> {
         let group_id = GroupId(StrBytes::from_string(of.group.to_owned()));
         if self.protocol == Protocol::One {
             let request = AddOffsetsToTxnRequest::default()
@@ -157,7 +171,7 @@ impl Transactor<'_> {
                 .with_producer_epoch(self.producer.epoch)
                 .with_group_id(group_id.clone());
             let reply = (self.client).request(self.coordinator(), 3, &request, |it| it.error_code);
-            check(reply.await.error)?;
+            reply.await.into_result()?;
         }
         let partitions = of.offsets.into_iter().map(|(partition, offset)| {
             TxnOffsetCommitRequestPartition::default()
@@ -165,7 +179,7 @@ impl Transactor<'_> {
                 .with_committed_offset(offset)
         });
         let topic = TxnOffsetCommitRequestTopic::default()
-            .with_name(topic_name(topic))
+            .with_name(topic_name(of.topic))
             .with_partitions(partitions.collect());
         let request = TxnOffsetCommitRequest::default()
             .with_transactional_id(self.transactional_id())
@@ -181,7 +195,7 @@ impl Transactor<'_> {
         let reply = (self.client).request(to, version, &request, |it| {
             it.topics[0].partitions[0].error_code
         });
-        check(reply.await.error)
+        reply.await.into_result().map(drop)
     }
 
     /// Commits or aborts the transaction.
@@ -196,11 +210,8 @@ impl Transactor<'_> {
             (self.client).request(self.coordinator(), version, &request, |it| it.error_code);
         let reply = reply.await;
         if self.protocol == Protocol::Two && reply.error.is_none() {
-            self.producer = Producer {
-                id: reply.response.producer_id.0,
-                epoch: reply.response.producer_epoch,
-                sequences: Default::default(),
-            };
+            self.producer =
+                Producer::new(reply.response.producer_id, reply.response.producer_epoch);
         }
         Ended {
             error: reply.error,

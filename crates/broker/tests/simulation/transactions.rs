@@ -4,12 +4,11 @@
 use std::sync::Arc;
 
 use kafka_protocol::ResponseError;
-use kafka_protocol::protocol::StrBytes;
 use tokio::time::sleep;
 use tracing::info;
 
 use super::client::Client;
-use super::cluster::{Cluster, PLACES};
+use super::cluster::{Cluster, LEDGER, PLACES};
 use super::history::{TransactionNumber, TransactionOutcome};
 use super::pipeline::{Pipeline, Planned};
 use super::trace::now_ms;
@@ -82,13 +81,7 @@ async fn run_one(
     if cluster.random(0..3) > 0 {
         // The transaction commits its own number as the group's offset.
         let group = group_of(id);
-        let offsets = Offsets {
-            group: &group,
-            generation: -1,
-            member_id: StrBytes::default(),
-            instance_id: None,
-            offsets: vec![(0, number as i64)],
-        };
+        let offsets = Offsets::of(&group, (LEDGER, 0), number as i64);
         transactor.commit_offsets(offsets).await?;
         cluster.oracle().history.transaction(number).group = Some(group);
     }

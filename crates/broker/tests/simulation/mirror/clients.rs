@@ -4,20 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
-use drave_client::str_bytes;
 use drave_metadata::mirror_api::{Action, Description, Query, TopicStatus};
 use drave_metadata::state::mirrors::{Credentials, Phase, Settings, Verdict};
-use drave_protocol::extensions::{MIRROR, RESOURCE_MESSAGE};
+use drave_protocol::extensions::MIRROR;
 use futures_util::future::{try_join, try_join_all};
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use kafka_protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
-use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
-use kafka_protocol::messages::{
-    DescribeConfigsRequest, GroupId, IncrementalAlterConfigsRequest, MetadataRequest,
-    OffsetFetchRequest,
-};
 use tokio::time::sleep;
 use tracing::{debug, info};
 use uuid::Uuid;
@@ -26,12 +17,11 @@ use super::application::{INVOICES, ORDERS};
 use super::checker::check_committed;
 use super::model::{GROUP, PLACES, Scenario, TOPICS, places};
 use super::source::BOOTSTRAP;
-use crate::client::{Client, To, topic_name};
+use crate::client::{Client, To, metadata_request};
 use crate::cluster::{EXPIRING, TRIMMED, TopicPartition};
-use crate::consumer;
 use crate::producer::{Outgoing, Producer};
+use crate::{admin, consumer};
 
-const NAME: &str = "old";
 pub(super) const POLL: Duration = Duration::from_millis(200);
 pub(super) const QUIET_MS: u32 = 500;
 const PROMOTION_TIMEOUT_MS: u32 = 5_000;
@@ -227,14 +217,7 @@ pub(super) async fn request_promotion(scenario: &Scenario, topics: &[&str]) -> R
 }
 
 pub(super) async fn act(client: &mut Client, action: &Action) -> Result<()> {
-    let resource = AlterConfigsResource::default()
-        .with_resource_type(MIRROR)
-        .with_resource_name(str_bytes(NAME))
-        .with_unknown_tagged_field(RESOURCE_MESSAGE, serde_json::to_vec(action)?.into());
-    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-    let reply = client
-        .request(To::Any, 1, &request, |it| it.responses[0].error_code)
-        .await;
+    let reply = admin::act(client, MIRROR, action).await;
     match reply.error {
         None => Ok(()),
         Some(ResponseError::DuplicateResource) if reply.is_repeated => Ok(()),
@@ -247,20 +230,9 @@ pub(super) async fn wait_for<T>(
     client: &mut Client,
     select: impl Fn(Description) -> Option<T>,
 ) -> Result<T> {
-    let resource = DescribeConfigsResource::default()
-        .with_resource_type(MIRROR)
-        .with_unknown_tagged_field(
-            RESOURCE_MESSAGE,
-            serde_json::to_vec(&Query::Describe)?.into(),
-        );
-    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
     loop {
-        let reply = client
-            .request(To::Any, 4, &request, |it| it.results[0].error_code)
-            .await;
-        reply.error.map_or(Ok(()), Err)?;
-        let json = &reply.response.results[0].unknown_tagged_fields[&RESOURCE_MESSAGE];
-        if let Some(mirror) = serde_json::from_slice::<Vec<Description>>(json)?.pop() {
+        let mut mirrors: Vec<Description> = admin::query(client, MIRROR, &Query::Describe).await?;
+        if let Some(mirror) = mirrors.pop() {
             debug!(target: "simulation::mirror", ?mirror, "described");
             if let Some(selected) = select(mirror) {
                 return Ok(selected);
@@ -360,30 +332,10 @@ pub(super) async fn committed_offset(
     group: &str,
     place: TopicPartition,
 ) -> Result<i64> {
-    let topic = OffsetFetchRequestTopic::default()
-        .with_name(topic_name(place.0))
-        .with_partition_indexes(vec![place.1]);
-    let request = OffsetFetchRequest::default()
-        .with_group_id(GroupId(str_bytes(group)))
-        .with_topics(Some(vec![topic]))
-        .with_require_stable(true);
-    let coordinator = To::GroupCoordinator(group.to_owned());
-    let offsets = client.request(coordinator, 7, &request, |it| {
-        it.topics
-            .first()
-            .map_or(it.error_code, |topic| topic.partitions[0].error_code)
-    });
-    let offsets = offsets.await;
-    let topic = MetadataRequestTopic::default().with_name(Some(topic_name(place.0)));
-    let request = MetadataRequest::default()
-        .with_topics(Some(vec![topic]))
-        .with_allow_auto_topic_creation(false);
-    let metadata = client
-        .request(To::Any, 9, &request, |it| it.topics[0].error_code)
-        .await;
-    offsets.error.or(metadata.error).map_or(Ok(()), Err)?;
-    let committed = &offsets.response.topics[0].partitions[0];
-    let epoch = metadata.response.topics[0].partitions[place.1 as usize].leader_epoch;
+    let committed = consumer::fetch_offset(client, group, place).await?;
+    let request = metadata_request(place.0).with_allow_auto_topic_creation(false);
+    let metadata = client.request(To::Any, 9, &request, |it| it.topics[0].error_code);
+    let epoch = metadata.await.into_result()?.topics[0].partitions[place.1 as usize].leader_epoch;
     ensure!(
         (-1..=epoch).contains(&committed.committed_leader_epoch),
         "the committed leader epoch of {place:?} is {}, and the partition's is {epoch}",

@@ -17,8 +17,6 @@ mod source;
 mod source_log;
 mod tests;
 
-use std::cell::Cell;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -129,12 +127,7 @@ impl Migration<'_> {
         work: impl Future<Output = Result<T>> + 'static,
     ) -> Result<T> {
         info!(target: "simulation", name, "stage begins");
-        let finished = Rc::new(Cell::new(None));
-        let result = finished.clone();
-        self.run.sim.client(name, async move {
-            result.set(Some(work.await));
-            Ok(())
-        });
+        let finished = self.run.spawn(name, work);
         let (cluster, until_ms) = (self.run.cluster.clone(), now_ms() + faults_ms);
         let mut faults = Faults::new(cluster.nodes.clone(), cluster.random(0..u64::MAX), until_ms);
         // Random faults rarely hit the short time between a promotion's decision and its end.

@@ -10,17 +10,8 @@ use anyhow::{Context, Result, ensure};
 use drave_client::{str_bytes, topic_name};
 use futures_util::future::try_join;
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::share_acknowledge_request::{
-    AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch,
-};
-use kafka_protocol::messages::share_fetch_request::{FetchPartition, FetchTopic};
-use kafka_protocol::messages::{
-    GroupId, MetadataRequest, ShareAcknowledgeRequest, ShareFetchRequest,
-    ShareGroupHeartbeatRequest,
-};
+use kafka_protocol::messages::{GroupId, ShareGroupHeartbeatRequest};
 use tokio::time::sleep;
-use uuid::Uuid;
 
 use super::application::{BILLING, INVOICES, ORDERS, WORKERS};
 use super::clients::{POLL, committed_offset};
@@ -30,12 +21,12 @@ use crate::cluster::SHARE_LOCK_MS;
 use crate::consumer;
 use crate::history::RecordId;
 use crate::producer::{Outgoing, Producer};
+use crate::share_session::{ACCEPT, ShareSession};
 use crate::transactional_producer::{Offsets, Transactor};
 
 /// The orders that are produced after the cutover. The source's orders have their offsets as ids.
 const NEW_ORDERS: [RecordId; 2] = [1 << 40, (1 << 40) + 1];
 const MEMBER: &str = "worker";
-const ACCEPT: i8 = 1;
 const RECORDS_MAX: i32 = 100;
 /// A share group has no more records after this many empty fetches, one lock duration apart.
 const EMPTY_MAX: usize = 3;
@@ -68,11 +59,7 @@ pub(super) async fn run(scenario: Arc<Scenario>) -> Result<()> {
 }
 
 fn outgoing(id: RecordId) -> Outgoing {
-    Outgoing {
-        id,
-        key: id.to_string().into(),
-        value: None,
-    }
+    Outgoing::keyed_by_id(id, None)
 }
 
 /// Returns the offset after the new orders.
@@ -112,19 +99,9 @@ async fn commit(
     invoices: &[Outgoing],
     offset: i64,
 ) -> Result<(), ResponseError> {
-    transactor.add_partitions(&[INVOICES]).await?;
-    let within = Some(transactor.within());
-    (transactor.producer)
-        .send(transactor.client, INVOICES, invoices, within)
-        .await?;
-    let offsets = Offsets {
-        group: BILLING,
-        generation: -1,
-        member_id: Default::default(),
-        instance_id: None,
-        offsets: vec![(ORDERS.1, offset)],
-    };
-    transactor.commit_offsets_of(ORDERS.0, offsets).await?;
+    transactor.send(INVOICES, invoices).await?;
+    let offsets = Offsets::of(BILLING, ORDERS, offset);
+    transactor.commit_offsets(offsets).await?;
     transactor.end(true).await.error.map_or(Ok(()), Err)
 }
 
@@ -174,8 +151,7 @@ async fn work(scenario: &Scenario, end: i64) -> Result<()> {
 /// A member of the share group. The group has the default `share.auto.offset.reset`, latest.
 pub(super) struct Worker<'a> {
     scenario: &'a Scenario,
-    client: Client,
-    topic: Uuid,
+    session: ShareSession,
 }
 
 impl Worker<'_> {
@@ -187,64 +163,24 @@ impl Worker<'_> {
             .with_subscribed_topic_names(Some(vec![topic_name(ORDERS.0)]));
         let to = To::GroupCoordinator(WORKERS.to_owned());
         let joined = client.request(to, 1, &request, |it| it.error_code).await;
-        joined.error.map_or(Ok(()), Err)?;
-        let named = MetadataRequestTopic::default().with_name(Some(topic_name(ORDERS.0)));
-        let request = MetadataRequest::default().with_topics(Some(vec![named]));
-        let reply = client.request(To::Any, 12, &request, |it| it.topics[0].error_code);
-        let topic = reply.await.response.topics[0].topic_id;
-        Ok(Worker {
-            scenario,
-            client,
-            topic,
-        })
+        joined.into_result()?;
+        let session = ShareSession::new(client, WORKERS, MEMBER, ORDERS).await;
+        Ok(Worker { scenario, session })
     }
 
     /// Acquires and accepts orders in a new share session. Returns the number of acquired ranges,
     /// or `None` if the fetch has failed.
     pub(super) async fn work(&mut self) -> Option<usize> {
-        let (leader, group) = (To::Leader(ORDERS), Some(GroupId(str_bytes(WORKERS))));
-        let topic = FetchTopic::default()
-            .with_topic_id(self.topic)
-            .with_partitions(vec![FetchPartition::default()]);
-        let request = ShareFetchRequest::default()
-            .with_group_id(group.clone())
-            .with_member_id(Some(str_bytes(MEMBER)))
-            .with_max_wait_ms(100)
-            .with_min_bytes(1)
-            .with_max_bytes(1 << 20)
-            .with_max_records(RECORDS_MAX)
-            .with_batch_size(RECORDS_MAX)
-            .with_topics(vec![topic]);
-        let response = self.client.try_once(&leader, 1, &request).await?;
-        let mut partitions = response.responses.into_iter().flat_map(|it| it.partitions);
-        let partition = partitions.next().unwrap_or_default();
-        if (response.error_code, partition.error_code) != (0, 0) {
-            self.client.forget(&leader);
+        self.session.epoch = 0;
+        let Some(acquired) = self.session.fetch(RECORDS_MAX).await else {
+            self.session.client.forget(&To::Leader(ORDERS));
             return None;
+        };
+        let offsets = acquired.iter().flat_map(|(first, last)| *first..=*last);
+        self.scenario.model().application.delivered.extend(offsets);
+        if !acquired.is_empty() {
+            self.session.acknowledge(&acquired, ACCEPT).await;
         }
-        let mut batches = Vec::new();
-        for acquired in &partition.acquired_records {
-            let (first, last) = (acquired.first_offset, acquired.last_offset);
-            (self.scenario.model().application.delivered).extend(first..=last);
-            batches.push(
-                AcknowledgementBatch::default()
-                    .with_first_offset(first)
-                    .with_last_offset(last)
-                    .with_acknowledge_types(vec![ACCEPT]),
-            );
-        }
-        if !batches.is_empty() {
-            let accepted = AcknowledgePartition::default().with_acknowledgement_batches(batches);
-            let topic = AcknowledgeTopic::default()
-                .with_topic_id(self.topic)
-                .with_partitions(vec![accepted]);
-            let request = ShareAcknowledgeRequest::default()
-                .with_group_id(group)
-                .with_member_id(Some(str_bytes(MEMBER)))
-                .with_share_session_epoch(1)
-                .with_topics(vec![topic]);
-            self.client.try_once(&leader, 1, &request).await;
-        }
-        Some(partition.acquired_records.len())
+        Some(acquired.len())
     }
 }

@@ -7,22 +7,17 @@ use std::time::Duration;
 use anyhow::{Error, Result, ensure};
 use drave_storage::LogStore;
 use futures_util::future::BoxFuture;
-use kafka_protocol::ResponseError;
-use kafka_protocol::messages::create_topics_request::{
-    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
-};
-use kafka_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
-use kafka_protocol::messages::{BrokerId, CreateTopicsRequest, IncrementalAlterConfigsRequest};
-use kafka_protocol::protocol::{Request, StrBytes};
+use kafka_protocol::messages::BrokerId;
+use kafka_protocol::messages::create_topics_request::CreatableReplicaAssignment;
+use kafka_protocol::protocol::Request;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{debug, info};
 
 use super::load::{BULK, Load, Profile, Topic};
-use crate::client::{Client, To, topic_name};
+use crate::admin::{self, BROKER_RESOURCE};
+use crate::client::Client;
 use crate::cluster::{Cluster, TopicPartition};
 use crate::disk::Traffic;
 use crate::faults::Faults;
@@ -54,7 +49,6 @@ const BUDGET_BYTES: usize = 4 << 20;
 pub(super) const SETUP_MS_MAX: u64 = 60_000;
 /// Time between two observations.
 const STEP_MS: u64 = 10;
-const BROKER_RESOURCE: i8 = 4;
 /// The task queue's capacity, which exceeds the connections that a scenario starts at once.
 const TASKS_QUEUED_MAX: usize = 1024;
 
@@ -82,10 +76,6 @@ fn broker_ids(nodes: &[usize]) -> Vec<BrokerId> {
         .iter()
         .map(|node| BrokerId(*node as i32 + 1))
         .collect()
-}
-
-fn text(value: impl ToString) -> StrBytes {
-    StrBytes::from_string(value.to_string())
 }
 
 impl Lab {
@@ -208,17 +198,13 @@ impl Lab {
     {
         let mut client = Client::new(&self.cluster);
         client.request_timeout = Some(Duration::from_secs(10));
-        let (done, mut result) = oneshot::channel();
-        let task = async move {
+        self.complete("a response", async move {
             let mut responses = [const { None }; N];
             for response in &mut responses {
                 *response = client.call(node, version, &request).await;
             }
-            drop(done.send(responses));
-        };
-        self.clients.try_send(Box::pin(task)).unwrap();
-        self.wait_for("a response", SETUP_MS_MAX, |_| !result.is_empty())?;
-        Ok(result.try_recv()?)
+            responses
+        })
     }
 
     /// Repeats an admin request until it succeeds.
@@ -228,23 +214,22 @@ impl Lab {
     {
         let mut client = Client::new(&self.cluster);
         client.request_timeout = Some(Duration::from_secs(5));
+        self.complete("an admin request", async move {
+            admin::until_accepted(&mut client, version, &request, code).await;
+        })
+    }
+
+    /// Runs `work` on the clients' host until it returns.
+    fn complete<T: Send + 'static>(
+        &mut self,
+        what: &str,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Result<T> {
         let (done, mut result) = oneshot::channel();
-        let task = async move {
-            loop {
-                let error = client.request(To::Any, version, &request, code).await.error;
-                match error {
-                    None | Some(ResponseError::TopicAlreadyExists) => {
-                        return done.send(()).unwrap();
-                    }
-                    Some(_) => tokio::time::sleep(Duration::from_millis(50)).await,
-                }
-            }
-        };
+        let task = async move { drop(done.send(work.await)) };
         self.clients.try_send(Box::pin(task)).unwrap();
-        self.wait_for("an admin request", SETUP_MS_MAX, |_| {
-            result.try_recv().is_ok()
-        })?;
-        Ok(())
+        self.wait_for(what, SETUP_MS_MAX, |_| !result.is_empty())?;
+        Ok(result.try_recv()?)
     }
 
     /// Creates a topic with these nodes for each partition, and waits for its preferred leaders.
@@ -259,20 +244,8 @@ impl Lab {
                 .with_partition_index(index)
                 .with_broker_ids(broker_ids(nodes))
         });
-        let configs = configs.iter().map(|(key, value)| {
-            CreatableTopicConfig::default()
-                .with_name(text(key))
-                .with_value(Some(text(value)))
-        });
-        let topic = CreatableTopic::default()
-            .with_name(topic_name(name))
-            .with_num_partitions(-1)
-            .with_replication_factor(-1)
-            .with_assignments(assignments.collect())
-            .with_configs(configs.collect());
-        let request = CreateTopicsRequest::default()
-            .with_topics(vec![topic])
-            .with_timeout_ms(3_000);
+        let mut request = admin::create_request(name, (-1, -1), configs);
+        request.topics[0].assignments = assignments.collect();
         self.admin(5, request, |it| it.topics[0].error_code)?;
         let topic = Topic {
             name,
@@ -305,15 +278,10 @@ impl Lab {
 
     /// Sets or deletes the cluster's replication throttle.
     pub(super) fn throttle(&mut self, bytes_per_second: Option<u64>) -> Result<()> {
-        let config = AlterableConfig::default()
-            .with_name(text("leader.replication.throttled.rate"))
-            .with_config_operation(i8::from(bytes_per_second.is_none()))
-            .with_value(bytes_per_second.map(text));
-        let resource = AlterConfigsResource::default()
-            .with_resource_type(BROKER_RESOURCE)
-            .with_configs(vec![config]);
-        let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-        self.admin(1, request, |it| it.responses[0].error_code)
+        let rate = bytes_per_second.map(|it| it.to_string());
+        let configs = [("leader.replication.throttled.rate", rate.as_deref())];
+        let request = admin::alter_request((BROKER_RESOURCE, ""), &configs);
+        self.admin(1, request, admin::alter_code)
     }
 
     pub(super) fn produce(&self, topic: Topic, profile: Profile) -> Load {

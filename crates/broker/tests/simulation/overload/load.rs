@@ -7,15 +7,14 @@ use std::time::Duration;
 use drave_client::{BatchBuilder, Compression};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ProduceRequest;
-use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use tokio::time::sleep;
 use tracing::debug;
 
-use crate::client::{Client, To, topic_name};
+use crate::client::{Client, To};
 use crate::cluster::TopicPartition;
+use crate::producer::{self, PRODUCE_VERSION};
 use crate::trace::now_ms;
 
-pub(super) const PRODUCE_VERSION: i16 = 11;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const METADATA_TIMEOUT: Duration = Duration::from_millis(500);
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
@@ -164,21 +163,12 @@ impl Load {
 
 /// A request with one record and `acks=all`.
 pub(super) fn request(
-    (topic, partition): TopicPartition,
+    place: TopicPartition,
     record_bytes: usize,
     timestamp: u64,
 ) -> ProduceRequest {
     let mut builder = BatchBuilder::with_capacity(0);
     builder.push_with_headers(timestamp as i64, None, Some(&vec![b'v'; record_bytes]), &[]);
     let batch = builder.finish(Compression::None, -1, -1, -1).unwrap();
-    let data = PartitionProduceData::default()
-        .with_index(partition)
-        .with_records(Some(batch));
-    let topic = TopicProduceData::default()
-        .with_name(topic_name(topic))
-        .with_partition_data(vec![data]);
-    ProduceRequest::default()
-        .with_acks(-1)
-        .with_timeout_ms(REQUEST_TIMEOUT.as_millis() as i32)
-        .with_topic_data(vec![topic])
+    producer::request(place, batch, None).with_timeout_ms(REQUEST_TIMEOUT.as_millis() as i32)
 }

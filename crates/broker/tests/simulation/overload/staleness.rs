@@ -13,7 +13,7 @@ use kafka_protocol::messages::{ListOffsetsRequest, MetadataRequest, OffsetForLea
 
 use super::lab::{Lab, NODES, SETUP_MS_MAX};
 use super::load::{LIGHT, Topic};
-use crate::client::topic_name;
+use crate::client::{metadata_request, topic_name};
 
 /// Longer than the interval at which a leader repeats an unacknowledged commit notice.
 const PARK_AFTER_MS: u64 = 3_000;
@@ -21,10 +21,7 @@ const PARKED_MS_MAX: u64 = 16_000;
 
 /// Returns a topic's error codes in two responses, or `None` if the broker closes the connection.
 fn topic_errors(lab: &mut Lab, node: usize, topic: &'static str) -> Result<[Option<i16>; 2]> {
-    let named = MetadataRequestTopic::default().with_name(Some(topic_name(topic)));
-    let request = MetadataRequest::default()
-        .with_allow_auto_topic_creation(false)
-        .with_topics(Some(vec![named]));
+    let request = metadata_request(topic).with_allow_auto_topic_creation(false);
     let responses = lab.call(node, 9, request)?;
     Ok(responses.map(|it| Some(it?.topics[0].error_code)))
 }

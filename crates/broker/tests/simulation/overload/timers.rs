@@ -7,6 +7,7 @@ use drave_config::Config;
 
 use super::lab::{Lab, NODES, SETUP_MS_MAX};
 use super::load::{self, Topic};
+use crate::producer::PRODUCE_VERSION;
 use crate::trace::now_ms;
 
 const RETENTION_MS: u64 = 10_000;
@@ -16,7 +17,7 @@ const DELETED_MS_MAX: u64 = 7_000;
 /// Writes one record to partition 0, whose leader is node 0. Returns its offset.
 fn write(lab: &mut Lab, topic: Topic, timestamp: u64) -> Result<i64> {
     let request = load::request((topic.name, 0), 1, timestamp);
-    let [response] = lab.call(0, load::PRODUCE_VERSION, request)?;
+    let [response] = lab.call(0, PRODUCE_VERSION, request)?;
     let response = response.context("no response")?;
     let response = &response.responses[0].partition_responses[0];
     ensure!(response.error_code == 0, "{response:?}");

@@ -9,7 +9,6 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use drave_client::str_bytes;
 use futures_util::future::try_join4;
 use kafka_protocol::ResponseError;
 use tokio::time::sleep;
@@ -20,7 +19,8 @@ use crate::cluster::{Cluster, LEDGER, SHARE_LOCK_MS, TopicPartition};
 use crate::consumer::{committed_offset, fetch};
 use crate::history::{ReadRecord, RecordId};
 use crate::producer::{Outgoing, Producer};
-use crate::share_consumers::{ACCEPT, SHARED, ShareConsumer};
+use crate::share_consumers::{SHARED, ShareConsumer};
+use crate::share_session::ACCEPT;
 use crate::trace::now_ms;
 use crate::transactional_producer::{Offsets, Transactor};
 
@@ -80,7 +80,7 @@ impl Application {
         while self.cluster.is_writing() {
             self.work().next_id += 1;
             let id = self.work().next_id;
-            let records = [outgoing(id, INPUT_BYTES)];
+            let records = [Outgoing::keyed_by_id(id, Some(vec![0; INPUT_BYTES]))];
             let offset = producer.send(client, place, &records, None).await?;
             let offset = offset.context("a record has no offset")?;
             self.work().input.insert((place, offset), (id, now_ms()));
@@ -179,20 +179,13 @@ impl Application {
         next_offset: Option<i64>,
     ) -> bool {
         let place = next_offset.map_or(RECEIPTS, |_| INVOICES);
-        let records = Vec::from_iter(input.iter().map(|it| outgoing(it.id, 1)));
-        let within = Some(transactor.within());
-        let sent = (transactor.producer).send(transactor.client, place, &records, within);
-        let Ok(Some(first)) = sent.await else {
+        let output = |it: &ReadRecord| Outgoing::keyed_by_id(it.id, Some(vec![0]));
+        let records = Vec::from_iter(input.iter().map(output));
+        let Ok(Some(first)) = transactor.send(place, &records).await else {
             return false;
         };
         if let Some(offset) = next_offset {
-            let offsets = Offsets {
-                group: BILLING,
-                generation: -1,
-                member_id: str_bytes(""),
-                instance_id: None,
-                offsets: vec![(ORDERS.1, offset)],
-            };
+            let offsets = Offsets::of(BILLING, ORDERS, offset);
             if transactor.commit_offsets(offsets).await.is_err() {
                 return false;
             }
@@ -205,13 +198,5 @@ impl Application {
         let is_confirmed = transactor.end(true).await.error.is_none();
         note(is_confirmed);
         is_confirmed
-    }
-}
-
-fn outgoing(id: RecordId, bytes: usize) -> Outgoing {
-    Outgoing {
-        id,
-        key: id.to_string().into(),
-        value: Some(vec![0; bytes]),
     }
 }

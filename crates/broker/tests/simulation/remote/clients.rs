@@ -4,21 +4,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use anyhow::{Context, Result, bail, ensure};
-use drave_client::str_bytes;
 use futures_util::future::{LocalBoxFuture, try_join_all};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use kafka_protocol::messages::offset_commit_request::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
-use kafka_protocol::messages::{BrokerId, GroupId, ListOffsetsRequest, OffsetCommitRequest};
+use kafka_protocol::messages::{BrokerId, ListOffsetsRequest};
 use tokio::time::sleep;
 
 use super::claims::Commit;
 use super::model::{BUSY, BY_SIZE, COMPACTED, LEDGER, PLACES, PURGED, QUIET, Scenario, Sent};
 use crate::client::{Client, To, topic_name};
 use crate::cluster::TopicPartition;
-use crate::consumer::fetch;
+use crate::consumer::{self, fetch};
 use crate::history::ReadRecord;
 use crate::producer::{Outgoing, Producer, TransactionContext};
 use crate::trace::now_ms;
@@ -171,13 +167,7 @@ async fn transact(scenario: Arc<Scenario>, id: &'static str, open_ms_max: u64) -
                 sleep(cluster.random_ms(0, open_ms_max / 3)).await;
             }
             let offset = scenario.model().log(LEDGER).end();
-            let offsets = Offsets {
-                group: id,
-                generation: -1,
-                member_id: str_bytes(""),
-                instance_id: None,
-                offsets: vec![(0, offset)],
-            };
+            let offsets = Offsets::of(id, LEDGER, offset);
             match transactor.commit_offsets(offsets).await {
                 Err(error) if is_fencing_error(error) => continue 'producers,
                 committed => committed.context("TxnOffsetCommit")?,
@@ -241,26 +231,22 @@ async fn commit_offsets(scenario: Arc<Scenario>) -> Result<()> {
     let (cluster, client) = (&scenario.cluster, &mut Client::new(&scenario.cluster));
     while cluster.is_writing() {
         let offset = scenario.model().log(LEDGER).end();
-        let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
-        let topic = OffsetCommitRequestTopic::default()
-            .with_name(topic_name(LEDGER.0))
-            .with_partitions(vec![partition]);
-        let request = OffsetCommitRequest::default()
-            .with_group_id(GroupId(str_bytes(GROUP)))
-            .with_generation_id_or_member_epoch(-1)
-            .with_topics(vec![topic]);
-        let reply = client.request(To::GroupCoordinator(GROUP.to_owned()), 7, &request, |it| {
-            it.topics[0].partitions[0].error_code
-        });
-        reply
-            .await
-            .error
-            .map_or(Ok(()), Err)
-            .context("OffsetCommit")?;
+        commit(client, GROUP, &[LEDGER], offset).await?;
         scenario.model().group_offsets.push((now_ms(), offset));
         sleep(cluster.random_ms(500, 1_500)).await;
     }
     Ok(())
+}
+
+pub(super) async fn commit(
+    client: &mut Client,
+    group: &str,
+    places: &[TopicPartition],
+    offset: i64,
+) -> Result<()> {
+    let request = consumer::commit_request(group, places, offset);
+    let reply = consumer::commit(client, &request).await;
+    reply.into_result().map(drop).context("OffsetCommit")
 }
 
 pub(super) async fn list_offset(
@@ -278,13 +264,11 @@ pub(super) async fn list_offset(
     let request = ListOffsetsRequest::default()
         .with_replica_id(BrokerId(-1))
         .with_topics(vec![topic]);
-    let reply = client
-        .request(To::Leader(place), 7, &request, |it| {
-            it.topics[0].partitions[0].error_code
-        })
-        .await;
-    reply.error.map_or(Ok(()), Err).context("ListOffsets")?;
-    Ok(reply.response.topics[0].partitions[0].offset)
+    let reply = client.request(To::Leader(place), 7, &request, |it| {
+        it.topics[0].partitions[0].error_code
+    });
+    let response = reply.await.into_result().context("ListOffsets")?;
+    Ok(response.topics[0].partitions[0].offset)
 }
 
 /// Returns the log start offset and the committed records. Waits for open transactions.

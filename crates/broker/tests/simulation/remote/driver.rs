@@ -1,7 +1,5 @@
 //! Runs the stages of the scenario: injects their faults, and calls the checker between steps.
 
-use std::cell::Cell;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -89,15 +87,8 @@ impl<'a> Driver<'a> {
         name: &str,
         work: impl Future<Output = Result<T>> + 'static,
     ) -> Result<T> {
-        let finished = Rc::new(Cell::new(None));
-        let result = finished.clone();
         self.hosts += 1;
-        self.run
-            .sim
-            .client(format!("operator{}", self.hosts), async move {
-                result.set(Some(work.await));
-                Ok(())
-            });
+        let finished = self.run.spawn(&format!("operator{}", self.hosts), work);
         self.until(name, |_| finished.take().context("it does not finish"))?
             .context(name.to_owned())
     }

@@ -5,20 +5,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use drave_client::str_bytes;
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use kafka_protocol::messages::delete_records_request::{
-    DeleteRecordsPartition, DeleteRecordsTopic,
-};
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
-use kafka_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
-use kafka_protocol::messages::{
-    BrokerId, CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest,
-    IncrementalAlterConfigsRequest,
-};
+use kafka_protocol::messages::{BrokerId, DeleteTopicsRequest};
 use tokio::time::sleep;
 use tracing::info;
 use uuid::Uuid;
@@ -27,19 +16,19 @@ use super::model::{
     BUSY, BY_SIZE, BY_TIME, COMPACTED, LEDGER, LOCAL_BYTES, Log, PLACES, PURGED, RETENTION_BYTES,
     RETENTION_MS, Scenario, TEMPORARY, TOGGLED,
 };
-use crate::client::{Client, To, topic_name};
+use crate::admin::{self, BROKER_RESOURCE, TIMEOUT_MS, TOPIC_RESOURCE};
+use crate::client::{Client, To};
 use crate::reassignments;
 
 pub(super) const POLL: Duration = Duration::from_millis(200);
-const TIMEOUT_MS: i32 = 3_000;
 /// The type and name of a config resource.
 type Resource = (i8, &'static str);
-const ALL_BROKERS: Resource = (4, "");
-const TOGGLED_TOPIC: Resource = (2, TOGGLED.0);
+const ALL_BROKERS: Resource = (BROKER_RESOURCE, "");
+const TOGGLED_TOPIC: Resource = (TOPIC_RESOURCE, TOGGLED.0);
 
 /// Splits configs of the form `a=1 b=2`.
-fn pairs(configs: &str) -> impl Iterator<Item = (&str, &str)> {
-    configs.split(' ').filter_map(|it| it.split_once('='))
+fn pairs(configs: &str) -> Vec<(&str, &str)> {
+    Vec::from_iter(configs.split(' ').filter_map(|it| it.split_once('=')))
 }
 
 fn tiered() -> String {
@@ -88,19 +77,7 @@ pub(super) async fn create_topic(
     (partitions, replicas): (i32, i16),
     configs: &str,
 ) -> Result<()> {
-    let configs = pairs(configs).map(|(name, value)| {
-        CreatableTopicConfig::default()
-            .with_name(str_bytes(name))
-            .with_value(Some(str_bytes(value)))
-    });
-    let topic = CreatableTopic::default()
-        .with_name(topic_name(topic))
-        .with_num_partitions(partitions)
-        .with_replication_factor(replicas)
-        .with_configs(configs.collect());
-    let request = CreateTopicsRequest::default()
-        .with_topics(vec![topic])
-        .with_timeout_ms(TIMEOUT_MS);
+    let request = admin::create_request(topic, (partitions, replicas), &pairs(configs));
     let reply = client
         .request(To::Any, 5, &request, |it| it.topics[0].error_code)
         .await;
@@ -145,25 +122,12 @@ pub(super) async fn delete_topic(client: &mut Client, id: Uuid) -> Result<()> {
             code => code,
         }
     });
-    reply
-        .await
-        .error
-        .map_or(Ok(()), Err)
-        .context("DeleteTopics")
+    reply.await.into_result().map(drop).context("DeleteTopics")
 }
 
 async fn alter(client: &mut Client, (kind, name): Resource, configs: &str) -> Result<()> {
     info!(target: "simulation", name, configs, "alters configs");
-    let changes = pairs(configs).map(|(name, value)| {
-        AlterableConfig::default()
-            .with_name(str_bytes(name))
-            .with_value(Some(str_bytes(value)))
-    });
-    let resource = AlterConfigsResource::default()
-        .with_resource_type(kind)
-        .with_resource_name(str_bytes(name))
-        .with_configs(changes.collect());
-    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+    let request = admin::alter_request((kind, name), &pairs(configs));
     let reply = client
         .request(To::Any, 1, &request, |it| {
             match it.responses[0].error_message.as_deref() {
@@ -193,20 +157,8 @@ async fn delete_records(scenario: &Scenario, client: &mut Client) -> Result<()> 
         log.deletable_end = scenario.choose(&[some, some, log.end()]);
         log.deletable_end
     };
-    let topic = DeleteRecordsTopic::default()
-        .with_name(topic_name(PURGED.0))
-        .with_partitions(vec![DeleteRecordsPartition::default().with_offset(offset)]);
-    let request = DeleteRecordsRequest::default()
-        .with_topics(vec![topic])
-        .with_timeout_ms(TIMEOUT_MS);
-    let reply = client.request(To::Leader(PURGED), 2, &request, |it| {
-        it.topics[0].partitions[0].error_code
-    });
-    reply
-        .await
-        .error
-        .map_or(Ok(()), Err)
-        .context("DeleteRecords")
+    let (_, error) = admin::delete_records(client, PURGED, offset).await;
+    error.map_or(Ok(()), Err).context("DeleteRecords")
 }
 
 /// Turns tiering on, pauses it, turns it off and on again, and deletes records in between.

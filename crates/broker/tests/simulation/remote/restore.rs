@@ -7,14 +7,10 @@ use anyhow::{Context, Result, bail, ensure};
 use drave_metadata::remote_api::{Action, Query};
 use drave_metadata::restore_api::{self, Choice, Discarded, Options, Preview, Progress, Request};
 use drave_partition::tiers::manifest::ChainKind;
-use drave_protocol::extensions::{REMOTE, RESOURCE_MESSAGE};
+use drave_protocol::extensions::REMOTE;
 use drave_remote::catalog::{Catalog, Transactions};
 use drave_remote::format::{CATALOG_FOLDER, DATA_FOLDER, Key, LATEST_KEY, MARKER_KEY};
 use futures_util::future::try_join_all;
-use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use kafka_protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
-use kafka_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
-use serde::de::DeserializeOwned;
 use tokio::time::sleep;
 use tracing::{debug, info};
 
@@ -27,7 +23,8 @@ use super::operator::{POLL, delete_topic, extend_history};
 use super::store::Method::{Get, List, Put};
 use super::store::Moment::{AfterResponse, BeforeEffect, BeforeResponse};
 use super::store::{ORIGINAL, SEPARATE, Step};
-use crate::client::{Client, To};
+use crate::admin::{self, query};
+use crate::client::Client;
 use crate::cluster::TopicPartition;
 use crate::consumer::committed_offset;
 use crate::trace::now_ms;
@@ -114,32 +111,6 @@ fn latest_catalog(scenario: &Scenario) -> Option<Catalog> {
     read_catalog(bucket, &Key::Catalog(id).to_string())
 }
 
-async fn query<T: DeserializeOwned>(client: &mut Client, query: &Query) -> Result<T> {
-    let resource = DescribeConfigsResource::default()
-        .with_resource_type(REMOTE)
-        .with_unknown_tagged_field(RESOURCE_MESSAGE, serde_json::to_vec(query)?.into());
-    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-    let reply = client
-        .request(To::Any, 4, &request, |it| it.results[0].error_code)
-        .await;
-    ensure!(reply.error.is_none(), "{:?}", reply.response);
-    let fields = &reply.response.results[0].unknown_tagged_fields;
-    Ok(serde_json::from_slice(&fields[&RESOURCE_MESSAGE])?)
-}
-
-/// Returns the error message, which is empty after a success.
-async fn act(client: &mut Client, action: &Action) -> Result<String> {
-    let resource = AlterConfigsResource::default()
-        .with_resource_type(REMOTE)
-        .with_unknown_tagged_field(RESOURCE_MESSAGE, serde_json::to_vec(action)?.into());
-    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-    let reply = client
-        .request(To::Any, 1, &request, |it| it.responses[0].error_code)
-        .await;
-    let message = reply.response.responses[0].error_message.as_deref();
-    Ok(message.unwrap_or_default().to_owned())
-}
-
 /// Counts what a restore of the whole cluster discards. Repeats a count that reports unreadable
 /// objects, because the store has only returned a wrong response.
 pub(super) async fn preview(client: &mut Client, from: &Option<String>) -> Option<Discarded> {
@@ -148,7 +119,7 @@ pub(super) async fn preview(client: &mut Client, from: &Option<String>) -> Optio
         before_adoption: false,
     };
     loop {
-        match query(client, &preview).await {
+        match query(client, REMOTE, &preview).await {
             Ok(Preview::Ready(discarded)) if !discarded.is_partial => return Some(discarded),
             Ok(Preview::NoChoice) => return None,
             Ok(Preview::Ready(_) | Preview::Reading) | Err(_) => sleep(POLL).await,
@@ -166,7 +137,7 @@ pub(super) async fn restore(
 ) -> Result<(Progress, bool)> {
     let (mut choice, mut options) = (Choice::default(), Options::default());
     loop {
-        let progress: Option<Progress> = query(client, &Query::Restore).await?;
+        let progress: Option<Progress> = query(client, REMOTE, &Query::Restore).await?;
         debug!(target: "simulation::remote", ?progress, "described");
         match progress.filter(|it| it.request.topic == request.topic) {
             Some(progress) if progress.step == restore_api::Step::Done => {
@@ -185,7 +156,9 @@ pub(super) async fn restore(
                     choice.catalog = previewed.catalog;
                 }
                 let action = Action::RestoreChosen(request.clone(), options, choice);
-                let error = act(client, &action).await?;
+                let reply = admin::act(client, REMOTE, &action).await;
+                let message = reply.response.responses[0].error_message.as_deref();
+                let error = message.unwrap_or_default();
                 info!(target: "simulation", error, "restore requested");
                 options.latest |= error.contains("choose --latest");
                 choice.consistent |= error.contains("choose --consistent");

@@ -4,19 +4,14 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
-use drave_client::str_bytes;
 use drave_config::Config;
 use drave_metadata::mirror_api::{self, Description};
 use drave_metadata::remote_api;
 use drave_metadata::restore_api::{Progress, Request, Step};
 use drave_metadata::state::mirrors::{Credentials, Settings};
-use drave_protocol::extensions::{MIRROR, REMOTE, RESOURCE_MESSAGE};
+use drave_protocol::extensions::{MIRROR, REMOTE};
 use drave_remote::format::CATALOG_FOLDER;
-use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use kafka_protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
-use kafka_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tokio::time::sleep;
 
 use super::super::clients::read_log;
@@ -24,13 +19,13 @@ use super::super::driver::Driver;
 use super::super::model::Scenario;
 use super::super::operator::POLL;
 use super::super::store::{Fault, Health};
-use crate::client::{Client, To};
+use crate::admin::{self, query};
+use crate::client::Client;
 use crate::cluster::{LEDGER, STATE, TRIMMED, TopicPartition};
 use crate::history::ReadRecord;
 use crate::mirror::feed::{BOOTSTRAP, Feed};
 use crate::trace::now_ms;
 
-const NAME: &str = "old";
 const RESYNCS: usize = 3;
 const FAULTS_MS: u64 = 3_000;
 /// The names of the restored topics, one for each observation.
@@ -238,31 +233,7 @@ async fn check_restore(
 }
 
 async fn act(client: &mut Client, kind: i8, action: &impl Serialize) -> Result<()> {
-    let resource = AlterConfigsResource::default()
-        .with_resource_type(kind)
-        .with_resource_name(str_bytes(if kind == MIRROR { NAME } else { "" }))
-        .with_unknown_tagged_field(RESOURCE_MESSAGE, serde_json::to_vec(action)?.into());
-    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-    let reply = client
-        .request(To::Any, 1, &request, |it| it.responses[0].error_code)
-        .await;
+    let reply = admin::act(client, kind, action).await;
     ensure!(reply.error.is_none(), "{:?}", reply.response);
     Ok(())
-}
-
-async fn query<T: DeserializeOwned>(
-    client: &mut Client,
-    kind: i8,
-    query: &impl Serialize,
-) -> Result<T> {
-    let resource = DescribeConfigsResource::default()
-        .with_resource_type(kind)
-        .with_unknown_tagged_field(RESOURCE_MESSAGE, serde_json::to_vec(query)?.into());
-    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-    let reply = client
-        .request(To::Any, 4, &request, |it| it.results[0].error_code)
-        .await;
-    ensure!(reply.error.is_none(), "{:?}", reply.response);
-    let json = &reply.response.results[0].unknown_tagged_fields[&RESOURCE_MESSAGE];
-    Ok(serde_json::from_slice(json)?)
 }

@@ -6,25 +6,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
-use drave_client::str_bytes;
 use drave_config::Config;
 use drave_remote::catalog::Transactions;
 use futures_util::future::try_join_all;
-use kafka_protocol::messages::offset_commit_request::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
-use kafka_protocol::messages::{GroupId, OffsetCommitRequest};
 use tokio::time::sleep;
 
 use super::super::checker::newest_catalog;
-use super::super::clients::{self, list_offset};
+use super::super::clients::{self, EARLIEST, commit, list_offset};
 use super::super::driver::Driver;
 use super::super::model::{BY_SIZE, PLACES, Scenario};
 use super::super::operator::{self, POLL};
-use crate::client::{Client, To, topic_name};
-use crate::cluster::TopicPartition;
+use crate::client::Client;
 
-const EARLIEST: i64 = -2;
 /// Each group has a page of offsets.
 const GROUPS: usize = 400;
 const COMMITTERS: usize = 20;
@@ -80,7 +73,7 @@ async fn commit_idle_groups(scenario: Arc<Scenario>) -> Result<()> {
     let commit_some = async |first| {
         let client = &mut Client::new(&scenario.cluster);
         for number in (first..GROUPS).step_by(COMMITTERS) {
-            commit(client, format!("idle{number}"), &PLACES, i64::MAX / 2).await?;
+            commit(client, &format!("idle{number}"), &PLACES, i64::MAX / 2).await?;
         }
         anyhow::Ok(())
     };
@@ -95,36 +88,8 @@ async fn fall_behind(scenario: &Arc<Scenario>) -> Result<()> {
     while scenario.cluster.is_writing() {
         clients::fill(scenario.clone(), BY_SIZE).await?;
         let start = list_offset(client, BY_SIZE, EARLIEST).await?;
-        commit(client, "slow".to_owned(), &[BY_SIZE], start).await?;
+        commit(client, "slow", &[BY_SIZE], start).await?;
         sleep(POLL).await;
     }
     Ok(())
-}
-
-async fn commit(
-    client: &mut Client,
-    group: String,
-    places: &[TopicPartition],
-    offset: i64,
-) -> Result<()> {
-    let topics = places.iter().map(|place| {
-        let partition = OffsetCommitRequestPartition::default()
-            .with_partition_index(place.1)
-            .with_committed_offset(offset);
-        OffsetCommitRequestTopic::default()
-            .with_name(topic_name(place.0))
-            .with_partitions(vec![partition])
-    });
-    let request = OffsetCommitRequest::default()
-        .with_group_id(GroupId(str_bytes(&group)))
-        .with_generation_id_or_member_epoch(-1)
-        .with_topics(topics.collect());
-    let reply = client.request(To::GroupCoordinator(group), 7, &request, |it| {
-        it.topics[0].partitions[0].error_code
-    });
-    reply
-        .await
-        .error
-        .map_or(Ok(()), Err)
-        .context("OffsetCommit")
 }
