@@ -193,6 +193,16 @@ impl<'a> Driver<'a> {
         self.run.faults += 1;
     }
 
+    /// Waits until the brokers are in sync and have written their first catalog.
+    pub(super) fn await_first_backup(&mut self) -> Result<()> {
+        self.await_in_sync()?;
+        self.until("first backup", |it| {
+            checker::newest_catalog(it)
+                .map(drop)
+                .context("there is no catalog")
+        })
+    }
+
     pub(super) fn await_in_sync(&mut self) -> Result<()> {
         self.until("catch-up", |scenario| {
             let brokers = scenario.cluster.brokers();

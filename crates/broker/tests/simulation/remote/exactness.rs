@@ -52,10 +52,7 @@ pub(super) fn drive(driver: &mut Driver<'_>, seed: u64) -> Result<()> {
     let (scenario, cluster) = (driver.scenario.clone(), driver.run.cluster.clone());
     scenario.model().logs.clear();
     cluster.retention_check_ms.store(500, Ordering::Relaxed);
-    driver.await_in_sync()?;
-    driver.until("first backup", |it| {
-        newest_catalog(it).context("there is no catalog")
-    })?;
+    driver.await_first_backup()?;
     let application = Application::new(cluster.clone());
     let retention = RETENTIONS[seed as usize % RETENTIONS.len()];
     let lonely = driver.stage("topic creation", prepare(application.clone(), retention))?;

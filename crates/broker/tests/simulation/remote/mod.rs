@@ -19,6 +19,7 @@ mod tests;
 mod waste;
 
 use anyhow::{Context, Error, Result, bail, ensure};
+use drave_config::Config;
 use drave_remote::format::{CATALOG_FOLDER, DATA_FOLDER, LATEST_KEY};
 use futures_util::future::try_join3;
 use rand::SeedableRng;
@@ -58,18 +59,31 @@ const STEPS: [Step; 10] = [
 
 /// Runs a seed. Returns its summary and its first violation.
 pub(crate) fn run(seed: u64) -> (String, Option<String>) {
-    let run = Run::new(seed, &mut StdRng::seed_from_u64(seed));
-    let scenario = Scenario::new(run.cluster.clone());
-    let shared = scenario.clone();
-    run.cluster
-        .remote_storage
-        .get_or_init(|| Box::new(move |node, config| shared.configure(node, config)));
-    let mut driver = Driver::new(run, scenario.clone());
     let drive = if seed > SEED_BASE + SEED_SPAN {
         exactness::drive
     } else {
         drive
     };
+    run_with(seed, |_, _| {}, drive)
+}
+
+/// Runs the stages of `drive`. `configure` adjusts each broker's config for the seed.
+fn run_with(
+    seed: u64,
+    configure: fn(u64, &mut Config),
+    drive: impl FnOnce(&mut Driver<'_>, u64) -> Result<()>,
+) -> (String, Option<String>) {
+    let run = Run::new(seed, &mut StdRng::seed_from_u64(seed));
+    let scenario = Scenario::new(run.cluster.clone());
+    let shared = scenario.clone();
+    run.cluster.remote_storage.get_or_init(|| {
+        Box::new(move |node, config| {
+            let connector = shared.configure(node, config);
+            configure(seed, config);
+            connector
+        })
+    });
+    let mut driver = Driver::new(run, scenario.clone());
     let violation = drive(&mut driver, seed)
         .err()
         .map(|error| format!("{error:#}"));
@@ -90,10 +104,7 @@ pub(crate) fn run(seed: u64) -> (String, Option<String>) {
 fn drive(driver: &mut Driver<'_>, seed: u64) -> Result<()> {
     let scenario = driver.scenario.clone();
     scenario.model().has_short_timeouts = matches!(seed % 4, 0 | 3);
-    driver.await_in_sync()?;
-    driver.until("first backup", |it| {
-        checker::newest_catalog(it).context("there is no catalog")
-    })?;
+    driver.await_first_backup()?;
     driver.stage("topic creation", operator::create_topics(scenario.clone()))?;
     if seed % 4 == 2 {
         lose_objects(driver)?;

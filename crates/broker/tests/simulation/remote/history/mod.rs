@@ -4,17 +4,8 @@
 mod resyncs;
 mod slow_parts;
 
-use anyhow::{Context, Result};
-use drave_config::Config;
-use rand::SeedableRng;
-use rand::rngs::StdRng;
-
-use super::checker::newest_catalog;
-use super::driver::Driver;
-use super::model::Scenario;
-use crate::run::Run;
+use super::run_with;
 use crate::seeds::{assert_deterministic, assert_range_passes, number};
-use crate::trace::{self, now_ms};
 
 /// Seeds above this value run [`resyncs`].
 pub(crate) const SEED_BASE: u64 = 8_000_000;
@@ -24,39 +15,11 @@ const SLOW_PARTS_BASE: u64 = SEED_BASE + SPAN;
 
 /// Runs a seed. Returns its summary and its first violation.
 pub(crate) fn run(seed: u64) -> (String, Option<String>) {
-    type Stages = (fn(u64, &mut Config), fn(&mut Driver<'_>, u64) -> Result<()>);
-    let (configure, drive): Stages = if seed > SLOW_PARTS_BASE {
-        (slow_parts::configure, slow_parts::drive)
+    if seed > SLOW_PARTS_BASE {
+        run_with(seed, slow_parts::configure, slow_parts::drive)
     } else {
-        (resyncs::configure, resyncs::drive)
-    };
-    let run = Run::new(seed, &mut StdRng::seed_from_u64(seed));
-    let scenario = Scenario::new(run.cluster.clone());
-    let shared = scenario.clone();
-    run.cluster.remote_storage.get_or_init(|| {
-        Box::new(move |node, config| {
-            let connector = shared.configure(node, config);
-            configure(seed, config);
-            connector
-        })
-    });
-    let mut driver = Driver::new(run, scenario.clone());
-    let outcome = start(&mut driver).and_then(|()| drive(&mut driver, seed));
-    let summary = format!(
-        "seed {seed} trace {:016x} faults {} reached {:?} ended_ms {}",
-        trace::hash(),
-        driver.run.faults,
-        scenario.model().reached,
-        now_ms()
-    );
-    (summary, outcome.err().map(|error| format!("{error:#}")))
-}
-
-fn start(driver: &mut Driver<'_>) -> Result<()> {
-    driver.await_in_sync()?;
-    driver.until("first backup", |it| {
-        newest_catalog(it).map(drop).context("there is no catalog")
-    })
+        run_with(seed, resyncs::configure, resyncs::drive)
+    }
 }
 
 #[test]

@@ -47,6 +47,7 @@ pub(super) fn configure(seed: u64, config: &mut Config) {
 }
 
 pub(super) fn drive(driver: &mut Driver<'_>, seed: u64) -> Result<()> {
+    driver.await_first_backup()?;
     let scenario = driver.scenario.clone();
     // The checker of these logs expects the clients of the remote storage scenario.
     scenario.model().logs.clear();

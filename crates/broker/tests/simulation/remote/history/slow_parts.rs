@@ -32,6 +32,7 @@ pub(super) fn configure(_: u64, config: &mut Config) {
 }
 
 pub(super) fn drive(driver: &mut Driver<'_>, _: u64) -> Result<()> {
+    driver.await_first_backup()?;
     let scenario = driver.scenario.clone();
     driver.stage("topic creation", operator::create_topics(scenario.clone()))?;
     driver.stage("idle groups", commit_idle_groups(scenario.clone()))?;
