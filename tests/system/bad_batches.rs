@@ -11,6 +11,7 @@ use kafka_protocol::messages::ProduceRequest;
 use crate::cluster;
 use crate::cluster::batch::{self, Batch, seal};
 use crate::cluster::kafka::{self, code};
+use crate::steps::ProduceOk;
 
 /// Name, expected error code, and how to corrupt a batch of three records.
 type Case = (&'static str, i16, fn(Vec<u8>) -> Vec<u8>);
@@ -435,7 +436,7 @@ fn record_timestamps_are_validated_and_a_wrong_max_timestamp_is_corrected() {
         at::BASE_TIMESTAMP + 8,
         &(first - 86_400_000).to_be_bytes(),
     );
-    assert_eq!(kafka.produce(&topic, 0, lies).error_code, code::NONE);
+    kafka.produce_ok(&topic, 0, lies);
     let latest = kafka.offset(&topic, 0, -3);
     assert_eq!((latest.offset, latest.timestamp), (2, first + 2));
 }
@@ -457,10 +458,7 @@ fn max_message_bytes_is_an_inclusive_limit() {
         code::MESSAGE_TOO_LARGE
     );
     assert_eq!(kafka.end(&topic, 0), 0);
-    assert_eq!(
-        kafka.produce(&topic, 0, sized(2_000)).error_code,
-        code::NONE
-    );
+    kafka.produce_ok(&topic, 0, sized(2_000));
     assert_eq!(kafka.end(&topic, 0), 1);
 
     // Kafka's default limit applies if the topic sets none.
@@ -472,7 +470,7 @@ fn max_message_bytes_is_an_inclusive_limit() {
         code::MESSAGE_TOO_LARGE
     );
     let fits = Batch::of(&[("k", &"x".repeat(1_048_000))]).encode();
-    assert_eq!(kafka.produce(&topic, 0, fits).error_code, code::NONE);
+    kafka.produce_ok(&topic, 0, fits);
     assert_eq!(kafka.end(&topic, 0), 1);
 }
 

@@ -18,24 +18,17 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Message as _, Request};
 use serde_json::Value;
 
+use crate::cli;
 use crate::cluster::kafka::{Kafka, code, eventually, text};
 use crate::cluster::{self, Cluster, Node, skipped};
+use crate::steps::StartBrokers;
 
 /// Longer than the controller's interval for checking the members.
 const MEMBERSHIP_CHECK: Duration = Duration::from_secs(3);
 
 /// Runs `drave cluster COMMAND ID`; returns whether it succeeded, and its output.
 fn cluster_command(cluster: &Cluster, command: &str, id: i32) -> (bool, String) {
-    let output = Command::new(cluster::drave())
-        .args(["cluster", command, &id.to_string()])
-        .args(["--bootstrap", &cluster.bootstrap()])
-        .output()
-        .expect("drave runs");
-    let printed = [output.stdout, output.stderr].concat();
-    (
-        output.status.success(),
-        String::from_utf8_lossy(&printed).into_owned(),
-    )
+    cli::outcome_at(&cluster.bootstrap(), &["cluster", command, &id.to_string()])
 }
 
 fn quorum_request() -> DescribeQuorumRequest {
@@ -92,8 +85,7 @@ fn a_broker_with_fewer_configured_peers_does_not_change_the_voters() {
         .collect();
     cluster.node_mut(3).terminate();
     cluster.node_mut(3).set_flag("peers", &fewer.join(","));
-    cluster.node_mut(3).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([3]);
     // Restarts leaders until broker 3 has led for a while.
     let kafka = Kafka::new(&cluster.address(3));
     let mut has_led = false;
@@ -108,8 +100,7 @@ fn a_broker_with_fewer_configured_peers_does_not_change_the_voters() {
             std::thread::sleep(MEMBERSHIP_CHECK);
         }
         if leader != 3 {
-            cluster.node_mut(leader).start();
-            cluster.wait_ready();
+            cluster.start_and_wait([leader]);
         }
         if next == 3 {
             has_led = true;
@@ -233,8 +224,7 @@ fn initial_voters_wait_for_each_other_and_report_the_missing_brokers() {
     let refused = Kafka::new(&cluster.address(1)).any(7, &request);
     let refused = &refused.expect("CreateTopics").topics[0];
     assert_eq!(refused.error_code, code::NOT_CONTROLLER, "{refused:?}");
-    cluster.node_mut(3).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([3]);
 }
 
 #[test]
@@ -301,8 +291,7 @@ fn a_broker_rejoins_at_a_new_address_without_a_restart_of_its_peers() {
             fs::remove_dir_all(cluster.node(3).data()).expect("removed");
         }
         cluster.node_mut(3).move_to(&network, elsewhere);
-        cluster.node_mut(3).start();
-        cluster.wait_ready();
+        cluster.start_and_wait([3]);
         eventually("every replica to be in sync", || {
             let metadata = cluster.kafka().metadata(&["kept"]).ok()?;
             let broker = metadata
@@ -322,8 +311,7 @@ fn a_broker_rejoins_at_a_new_address_without_a_restart_of_its_peers() {
             let led = kafka.leaders("kept").ok()?;
             (led.len() == 3 && led.values().all(|leader| *leader != 1)).then_some(())
         });
-        cluster.node_mut(1).start();
-        cluster.wait_ready();
+        cluster.start_and_wait([1]);
     }
 }
 
@@ -333,8 +321,7 @@ fn brokers_whose_addresses_changed_in_turn_reconnect_after_a_power_cut() {
     for id in [3, 1] {
         cluster.node_mut(id).kill();
         cluster.node_mut(id).move_peer_listener();
-        cluster.node_mut(id).start();
-        cluster.wait_ready();
+        cluster.start_and_wait([id]);
         eventually("everybody to reach everybody", || {
             let reaches_all = |id| Some(health(&cluster, id)?["brokers_alive"] == all_of(3));
             (1..=3)
@@ -356,14 +343,11 @@ fn an_added_voters_address_survives_a_full_restart_and_is_removed_when_unregiste
     let (done, printed) = cluster_command(&cluster, "add-voter", 4);
     assert!(done, "{printed}");
     cluster.nodes_mut().iter_mut().for_each(Node::kill);
-    for id in 2..=4 {
-        cluster.node_mut(id).start();
-    }
+    cluster.start_brokers(2..=4);
     has_controller(&cluster, 1);
     creates(&cluster, 1, "without-the-one-they-all-know");
 
-    cluster.node_mut(1).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([1]);
     cluster.node_mut(4).terminate();
     let (done, printed) = cluster_command(&cluster, "unregister", 4);
     assert!(done, "{printed}");
@@ -388,10 +372,8 @@ fn all_of(count: i32) -> Value {
 
 /// Whether `drave cluster health` succeeds.
 fn is_healthy(cluster: &Cluster) -> bool {
-    let health = Command::new(cluster::drave())
-        .args(["cluster", "health", "--bootstrap", &cluster.bootstrap()])
-        .output();
-    health.expect("drave runs").status.success()
+    let health = cli::run_at(&cluster.bootstrap(), &["cluster", "health"]);
+    health.status.success()
 }
 
 /// Requests `/health` inside the broker's network namespace, where it listens on loopback.

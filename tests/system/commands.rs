@@ -8,19 +8,15 @@ mod first_use;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io::Write;
 use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
 
 use serde_json::Value;
 
+use crate::cli;
 use crate::cluster;
-use crate::cluster::batch;
 use crate::cluster::kafka::eventually;
-
-fn unique(name: &str) -> String {
-    format!("{name}-{}", batch::now_ms())
-}
+use crate::names::unique;
 
 fn drave(arguments: &[&str]) -> Command {
     let mut command = Command::new(cluster::drave());
@@ -32,18 +28,7 @@ fn drave(arguments: &[&str]) -> Command {
 
 /// Runs a command with this standard input.
 fn run(arguments: &[&str], input: &[u8]) -> Output {
-    let mut child = drave(arguments)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let mut stdin = child.stdin.take().unwrap();
-    let input = input.to_vec();
-    let writer = std::thread::spawn(move || drop(stdin.write_all(&input)));
-    let output = child.wait_with_output().unwrap();
-    writer.join().unwrap();
-    output
+    cli::run_with_input(drave(arguments), input)
 }
 
 /// Runs a command that must succeed; returns its standard output.

@@ -20,6 +20,7 @@ use crate::cluster::keyed::{
     CODECS, KeyedBatch, Pair, StoredRecord, newest, pair, read, read_from,
 };
 use crate::cluster::{self, Shared, Target};
+use crate::names::unique;
 
 /// Makes leaders check for due compaction rounds continuously.
 const FLAGS: &[&str] = &["--log-cleaner-backoff-ms=50"];
@@ -32,10 +33,6 @@ const COMPACTED: [(&str, &str); 2] = [
 fn shared() -> &'static Target {
     static COMPACTING: Shared = Shared::with(FLAGS);
     COMPACTING.target()
-}
-
-fn unique(name: &str) -> String {
-    format!("{name}-{}", now_ms())
 }
 
 fn deleted(key: &str) -> Pair {

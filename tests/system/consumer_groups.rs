@@ -10,11 +10,14 @@ use std::process::{Command, Stdio};
 use kafka_protocol::messages::GroupId;
 
 use self::requests::{Caller, Heartbeat, wait_for_protocol};
+use crate::cli;
 use crate::clients::{compat, install};
-use crate::cluster::batch::{self, Batch};
+use crate::cluster::batch::Batch;
 use crate::cluster::groups::coordinator;
 use crate::cluster::kafka::{Kafka, code, eventually};
-use crate::cluster::{self, Cluster, Node, drave, skipped};
+use crate::cluster::{self, Cluster, Node, skipped};
+use crate::names::unique;
+use crate::steps::{ProduceOk, StartBrokers};
 
 const INCONSISTENT_GROUP_PROTOCOL: i16 = 23;
 const NON_EMPTY_GROUP: i16 = 68;
@@ -26,10 +29,6 @@ const UNRELEASED_INSTANCE_ID: i16 = 111;
 const UNSUPPORTED_ASSIGNOR: i16 = 112;
 const STALE_MEMBER_EPOCH: i16 = 113;
 const INVALID_REGULAR_EXPRESSION: i16 = 128;
-
-fn unique(name: &str) -> String {
-    format!("{name}-{}", batch::now_ms())
-}
 
 /// Error codes that differ from Kafka's.
 #[derive(Default)]
@@ -405,22 +404,12 @@ fn members_continue_without_a_rebalance_when_their_coordinator_is_killed() {
         members.wait("records after the kill", |seen| seen.has_read(&written));
     }
     cluster.nodes_mut().iter_mut().for_each(Node::kill);
-    cluster.nodes_mut().iter_mut().for_each(Node::start);
-    cluster.wait_ready();
+    cluster.start_all_and_wait();
     written.extend(write(&kafka, "shared", 4));
     members.wait("records after a restart", |seen| seen.has_read(&written));
     let seen = members.seen();
     assert_eq!(seen.rebalances, rebalances, "{seen:?}");
-    let described = Command::new(drave())
-        .args([
-            "group",
-            "describe",
-            "readers",
-            "--bootstrap",
-            &cluster.bootstrap(),
-        ])
-        .output()
-        .expect("drave runs");
+    let described = cli::run_at(&cluster.bootstrap(), &["group", "describe", "readers"]);
     let described = String::from_utf8_lossy(&described.stdout).into_owned();
     assert!(
         described.starts_with("group readers: Stable, 2 members"),
@@ -503,8 +492,7 @@ fn a_pattern_subscription_tracks_created_and_deleted_topics() {
     for (suffix, partition) in [("a", 0), ("a", 1), ("b", 0), ("b", 1), ("b", 2)] {
         let value = format!("{suffix}-{partition}");
         let batch = Batch::of(&[("k", &value)]).encode();
-        let produced = kafka.produce(&format!("{name}-{suffix}"), partition, batch);
-        assert_eq!(produced.error_code, code::NONE);
+        kafka.produce_ok(&format!("{name}-{suffix}"), partition, batch);
         values.insert(value);
     }
     members.wait("a commit of every partition", |seen| seen.has_read(&values));

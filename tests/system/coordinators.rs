@@ -18,6 +18,7 @@ use crate::cluster::kafka::{self, Kafka, code, eventually};
 use crate::cluster::latency::assert_failover;
 use crate::cluster::ledger::wait_in_sync;
 use crate::share_groups::Caller as ShareReader;
+use crate::steps::StartBrokers;
 
 /// Number of kills, unless `DRAVE_COORDINATOR_KILLS` is set.
 const KILLS: usize = 1;
@@ -60,8 +61,7 @@ fn members_of_every_group_type_resume_after_their_coordinator_is_killed() {
             (std::io::stderr().write_all(line.as_bytes())).expect("standard error");
             assert_failover(what, *took, RESUME_MAX);
         }
-        cluster.node_mut(broker).start();
-        cluster.wait_ready();
+        cluster.start_and_wait([broker]);
         wait_in_sync(&cluster.addresses(), &[&topic]);
         members.iter().for_each(|member| member.beat(&kafka));
     }

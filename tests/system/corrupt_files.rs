@@ -11,8 +11,9 @@ use std::time::{Duration, Instant};
 use crate::cluster::Cluster;
 use crate::cluster::batch::Batch;
 use crate::cluster::corruption::{self, copy, files, noise, read_with_retries};
-use crate::cluster::kafka::{Kafka, code, eventually};
+use crate::cluster::kafka::{Kafka, eventually};
 use crate::cluster::replication::{directory_id, wait_fully_replicated};
+use crate::steps::{ProduceOk, StartBrokers};
 
 const TOPIC: &str = "handled-with-care";
 const PARTITIONS: i32 = 3;
@@ -87,11 +88,7 @@ fn a_broker_repairs_a_corrupt_file_or_exits_with_a_remedy() {
     for partition in 0..PARTITIONS {
         for offset in 0..RECORDS {
             let batch = Batch::of(&[("k", &value(partition, offset))]).encode();
-            let produced = kafka.produce(TOPIC, partition, batch);
-            assert_eq!(
-                (produced.error_code, produced.base_offset),
-                (code::NONE, offset)
-            );
+            kafka.produce_at(TOPIC, partition, batch, offset);
         }
     }
     let id = 3;
@@ -159,8 +156,7 @@ fn a_broker_repairs_a_corrupt_file_or_exits_with_a_remedy() {
     println!("served: {served:#?}\nrefused: {refused:#?}");
     assert!(!served.is_empty() && !refused.is_empty());
 
-    cluster.node_mut(id).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([id]);
     let here = Kafka::new(&cluster.address(id));
     eventually("the broker to lead what it prefers to lead", || {
         let leaders = here.leaders(TOPIC).ok()?;
@@ -169,11 +165,7 @@ fn a_broker_repairs_a_corrupt_file_or_exits_with_a_remedy() {
     });
     check(&kafka);
     for partition in 0..PARTITIONS {
-        let produced = kafka.produce(TOPIC, partition, Batch::of(&[("k", "v")]).encode());
-        assert_eq!(
-            (produced.error_code, produced.base_offset),
-            (code::NONE, RECORDS)
-        );
+        kafka.produce_at(TOPIC, partition, Batch::of(&[("k", "v")]).encode(), RECORDS);
     }
 }
 
@@ -201,8 +193,7 @@ fn filled() -> Cluster {
     for partition in 0..PARTITIONS {
         for offset in 0..RECORDS {
             let batch = Batch::of(&[("k", &value(partition, offset))]).encode();
-            let produced = kafka.produce(TOPIC, partition, batch);
-            assert_eq!(produced.error_code, code::NONE);
+            kafka.produce_ok(TOPIC, partition, batch);
         }
     }
     cluster.wait_ready();
@@ -247,9 +238,7 @@ fn two_corrupt_brokers_keep_their_data_if_only_one_intact_copy_would_remain() {
         assert!(cluster.node_mut(id).terminate().success());
         corrupt_largest(&cluster.node(id).data(), "MANIFEST");
     }
-    for id in [2, 3] {
-        cluster.node_mut(id).start();
-    }
+    cluster.start_brokers([2, 3]);
     for id in [2, 3] {
         assert_eq!(cluster.node_mut(id).wait().code(), Some(1));
         let data = cluster.node(id).data();
@@ -268,10 +257,7 @@ fn two_corrupt_brokers_keep_their_data_if_only_one_intact_copy_would_remain() {
     }
     // Once one broker is repaired, the other broker can be rebuilt.
     corrupt_largest(&cluster.node(3).data(), "MANIFEST");
-    for id in [2, 3] {
-        cluster.node_mut(id).start();
-    }
-    cluster.wait_ready();
+    cluster.start_and_wait([2, 3]);
     wait_fully_replicated(&cluster, 3);
     assert_eq!(quarantined(&cluster.node(2).data()).len(), 0);
     assert_eq!(quarantined(&cluster.node(3).data()).len(), 1);

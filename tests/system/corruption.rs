@@ -10,6 +10,7 @@ use crate::cluster::corruption::{self, journal_files, noise, read_with_retries};
 use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::reassignments::{partitions, start_reassignment, wait_reassigned};
 use crate::cluster::{self, Cluster};
+use crate::steps::{ProduceOk, StartBrokers};
 
 const VALUE_BYTES: usize = 300_000;
 /// More than one checkpoint interval, so that a starting broker does not read the oldest records.
@@ -21,10 +22,11 @@ fn value(offset: i64) -> String {
 
 fn produce(kafka: &Kafka, topic: &str, offsets: std::ops::Range<i64>) {
     for offset in offsets {
-        let produced = kafka.produce(topic, 0, Batch::of(&[("k", &value(offset))]).encode());
-        assert_eq!(
-            (produced.error_code, produced.base_offset),
-            (code::NONE, offset)
+        kafka.produce_at(
+            topic,
+            0,
+            Batch::of(&[("k", &value(offset))]).encode(),
+            offset,
         );
     }
 }
@@ -40,9 +42,7 @@ fn check(kafka: &Kafka, topic: &str) -> Vec<i16> {
 
 /// Kills a broker, restarts it, and kills it again once it is ready.
 fn stop_after_a_start(cluster: &mut Cluster, id: i32) {
-    cluster.node_mut(id).kill();
-    cluster.node_mut(id).start();
-    cluster.wait_ready();
+    cluster.restart_and_wait(id);
     cluster.node_mut(id).kill();
 }
 
@@ -79,8 +79,7 @@ fn a_leader_serves_no_corrupt_data_and_repairs_it_from_other_replicas() {
     let data = cluster.node(leader).data();
     let file = corruption::flip_payload(&data, &value(3)[..40]);
     corruption::flip_payload(&data, &value(RECORDS - 2)[..40]);
-    cluster.node_mut(leader).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([leader]);
     wait_led_by(&cluster, topic, leader);
     check(&kafka, topic);
     let lines = logged(&cluster, leader, &["ERROR", "found a corrupt entry"]);
@@ -108,8 +107,7 @@ fn a_leader_serves_no_corrupt_data_and_repairs_it_from_other_replicas() {
         let bytes = path.metadata().expect("a file").len();
         corruption::cut(&path, bytes / 2);
     }
-    cluster.node_mut(leader).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([leader]);
     wait_led_by(&cluster, topic, leader);
     check(&kafka, topic);
 
@@ -140,8 +138,7 @@ fn an_entry_without_an_intact_replica_is_unreadable_and_other_entries_are_served
     produce(&kafka, topic, 0..RECORDS);
     stop_after_a_start(&mut cluster, 1);
     corruption::flip_payload(&cluster.node(1).data(), &value(9)[..40]);
-    cluster.node_mut(1).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([1]);
     kafka.wait_leaders(topic, 1);
     // The first responses may be retriable errors, while the broker requests the entry from other
     // replicas.
@@ -186,15 +183,11 @@ fn lose_a_record(topic: &str) -> Cluster {
     start_reassignment(&kafka, topic, 1, &[1]);
     wait_reassigned(&kafka, topic);
     for sequence in 0..200 {
-        assert_eq!(
-            kafka.produce(topic, 0, small_batch(sequence)).error_code,
-            code::NONE
-        );
+        kafka.produce_ok(topic, 0, small_batch(sequence));
     }
     assert!(cluster.node_mut(1).terminate().success());
     corruption::flip_payload(&cluster.node(1).data(), &noise(9, 40));
-    cluster.node_mut(1).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([1]);
     kafka.wait_leaders(topic, 1);
     cluster
 }

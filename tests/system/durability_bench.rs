@@ -5,9 +5,13 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
+use serde_json::Value;
+
+use crate::cli;
 use crate::cluster::kafka::eventually;
 use crate::cluster::latency::assert_failover;
 use crate::cluster::{self, Cluster};
+use crate::security::succeeds;
 
 fn bench(folder: &Path, arguments: &[&str]) -> Output {
     command(folder, arguments)
@@ -29,14 +33,14 @@ fn command(folder: &Path, arguments: &[&str]) -> Command {
 }
 
 /// Returns the report from standard output, after checking that the report file matches.
-fn report(folder: &Path, output: &Output) -> serde_json::Value {
+fn report(folder: &Path, output: &Output) -> Value {
     let printed = String::from_utf8_lossy(&output.stderr);
-    let report: serde_json::Value =
+    let report: Value =
         serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {printed}"));
     let file = std::fs::read(folder.join("report/report.json")).expect("the report");
     assert_eq!(
         report,
-        serde_json::from_slice::<serde_json::Value>(&file).expect("JSON")
+        serde_json::from_slice::<Value>(&file).expect("JSON")
     );
     let page = std::fs::read_to_string(folder.join("report/report.html")).expect("the page");
     let scenario = report["targets"][0]["scenarios"][0]["name"].as_str();
@@ -50,6 +54,19 @@ fn judged_again(history: &Path) -> Output {
         .arg(history)
         .output()
         .expect("the built binary")
+}
+
+/// The scenarios of the first target with their names. Prints and omits the skipped scenarios.
+fn scenarios_that_ran(report: &Value) -> impl Iterator<Item = (&str, &Value)> {
+    let scenarios = report["targets"][0]["scenarios"].as_array();
+    scenarios.expect("scenarios").iter().filter_map(|scenario| {
+        let name = scenario["name"].as_str().expect("a name");
+        if let Some(why) = scenario["skipped"].as_str() {
+            eprintln!("skipped test: {name}: {why}");
+            return None;
+        }
+        Some((name, scenario))
+    })
 }
 
 /// Processes of brokers with data below a folder.
@@ -78,11 +95,7 @@ fn the_report_shows_no_loss_after_a_leader_is_killed() {
         ],
     );
     let report = report(folder.path(), &output);
-    assert!(
-        output.status.success(),
-        "{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
+    succeeds(&output);
     let scenario = &report["targets"][0]["scenarios"][0];
     assert_eq!(scenario["name"], "kill-leader");
     assert_eq!(scenario["verdict"]["violations"], serde_json::json!([]));
@@ -104,7 +117,7 @@ fn the_report_shows_no_loss_after_a_leader_is_killed() {
         .join("report/histories/drave-kill-leader.json.zst");
     let judged = judged_again(&history);
     assert_eq!(judged.status.code(), Some(0), "{judged:?}");
-    let again: serde_json::Value = serde_json::from_slice(&judged.stdout).expect("JSON");
+    let again: Value = serde_json::from_slice(&judged.stdout).expect("JSON");
     assert_eq!(
         again["targets"][0]["scenarios"][0]["verdict"],
         scenario["verdict"]
@@ -129,20 +142,8 @@ fn isolated_leaders_power_cuts_and_clock_jumps_lose_no_records() {
     ];
     let output = bench(folder.path(), &arguments);
     let report = report(folder.path(), &output);
-    assert!(
-        output.status.success(),
-        "{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
-    for scenario in report["targets"][0]["scenarios"]
-        .as_array()
-        .expect("scenarios")
-    {
-        let name = scenario["name"].as_str().expect("a name");
-        if let Some(why) = scenario["skipped"].as_str() {
-            eprintln!("skipped test: {name}: {why}");
-            continue;
-        }
+    succeeds(&output);
+    for (name, scenario) in scenarios_that_ran(&report) {
         assert_eq!(
             scenario["verdict"]["violations"],
             serde_json::json!([]),
@@ -169,20 +170,8 @@ fn neither_a_lossy_nor_a_slow_network_loses_a_record() {
     let scenarios = ["--scenario=lossy-network", "--scenario=slow-network"];
     let output = bench(folder.path(), &[scenarios[0], scenarios[1], "--seed=7"]);
     let report = report(folder.path(), &output);
-    assert!(
-        output.status.success(),
-        "{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
-    for scenario in report["targets"][0]["scenarios"]
-        .as_array()
-        .expect("scenarios")
-    {
-        let name = scenario["name"].as_str().expect("a name");
-        if let Some(why) = scenario["skipped"].as_str() {
-            eprintln!("skipped test: {name}: {why}");
-            continue;
-        }
+    succeeds(&output);
+    for (name, scenario) in scenarios_that_ran(&report) {
         let violations = &scenario["verdict"]["violations"];
         assert_eq!(*violations, serde_json::json!([]), "{name}");
         // The network was slow: no write is faster than one round trip.
@@ -224,22 +213,14 @@ fn an_external_cluster_is_loaded_checked_and_left_unchanged() {
     .output()
     .expect("the built binary");
     let report = report(folder.path(), &output);
-    assert!(
-        output.status.success(),
-        "{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
+    succeeds(&output);
     let scenario = &report["targets"][0]["scenarios"][0];
     assert_eq!(scenario["verdict"]["violations"], serde_json::json!([]));
     assert_eq!(
         std::fs::read_to_string(calls).expect("the calls"),
         "begin 1\nend 1\n"
     );
-    let listed = Command::new(cluster::drave())
-        .args(["topic", "list", "--output=json", "--bootstrap"])
-        .arg(cluster.bootstrap())
-        .output()
-        .expect("the built binary");
+    let listed = cli::run_at(&cluster.bootstrap(), &["topic", "list", "--output=json"]);
     assert!(listed.status.success());
     let listed = String::from_utf8_lossy(&listed.stdout);
     assert!(!listed.contains("drave-durability"), "{listed}");

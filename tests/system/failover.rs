@@ -15,6 +15,7 @@ use crate::cluster::latency::assert_failover;
 use crate::cluster::ledger::wait_in_sync;
 use crate::cluster::wire::Wire;
 use crate::cluster::{self, Cluster};
+use crate::steps::{ProduceOk, StartBrokers};
 
 const TOPIC: &str = "consumed";
 
@@ -24,12 +25,7 @@ fn committed_offsets_survive_a_coordinator_failover() {
     let kafka = cluster.kafka();
     kafka.create(TOPIC, 1, &[]);
     for _ in 0..10 {
-        assert_eq!(
-            kafka
-                .produce(TOPIC, 0, Batch::of(&[("k", "v")]).encode())
-                .error_code,
-            code::NONE
-        );
+        kafka.produce_ok(TOPIC, 0, Batch::of(&[("k", "v")]).encode());
     }
     let groups: Vec<_> = (0..6).map(|n| format!("group-{n}")).collect();
     assert_eq!(committed(&kafka, TOPIC, &groups[0]), (-1, String::new()));
@@ -60,11 +56,7 @@ fn committed_offsets_survive_a_coordinator_failover() {
     assert_ne!(after, before);
 
     cluster.nodes_mut().iter_mut().for_each(cluster::Node::kill);
-    cluster
-        .nodes_mut()
-        .iter_mut()
-        .for_each(cluster::Node::start);
-    cluster.wait_ready();
+    cluster.start_all_and_wait();
     for (offset, group) in (1..).zip(&groups) {
         assert_eq!(
             committed(&kafka, TOPIC, group),
@@ -120,9 +112,7 @@ fn writes_succeed_with_two_of_three_brokers_but_not_with_one() {
         lone.metadata(&[TOPIC]).is_ok(),
         "the broker still returns its metadata"
     );
-    cluster.node_mut(2).start();
-    cluster.node_mut(3).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([2, 3]);
     kafka.wait_leaders(TOPIC, 3);
     for (partition, end) in (0..).zip(ends) {
         let count = kafka.read_all(TOPIC, partition).len() as i64;
@@ -171,8 +161,7 @@ fn a_topic_created_while_a_broker_is_down_survives_the_next_broker_failure() {
     kafka.create("made", 3, &[]);
     assert_eq!(kafka.try_create("asked", 1, 3, &[]).0, code::NONE);
 
-    cluster.node_mut(1).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([1]);
     wait_in_sync(&cluster.addresses(), &["made", "asked"]);
     cluster.node_mut(2).kill();
     for partition in 0..3 {
@@ -211,8 +200,7 @@ fn the_preferred_leader_is_elected_after_its_broker_restarts() {
     eventually("the broker to count as dead", || {
         (elect(0) == code::PREFERRED_LEADER_NOT_AVAILABLE).then_some(())
     });
-    cluster.node_mut(preferred).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([preferred]);
     assert_eq!(elect(25_000), code::NONE);
     assert_eq!(kafka.leaders(TOPIC).expect("leaders")[&0], preferred);
 }

@@ -2,15 +2,16 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::process::Command;
 
+use crate::cli;
+use crate::cluster::Cluster;
 use crate::cluster::batch::Batch;
 use crate::cluster::corruption::{noise, read_with_retries};
 use crate::cluster::faulty_disk::FaultyDisk;
-use crate::cluster::kafka::{code, eventually};
+use crate::cluster::kafka::eventually;
 use crate::cluster::reassignments::partitions;
 use crate::cluster::replication::wait_fully_replicated;
-use crate::cluster::{Cluster, drave};
+use crate::steps::{ProduceOk, StartBrokers};
 
 const TOPIC: &str = "archive";
 const RECORDS: i64 = 300;
@@ -28,7 +29,7 @@ fn break_leader(cluster: &mut Cluster) -> (i32, PathBuf) {
             ""
         };
         let batch = Batch::of(&[("k", &(noise(offset as u64, 300) + marker))]).encode();
-        assert_eq!(kafka.produce(TOPIC, 0, batch).error_code, code::NONE);
+        kafka.produce_ok(TOPIC, 0, batch);
     }
     let leader = partitions(&kafka, TOPIC)[&0].replica_nodes[0].0;
     let fault = restart_with_faults(cluster, leader).bad_sector;
@@ -41,17 +42,14 @@ pub(crate) fn restart_with_faults(cluster: &mut Cluster, id: i32) -> FaultyDisk 
     let disk = FaultyDisk::new(cluster.dir());
     assert!(cluster.node_mut(id).terminate().success());
     cluster.node_mut(id).set_binary(&disk.binary);
-    cluster.node_mut(id).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([id]);
     disk
 }
 
 fn wait_for_health(cluster: &Cluster, text: &str) {
     eventually(text, || {
-        let health = Command::new(drave())
-            .args(["cluster", "health", "--bootstrap", &cluster.bootstrap()])
-            .output();
-        String::from_utf8_lossy(&health.unwrap().stdout)
+        let health = cli::run_at(&cluster.bootstrap(), &["cluster", "health"]);
+        String::from_utf8_lossy(&health.stdout)
             .contains(text)
             .then_some(())
     });

@@ -1,7 +1,5 @@
 //! Disabling and enabling group protocols with UpdateFeatures.
 
-use std::process::Command;
-
 use drave_protocol::streams_groups::StreamsGroupHeartbeatRequest;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
@@ -9,9 +7,11 @@ use kafka_protocol::messages::{
     ConsumerGroupHeartbeatRequest, GroupId, ShareGroupHeartbeatRequest, UpdateFeaturesRequest,
 };
 
+use crate::cli;
+use crate::cluster::Cluster;
 use crate::cluster::groups::wait_for_feature;
 use crate::cluster::kafka::{Kafka, code, eventually, text, topic_name};
-use crate::cluster::{Cluster, drave};
+use crate::steps::StartBrokers;
 
 const UPGRADE: i8 = 1;
 const DOWNGRADE: i8 = 2;
@@ -57,9 +57,7 @@ fn a_group_protocol_stays_disabled_until_it_is_enabled() {
         assert_eq!(update(&kafka, feature, 0, DOWNGRADE, false), code::NONE);
         expected[index] = true;
     }
-    cluster.node_mut(1).kill();
-    cluster.node_mut(1).start();
-    cluster.wait_ready();
+    cluster.restart_and_wait(1);
     assert_eq!(disabled(&kafka), [true; 3]);
     for (feature, level) in features {
         assert_eq!(update(&kafka, feature, level, UPGRADE, false), code::NONE);
@@ -82,18 +80,7 @@ fn a_group_is_described_unless_its_own_protocol_is_disabled() {
         update(&kafka, "group.version", 0, DOWNGRADE, false),
         code::NONE
     );
-    let describe = || {
-        Command::new(drave())
-            .args([
-                "group",
-                "describe",
-                "readers",
-                "--bootstrap",
-                &cluster.bootstrap(),
-            ])
-            .output()
-            .expect("drave runs")
-    };
+    let describe = || cli::run_at(&cluster.bootstrap(), &["group", "describe", "readers"]);
     let output = describe();
     assert!(output.status.success(), "{output:?}");
     update(&kafka, "share.version", 0, DOWNGRADE, false);

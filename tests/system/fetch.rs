@@ -13,6 +13,7 @@ use crate::cluster::batch::{self, Batch};
 use crate::cluster::kafka::{self, code, topic_name};
 use crate::cluster::latency::report_at_most;
 use crate::cluster::wire::Wire;
+use crate::steps::ProduceOk;
 
 fn one(value: &str) -> Vec<u8> {
     Batch::of(&[("k", value)]).encode()
@@ -31,12 +32,7 @@ fn a_fetch_returns_whole_batches_and_at_least_one() {
             ("b", value.as_str()),
             ("c", value.as_str()),
         ];
-        assert_eq!(
-            kafka
-                .produce(&topic, 0, Batch::of(&records).encode())
-                .error_code,
-            code::NONE
-        );
+        kafka.produce_ok(&topic, 0, Batch::of(&records).encode());
     }
     let mut wire = kafka.leader(&topic, 0).expect("a leader");
     let mut bring = |offset, max_bytes| {
@@ -130,8 +126,7 @@ fn a_fetch_waits_for_min_bytes_only_at_the_log_end() {
     let topic = format!("backlog-{}", batch::now_ms());
     kafka.create(&topic, 1, &[]);
     for _ in 0..10 {
-        let produced = kafka.produce(&topic, 0, one(&"x".repeat(10_000)));
-        assert_eq!(produced.error_code, code::NONE);
+        kafka.produce_ok(&topic, 0, one(&"x".repeat(10_000)));
     }
     let mut wire = kafka.leader(&topic, 0).expect("a leader");
     let mut fetch = |offset, (partition_bytes, max_bytes, min_bytes), wait: Duration| {
@@ -167,7 +162,7 @@ fn an_offset_with_leader_epoch_0_is_not_taken_for_a_truncation() {
     let topic = format!("epoch-zero-{}", batch::now_ms());
     kafka.create(&topic, 1, &[]);
     for value in ["a", "b", "c"] {
-        assert_eq!(kafka.produce(&topic, 0, one(value)).error_code, code::NONE);
+        kafka.produce_ok(&topic, 0, one(value));
     }
     let mut wire = kafka.leader(&topic, 0).expect("a leader");
     let wanted = OffsetForLeaderTopic::default()

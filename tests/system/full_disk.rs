@@ -10,15 +10,16 @@ mod deletion;
 mod followers;
 mod reserve;
 
-use std::process::Command;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
+use crate::cli;
+use crate::cluster::Cluster;
 use crate::cluster::batch::Batch;
 use crate::cluster::corruption::{files, noise, read_with_retries};
 use crate::cluster::kafka::{self, Kafka, code, eventually};
 use crate::cluster::small_disk::{self, FileSystem, SmallDisk};
-use crate::cluster::{self, Cluster};
+use crate::steps::StartBrokers;
 
 const DISK_BYTES: u64 = 300 << 20;
 /// 5% of the disk.
@@ -83,11 +84,7 @@ fn check(kafka: &Kafka, topic: &str, partition: i32, end: i64) {
 }
 
 fn drave(cluster: &Cluster, args: &[&str]) -> String {
-    let output = Command::new(cluster::drave())
-        .args(args)
-        .args(["--bootstrap", &cluster.bootstrap()])
-        .output()
-        .expect("the built binary starts");
+    let output = cli::run_at(&cluster.bootstrap(), args);
     assert!(output.status.success(), "{args:?}: {output:?}");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
@@ -157,9 +154,7 @@ fn a_full_disk_refuses_producers_and_serves_all_other_requests() {
         "the group's offset was committed"
     );
     assert!(drave(&cluster, &["cluster", "status"]).contains("DISK FREE"));
-    cluster.node_mut(1).kill();
-    cluster.node_mut(1).start();
-    cluster.wait_ready();
+    cluster.restart_and_wait(1);
     kafka.wait_leaders("kept", 1);
     check(&kafka, "kept", 0, 3);
 

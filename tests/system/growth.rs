@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use crate::cli::outcome_at;
 use crate::cluster::groups::{commit, committed};
 use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::reassignments::partitions;
@@ -20,24 +21,11 @@ const TOPIC: &str = "orders";
 const GROUPS: i64 = 40;
 const COMMIT: bool = true;
 
-fn drave(bootstrap: &str, arguments: &[&str]) -> (bool, String) {
-    let output = Command::new(cluster::drave())
-        .args(arguments)
-        .args(["--bootstrap", bootstrap])
-        .output()
-        .expect("drave runs");
-    let printed = [output.stdout, output.stderr].concat();
-    (
-        output.status.success(),
-        String::from_utf8_lossy(&printed).into_owned(),
-    )
-}
-
 /// Waits until `drave cluster health` reports no problems.
 fn wait_healthy(bootstrap: &str) {
     let deadline = Instant::now() + GROWN_MAX;
     loop {
-        let (is_healthy, printed) = drave(bootstrap, &["cluster", "health"]);
+        let (is_healthy, printed) = outcome_at(bootstrap, &["cluster", "health"]);
         if is_healthy {
             return;
         }
@@ -61,12 +49,12 @@ fn a_cluster_that_grows_to_three_brokers_survives_the_loss_of_the_first_disk() {
 
     cluster.add(1);
     cluster.add(1);
-    let (_, printed) = drave(&cluster.address(1), &["cluster", "health"]);
+    let (_, printed) = outcome_at(&cluster.address(1), &["cluster", "health"]);
     assert!(printed.contains("without broker 1"), "{printed}");
-    let (_, printed) = drave(&cluster.address(1), &["cluster", "status"]);
+    let (_, printed) = outcome_at(&cluster.address(1), &["cluster", "status"]);
     let message = format!("fewer than 3 replicas: {TOPIC}");
     assert!(printed.contains(&message), "{printed}");
-    let (is_moved, printed) = drave(
+    let (is_moved, printed) = outcome_at(
         &cluster.address(1),
         &["topic", "reassign", TOPIC, "--replicas", "1,2,3"],
     );
@@ -210,7 +198,7 @@ fn a_cluster_shrinks_to_two_brokers_and_adds_the_third_again() {
     }
     let others = cluster.bootstrap_without(3);
     let run = |arguments: &[&str]| {
-        let (is_done, printed) = drave(&others, arguments);
+        let (is_done, printed) = outcome_at(&others, arguments);
         assert!(is_done, "{arguments:?}: {printed}");
         printed
     };
@@ -224,7 +212,7 @@ fn a_cluster_shrinks_to_two_brokers_and_adds_the_third_again() {
     }
     cluster.node_mut(3).terminate();
     run(&["cluster", "unregister", "3"]);
-    let (_, reported) = drave(&others, &["cluster", "health"]);
+    let (_, reported) = outcome_at(&others, &["cluster", "health"]);
     assert!(reported.contains("start a third broker"), "{reported}");
     let kafka = Kafka::new(&others);
     for group in 0..GROUPS {

@@ -2,21 +2,17 @@
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
-use std::process::Command;
 
 use kafka_protocol::messages::DeleteTopicsRequest;
 
+use crate::cluster::Cluster;
 use crate::cluster::kafka::{eventually, topic_name};
 use crate::cluster::wire::Wire;
-use crate::cluster::{Cluster, drave};
+use crate::steps::StartBrokers;
 
 /// Runs a command and returns its output, as `Err` if the command fails.
 fn run(cluster: &Cluster, command: &str) -> Result<String, String> {
-    let output = Command::new(drave())
-        .args(command.split(' '))
-        .args(["--bootstrap", &cluster.address(1)])
-        .output()
-        .unwrap();
+    let output = cluster.cli(1, command);
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     if output.status.success() {
         Ok(text)
@@ -105,9 +101,7 @@ fn a_starting_broker_applies_the_acls_that_it_has_missed() {
         .with_topic_names(vec![topic_name("payroll")])
         .with_timeout_ms(20_000);
     let deletion = std::thread::spawn(move || wire.call(5, &request).unwrap());
-    for id in [1, 2] {
-        cluster.node_mut(id).start();
-    }
+    cluster.start_brokers([1, 2]);
     assert_ne!(deletion.join().unwrap().responses[0].error_code, 0);
     cluster.kafka().wait_leader("payroll", 0);
 }

@@ -10,6 +10,7 @@ use crate::cluster::transactions::{Producer, Protocol};
 use crate::cluster::{self, Cluster};
 use crate::console::ask;
 use crate::security::{run, succeeds};
+use crate::steps::ProduceOk;
 
 const HOUR_S: f64 = 3_600.0;
 
@@ -134,10 +135,7 @@ fn hours(count: u32) -> impl Fn(f64) -> bool {
 fn write(kafka: &Kafka, topic: &str, hours_ago: i64) {
     let mut batch = Batch::of(&[("k", "a"), ("k", "b")]);
     batch.base_timestamp -= hours_ago * 3_600_000 + 1_000;
-    assert_eq!(
-        kafka.produce(topic, 0, batch.encode()).error_code,
-        code::NONE
-    );
+    kafka.produce_ok(topic, 0, batch.encode());
 }
 
 #[test]

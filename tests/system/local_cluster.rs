@@ -1,7 +1,6 @@
 //! The README's commands: a local cluster of real brokers, and the client commands against it.
 
 use std::collections::BTreeMap;
-use std::io::Write;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::{Arc, Mutex};
@@ -13,6 +12,7 @@ use drave_client::{
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
+use crate::cli;
 use crate::cluster::{self, local::LocalCluster, ports::free_ports_in_a_row};
 
 /// A local cluster, stopped on drop.
@@ -80,19 +80,9 @@ impl Local {
 }
 
 fn drave(arguments: &[&str], input: &str) -> Output {
-    let mut process = Command::new(cluster::drave())
-        .args(arguments)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let mut stdin = process.stdin.take().unwrap();
-    let input = input.to_owned();
-    let writer = std::thread::spawn(move || drop(stdin.write_all(input.as_bytes())));
-    let output = process.wait_with_output().unwrap();
-    writer.join().unwrap();
-    output
+    let mut command = Command::new(cluster::drave());
+    command.args(arguments);
+    cli::run_with_input(command, input.as_bytes())
 }
 
 /// Standard output of a command that must have succeeded.

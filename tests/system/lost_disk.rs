@@ -19,6 +19,7 @@ use crate::cluster::latency::is_speed_checked;
 use crate::cluster::replication::{directory_id, status, wait_fully_replicated};
 use crate::cluster::wire::Wire;
 use crate::cluster::{Cluster, Node};
+use crate::steps::{ProduceOk, StartBrokers};
 
 const TOPIC: &str = "kept";
 const PARTITIONS: i32 = 6;
@@ -166,8 +167,7 @@ fn brokers_that_lose_their_disks_in_turn_are_fully_rebuilt() {
     // With a checkpoint every 16 MiB, the log's start is purged while the broker is down.
     const START: i64 = 50;
     assert_eq!(kafka.delete_before(TRIMMED, START), (code::NONE, START));
-    cluster.node_mut(1).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([1]);
     let second = lose_disk(&mut cluster, 1);
     cluster.node_mut(1).start();
     wait_rebuilt(&cluster, 1);
@@ -213,8 +213,7 @@ fn brokers_that_lose_their_disks_in_turn_are_fully_rebuilt() {
 
     // All brokers restart with metadata that still refers to the lost disks.
     cluster.nodes_mut().iter_mut().for_each(Node::kill);
-    cluster.nodes_mut().iter_mut().for_each(Node::start);
-    cluster.wait_ready();
+    cluster.start_all_and_wait();
     for id in 1..=3 {
         let log = fs::read_to_string(cluster.node(id).log()).expect("a log");
         let alarm = log.lines().find(|line| line.contains("lost their disks"));
@@ -289,8 +288,7 @@ fn a_partition_whose_only_replica_is_lost_is_not_recreated_empty() {
     assert_eq!(error, code::NONE, "{message}");
     kafka.delete("goes");
     fs::remove_dir_all(cluster.node(3).data()).expect("removed");
-    cluster.node_mut(3).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([3]);
     kafka.wait_leaders("comes", 3);
     let log = cluster.node(3).log();
     eventually("broker 3 to report the loss", || {
@@ -312,8 +310,7 @@ fn a_partition_whose_only_replica_is_lost_is_not_recreated_empty() {
     }
 
     // A topic that was created while the broker was down accepts writes.
-    let produced = kafka.produce("comes", 0, Batch::of(&[("k", "v")]).encode());
-    assert_eq!(produced.error_code, code::NONE);
+    kafka.produce_ok("comes", 0, Batch::of(&[("k", "v")]).encode());
     // Apply the documented remedy.
     kafka.delete("single");
     assert_eq!(kafka.try_create("single", 3, 1, &[]).0, code::NONE);
@@ -382,8 +379,7 @@ fn a_broker_that_lost_synced_data_does_not_start_until_its_directory_is_removed(
         .expect("a time-out");
     let response = kafka::produce(&mut wire, PROBED, 0, Batch::of(&[("k", "v")]).encode());
     assert!(response.is_err() || response.is_ok_and(|response| response.error_code != code::NONE));
-    cluster.node_mut(3).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([3]);
     wait_fully_replicated(&cluster, 2);
     assert_ne!(directory_id(&data), before);
     cluster.node_mut(1).kill();

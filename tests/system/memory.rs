@@ -13,6 +13,7 @@ use crate::cluster::reassignments::{partition_sizes, start_reassignment, wait_re
 use crate::cluster::wire::Wire;
 use crate::cluster::{Cluster, lock_machine, skipped};
 use crate::faulty_disk::restart_with_faults;
+use crate::steps::{ProduceOk, StartBrokers};
 
 const BUDGET_BYTES: u64 = 64 << 20;
 const TOPIC: &str = "flooded";
@@ -186,12 +187,10 @@ fn writes_with_a_follower_down_and_its_catch_up_use_little_memory() {
     let batch = large_batch();
     for topic in topics {
         for partition in 0..PARTITIONS {
-            let response = kafka.produce(topic, partition, batch.clone());
-            assert_eq!(response.error_code, code::NONE);
+            kafka.produce_ok(topic, partition, batch.clone());
         }
     }
-    cluster.node_mut(3).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([3]);
     for topic in topics {
         eventually("the follower to catch up", || {
             let bytes: i64 = partition_sizes(&cluster.address(3), topic).values().sum();

@@ -11,6 +11,7 @@ use crate::cluster::ledger::wait_in_sync;
 use crate::cluster::transactions::{Producer, Protocol};
 use crate::cluster::{Cluster, signal};
 use crate::conditional_append::{ENABLED, at, outcome, pipeline};
+use crate::steps::StartBrokers;
 
 const TOPIC: &str = "kept";
 
@@ -60,6 +61,17 @@ fn follower(cluster: &Cluster) -> (u32, Kafka) {
     let follower = (1..=3).find(|id| *id != leader).expect("a follower");
     let others = Kafka::new(&cluster.bootstrap_without(follower));
     (cluster.node(follower).pid(), others)
+}
+
+/// Retries a write with `acks=1` until a leader accepts it.
+fn append_with_acks_1(kafka: &Kafka, value: &str) {
+    let request = produce_request(TOPIC, 0, 1, record(value));
+    eventually("acks=1 to be taken", || {
+        let mut leader = kafka.leader(TOPIC, 0).ok()?;
+        let mut response = leader.call(9, &request).ok()?.responses;
+        let response = response.remove(0).partition_responses.remove(0);
+        (response.error_code == code::NONE).then_some(())
+    });
 }
 
 #[test]
@@ -134,8 +146,7 @@ fn a_new_leader_serves_all_records_that_the_previous_leader_served() {
         assert_eq!(kafka.end(TOPIC, 0), round, "while one replica is down");
         let refused = kafka.produce(TOPIC, 0, record("never"));
         assert_eq!(refused.error_code, code::NOT_ENOUGH_REPLICAS);
-        cluster.node_mut(leader).start();
-        cluster.wait_ready();
+        cluster.start_and_wait([leader]);
         assert_eq!(kafka.end(TOPIC, 0), round);
     }
 }
@@ -149,13 +160,7 @@ fn a_new_leader_hides_records_above_the_previous_high_watermark() {
     let behind = (1..=3).find(|id| *id != first).expect("a follower");
     cluster.node_mut(behind).kill();
     // Only two replicas have the record, so it is not visible.
-    let request = produce_request(TOPIC, 0, 1, record("b"));
-    eventually("acks=1 to be taken", || {
-        let mut leader = kafka.leader(TOPIC, 0).ok()?;
-        let mut response = leader.call(9, &request).ok()?.responses;
-        let response = response.remove(0).partition_responses.remove(0);
-        (response.error_code == code::NONE).then_some(())
-    });
+    append_with_acks_1(&kafka, "b");
     assert_eq!(kafka.end(TOPIC, 0), 1);
 
     cluster.node_mut(first).kill();
@@ -190,13 +195,7 @@ fn no_leader_exposes_a_record_while_the_third_replica_is_down() {
     let first = leader();
     let away = (1..=3).find(|id| *id != first).expect("a follower");
     cluster.node_mut(away).kill();
-    let request = produce_request(TOPIC, 0, 1, record("b"));
-    eventually("acks=1 to be taken", || {
-        let mut leader = kafka.leader(TOPIC, 0).ok()?;
-        let mut response = leader.call(9, &request).ok()?.responses;
-        let response = response.remove(0).partition_responses.remove(0);
-        (response.error_code == code::NONE).then_some(())
-    });
+    append_with_acks_1(&kafka, "b");
     // The high watermark is recorded in the log after 1 s.
     std::thread::sleep(Duration::from_secs(4));
     for _ in 0..3 {

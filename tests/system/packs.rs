@@ -4,6 +4,7 @@ use crate::cluster::filler::{Filler, Shape, fill};
 use crate::cluster::kafka::{code, eventually};
 use crate::cluster::small_disk::{self, FileSystem, MIB};
 use crate::cluster::{Cluster, Node};
+use crate::steps::StartBrokers;
 
 /// The tail cache is small, because it would otherwise serve the records instead of the packs.
 const FLAGS: [&str; 2] = ["--pack-interval-ms=100", "--tail-cache-bytes=65536"];
@@ -35,9 +36,7 @@ fn existing_records_are_packed_and_survive_kills_and_deletions() {
     );
     cluster.node_mut(1).set_flag("pack-interval-ms", "100");
     for packed_bytes in [MIB, MIB / 8, 0] {
-        cluster.node_mut(1).kill();
-        cluster.node_mut(1).start();
-        cluster.wait_ready();
+        cluster.restart_and_wait(1);
         for filler in &mut fillers {
             filler.reconnect(&cluster);
             filler.write(MIB / 8);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use crate::cluster::kafka::eventually;
 use crate::cluster::ledger::{Writers, check, wait_in_sync};
 use crate::cluster::{Cluster, Node, drave};
+use crate::steps::StartBrokers;
 
 const TOPIC: &str = "written";
 const KEY: &str = "peer-ssl-keystore-location";
@@ -42,8 +43,7 @@ fn roll(cluster: &mut Cluster, change: impl Fn(&mut Node)) {
     for id in 1..=3 {
         assert!(cluster.node_mut(id).terminate().success());
         change(cluster.node_mut(id));
-        cluster.node_mut(id).start();
-        cluster.wait_ready();
+        cluster.start_and_wait([id]);
         wait_in_sync(&cluster.addresses(), &[TOPIC]);
     }
 }
@@ -101,8 +101,7 @@ fn rolling_restarts_enable_and_disable_peer_tls_without_losing_records() {
     for (name, value) in &flags {
         cluster.node_mut(3).set_flag(name, value);
     }
-    cluster.node_mut(3).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([3]);
     wait_in_sync(&cluster.addresses(), &[TOPIC]);
 
     roll(&mut cluster, |node| node.set_flag(OPTIONAL, "true"));

@@ -1,10 +1,11 @@
 //! Partitions are reassigned while clients write and read them.
 
-use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
 
+use crate::cli;
+use crate::cluster::Cluster;
 use crate::cluster::batch::Batch;
 use crate::cluster::corruption::noise;
 use crate::cluster::groups::{commit, committed};
@@ -15,7 +16,7 @@ use crate::cluster::reassignments::{
     ongoing, partitions, start_reassignment, stored_partitions, throttle, try_reassign,
     wait_reassigned,
 };
-use crate::cluster::{self, Cluster};
+use crate::steps::{ProduceOk, StartBrokers};
 
 mod returning;
 
@@ -132,10 +133,7 @@ pub(crate) fn fill(kafka: &Kafka, partition: i32, batches: u64) {
     for number in 0..batches {
         let value = noise(number, 500_000);
         let batch = Batch::of(&[("k", &value)]).encode();
-        assert_eq!(
-            kafka.produce(FILLED, partition, batch).error_code,
-            code::NONE
-        );
+        kafka.produce_ok(FILLED, partition, batch);
     }
 }
 
@@ -165,8 +163,7 @@ fn killing_brokers_during_a_reassignment_loses_no_records() {
     for broker in [leader, 4, controller] {
         cluster.node_mut(broker).kill();
         std::thread::sleep(Duration::from_secs(1));
-        cluster.node_mut(broker).start();
-        cluster.wait_ready();
+        cluster.start_and_wait([broker]);
         assert_eq!(ongoing(&kafka, FILLED).len(), 2, "still in progress");
     }
     throttle(&kafka, FILLED, 1 << 40);
@@ -258,11 +255,10 @@ fn a_compacted_topic_is_reassigned_with_its_remaining_records() {
 
 /// The output of `drave topic reassign --status`.
 fn status(cluster: &Cluster, topic: &str, without: i32) -> Value {
-    let output = Command::new(cluster::drave())
-        .args(["topic", "reassign", topic, "--status", "--output", "json"])
-        .args(["--bootstrap", &cluster.bootstrap_without(without)])
-        .output()
-        .expect("drave runs");
+    let output = cli::run_at(
+        &cluster.bootstrap_without(without),
+        &["topic", "reassign", topic, "--status", "--output", "json"],
+    );
     let errors = String::from_utf8_lossy(&output.stderr);
     serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("no JSON: {errors}"))
 }
@@ -275,8 +271,7 @@ fn a_full_or_dead_reassignment_target_is_reported() {
     cluster
         .node_mut(5)
         .set_flag("disk-reserve-bytes", &(1u64 << 60).to_string());
-    cluster.node_mut(5).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([5]);
     start_reassignment(&kafka, TOPIC, 1, &[4, 5, 3]);
     let waits_for = |cluster: &Cluster, what: &str| {
         eventually(what, || {
@@ -297,7 +292,7 @@ fn a_full_or_dead_reassignment_target_is_reported() {
 /// Writes more than a broker with a full disk accepts.
 fn fill_small(kafka: &Kafka) {
     let batch = Batch::of(&[("k", &noise(1, 100_000))]).encode();
-    assert_eq!(kafka.produce(TOPIC, 0, batch).error_code, code::NONE);
+    kafka.produce_ok(TOPIC, 0, batch);
 }
 
 #[test]
@@ -314,11 +309,7 @@ fn a_drained_broker_can_be_unregistered() {
     (0..PARTITIONS).for_each(|partition| writers.follow(&bootstrap, partition));
     writers.wait_started();
     let run = |arguments: &[&str]| {
-        let output = Command::new(cluster::drave())
-            .args(arguments)
-            .args(["--bootstrap", &bootstrap, "--timeout", "60"])
-            .output()
-            .expect("drave runs");
+        let output = cli::run_at(&bootstrap, &[arguments, &["--timeout", "60"]].concat());
         let errors = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{arguments:?}: {errors}");
     };

@@ -11,6 +11,7 @@ use std::process::{Command, Output};
 use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use kafka_protocol::messages::{BrokerId, CreateTopicsRequest};
 
+use crate::cli;
 use crate::cluster::batch::Batch;
 use crate::cluster::groups::{commit, committed};
 use crate::cluster::kafka::{Kafka, code, eventually, topic_name};
@@ -18,6 +19,7 @@ use crate::cluster::registry::avro_record;
 use crate::cluster::replication::wait_fully_replicated;
 use crate::cluster::{self, Cluster, Node};
 use crate::security::succeeds;
+use crate::steps::StartBrokers;
 
 const PARTITIONS: i32 = 6;
 
@@ -196,9 +198,7 @@ fn one_of_three_brokers_recovers_the_whole_cluster() {
     let alone = Kafka::new(&cluster.address(3));
     alone.wait_leaders("all", PARTITIONS as usize);
     assert_eq!(alone.read_all("all", 0).len(), 1);
-    for id in [1, 2] {
-        cluster.node_mut(id).start();
-    }
+    cluster.start_brokers([1, 2]);
     write_all(&kafka, "all", "after");
     wait_fully_replicated(&cluster, 3);
     for partition in 0..PARTITIONS {
@@ -215,11 +215,7 @@ fn consumer_groups_restart_empty_when_all_coordinator_disks_are_lost() {
     kafka.create("read", 1, &[]);
     commit(&kafka, "read", "readers", 7, "");
     let run = |cluster: &Cluster, arguments: &[&str]| {
-        let mut command = Command::new(cluster::drave());
-        command
-            .args(arguments)
-            .args(["--bootstrap", &cluster.address(1)]);
-        let output = command.output().expect("drave runs");
+        let output = cli::run_at(&cluster.address(1), arguments);
         assert!(output.status.success(), "{}", text(&output));
     };
     for id in ["2", "3"] {
@@ -287,9 +283,7 @@ fn the_schema_registry_skips_ids_once_after_a_quorum_loss() {
     assert!(cluster.node_mut(3).terminate().success());
     let printed = recover(cluster.node(3), &["--lost=1,2", "--yes"]);
     assert!(printed.status.success(), "{}", text(&printed));
-    for id in [3, 1, 2] {
-        cluster.node_mut(id).start();
-    }
+    cluster.start_brokers([3, 1, 2]);
     let after = register(&cluster, 3, "after");
     assert!(after > before + 100_000, "{after}");
 

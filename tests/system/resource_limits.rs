@@ -12,6 +12,7 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 use crate::cluster::batch::Batch;
 use crate::cluster::kafka::{self, Kafka, code, eventually};
 use crate::cluster::{self, Cluster, Node};
+use crate::steps::ProduceOk;
 
 /// Raises this process's limit of open files. Returns false if it remains too low for
 /// `connections`.
@@ -204,8 +205,7 @@ fn brokers_survive_the_reconnect_storm_when_another_broker_restarts() {
     }
     let kafka = Kafka::new(&cluster.bootstrap());
     kafka.wait_leaders("served", 3);
-    let response = kafka.produce("served", 0, Batch::of(&[("k", "v")]).encode());
-    assert_eq!(response.error_code, code::NONE);
+    kafka.produce_ok("served", 0, Batch::of(&[("k", "v")]).encode());
 }
 
 /// The producers exceed `producers_max`, but not `producers_per_partition_max` in any partition.
@@ -222,11 +222,7 @@ fn excess_producers_are_evicted_oldest_first() {
         .collect();
     for partition in 0..2 {
         for (producer, offset) in producers.iter().zip(0..) {
-            let produced = kafka.produce(TOPIC, partition, batch(*producer));
-            assert_eq!(
-                (produced.error_code, produced.base_offset),
-                (code::NONE, offset)
-            );
+            kafka.produce_at(TOPIC, partition, batch(*producer), offset);
         }
     }
     // A duplicate batch gets its original offset while the partition has the producer's state.

@@ -8,6 +8,7 @@ use crate::cluster::corruption::noise;
 use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::reassignments::partition_sizes;
 use crate::cluster::{self, Cluster};
+use crate::steps::{ProduceOk, StartBrokers};
 
 /// The ListOffsets timestamp for the log start offset.
 const EARLIEST: i64 = -2;
@@ -80,8 +81,7 @@ fn records_written_after_the_log_was_emptied_survive_a_restart() {
     let topic = "emptied";
     kafka.create(topic, 1, &[]);
     let produce = |value: &str| {
-        let produced = kafka.produce(topic, 0, Batch::of(&[("k", value)]).encode());
-        assert_eq!(produced.error_code, code::NONE);
+        kafka.produce_ok(topic, 0, Batch::of(&[("k", value)]).encode());
     };
     // The last large batch passes the first checkpoint. The small batches share an offset index
     // entry.
@@ -94,8 +94,7 @@ fn records_written_after_the_log_was_emptied_survive_a_restart() {
         (partition_sizes(&cluster.address(1), topic)[&0] < VALUE_BYTES as i64 * 2).then_some(())
     });
     assert!(cluster.node_mut(1).terminate().success());
-    cluster.node_mut(1).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([1]);
     kafka.wait_leaders(topic, 1);
     let records = kafka.read_all(topic, 0);
     assert_eq!(records.len(), 21);
@@ -109,8 +108,7 @@ fn a_leader_whose_clock_is_days_ahead_deletes_no_recent_records() {
     let mut cluster = Cluster::start_with(3, &["--log-retention-check-interval-ms=1000"]);
     cluster.node_mut(1).terminate();
     cluster.node_mut(1).set_clock_ahead("+9d");
-    cluster.node_mut(1).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([1]);
     let kafka = cluster.kafka();
     let topic = "fresh";
     kafka.create(topic, 6, &[("retention.ms", "604800000")]);
@@ -119,8 +117,7 @@ fn a_leader_whose_clock_is_days_ahead_deletes_no_recent_records() {
         let led = leaders.iter().find(|(_, broker)| **broker == 1);
         led.map(|(partition, _)| *partition)
     });
-    let produced = kafka.produce(topic, led, Batch::of(&[("k", "new")]).encode());
-    assert_eq!((produced.error_code, produced.base_offset), (code::NONE, 0));
+    kafka.produce_at(topic, led, Batch::of(&[("k", "new")]).encode(), 0);
     let ahead = r#"drave_clock_ahead_seconds{broker="1"} "#;
     eventually("another broker to see the clock", || {
         let metrics = cluster.node(2).metrics();
@@ -145,10 +142,11 @@ fn retention_limits_the_log_size_and_a_replica_that_was_down_catches_up() {
     let topic = "sized";
     kafka.create(topic, 1, &[("retention.bytes", &KEPT_BYTES.to_string())]);
     let produce = |offset: i64| {
-        let produced = kafka.produce(topic, 0, Batch::of(&[("k", &value(offset))]).encode());
-        assert_eq!(
-            (produced.error_code, produced.base_offset),
-            (code::NONE, offset)
+        kafka.produce_at(
+            topic,
+            0,
+            Batch::of(&[("k", &value(offset))]).encode(),
+            offset,
         );
     };
     (0..5).for_each(produce);
@@ -172,8 +170,7 @@ fn retention_limits_the_log_size_and_a_replica_that_was_down_catches_up() {
         (used < RECORDS as u64 * VALUE_BYTES as u64 * 4 / 5).then_some(())
     });
 
-    cluster.node_mut(down).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([down]);
     eventually("the replica to catch up", || {
         let others: Vec<i32> = (1..=3).filter(|id| *id != leader).collect();
         let isr = kafka.metadata(&[topic]).ok()?.topics[0].partitions[0]

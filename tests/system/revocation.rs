@@ -11,6 +11,7 @@ use kafka_protocol::messages::{CreateAclsRequest, CreateTopicsRequest, DeleteAcl
 use crate::authorization::{PASSWORD, authenticate, upsertion};
 use crate::cluster::kafka::{code, eventually, text, topic_name};
 use crate::cluster::{Cluster, signal};
+use crate::steps::StartBrokers;
 
 /// Kafka's codes for an ACL that allows creating any topic.
 const TOPIC: i8 = 2;
@@ -35,9 +36,7 @@ fn a_paused_broker_does_not_honor_a_revoked_permission() {
     let file = format!("--sasl-admin-password-file={}", password.path().display());
     let flags = ["--listener-security-protocol=SASL_PLAINTEXT", &file];
     let mut cluster = Cluster::prepared(3, &flags);
-    for id in 1..=3 {
-        cluster.node_mut(id).start();
-    }
+    cluster.start_brokers(1..=3);
     let admin = |id| {
         let address = cluster.address(id);
         eventually("an admin to authenticate", || {

@@ -4,10 +4,11 @@ use std::fs;
 
 use crate::cluster::batch::Batch;
 use crate::cluster::corruption::{self, noise, read_with_retries};
-use crate::cluster::kafka::{code, eventually};
+use crate::cluster::kafka::eventually;
 use crate::cluster::replication::{directory_id, wait_fully_replicated};
 use crate::cluster::{Cluster, Node};
 use crate::packs::wait_packed;
+use crate::steps::{ProduceOk, StartBrokers};
 
 const TOPIC: &str = "archive";
 const CONTINUOUSLY: &str = "--scrub-interval-ms=1000";
@@ -19,7 +20,7 @@ fn fill(cluster: &Cluster, records: u64, bytes: usize) {
     kafka.create(TOPIC, 1, &[]);
     for offset in 0..records {
         let batch = Batch::of(&[("k", &noise(offset, bytes))]).encode();
-        assert_eq!(kafka.produce(TOPIC, 0, batch).error_code, code::NONE);
+        kafka.produce_ok(TOPIC, 0, batch);
     }
 }
 
@@ -71,8 +72,7 @@ fn the_scrubber_repairs_a_flipped_bit_in_a_pack_from_another_replica() {
     wait_fully_replicated(&cluster, 3);
     cluster.node_mut(3).terminate();
     cluster.node_mut(3).set_flag("pack-interval-ms", "100");
-    cluster.node_mut(3).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([3]);
     wait_packed(cluster.node(3), 15 * 20_000);
     corrupt(&mut cluster, 3, "journal", &noise(4, 20_000));
     cluster.wait_ready();
@@ -136,9 +136,7 @@ fn a_scrub_pass_completes_across_broker_restarts() {
     while !is_complete(cluster.node(1)) {
         starts += 1;
         assert!(starts <= 4, "every start begins the pass again");
-        cluster.node_mut(1).kill();
-        cluster.node_mut(1).start();
-        cluster.wait_ready();
+        cluster.restart_and_wait(1);
         let node = cluster.node(1);
         eventually("a third of a pass", || {
             (metric(node, "bytes_total") > 3_300_000 || is_complete(node)).then_some(())

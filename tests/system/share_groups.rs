@@ -16,12 +16,15 @@ use kafka_protocol::messages::ShareGroupHeartbeatRequest as Heartbeat;
 use self::java::Members;
 use self::requests::{Acknowledgement, beat, delete, forget, join};
 pub(crate) use self::requests::{Caller, alter, start_offset};
+use crate::cli;
 use crate::clients::install;
-use crate::cluster::batch::{self, Batch};
+use crate::cluster::batch::Batch;
 use crate::cluster::groups::{configure, coordinator, wait_for_feature};
 use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::{self, Cluster, Node, drave, signal, skipped};
 use crate::lag::expect_lag;
+use crate::names::unique;
+use crate::steps::StartBrokers;
 
 const GROUP_ID_NOT_FOUND: i16 = 69;
 const NON_EMPTY_GROUP: i16 = 68;
@@ -34,10 +37,6 @@ const INVALID_SHARE_SESSION_EPOCH: i16 = 123;
 pub(crate) const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
 pub(crate) const REJECT: i8 = 3;
-
-fn unique(name: &str) -> String {
-    format!("{name}-{}", batch::now_ms())
-}
 
 fn shared() -> Kafka {
     let kafka = cluster::shared().kafka();
@@ -434,11 +433,10 @@ fn three_java_share_consumers_get_each_record_until_it_is_accepted_or_archived()
     }
     // A member reports the last delivery of a record before it releases the record.
     let described = eventually("a lag of 0 in both partitions", || {
-        let described = Command::new(drave())
-            .args(["group", "describe", &topic, "--output", "json"])
-            .args(["--bootstrap", &bootstrap])
-            .output()
-            .expect("drave runs");
+        let described = cli::run_at(
+            &bootstrap,
+            &["group", "describe", &topic, "--output", "json"],
+        );
         assert!(described.status.success(), "{described:?}");
         let described: serde_json::Value = serde_json::from_slice(&described.stdout).expect("JSON");
         let lags = described["offsets"].as_array().expect("offsets").iter();
@@ -542,14 +540,12 @@ fn member_and_broker_kills_lose_no_record_and_redeliver_no_accepted_record() {
     let leader = work.kafka.leaders("work").expect("metadata")[&0];
     cluster.node_mut(leader).kill();
     work.run_round("killed-leader");
-    cluster.node_mut(leader).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([leader]);
     let (killed, _) = coordinator(&work.kafka, "workers").expect("a coordinator");
     cluster.node_mut(killed).kill();
     work.run_round("killed-coordinator");
     cluster.nodes_mut().iter_mut().for_each(Node::kill);
-    cluster.nodes_mut().iter_mut().for_each(Node::start);
-    cluster.wait_ready();
+    cluster.start_all_and_wait();
     work.run_round("restarted");
     let labels = "{group=\"workers\",topic=\"work\",partition=\"0\"}";
     let line = format!("drave_group_lag_records{labels} 0\n");

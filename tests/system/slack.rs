@@ -1,26 +1,25 @@
 //! Slack: deleted records that are still on disk because no checkpoint follows them. Each broker
 //! limits its slack, and purges it under disk pressure.
 
-use std::process::Command;
-
 use drave_storage::DiskSpace;
 
+use crate::cli;
+use crate::cluster::Cluster;
 use crate::cluster::batch::Batch;
 use crate::cluster::corruption::noise;
 use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::reassignments::{partition_sizes, start_reassignment, wait_reassigned};
-use crate::cluster::{self, Cluster};
 use crate::full_disk::cluster_with_small_disk;
+use crate::steps::StartBrokers;
 
 const MIB: i64 = 1 << 20;
 const VALUE_BYTES: i64 = 100_000;
 
 fn alter(cluster: &Cluster, topic: &str, config: &str) {
-    let output = Command::new(cluster::drave())
-        .args(["topic", "alter", topic, "--config", config])
-        .args(["--bootstrap", &cluster.bootstrap()])
-        .output()
-        .expect("the built binary starts");
+    let output = cli::run_at(
+        &cluster.bootstrap(),
+        &["topic", "alter", topic, "--config", config],
+    );
     assert!(output.status.success(), "{output:?}");
 }
 
@@ -106,9 +105,7 @@ fn delete_records_and_retention_free_space_while_producers_are_refused() {
         start_reassignment(&kafka, topic, 1, &[3]);
         wait_reassigned(&kafka, topic);
     }
-    cluster.node_mut(3).kill();
-    cluster.node_mut(3).start();
-    cluster.wait_ready();
+    cluster.restart_and_wait(3);
     for (topic, start) in topics.into_iter().zip([17, RECORDS - 1]) {
         kafka.wait_leaders(topic, 1);
         let records = kafka.read_all(topic, 0);

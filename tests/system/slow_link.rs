@@ -9,6 +9,7 @@ use crate::cluster::kafka::{Kafka, eventually};
 use crate::cluster::reassignments::{partition_sizes, start_reassignment, wait_reassigned};
 use crate::cluster::{Cluster, skipped};
 use crate::reassignments::{FILLED, fill};
+use crate::steps::StartBrokers;
 
 const PARTITIONS: i32 = 4;
 /// Number of 500 kB batches.
@@ -44,8 +45,7 @@ fn a_broker_catches_up_over_a_slow_link_without_repeated_transfers() {
     network.set(2, 3, slow);
     let passed = || network.traffic(1, 3).passed_bytes + network.traffic(2, 3).passed_bytes;
     let (began, before) = (Instant::now(), passed());
-    cluster.node_mut(3).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([3]);
     let has = || {
         partition_sizes(&cluster.address(3), FILLED)
             .values()

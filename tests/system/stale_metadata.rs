@@ -2,13 +2,13 @@
 //! clock. The broker serves the partitions, but does nothing irreversible.
 
 use std::net::TcpStream;
-use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::share_fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{GroupId, ShareFetchRequest};
 
+use crate::cli;
 use crate::cluster::batch::Batch;
 use crate::cluster::groups::configure;
 use crate::cluster::kafka::{Kafka, code, eventually, text};
@@ -19,6 +19,7 @@ use crate::cluster::wire::Wire;
 use crate::cluster::{self, Cluster};
 use crate::reassignments::{FILLED, fill};
 use crate::share_groups::Caller;
+use crate::steps::ProduceOk;
 use crate::topics::configs::alter;
 
 /// Time for a broker to persist that a metadata change is committed.
@@ -54,11 +55,7 @@ fn wait_leading(cluster: &Cluster, broker: i32) {
 }
 
 fn remove_voter(cluster: &Cluster, broker: &str) {
-    let output = Command::new(cluster::drave())
-        .args(["cluster", "remove-voter", broker])
-        .args(["--bootstrap", &cluster.bootstrap()])
-        .output()
-        .expect("drave runs");
+    let output = cli::run_at(&cluster.bootstrap(), &["cluster", "remove-voter", broker]);
     assert!(output.status.success(), "{output:?}");
 }
 
@@ -127,7 +124,7 @@ fn a_restarted_broker_does_not_apply_a_stale_retention_config() {
     cluster.wait_ready();
     let mut old = Batch::of(&[("k", "v")]);
     old.base_timestamp -= 120_000;
-    assert_eq!(kafka.produce(TOPIC, 0, old.encode()).error_code, code::NONE);
+    kafka.produce_ok(TOPIC, 0, old.encode());
 
     stop(&mut cluster, &[3]);
     assert_eq!(alter(&kafka, TOPIC, "retention.ms", "-1").0, code::NONE);
@@ -150,7 +147,7 @@ fn a_share_group_does_not_start_at_an_offset_from_a_stale_config() {
     start_reassignment(&kafka, TOPIC, 1, &[3]);
     wait_reassigned(&kafka, TOPIC);
     let record = Batch::of(&[("k", "v")]).encode();
-    assert_eq!(kafka.produce(TOPIC, 0, record).error_code, code::NONE);
+    kafka.produce_ok(TOPIC, 0, record);
     sleep(COMMIT_PERSISTED);
 
     stop(&mut cluster, &[3]);
@@ -197,7 +194,7 @@ fn create_on_broker_3(kafka: &Kafka, topic: &str, configs: &[(&str, &str)]) {
 fn wait_for_retention(kafka: &Kafka) {
     create_on_broker_3(kafka, "expiring", &[("retention.ms", "1")]);
     let record = Batch::of(&[("k", "v")]).encode();
-    assert_eq!(kafka.produce("expiring", 0, record).error_code, code::NONE);
+    kafka.produce_ok("expiring", 0, record);
     eventually("an expired record to be deleted", || {
         (kafka.offset("expiring", 0, EARLIEST).offset == 1).then_some(())
     });
@@ -212,7 +209,7 @@ fn a_paused_broker_does_not_apply_a_stale_retention_config() {
     let retention_ms = RETENTION.as_millis().to_string();
     create_on_broker_3(&kafka, TOPIC, &[("retention.ms", &retention_ms)]);
     let record = Batch::of(&[("k", "v")]).encode();
-    assert_eq!(kafka.produce(TOPIC, 0, record).error_code, code::NONE);
+    kafka.produce_ok(TOPIC, 0, record);
     let expires_at = Instant::now() + RETENTION;
 
     cluster::signal("STOP", cluster.node(3).pid());
@@ -241,7 +238,7 @@ fn an_isolated_broker_whose_clock_is_days_ahead_deletes_nothing() {
     let kafka = Kafka::new(&cluster.address(1));
     create_on_broker_3(&kafka, TOPIC, &[("retention.ms", "604800000")]);
     let record = Batch::of(&[("k", "v")]).encode();
-    assert_eq!(kafka.produce(TOPIC, 0, record).error_code, code::NONE);
+    kafka.produce_ok(TOPIC, 0, record);
 
     // The other brokers return while a trim based on the wrong clock waits for a controller.
     stop(&mut cluster, &[1, 2]);

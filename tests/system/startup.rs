@@ -17,6 +17,7 @@ use crate::cluster::latency::assert_failover;
 use crate::cluster::replication::directory_id;
 use crate::cluster::wire::Wire;
 use crate::cluster::{self, Cluster};
+use crate::steps::{ProduceOk, StartBrokers};
 
 /// Starts a broker that must fail; returns the last line of its standard error.
 fn refused(args: &[String]) -> String {
@@ -257,10 +258,8 @@ fn peers_refuse_a_broker_with_the_data_directory_of_another_cluster() {
         line.contains("another cluster") && line.contains(&data.display().to_string()),
         "{line:?}"
     );
-    cluster.node_mut(1).start();
-    cluster.wait_ready();
-    stranger.node_mut(1).start();
-    stranger.wait_ready();
+    cluster.start_and_wait([1]);
+    stranger.start_and_wait([1]);
 }
 
 #[test]
@@ -268,12 +267,7 @@ fn a_data_directory_of_another_node_or_cluster_is_refused_and_left_unchanged() {
     let mut cluster = Cluster::start_with(1, &[]);
     let kafka = cluster.kafka();
     kafka.create("kept", 1, &[]);
-    assert_eq!(
-        kafka
-            .produce("kept", 0, Batch::of(&[("k", "v")]).encode())
-            .error_code,
-        code::NONE
-    );
+    kafka.produce_ok("kept", 0, Batch::of(&[("k", "v")]).encode());
     let data = cluster.node(1).data();
 
     // The directory is refused while its owner runs.
@@ -312,8 +306,7 @@ fn a_data_directory_of_another_node_or_cluster_is_refused_and_left_unchanged() {
         "something was added to a folder that isn't ours"
     );
 
-    cluster.node_mut(1).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([1]);
     cluster.kafka().wait_leaders("kept", 1);
     assert_eq!(cluster.kafka().read_all("kept", 0).len(), 1);
 }
@@ -393,8 +386,7 @@ fn an_io_error_fails_the_startup_without_replacing_the_data_directory() {
     assert!(last.contains("Input/output error"), "{last}");
     fs::remove_file(&log).expect("removed");
     fs::rename(&kept, &log).expect("renamed");
-    cluster.node_mut(3).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([3]);
     assert_eq!(directory_id(&data), before);
 }
 
@@ -429,11 +421,7 @@ fn a_cluster_keeps_all_its_data_across_a_clean_shutdown() {
                 node.id
             );
         }
-        cluster
-            .nodes_mut()
-            .iter_mut()
-            .for_each(cluster::Node::start);
-        cluster.wait_ready();
+        cluster.start_all_and_wait();
         assert_eq!(kafka.wait_leaders("kept", 4), id);
         for partition in 0..4 {
             assert_eq!(kafka.read_all("kept", partition).len(), 20);
@@ -474,12 +462,7 @@ fn a_stopping_broker_transfers_its_leaderships_immediately() {
     let others = Kafka::new(&format!("{},{}", cluster.address(2), cluster.address(3)));
     let stopped = Instant::now();
     for partition in &led {
-        assert_eq!(
-            others
-                .produce("handed", *partition, Batch::of(&[("k", "v")]).encode())
-                .error_code,
-            code::NONE
-        );
+        others.produce_ok("handed", *partition, Batch::of(&[("k", "v")]).encode());
     }
     assert_failover(
         "writing to the transferred partitions",

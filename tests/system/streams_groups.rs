@@ -1,7 +1,6 @@
 //! Request-level tests of streams groups (KIP-1071); `kafka_streams.rs` tests Kafka Streams itself.
 //! kafka-protocol lacks these messages, so the tests use the broker's definitions.
 
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use drave_protocol::streams_groups::{
@@ -13,11 +12,12 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::Request;
 
+use crate::cli;
 use crate::cluster::groups::{configure, coordinator, wait_for_feature};
 use crate::cluster::kafka::{Kafka, code, eventually, text, topic_name};
 use crate::cluster::latency::assert_failover;
 use crate::cluster::wire::Wire;
-use crate::cluster::{self, Cluster, batch, drave};
+use crate::cluster::{self, Cluster, batch};
 
 const NON_EMPTY_GROUP: i16 = 68;
 const GROUP_ID_NOT_FOUND: i16 = 69;
@@ -128,11 +128,10 @@ impl Caller {
 
     /// The output of `drave group` for this group.
     fn command(&self, name: &str) -> serde_json::Value {
-        let output = Command::new(drave())
-            .args(["group", name, &self.group, "--output", "json"])
-            .args(["--bootstrap", &cluster::shared().bootstrap()])
-            .output()
-            .expect("drave runs");
+        let output = cli::run_at(
+            &cluster::shared().bootstrap(),
+            &["group", name, &self.group, "--output", "json"],
+        );
         serde_json::from_slice(&output.stdout).expect("JSON")
     }
 

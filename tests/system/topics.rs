@@ -16,13 +16,11 @@ use crate::cluster::batch::{self, Batch};
 use crate::cluster::kafka::{Kafka, code, eventually, produce_request, topic_name};
 use crate::cluster::wire::Wire;
 use crate::cluster::{self, Cluster};
+use crate::names::unique;
+use crate::steps::ProduceOk;
 
 fn shared() -> Kafka {
     cluster::shared().kafka()
-}
-
-fn unique(name: &str) -> String {
-    format!("{name}-{}", batch::now_ms())
 }
 
 fn one(value: &str) -> Vec<u8> {
@@ -200,7 +198,7 @@ fn a_topic_is_auto_created_unless_the_client_or_the_broker_disallows_it() {
         (auto_create(&kafka, &topic)? == code::NONE).then_some(())
     });
     kafka.wait_leaders(&topic, 1);
-    assert_eq!(kafka.produce(&topic, 0, one("v")).error_code, code::NONE);
+    kafka.produce_ok(&topic, 0, one("v"));
     assert_eq!(
         auto_create(&kafka, "not a name"),
         Some(code::INVALID_TOPIC_EXCEPTION)
@@ -249,7 +247,7 @@ fn a_topic_with_fewer_replicas_than_min_insync_replicas_accepts_records() {
     let (error, message) = kafka.try_create(&topic, 1, 1, &[("min.insync.replicas", "2")]);
     assert_eq!(error, code::NONE, "{message}");
     kafka.wait_leaders(&topic, 1);
-    assert_eq!(kafka.produce(&topic, 0, one("v")).error_code, code::NONE);
+    kafka.produce_ok(&topic, 0, one("v"));
 }
 
 /// As with Kafka, aiokafka's `describe_topics` recreates a deleted topic; `list_topics` does not.
@@ -367,10 +365,7 @@ fn list_offsets_finds_earliest_latest_and_timestamp_offsets() {
     for base_timestamp in [start, start + 1_000, start + 2_000, start + 500] {
         let mut batch = Batch::of(&[("a", "1"), ("b", "2"), ("c", "3")]);
         batch.base_timestamp = base_timestamp;
-        assert_eq!(
-            kafka.produce(&topic, 0, batch.encode()).error_code,
-            code::NONE
-        );
+        kafka.produce_ok(&topic, 0, batch.encode());
     }
     assert_eq!((of(latest).0, of(earliest).0), (12, 0));
     assert_eq!(of(max_timestamp), (8, start + 2_002));
@@ -395,10 +390,7 @@ fn deleting_a_topic_frees_its_space() {
     kafka.create(&topic, 3, &[]);
     let chunk = one(&cluster::corruption::noise(1, 900_000));
     for n in 0..CHUNKS {
-        assert_eq!(
-            kafka.produce(&topic, n % 3, chunk.clone()).error_code,
-            code::NONE
-        );
+        kafka.produce_ok(&topic, n % 3, chunk.clone());
     }
     let full = eventually("the records to be on all three disks", || {
         Some(used_bytes(&cluster)).filter(|used| *used > WRITTEN_BYTES)

@@ -8,13 +8,16 @@ use std::time::{Duration, Instant};
 use drave_client::{ProducerConfig, TransactionManager, last_stable_offsets};
 use serde_json::Value;
 
-use crate::cluster::batch::{self, Batch};
+use crate::cli;
+use crate::cluster::batch::Batch;
 use crate::cluster::groups::committed;
 use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::replication::wait_fully_replicated;
 use crate::cluster::transactions::{Producer, Protocol, coordinator};
 use crate::cluster::wire::Wire;
 use crate::cluster::{self, Cluster, signal};
+use crate::names::unique;
+use crate::steps::ProduceOk;
 
 const BOTH: [Protocol; 2] = [Protocol::One, Protocol::Two];
 /// `transaction.timeout.ms` for transactions that must not time out.
@@ -22,15 +25,16 @@ const LONG_MS: i32 = 60_000;
 const COMMIT: bool = true;
 const ABORT: bool = false;
 
-fn unique(name: &str) -> String {
-    format!("{name}-{}", batch::now_ms())
-}
-
 /// Reads partition 0 to its end with kcat, at this isolation level.
 fn read(bootstrap: &str, topic: &str, isolation: &str) -> Vec<String> {
+    read_as(bootstrap, topic, isolation, "%s\\n")
+}
+
+/// Like `read`, with a kcat format for each record.
+pub(crate) fn read_as(bootstrap: &str, topic: &str, isolation: &str, format: &str) -> Vec<String> {
     let output = Command::new("timeout")
         .args(["60", "kcat", "-C", "-q", "-e", "-b", bootstrap, "-t", topic])
-        .args(["-p", "0", "-o", "beginning", "-f", "%s\\n"])
+        .args(["-p", "0", "-o", "beginning", "-f", format])
         .args(["-X", &format!("isolation.level={isolation}")])
         .output()
         .expect("kcat");
@@ -123,8 +127,7 @@ async fn read_committed_consumers_stop_at_an_open_transaction_of_the_drave_clien
         producer.send(0, None, Some(b"in it")).await.unwrap();
         producer.flush().await.unwrap();
         // The open transaction also holds back a later non-transactional record.
-        let plain = kafka.produce(&topic, 0, Batch::of(&[("k", "outside")]).encode());
-        assert_eq!(plain.error_code, code::NONE);
+        kafka.produce_ok(&topic, 0, Batch::of(&[("k", "outside")]).encode());
         let stable = last_stable_offsets(&client, &topic).await.unwrap();
         assert_eq!(stable, BTreeMap::from([(0, stable_before)]));
         manager.end(ending, within).await.unwrap();
@@ -218,8 +221,7 @@ fn consume_transform_produce_writes_each_record_exactly_once() {
         kafka.create(&from, 1, &[]);
         kafka.create(&to, 1, &[]);
         for record in &records {
-            let appended = kafka.produce(&from, 0, Batch::of(&[("k", record)]).encode());
-            assert_eq!(appended.error_code, code::NONE);
+            kafka.produce_ok(&from, 0, Batch::of(&[("k", record)]).encode());
         }
         let mut producer = Producer::start(&kafka, protocol, &from, LONG_MS);
         for round in 1.. {
@@ -265,11 +267,7 @@ fn a_transactional_producer_can_write_only_within_its_open_transaction() {
 
 /// Runs a client command; returns its standard output.
 fn drave(arguments: &[&str]) -> String {
-    let output = Command::new(cluster::drave())
-        .args(arguments)
-        .env("DRAVE_BOOTSTRAP", cluster::shared().bootstrap())
-        .output()
-        .expect("the built binary");
+    let output = cli::run_shared(arguments);
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{arguments:?}: {errors}");
     String::from_utf8(output.stdout).expect("text")
@@ -347,8 +345,7 @@ fn a_consumer_waits_for_a_pending_transactional_offset_commit_and_starts_at_that
     let topic = unique("pending");
     kafka.create(&topic, 1, &[]);
     for value in ["0", "1", "2"] {
-        let appended = kafka.produce(&topic, 0, Batch::of(&[("k", value)]).encode());
-        assert_eq!(appended.error_code, code::NONE);
+        kafka.produce_ok(&topic, 0, Batch::of(&[("k", value)]).encode());
     }
     let mut producer = Producer::start(&kafka, Protocol::Two, &topic, LONG_MS);
     assert_eq!(producer.commit_offset(&topic, &topic, 1), code::NONE);
@@ -379,11 +376,7 @@ fn the_cli_shows_that_a_transaction_blocks_a_group() {
     let written = described["partitions"].as_array().expect("a list");
     assert_eq!(written.len(), 1, "{described}");
     assert_eq!(written[0]["topic"], "__consumer_offsets");
-    let refused = Command::new(cluster::drave())
-        .args(["group", "delete", &topic])
-        .env("DRAVE_BOOTSTRAP", cluster::shared().bootstrap())
-        .output()
-        .expect("the built binary");
+    let refused = cli::run_shared(&["group", "delete", &topic]);
     let error = String::from_utf8_lossy(&refused.stderr);
     assert!(error.contains("an open transaction"), "{error}");
     assert_eq!(producer.end(ABORT), code::NONE);

@@ -13,6 +13,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, GroupId};
 use serde_json::{Value, json};
 
+use crate::cli;
 use crate::cluster::batch::{Batch, now_ms};
 use crate::cluster::groups::{at_coordinator, commit, committed};
 use crate::cluster::kafka::{Kafka, code, eventually, text, topic_name};
@@ -22,6 +23,7 @@ use crate::cluster::transactions::{Producer, Protocol};
 use crate::cluster::{Cluster, Node, drave, skipped};
 use crate::remote::levels::{REMOTE_STORAGE, keep_bucket};
 use crate::share_groups::{self, dead_letters};
+use crate::steps::{ProduceOk, StartBrokers};
 use crate::transactions::assert_committed;
 
 const TOPIC: &str = "kept";
@@ -54,11 +56,10 @@ pub(crate) fn earlier() -> Option<PathBuf> {
 
 /// `drave cluster upgrade …` as JSON.
 fn upgrade(cluster: &Cluster, what: &str) -> Value {
-    let output = Command::new(drave())
-        .args(["cluster", "upgrade", what, "--output", "json"])
-        .args(["--bootstrap", &cluster.bootstrap()])
-        .output()
-        .expect("drave runs");
+    let output = cli::run_at(
+        &cluster.bootstrap(),
+        &["cluster", "upgrade", what, "--output", "json"],
+    );
     let printed = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{what}: {printed}");
     serde_json::from_slice(&output.stdout).expect("JSON")
@@ -75,7 +76,7 @@ fn fill(kafka: &Kafka) {
     let (producer, epoch) = kafka.producer_id().expect("a producer id");
     for sequence in 0..20 {
         let batch = batch(sequence, producer, epoch);
-        assert_eq!(kafka.produce(TOPIC, 0, batch).error_code, code::NONE);
+        kafka.produce_ok(TOPIC, 0, batch);
     }
     for group in 0..5 {
         // The test that opens the directory reads the producer id from this metadata.
@@ -216,8 +217,7 @@ fn promote_kept_mirror(cluster: &Cluster) {
 fn keep_schemas(cluster: &mut Cluster) {
     assert!(cluster.node_mut(1).terminate().success());
     cluster.node_mut(1).enable_registry();
-    cluster.node_mut(1).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([1]);
     let registry = cluster.registry(1);
     assert_eq!(registry.register("kept", &avro_record("Kept", &["a"])), 1);
     assert_eq!(registry.register("gone", &avro_record("Gone", &["a"])), 2);
@@ -327,8 +327,7 @@ fn data_directories_of_every_feature_level_can_be_opened() {
         let data = cluster.node(1).data();
         fs::remove_dir_all(&data).expect("removed");
         unpack(archive, cluster.node_mut(1));
-        cluster.node_mut(1).start();
-        cluster.wait_ready();
+        cluster.start_and_wait([1]);
         let name = archive.file_name().and_then(OsStr::to_str).expect("a name");
         assert_eq!(name, format!("{}.tar.gz", level(&cluster)));
         assert_intact(&cluster.kafka());
@@ -343,13 +342,10 @@ fn data_directories_of_every_feature_level_can_be_opened() {
         assert_intact(&cluster.kafka());
         commit_often(&cluster.kafka());
         assert!(cluster.node_mut(1).terminate().success());
-        cluster.node_mut(1).start();
-        cluster.wait_ready();
+        cluster.start_and_wait([1]);
         assert_eq!(level(&cluster), newest);
         assert_intact(&cluster.kafka());
-        cluster.node_mut(1).kill();
-        cluster.node_mut(1).start();
-        cluster.wait_ready();
+        cluster.restart_and_wait(1);
         assert_intact(&cluster.kafka());
         if has_member {
             assert_eq!(beat(&cluster.kafka(), epoch), epoch, "the member continues");
@@ -380,8 +376,7 @@ fn roll(cluster: &mut Cluster, program: &Path, topics: &[&str]) {
     for id in 1..=3 {
         assert!(cluster.node_mut(id).terminate().success());
         cluster.node_mut(id).set_binary(program);
-        cluster.node_mut(id).start();
-        cluster.wait_ready();
+        cluster.start_and_wait([id]);
         wait_in_sync(&cluster.addresses(), topics);
     }
 }
@@ -432,8 +427,7 @@ fn a_cluster_is_upgraded_rolled_back_and_upgraded_again_under_load() {
     assert_intact(&Kafka::new(&cluster.bootstrap_without(3)));
     cluster.node_mut(3).kill();
     cluster.node_mut(3).set_binary(drave());
-    cluster.node_mut(3).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([3]);
     wait_in_sync(&cluster.addresses(), &topics);
     assert_intact(&kafka);
 }

@@ -7,11 +7,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use drave_storage::{Engine, EngineOptions, LogStore, SharedLog, Write};
 use serde_json::{Value, json};
 
+use crate::cli;
 use crate::cluster::batch::{self, Batch};
 use crate::cluster::corruption::{self, noise};
 use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::replication::wait_fully_replicated;
 use crate::cluster::{self, Cluster, reassignments};
+use crate::steps::{ProduceOk, StartBrokers};
 
 const TOPIC: &str = "orders";
 const FAST_CLEANER: &str = "--log-cleaner-backoff-ms=100";
@@ -77,8 +79,7 @@ fn tamper(cluster: &mut Cluster, id: i32, change: impl FnOnce(&SharedLog)) {
         let group = engine.groups().unwrap().into_iter().max().unwrap();
         change(&engine.log(group).unwrap());
     }
-    cluster.node_mut(id).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([id]);
     wait_fully_replicated(cluster, id);
 }
 
@@ -103,9 +104,7 @@ fn served_by(cluster: &Cluster, id: i32) -> Vec<String> {
     let kafka = &cluster.kafka();
     reassignments::start_reassignment(kafka, TOPIC, 1, &[id, id % 3 + 1, (id + 1) % 3 + 1]);
     eventually("the broker to lead", || {
-        let mut elect = Command::new(cluster::drave());
-        elect.args(["topic", "elect", TOPIC, "--bootstrap", &cluster.bootstrap()]);
-        elect.output().unwrap();
+        cli::run_at(&cluster.bootstrap(), &["topic", "elect", TOPIC]);
         (kafka.leaders(TOPIC).ok()?.get(&0) == Some(&id)).then_some(())
     });
     let records = kafka.read_all(TOPIC, 0).into_iter();
@@ -220,7 +219,7 @@ fn with_corrupt_entry(brokers: u16) -> Cluster {
     let large = |offset| noise(offset, 70_000);
     for offset in 0..10 {
         let batch = Batch::of(&[("k", &large(offset))]).encode();
-        assert_eq!(kafka.produce(TOPIC, 0, batch).error_code, code::NONE);
+        kafka.produce_ok(TOPIC, 0, batch);
     }
     verify(&cluster, &[], 0);
     let node = cluster.node_mut(brokers.into());

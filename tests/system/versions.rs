@@ -38,6 +38,7 @@ use crate::cluster;
 use crate::cluster::batch::{self, Batch};
 use crate::cluster::kafka::{self, Kafka, code, eventually, text, topic_name};
 use crate::cluster::wire::Wire;
+use crate::steps::ProduceOk;
 
 /// Versions that a broker advertises, by API key.
 struct Advertised(BTreeMap<i16, (i16, i16)>);
@@ -68,16 +69,25 @@ impl Advertised {
     }
 }
 
+/// Sends a request on this connection, and returns the response.
+#[track_caller]
+fn call<R: Request>(wire: &mut Wire, version: i16, request: &R) -> R::Response {
+    let what = format!("{} {version}", std::any::type_name::<R>());
+    wire.call(version, request).expect(&what)
+}
+
+/// Sends a request to any broker, and returns the response.
+#[track_caller]
+fn call_any<R: Request>(kafka: &Kafka, version: i16, request: &R) -> R::Response {
+    let what = format!("{} {version}", std::any::type_name::<R>());
+    kafka.any(version, request).expect(&what)
+}
+
 /// A topic with one record, its id, and a connection to its leader.
 fn topic(kafka: &Kafka, name: &str) -> (String, Uuid, Wire) {
     let topic = format!("{name}-{}", batch::now_ms());
     let id = kafka.create(&topic, 1, &[]);
-    assert_eq!(
-        kafka
-            .produce(&topic, 0, Batch::of(&[("k", "v")]).encode())
-            .error_code,
-        code::NONE
-    );
+    kafka.produce_ok(&topic, 0, Batch::of(&[("k", "v")]).encode());
     let wire = kafka.leader(&topic, 0).expect("a leader");
     (topic, id, wire)
 }
@@ -94,9 +104,7 @@ fn every_advertised_version_of_produce_and_fetch_works() {
             request.topic_data[0].name = topic_name("");
             request.topic_data[0].topic_id = id;
         }
-        let response = wire
-            .call(version, &request)
-            .unwrap_or_else(|error| panic!("Produce {version}: {error}"));
+        let response = call(&mut wire, version, &request);
         let reply = &response.responses[0].partition_responses[0];
         assert_eq!(
             (reply.error_code, reply.base_offset),
@@ -124,9 +132,7 @@ fn every_advertised_version_of_produce_and_fetch_works() {
         if version < 15 {
             request.replica_id = BrokerId(-1);
         }
-        let response = wire
-            .call(version, &request)
-            .unwrap_or_else(|error| panic!("Fetch {version}: {error}"));
+        let response = call(&mut wire, version, &request);
         let data = &response.responses[0].partitions[0];
         assert_eq!(
             (response.error_code, data.error_code, data.high_watermark),
@@ -146,9 +152,7 @@ fn every_advertised_version_of_produce_and_fetch_works() {
         let request = ListOffsetsRequest::default()
             .with_replica_id(BrokerId(-1))
             .with_topics(vec![wanted]);
-        let response = wire
-            .call(version, &request)
-            .unwrap_or_else(|error| panic!("ListOffsets {version}: {error}"));
+        let response = call(&mut wire, version, &request);
         let reply = &response.topics[0].partitions[0];
         assert_eq!(
             (reply.error_code, reply.offset),
@@ -168,9 +172,7 @@ fn every_advertised_version_of_produce_and_fetch_works() {
         if version >= 3 {
             request.replica_id = BrokerId(-1);
         }
-        let response = wire
-            .call(version, &request)
-            .unwrap_or_else(|error| panic!("OffsetForLeaderEpoch {version}: {error}"));
+        let response = call(&mut wire, version, &request);
         let reply = &response.topics[0].partitions[0];
         assert_eq!(
             (reply.error_code, reply.end_offset),
@@ -187,9 +189,7 @@ fn every_advertised_version_of_produce_and_fetch_works() {
         let request = DeleteRecordsRequest::default()
             .with_topics(vec![wanted])
             .with_timeout_ms(10_000);
-        let response = wire
-            .call(version, &request)
-            .unwrap_or_else(|error| panic!("DeleteRecords {version}: {error}"));
+        let response = call(&mut wire, version, &request);
         let reply = &response.topics[0].partitions[0];
         assert_eq!(
             (reply.error_code, reply.low_watermark),
@@ -212,9 +212,7 @@ fn every_advertised_version_of_the_cluster_apis_works() {
                 .with_client_software_name(text("tests"))
                 .with_client_software_version(text("1"));
         }
-        let response = kafka
-            .any(version, &request)
-            .unwrap_or_else(|error| panic!("ApiVersions {version}: {error}"));
+        let response = call_any(&kafka, version, &request);
         assert_eq!(
             (response.error_code, response.api_keys.len()),
             (code::NONE, advertised.0.len()),
@@ -226,9 +224,7 @@ fn every_advertised_version_of_the_cluster_apis_works() {
             MetadataRequestTopic::default().with_name(Some(topic_name(&topic))),
         ]));
         request.allow_auto_topic_creation = true;
-        let response = kafka
-            .any(version, &request)
-            .unwrap_or_else(|error| panic!("Metadata {version}: {error}"));
+        let response = call_any(&kafka, version, &request);
         assert_eq!(
             (response.topics[0].error_code, response.brokers.len()),
             (code::NONE, brokers),
@@ -253,9 +249,7 @@ fn every_advertised_version_of_the_cluster_apis_works() {
     for version in advertised.of::<DescribeClusterRequest>() {
         let mut request = DescribeClusterRequest::default();
         request.endpoint_type = 1;
-        let response = kafka
-            .any(version, &request)
-            .unwrap_or_else(|error| panic!("DescribeCluster {version}: {error}"));
+        let response = call_any(&kafka, version, &request);
         assert_eq!(
             (response.error_code, response.brokers.len()),
             (code::NONE, brokers),
@@ -267,9 +261,7 @@ fn every_advertised_version_of_the_cluster_apis_works() {
         let request = DescribeTopicPartitionsRequest::default()
             .with_topics(vec![TopicRequest::default().with_name(topic_name(&topic))])
             .with_response_partition_limit(100);
-        let response = kafka
-            .any(version, &request)
-            .unwrap_or_else(|error| panic!("DescribeTopicPartitions {version}: {error}"));
+        let response = call_any(&kafka, version, &request);
         assert_eq!(
             (response.topics[0].error_code, response.topics[0].topic_id),
             (code::NONE, id)
@@ -282,9 +274,7 @@ fn every_advertised_version_of_the_cluster_apis_works() {
             .with_resource_name(text(&topic))
             .with_configuration_keys(None);
         let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-        let response = kafka
-            .any(version, &request)
-            .unwrap_or_else(|error| panic!("DescribeConfigs {version}: {error}"));
+        let response = call_any(&kafka, version, &request);
         let result = &response.results[0];
         assert_eq!(result.error_code, code::NONE, "DescribeConfigs {version}");
         assert!(
@@ -296,9 +286,7 @@ fn every_advertised_version_of_the_cluster_apis_works() {
     }
     for version in advertised.of::<ListConfigResourcesRequest>() {
         let request = ListConfigResourcesRequest::default();
-        let response = kafka
-            .any(version, &request)
-            .unwrap_or_else(|error| panic!("ListConfigResources {version}: {error}"));
+        let response = call_any(&kafka, version, &request);
         let names = response.config_resources.iter();
         let is_listed = names.map(|it| &*it.resource_name).any(|it| it == topic);
         assert_eq!(is_listed, version >= 1, "ListConfigResources {version}");
@@ -308,9 +296,7 @@ fn every_advertised_version_of_the_cluster_apis_works() {
             .with_topic(topic_name(&topic))
             .with_partitions(vec![0, 1]);
         let request = ElectLeadersRequest::default().with_topic_partitions(Some(vec![partitions]));
-        let response = kafka
-            .any(version, &request)
-            .unwrap_or_else(|error| panic!("ElectLeaders {version}: {error}"));
+        let response = call_any(&kafka, version, &request);
         let results = &response.replica_election_results[0].partition_result;
         let codes: Vec<i16> = results.iter().map(|it| it.error_code).collect();
         let expected = [code::ELECTION_NOT_NEEDED, code::UNKNOWN_TOPIC_OR_PARTITION];
@@ -318,9 +304,7 @@ fn every_advertised_version_of_the_cluster_apis_works() {
     }
     for version in advertised.of::<DescribeLogDirsRequest>() {
         let request = DescribeLogDirsRequest::default().with_topics(None);
-        let response = kafka
-            .any(version, &request)
-            .unwrap_or_else(|error| panic!("DescribeLogDirs {version}: {error}"));
+        let response = call_any(&kafka, version, &request);
         assert_eq!(
             response.results[0].error_code,
             code::NONE,
@@ -336,9 +320,7 @@ fn every_advertised_version_of_the_cluster_apis_works() {
                 .with_producer_id(ProducerId(-1))
                 .with_producer_epoch(-1);
         }
-        let response = kafka
-            .any(version, &request)
-            .unwrap_or_else(|error| panic!("InitProducerId {version}: {error}"));
+        let response = call_any(&kafka, version, &request);
         assert_eq!(response.error_code, code::NONE, "InitProducerId {version}");
     }
 }
@@ -386,9 +368,7 @@ fn every_advertised_version_of_create_and_delete_topics_works() {
             .with_validate_only(true);
         for validate_only in [true, false] {
             request.validate_only = validate_only;
-            let response = kafka
-                .any(version, &request)
-                .unwrap_or_else(|error| panic!("CreateTopics {version}: {error}"));
+            let response = call_any(&kafka, version, &request);
             assert_eq!(
                 response.topics[0].error_code,
                 code::NONE,
@@ -406,9 +386,7 @@ fn every_advertised_version_of_create_and_delete_topics_works() {
         let request = CreatePartitionsRequest::default()
             .with_topics(vec![wanted])
             .with_timeout_ms(10_000);
-        let response = kafka
-            .any(version, &request)
-            .unwrap_or_else(|error| panic!("CreatePartitions {version}: {error}"));
+        let response = call_any(&kafka, version, &request);
         assert_eq!(
             response.results[0].error_code,
             code::NONE,
@@ -425,9 +403,7 @@ fn every_advertised_version_of_create_and_delete_topics_works() {
         } else {
             request.topic_names = vec![topic_name(&name)]
         }
-        let response = kafka
-            .any(version, &request)
-            .unwrap_or_else(|error| panic!("DeleteTopics {version}: {error}"));
+        let response = call_any(&kafka, version, &request);
         assert_eq!(
             response.responses[0].error_code,
             code::NONE,
@@ -493,9 +469,7 @@ fn every_advertised_version_of_the_group_apis_works() {
                     .with_partitions(vec![partition]),
             ]);
         let error = eventually("the coordinator to be there", || {
-            let response = wire
-                .call(version, &request)
-                .unwrap_or_else(|error| panic!("OffsetCommit {version}: {error}"));
+            let response = call(&mut wire, version, &request);
             let error = response.topics[0].partitions[0].error_code;
             (![
                 code::COORDINATOR_LOAD_IN_PROGRESS,
@@ -527,9 +501,7 @@ fn every_advertised_version_of_the_group_apis_works() {
                 .with_partition_indexes(vec![0]);
             request.topics = Some(vec![topics]);
         }
-        let response = wire
-            .call(version, &request)
-            .unwrap_or_else(|error| panic!("OffsetFetch {version}: {error}"));
+        let response = call(&mut wire, version, &request);
         let offset = if version >= 8 {
             response.groups[0].topics[0].partitions[0].committed_offset
         } else {
@@ -561,9 +533,7 @@ fn join_sync_beat_and_leave(
     if version >= 1 {
         join.rebalance_timeout_ms = 10_000;
     }
-    let mut joined = wire
-        .call(version, &join)
-        .unwrap_or_else(|error| panic!("JoinGroup {version}: {error}"));
+    let mut joined = call(wire, version, &join);
     // From version 4 on, the first response is MEMBER_ID_REQUIRED with the member's id.
     if joined.error_code == code::MEMBER_ID_REQUIRED && version >= 4 {
         join.member_id = joined.member_id;
@@ -599,9 +569,7 @@ fn join_sync_beat_and_leave(
             .with_protocol_type(Some(text("tests")))
             .with_protocol_name(Some(text("range")));
     }
-    let synced = wire
-        .call(sync_version, &sync)
-        .unwrap_or_else(|error| panic!("SyncGroup {sync_version}: {error}"));
+    let synced = call(wire, sync_version, &sync);
     assert_eq!(
         (synced.error_code, synced.assignment.as_ref()),
         (code::NONE, &b"yours"[..]),
@@ -614,9 +582,7 @@ fn join_sync_beat_and_leave(
         .with_generation_id(joined.generation_id)
         .with_member_id(joined.member_id.clone())
         .with_group_instance_id(None);
-    let beaten = wire
-        .call(beat_version, &beat)
-        .unwrap_or_else(|error| panic!("Heartbeat {beat_version}: {error}"));
+    let beaten = call(wire, beat_version, &beat);
     assert_eq!(beaten.error_code, code::NONE, "Heartbeat {beat_version}");
 
     let leave_version = newest(&mut advertised.of::<LeaveGroupRequest>());
@@ -630,9 +596,7 @@ fn join_sync_beat_and_leave(
     } else {
         leave.member_id = joined.member_id.clone()
     }
-    let left = wire
-        .call(leave_version, &leave)
-        .unwrap_or_else(|error| panic!("LeaveGroup {leave_version}: {error}"));
+    let left = call(wire, leave_version, &leave);
     assert_eq!(left.error_code, code::NONE, "LeaveGroup {leave_version}");
     let gone = wire.call(beat_version, &beat).expect("Heartbeat");
     assert_eq!(

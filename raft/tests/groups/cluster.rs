@@ -1,6 +1,7 @@
 //! A cluster of nodes in one process, whose state machines record the applied commands.
 
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -284,6 +285,20 @@ impl Cluster {
         node.raft.open_group(spec, machine).await.unwrap()
     }
 
+    /// Opens a group on these nodes, one after another.
+    pub(crate) async fn open_on(&self, nodes: Range<usize>, group: u64, purge_behind: Option<u32>) {
+        for at in nodes {
+            self.open(at, group, purge_behind).await;
+        }
+    }
+
+    /// Waits until each of these nodes has applied exactly the expected payloads.
+    pub(crate) async fn expect_on(&self, nodes: Range<usize>, expected: &[String]) {
+        for at in nodes {
+            self.expect(at, expected).await;
+        }
+    }
+
     pub(crate) fn running(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter().flatten()
     }
@@ -306,6 +321,15 @@ impl Cluster {
             assert!(Instant::now() < deadline, "no leader");
             sleep(Duration::from_millis(10)).await;
         }
+    }
+
+    /// Writes `count` numbered payloads in order, and returns them.
+    pub(crate) async fn write_many(&self, group: u64, prefix: &str, count: u32) -> Vec<String> {
+        let payloads: Vec<_> = (0..count).map(|n| format!("{prefix} {n}")).collect();
+        for payload in &payloads {
+            self.write(group, payload).await;
+        }
+        payloads
     }
 
     pub(crate) async fn expect(&self, at: usize, expected: &[String]) {

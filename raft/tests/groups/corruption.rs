@@ -63,9 +63,7 @@ async fn a_leader_that_cannot_apply_a_corrupt_entry_transfers_its_leadership() {
         cluster.restart_node(at).await;
     }
     // Node 0 is the first to stand for election.
-    for at in 0..3 {
-        cluster.open(at, GROUP, None).await;
-    }
+    cluster.open_on(0..3, GROUP, None).await;
 
     assert_ne!(cluster.leader(GROUP).await.0, 0);
     cluster.write(GROUP, "later").await;

@@ -9,9 +9,7 @@ use crate::cluster::{Cluster, LONG};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_second_leader_in_the_same_term_does_not_stall_a_replica() {
     let mut cluster = Cluster::start(3).await;
-    for at in 0..3 {
-        cluster.open(at, 7, None).await;
-    }
+    cluster.open_on(0..3, 7, None).await;
     let (first, term) = {
         let (first, leader) = cluster.leader(7).await;
         (first, leader.ready_term())

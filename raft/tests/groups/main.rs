@@ -20,18 +20,9 @@ use crate::cluster::{Cluster, IN_PARTS, LONG, Recorder};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_node_applies_committed_commands_in_order() {
     let cluster = Cluster::start(3).await;
-    for at in 0..3 {
-        cluster.open(at, 7, None).await;
-    }
-    let mut expected = Vec::new();
-    for number in 0..50 {
-        let payload = format!("payload {number}");
-        cluster.write(7, &payload).await;
-        expected.push(payload);
-    }
-    for at in 0..3 {
-        cluster.expect(at, &expected).await;
-    }
+    cluster.open_on(0..3, 7, None).await;
+    let expected = cluster.write_many(7, "payload", 50).await;
+    cluster.expect_on(0..3, &expected).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -49,9 +40,7 @@ async fn a_single_voter_becomes_leader_after_every_restart() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stopped_leader_is_replaced_and_catches_up_after_its_restart() {
     let mut cluster = Cluster::start(3).await;
-    for at in 0..3 {
-        cluster.open(at, 7, None).await;
-    }
+    cluster.open_on(0..3, 7, None).await;
     cluster.write(7, "one").await;
     let (at, _) = cluster.leader(7).await;
     cluster.stop_node(at).await;
@@ -60,9 +49,7 @@ async fn a_stopped_leader_is_replaced_and_catches_up_after_its_restart() {
     cluster.open(at, 7, None).await;
     cluster.write(7, "three").await;
     let expected = ["one", "two", "three"].map(String::from);
-    for at in 0..3 {
-        cluster.expect(at, &expected).await;
-    }
+    cluster.expect_on(0..3, &expected).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -95,9 +82,7 @@ async fn a_follower_that_opens_an_idle_group_late_learns_its_commit_index() {
 async fn a_leader_announces_a_commit_on_request_without_waiting_for_its_notice() {
     let mut cluster = Cluster::start(3).await;
     cluster.commit_notice_wait = Duration::from_secs(3_600);
-    for at in 0..3 {
-        cluster.open(at, 7, None).await;
-    }
+    cluster.open_on(0..3, 7, None).await;
     let expected = ["one", "two"].map(String::from);
     for payload in &expected {
         cluster.write(7, payload).await;
@@ -110,9 +95,7 @@ async fn a_leader_announces_a_commit_on_request_without_waiting_for_its_notice()
         }
     };
     let applied = async {
-        for at in 0..3 {
-            cluster.expect(at, &expected).await;
-        }
+        cluster.expect_on(0..3, &expected).await;
     };
     tokio::select! { () = announce => {}, () = applied => {} }
 }
@@ -120,32 +103,22 @@ async fn a_leader_announces_a_commit_on_request_without_waiting_for_its_notice()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_lacks_purged_entries_receives_a_snapshot() {
     let mut cluster = Cluster::start(3).await;
-    for at in 0..3 {
-        cluster.open(at, 7, Some(1)).await;
-    }
+    cluster.open_on(0..3, 7, Some(1)).await;
     let mut expected = vec!["first".to_string()];
     cluster.write(7, "first").await;
     cluster.stop_node(2).await;
-    for number in 0..100 {
-        let payload = format!("payload {number}");
-        cluster.write(7, &payload).await;
-        expected.push(payload);
-    }
+    expected.extend(cluster.write_many(7, "payload", 100).await);
     cluster.restart_node(2).await;
     cluster.open(2, 7, Some(1)).await;
     cluster.write(7, "last").await;
     expected.push("last".into());
-    for at in 0..3 {
-        cluster.expect(at, &expected).await;
-    }
+    cluster.expect_on(0..3, &expected).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_that_is_larger_than_a_frame_reaches_a_follower() {
     let mut cluster = Cluster::start(3).await;
-    for at in 0..3 {
-        cluster.open(at, IN_PARTS, Some(1)).await;
-    }
+    cluster.open_on(0..3, IN_PARTS, Some(1)).await;
     let mut expected = vec!["first".to_owned()];
     cluster.write(IN_PARTS, "first").await;
     cluster.stop_node(2).await;
@@ -168,16 +141,11 @@ async fn a_snapshot_that_is_larger_than_a_frame_reaches_a_follower() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_state_stored_in_parts_survives_a_restart_and_a_snapshot_transfer() {
     let mut cluster = Cluster::start(3).await;
-    for at in 0..3 {
-        cluster.open(at, IN_PARTS, Some(1)).await;
-    }
+    cluster.open_on(0..3, IN_PARTS, Some(1)).await;
     let mut expected = Vec::new();
     for round in 0..3 {
-        for number in 0..70 {
-            let payload = format!("payload {round} {number}");
-            cluster.write(IN_PARTS, &payload).await;
-            expected.push(payload);
-        }
+        let prefix = format!("payload {round}");
+        expected.extend(cluster.write_many(IN_PARTS, &prefix, 70).await);
         match round {
             0 => cluster.stop_node(2).await,
             // The node lacks purged entries, and stores the snapshot that it receives instead.
@@ -201,9 +169,7 @@ async fn a_state_stored_in_parts_survives_a_restart_and_a_snapshot_transfer() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_empty_replica_that_is_not_an_initial_voter_waits_to_be_added() {
     let mut cluster = Cluster::start(3).await;
-    for at in 0..3 {
-        cluster.open(at, 7, None).await;
-    }
+    cluster.open_on(0..3, 7, None).await;
     cluster.write(7, "one").await;
     for at in 0..2 {
         cluster.stop_node(at).await;
@@ -242,9 +208,7 @@ async fn an_empty_replica_that_is_not_an_initial_voter_waits_to_be_added() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_nodes_that_lose_their_disks_in_turn_recover_every_entry() {
     let mut cluster = Cluster::start(3).await;
-    for at in 0..3 {
-        cluster.open(at, 7, Some(1)).await;
-    }
+    cluster.open_on(0..3, 7, Some(1)).await;
     let mut expected = Vec::new();
     for at in 0..2 {
         // Lose the disk twice, so that the first new replica is lost before it votes.
@@ -253,19 +217,14 @@ async fn two_nodes_that_lose_their_disks_in_turn_recover_every_entry() {
             cluster.restart_node(at).await;
             cluster.open(at, 7, Some(1)).await;
         }
-        for number in 0..60 {
-            let payload = format!("payload {at} {number}");
-            cluster.write(7, &payload).await;
-            expected.push(payload);
-        }
+        let prefix = format!("payload {at}");
+        expected.extend(cluster.write_many(7, &prefix, 60).await);
         cluster.replace_voters(7).await;
     }
     cluster.stop_node(2).await;
     cluster.write(7, "last").await;
     expected.push("last".into());
-    for at in 0..2 {
-        cluster.expect(at, &expected).await;
-    }
+    cluster.expect_on(0..2, &expected).await;
 }
 
 /// The other nodes remember a leader whose broker has returned with a new disk. They must not
@@ -273,13 +232,9 @@ async fn two_nodes_that_lose_their_disks_in_turn_recover_every_entry() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_lost_its_disk_is_replaced_after_a_full_cluster_restart() {
     let mut cluster = Cluster::start(3).await;
-    for at in 0..3 {
-        cluster.open(at, 7, None).await;
-    }
+    cluster.open_on(0..3, 7, None).await;
     cluster.write(7, "one").await;
-    for at in 0..3 {
-        cluster.expect(at, &["one".into()]).await;
-    }
+    cluster.expect_on(0..3, &["one".into()]).await;
     let (led, _) = cluster.leader(7).await;
     for at in (0..3).filter(|at| *at != led) {
         cluster.stop_node(at).await;
@@ -296,9 +251,7 @@ async fn a_leader_that_lost_its_disk_is_replaced_after_a_full_cluster_restart() 
             sleep(Duration::from_millis(10)).await;
         }
     }
-    for at in 0..3 {
-        cluster.open(at, 7, None).await;
-    }
+    cluster.open_on(0..3, 7, None).await;
     cluster.write(7, "two").await;
     cluster.replace_voters(7).await;
     cluster.expect(led, &["one".into(), "two".into()]).await;
@@ -307,9 +260,7 @@ async fn a_leader_that_lost_its_disk_is_replaced_after_a_full_cluster_restart() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idle_group_accepts_a_write_after_its_lease_expires() {
     let cluster = Cluster::start(3).await;
-    for at in 0..3 {
-        cluster.open(at, 7, None).await;
-    }
+    cluster.open_on(0..3, 7, None).await;
     cluster.write(7, "one").await;
     sleep(Duration::from_secs(2)).await;
     cluster.write(7, "two").await;
@@ -319,9 +270,7 @@ async fn an_idle_group_accepts_a_write_after_its_lease_expires() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_concurrent_second_transfer_also_waits_for_the_new_leader() {
     let cluster = Cluster::start(3).await;
-    for at in 0..3 {
-        cluster.open(at, 7, None).await;
-    }
+    cluster.open_on(0..3, 7, None).await;
     let (leader, _) = cluster.leader(7).await;
     let raft = &cluster.nodes[leader].as_ref().unwrap().raft;
     let transfer_leaderships = || raft.transfer_group_leadership(GroupId(7), None, LONG);
@@ -360,13 +309,9 @@ async fn nodes_know_the_leaders_of_groups_without_a_local_replica() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restarted_idle_follower_takes_over_from_a_stopping_leader() {
     let mut cluster = Cluster::start(3).await;
-    for at in 0..3 {
-        cluster.open(at, 7, None).await;
-    }
+    cluster.open_on(0..3, 7, None).await;
     cluster.write(7, "one").await;
-    for at in 0..3 {
-        cluster.expect(at, &["one".into()]).await;
-    }
+    cluster.expect_on(0..3, &["one".into()]).await;
     let first = cluster.nodes[0].as_ref().unwrap();
     let known = first.raft.leadership(GroupId(7)).unwrap();
     let leader = known.leader.broker as usize - 1;
@@ -405,9 +350,7 @@ async fn a_restarted_idle_follower_takes_over_from_a_stopping_leader() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restarted_leader_does_not_report_itself_as_leader() {
     let mut cluster = Cluster::start(3).await;
-    for at in 0..3 {
-        cluster.open(at, 7, None).await;
-    }
+    cluster.open_on(0..3, 7, None).await;
     cluster.write(7, "one").await;
     let (leader, _) = cluster.leader(7).await;
     let other = (leader + 1) % 3;

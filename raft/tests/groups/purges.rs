@@ -31,9 +31,7 @@ async fn purge(group: &Group<Recorder>, last: u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_postponed_purge_is_completed_after_a_leadership_transfer() {
     let mut cluster = Cluster::start(3).await;
-    for at in 0..3 {
-        cluster.open(at, GROUP, None).await;
-    }
+    cluster.open_on(0..3, GROUP, None).await;
     let (leader, group) = cluster.leader(GROUP).await;
     let (successor, stopped) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster.stop_node(stopped).await;

@@ -11,9 +11,7 @@ const GROUP: u64 = 7;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_voter_with_a_full_disk_takes_over_if_the_target_does_not_catch_up() {
     let cluster = Cluster::start(3).await;
-    for at in 0..3 {
-        cluster.open(at, GROUP, None).await;
-    }
+    cluster.open_on(0..3, GROUP, None).await;
     let (leader, _) = cluster.leader(GROUP).await;
     let (stalled, full) = ((leader + 1) % 3, (leader + 2) % 3);
     let raft = |at: usize| &cluster.nodes[at].as_ref().unwrap().raft;

@@ -12,6 +12,7 @@ use crate::cluster::corruption::{files, flip_after, noise};
 use crate::cluster::keyed_writer::KeyedWriter;
 use crate::cluster::replication::wait_fully_replicated;
 use crate::lost_disk::lose_disk;
+use crate::steps::StartBrokers;
 use crate::topics::configs::alter;
 use crate::topics::log_dir_bytes;
 
@@ -61,8 +62,7 @@ fn kills_during_compaction_neither_lose_nor_resurrect_keys() {
             std::thread::sleep(Duration::from_millis(400));
             cluster.node_mut(id).kill();
             std::thread::sleep(Duration::from_millis(400));
-            cluster.node_mut(id).start();
-            cluster.wait_ready();
+            cluster.start_and_wait([id]);
         }
         stop.store(true, Ordering::Relaxed);
     });
@@ -107,8 +107,7 @@ fn a_diverged_replica_is_reported_and_rebuilt() {
     assert!(cluster.node_mut(leader).terminate().success());
     // The previous compaction round's output may still exist, so there can be two logs.
     assert!((1..=2).contains(&forget_first_batches(&cluster.node(leader).data())));
-    cluster.node_mut(leader).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([leader]);
     write(&kafka, TOPIC, &[pair("d", "1")]);
     let line = eventually("the replica to be rebuilt", || {
         let log = fs::read_to_string(cluster.node(leader).log()).expect("a log");
@@ -169,8 +168,7 @@ fn a_follower_of_a_formerly_compacted_topic_catches_up_after_records_are_deleted
     assert_eq!(kafka.delete_before(TOPIC, last), (code::NONE, last));
     wait_purged(&cluster, 1);
     wait_purged(&cluster, 2);
-    cluster.node_mut(3).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([3]);
     wait_fully_replicated(&cluster, 3);
 
     // From now on, no write can be committed without broker 3.
@@ -201,8 +199,7 @@ fn a_corrupt_compacted_log_is_copied_only_after_every_replica_was_tried() {
         assert!(forget_first_batches(&cluster.node(id).data()) > 0);
         cluster.node_mut(id).start();
     }
-    cluster.node_mut(3).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([3]);
     wait_fully_replicated(&cluster, 3);
     let log = fs::read_to_string(cluster.node(3).log()).expect("a log");
     assert_eq!(log.matches("discarding the copy").count(), 2, "{log}");
@@ -246,16 +243,14 @@ fn a_lost_disk_and_a_flipped_bit_are_repaired_from_other_compacted_logs() {
         });
     }
     lose_disk(&mut cluster, led);
-    cluster.node_mut(led).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([led]);
     wait_fully_replicated(&cluster, led);
     assert!(logged(&cluster, "copied the compacted log of the leader"));
 
     // Restart twice, because the first restart only moves the journal's entries to tables.
     for _ in 0..2 {
         assert!(cluster.node_mut(led).terminate().success());
-        cluster.node_mut(led).start();
-        cluster.wait_ready();
+        cluster.start_and_wait([led]);
     }
     assert!(cluster.node_mut(led).terminate().success());
     let data = cluster.node(led).data();

@@ -7,6 +7,7 @@
 use super::*;
 use crate::cluster::skipped;
 use crate::cluster::transactions::{Producer, Protocol};
+use crate::steps::ProduceOk;
 
 const HISTORIES: u64 = 16;
 /// Number of concurrent histories.
@@ -125,8 +126,7 @@ impl History {
             0..4 => {
                 let (batch, records) = self.batch(chance);
                 for side in sides {
-                    let appended = side.kafka.produce(side.topic, 0, batch.encode());
-                    assert_eq!(appended.error_code, code::NONE);
+                    side.kafka.produce_ok(side.topic, 0, batch.encode());
                 }
                 self.commit(records);
             }

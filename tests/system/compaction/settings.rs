@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use super::*;
+use crate::cli;
 use crate::topics::configs::{alter, alter_brokers};
 
 /// Returns the values of a series in `/metrics` across all brokers.
@@ -17,11 +18,7 @@ fn metric(cluster: &cluster::Cluster, series: &str) -> Vec<f64> {
 }
 
 fn describe(topic: &str) -> Value {
-    let output = Command::new(cluster::drave())
-        .args(["topic", "describe", topic, "--output", "json"])
-        .env("DRAVE_BOOTSTRAP", shared().bootstrap())
-        .output()
-        .expect("the built binary");
+    let output = cli::run_shared(&["topic", "describe", topic, "--output", "json"]);
     let described: Value = serde_json::from_slice(&output.stdout).expect("json");
     described["partitions"][0].clone()
 }

@@ -2,20 +2,11 @@
 
 use super::*;
 use crate::cluster::transactions::{Producer, Protocol};
+use crate::transactions::read_as;
 
 /// Key and value of all records that kcat reads at an isolation level.
 fn consume(topic: &str, isolation: &str) -> Vec<String> {
-    let output = Command::new("timeout")
-        .args(["60", "kcat", "-C", "-q", "-e", "-t", topic, "-p", "0"])
-        .args(["-b", &shared().bootstrap(), "-o", "beginning"])
-        .args(["-f", "%k=%s\\n", "-X"])
-        .arg(format!("isolation.level={isolation}"))
-        .output()
-        .expect("kcat");
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{errors}");
-    let printed = String::from_utf8(output.stdout).expect("text");
-    printed.lines().map(str::to_owned).collect()
+    read_as(&shared().bootstrap(), topic, isolation, "%k=%s\\n")
 }
 
 #[test]

@@ -8,6 +8,7 @@ use crate::cluster::faulty_disk::FaultyDisk;
 use crate::cluster::kafka::{code, eventually, produce_request};
 use crate::cluster::raw_batch::{RawBatch, RawRecord};
 use crate::cluster::{Cluster, shared};
+use crate::steps::StartBrokers;
 
 const UNKNOWN: Result<i64, i16> = Err(code::UNKNOWN_SERVER_ERROR);
 const OUT_OF_ORDER: Result<i64, i16> = Err(code::OUT_OF_ORDER_SEQUENCE_NUMBER);
@@ -57,9 +58,7 @@ fn the_rest_of_a_partly_expired_batch_is_recognized_after_a_restart() {
     let (id, _) = kafka.producer_id().unwrap();
     let batch = RawBatch::of(&[RawRecord::of("a").at(0), RawRecord::of("b").at(1)]);
     assert_eq!(send(&kafka, topic, &batch.clone().by(id, 0, 0)), Ok(0));
-    cluster.node_mut(1).kill();
-    cluster.node_mut(1).start();
-    cluster.wait_ready();
+    cluster.restart_and_wait(1);
     let mut rest = batch.by(id, 1, 0).compressed(Compression::Lz4);
     rest.records = vec![RawRecord::of("b").at(1), RawRecord::of("c").at(2)];
     assert_eq!(send(&kafka, topic, &rest), UNKNOWN);

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use crate::cluster::Cluster;
 use crate::cluster::filler::{Filler, Shape, fill};
 use crate::cluster::small_disk::{self, FileSystem, MIB};
+use crate::steps::StartBrokers;
 
 const DISK: FileSystem = FileSystem::Tmpfs(256 * MIB);
 const CLEANER_OFF: [&str; 1] = ["--log-cleaner-backoff-ms=3600000"];
@@ -21,8 +22,7 @@ fn restart_with_cleaner(cluster: &mut Cluster, filler: &mut Filler) {
     cluster
         .node_mut(1)
         .set_flag("log-cleaner-backoff-ms", "100");
-    cluster.node_mut(1).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([1]);
     filler.reconnect(cluster);
 }
 

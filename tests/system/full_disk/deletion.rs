@@ -5,6 +5,7 @@ use crate::cluster::corruption::{flip_payload, noise};
 use crate::cluster::filler::{Filler, Shape, check_deletion_frees_space, fill};
 use crate::cluster::kafka::{code, eventually};
 use crate::cluster::small_disk::{self, FileSystem, MIB};
+use crate::steps::{ProduceOk, StartBrokers};
 
 const DISK: FileSystem = FileSystem::Tmpfs(256 * MIB);
 
@@ -57,8 +58,7 @@ fn check_startups_on_a_full_disk(startups: usize) {
     for _ in 0..startups {
         cluster.node_mut(1).kill();
         disk.fill_completely();
-        cluster.node_mut(1).start();
-        cluster.wait_ready();
+        cluster.start_and_wait([1]);
     }
     for filler in [&mut kept, &mut small, &mut deleted] {
         filler.reconnect(&cluster);
@@ -77,7 +77,7 @@ fn deleting_a_corrupt_entry_frees_a_full_disk() {
     let kafka = cluster.kafka();
     kafka.create("lost", 1, &[]);
     let lost = Batch::of(&[("k", &noise(99, 2_000))]).encode();
-    assert_eq!(kafka.produce("lost", 0, lost).error_code, code::NONE);
+    kafka.produce_ok("lost", 0, lost);
     let write = |offset| {
         let batch = Batch::of(&[("k", &super::value(offset))]).encode();
         (kafka.produce("lost", 0, batch).error_code == code::NONE).then_some(())
@@ -88,8 +88,7 @@ fn deleting_a_corrupt_entry_frees_a_full_disk() {
     assert!(super::fill(&kafka, "filler", 0, super::BATCHES).1.is_some());
     assert!(cluster.node_mut(1).terminate().success());
     flip_payload(&cluster.node(1).data(), &noise(99, 40));
-    cluster.node_mut(1).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([1]);
     kafka.wait_leaders("lost", 1);
     assert_eq!(kafka.delete_before("lost", 50), (code::NONE, 50));
     (61..80).for_each(|offset| eventually("free space", || write(offset)));

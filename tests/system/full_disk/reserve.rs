@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::cluster::filler::{Filler, Shape, fill};
 use crate::cluster::kafka::eventually;
 use crate::cluster::small_disk::{self, FileSystem, MIB};
+use crate::steps::StartBrokers;
 
 /// Small batches go into the index, which can't use the space of spare journal files.
 #[test]
@@ -34,8 +35,7 @@ fn small_batches_are_refused_before_the_disk_fills_despite_spare_journal_files()
     assert!(small.bytes() > 0, "nothing was accepted");
 
     assert!(cluster.node_mut(1).terminate().success());
-    cluster.node_mut(1).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([1]);
     small.reconnect(&cluster);
     small.check();
 }

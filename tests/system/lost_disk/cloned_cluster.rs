@@ -14,6 +14,7 @@ use crate::cluster::corruption::copy;
 use crate::cluster::kafka::Kafka;
 use crate::cluster::replication::wait_fully_replicated;
 use crate::cluster::{self, Cluster, Node};
+use crate::steps::StartBrokers;
 
 /// Starts a cluster with records, copies its disks while it is stopped, and restarts it. Returns
 /// the cluster and the folder with each broker's copy.
@@ -27,8 +28,7 @@ fn copied() -> (Cluster, PathBuf) {
         assert!(node.terminate().success());
         copy(&node.data(), &disks.join(node.id.to_string()));
     }
-    cluster.nodes_mut().iter_mut().for_each(Node::start);
-    cluster.wait_ready();
+    cluster.start_all_and_wait();
     write(&kafka, EACH, 2 * EACH);
     (cluster, disks)
 }
@@ -37,8 +37,7 @@ fn restart(cluster: &mut Cluster) {
     for node in cluster.nodes_mut() {
         assert!(node.terminate().success());
     }
-    cluster.nodes_mut().iter_mut().for_each(Node::start);
-    cluster.wait_ready();
+    cluster.start_all_and_wait();
 }
 
 fn log(node: &Node) -> String {
@@ -108,9 +107,7 @@ fn clients_of_a_clone_are_never_sent_to_the_original_cluster() {
     // No broker can register until the other copies have started.
     copies.node_mut(1).start();
     std::thread::sleep(Duration::from_secs(3));
-    copies.node_mut(2).start();
-    copies.node_mut(3).start();
-    copies.wait_ready();
+    copies.start_and_wait([2, 3]);
     stop.store(true, Ordering::Relaxed);
     assert!(asking.join().expect("never the original") > 0);
 }
@@ -129,8 +126,7 @@ fn cloned_brokers_that_take_over_the_original_addresses_are_advertised() {
         assert!(node.terminate().success());
         copy(&node.data(), &original.node(node.id).data());
     }
-    original.nodes_mut().iter_mut().for_each(Node::start);
-    original.wait_ready();
+    original.start_all_and_wait();
     for id in 1..=3 {
         let metadata = Kafka::new(&original.address(id)).metadata(&[TOPIC]);
         assert_eq!(
@@ -184,8 +180,7 @@ fn clones_with_a_new_cluster_id_are_rejected_by_the_original_and_keep_their_data
     assert_ne!(cluster_id(&copies), cluster_id(&original));
     // A broker with an empty disk learns the new id too.
     super::lose_disk(&mut copies, 2);
-    copies.node_mut(2).start();
-    copies.wait_ready();
+    copies.start_and_wait([2]);
     wait_fully_replicated(&copies, 2);
     restart(&mut copies);
     assert_undisturbed(&mut copies, 2 * EACH);

@@ -9,6 +9,7 @@ use crate::cluster::reassignments::{partition_sizes, partitions};
 use crate::cluster::{Cluster, drave};
 use crate::reassignments::{FILLED, fill};
 use crate::security::run;
+use crate::steps::StartBrokers;
 
 /// Enough batches of 500 kB that the rebuild takes noticeable time.
 const BATCHES: u64 = 200;
@@ -28,8 +29,7 @@ fn a_replica_on_an_empty_disk_joins_the_isr_only_after_it_has_caught_up() {
     fill(&kafka, 0, BATCHES);
     let lost = partitions(&kafka, FILLED)[&0].replica_nodes[1].0;
     super::lose_disk(&mut cluster, lost);
-    cluster.node_mut(lost).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([lost]);
 
     let brokers = [1, 2, 3].map(|id| (id, Kafka::new(&cluster.address(id))));
     let deadline = Instant::now() + Duration::from_secs(60);
@@ -101,9 +101,7 @@ fn a_new_leader_does_not_assume_that_its_followers_are_in_sync() {
     // broker 3 as down.
     cluster.node_mut(1).kill();
     cluster.node_mut(2).kill();
-    for broker in [3, 1, 2] {
-        cluster.node_mut(broker).start();
-    }
+    cluster.start_brokers([3, 1, 2]);
     let brokers = [1, 2, 3].map(|id| Kafka::new(&cluster.address(id)));
     let shows_it_behind = |kafka: &Kafka| {
         let shown = kafka.metadata(&[FILLED]).ok()?;

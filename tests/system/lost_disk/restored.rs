@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use crate::cluster::batch::Batch;
 use crate::cluster::corruption::{copy, read_with_retries};
-use crate::cluster::kafka::{Kafka, code, eventually};
+use crate::cluster::kafka::{Kafka, eventually};
 use crate::cluster::ports::free_ports;
 use crate::cluster::replication::{directory_id, wait_fully_replicated};
 use crate::cluster::{self, Cluster};
+use crate::steps::{ProduceOk, StartBrokers};
 
 pub(super) const TOPIC: &str = "promised";
 const RECORDS: i64 = 1_000;
@@ -29,11 +30,7 @@ pub(super) fn write(kafka: &Kafka, from: i64, end: i64) {
     for base in (from..end).step_by(EACH as usize) {
         let values: Vec<_> = (base..base + EACH).map(value).collect();
         let values: Vec<_> = values.iter().map(|value| ("k", value.as_str())).collect();
-        let produced = kafka.produce(TOPIC, 0, Batch::of(&values).encode());
-        assert_eq!(
-            (produced.error_code, produced.base_offset),
-            (code::NONE, base)
-        );
+        kafka.produce_at(TOPIC, 0, Batch::of(&values).encode(), base);
     }
 }
 
@@ -45,7 +42,7 @@ pub(super) fn check(kafka: &Kafka, end: i64) {
 }
 
 /// Waits until a broker exits with an error; returns the last line of its log.
-fn refusal(cluster: &mut Cluster, id: i32) -> String {
+pub(super) fn refusal(cluster: &mut Cluster, id: i32) -> String {
     let exit = cluster.node_mut(id).wait();
     assert_eq!(exit.code(), Some(1));
     last_line(&cluster.node(id).log())
@@ -87,8 +84,7 @@ fn restore_dir(kept: &Path, data: &Path) {
 #[test]
 fn restoring_an_old_copy_of_a_disk_loses_no_acknowledged_record() {
     let (mut cluster, kafka, data, kept) = stopped_and_copied();
-    cluster.node_mut(3).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([3]);
     wait_fully_replicated(&cluster, 3);
 
     assert!(cluster.node_mut(2).terminate().success());
@@ -109,8 +105,7 @@ fn restoring_an_old_copy_of_a_disk_loses_no_acknowledged_record() {
     check(&kafka, RECORDS);
     let before = directory_id(&data);
     fs::remove_dir_all(&data).expect("removed");
-    cluster.node_mut(3).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([3]);
     wait_fully_replicated(&cluster, 3);
     assert_ne!(directory_id(&data), before);
     cluster.node_mut(1).kill();
@@ -122,8 +117,7 @@ fn restoring_an_old_copy_of_a_disk_loses_no_acknowledged_record() {
 fn a_broker_restored_from_an_old_backup_is_rebuilt_once_its_peers_have_all_records() {
     let (mut cluster, kafka, data, kept) = stopped_and_copied();
     let before = directory_id(&data);
-    cluster.node_mut(3).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([3]);
     write(&kafka, EACH, RECORDS);
     wait_fully_replicated(&cluster, 3);
     cluster.node_mut(3).kill();
@@ -213,8 +207,7 @@ fn a_cloned_broker_cannot_run_alongside_the_original() {
     let (mut cluster, kafka, data, clone) = stopped_and_copied();
     let second = cluster.dir().join("second");
     copy(&data, &second);
-    cluster.node_mut(3).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([3]);
     wait_fully_replicated(&cluster, 3);
 
     assert_names(&run_copy(&cluster, 3, &clone), &clone);

@@ -3,16 +3,18 @@
 //! volumes.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Output};
 use std::time::Duration;
 
 use super::Writer;
+use super::restored::refusal;
 use crate::cluster::corruption::copy;
 use crate::cluster::kafka::{Kafka, eventually};
 use crate::cluster::reassignments::partition_sizes;
 use crate::cluster::replication::{directory_id, wait_fully_replicated};
 use crate::cluster::{self, Cluster, Node, signal};
+use crate::steps::StartBrokers;
 
 const TOPIC: &str = "snapshotted";
 const PARTITIONS: i32 = 4;
@@ -124,22 +126,9 @@ fn restore(cluster: &mut Cluster) -> String {
     options.push("--yes");
     let printed = (1..=3).map(|id| recover(cluster.node(id), "restore", &options).stdout);
     let printed: Vec<_> = printed.collect();
-    cluster.nodes_mut().iter_mut().for_each(Node::start);
-    cluster.wait_ready();
+    cluster.start_all_and_wait();
     wait_fully_replicated(cluster, 1);
     String::from_utf8(printed[0].clone()).expect("text")
-}
-
-/// Waits until a broker exits, and returns the last line of its log.
-fn refusal(cluster: &mut Cluster, id: i32) -> String {
-    let exit = cluster.node_mut(id).wait();
-    assert_eq!(exit.code(), Some(1));
-    last_line(&cluster.node(id).log())
-}
-
-fn last_line(log: &Path) -> String {
-    let log = fs::read_to_string(log).expect("a log");
-    log.lines().last().expect("a line").to_owned()
 }
 
 /// Restores a cluster from snapshots. The last snapshot contains records that the other snapshots
@@ -157,9 +146,7 @@ fn diverged_cluster() -> (Cluster, Kafka, Records) {
         snapshots.push(snapshot(&cluster, id));
     }
     restore_dirs(&mut cluster, &snapshots);
-    for id in [1, 2] {
-        cluster.node_mut(id).start();
-    }
+    cluster.start_brokers([1, 2]);
     // If broker 3 started during an election, it could win, and nothing would diverge.
     eventually("a leader of every partition", || {
         let led = kafka.leaders(TOPIC).ok()?;
@@ -197,8 +184,7 @@ fn a_diverged_broker_keeps_its_data_until_the_operator_decides() {
     // One remedy is to continue without the lost records.
     let before = directory_id(&cluster.node(3).data());
     recover(cluster.node(3), "quarantine", &["--yes"]);
-    cluster.node_mut(3).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([3]);
     wait_fully_replicated(&cluster, 3);
     assert_ne!(directory_id(&cluster.node(3).data()), before);
     cluster.node_mut(1).kill();
@@ -222,8 +208,7 @@ fn records_that_exist_in_only_one_snapshot_can_be_restored() {
             [0; PARTITIONS as usize],
             "without {id}"
         );
-        cluster.node_mut(id).start();
-        cluster.wait_ready();
+        cluster.start_and_wait([id]);
         wait_fully_replicated(&cluster, id);
     }
 }
@@ -238,8 +223,7 @@ fn a_cluster_is_restored_from_the_most_complete_snapshots() {
     let first = snapshot(&cluster, 1);
     // The other brokers have seen a later incarnation than the one in this copy.
     assert!(cluster.node_mut(1).terminate().success());
-    cluster.node_mut(1).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([1]);
     records.write(&kafka);
     wait_fully_replicated(&cluster, 2);
     let second = snapshot(&cluster, 2);

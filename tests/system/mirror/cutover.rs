@@ -8,6 +8,12 @@ use crate::cluster::groups::{commit, committed};
 use crate::cluster::kafka::{Kafka, code, eventually, produce_request};
 use crate::cluster::ledger::wait_in_sync;
 
+/// Appends 10 orders, and commits offset 2 for a group.
+fn add_orders(source: &Mock, group: &'static str) {
+    let mut log = source.log("orders");
+    log.append(10, "order").committed.insert(group, 2);
+}
+
 #[test]
 fn records_above_the_high_watermark_of_the_source_block_the_promotion() {
     let ((mut source, theirs), (destination, ours)) = (start(3), start(1));
@@ -60,11 +66,7 @@ fn commits_for_a_promoted_input_are_copied_with_the_promotion_of_the_output() {
 #[test]
 fn late_commits_that_are_not_copied_block_the_next_promotion() {
     let (source, (destination, ours)) = (Mock::start(), start(1));
-    source
-        .log("orders")
-        .append(10, "order")
-        .committed
-        .insert("billing", 2);
+    add_orders(&source, "billing");
     source.log("invoices").append(2, "invoice");
     source.log("other").append(1, "value");
     let mirror = Mirror::create(&destination, &source.address(), "");
@@ -73,11 +75,7 @@ fn late_commits_that_are_not_copied_block_the_next_promotion() {
 
     // Only the source has the output for these commits.
     source.log("invoices").append(7, "invoice");
-    mirror.wait(|it| {
-        it.problems
-            .iter()
-            .position(|it| it.message.contains("not copied: 7"))
-    });
+    mirror.wait_problem("not copied: 7");
     source.log("orders").committed.insert("billing", 9);
     assert_mentions(
         &mirror.fails("promote --quiet-period 0"),
@@ -170,11 +168,7 @@ fn a_source_that_cannot_list_acls_is_promoted_with_a_warning() {
 #[test]
 fn a_commit_whose_output_is_written_during_a_pass_is_not_copied() {
     let (source, (destination, ours)) = (Mock::start(), start(1));
-    source
-        .log("orders")
-        .append(10, "order")
-        .committed
-        .insert("billing", 2);
+    add_orders(&source, "billing");
     source.log("invoices").append(2, "invoice");
     let mirror = Mirror::create(&destination, &source.address(), "");
     mirror.wait_copied("orders", 10);
@@ -187,11 +181,7 @@ fn a_commit_whose_output_is_written_during_a_pass_is_not_copied() {
             .committed
             .insert("billing", 9);
     }));
-    mirror.wait(|it| {
-        it.problems
-            .iter()
-            .position(|it| it.message.contains("not copied: 7"))
-    });
+    mirror.wait_problem("not copied: 7");
     assert_eq!(committed(&ours, "orders", "billing").0, 2);
 }
 
@@ -230,11 +220,7 @@ fn late_commits_survive_a_new_local_partition_but_not_a_deleted_source_topic() {
 #[test]
 fn a_group_without_a_local_offset_blocks_only_if_it_has_committed_in_the_source() {
     let (source, (destination, ours)) = (Mock::start(), start(1));
-    source
-        .log("orders")
-        .append(10, "order")
-        .committed
-        .insert("retired", 2);
+    add_orders(&source, "retired");
     source.log("other").append(1, "value");
     let mirror = Mirror::create(&destination, &source.address(), "");
     mirror.wait_copied("orders", 10);

@@ -114,6 +114,11 @@ impl Mirror {
         }
     }
 
+    /// Waits until the mirror reports a problem whose message contains this text.
+    pub(super) fn wait_problem(&self, text: &str) {
+        self.wait(|it| it.problems.iter().position(|it| it.message.contains(text)));
+    }
+
     /// Waits for a status of partition 0.
     #[track_caller]
     pub(super) fn wait_status(

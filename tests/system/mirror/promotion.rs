@@ -97,11 +97,7 @@ fn promote_arm_promotes_each_topic_when_its_source_becomes_idle() {
     );
 
     write(&theirs, "idle", 1);
-    mirror.wait(|it| {
-        it.problems
-            .iter()
-            .position(|it| it.message.contains("idle-0 was promoted"))
-    });
+    mirror.wait_problem("idle-0 was promoted");
     mirror.fails("describe --wait");
     assert_mentions(&mirror.run("delete"), &["warning", "idle"]);
 }

@@ -11,6 +11,7 @@ use super::{FLAGS, assert_mentions, write};
 use crate::cluster::Cluster;
 use crate::cluster::kafka::Kafka;
 use crate::cluster::registry::{Registry, avro_record};
+use crate::steps::StartBrokers;
 
 const SKIPPED_IDS: i64 = 100_000;
 
@@ -37,6 +38,10 @@ fn assert_read_only(registry: &Registry) {
     let body = json!({ "schema": avro_record("refused", &["a"]) });
     let (status, error) = registry.call("POST", "/subjects/refused/versions", &body);
     assert_eq!(status, 422, "{error}");
+}
+
+fn wait_problem_kind(mirror: &Mirror, kind: ProblemKind) {
+    mirror.wait(|it| it.problems.iter().position(|it| it.kind == kind));
 }
 
 #[test]
@@ -83,11 +88,7 @@ fn a_source_registry_that_stays_in_use_is_reported_and_can_be_mirrored_again() {
     let local = ours.register("orders-value", &avro_record("orders", &["a", "b"]));
     let later = register(&theirs, "payments");
     assert_ne!(local, later);
-    mirror.wait(|it| {
-        it.problems
-            .iter()
-            .position(|it| it.message.contains("payments-value"))
-    });
+    mirror.wait_problem("payments-value");
     assert!(mirror.run("delete").contains("schema.registry.url"));
 
     let mirror = Mirror::create(
@@ -113,16 +114,10 @@ fn a_forced_promotion_skips_schema_ids_that_may_not_have_been_mirrored() {
     let mirror = Mirror::create(&destination, &source.bootstrap(), &flags);
     mirror.run("describe --wait");
     source.node_mut(1).kill();
-    mirror.wait(|it| {
-        it.problems
-            .iter()
-            .position(|it| it.message.contains("schemas"))
-    });
+    mirror.wait_problem("schemas");
     mirror.run("promote --now --yes");
 
-    destination.node_mut(1).kill();
-    destination.node_mut(1).start();
-    destination.wait_ready();
+    destination.restart_and_wait(1);
     assert!(register(&ours, "local") > copied + SKIPPED_IDS);
     assert_eq!(ours.get(&format!("/schemas/ids/{copied}")).0, 200);
 }
@@ -150,11 +145,7 @@ fn conflicting_ids_block_the_promotion_and_a_deleted_mirror_releases_the_registr
     let flags = format!("--schema-registry {}", theirs.url());
     let mirror = Mirror::create(&destination, &source.bootstrap(), &flags);
     mirror.wait_copied("orders", 0);
-    mirror.wait(|it| {
-        it.problems
-            .iter()
-            .position(|it| it.kind == ProblemKind::Conflict)
-    });
+    wait_problem_kind(&mirror, ProblemKind::Conflict);
     assert_mentions(&mirror.fails("promote --quiet-period 0"), &["conflict"]);
     let second = format!("mirror create second --from {} {flags}", source.bootstrap());
     let refusal = finish(spawn(&destination.bootstrap(), &second), false);
@@ -202,11 +193,7 @@ fn registry_credentials_come_from_the_mirror_config_and_are_not_reused_for_a_new
     let url = protected_registry();
     let flags = format!("--schema-registry {url} {}", config("wrong-token"));
     let mirror = Mirror::create(&destination, &source.bootstrap(), &flags);
-    mirror.wait(|it| {
-        it.problems
-            .iter()
-            .position(|it| it.kind == ProblemKind::Authentication)
-    });
+    wait_problem_kind(&mirror, ProblemKind::Authentication);
     let described = mirror.run("describe --output json");
     assert!(!described.contains("wrong-token") && !described.contains("private"));
 

@@ -9,6 +9,7 @@ use crate::cluster::reassignments::{
     ongoing, partition_sizes, partitions, start_reassignment, stored_partitions, throttle,
     wait_reassigned,
 };
+use crate::steps::StartBrokers;
 
 /// Number of 500 kB batches. Copying them takes about 20 s at [`SLOW`].
 const BATCHES: u64 = 20;
@@ -58,9 +59,7 @@ fn check_moves_back(replicas: i16, victim: Victim) {
         Victim::Source => away[0],
         Victim::Target => home[0],
     };
-    cluster.node_mut(victim).kill();
-    cluster.node_mut(victim).start();
-    cluster.wait_ready();
+    cluster.restart_and_wait(victim);
     // Long enough for a replica to act if it mistakes itself for the only voter.
     std::thread::sleep(Duration::from_secs(3));
     assert_eq!(ongoing(&kafka, FILLED).len(), 1, "the copy is in progress");

@@ -8,6 +8,7 @@ use crate::cluster::kafka::{Kafka, eventually};
 use crate::cluster::reassignments::partitions;
 use crate::cluster::registry::avro_record;
 use crate::recover::recover;
+use crate::steps::StartBrokers;
 
 #[test]
 fn without_a_quorum_known_ids_are_served_and_nothing_is_reported_as_missing() {
@@ -47,9 +48,7 @@ fn without_a_quorum_known_ids_are_served_and_nothing_is_reported_as_missing() {
         is_reported(&cluster).then_some(())
     });
 
-    for broker in [2, 3] {
-        cluster.node_mut(broker).start();
-    }
+    cluster.start_brokers([2, 3]);
     assert_ne!(registry.register("orders-value", &second), id);
     eventually("the recovery in /health", || {
         (!is_reported(&cluster)).then_some(())

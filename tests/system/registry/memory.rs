@@ -5,9 +5,10 @@ use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
 use crate::cluster::batch::Batch;
-use crate::cluster::kafka::{code, eventually};
+use crate::cluster::kafka::eventually;
 use crate::cluster::registry::{Registry, avro_record};
 use crate::console::ask;
+use crate::steps::ProduceOk;
 
 const BUDGET_BYTES: u64 = 64 << 20;
 /// Two terms of the formula's state. The second is the manual's minimum.
@@ -78,7 +79,7 @@ fn a_broker_at_every_registry_limit_stays_within_its_memory_and_acknowledges_rec
     kafka.create("wide", 1, &[]);
     let produce = |topic, id: char| {
         let batch = Batch::of(&[("k", &format!("\0\0\0\0{id}\x06"))]).encode();
-        assert_eq!(kafka.produce(topic, 0, batch).error_code, code::NONE);
+        kafka.produce_ok(topic, 0, batch);
     };
     produce("wide", WIDE);
 

@@ -9,6 +9,7 @@ use crate::cluster::reassignments::{partitions, wait_reassigned};
 use crate::cluster::registry::avro_record;
 use crate::cluster::{Cluster, drave, skipped};
 use crate::security::{fails, run, succeeds};
+use crate::steps::ProduceOk;
 use crate::topics::configs::{alter, alter_brokers};
 use crate::upgrade::{earlier, unpack};
 
@@ -57,7 +58,7 @@ fn only_the_first_write_creates_the_registry_topic_and_clients_cannot_change_it(
 
     // Other registries keep their topic.
     kafka.create("_schemas", 1, &[("cleanup.policy", "compact")]);
-    assert_eq!(kafka.produce("_schemas", 0, batch()).error_code, code::NONE);
+    kafka.produce_ok("_schemas", 0, batch());
     kafka.delete("_schemas");
 }
 
@@ -144,8 +145,7 @@ fn a_clients_topic_of_the_same_name_from_an_earlier_release_stays_an_ordinary_to
     let cluster = cluster.start_all();
     succeeds(&command(&cluster, "cluster upgrade finalize"));
 
-    let produced = kafka.produce(SCHEMAS_TOPIC, 0, batch());
-    assert_eq!((produced.error_code, produced.base_offset), (code::NONE, 1));
+    kafka.produce_at(SCHEMAS_TOPIC, 0, batch(), 1);
     let (error, _) = kafka.try_create(SCHEMAS_TOPIC, 1, -1, &[]);
     assert_eq!(error, code::TOPIC_ALREADY_EXISTS);
     let (registry, schema) = (cluster.registry(1), avro_record("Order", &["a"]));

@@ -13,6 +13,7 @@ use crate::cluster::batch::{self, Batch};
 use crate::cluster::groups::{configure, wait_for_feature};
 use crate::cluster::kafka::{Kafka, code, eventually, text, topic_name};
 use crate::cluster::{Cluster, shared as shared_cluster};
+use crate::steps::ProduceOk;
 
 const ENABLE: &str = "errors.deadletterqueue.group.enable";
 const TOPIC: &str = "errors.deadletterqueue.topic.name";
@@ -250,7 +251,7 @@ fn a_dead_letter_that_the_queue_refuses_is_dropped_without_the_rest_of_its_batch
             batch[NULL_KEY.0] = NULL_KEY.1;
             batch::seal(&mut batch);
         }
-        assert_eq!(kafka.produce(topic, 0, batch).error_code, code::NONE);
+        kafka.produce_ok(topic, 0, batch);
     }
     assert_eq!(member.acquire(5_000), [(0, 4, 1), (5, 9, 1)]);
     assert_eq!(member.acknowledge(&[(0, 9, &[REJECT])]), code::NONE);

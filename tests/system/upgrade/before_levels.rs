@@ -10,6 +10,7 @@ use crate::cluster::Cluster;
 use crate::cluster::batch::Batch;
 use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::ledger::wait_in_sync;
+use crate::steps::{ProduceOk, StartBrokers};
 
 /// Environment variable with the path of the last binary without feature levels, which
 /// `scripts/earlier fdec004` builds. If it is set, the test first rewrites the directories.
@@ -41,19 +42,14 @@ fn keep(program: &Path) {
         let mut batch = Batch::of(&[("k", &value(offset))]);
         // This timestamp is in the past for every broker.
         batch.base_timestamp = 1;
-        let produced = kafka.produce(TRIMMED, 0, batch.encode());
-        assert_eq!(
-            (produced.error_code, produced.base_offset),
-            (code::NONE, offset)
-        );
+        kafka.produce_at(TRIMMED, 0, batch.encode(), offset);
     };
     (0..DELETED).for_each(append);
     assert_eq!(kafka.delete_before(TRIMMED, DELETED), (code::NONE, DELETED));
     fill(&kafka);
     cluster.node_mut(WIPED).kill();
     fs::remove_dir_all(cluster.node(WIPED).data()).expect("removed");
-    cluster.node_mut(WIPED).start();
-    cluster.wait_ready();
+    cluster.start_and_wait([WIPED]);
     wait_in_sync(&cluster.addresses(), &[TOPIC, TRIMMED]);
     (DELETED..RECORDS).for_each(append);
     wait_in_sync(&cluster.addresses(), &[TOPIC, TRIMMED]);
@@ -128,8 +124,7 @@ fn directories_from_before_feature_levels_open_without_loss() {
             topics.iter().all(led).then_some(())
         });
         assert_all_data(&others);
-        cluster.node_mut(broker).start();
-        cluster.wait_ready();
+        cluster.start_and_wait([broker]);
         wait_in_sync(&cluster.addresses(), &topics);
     }
 }

@@ -1,11 +1,13 @@
 //! Transactions and groups keep their guarantees while brokers of two versions share a cluster.
 
 use super::{beat, earlier, upgrade};
+use crate::cli;
 use crate::cluster::groups::committed;
 use crate::cluster::kafka::code;
 use crate::cluster::ledger::wait_in_sync;
 use crate::cluster::transactions::{Producer, Protocol};
 use crate::cluster::{Cluster, drave, skipped};
+use crate::steps::StartBrokers;
 use crate::transactions::assert_committed;
 
 const TOPICS: [&str; 2] = [super::TOPIC, "other"];
@@ -44,8 +46,7 @@ fn open_transactions_survive_each_step_of_an_upgrade_and_a_rollback() {
         if let Some((id, program)) = step {
             assert!(cluster.node_mut(id).terminate().success());
             cluster.node_mut(id).set_binary(program);
-            cluster.node_mut(id).start();
-            cluster.wait_ready();
+            cluster.start_and_wait([id]);
             wait_in_sync(&cluster.addresses(), &TOPICS);
         } else {
             upgrade(&cluster, "finalize");
@@ -64,9 +65,6 @@ fn open_transactions_survive_each_step_of_an_upgrade_and_a_rollback() {
             assert_committed(&cluster.bootstrap(), topic, &expected);
         }
     }
-    let verified = std::process::Command::new(drave())
-        .args(["cluster", "verify", "--bootstrap", &cluster.bootstrap()])
-        .output()
-        .expect("drave runs");
+    let verified = cli::run_at(&cluster.bootstrap(), &["cluster", "verify"]);
     assert!(verified.status.success(), "{verified:?}");
 }
