@@ -75,7 +75,7 @@ fn late_commits_that_are_not_copied_block_the_next_promotion() {
 
     // Only the source has the output for these commits.
     source.log("invoices").append(7, "invoice");
-    mirror.wait_problem("not copied: 7");
+    mirror.wait_problem_message("not copied: 7");
     source.log("orders").committed.insert("billing", 9);
     assert_mentions(
         &mirror.fails("promote --quiet-period 0"),
@@ -181,7 +181,7 @@ fn a_commit_whose_output_is_written_during_a_pass_is_not_copied() {
             .committed
             .insert("billing", 9);
     }));
-    mirror.wait_problem("not copied: 7");
+    mirror.wait_problem_message("not copied: 7");
     assert_eq!(committed(&ours, "orders", "billing").0, 2);
 }
 

@@ -115,7 +115,7 @@ impl Mirror {
     }
 
     /// Waits until the mirror reports a problem whose message contains this text.
-    pub(super) fn wait_problem(&self, text: &str) {
+    pub(super) fn wait_problem_message(&self, text: &str) {
         self.wait(|it| it.problems.iter().position(|it| it.message.contains(text)));
     }
 

@@ -88,7 +88,7 @@ fn a_source_registry_that_stays_in_use_is_reported_and_can_be_mirrored_again() {
     let local = ours.register("orders-value", &avro_record("orders", &["a", "b"]));
     let later = register(&theirs, "payments");
     assert_ne!(local, later);
-    mirror.wait_problem("payments-value");
+    mirror.wait_problem_message("payments-value");
     assert!(mirror.run("delete").contains("schema.registry.url"));
 
     let mirror = Mirror::create(
@@ -114,7 +114,7 @@ fn a_forced_promotion_skips_schema_ids_that_may_not_have_been_mirrored() {
     let mirror = Mirror::create(&destination, &source.bootstrap(), &flags);
     mirror.run("describe --wait");
     source.node_mut(1).kill();
-    mirror.wait_problem("schemas");
+    mirror.wait_problem_message("schemas");
     mirror.run("promote --now --yes");
 
     destination.restart_and_wait(1);
