@@ -18,7 +18,8 @@ fn metric(cluster: &cluster::Cluster, series: &str) -> Vec<f64> {
 }
 
 fn describe(topic: &str) -> Value {
-    let output = cli::run_shared(&["topic", "describe", topic, "--output", "json"]);
+    let arguments = ["topic", "describe", topic, "--output", "json"];
+    let output = cli::run_at(&shared().bootstrap(), &arguments);
     let described: Value = serde_json::from_slice(&output.stdout).expect("json");
     described["partitions"][0].clone()
 }
