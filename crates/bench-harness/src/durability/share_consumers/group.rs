@@ -24,6 +24,8 @@ const LOCK_DEFAULT: Duration = Duration::from_secs(30);
 const DELIVERIES_MAX_DEFAULT: u16 = 5;
 /// Clusters advertise new features some time after they have started.
 const FEATURE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time limit for the group's first assignment.
+const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(90);
 /// The group has finished all records if it receives none for the lock duration plus this time.
 const QUIET: Duration = Duration::from_secs(2);
 /// Time limit for the group to finish all records after the last fault.
@@ -82,6 +84,7 @@ impl ShareGroup {
         let (name, limit) = DELIVERIES_MAX;
         let set = set_group_config(cluster, &group, name, &limit.to_string()).await;
         prepared.deliveries_max = set.map_or(DELIVERIES_MAX_DEFAULT, |()| limit);
+        wait_until_assigned(cluster, topic).await?;
         Ok(prepared)
     }
 
@@ -98,6 +101,24 @@ impl ShareGroup {
             sleep(PAUSE).await;
         }
     }
+}
+
+/// Joins the group until the topic is assigned. Apache Kafka creates its share coordinators and the
+/// group's state only for the first member, and a fault at that time would stop all deliveries.
+async fn wait_until_assigned(cluster: &Cluster, topic: &str) -> Result<(), ClientError> {
+    let deadline = Instant::now() + ASSIGNMENT_TIMEOUT;
+    let mut member = ShareMember::new(cluster, &group(topic), topic);
+    loop {
+        match member.heartbeat().await {
+            Ok(()) if !member.partitions().is_empty() => break,
+            Err(error) if !error.is_retriable() => return Err(error),
+            _ if Instant::now() < deadline => sleep(PAUSE).await,
+            _ => return Err(ClientError::TimedOut(format!("group {}", group(topic)))),
+        }
+    }
+    // A member that fails to leave does no harm, because the others fetch from all partitions.
+    member.leave().await.ok();
+    Ok(())
 }
 
 async fn are_supported(cluster: &Cluster) -> Result<bool, ClientError> {
