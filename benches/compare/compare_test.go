@@ -239,37 +239,32 @@ func TestPagesShowLossesFailuresAndMissedTargets(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	pages["report"] = r.report()
 	for path, lines := range map[string][]string{
 		readme: {"MB/s | 80.0 | 100 | 0.80× (0.80–0.80) | Kafka |", "with fsync | 80.0 | not measured |  | not measured |",
-			"| 5.00 | 300 (saturated) |  | saturated, not compared |"},
-		page: {"| 0.50× (0.50–0.50) (from memory) | at least 0.6× Kafka | **missed** |", "| at most 0.4× Kafka | met |", "| at most 110,000 | not measured |",
-			"| 50.0 (from memory) | 100 (from disk) |", "| 0.90× (0.90–1.10) | not behind Kafka | met (tie) |", "| 0.90× (0.90–0.90) | not behind Kafka | **missed** |",
+			"| 50.0 (from memory) | 100 (from disk) |", "drave wins 1, ties 1 and loses 3.", "head\n" + beginMarker, endMarker + "tail\n"},
+		page: {"| 5.00 | 300 (saturated) |  | saturated, not compared |", "| Produce over TLS, MB/s | 9.00 | 10.0 | 0.90× (0.90–0.90) | Kafka |",
+			"broker 2 has exited.", "head\n" + beginMarker, endMarker + "tail\n"},
+		// Half the throughput is left of the centre at 650, and 0.3 times the CPU time is right of it.
+		filepath.Join(dir, publishedChart): {`<circle cx="583" cy="100" r="4" fill="#d1570f"/>`, `<circle cx="766" cy="80" r="4" fill="#0969da"/>`},
+		"report": {"| 0.50× (0.50–0.50) (from memory) | at least 0.6× Kafka | **missed** |", "| at most 0.4× Kafka | met |", "| at most 110,000 | not measured |",
+			"| 0.90× (0.90–1.10) | not behind Kafka | met (tie) |", "| 0.90× (0.90–0.90) | not behind Kafka | **missed** |",
 			"Kafka with fsync was not measured: broker 2 has exited."},
 	} {
-		for _, line := range append(lines, "head\n"+beginMarker, endMarker+"tail\n") {
+		for _, line := range lines {
 			if !strings.Contains(pages[path], line) || strings.Contains(pages[path], "stale") {
 				t.Errorf("%q is missing from:\n%s", line, pages[path])
 			}
 		}
 	}
+	if strings.Contains(pages[readme], "TLS") || strings.Contains(pages[page], "Target") {
+		t.Error("the README shows a smaller loss, or the page shows targets")
+	}
 }
 
 func TestThePublishedPagesMatchThePublishedResults(t *testing.T) {
 	r, err := loadResults("../../" + publishedResults)
-	if errors.Is(err, errOtherMethod) {
-		// These results cannot be rendered again, but the page must still describe the same run.
-		text, _ := os.ReadFile("../../docs/PERFORMANCE.md")
-		wanted := append([]string{r.Versions[drave], r.Disk}, r.Commands...)
-		for name := range r.Rows {
-			wanted = append(wanted, "`"+name+"`;")
-		}
-		for _, it := range wanted {
-			if !strings.Contains(string(text), it) {
-				t.Errorf("docs/PERFORMANCE.md lacks %q", it)
-			}
-		}
-		return
-	} else if err != nil {
+	if err != nil {
 		t.Fatal(err)
 	}
 	pages, err := r.pages("../..")

@@ -140,7 +140,7 @@ func (b *bench) run() error {
 		return errors.New("--publish excludes --perf, which slows the brokers down")
 	case b.render:
 		if b.results, err = loadResults(b.resultsPath); err == nil {
-			fmt.Print(b.results.page())
+			fmt.Print(b.results.report())
 			err = b.save()
 		}
 		return err

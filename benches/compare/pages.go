@@ -4,12 +4,9 @@ package main
 
 import (
 	"fmt"
-	"maps"
-	"math"
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 )
 
@@ -17,12 +14,12 @@ const (
 	beginMarker      = "<!-- results: written by `make bench` -->\n"
 	endMarker        = "<!-- end of results -->\n"
 	publishedResults = "docs/performance.json"
-	notMeasured      = "not measured"
+	publishedChart   = "docs/performance.svg"
 )
 
 // pages returns the text of each published file with its generated part replaced.
 func (r *results) pages(repository string) (map[string]string, error) {
-	pages := map[string]string{}
+	pages := map[string]string{filepath.Join(repository, publishedChart): chart(r.comparisons())}
 	for name, generated := range map[string]string{"README.md": r.readme(), "docs/PERFORMANCE.md": r.page()} {
 		path := filepath.Join(repository, name)
 		text, err := os.ReadFile(path)
@@ -39,260 +36,82 @@ func (r *results) pages(repository string) (map[string]string, error) {
 	return pages, nil
 }
 
-// number formats with three significant digits, and at most three decimals.
-func number(value float64) string {
-	size := math.Abs(value)
-	switch {
-	case math.IsInf(value, 0):
-		return "∞"
-	case size < 0.0005:
-		return "0"
-	case size < 999.5:
-		return strconv.FormatFloat(value, 'f', min(3, max(0, 2-int(math.Floor(math.Log10(size*1.0005))))), 64)
+// A comparison is one published figure of drave and of Kafka.
+type comparison struct {
+	row, label, ours, theirs string
+	metric                   metric
+	ratios                   summary
+	verdict                  verdict
+}
+
+// advantage turns a ratio into the factor by which drave is better.
+func (c comparison) advantage(ratio float64) float64 {
+	if c.metric.better == lower {
+		return 1 / ratio
 	}
-	digits := strconv.FormatFloat(value, 'f', 0, 64)
-	for at := len(digits) - 3; at > strings.Count(digits, "-"); at -= 3 {
-		digits = digits[:at] + "," + digits[at:]
-	}
-	return digits
+	return ratio
 }
 
-func ratio(value float64) string {
-	if value >= 10 {
-		return number(value)
-	}
-	return fmt.Sprintf("%.2f", value)
-}
-
-func ratios(s summary) string {
-	switch {
-	case s.count == 0:
-		return ""
-	case intervalRank(s.count) == 0:
-		return ratio(s.median) + "×"
-	}
-	return fmt.Sprintf("%s× (%s–%s)", ratio(s.median), ratio(s.low), ratio(s.high))
-}
-
-func (v verdict) describe(other string) string {
-	return map[verdict]string{unmeasured: notMeasured, saturated: "saturated, not compared", tooFewPairs: "too few pairs",
-		tie: "tie", win: systemNames[drave], loss: systemNames[other]}[v]
-}
-
-// value formats the median of a system.
-func (r *rowResult) value(system string, m metric) string {
-	values := column(r.Samples[system], m.key)
-	switch {
-	case len(values) == 0 && r.Samples[system] != nil:
-		return ""
-	case len(values) == 0:
-		return notMeasured
-	case m.isLatency && isSaturated(r.Samples[system]):
-		return number(median(values)) + " (saturated)"
-	}
-	return number(median(values)) + r.source(system, m)
-}
-
-// source tells from the brokers' device reads whether memory or the disk served a replay.
-func (r *rowResult) source(system string, m metric) string {
-	reads := summarize(column(r.Samples[system], deviceReads.key))
-	switch {
-	case !m.namesSource || reads.count == 0:
-		return ""
-	case reads.median < 0.1:
-		return " (from memory)"
-	case reads.median < 0.9:
-		return " (from memory and disk)"
-	}
-	return " (from disk)"
-}
-
-// others returns the systems that drave was to be compared with.
-func (r *rowResult) others() []string {
-	return slices.DeleteFunc([]string{before, kafka, kafkaFsync, kcat}, func(it string) bool { return r.Samples[it] == nil && r.Errors[it] == "" })
-}
-
-// table formats a Markdown table whose first line is the header.
-func table(lines [][]string) string {
-	var text strings.Builder
-	for _, cells := range slices.Insert(lines, 1, slices.Repeat([]string{"---"}, len(lines[0]))) {
-		text.WriteString("| " + strings.Join(cells, " | ") + " |\n")
-	}
-	return text.String() + "\n"
-}
-
-// paragraph wraps a text at 100 columns.
-func paragraph(text string) string {
-	lines := []string{""}
-	for word := range strings.FieldsSeq(text) {
-		if last := &lines[len(lines)-1]; *last == "" || len(*last)+len(word) < 100 {
-			*last = strings.TrimSpace(*last + " " + word)
-		} else {
-			lines = append(lines, word)
-		}
-	}
-	return strings.Join(lines, "\n") + "\n\n"
-}
-
-// readme shows every headline metric of the selected rows, whatever its verdict.
-func (r *results) readme() string {
-	lines := [][]string{{"Three brokers on one machine, `acks=all`", "drave", "Kafka", "drave / Kafka (95% interval)", "Better"}}
+// comparisons returns every published metric of the selected rows, whatever its verdict.
+func (r *results) comparisons() (all []comparison) {
 	for _, row := range rows {
 		result := r.Rows[row.name]
 		for i, m := range row.metrics {
-			if result == nil || m.headline == "" {
+			if result == nil || m.publishedAs == "" {
 				continue
 			}
 			for _, other := range result.others() {
-				label := m.headline
+				label := m.publishedAs
 				if other == kafkaFsync && i == 0 {
-					label = "The same, Kafka with fsync"
+					label += ", Kafka with fsync"
 				} else if other != kafka {
 					continue
 				}
 				s, v := compare(m, result.Samples[drave], result.Samples[other])
-				lines = append(lines, []string{label, result.value(drave, m), result.value(other, m), ratios(s), v.describe(kafka)})
+				all = append(all, comparison{row.name, label, result.value(drave, m), result.value(other, m), m, s, v})
 			}
 		}
 	}
-	return table(lines) + paragraph(fmt.Sprintf("These figures are from one run of [`make bench`](docs/PERFORMANCE.md): %s, %s and %s, on %s.",
-		r.Versions[drave], r.Versions[kafka], r.Versions["client"], r.Machine))
+	return all
 }
 
+func comparisonTable(comparisons []comparison) string {
+	lines := [][]string{{"Three brokers on one machine, `acks=all`", "drave", "Kafka", "drave / Kafka (95% interval)", "Better"}}
+	for _, c := range comparisons {
+		lines = append(lines, []string{c.label, c.ours, c.theirs, ratios(c.ratios), c.verdict.describe(kafka)})
+	}
+	return table(lines)
+}
+
+// readme shows the headline metrics and drave's largest loss, and counts all verdicts.
+func (r *results) readme() string {
+	all, counts, worst := r.comparisons(), map[verdict]int{}, -1
+	for i, c := range all {
+		counts[c.verdict]++
+		if c.verdict == loss && (worst < 0 || c.advantage(c.ratios.median) < all[worst].advantage(all[worst].ratios.median)) {
+			worst = i
+		}
+	}
+	var shown []comparison
+	for i, c := range all {
+		if c.metric.isHeadline || i == worst {
+			shown = append(shown, c)
+		}
+	}
+	return comparisonTable(shown) + paragraph(fmt.Sprintf(
+		"Of [all %d comparisons](docs/PERFORMANCE.md), drave wins %d, ties %d and loses %d. They are from one run of %s and %s, on %s.",
+		len(all), counts[win], counts[tie], counts[loss], r.Versions[drave], r.Versions[kafka], r.Machine))
+}
+
+// page shows the comparisons with Kafka, and describes their loads.
 func (r *results) page() string {
-	lines := [][]string{{"Environment", ""}}
-	for _, system := range []string{drave, before, kafka} {
-		if version := r.Versions[system]; version != "" {
-			lines = append(lines, []string{systemNames[system], version})
-		}
-	}
-	lines = append(lines, []string{"Client", r.Versions["client"]}, []string{"Machine", r.Machine}, []string{"Disk", r.Disk})
-	for _, it := range r.WarmUps {
-		state := map[bool]string{true: "steady", false: "**not yet steady**"}[it.IsSteady]
-		lines = append(lines, []string{"Kafka's warm-up", fmt.Sprintf("%.0f s; its CPU time per record was %s", it.Seconds, state)})
-	}
-	for _, command := range r.Commands {
-		lines = append(lines, []string{"Command", "`" + command + "`"})
-	}
-	text := table(lines) + r.targets()
+	all := r.comparisons()
+	text := "![The ratios of the table below](" + filepath.Base(publishedChart) + ")\n\n" + comparisonTable(all) + r.environment() + "### Loads\n\n"
 	for _, row := range rows {
-		if result := r.Rows[row.name]; result != nil {
-			text += result.section(row)
+		if slices.ContainsFunc(all, func(c comparison) bool { return c.row == row.name }) {
+			item := paragraph(fmt.Sprintf("- **%s** (`%s`). %s%s", row.title, row.name, row.method, r.Rows[row.name].failures()))
+			text += strings.ReplaceAll(strings.TrimSpace(item), "\n", "\n  ") + "\n"
 		}
 	}
-	return text
-}
-
-func (r *rowResult) section(row row) string {
-	others, header := r.others(), []string{"Metric", "drave"}
-	for _, other := range others {
-		header = append(header, systemNames[other], "Ratio (95% interval): better")
-	}
-	lines := [][]string{header}
-	for _, m := range row.metrics {
-		cells := []string{m.label, r.value(drave, m)}
-		for _, other := range others {
-			s, v := compare(m, r.Samples[drave], r.Samples[other])
-			comparison := ratios(s)
-			switch {
-			case m.better == neither:
-				comparison = ""
-			case v == saturated:
-				comparison = "not compared"
-			case v >= tie:
-				comparison += ": " + v.describe(other)
-			}
-			cells = append(cells, r.value(other, m), comparison)
-		}
-		lines = append(lines, cells)
-	}
-	text := "### " + row.title + "\n\n" + paragraph(fmt.Sprintf("%s Row `%s`; rounds: %d.", row.method, row.name, len(r.Samples[drave])))
-	if len(r.Samples) > 0 {
-		text += table(lines)
-	}
-	if slices.ContainsFunc(row.metrics, func(m metric) bool { return m.key == serialShare.key }) {
-		text += threadShares(r.Samples[drave])
-	}
-	for _, system := range append([]string{drave}, others...) {
-		if err := r.Errors[system]; err != "" {
-			text += paragraph(fmt.Sprintf("%s was %s: %s.", systemNames[system], notMeasured, err))
-		}
-	}
-	return text
-}
-
-// threadShares lists the mean share of the CPU time of each thread name, in descending order.
-func threadShares(samples []sample) string {
-	shares := map[string]float64{}
-	for _, s := range samples {
-		for key, share := range s {
-			if name, ok := strings.CutPrefix(key, "thread "); ok {
-				shares[name] += share / float64(len(samples))
-			}
-		}
-	}
-	names := slices.Sorted(maps.Keys(shares))
-	slices.SortStableFunc(names, func(a, b string) int { return int(math.Round(shares[b]) - math.Round(shares[a])) })
-	var parts []string
-	for _, name := range names {
-		if shares[name] >= 1 {
-			parts = append(parts, fmt.Sprintf("`%s` %.0f%%", name, shares[name]))
-		}
-	}
-	if parts == nil {
-		return ""
-	}
-	return paragraph("drave's CPU time by thread name: " + strings.Join(parts, ", ") + ".")
-}
-
-// targets compares the medians with their limits. It also lists the targets of rows that did not run.
-func (r *results) targets() string {
-	lines := [][]string{{"Load", "Metric", "drave before", "drave", "Target", "Result"}}
-	for _, row := range rows {
-		result := r.Rows[row.name]
-		if result == nil {
-			result = &rowResult{}
-		}
-		for _, m := range row.metrics {
-			for _, t := range m.targets {
-				wanted := map[direction]string{higher: "at least ", lower: "at most "}[m.better]
-				switch {
-				case t.allowsTie:
-					wanted = "not behind " + systemNames[t.versus]
-				case t.versus == "":
-					wanted += number(t.limit)
-				default:
-					wanted += fmt.Sprint(t.limit, "× ", systemNames[t.versus])
-				}
-				earlier := ""
-				if t.versus != before {
-					earlier, _ = result.assess(before, m, t)
-				}
-				figure, outcome := result.assess(drave, m, t)
-				lines = append(lines, []string{row.title, m.label, earlier, figure, wanted, outcome})
-			}
-		}
-	}
-	return "### Targets\n\n" + table(lines)
-}
-
-// assess returns the figure of a system that a target limits, and whether it meets the target.
-func (r *rowResult) assess(system string, m metric, t target) (figure, outcome string) {
-	s, v := compare(m, r.Samples[system], r.Samples[t.versus])
-	if figure = ratios(s); t.versus == "" {
-		s = summarize(column(r.Samples[system], m.key))
-		figure = number(s.median)
-	}
-	figure += r.source(system, m)
-	switch {
-	case s.count == 0:
-		return "", notMeasured
-	case t.allowsTie && v == tooFewPairs:
-		return figure, v.describe(t.versus)
-	case t.allowsTie && v == tie:
-		return figure, "met (tie)"
-	case s.median == t.limit || (s.median > t.limit) == (m.better == higher):
-		return figure, "met"
-	}
-	return figure, "**missed**"
+	return text + "\n"
 }

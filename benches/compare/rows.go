@@ -67,9 +67,11 @@ type metric struct {
 	isLatency bool
 	// Is shown with the source of the data: memory or disk.
 	namesSource bool
-	// The README shows the comparisons with Kafka under this label.
-	headline string
-	targets  []target
+	// docs/PERFORMANCE.md shows the comparisons with Kafka under this label.
+	publishedAs string
+	// The README shows them too.
+	isHeadline bool
+	targets    []target
 }
 
 // A target is a limit for drave's median, or for its median ratio to another system.
@@ -80,7 +82,9 @@ type target struct {
 	allowsTie bool
 }
 
-func (m metric) inReadme(label string) metric { m.headline = label; return m }
+func (m metric) published(label string) metric { m.publishedAs = label; return m }
+
+func (m metric) headline() metric { m.isHeadline = true; return m }
 
 func (m metric) aim(limit float64, versus string) metric {
 	m.targets = append(m.targets, target{limit: limit, versus: versus})
@@ -122,10 +126,10 @@ const (
 
 // fixedRow returns a row with a fixed request shape.
 func fixedRow(name string, partitions, batches int, requestsPerSecond float64, cpu metric) row {
+	title := fmt.Sprintf("Fixed requests: %d × 1 KiB, %d partitions", batches, partitions)
+	cpu = cpu.published(title + ", " + cpu.label)
 	return row{
-		name: name, title: fmt.Sprintf("Fixed requests: %d × 1 KiB, %d partitions", batches, partitions),
-		method: fmt.Sprintf("%.0f Produce requests per second, one at a time. Batches per request: %d, each with one record. "+
-			"Each of 3 consumers reads every record.", requestsPerSecond, batches),
+		name: name, title: title, method: fmt.Sprintf("%.0f requests per second.", requestsPerSecond),
 		systems: []string{drave, before, kafka}, prepare: fixedLoad(shape{brokers, partitions, batches, requestsPerSecond}),
 		metrics: []metric{cpu, less("response_ms", "Median response time, ms"), {key: "syncs_request", label: "Syncs per request"}, memory, machineCPU},
 	}
@@ -137,16 +141,16 @@ var rows = []row{
 	{
 		name: "write-1k", title: "Produce 1 KiB records", method: "Random values without keys, 6 partitions.",
 		systems: []string{drave, before, kafka, kafkaFsync}, prepare: withProducer(kibRecords, throughput),
-		metrics: []metric{rate.inReadme("Produce 1 KiB records, MB/s"),
-			cpuPerGB.inReadme("Produce 1 KiB records, CPU-s/GB").aim(0.4, kafka),
-			memory.inReadme("Peak memory of three brokers, GB"), serialShare, machineCPU},
+		metrics: []metric{rate.published("Produce 1 KiB records, MB/s").headline(),
+			cpuPerGB.published("Produce 1 KiB records, CPU-s/GB").headline().aim(0.4, kafka),
+			memory.published("Peak memory of three brokers, GB").headline(), serialShare, machineCPU},
 	},
 	fixedRow("fixed-1", 3, 1, 200, cpuPerRequest.aim(0.75, before)),
-	fixedRow("fixed-20", 60, 20, 50, cpuPerRequest.inReadme("20 small batches per request, CPU ms per request").aim(0.45, before)),
+	fixedRow("fixed-20", 60, 20, 50, cpuPerRequest.published("20 small batches per request, CPU ms per request").aim(0.45, before)),
 	{
 		name: "fan-out-2k", title: "2,000 records/s, 100 partitions, 3 consumers", method: fanOutMethod,
 		systems: []string{drave, before, kafka}, prepare: fixedRate(keyed, 2000, 3),
-		metrics: []metric{cores.inReadme("2,000 records/s, 100 partitions, 3 consumers, CPU cores").aim(0.45, kafka), p50, p99,
+		metrics: []metric{cores.published("2,000 records/s, 100 partitions, 3 consumers, CPU cores").aim(0.45, kafka), p50, p99,
 			batchesPerRecord, requestsPerRecord, memory, serialShare, machineCPU},
 	},
 	{
@@ -163,17 +167,17 @@ var rows = []row{
 		name: "many-producers", title: "30 producers, 288 partitions",
 		method:  "Each producer sends 1 KiB records with unique keys at full speed (`ProducerLinger(1ms)`, `ProducerBatchMaxBytes(16384)`, `MaxBufferedRecords(1000)`).",
 		systems: []string{drave, kafka}, prepare: manyProducers,
-		metrics: []metric{rate.inReadme("30 producers with keys, 288 partitions, MB/s").aim(2.5, kafka), cpuPerGB,
+		metrics: []metric{rate.published("30 producers with keys, 288 partitions, MB/s").aim(2.5, kafka), cpuPerGB,
 			{key: "batch_bytes", label: "Bytes per batch"}, memory, machineCPU},
 	},
 	{
 		name: "replay", title: "Replay large batches",
 		method:  "A consumer reads 700 MB from disk, and then a second consumer reads the same. The batches have up to 1 MB (`NoCompression`), in 6 partitions.",
 		systems: []string{drave, kafka}, prepare: withData(700e6, coldThenAgain),
-		metrics: []metric{more("mb_s", "Cold, MB/s").inReadme("Replay large batches from disk, MB/s").aim(1.05, kafka),
-			less("cpu_s_gb", "Cold, CPU-s/GB").inReadme("Replay large batches from disk, CPU-s/GB"),
+		metrics: []metric{more("mb_s", "Cold, MB/s").published("Replay large batches from disk, MB/s").aim(1.05, kafka),
+			less("cpu_s_gb", "Cold, CPU-s/GB").published("Replay large batches from disk, CPU-s/GB"),
 			less("read_per_byte", "Cold, device bytes read per byte"),
-			more("again_mb_s", "Second consumer, MB/s").inReadme("A second consumer reads the same, MB/s").aim(0.9, kafka),
+			more("again_mb_s", "Second consumer, MB/s").published("A second consumer reads the same, MB/s").aim(0.9, kafka),
 			less("again_cpu_s_gb", "Second consumer, CPU-s/GB"),
 			less("again_read_per_byte", "Second consumer, device bytes read per byte"), memory, machineCPU},
 	},
@@ -183,14 +187,14 @@ var rows = []row{
 			"A broker can still have the batches in its own memory. The source is memory below 0.1 device bytes per byte, and the disk from 0.9.",
 		systems: []string{drave, kafka}, prepare: freshSmallBatches,
 		metrics: []metric{metric{key: rate.key, label: rate.label, better: higher, namesSource: true}.
-			inReadme("Replay new small batches, MB/s").aim(0.6, kafka), cpuPerGB, deviceReads, memory},
+			published("Replay new small batches, MB/s").aim(0.6, kafka), cpuPerGB, deviceReads, memory},
 	},
 	{
 		name: "backlog", title: "Drain a backlog while a producer continues",
 		method: "A consumer reads a topic with 6 partitions from disk, while a producer adds 10,000 records of 1 KiB per second to it. " +
 			"The backlog starts at 400 MB, and grows by the records of each round. The latency is compared even on a saturated machine.",
 		systems: []string{drave, kafka}, prepare: withData(400e6, drainBacklog),
-		metrics: []metric{more("mb_s", "Consumer, MB/s").inReadme("Drain a backlog beside a producer, MB/s").notBehindKafka(),
+		metrics: []metric{more("mb_s", "Consumer, MB/s").published("Drain a backlog beside a producer, MB/s").notBehindKafka(),
 			less("p50_ms", "Producer, p50, ms"), less("p99_ms", "Producer, p99, ms").notBehindKafka(), cores, memory, machineCPU},
 	},
 	{
@@ -198,27 +202,27 @@ var rows = []row{
 		method: "1 KiB records without keys go to 6 full partitions (`retention.bytes` of 64 MiB, `segment.bytes` of 16 MiB), so the brokers " +
 			"delete as much as they write. The disk itself has free space. A round takes 1.5 times as long as in other rows.",
 		systems: []string{drave, kafka}, prepare: atRetentionLimit,
-		metrics: []metric{rate.inReadme("Produce at the retention limit, MB/s").notBehindKafka(), cpuPerGB, memory, machineCPU},
+		metrics: []metric{rate.published("Produce at the retention limit, MB/s").notBehindKafka(), cpuPerGB, memory, machineCPU},
 	},
 	{
 		name: "tls", title: "Produce and consume over TLS",
 		method:  "Each round produces 1 KiB records without keys to 6 partitions, and then consumes them. Connections between brokers are not encrypted.",
 		systems: []string{drave, kafka}, prepare: overTLS, extraWarmUps: 2,
-		metrics: []metric{more("mb_s", "Produce, MB/s").inReadme("Produce over TLS, MB/s").notBehindKafka(), less("cpu_s_gb", "Produce, CPU-s/GB"),
-			more("read_mb_s", "Consume, MB/s").inReadme("Consume over TLS, MB/s").notBehindKafka(), less("read_cpu_s_gb", "Consume, CPU-s/GB"), memory, machineCPU},
+		metrics: []metric{more("mb_s", "Produce, MB/s").published("Produce over TLS, MB/s").notBehindKafka(), less("cpu_s_gb", "Produce, CPU-s/GB"),
+			more("read_mb_s", "Consume, MB/s").published("Consume over TLS, MB/s").notBehindKafka(), less("read_cpu_s_gb", "Consume, CPU-s/GB"), memory, machineCPU},
 	},
 	{
 		name: "producer-perf-test", title: "`kafka-producer-perf-test`",
 		method:  "`--num-records 50000 --record-size 1024 --throughput -1`, with the Java client's defaults and 6 partitions. " + perfTestMethod,
 		systems: []string{drave, kafka}, prepare: producerPerfTest, usesKafkaTools: true, extraWarmUps: 2,
-		metrics: []metric{rate.inReadme("`kafka-producer-perf-test`, MB/s").notBehindKafka(), less("p99_ms", "p99 at full speed, ms"), cpuPerGB, memory, machineCPU},
+		metrics: []metric{rate.published("`kafka-producer-perf-test`, MB/s").notBehindKafka(), less("p99_ms", "p99 at full speed, ms"), cpuPerGB, memory, machineCPU},
 	},
 	{
 		name: "consumer-perf-test", title: "`kafka-consumer-perf-test`",
 		method: "In each round, a new group reads the same 200,000 records of 1 KiB, which `kafka-producer-perf-test` wrote to 6 partitions. " +
 			"No cache is evicted. The rate is from `fetch.nMsg.sec`, which excludes the time to join the group. " + perfTestMethod,
 		systems: []string{drave, kafka}, prepare: consumerPerfTest, usesKafkaTools: true, extraWarmUps: 2,
-		metrics: []metric{rate.inReadme("`kafka-consumer-perf-test`, MB/s").notBehindKafka(), cpuPerGB, memory, machineCPU},
+		metrics: []metric{rate.published("`kafka-consumer-perf-test`, MB/s").notBehindKafka(), cpuPerGB, memory, machineCPU},
 	},
 	fixedRow("fixed-7", 21, 7, 100, cpuPerRequest),
 	fixedRow("fixed-900", 900, 20, 50, cpuPerRequest),
@@ -226,42 +230,42 @@ var rows = []row{
 		name: "latency", title: "Produce latency at 2,000 records/s",
 		method:  "1 KiB records without keys, 6 partitions. The latency includes franz-go's linger of up to 10 ms.",
 		systems: []string{drave, kafka}, prepare: fixedRate(kibRecords, 2000, 0),
-		metrics: []metric{p50.inReadme("Produce latency at 2,000 records/s, p50, ms"),
-			p99.inReadme("Produce latency at 2,000 records/s, p99, ms"), cores, machineCPU},
+		metrics: []metric{p50.published("Produce latency at 2,000 records/s, p50, ms"),
+			p99.published("Produce latency at 2,000 records/s, p99, ms").headline(), cores, machineCPU},
 	},
 	{
 		name: "cloud-write", title: "Cloud profile: produce 1 KiB records", method: cloudMethod,
 		systems: []string{drave, kafka, kafkaFsync}, prepare: withProducer(kibRecords, throughput),
 		roundTrip: time.Millisecond, syncDelay: 2 * time.Millisecond,
-		metrics: []metric{rate.inReadme("Cloud profile: produce 1 KiB records, MB/s"), cpuPerGB, machineCPU},
+		metrics: []metric{rate.published("Cloud profile: produce 1 KiB records, MB/s"), cpuPerGB, machineCPU},
 	},
 	{
 		name: "cloud-latency", title: "Cloud profile: produce latency at 2,000 records/s", method: cloudMethod,
 		systems: []string{drave, kafka, kafkaFsync}, prepare: fixedRate(kibRecords, 2000, 0),
 		roundTrip: time.Millisecond, syncDelay: 2 * time.Millisecond,
-		metrics: []metric{p50.inReadme("Cloud profile: produce latency, p50, ms"), p99, cores, machineCPU},
+		metrics: []metric{p50.published("Cloud profile: produce latency, p50, ms"), p99, cores, machineCPU},
 	},
 	{
 		name: "highest-rate", title: "Highest rate at a p99 of 50 ms",
 		method:  "1 KiB records without keys, 6 partitions. Each round searches the rate to within 25%, with probes of two thirds of a round.",
 		systems: []string{drave, kafka}, prepare: highestRate(kibRecords, 50),
-		metrics: []metric{more("records_s", "Records/s").inReadme("Highest rate at a p99 of 50 ms, records/s")},
+		metrics: []metric{more("records_s", "Records/s").published("Highest rate at a p99 of 50 ms, records/s")},
 	},
 	{
 		name: "write-100", title: "Produce 100-byte records", method: "Random values without keys, 6 partitions.",
 		systems: []string{drave, kafka}, prepare: withProducer(load{partitions: 6, valueBytes: 100}, throughput),
-		metrics: []metric{rate.inReadme("Produce 100-byte records, MB/s"), cpuPerGB, machineCPU},
+		metrics: []metric{rate.published("Produce 100-byte records, MB/s"), cpuPerGB, machineCPU},
 	},
 	{
 		name: "write-json", title: "Produce 1 KiB of JSON", method: "Text that snappy compresses, without keys, 6 partitions. Bytes count before compression.",
 		systems: []string{drave, kafka}, prepare: withProducer(load{partitions: 6, valueBytes: 1024, isJSON: true}, throughput),
-		metrics: []metric{rate.inReadme("Produce 1 KiB of compressible JSON, MB/s"), cpuPerGB, machineCPU},
+		metrics: []metric{rate.published("Produce 1 KiB of compressible JSON, MB/s"), cpuPerGB, machineCPU},
 	},
 	{
 		name: "small-batches", title: "Write 100 MB of small batches, and replay them later",
 		method:  smallMethod + " drave is idle for the time of `--settle` before the replay. Its device bytes include that time, in which it packs the batches.",
 		systems: []string{drave, kafka}, prepare: settledSmallBatches, isSingle: true,
-		metrics: []metric{less("written_per_byte", "Device bytes written per byte and replica").inReadme("Small batches: device bytes per byte and replica"),
+		metrics: []metric{less("written_per_byte", "Device bytes written per byte and replica").published("Small batches: device bytes per byte and replica"),
 			more("mb_s", "Cold replay, MB/s"), deviceReads},
 	},
 	{
