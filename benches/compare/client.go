@@ -230,15 +230,17 @@ type consumer struct {
 	firstFetch atomic.Pointer[time.Time]
 }
 
-func (t *topic) newConsumer() (*consumer, error) { return t.newConsumerAt(make([]int64, t.partitions)) }
+func (t *topic) newConsumer(options ...kgo.Opt) (*consumer, error) {
+	return t.newConsumerAt(make([]int64, t.partitions), options...)
+}
 
-func (t *topic) newConsumerAt(next []int64) (c *consumer, err error) {
+func (t *topic) newConsumerAt(next []int64, options ...kgo.Opt) (c *consumer, err error) {
 	c = &consumer{topic: t, next: next}
 	offsets := map[int32]kgo.Offset{}
 	for i := range int32(t.partitions) {
 		offsets[i] = kgo.NewOffset().At(next[i])
 	}
-	c.client, err = t.newClient(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{t.name: offsets}), kgo.WithHooks(c))
+	c.client, err = t.newClient(append(options, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{t.name: offsets}), kgo.WithHooks(c))...)
 	return c, err
 }
 
@@ -266,10 +268,10 @@ func (c *consumer) poll(valueBytes int) error {
 }
 
 // follow starts consumers that each read all records. caughtUp waits until they have done so.
-func (t *topic) follow(count, valueBytes int) (caughtUp func() error, err error) {
+func (t *topic) follow(count, valueBytes int, options ...kgo.Opt) (caughtUp func() error, err error) {
 	var consumers []*consumer
 	for range count {
-		c, err := t.newConsumer()
+		c, err := t.newConsumer(options...)
 		if err != nil {
 			return nil, err
 		}

@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -21,10 +22,11 @@ import (
 const brokers = 3
 
 type cluster struct {
-	dir          string
-	addresses    []string
-	tlsAddresses []string
-	pids         []int
+	dir           string
+	addresses     []string
+	tlsAddresses  []string
+	httpAddresses []string
+	pids          []int
 	// The command line of each drave broker.
 	commands [][]string
 	env      []string
@@ -50,6 +52,10 @@ func (b *bench) newCluster(name string) (*cluster, error) {
 type setup struct {
 	flags          []string
 	underCallgrind bool
+	// Enables tiered storage and backup.
+	hasBucket bool
+	// Puts broker N in rack N, and enables follower fetch.
+	hasRacks bool
 }
 
 // startDrave starts a cluster from the binary of the system drave or before.
@@ -65,6 +71,7 @@ func (b *bench) startDrave(ctx context.Context, system string, with setup) (*clu
 	for i := range brokers {
 		c.addresses = append(c.addresses, fmt.Sprintf("127.0.0.1:%d", first+portsPerBroker*i))
 		c.tlsAddresses = append(c.tlsAddresses, fmt.Sprintf("127.0.0.1:%d", first+portsPerBroker*i+3))
+		c.httpAddresses = append(c.httpAddresses, fmt.Sprintf("127.0.0.1:%d", first+portsPerBroker*i+2))
 		peers = append(peers, fmt.Sprintf("%d@%s:%d", i+1, b.peerHost, first+portsPerBroker*i+1))
 	}
 	for i := range brokers {
@@ -75,8 +82,20 @@ func (b *bench) startDrave(ctx context.Context, system string, with setup) (*clu
 			"--ssl-keystore-location=" + b.keystore(),
 			"--group-initial-rebalance-delay-ms=0",
 			fmt.Sprintf("--peer-listen=%s:%d", b.peerHost, first+portsPerBroker*i+1),
-			fmt.Sprintf("--http-listen=127.0.0.1:%d", first+portsPerBroker*i+2),
+			"--http-listen=" + c.httpAddresses[i],
 			"--peers=" + strings.Join(peers, ",")}, with.flags...))
+		if with.hasBucket {
+			c.commands[i] = append(c.commands[i], "--remote-log-storage-url=file://"+c.bucket())
+		}
+		if with.hasRacks {
+			c.commands[i] = append(c.commands[i], fmt.Sprintf("--rack=%d", i+1),
+				"--replica-selector-class=org.apache.kafka.common.replica.RackAwareReplicaSelector")
+		}
+	}
+	if with.hasBucket {
+		if err := os.Mkdir(c.bucket(), 0o755); err != nil {
+			return nil, err
+		}
 	}
 	if with.underCallgrind {
 		vdso, err := compilePreload(c.dir, "vdso")
@@ -118,6 +137,22 @@ func (c *cluster) killBroker(i int) {
 		_, _ = syscall.Wait4(pid, nil, 0, nil) // Kafka's brokers are not children of this process.
 		c.pids[i] = 0
 	}
+}
+
+// restart kills all brokers of a drave cluster, and starts them without waiting until they serve.
+func (c *cluster) restart() (err error) {
+	for i := range c.pids {
+		c.killBroker(i)
+	}
+	for i := range c.pids {
+		err = errors.Join(err, c.startBroker(i))
+	}
+	return err
+}
+
+func (c *cluster) bucket() string {
+	path, _ := filepath.Abs(filepath.Join(c.dir, "bucket"))
+	return path
 }
 
 func (b *bench) kafkaScript() string { return filepath.Join(b.repository, "benches/kafka/cluster") }
@@ -182,6 +217,7 @@ func (c *cluster) stop() {
 		c.killBroker(i)
 		_ = os.RemoveAll(fmt.Sprintf("%s/data%d", c.dir, i+1))
 	}
+	_ = os.RemoveAll(c.bucket())
 }
 
 // eventually repeats check until it succeeds or the context ends.

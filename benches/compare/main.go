@@ -112,6 +112,17 @@ func (b *bench) systemsOf(r row) []string {
 	})
 }
 
+// companionOf returns the system whose long-running cluster a system needs in a row, or "".
+func (b *bench) companionOf(r row, system string) string {
+	switch {
+	case r.companion == sameBinary:
+		return system
+	case r.companion == kafka && b.withoutKafka:
+		return drave
+	}
+	return r.companion
+}
+
 func (b *bench) binary(system string) string {
 	if system == before {
 		return b.before
@@ -217,7 +228,9 @@ func (b *bench) enterNetwork(selected []row) error {
 		b.peerHost = privatePeerHost
 		return setUpNetwork()
 	}
-	if slices.ContainsFunc(selected, func(r row) bool { return r.usesKafkaTools || slices.Contains(b.systemsOf(r), kafka) }) {
+	if slices.ContainsFunc(selected, func(r row) bool {
+		return r.usesKafkaTools || slices.Contains(b.systemsOf(r), kafka) || b.companionOf(r, drave) == kafka
+	}) {
 		install := exec.Command(b.kafkaScript(), "install")
 		install.Stderr = os.Stderr
 		if err := install.Run(); err != nil {

@@ -53,12 +53,13 @@ func firstWrite(s *side) (round, error) {
 	}, err
 }
 
+// Writes to each partition in turn. The default intervals would add up to 5 s to an outage.
+var promptRetries = []kgo.Opt{kgo.RecordPartitioner(kgo.RoundRobinPartitioner()), kgo.MetadataMinAge(100 * time.Millisecond),
+	kgo.RetryBackoffFn(func(int) time.Duration { return 100 * time.Millisecond })}
+
 // manyPartitions measures a cluster of 100 topics, of which one is active.
 func manyPartitions(s *side) (round, error) {
-	// The default intervals would add up to 5 s to the failover time.
-	active := load{partitions: s.scaled(1000), valueBytes: 100, options: []kgo.Opt{
-		kgo.RecordPartitioner(kgo.RoundRobinPartitioner()), kgo.MetadataMinAge(100 * time.Millisecond),
-		kgo.RetryBackoffFn(func(int) time.Duration { return 100 * time.Millisecond })}}
+	active := load{partitions: s.scaled(1000), valueBytes: 100, options: promptRetries}
 	return func() (sample, error) {
 		start := time.Now()
 		for range 99 {

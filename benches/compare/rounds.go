@@ -30,6 +30,8 @@ type side struct {
 	// If set, producers and consumers use the TLS listeners.
 	tls       *tls.Config
 	displacer *producer
+	// The second cluster, if the row has one.
+	companion *side
 }
 
 func (b *bench) newSide(ctx context.Context, system string, c *cluster) *side {
@@ -52,6 +54,22 @@ func (s *side) attempt(limit time.Duration, step func() error) {
 		logf("  %s: %v", s.system, err)
 		s.cancel(err)
 	}
+}
+
+// withAndWithout runs a load with a feature and a load without it, in an order that alternates. The
+// keys of the second load's figures begin with "without_".
+func (s *side) withAndWithout(loads []round) (sample, error) {
+	both := sample{}
+	for _, i := range order(2, s.roundNumber/2) {
+		measured, err := loads[i]()
+		if err = errors.Join(err, syncFileSystem(s.bench.dir)); err != nil {
+			return nil, err
+		}
+		for key, value := range measured {
+			both[[]string{"", "without_"}[i]+key] = value
+		}
+	}
+	return both, nil
 }
 
 // clusterOf returns the long-running cluster of a system, and starts it when it is first needed.
@@ -125,19 +143,27 @@ func (b *bench) warmUp(ctx context.Context, c *cluster) error {
 // measure runs a row. A system that fails leaves the row, and the others continue.
 func (b *bench) measure(ctx context.Context, r row) *rowResult {
 	result := &rowResult{Samples: map[string][]sample{}, Errors: map[string]string{}}
-	var sides []*side
+	var sides, companions []*side
 	for _, system := range b.systemsOf(r) {
-		var c *cluster
+		var c, second *cluster
 		var err error
 		if r.setup == nil {
 			c, err = b.clusterOf(ctx, system)
 		} else if c, err = b.startDrave(ctx, system, *r.setup); err == nil {
 			defer c.stop()
 		}
+		companion := b.companionOf(r, system)
+		if err == nil && companion != "" {
+			second, err = b.clusterOf(ctx, companion)
+		}
 		if err != nil {
 			result.Errors[system] = oneLine(err)
-		} else {
-			sides = append(sides, b.newSide(ctx, system, c))
+			continue
+		}
+		s := b.newSide(ctx, system, c)
+		if sides = append(sides, s); second != nil {
+			s.companion = b.newSide(s.ctx, companion, second)
+			companions = append(companions, s.companion)
 		}
 	}
 	start := time.Now()
@@ -152,7 +178,7 @@ func (b *bench) measure(ctx context.Context, r row) *rowResult {
 			s.topics = nil
 		}
 	}
-	b.cleanUp(ctx, sides)
+	b.cleanUp(ctx, append(sides, companions...))
 	result.Seconds = math.Round(time.Since(start).Seconds())
 	return result
 }

@@ -46,7 +46,11 @@ type row struct {
 	isOptional bool
 	// If set, the row has new clusters of its own.
 	setup *setup
+	// The system whose long-running cluster the row also uses: kafka or sameBinary.
+	companion string
 }
+
+const sameBinary = "same binary"
 
 func (r row) hasTargets() bool {
 	return slices.ContainsFunc(r.metrics, func(m metric) bool { return m.targets != nil })
@@ -119,6 +123,7 @@ const (
 	cloudMethod = "A round trip between brokers takes 1 ms, and each sync takes 2 ms longer."
 	smallMethod = "Each batch has one 600-byte record, in 100 partitions (`ProducerBatchMaxBytes(1000)`, " +
 		"`RoundRobinPartitioner`, `MaxBufferedRecords(5000)`, `NoCompression`)."
+	bucketMethod   = "The bucket is a directory on the brokers' disk, and `remote.log.manager.task.interval.ms` is 2 s."
 	fanOutMethod   = "The records have 1 KiB and unique keys. Each consumer reads every record."
 	perfTestMethod = "All rounds of a system run in one JVM."
 	farRoundTrip   = 70 * time.Millisecond
@@ -132,6 +137,19 @@ func fixedRow(name string, partitions, batches int, requestsPerSecond float64, c
 		name: name, title: title, method: fmt.Sprintf("%.0f requests per second.", requestsPerSecond),
 		systems: []string{drave, before, kafka}, prepare: fixedLoad(shape{brokers, partitions, batches, requestsPerSecond}),
 		metrics: []metric{cpu, less("response_ms", "Median response time, ms"), {key: "syncs_request", label: "Syncs per request"}, memory, machineCPU},
+	}
+}
+
+func followerFetchRow(name string, perSecond float64) row {
+	return row{
+		name: name, title: fmt.Sprintf("Follower fetch at %s records/s", number(perSecond)),
+		method: "Each broker of a new cluster has its own rack. Each round writes 1 KiB records to 6 partitions twice (`ProducerLinger(1ms)`): " +
+			"for a consumer that names its rack, and for a consumer that does not. The latency is from the producer to the consumer.",
+		systems: []string{drave, before}, prepare: followerFetch(perSecond), isOptional: true, setup: &setup{flags: []string{memoryFlag}, hasRacks: true},
+		metrics: []metric{more("in_rack", "% of the bytes from the consumer's rack"), p50, p99, cores,
+			{key: "without_in_rack", label: "Without a rack, % of the bytes from that rack"},
+			{key: "without_p50_ms", label: "Without a rack, p50, ms", better: lower, isLatency: true},
+			{key: "without_p99_ms", label: "Without a rack, p99, ms", better: lower, isLatency: true}, machineCPU},
 	}
 }
 
@@ -346,5 +364,37 @@ var rows = []row{
 		method:  "New clusters create 40 topics with one replica, one at a time. The CPU time excludes the idle usage.",
 		systems: []string{drave, before}, prepare: topicCreation, isSingle: true, isOptional: true, setup: &setup{flags: []string{memoryFlag}},
 		metrics: []metric{less("small_cpu_ms", "CPU ms per topic, beside 100 topics"), less("large_cpu_ms", "CPU ms per topic, beside 10,000 topics")},
+	},
+	{
+		name: "tiered-write", title: "Produce with tiered storage and backup",
+		method: "Each round writes 1 KiB records to 6 partitions twice, for three times as long as in other rows: to a tiered topic of a new cluster " +
+			"with a bucket, and to a cluster without a bucket. The CPU time includes all uploads. " + bucketMethod,
+		systems: []string{drave, before}, prepare: tieredWrites, isOptional: true, setup: withBucket, companion: sameBinary,
+		metrics: []metric{rate, cpuPerGB, less("upload_s", "Wait for the last upload, s"), more("without_mb_s", "Without a bucket, MB/s"),
+			less("without_cpu_s_gb", "Without a bucket, CPU-s/GB"), more("of_without", "% of the throughput without a bucket"), memory, machineCPU},
+	},
+	{
+		name: "tiered-read", title: "Replay from the bucket",
+		method:  "In each round, the brokers restart, and a consumer reads 700 MB of large batches in 6 partitions that are only in the bucket. " + bucketMethod,
+		systems: []string{drave, before}, prepare: remoteReads, isOptional: true, setup: withBucket,
+		metrics: []metric{rate, cpuPerGB, less("downloaded_per_byte", "Bytes downloaded per byte"), memory, machineCPU},
+	},
+	{
+		name: "mirror", title: "A mirror catches up",
+		method: "In each round, a new mirror copies 700 MB of large batches in 6 partitions from Kafka, or from drave with `--without-kafka`. " +
+			"The time includes the creation of the mirror and its topic. The CPU time and the memory exclude the source.",
+		systems: []string{drave, before}, prepare: mirrorCatchUp, isOptional: true, setup: &setup{flags: []string{memoryFlag}}, companion: kafka,
+		metrics: []metric{rate, cpuPerGB, memory, machineCPU},
+	},
+	followerFetchRow("follower-fetch-50", 50),
+	followerFetchRow("follower-fetch-5k", 5000),
+	{
+		name: "growth", title: "Startup time and memory as the data grows",
+		method: "Each broker of a new cluster stores 0.5 GB and then 5 GB of 16 kB batches in 1,000 partitions, and packs them. A restart lasts from " +
+			"`kill -9` of all brokers until each partition has acknowledged a record. The memory and the idle CPU usage are measured after it, per broker.",
+		systems: []string{drave, before}, prepare: growth, isSingle: true, isOptional: true, setup: &setup{flags: []string{memoryFlag}},
+		metrics: []metric{less("small_restart_s", "0.5 GB, restart, s"), less("large_restart_s", "5 GB, restart, s"),
+			less("small_memory_mb", "0.5 GB, resident memory, MB"), less("large_memory_mb", "5 GB, resident memory, MB"),
+			less("small_cores", "0.5 GB, idle CPU cores"), less("large_cores", "5 GB, idle CPU cores")},
 	},
 }

@@ -1,10 +1,13 @@
-// Reads the resource usage of brokers from /proc.
+// Reads the resource usage of brokers from /proc and from their metrics.
 
 package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -39,6 +42,24 @@ func (c *cluster) sum(file, label string) (sum float64) {
 
 func (c *cluster) residentBytes() float64   { return 1024 * c.sum("status", "VmRSS:") }
 func (c *cluster) deviceReadBytes() float64 { return c.sum("io", "read_bytes:") }
+
+// counter adds up a series in the metrics of all brokers of a drave cluster.
+func (c *cluster) counter(ctx context.Context, series string) (sum float64, err error) {
+	for _, address := range c.httpAddresses {
+		request, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+"/metrics?by=topic", nil)
+		response, err := http.DefaultClient.Do(request)
+		if err != nil {
+			return 0, err
+		}
+		text, err := io.ReadAll(response.Body)
+		_, rest, found := strings.Cut(string(text), "\n"+series+" ")
+		if err = errors.Join(err, response.Body.Close()); err != nil || !found {
+			return 0, errors.Join(fmt.Errorf("%s did not report %s", address, series), err)
+		}
+		sum += field(rest, 0)
+	}
+	return sum, nil
+}
 
 // cpuSeconds reads the CPU clocks of the processes, which are more precise than /proc/PID/stat.
 func (c *cluster) cpuSeconds() (sum float64) {

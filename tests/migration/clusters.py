@@ -1,4 +1,4 @@
-"""Local Kafka and drave clusters of three brokers, for tests and benchmarks in Python."""
+"""Local Kafka and drave clusters of three brokers, for tests in Python."""
 
 import json
 import os
@@ -129,9 +129,6 @@ class Cluster:
             return None if None in found else found
 
         return wait_for(f"the leaders of {topic}", complete)
-
-    def end_offset_sum(self, topic: str) -> int:
-        return sum(it["next_offset"] or 0 for it in self.partitions(topic))
 
 
 @contextmanager
