@@ -99,7 +99,8 @@ func (r *results) readme() string {
 		}
 	}
 	return comparisonTable(shown) + paragraph(fmt.Sprintf(
-		"Of [all %d comparisons](docs/PERFORMANCE.md), drave wins %d, ties %d and loses %d. They are from one run of %s and %s, on %s.",
+		"Of [all %d comparisons](docs/PERFORMANCE.md), drave wins %d, ties %d and loses %d. Any others have no verdict. "+
+			"All are from one run of %s and %s, on %s.",
 		len(all), counts[win], counts[tie], counts[loss], r.Versions[drave], r.Versions[kafka], r.Machine))
 }
 
