@@ -38,8 +38,8 @@ const RECOVERY_MAX: Duration = Duration::from_secs(30);
 const RECOVERY_SAMPLE: Duration = Duration::from_secs(3);
 
 const ATTACKS: [(&str, Attack, f64); 9] = [
-    // A control run that measures the machine's noise.
-    ("no attack", attacks::no_attack, f64::MAX),
+    // A control run. If it misses its target, the machine is too noisy for the other figures.
+    ("no attack", attacks::no_attack, RATIO_MAX),
     (
         "2,000 silent or slow connections",
         attacks::silence,
