@@ -3,6 +3,7 @@ package org.apache.kafka.common.test.junit;
 import java.io.*;
 import java.lang.reflect.Method;
 import java.util.*;
+import org.apache.kafka.common.utils.internals.Exit;
 import org.junit.platform.commons.support.*;
 import org.junit.platform.engine.TestExecutionResult;
 import org.junit.platform.engine.discovery.DiscoverySelectors;
@@ -24,6 +25,10 @@ public class Runner implements TestExecutionListener {
     public static void main(String[] selections) {
         Runtime.getRuntime().addShutdownHook(new Thread(() ->
             ProcessHandle.current().children().forEach(ProcessHandle::destroyForcibly)));
+        // After a reset, a tool that exits throws an exception instead of ending the JVM. Some tests
+        // rely on a reset by an earlier test of their class, which another runner may have claimed.
+        Exit.resetExitProcedure();
+        Exit.resetHaltProcedure();
         Launcher launcher = LauncherFactory.create();
         // A failed test can leave threads that would keep the JVM alive.
         try {
