@@ -52,6 +52,14 @@ fn the_engine_agrees_with_the_model_under_every_schedule() {
     }
 }
 
+/// These seeds fill a disk that has no hole punching, and that frees space only with a commit.
+#[test]
+fn a_full_disk_without_holes_recovers_with_the_periodic_commit() {
+    for seed in [105, 150, 778_543_440] {
+        assert_eq!(World::run(seed).err(), None, "seed {seed}");
+    }
+}
+
 #[test]
 fn a_seed_replays_the_same_run() {
     for seed in 0..4 {

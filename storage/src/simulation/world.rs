@@ -10,6 +10,7 @@ use super::process::{Job, Process};
 use super::workload::Workload;
 use crate::group_id::GroupId;
 use crate::index::{families, flush_files};
+use crate::journal::Device;
 use crate::journal::simulated_device::{Random, SimulatedDevice};
 use crate::log::Write;
 use crate::space::ledger::Priority;
@@ -283,6 +284,11 @@ impl World {
     pub(super) fn settle(&self) -> Result<(), Violation> {
         let process = self.process();
         for _ in 0..SETTLING_ROUNDS_MAX {
+            // Without hole punching, a startup cannot detect that space is freed late. The engine
+            // then waits for the file system's periodic commit. Otherwise it must commit by itself.
+            if !self.device.state().punches_holes {
+                self.device.commit().unwrap();
+            }
             // A job can create work for a job that runs earlier in the round.
             if !process.round()? && !process.round()? {
                 return Ok(());
