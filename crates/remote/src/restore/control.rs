@@ -105,7 +105,7 @@ fn incomplete_until(
     let mut lines = Vec::new();
     for topic in image.restored_topics(restore) {
         for (index, placement) in topic.partitions.iter().enumerate() {
-            let gaps = image.remote.gaps(placement.group);
+            let gaps = progress::gaps_of(image, restore.step, reports, placement.group);
             if gaps.is_empty() && !reports.get(&placement.group)?.is_copied {
                 return None;
             }

@@ -1,16 +1,32 @@
 //! Collects the gaps of a partition. Pure.
+//!
+//! A former leader can record a temporary gap after its successor has imported those offsets. No
+//! import passes a gap until the operator accepts gaps, so such a record is known to be outdated.
 
 use std::mem::discriminant;
 
 use drave_base::limits::RESTORE_GAPS_MAX;
 use drave_metadata::restore_api::{Cause, Gap};
 
-/// Whether the import skips the gap's offsets. A later attempt cannot find such a gap again.
-pub(super) fn is_skipped(gap: &Gap) -> bool {
-    matches!(
-        gap.cause,
-        Cause::Object(_) | Cause::Deleted | Cause::Several
-    )
+/// The recorded gaps that the import has skipped. A later attempt cannot find them again.
+pub(super) fn skipped(recorded: &[Gap], skip_missing: bool, imported_end: i64) -> Vec<Gap> {
+    let is_skipped = |gap: &&Gap| {
+        let has_no_records = matches!(
+            gap.cause,
+            Cause::Object(_) | Cause::Deleted | Cause::Several
+        );
+        skip_missing && has_no_records && gap.offsets.start < imported_end
+    };
+    recorded.iter().filter(is_skipped).cloned().collect()
+}
+
+/// The recorded gaps, unless the partition was copied without any.
+pub(super) fn current(recorded: &[Gap], skip_missing: bool, is_copied: bool) -> &[Gap] {
+    if is_copied && !skip_missing {
+        &[]
+    } else {
+        recorded
+    }
 }
 
 /// Whether the gap is data loss. Records that were written and deleted after the consistent point
@@ -52,6 +68,18 @@ mod tests {
             offsets: start..end,
             cause: Cause::Object(start.to_string()),
         }
+    }
+
+    #[test]
+    fn a_gap_in_imported_offsets_counts_only_if_the_operator_accepts_gaps() {
+        let recorded = [lost(0, 10), lost(20, 30)];
+        assert_eq!(skipped(&recorded, false, 30), []);
+        assert_eq!(skipped(&recorded, true, 20), [lost(0, 10)]);
+        assert_eq!(skipped(&recorded, true, 21), recorded);
+
+        assert_eq!(current(&recorded, false, true), []);
+        assert_eq!(current(&recorded, false, false), recorded);
+        assert_eq!(current(&recorded, true, true), recorded);
     }
 
     #[test]

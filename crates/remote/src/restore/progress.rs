@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use drave_metadata::peer_calls::{self, PeerRequest, Service};
-use drave_metadata::restore_api::{PartitionProgress, Progress, Restored};
-use drave_metadata::state::image::{METADATA_GROUP, Topic};
+use drave_metadata::restore_api::{Gap, PartitionProgress, Progress, Restored};
+use drave_metadata::state::image::{Image, METADATA_GROUP, Topic};
 use drave_metadata::state::remote::Step;
 use drave_raft::{FormatError, GroupId, Selection};
 use drave_storage::Unpoisoned;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
-use super::current_image;
+use super::{current_image, gaps};
 use crate::Remote;
 use crate::backup::offsets::{CALL_TIMEOUT, PAGE_PARTITIONS, by_leader};
 use crate::error::RemoteError;
@@ -93,6 +93,19 @@ pub(super) async fn collect(remote: &Remote, topics: &[&Arc<Topic>]) -> BTreeMap
     join_all(calls).await.into_iter().flatten().collect()
 }
 
+/// The gaps of the partition with this Raft group, in a restore at `step`.
+pub(super) fn gaps_of<'a>(
+    image: &'a Image,
+    step: Step,
+    reports: &BTreeMap<u64, Restored>,
+    group: u64,
+) -> &'a [Gap] {
+    let is_copied = matches!(step, Step::Offsets | Step::Adoption | Step::Done)
+        || reports.get(&group).is_some_and(|it| it.is_copied);
+    let skip_missing = image.remote.losses.options.skip_missing;
+    gaps::current(image.remote.gaps(group), skip_missing, is_copied)
+}
+
 pub(super) async fn describe(remote: &Remote) -> Result<Option<Progress>, RemoteError> {
     let image = current_image(remote).await?;
     let Some(restore) = &image.remote.restore else {
@@ -133,7 +146,7 @@ pub(super) async fn describe(remote: &Remote) -> Result<Option<Progress>, Remote
     for topic in topics {
         let ends = &restore.topics[&topic.name].ends;
         for ((partition, placement), (end, at_ms)) in (0..).zip(&topic.partitions).zip(ends) {
-            let gaps = image.remote.gaps(placement.group).to_vec();
+            let gaps = gaps_of(&image, restore.step, &reports, placement.group).to_vec();
             progress.partitions.push(PartitionProgress {
                 topic: topic.name.clone(),
                 partition,

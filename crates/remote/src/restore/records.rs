@@ -121,14 +121,15 @@ impl Task {
         let Some(backup) = topic.partitions.get(replica.index as usize) else {
             return Ok(());
         };
-        let mut recorded = self.recorded_gaps();
+        let (mut recorded, imported_end) = (self.recorded_gaps(), replica.view.log_end());
+        let options = self.remote.metadata.image().remote.losses.options;
         let subject = Subject {
             backup,
             is_deleted: topic.deleted_at_ms.is_some(),
             has_backup: catalog.cluster.is_some(),
             until_ms: self.restore.request.until_ms,
-            imported_end: replica.view.log_end(),
-            recorded: recorded.clone(),
+            imported_end,
+            skipped: gaps::skipped(&recorded, options.skip_missing, imported_end),
         };
         let mut survey = subject.survey(&self.remote).await?;
         if !survey.gaps.is_empty() {

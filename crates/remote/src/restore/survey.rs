@@ -43,8 +43,8 @@ pub(super) struct Subject<'a> {
     pub until_ms: Option<i64>,
     /// The offset up to which earlier attempts have imported the partition.
     pub imported_end: i64,
-    /// The gaps that earlier attempts have found.
-    pub recorded: Vec<Gap>,
+    /// The gaps that earlier attempts have skipped.
+    pub skipped: Vec<Gap>,
 }
 
 impl<'a> Subject<'a> {
@@ -60,8 +60,7 @@ impl<'a> Subject<'a> {
             manifests[0].start_offset,
             backup.manifest.end(ChainKind::Unstable),
         );
-        let mut gaps = self.recorded.clone();
-        gaps.retain(|it| gaps::is_skipped(it) && it.offsets.start < self.imported_end);
+        let mut gaps = self.skipped.clone();
         let walk = Walk::new(
             &remote.bucket,
             &manifests,

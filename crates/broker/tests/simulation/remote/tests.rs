@@ -34,6 +34,12 @@ fn tiered_storage_and_backups_lose_no_records() {
     }
 }
 
+/// In the first seed, a former leader records gaps after its successor has imported the offsets.
+#[test]
+fn a_late_gap_of_a_former_leader_does_not_block_a_restore() {
+    assert_range_passes(2_370_715, SEED_SPAN, 1);
+}
+
 #[test]
 fn an_application_is_exact_after_a_restore() {
     let outcomes = assert_range_passes(SEED_BASE + SEED_SPAN, SEED_SPAN, 8);
