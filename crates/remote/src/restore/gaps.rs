@@ -1,7 +1,8 @@
 //! Collects the gaps of a partition. Pure.
 //!
-//! A former leader can record a temporary gap after its successor has imported those offsets. No
-//! import passes a gap until the operator accepts gaps, so such a record is known to be outdated.
+//! A former leader can record a gap, for example for an object that was briefly unreadable, after
+//! its successor has imported the gap's offsets. Without `--skip-missing`, an import stops at a
+//! gap. A recorded gap in imported offsets is then outdated.
 
 use std::mem::discriminant;
 
@@ -20,7 +21,7 @@ pub(super) fn skipped(recorded: &[Gap], skip_missing: bool, imported_end: i64) -
     recorded.iter().filter(is_skipped).cloned().collect()
 }
 
-/// The recorded gaps, unless the partition was copied without any.
+/// The recorded gaps. Empty if the partition was copied without `--skip-missing`.
 pub(super) fn current(recorded: &[Gap], skip_missing: bool, is_copied: bool) -> &[Gap] {
     if is_copied && !skip_missing {
         &[]
@@ -71,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_in_imported_offsets_counts_only_if_the_operator_accepts_gaps() {
+    fn a_gap_in_imported_offsets_is_reported_only_if_the_operator_accepts_gaps() {
         let recorded = [lost(0, 10), lost(20, 30)];
         assert_eq!(skipped(&recorded, false, 30), []);
         assert_eq!(skipped(&recorded, true, 20), [lost(0, 10)]);

@@ -93,7 +93,7 @@ pub(super) async fn collect(remote: &Remote, topics: &[&Arc<Topic>]) -> BTreeMap
     join_all(calls).await.into_iter().flatten().collect()
 }
 
-/// The gaps of the partition with this Raft group, in a restore at `step`.
+/// The gaps of the partition with this Raft group, in a restore at `step`. Omits outdated gaps.
 pub(super) fn gaps_of<'a>(
     image: &'a Image,
     step: Step,

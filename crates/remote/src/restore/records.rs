@@ -13,6 +13,7 @@ use drave_base::limits::{MIRROR_GAP_MAX, REMOTE_BLOCK_BYTES_MAX};
 use drave_config::memory::Memory;
 use drave_metadata::restore_api::{Cause, Gap};
 use drave_metadata::state::feature_level::CONSISTENT_BACKUPS;
+use drave_metadata::state::image::Image;
 use drave_metadata::state::remote::{RemoteChange, Restore, Step};
 use drave_partition::Partition;
 use drave_partition::import::entries::entries;
@@ -32,7 +33,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::survey::{Subject, Survey};
 use super::walk::{Part, Walk, or_gap};
-use super::{RETRY_PAUSE, catalog_of, gaps, markers, refused, report, unavailable};
+use super::{RETRY_PAUSE, catalog_of, current_image, gaps, markers, refused, report, unavailable};
 use crate::bucket::Bucket;
 use crate::error::RemoteError;
 use crate::format::Block;
@@ -121,8 +122,10 @@ impl Task {
         let Some(backup) = topic.partitions.get(replica.index as usize) else {
             return Ok(());
         };
-        let (mut recorded, imported_end) = (self.recorded_gaps(), replica.view.log_end());
-        let options = self.remote.metadata.image().remote.losses.options;
+        let imported_end = replica.view.log_end();
+        let image = self.image_after_import(imported_end).await?;
+        let mut recorded = image.remote.gaps(replica.group().0).to_vec();
+        let options = image.remote.losses.options;
         let subject = Subject {
             backup,
             is_deleted: topic.deleted_at_ms.is_some(),
@@ -178,6 +181,18 @@ impl Task {
         let shared = self.replica.view.read();
         let last = shared.import.as_ref()?.last;
         Some((shared.log.next_offset(), last.map_or(0, |it| it.crc)))
+    }
+
+    /// The image in which to look up the gaps before `imported_end`. The local image may lack the
+    /// `--skip-missing` that let an earlier leader import past a gap.
+    async fn image_after_import(&self, imported_end: i64) -> Result<Arc<Image>, RemoteError> {
+        let image = self.remote.metadata.image();
+        let gaps = image.remote.gaps(self.replica.group().0);
+        if gaps.iter().any(|it| it.offsets.start < imported_end) {
+            current_image(&self.remote).await
+        } else {
+            Ok(image)
+        }
     }
 
     fn recorded_gaps(&self) -> Vec<Gap> {

@@ -34,9 +34,9 @@ fn tiered_storage_and_backups_lose_no_records() {
     }
 }
 
-/// In the first seed, a former leader records gaps after its successor has imported the offsets.
+/// With this seed, a former leader records gaps after its successor has imported the offsets.
 #[test]
-fn a_late_gap_of_a_former_leader_does_not_block_a_restore() {
+fn an_outdated_gap_of_a_former_leader_does_not_block_a_restore() {
     assert_range_passes(2_370_715, SEED_SPAN, 1);
 }
 
