@@ -5,6 +5,7 @@
 //! gap. A recorded gap in imported offsets is then outdated.
 
 use std::mem::discriminant;
+use std::ops::Range;
 
 use drave_base::limits::RESTORE_GAPS_MAX;
 use drave_metadata::restore_api::{Cause, Gap};
@@ -28,6 +29,25 @@ pub(super) fn current(recorded: &[Gap], skip_missing: bool, is_copied: bool) -> 
     } else {
         recorded
     }
+}
+
+/// The start of a restored log with these offsets: the end of the gaps at its beginning.
+///
+/// The gap of an object does not move the start past `imported` offsets. The gap may be outdated,
+/// and the restore deletes the records before the start.
+pub(super) fn log_start(gaps: &[Gap], offsets: Range<i64>, imported: &Range<i64>) -> i64 {
+    gaps.iter().fold(offsets.start, |start, gap| {
+        let has_no_records = match gap.cause {
+            Cause::Object(_) => imported.is_empty() || gap.offsets.end <= imported.start,
+            Cause::Deleted => true,
+            _ => false,
+        };
+        if has_no_records && gap.offsets.contains(&start) {
+            gap.offsets.end.min(offsets.end)
+        } else {
+            start
+        }
+    })
 }
 
 /// Whether the gap is data loss. Records that were written and deleted after the consistent point
@@ -81,6 +101,20 @@ mod tests {
         assert_eq!(current(&recorded, false, true), []);
         assert_eq!(current(&recorded, false, false), recorded);
         assert_eq!(current(&recorded, true, true), recorded);
+    }
+
+    #[test]
+    fn an_outdated_gap_does_not_delete_imported_records() {
+        let deleted = Gap {
+            offsets: 10..25,
+            cause: Cause::Deleted,
+        };
+        let gaps = [lost(0, 10), deleted, lost(30, 40)];
+        let start = |imported| log_start(&gaps, 0..50, &imported);
+        // An import begins at 20 if one batch has the offsets 20 to 29.
+        assert_eq!([0..0, 10..30, 20..30].map(start), [25; 3]);
+        assert_eq!([0..1, 0..30, 9..30].map(start), [0; 3]);
+        assert_eq!(log_start(&gaps, 0..24, &(0..0)), 24);
     }
 
     #[test]

@@ -122,8 +122,8 @@ impl Task {
         let Some(backup) = topic.partitions.get(replica.index as usize) else {
             return Ok(());
         };
-        let imported_end = replica.view.log_end();
-        let image = self.image_after_import(imported_end).await?;
+        let imported = self.imported();
+        let image = self.image_after_import(imported.end).await?;
         let mut recorded = image.remote.gaps(replica.group().0).to_vec();
         let options = image.remote.losses.options;
         let subject = Subject {
@@ -131,8 +131,8 @@ impl Task {
             is_deleted: topic.deleted_at_ms.is_some(),
             has_backup: catalog.cluster.is_some(),
             until_ms: self.restore.request.until_ms,
-            imported_end,
-            skipped: gaps::skipped(&recorded, options.skip_missing, imported_end),
+            skipped: gaps::skipped(&recorded, options.skip_missing, imported.end),
+            imported,
         };
         let mut survey = subject.survey(&self.remote).await?;
         if !survey.gaps.is_empty() {
@@ -155,6 +155,8 @@ impl Task {
         let point_end = point.map_or(i64::MAX, |it| it.end_offset);
         self.download(&mut survey, &mut recorded, point_end).await?;
         self.record_gaps(&mut recorded, &survey.gaps).await?;
+        // Another leader may have imported the offsets of a gap since the survey.
+        let offset = offset.min(survey.log_start(&self.imported()));
         if offset > replica.view.log_start_offset() {
             let decision = replica.decide(Trim { offset }, &self.remote.metadata.image());
             let trim = self.remote.partitions.confirm(decision).await?;
@@ -174,6 +176,11 @@ impl Task {
             })?;
         }
         Ok(())
+    }
+
+    fn imported(&self) -> Range<i64> {
+        let shared = self.replica.view.read();
+        shared.log_start_offset()..shared.log.next_offset()
     }
 
     /// The log end offset and the CRC of the last batch, if the import has begun.

@@ -34,6 +34,14 @@ pub(super) struct Survey<'a> {
     pub gaps: Vec<Gap>,
 }
 
+impl Survey<'_> {
+    /// The start of the restored log, once these offsets have been imported.
+    pub(super) fn log_start(&self, imported: &Range<i64>) -> i64 {
+        let offsets = self.manifests[0].start_offset..self.offsets.end;
+        gaps::log_start(&self.gaps, offsets, imported)
+    }
+}
+
 /// A partition to restore.
 pub(super) struct Subject<'a> {
     pub backup: &'a PartitionBackup,
@@ -41,8 +49,8 @@ pub(super) struct Subject<'a> {
     /// Whether backup was enabled in the original cluster.
     pub has_backup: bool,
     pub until_ms: Option<i64>,
-    /// The offset up to which earlier attempts have imported the partition.
-    pub imported_end: i64,
+    /// The offsets that earlier attempts have imported.
+    pub imported: Range<i64>,
     /// The gaps that earlier attempts have skipped.
     pub skipped: Vec<Gap>,
 }
@@ -56,7 +64,7 @@ impl<'a> Subject<'a> {
             .since(until_ms)
             .chain(repeated_input::manifests(backup, true));
         let manifests: Vec<&Manifest> = manifests.map(|it| &**it).collect();
-        let (mut start, end) = (
+        let (start, end) = (
             manifests[0].start_offset,
             backup.manifest.end(ChainKind::Unstable),
         );
@@ -64,7 +72,7 @@ impl<'a> Subject<'a> {
         let walk = Walk::new(
             &remote.bucket,
             &manifests,
-            start.max(self.imported_end)..end,
+            start.max(self.imported.end)..end,
         );
         let until = scan(remote, walk, until_ms, &mut gaps).await?;
         gaps.retain(|gap| point.is_none_or(|it| gaps::is_loss(gap, it.end_offset)));
@@ -72,16 +80,9 @@ impl<'a> Subject<'a> {
         for gap in self.omissions(start..end, &until) {
             gaps::add(&mut gaps, gap);
         }
-        for gap in &gaps {
-            if matches!(gap.cause, Cause::Object(_) | Cause::Deleted)
-                && gap.offsets.contains(&start)
-            {
-                start = gap.offsets.end.min(end);
-            }
-        }
         Ok(Survey {
             manifests,
-            offsets: start..end,
+            offsets: gaps::log_start(&gaps, start..end, &self.imported)..end,
             gaps,
         })
     }
