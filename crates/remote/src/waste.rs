@@ -8,6 +8,11 @@
 //!
 //! Both waits are measured from the previous copy, so each step copies a record at most once per
 //! wait period.
+//!
+//! A repack also copies the pages above each node that it moves, and the old pages become waste in
+//! their objects. An object is therefore repacked only if it has an unused block, or if its waste
+//! exceeds the size of those pages. Otherwise two small blocks below the same pages would be
+//! repacked in turn forever.
 
 use drave_base::limits::REMOTE_WASTE_BYTES_MAX;
 use drave_config::Config;
@@ -41,6 +46,8 @@ pub(crate) fn is_sparse(bytes: u64, used_bytes: u64) -> bool {
 pub(crate) struct Usage {
     pub block_bytes: u32,
     pub page_bytes: u32,
+    /// The pages that a repack would replace. A page is counted once for each node below it.
+    pub ancestor_bytes: u32,
     /// When an erasure may repack the object, in seconds since 1970. `None` unless an existing
     /// topic uses it: blocks of deleted topics and older catalogs are never moved.
     pub erasure_at: Option<u32>,
@@ -63,13 +70,14 @@ pub(crate) enum Verdict {
 impl Usage {
     pub(crate) fn verdict(&self, bytes: u64, now_seconds: u32) -> Verdict {
         let used = u64::from(self.block_bytes) + u64::from(self.page_bytes);
+        let (wasted, is_sparse) = (wasted_bytes(bytes, used), is_sparse(bytes, used));
         match self.erasure_at {
             _ if self.is_incomplete => Verdict::Review(0),
             _ if used == 0 => Verdict::Delete,
             None => Verdict::Keep,
-            Some(_) if wasted_bytes(bytes, used) == 0 => Verdict::Keep,
-            Some(_) if is_sparse(bytes, used) => Verdict::Repack,
-            Some(at) if at <= now_seconds => Verdict::Erase,
+            Some(_) if wasted == 0 => Verdict::Keep,
+            Some(_) if is_sparse && wasted > self.ancestor_bytes.into() => Verdict::Repack,
+            Some(at) if is_sparse || at <= now_seconds => Verdict::Erase,
             Some(at) => Verdict::Review(at),
         }
     }
@@ -84,6 +92,7 @@ mod tests {
     const USED: Usage = Usage {
         block_bytes: 90_000,
         page_bytes: 10_000,
+        ancestor_bytes: 0,
         erasure_at: Some(50),
         is_incomplete: false,
     };
@@ -95,6 +104,18 @@ mod tests {
             [Review(50), Repack]
         );
         assert!(!is_sparse(120 + 4096, 100) && is_sparse(120 + 4097, 100));
+    }
+
+    #[test]
+    fn a_repack_that_frees_no_more_than_it_wastes_needs_an_unused_block() {
+        let verdict = |ancestor_bytes| {
+            let usage = Usage {
+                ancestor_bytes,
+                ..USED
+            };
+            usage.verdict(200_020, 0)
+        };
+        assert_eq!([99_999, 100_000].map(verdict), [Repack, Erase]);
     }
 
     #[test]

@@ -67,7 +67,7 @@ fn print(report: &CheckReport, is_quick: bool) -> anyhow::Result<()> {
     ))?;
     if report.stored_bytes > 0 {
         print_line(&format!(
-            "Waste: {} of {} ({}%), with {} to repack.",
+            "Waste: {} of {} ({}%), with {}.",
             HumanBytes(report.wasted_bytes),
             HumanBytes(report.stored_bytes),
             report.wasted_bytes.saturating_mul(100) / report.stored_bytes,

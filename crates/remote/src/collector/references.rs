@@ -120,6 +120,7 @@ impl<'a> ReferenceCounter<'a> {
                     _ => &mut usage.page_bytes,
                 };
                 *bytes = bytes.saturating_add(extent.length);
+                usage.ancestor_bytes = usage.ancestor_bytes.saturating_add(visit.ancestor_bytes);
                 let erasure_at =
                     owner.map(|it| extent.object.stamp().saturating_add(it.erasure_seconds));
                 usage.erasure_at = usage.erasure_at.into_iter().chain(erasure_at).min();
@@ -144,7 +145,7 @@ mod tests {
     use super::super::ledger::NEVER;
     use super::*;
     use crate::tree_tests::{Trees, block, manifest, object};
-    use crate::waste::Verdict::{self, Delete, Keep, Repack, Review};
+    use crate::waste::Verdict::{self, Delete, Erase, Keep, Repack, Review};
 
     fn references(manifests: Vec<Manifest>) -> References {
         let versions = Versions {
@@ -212,6 +213,31 @@ mod tests {
             );
             assert_eq!((suspects, trees.reads.swap(0, Relaxed)), (vec![], 2));
         }
+    }
+
+    /// Objects 1 and 2 each have a small block, and old copies of the pages in objects 3 and 4.
+    #[tokio::test]
+    async fn small_blocks_are_not_repacked_to_free_the_old_copies_of_their_pages() {
+        let mut trees = Trees::default();
+        let mut page = |stamp, children| {
+            let mut page = trees.page(stamp, children);
+            page.extent.length = 2_500;
+            page
+        };
+        let low = page(3, vec![block(1, 0), block(2, 10)]);
+        let old = page(5, vec![low.clone()]);
+        let all = references(vec![
+            manifest(0, vec![page(4, vec![low])]),
+            manifest(0, vec![page(6, vec![old])]),
+        ]);
+        let (batch, _) = count(&mut Ledger::default(), &trees, &all, 1..=6).await;
+        let usages = Vec::from_iter(batch.entries.iter().map(|it| it.usage));
+        let ancestors = Vec::from_iter(usages.iter().map(|it| it.ancestor_bytes));
+        assert_eq!(ancestors, [5_000, 5_000, 2_500, 0, 0, 0]);
+        assert_eq!(
+            [5_120, 5_121].map(|bytes| usages[0].verdict(bytes, 0)),
+            [Erase, Repack]
+        );
     }
 
     #[tokio::test]

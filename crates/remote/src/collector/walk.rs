@@ -28,6 +28,8 @@ pub(super) struct Visit {
     pub node: Node,
     /// The first offset of the node that each side uses.
     pub starts: [Option<i64>; 2],
+    /// The total length of the pages above the node on the first side.
+    pub ancestor_bytes: u32,
     /// The error that prevented the walk from visiting this page's children.
     pub corruption: Option<RemoteError>,
 }
@@ -81,16 +83,22 @@ impl<'a> Walk<'a> {
             }
         }
         for visit in deferred {
-            self.add(visit.partition, visit.node, visit.starts);
+            self.add(
+                visit.partition,
+                visit.node,
+                visit.starts,
+                visit.ancestor_bytes,
+            );
         }
         let reads = Vec::from_iter(pages.iter().map(|it| self.pages.children(&it.node)));
         let reads = join_all(reads).await;
         for (mut page, read) in pages.into_iter().zip(reads) {
+            let above = page.ancestor_bytes.saturating_add(page.node.extent.length);
             match read {
                 Err(error) if error.is_corruption() => page.corruption = Some(error),
                 read => read?
                     .into_iter()
-                    .for_each(|it| self.add(page.partition, it, page.starts)),
+                    .for_each(|it| self.add(page.partition, it, page.starts, above)),
             }
             visits.push(page);
         }
@@ -107,13 +115,14 @@ impl<'a> Walk<'a> {
                         partition,
                         root.clone(),
                         [0, 1].map(|it| (it == side).then_some(start)),
+                        0,
                     );
                 }
             }
         }
     }
 
-    fn add(&mut self, partition: usize, node: Node, starts: [Option<i64>; 2]) {
+    fn add(&mut self, partition: usize, node: Node, starts: [Option<i64>; 2], above: u32) {
         let (first, end) = (node.offsets.start, node.offsets.end);
         let starts = starts.map(|start| Some(start?.max(first)).filter(|it| *it < end));
         if starts == [None; 2] {
@@ -124,8 +133,12 @@ impl<'a> Walk<'a> {
             partition,
             node,
             starts,
+            ancestor_bytes: 0,
             corruption: None,
         });
+        if starts[0].is_some() {
+            visit.ancestor_bytes = visit.ancestor_bytes.max(above);
+        }
         for (known, start) in visit.starts.iter_mut().zip(starts) {
             *known = known.iter().copied().chain(start).min();
         }

@@ -40,6 +40,12 @@ fn an_outdated_gap_of_a_former_leader_does_not_block_a_restore() {
     assert_range_passes(2_370_715, SEED_SPAN, 1);
 }
 
+/// With this seed, an idle cluster has two small blocks below the same pages.
+#[test]
+fn an_idle_cluster_stops_repacking() {
+    assert_range_passes(2_395_513, SEED_SPAN, 1);
+}
+
 #[test]
 fn an_application_is_exact_after_a_restore() {
     let outcomes = assert_range_passes(SEED_BASE + SEED_SPAN, SEED_SPAN, 8);
