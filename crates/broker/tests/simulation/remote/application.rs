@@ -4,7 +4,7 @@
 //! for each job, in a transaction, and then accepts the job. Both sometimes stall until retention
 //! has overtaken them. An output record has the id of its input record.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -45,8 +45,10 @@ pub(super) struct Work {
     next_id: RecordId,
     /// The id and the time of acknowledgement of each input record, by partition and offset.
     pub(super) input: BTreeMap<(TopicPartition, i64), (RecordId, u64)>,
-    /// The input records whose processing was confirmed.
-    pub(super) processed: BTreeSet<RecordId>,
+    /// The input records whose processing was confirmed, with the time of the confirmation.
+    pub(super) processed: BTreeMap<RecordId, u64>,
+    /// Each log start offset of [`JOBS`], with the time at which a broker first had it.
+    pub(super) job_starts: BTreeMap<i64, u64>,
     /// The output records whose commit was requested, and whether it was confirmed.
     pub(super) output: BTreeMap<(TopicPartition, i64), bool>,
 }
@@ -122,7 +124,7 @@ impl Application {
                     .commit(&mut transactor, &fetched.records, Some(offset))
                     .await
                 {
-                    let ids = fetched.records.iter().map(|it| it.id);
+                    let ids = fetched.records.iter().map(|it| (it.id, now_ms()));
                     self.work().processed.extend(ids);
                 } else {
                     break;
@@ -163,7 +165,8 @@ impl Application {
                     }
                     let done = [(first, last.min(fetched.next_offset - 1))];
                     if member.acknowledge(&done, ACCEPT).await {
-                        self.work().processed.extend(jobs.iter().map(|it| it.id));
+                        let ids = jobs.iter().map(|it| (it.id, now_ms()));
+                        self.work().processed.extend(ids);
                     }
                 }
             }

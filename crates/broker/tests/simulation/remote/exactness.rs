@@ -19,7 +19,7 @@ use super::driver::Driver;
 use super::model::{BACKUP_INTERVAL_MS, Scenario};
 use super::operator::{POLL, create_topic};
 use super::restore::{destroy, preview, restore};
-use super::store::ORIGINAL;
+use super::store::{ORIGINAL, STEP_MS};
 use crate::client::{Client, To};
 use crate::cluster::TopicPartition;
 use crate::consumer::committed_offset;
@@ -39,6 +39,8 @@ const FAULTS_MS: u64 = 6_000;
 const OFFLINE_MS_MAX: u64 = 24_000;
 /// The time between the restore and the start of the application, in which retention runs.
 const DOWNTIME_MS: u64 = 5_000;
+/// A backup reads the offsets of share groups within this time after the time of its point.
+const SHARE_READ_MS: u64 = 100;
 
 /// What the operator's commands have printed.
 struct Report {
@@ -69,11 +71,12 @@ pub(super) fn drive(driver: &mut Driver<'_>, seed: u64) -> Result<()> {
     })?;
     let faults_ms = || scenario.choose(&[0, FAULTS_MS]);
     driver.inject(faults_ms(), faults_ms());
-    driver.run_for(cluster.random(1_000..2 * FAULTS_MS))?;
+    observe(driver, &application, cluster.random(1_000..2 * FAULTS_MS))?;
     if !seed.is_multiple_of(3) {
         driver.inject(0, 0);
         (driver.faults).crash(&mut driver.run.sim, lonely, now_ms() + OFFLINE_MS_MAX);
-        driver.run_for(cluster.random(OFFLINE_MS_MAX / 6..OFFLINE_MS_MAX))?;
+        let offline_ms = cluster.random(OFFLINE_MS_MAX / 6..OFFLINE_MS_MAX);
+        observe(driver, &application, offline_ms)?;
     }
     driver.run.sim.crash("application");
     cluster.writing.store(false, Ordering::Relaxed);
@@ -89,6 +92,27 @@ pub(super) fn drive(driver: &mut Driver<'_>, seed: u64) -> Result<()> {
     let reached = driver.stage("catch-up", check(application, report))?;
     scenario.model().reached.extend(reached);
     Ok(())
+}
+
+/// Runs the cluster, and records when retention deletes jobs.
+fn observe(driver: &mut Driver<'_>, application: &Application, ms: u64) -> Result<()> {
+    for _ in 0..ms / STEP_MS {
+        driver.run_for(STEP_MS)?;
+        for broker in application.cluster.brokers() {
+            if let Some(start) = broker.log_start_offset(JOBS.0, JOBS.1) {
+                let starts = &mut application.work().job_starts;
+                starts.entry(start).or_insert(now_ms());
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Whether retention had deleted a job at the point, before the worker finished it. The share
+/// group's start offset follows the log start offset, so no backup has a trace of that job.
+fn was_overtaken(work: &Work, offset: i64, processed_ms: u64, point_ms: u64) -> bool {
+    let mut later_starts = work.job_starts.range(offset + 1..);
+    processed_ms > point_ms && later_starts.any(|(_, ms)| *ms <= point_ms + SHARE_READ_MS)
 }
 
 /// Creates the topics. Returns the node with the only replica of [`SCRATCH`].
@@ -216,8 +240,12 @@ async fn check(application: Arc<Application>, report: Report) -> Result<Vec<&'st
     let mut lost = Vec::new();
     for (&(place, offset), (id, acknowledged_ms)) in &work.input {
         let partition = report.of(place);
-        let is_due = work.processed.contains(id)
-            || (place != JOBS && resumed.is_some_and(|it| offset >= it));
+        let processed_ms = work.processed.get(id);
+        let is_due = if place == JOBS {
+            processed_ms.is_some_and(|ms| !was_overtaken(&work, offset, *ms, point_at_ms as u64))
+        } else {
+            processed_ms.is_some() || resumed.is_some_and(|it| offset >= it)
+        };
         if offset >= partition.backup_end_offset {
             ensure!(
                 partition.complete_at_ms <= Some(*acknowledged_ms as i64),

@@ -59,6 +59,13 @@ fn an_application_is_exact_after_a_restore() {
     }
 }
 
+/// With this seed, a worker commits its receipts after the point, and after retention has deleted
+/// its jobs.
+#[test]
+fn a_job_that_was_deleted_before_the_point_is_not_expected_after_a_restore() {
+    assert_range_passes(2_811_146, SEED_SPAN, 1);
+}
+
 #[test]
 #[cfg(feature = "planted-bugs")]
 fn the_application_finds_input_that_expires_after_a_restore() {
