@@ -1,6 +1,7 @@
 //! Topics: creation, changes, deletion, and the effect of their configs on records.
 
 pub(crate) mod configs;
+mod first_leaders;
 mod internal;
 
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;

@@ -21,6 +21,7 @@ use drave_remote::Remote;
 use drave_storage::SharedStore;
 
 use crate::metrics::collectors::Collectors;
+use crate::new_partitions::NewPartitions;
 use crate::schema_registry::validation::SchemaValidator;
 use crate::transactions::Transactions;
 
@@ -36,6 +37,8 @@ pub struct Broker {
     pub metadata: Arc<Metadata>,
     /// Partitions with a replica on this broker.
     pub partitions: Arc<Partitions>,
+    /// The partitions whose first leaders a Metadata response waits for.
+    pub(crate) new_partitions: NewPartitions,
     /// Consumer groups, including those that other brokers coordinate.
     pub groups: Arc<Groups>,
     /// The transaction coordinator, and this broker's role as a transaction participant.

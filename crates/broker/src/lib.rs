@@ -20,6 +20,7 @@ pub mod handlers;
 pub mod http_server;
 pub mod lag;
 pub mod metrics;
+mod new_partitions;
 pub mod recovery;
 pub(crate) mod replica_digests;
 pub mod rest;

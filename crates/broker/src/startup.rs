@@ -182,6 +182,7 @@ pub(crate) async fn assemble(
         kerberos,
         authorizer,
         audit,
+        new_partitions: Default::default(),
         quotas: Arc::default(),
         request_metrics: Arc::default(),
         collectors: Default::default(),
@@ -192,6 +193,11 @@ pub(crate) async fn assemble(
     schemas.attach(&broker);
     broker_records::serve(&broker);
     crate::rest::leader::serve(&broker);
+    let parts = broker.clone();
+    tasks.push(tokio::spawn(async move {
+        let new = &parts.new_partitions;
+        new.follow(&parts.metadata, &parts.raft).await;
+    }));
     tasks.push(dead_letters::start(&broker));
     tasks.extend(crate::audit_writer::start(&broker));
     Ok((broker, tasks))

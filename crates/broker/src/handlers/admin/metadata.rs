@@ -14,7 +14,7 @@ use drave_metadata::broker::view::{ClusterView, PartitionInfo};
 use drave_metadata::protected_topics::is_protected;
 use drave_metadata::state::acls::Operation;
 use drave_metadata::state::feature_level::LISTENERS;
-use drave_metadata::state::image::{BrokerRegistration, Topic};
+use drave_metadata::state::image::{BrokerRegistration, Image, Topic};
 use drave_metadata::state::names::kafka_uuid;
 use drave_protocol::starting_broker;
 use drave_raft::GroupId;
@@ -177,9 +177,18 @@ pub(crate) async fn metadata(
             refused = create(&broker, &operator, &context, &missing).await;
         }
     }
+    let names = Vec::from_iter(requested.iter().filter_map(|it| match it {
+        RequestedTopic::Name(name) => Some(name.as_str()),
+        RequestedTopic::Id(_) => None,
+    }));
+    let names = (!all).then_some(&*names);
+    let image = (broker.new_partitions)
+        .wait_for_leaders(&broker.metadata, &broker.raft, names)
+        .await;
     let (partitions, requested) = (broker.partitions.clone(), (!all).then_some(requested));
-    let count = (requested.as_ref()).map_or_else(|| broker.metadata.image().topics.len(), Vec::len);
-    let describe = move || describe_metadata(&broker, &context, &request, requested, &refused);
+    let count = (requested.as_ref()).map_or(image.topics.len(), Vec::len);
+    let describe =
+        move || describe_metadata(&broker, image, &context, &request, requested, &refused);
     bulk::run(&partitions, count, describe).await?
 }
 
@@ -191,13 +200,15 @@ fn is_own_client(request: &MetadataRequest) -> bool {
 /// that could not be created.
 fn describe_metadata(
     broker: &Broker,
+    image: Arc<Image>,
     context: &Context,
     request: &MetadataRequest,
     requested: Option<Vec<RequestedTopic>>,
     refused: &BTreeMap<String, i16>,
 ) -> Result<MetadataResponse, CloseConnection> {
     let all = requested.is_none();
-    let view = broker.metadata.view();
+    let mut view = broker.metadata.view();
+    view.image = image;
     let operations = request.include_topic_authorized_operations;
     let describe = |topic: &Topic| {
         let described = describe_topic(&view, context, topic, operations);
