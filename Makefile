@@ -20,7 +20,7 @@ PACKAGES ?= target/packages
 DIST ?= target/dist
 ENGINE ?= docker
 
-.PHONY: up build tools test test-extended release-check nightly test-long compat kafka-suite differential soak ageing programs migration remote trials console monitoring lint docs bench install fresh packages container dist publish
+.PHONY: up build tools test test-extended release-check nightly test-long compat kafka-suite differential side-by-side soak ageing programs migration remote trials console monitoring lint docs bench install fresh packages container dist publish
 
 up: build
 	@$(DRAVE) up --nodes $(NODES) --data $(DATA)
@@ -68,6 +68,11 @@ kafka-suite: build
 # Compares 100,000 responses to seeded request sequences with those of Apache Kafka. DIFFERENTIAL=--help lists the options.
 differential: build
 	@DRAVE=$(DRAVE) tests/differential/run $(DIFFERENTIAL)
+
+# Compares what applications get on ordinary days with Apache Kafka's stored results; requires root. DAYS=--help lists the days and options.
+side-by-side: build
+	@scripts/install-tools --tests
+	@DRAVE=$(DRAVE) tests/side-by-side/run $(DAYS)
 
 # About half an hour of faults; the scenario `mix` requires root. MINUTES= and SEED= change duration and seed.
 soak: build

@@ -1,0 +1,183 @@
+"""What happens on each day. After changing a day, measure it again with `run --kafka 3 DAY`."""
+
+import signal
+import time
+from collections.abc import Callable
+
+from brokers import NODES, Site
+from programs import (
+    Day,
+    Group,
+    Producers,
+    ShareGroup,
+    Streams,
+    Topic,
+    TransactionalProducers,
+    Transactions,
+)
+
+CLIENTS = ("java", "librdkafka", "franz-go", "sarama", "kafkajs", "aiokafka")
+# The default of sarama and aiokafka is acks=1.
+PRODUCERS = [(it, acks) for it in CLIENTS for acks in ("default", "0", "1") if acks != "1" or it not in ("sarama", "aiokafka")]
+
+
+def start_every_program(day: Day) -> list[Topic]:
+    """The groups have their own topic, so that a slow producer does not count as their delay."""
+    written, read = Topic(day, "out", 12), Topic(day, "in", 12)
+    for client, acks in PRODUCERS:
+        Producers(written, client, acks).send(50)
+    Producers(read, "java").send(2000)
+    day.flush()
+    for client in ("java", "librdkafka"):
+        Transactions(read, client)
+    start_groups(read, workers=2)
+    ShareGroup(read, "java", workers=2)
+    for protocol in ("default", "streams"):
+        Streams(read, "java", protocol, workers=2)
+    day.settle()
+    day.catch_up()
+    return [written, read]
+
+
+def start_groups(topic: Topic, workers: int) -> None:
+    for client in CLIENTS:
+        Group(topic, client, workers=workers)
+    for client in ("java", "librdkafka"):
+        Group(topic, client, "consumer", workers)
+
+
+def flood(day: Day) -> None:
+    """Producers write records of 10 kB to one partition, faster than the disks."""
+    Producers(Topic(day, "one", 1), "librdkafka", "0").send(20_000, 10_000)
+    day.catch_up()
+    Producers(Topic(day, "four", 1), "librdkafka", workers=4).send(6_000, 10_000)
+    day.catch_up()
+    topic = Topic(day, "all", 1)
+    for client, acks in PRODUCERS:
+        Producers(topic, client, acks).send(2_500 if acks == "0" else 1_000, 10_000)
+
+
+def rolling_restart(day: Day) -> None:
+    """librdkafka hangs if its group coordinator leaves the metadata before it has returned NOT_COORDINATOR."""
+    topic = Topic(day, "offsets", 3)
+    TransactionalProducers(topic, "librdkafka", workers=4)
+    with day.steady_load(topic, *start_every_program(day)):
+        for node in NODES:
+            day.brokers.restart(node)
+            time.sleep(8)
+
+
+def workers_change(day: Day) -> None:
+    """Each group grows from 3 to 4 workers, and then its oldest worker leaves."""
+    topic = Topic(day, "in", 12)
+    Producers(topic, "java").send(10_000)
+    day.flush()
+    start_groups(topic, workers=3)
+    Transactions(topic, "java", workers=3)
+    ShareGroup(topic, "java", workers=3)
+    for protocol in ("default", "streams"):
+        Streams(topic, "java", protocol, workers=3)
+    day.settle()
+    day.catch_up()
+    with day.steady_load(topic):
+        for it in day.all(Group):
+            it.add(1)
+        day.settle()
+        for it in day.all(Group):
+            it.remove_oldest()
+        day.settle()
+
+
+def brokers_change(day: Day) -> None:
+    """A fourth broker joins, gets replicas, and is decommissioned."""
+    topics = start_every_program(day)
+    day.brokers.add(4)
+    day.brokers.await_in_sync()
+    with day.steady_load(*topics):
+        for nodes in ("2,3,4", "1,2,3"):
+            for it in topics:
+                day.brokers.reassign(it.name, nodes)
+            time.sleep(5)
+        day.brokers.decommission(4)
+
+
+def distant_broker(day: Day) -> None:
+    """Consumers also start on many partitions whose leader has a near and a distant follower."""
+    wide = Topic(day, "wide", 300, replicas=[1, 2, 3])
+    Producers(wide, "franz-go").send(3000)
+    day.flush()
+    # These clients look up the offset of each partition in a separate request. They start alone,
+    # so that their times measure round trips and not the CPU.
+    for client in ("librdkafka", "sarama"):
+        Group(wide, client)
+    day.catch_up()
+    with day.steady_load(*start_every_program(day)):
+        time.sleep(5)
+
+
+def stopped_reader(day: Day) -> None:
+    """Consumers are suspended in the middle of a backlog, while the other programs continue."""
+    backlog, live = Topic(day, "backlog", 48), Topic(day, "live", 12)
+    Producers(backlog, "librdkafka").send(2_000, 100_000)
+    for client in CLIENTS:
+        Producers(live, client).send(100)
+    day.flush()
+    start_groups(live, workers=1)
+    day.settle()
+    day.catch_up()
+
+    def suspend_if_reading(group: Group) -> bool:
+        if is_reading := bool(group.workers[0].reads):
+            group.driver.process.send_signal(signal.SIGSTOP)
+        return is_reading
+
+    # The sessions of the other clients would expire on any cluster.
+    readers = [Group(backlog, it, process="suspended") for it in ("java", "librdkafka", "franz-go", "kafkajs")]
+    day.wait(readers, "start", suspend_if_reading)
+    with day.steady_load(live):
+        time.sleep(15)
+    for it in readers:
+        it.driver.process.send_signal(signal.SIGCONT)
+
+
+SPEEDUP = 80
+TIMERS_MS = {
+    "connections.max.idle.ms": 600_000,
+    "log.retention.check.interval.ms": 300_000,
+    "transactional.id.expiration.ms": 604_800_000,
+    "replica.park.after.ms": 30_000,
+}
+
+
+def idle_hour(day: Day) -> None:
+    """The brokers' timers and the hour are shortened by the same factor."""
+    topics = start_every_program(day)
+    time.sleep(3600 / SPEEDUP)
+    with day.steady_load(*topics):
+        time.sleep(2)
+
+
+def many_partitions(day: Day) -> None:
+    topic = Topic(day, "wide", 1000)
+    for client in CLIENTS:
+        Producers(topic, client).send(2000)
+        # Kafka needs seconds to open the new logs. The first client waits, whereas sarama would fail.
+        day.flush()
+    start_groups(topic, workers=2)
+    ShareGroup(topic, "java", workers=2)
+    day.settle()
+    day.catch_up()
+    with day.steady_load(topic):
+        time.sleep(2)
+
+
+DAYS: dict[str, tuple[Callable[[Day], None], Site]] = {
+    "flood": (flood, Site(disk_mb_s=20)),
+    "rolling-restart": (rolling_restart, Site()),
+    "workers-change": (workers_change, Site()),
+    "brokers-change": (brokers_change, Site()),
+    "distant-broker": (distant_broker, Site(round_trip_ms=100)),
+    "stopped-reader": (stopped_reader, Site()),
+    "idle-hour": (idle_hour, Site({name: value // SPEEDUP for name, value in TIMERS_MS.items()})),
+    "many-partitions": (many_partitions, Site()),
+}
