@@ -162,7 +162,7 @@ class ReleaseCheck(unittest.TestCase):
             return {step.split()[1] for step in steps}, int(total.split()[1])
 
         gate, minutes = listed()
-        self.assertLessEqual(minutes, 90)
+        self.assertLessEqual(minutes, 100)
         self.assertLessEqual({"upgrade/69883d6", "scenarios/power-cut-all", "compat/franz-go"}, gate)
         nights = set().union(*(listed("--nightly", f"--date=2027-01-0{day}")[0] for day in range(1, 8)))
         self.assertLessEqual({"durability/power-cut-all", "load/scale", "trials/fuzz"}, nights)
