@@ -1,9 +1,9 @@
 //! Splits the byte stream of a connection into frames.
 //!
-//! The connection's reader task owns this state. Small frames are slices of a shared buffer, and a
-//! large frame gets a buffer of about its size. A small message that is retained therefore never
-//! pins more than [`READ_BUFFER_BYTES`]. Whatever size a peer announces, at most
-//! [`FRAME_PREALLOCATED_BYTES_MAX`] is allocated before the bytes arrive.
+//! The connection's reader task owns this state. Small frames are read into a shared buffer, and a
+//! large frame gets a buffer of about its size. A payload is never a slice of the shared buffer,
+//! because the tail cache keeps payloads and counts only their length. Whatever size a peer
+//! announces, at most [`FRAME_PREALLOCATED_BYTES_MAX`] is allocated before the bytes arrive.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use drave_storage::{FRAME_BUFFERS, FrameBuffers};
@@ -37,9 +37,11 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 let length = check_length((&self.shared[..]).get_u32() as usize)?;
                 if self.shared.len() >= LENGTH_BYTES + length {
                     self.shared.advance(LENGTH_BYTES);
-                    let frame = self.shared.split_to(length).freeze();
-                    // A complete frame is sliced from the shared buffer even if it is large.
-                    return Frame::decode(frame).map(Some);
+                    let mut frame = Frame::decode(self.shared.split_to(length).freeze())?;
+                    for payload in &mut frame.message.payload {
+                        *payload = Bytes::copy_from_slice(payload);
+                    }
+                    return Ok(Some(frame));
                 }
                 if length > SHARED_FRAME_BYTES_MAX {
                     self.shared.advance(LENGTH_BYTES);
@@ -82,6 +84,34 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::transport::Message;
+    use crate::transport::frames::FrameType;
+
+    #[tokio::test]
+    async fn a_retained_payload_does_not_keep_the_shared_buffer() -> Result<(), WireError> {
+        for bytes in [1, SHARED_FRAME_BYTES_MAX, READ_BUFFER_BYTES - 100] {
+            let payload = vec![Bytes::from(vec![7; bytes])];
+            let sent = Frame {
+                frame_type: FrameType::Request,
+                id: 1,
+                message: Message {
+                    payload,
+                    ..Message::default()
+                },
+            };
+            let mut stream = BytesMut::new();
+            sent.put_head(&mut stream);
+            stream.put_slice(&sent.message.payload[0]);
+            let mut reader = FrameReader::new(&stream[..]);
+            let received = reader.next(&|| ()).await?.expect("a frame");
+            assert_eq!(received, sent);
+            assert!(
+                reader.shared.try_reclaim(READ_BUFFER_BYTES),
+                "{bytes} bytes"
+            );
+        }
+        Ok(())
+    }
 
     #[tokio::test]
     async fn large_frames_reuse_one_buffer() -> Result<(), WireError> {
