@@ -162,7 +162,7 @@ impl PeerFlow {
     }
 
     /// The round-trip time of the unloaded link.
-    pub(super) fn round_trip(&self) -> Duration {
+    pub(crate) fn round_trip(&self) -> Duration {
         self.lock().round_trip()
     }
 

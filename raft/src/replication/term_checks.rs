@@ -5,6 +5,7 @@
 //! other leader had been elected when the check began. No disk is involved, and no replica is woken
 //! or kept from being parked.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -19,6 +20,8 @@ use crate::types::{Leadership, ReplicaId};
 
 /// A check first asks only as many followers as it needs. It asks the others after this time.
 const ASK_ALL_AFTER: Duration = Duration::from_millis(250);
+/// Round trips that differ by less than this count as equal.
+const ROUND_TRIP_TOLERANCE: Duration = Duration::from_millis(2);
 
 /// The append with which `own` checks its term.
 pub(super) fn term_check(own: Leadership) -> Append {
@@ -56,9 +59,18 @@ impl ReplicaInner {
         };
         let mut followers = BTreeSet::from_iter(sets.iter().flatten().copied());
         followers.remove(&self.replica);
-        // A starting broker first opens the groups that peers request, so it is asked last.
         let (flow, mut spare) = (&self.network.flow, Vec::from_iter(followers));
-        spare.sort_by_cached_key(|it| (flow.is_healthy(it.broker), flow.uptime_of(it.broker)));
+        let near = flow.majority_round_trip(&self.network.voters.load()) + ROUND_TRIP_TOLERANCE;
+        // The best followers come last. A starting broker first opens the groups that peers
+        // request, so an equally near broker with a longer uptime is better.
+        spare.sort_by_cached_key(|it| {
+            let distance = Reverse(flow.peer(it.broker).round_trip().max(near));
+            (
+                flow.is_healthy(it.broker),
+                distance,
+                flow.uptime_of(it.broker),
+            )
+        });
         let first = spare.split_off(spare.len() / 2);
         let mut replies = FuturesUnordered::from_iter(first.into_iter().map(check));
         let ask_all_at = began + ASK_ALL_AFTER.min(timeout / 2);
