@@ -107,3 +107,20 @@ fn a_group_that_starts_while_partition_0_is_offline_skips_no_later_records() {
     member.epoch = 0;
     assert_eq!(member.acquire(5_000), [(10, 19, 1)]);
 }
+
+#[test]
+fn a_partition_starts_with_a_fetch_whose_response_another_partition_fills() {
+    let cluster = Cluster::start_with(1, &[]);
+    let kafka = cluster.kafka();
+    wait_for_feature(&kafka, "share.version");
+    kafka.create("jobs", 2, &[]);
+    assert_eq!(another(&kafka, "jobs", "first").acquire(0), []);
+    write(&kafka, "jobs", 0, &values("job", 10));
+    let mut member = another(&kafka, "jobs", "second");
+    member.records_max = 10;
+    let fetched = member.fetch_from(&[0, 1], 5_000).expect("a session");
+    assert!(!fetched[0].acquired_records.is_empty());
+    write(&kafka, "jobs", 1, &values("job", 3));
+    let mut reader = Caller::at(&kafka, "jobs", "third", "jobs", 1);
+    assert_eq!(reader.acquire(5_000), [(0, 2, 1)]);
+}

@@ -28,6 +28,7 @@ use super::groups::{
     consumer_groups, group_admin, group_members, group_offsets, offset_commit, streams_groups,
 };
 use super::records::{delete_records, fetch, offset_lookup, produce, record_calls};
+use super::round_trips::started;
 use super::security::authentication::Session;
 use super::security::{acls, authentication, client_quotas, delegation_tokens, scram_credentials};
 use super::share::{share_acknowledge, share_fetch, share_groups, share_offsets};
@@ -307,7 +308,7 @@ pub(crate) fn dispatch_to_groups(groups: &Arc<Groups>, key: ApiKey, call: Call) 
         ApiKey::FindCoordinator => call.on(groups, group_admin::find_coordinator),
         ApiKey::DescribeGroups => call.on(groups, group_admin::describe_groups),
         ApiKey::ListGroups => call.on(groups, group_admin::list_groups),
-        ApiKey::OffsetCommit => call.on(groups, offset_commit::offset_commit),
+        ApiKey::OffsetCommit => started(call.on(groups, offset_commit::offset_commit)),
         ApiKey::OffsetFetch => call.on(groups, group_offsets::offset_fetch),
         ApiKey::JoinGroup => call.on(groups, group_members::join_group),
         ApiKey::SyncGroup => call.on(groups, group_members::sync_group),

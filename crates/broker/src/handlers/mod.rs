@@ -19,6 +19,7 @@ pub(crate) mod groups;
 mod lookup;
 mod outcome;
 pub(crate) mod records;
+mod round_trips;
 pub(crate) mod security;
 pub(crate) mod share;
 pub mod throttling;

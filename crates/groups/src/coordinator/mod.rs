@@ -43,6 +43,7 @@ use tracing::warn;
 pub use self::admin::Description;
 pub use self::assigned::AssignedDescription;
 pub use self::join_pause::JoinPause;
+pub use self::offsets::ConfirmedCoordinator;
 use self::pending_offsets::Confirmations;
 pub use self::recovery::RecoveredEnd;
 use self::term::Term;

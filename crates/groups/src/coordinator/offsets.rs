@@ -34,6 +34,17 @@ pub struct Committed {
     pub is_imported: bool,
 }
 
+/// A coordinator whose stored state includes all that was acknowledged before
+/// [`Coordinator::confirmed`] was called. It serves the reads of one request.
+pub struct ConfirmedCoordinator(Arc<Coordinator>);
+
+impl ConfirmedCoordinator {
+    /// Reads a group's stored state.
+    pub fn read<T>(&self, group: &str, read: impl FnOnce(Option<&GroupState>) -> T) -> T {
+        read(self.0.state().groups.get(group))
+    }
+}
+
 impl Coordinator {
     /// Commits the offsets of a member, or of a standalone consumer (generation -1).
     /// `supports_epochs` is false for request versions that predate member epochs.
@@ -158,6 +169,12 @@ impl Coordinator {
         } else {
             GroupCommand::CommitWithOptions(commit, options)
         }))
+    }
+
+    /// Waits until a quorum has confirmed that this replica leads.
+    pub async fn confirmed(self: Arc<Self>) -> Result<ConfirmedCoordinator, ResponseError> {
+        self.confirm_leadership().await?;
+        Ok(ConfirmedCoordinator(self))
     }
 
     /// Reads a group's stored state, after a quorum has confirmed that this replica leads.

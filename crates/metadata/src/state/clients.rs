@@ -167,8 +167,12 @@ impl Clients {
     /// Whether configs can be stored for an entity: the entity already has configs, or the limit on
     /// entities is not reached.
     pub fn has_capacity_for(&self, entity: &Entity) -> bool {
-        self.quotas.len() + self.users.len() < CLIENT_ENTITIES_MAX
-            || !self.configs_of(entity).is_empty()
+        self.free_capacity() > 0 || !self.configs_of(entity).is_empty()
+    }
+
+    /// The number of entities that can still be added.
+    pub fn free_capacity(&self) -> usize {
+        CLIENT_ENTITIES_MAX.saturating_sub(self.quotas.len() + self.users.len())
     }
 
     /// The entity's quotas and credentials, as configs.

@@ -2,7 +2,7 @@
 //! [`drave_metadata`].
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use drave_auth::authorizer::{Permissions, Resource};
@@ -14,6 +14,7 @@ use drave_metadata::state::image::Topic;
 use drave_metadata::state::internal_topic::not_writable;
 use drave_metadata::state::mirrors::Phase;
 use drave_metadata::state::topic_configs::{self, TOPIC_CONFIGS, tiering};
+use drave_storage::Unpoisoned;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
@@ -34,9 +35,10 @@ use crate::broker::Broker;
 use crate::handlers::configs::alter_configs::check_bucket;
 use crate::handlers::configs::describe_configs::parsed;
 use crate::handlers::context::Context;
-use crate::handlers::duplicates::duplicates;
+use crate::handlers::duplicates::{distinct_by, duplicates};
 use crate::handlers::lookup::{missing_topic, not_hosted};
 use crate::handlers::outcome::{done_or_refusal, nullable_text};
+use crate::handlers::round_trips::{self, ITEMS_MAX};
 use crate::handlers::throttling::check_mutation;
 
 /// Authorized operations on a topic, as Kafka's bit field: all, as in Kafka without an authorizer.
@@ -313,22 +315,20 @@ pub(crate) async fn delete_topics(
             .collect(),
     };
     let timeout = timeout(request.timeout_ms);
-    let mut seen = BTreeSet::new();
-    let mut responses = Vec::with_capacity(requested.len());
-    for (name, id) in requested {
+    let requested = distinct_by(requested, Clone::clone);
+    let (broker, context, seen) = (&broker, &context, &Mutex::default());
+    let responses = round_trips::each(requested, ITEMS_MAX, |(name, id)| async move {
         let result = DeletableTopicResult::default()
             .with_name(name.clone())
             .with_topic_id(id);
-        let outcome =
-            delete_by_name_or_id(&broker, &context, (name.as_ref(), id), &mut seen, timeout).await;
-        responses.push(match outcome {
+        match delete_by_name_or_id(broker, context, (name.as_ref(), id), seen, timeout).await {
             Ok((name, id)) => result.with_name(name).with_topic_id(id),
             Err(refusal) => result
                 .with_error_code(refusal.code)
                 .with_error_message(nullable_text(refusal.message)),
-        });
-    }
-    DeleteTopicsResponse::default().with_responses(responses)
+        }
+    });
+    DeleteTopicsResponse::default().with_responses(responses.await)
 }
 
 /// Deletes a topic by name or id, and returns its name and id. If the topic is not in this broker's
@@ -337,7 +337,7 @@ async fn delete_by_name_or_id(
     broker: &Broker,
     context: &Context,
     (name, id): (Option<&TopicName>, Uuid),
-    seen: &mut BTreeSet<Uuid>,
+    seen: &Mutex<BTreeSet<Uuid>>,
     timeout: Duration,
 ) -> Result<(Option<TopicName>, Uuid), Refusal> {
     let invalid = |message| Refusal::new(ResponseError::InvalidRequest, message);
@@ -367,7 +367,7 @@ async fn delete_by_name_or_id(
             protected_topics::check_change(&broker.config, topic)?;
         }
         if let Some((found, partitions)) = found.map(|topic| (topic.id, topic.partitions.len())) {
-            if !seen.insert(found) {
+            if !seen.lock().unpoisoned().insert(found) {
                 return Err(invalid("Duplicate topic id."));
             }
             let known = image.topic_names.get(&found).map_or("", String::as_str);

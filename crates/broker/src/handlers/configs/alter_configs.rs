@@ -13,6 +13,7 @@ use drave_metadata::state::image::Image;
 use drave_metadata::state::names::topic_name_fault;
 use drave_metadata::state::topic_configs::{self, tiering};
 use drave_protocol::extensions::{MIRROR, REMOTE, ROLE};
+use futures_util::FutureExt;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::incremental_alter_configs_response as incremental;
@@ -33,6 +34,7 @@ use crate::broker::Broker;
 use crate::handlers::context::Context;
 use crate::handlers::duplicates::duplicates;
 use crate::handlers::outcome::{done_or_refusal, nullable_text};
+use crate::handlers::round_trips::{self, ITEMS_MAX};
 use crate::handlers::security::role_configs;
 
 /// The timeout for a missing topic to appear in this broker's image.
@@ -144,16 +146,18 @@ impl<'a> RequestedResource<'a> {
     }
 }
 
-/// Alters the resources in order, and returns each with its error code and message.
+/// Alters the resources, and returns each with its error code and message.
 async fn alter_each<'a>(
     broker: &Broker,
     resources: Vec<RequestedResource<'a>>,
     replace_all: bool,
     validate_only: bool,
 ) -> Vec<(RequestedResource<'a>, i16, Option<StrBytes>)> {
-    let duplicates = duplicates(resources.iter().map(RequestedResource::key));
-    let mut outcomes = Vec::with_capacity(resources.len());
-    for mut requested in resources {
+    let duplicates = &duplicates(resources.iter().map(RequestedResource::key));
+    // The validation of other resources can depend on the earlier changes of the request.
+    let are_topics = resources.iter().all(|it| it.kind == TOPIC);
+    let at_once = if are_topics { ITEMS_MAX } else { 1 };
+    let outcomes = round_trips::each(resources, at_once, |mut requested| async move {
         let outcome = if duplicates.contains(&requested.key()) {
             Err(invalid_request("Each resource must appear at most once."))
         } else {
@@ -171,8 +175,9 @@ async fn alter_each<'a>(
             Ok(()) => (0, None),
             Err(refusal) => (refusal.code, nullable_text(refusal.message)),
         };
-        outcomes.push((requested, code, message));
-    }
+        (requested, code, message)
+    });
+    let mut outcomes = outcomes.boxed().await;
     if !validate_only {
         confirm_enforcement(broker, &mut outcomes).await;
     }

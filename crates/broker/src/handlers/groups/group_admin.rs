@@ -27,6 +27,7 @@ use crate::handlers::admin::topics::GROUP_OPERATIONS;
 use crate::handlers::context::Context;
 use crate::handlers::duplicates::distinct_by;
 use crate::handlers::outcome::nullable_text;
+use crate::handlers::round_trips::{self, ITEMS_MAX};
 
 /// Kafka's key types of FindCoordinator.
 const GROUP_KEY: i8 = 0;
@@ -229,15 +230,15 @@ pub(crate) async fn delete_groups(
     context: Context,
     request: DeleteGroupsRequest,
 ) -> DeleteGroupsResponse {
-    let mut results = Vec::with_capacity(request.groups_names.len());
-    for id in request.groups_names {
+    let (groups, version) = (&groups, context.version);
+    let results = round_trips::each(request.groups_names, ITEMS_MAX, |id| async move {
         let deleted = match groups.coordinator(&id) {
             Ok(coordinator) => coordinator.delete(&id).await,
             Err(error) => Err(error),
         };
-        results.push(deleted_group(id, deleted, None, context.version));
-    }
-    DeleteGroupsResponse::default().with_results(results)
+        deleted_group(id, deleted, None, version)
+    });
+    DeleteGroupsResponse::default().with_results(results.await)
 }
 
 /// Result for one group. `why` explains an error that Kafka would not return.

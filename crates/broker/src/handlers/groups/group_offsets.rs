@@ -4,14 +4,17 @@
 //! translate with this broker's metadata image, so a re-created topic does not inherit the offsets
 //! of the deleted one.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use drave_groups::Groups;
+use drave_groups::coordinator::ConfirmedCoordinator;
 use drave_groups::offsets::CommittedOffset;
 use drave_groups::stored_group::GroupState;
 use drave_metadata::state::image::Image;
 use drave_protocol::wire::TopicRef;
+use drave_raft::GroupId;
+use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_delete_response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
@@ -30,6 +33,7 @@ use super::group_members::{code, coordinator_of, text};
 use super::topic_ids::{self, TOPIC_IDS, topic_ref};
 use crate::handlers::context::Context;
 use crate::handlers::duplicates::distinct_by;
+use crate::handlers::round_trips::in_advance;
 
 /// Requested partitions by topic.
 type Partitions = Vec<(TopicRef, Vec<i32>)>;
@@ -46,10 +50,31 @@ struct GroupRequest {
 type Lookup = Result<Option<CommittedOffset>, ResponseError>;
 /// Requested partitions by topic, with their committed offsets.
 type Found = Vec<(TopicRef, Vec<(i32, Lookup)>)>;
+/// The coordinators of the requested groups.
+type Confirmations = BTreeMap<GroupId, Result<ConfirmedCoordinator, ResponseError>>;
 
 /// Handles OffsetFetch. From version 8 on, one request can list several groups.
-pub(crate) async fn offset_fetch(
+pub(crate) fn offset_fetch(
     groups: Arc<Groups>,
+    context: Context,
+    request: OffsetFetchRequest,
+) -> impl Future<Output = OffsetFetchResponse> {
+    let listed = request.groups.iter().map(|it| &it.group_id);
+    let ids = listed.chain((context.version < 8).then_some(&request.group_id));
+    let coordinators = ids.filter_map(|id| groups.coordinator(id).ok());
+    let coordinators = BTreeMap::from_iter(coordinators.map(|it| (it.id(), it)));
+    let checks =
+        (coordinators.into_iter()).map(|(id, it)| async move { (id, it.confirmed().await) });
+    let confirmed = in_advance(join_all(checks));
+    async move {
+        let confirmed = Confirmations::from_iter(confirmed.await.unwrap_or_default());
+        fetch_all(&groups, &confirmed, context, request).await
+    }
+}
+
+async fn fetch_all(
+    groups: &Groups,
+    confirmed: &Confirmations,
     context: Context,
     request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
@@ -77,7 +102,7 @@ pub(crate) async fn offset_fetch(
                     coordinator.check_fetch(&requested.group_id, member_id, requested.member_epoch)
                 });
             let found = match allowed {
-                Ok(()) => fetch(&groups, &requested.group_id, wanted).await,
+                Ok(()) => fetch(groups, confirmed, &requested.group_id, wanted).await,
                 Err(error) => Err(error),
             };
             responses.push(group_response(requested.group_id.0, found));
@@ -94,7 +119,7 @@ pub(crate) async fn offset_fetch(
         by_id: false,
         stable: request.require_stable,
     };
-    let found = fetch(&groups, &request.group_id, wanted).await;
+    let found = fetch(groups, confirmed, &request.group_id, wanted).await;
     let error_code = found.as_ref().map_or_else(|error| error.code(), |_| 0);
     // Version 1 has only partition-level error codes.
     let found = found.unwrap_or_else(|_| match context.version {
@@ -169,8 +194,15 @@ fn in_response(lookup: Lookup) -> (CommittedOffset, i16) {
     }
 }
 
-async fn fetch(groups: &Groups, group: &str, wanted: GroupRequest) -> Result<Found, ResponseError> {
-    let coordinator = groups.coordinator(group)?;
+async fn fetch(
+    groups: &Groups,
+    confirmed: &Confirmations,
+    group: &str,
+    wanted: GroupRequest,
+) -> Result<Found, ResponseError> {
+    let coordinator = confirmed.get(&groups.coordinator(group)?.id());
+    let coordinator = coordinator.ok_or(ResponseError::CoordinatorLoadInProgress)?;
+    let coordinator = coordinator.as_ref().map_err(|error| *error)?;
     loop {
         let image = groups.image();
         // Fail during a restore: a consumer that gets no offset resets without retrying.
@@ -192,7 +224,7 @@ async fn fetch(groups: &Groups, group: &str, wanted: GroupRequest) -> Result<Fou
                 Err(newest)
             }
         });
-        match found.await? {
+        match found {
             Ok(found) => return Ok(found),
             // An earlier coordinator stored offsets of topics that are newer than this image.
             Err(newest) => groups.wait_for_image(newest).await?,

@@ -38,6 +38,7 @@ const ABORTABLE_SINCE: i16 = 4;
 /// AddOffsetsToTxn first.
 const ADDS_GROUP: i16 = 5;
 
+/// Queues the offsets before its first wait, which keeps the commits of a connection in order.
 pub(crate) async fn offset_commit(
     groups: Arc<Groups>,
     context: Context,

@@ -17,6 +17,7 @@ use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 
 use crate::handlers::context::Context;
 use crate::handlers::lookup;
+use crate::handlers::round_trips::{self, ITEMS_MAX};
 
 /// Kafka's offset for "all records".
 const HIGH_WATERMARK: i64 = -1;
@@ -32,26 +33,27 @@ pub(crate) async fn delete_records(
     let registry = partitions.registry();
     let timeout_ms = request.timeout_ms.clamp(TIMEOUT_MIN_MS, TIMEOUT_MAX_MS);
     let timeout = Duration::from_millis(timeout_ms as u64);
-    let mut topics = Vec::with_capacity(request.topics.len());
-    for topic in request.topics {
-        let mut results = Vec::with_capacity(topic.partitions.len());
-        for requested in &topic.partitions {
-            let result = DeleteRecordsPartitionResult::default()
-                .with_partition_index(requested.partition_index);
-            results.push(
-                match delete(&partitions, &registry, &topic.name, requested, timeout).await {
-                    Ok(start) => result.with_low_watermark(start),
-                    Err(error) => result.with_low_watermark(-1).with_error_code(error.code()),
-                },
-            );
+    let requested = request
+        .topics
+        .iter()
+        .flat_map(|topic| (topic.partitions.iter()).map(|it| (topic.name.clone(), it.clone())));
+    let requested = Vec::from_iter(requested);
+    let (partitions, registry) = (&partitions, &registry);
+    let results = round_trips::each(requested, ITEMS_MAX, |(topic, requested)| async move {
+        let result =
+            DeleteRecordsPartitionResult::default().with_partition_index(requested.partition_index);
+        match delete(partitions, registry, &topic, &requested, timeout).await {
+            Ok(start) => result.with_low_watermark(start),
+            Err(error) => result.with_low_watermark(-1).with_error_code(error.code()),
         }
-        topics.push(
-            DeleteRecordsTopicResult::default()
-                .with_name(topic.name)
-                .with_partitions(results),
-        );
-    }
-    DeleteRecordsResponse::default().with_topics(topics)
+    });
+    let mut results = results.await.into_iter();
+    let topics = request.topics.into_iter().map(|topic| {
+        DeleteRecordsTopicResult::default()
+            .with_name(topic.name)
+            .with_partitions(results.by_ref().take(topic.partitions.len()).collect())
+    });
+    DeleteRecordsResponse::default().with_topics(topics.collect())
 }
 
 async fn delete(

@@ -11,6 +11,7 @@
 
 mod partition;
 mod pass;
+mod range_checks;
 mod response;
 
 use std::sync::Arc;
@@ -29,6 +30,7 @@ use self::partition::{Limit, PartitionReader};
 #[cfg(test)]
 pub(super) use self::pass::PARTITIONS_READ;
 use self::pass::{Pass, read_all};
+use self::range_checks::RangeChecks;
 use self::response::{refused_to_follower, respond};
 use super::disk_reads::{self, DiskReads};
 use super::record_reads::RemoteReads;
@@ -154,7 +156,7 @@ impl<'a> Fetch<'a> {
     async fn read_and_wait(&self, reading: &mut FetchContext) -> Pass {
         // Results of earlier passes, for partitions that have been idle since.
         let mut idle = Vec::new();
-        let mut now = self.arrived;
+        let (mut now, mut range_checks) = (self.arrived, RangeChecks::default());
         let mut pass = loop {
             let due = reading.take_due(Conditions::of(self.reader.partitions, &self.consumer), now);
             idle.retain(|(place, _)| due.binary_search(place).is_err());
@@ -162,13 +164,21 @@ impl<'a> Fetch<'a> {
             if let Some(skipped) = self.reader.context.fetch_pace.skipped(keys) {
                 reading.first = due[skipped];
             }
-            let limit = Limit {
-                bytes_max: self.bytes_max,
-                at_least_one: true,
-                disk: DiskReads::sequential(self.disk_bytes, reading.len() == 1),
-                remote: RemoteReads::new(self.remote),
+            let (mut pass, loading) = loop {
+                let limit = Limit {
+                    bytes_max: self.bytes_max,
+                    at_least_one: true,
+                    disk: DiskReads::sequential(self.disk_bytes, reading.len() == 1),
+                    remote: RemoteReads::new(self.remote),
+                    range_checks: &mut range_checks,
+                };
+                let read = read_all(self.reader, reading, &due, limit).await;
+                if !range_checks.has_pending() {
+                    break read;
+                }
+                drop(read);
+                range_checks.confirm_pending().await;
             };
-            let (mut pass, loading) = read_all(self.reader, reading, &due, limit).await;
             let has_backlog = pass.bytes > 0 && pass.leaves_records;
             if pass.bytes >= self.bytes_min || pass.urgent || has_backlog || reading.is_empty() {
                 break pass;

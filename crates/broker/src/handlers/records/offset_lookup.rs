@@ -13,7 +13,7 @@ use drave_partition::view::Shared;
 use drave_raft::GroupId;
 use drave_remote::read::{Reader, SEARCH_TIMEOUT};
 use futures_util::future::join_all;
-use futures_util::{StreamExt, stream};
+use futures_util::{FutureExt, StreamExt, stream};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
 use kafka_protocol::messages::list_offsets_response::{
@@ -33,6 +33,7 @@ use super::record_reads::code_of_remote;
 use crate::handlers::context::Context;
 use crate::handlers::duplicates::duplicates;
 use crate::handlers::lookup::{self, Readable};
+use crate::handlers::round_trips::in_advance;
 
 /// Isolation level of read_committed consumers.
 const READ_COMMITTED: i8 = 1;
@@ -60,11 +61,29 @@ const NOT_FOUND: TimestampAndOffset = TimestampAndOffset {
     leader_epoch: -1,
 };
 
-pub(crate) async fn list_offsets(
+pub(crate) fn list_offsets(
     partitions: Arc<Partitions>,
     remote: Arc<Reader>,
     context: Context,
     request: ListOffsetsRequest,
+) -> impl Future<Output = ListOffsetsResponse> {
+    let requested = request.topics.iter().flat_map(|topic| {
+        (topic.partitions.iter()).map(|it| (topic.name.as_str(), it.partition_index))
+    });
+    let confirmed = confirm_leaders(&partitions.registry(), requested.collect());
+    async move {
+        let confirmed = confirmed.await;
+        // Boxed, so that the requests that wait for their confirmation stay small.
+        Box::pin(find_all(partitions, remote, context, request, confirmed)).await
+    }
+}
+
+async fn find_all(
+    partitions: Arc<Partitions>,
+    remote: Arc<Reader>,
+    context: Context,
+    request: ListOffsetsRequest,
+    confirmed: BTreeSet<GroupId>,
 ) -> ListOffsetsResponse {
     let registry = partitions.registry();
     let deadline = Instant::now() + SEARCH_TIMEOUT;
@@ -77,10 +96,6 @@ pub(crate) async fn list_offsets(
         let partitions = topic.partitions.iter();
         partitions.map(|requested| (topic.name.clone(), requested.partition_index))
     }));
-    let requested = request.topics.iter().flat_map(|topic| {
-        (topic.partitions.iter()).map(|it| (topic.name.as_str(), it.partition_index))
-    });
-    let confirmed = confirm_leaders(&registry, requested.collect()).await;
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let mut outcomes = Vec::with_capacity(topic.partitions.len());
@@ -147,7 +162,10 @@ pub(crate) async fn list_offsets(
 
 /// Returns the requested partitions that this broker still leads. A leader that was replaced
 /// unnoticed would report offsets below those that producers have already received.
-async fn confirm_leaders(registry: &Registry, requested: Vec<(&str, i32)>) -> BTreeSet<GroupId> {
+fn confirm_leaders(
+    registry: &Registry,
+    requested: Vec<(&str, i32)>,
+) -> impl Future<Output = BTreeSet<GroupId>> + use<> {
     let slot = |(topic, index)| lookup::readable_partition(registry, topic, index).ok();
     let slots = requested.into_iter().filter_map(slot);
     let led = slots.filter_map(|slot| Some((slot.group, slot.leader().ok()?.0)));
@@ -156,7 +174,7 @@ async fn confirm_leaders(registry: &Registry, requested: Vec<(&str, i32)>) -> BT
         (replica.is_still_leader(CONFIRMATION_TIMEOUT).await).then_some(group)
     });
     let checks = stream::iter(Vec::from_iter(checks)).buffer_unordered(CONFIRMATIONS_MAX);
-    checks.filter_map(std::future::ready).collect().await
+    in_advance(checks.filter_map(std::future::ready).collect()).map(Option::unwrap_or_default)
 }
 
 /// Finds a partition for reading, among those that [`confirm_leaders`] has returned.
@@ -259,23 +277,30 @@ fn boundary(shared: &Shared, timestamp: i64, is_tiered: bool) -> Option<i64> {
     }
 }
 
-pub(crate) async fn offset_for_leader_epoch(
+pub(crate) fn offset_for_leader_epoch(
     partitions: Arc<Partitions>,
     _context: Context,
     request: OffsetForLeaderEpochRequest,
-) -> OffsetForLeaderEpochResponse {
-    let registry = partitions.registry();
+) -> impl Future<Output = OffsetForLeaderEpochResponse> {
     let requested = request
         .topics
         .iter()
         .flat_map(|topic| (topic.partitions.iter()).map(|it| (topic.topic.as_str(), it.partition)));
-    let confirmed = confirm_leaders(&registry, requested.collect()).await;
-    let partitions = &partitions;
+    let confirmed = confirm_leaders(&partitions.registry(), requested.collect());
+    confirmed.map(move |confirmed| ends_of_epochs(&partitions, request, &confirmed))
+}
+
+fn ends_of_epochs(
+    partitions: &Partitions,
+    request: OffsetForLeaderEpochRequest,
+    confirmed: &BTreeSet<GroupId>,
+) -> OffsetForLeaderEpochResponse {
+    let registry = partitions.registry();
     let one_topic =
         |topic: kafka_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderTopic| {
             let ends = topic.partitions.iter().map(|requested| {
                 let result = EpochEndOffset::default().with_partition(requested.partition);
-                match end_of(partitions, (&registry, &confirmed), &topic.topic, requested) {
+                match end_of(partitions, (&registry, confirmed), &topic.topic, requested) {
                     Ok((epoch, offset)) => result.with_leader_epoch(epoch).with_end_offset(offset),
                     Err(error) => result
                         .with_error_code(error.code())

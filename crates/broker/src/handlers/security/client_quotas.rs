@@ -25,6 +25,7 @@ use crate::handlers::configs::resources::invalid_request;
 use crate::handlers::context::Context;
 use crate::handlers::groups::group_members::text;
 use crate::handlers::outcome::{done_or_refusal, nullable_text};
+use crate::handlers::round_trips::{self, ITEMS_MAX};
 
 pub(crate) async fn alter_client_quotas(
     broker: Arc<Broker>,
@@ -32,13 +33,21 @@ pub(crate) async fn alter_client_quotas(
     request: AlterClientQuotasRequest,
 ) -> AlterClientQuotasResponse {
     let mut seen = BTreeSet::new();
-    let mut entries = Vec::with_capacity(request.entries.len());
-    for entry in request.entries {
-        let outcome = match read_entity(&entry.entity) {
-            Ok(entity) if !seen.insert(entity.clone()) => {
-                Err(invalid_request("Duplicate entity in the request."))
-            }
-            Ok(entity) => alter(&broker, entity, &entry, request.validate_only).await,
+    let entries = request
+        .entries
+        .into_iter()
+        .map(|entry| match read_entity(&entry.entity) {
+            Ok(entity) if !seen.insert(entity.clone()) => (
+                entry,
+                Err(invalid_request("Duplicate entity in the request.")),
+            ),
+            entity => (entry, entity),
+        });
+    let (broker, entries) = (&broker, Vec::from_iter(entries));
+    let at_once = concurrent_changes(broker, entries.len());
+    let entries = round_trips::each(entries, at_once, |(entry, entity)| async move {
+        let outcome = match entity {
+            Ok(entity) => alter(broker, entity, &entry, request.validate_only).await,
             Err(refusal) => Err(refusal),
         };
         let entity = entry.entity.into_iter().map(|part| {
@@ -49,14 +58,24 @@ pub(crate) async fn alter_client_quotas(
         let response = altered::EntryData::default()
             .with_error_message(None)
             .with_entity(entity.collect());
-        entries.push(match outcome {
+        match outcome {
             Ok(()) => response,
             Err(refusal) => response
                 .with_error_code(refusal.code)
                 .with_error_message(nullable_text(refusal.message)),
-        });
+        }
+    });
+    AlterClientQuotasResponse::default().with_entries(entries.await)
+}
+
+/// How many of a request's `entities` may change at once. Near the limit on entities, each change
+/// must see the earlier ones.
+pub(super) fn concurrent_changes(broker: &Broker, entities: usize) -> usize {
+    if entities <= broker.metadata.image().clients.free_capacity() {
+        ITEMS_MAX
+    } else {
+        1
     }
-    AlterClientQuotasResponse::default().with_entries(entries)
 }
 
 pub(crate) fn read_entity(parts: &[EntityData]) -> Result<Entity, Refusal> {

@@ -25,13 +25,14 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use tracing::warn;
 
-use super::client_quotas::resource;
+use super::client_quotas::{concurrent_changes, resource};
 use crate::broker::Broker;
 use crate::handlers::bulk;
 use crate::handlers::context::Context;
-use crate::handlers::duplicates::duplicates;
+use crate::handlers::duplicates::{distinct_by, duplicates};
 use crate::handlers::groups::group_members::text;
 use crate::handlers::outcome::{done_or_refusal, nullable_text};
+use crate::handlers::round_trips;
 
 /// Kafka's range of iterations.
 const ITERATIONS: std::ops::RangeInclusive<i32> = 4_096..=16_384;
@@ -52,29 +53,26 @@ pub(crate) async fn alter_user_scram_credentials(
     let set = request.upsertions.iter();
     let set = set.map(|upsertion| (upsertion.name.clone(), upsert(upsertion)));
     let changes: Vec<(StrBytes, Result<Change, Refusal>)> = deleted.chain(set).collect();
-    let twice = duplicates(changes.iter().map(|(user, _)| user.clone()));
-    let mut seen = BTreeSet::new();
-    let mut results = Vec::with_capacity(changes.len());
-    for (user, change) in changes {
-        if !seen.insert(user.to_string()) {
-            continue;
-        }
+    let twice = &duplicates(changes.iter().map(|(user, _)| user.clone()));
+    let (broker, changes) = (&broker, distinct_by(changes, |(user, _)| user.clone()));
+    let at_once = concurrent_changes(broker, changes.len());
+    let results = round_trips::each(changes, at_once, |(user, change)| async move {
         let outcome = match change {
             _ if twice.contains(&user) => Err(altered_twice()),
-            Ok(change) => store(&broker, &user, change).await,
+            Ok(change) => store(broker, &user, change).await,
             Err(refusal) => Err(refusal),
         };
         let result = AlterUserScramCredentialsResult::default()
             .with_user(user)
             .with_error_message(None);
-        results.push(match outcome {
+        match outcome {
             Ok(()) => result,
             Err(refusal) => result
                 .with_error_code(refusal.code)
                 .with_error_message(nullable_text(refusal.message)),
-        });
-    }
-    AlterUserScramCredentialsResponse::default().with_results(results)
+        }
+    });
+    AlterUserScramCredentialsResponse::default().with_results(results.await)
 }
 
 fn altered_twice() -> Refusal {

@@ -25,7 +25,8 @@ use tokio::time::Instant;
 use super::share_acknowledge::{
     Acknowledged, Acknowledgements, acknowledge, begin, end_session, read_batches,
 };
-use super::share_reads::{Delivered, Delivery, Member, deliver};
+use super::share_reads::{Delivered, Delivery, deliver};
+use super::share_start::{Member, start_all};
 use crate::broker::Broker;
 use crate::handlers::context::Context;
 use crate::handlers::records::leader_hints::LeaderHints;
@@ -187,12 +188,17 @@ async fn fetch(
     bytes_max: usize,
     deadline: Instant,
 ) -> Fetched {
+    let failed = start_all(partitions, remote, member, wanted).await;
     loop {
-        let (mut fetched, mut remote) = (Fetched::new(), RemoteReads::new(remote));
+        let mut fetched = Fetched::from_iter(failed.iter().map(|(at, error)| (*at, Err(*error))));
+        let mut remote = RemoteReads::new(remote);
         let (mut views, mut shared) = (Vec::new(), Vec::new());
-        let (mut wake_at, mut is_urgent) = (deadline, wanted.is_empty());
+        let (mut wake_at, mut is_urgent) = (deadline, wanted.is_empty() || !failed.is_empty());
         let (mut records_left, mut bytes_left) = (member.records_max, bytes_max);
         for at in wanted {
+            if failed.contains_key(at) {
+                continue;
+            }
             if records_left <= 0 || bytes_left == 0 {
                 break;
             }

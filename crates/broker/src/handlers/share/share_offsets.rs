@@ -32,9 +32,11 @@ use tokio::time::{Instant, sleep};
 
 use crate::broker::Broker;
 use crate::handlers::context::Context;
+use crate::handlers::duplicates::distinct_by;
 use crate::handlers::groups::group_admin::{self, deleted_group};
 use crate::handlers::groups::group_members::{code, text};
 use crate::handlers::outcome::nullable_text;
+use crate::handlers::round_trips::{self, ITEMS_MAX};
 
 /// Checks that the share group exists and has no members.
 fn check_group(broker: &Broker, group: &str) -> Result<(), ResponseError> {
@@ -81,18 +83,18 @@ pub(crate) async fn describe(
     _context: Context,
     request: DescribeShareGroupOffsetsRequest,
 ) -> DescribeShareGroupOffsetsResponse {
-    let mut groups = Vec::with_capacity(request.groups.len());
-    for group in request.groups {
+    let broker = &broker;
+    let groups = round_trips::each(request.groups, ITEMS_MAX, |group| async move {
         let response =
             DescribeShareGroupOffsetsResponseGroup::default().with_group_id(group.group_id.clone());
-        groups.push(match describe_group(&broker, group).await {
+        match describe_group(broker, group).await {
             Ok(topics) => response.with_topics(topics),
             Err(error) => response
                 .with_error_code(error.code())
                 .with_error_message(None),
-        });
-    }
-    DescribeShareGroupOffsetsResponse::default().with_groups(groups)
+        }
+    });
+    DescribeShareGroupOffsetsResponse::default().with_groups(groups.await)
 }
 
 async fn describe_group(
@@ -329,7 +331,7 @@ pub(crate) async fn delete_groups(
     mut request: DeleteGroupsRequest,
 ) -> DeleteGroupsResponse {
     let (mut refused, mut pauses) = (Vec::new(), Vec::new());
-    let names = std::mem::take(&mut request.groups_names);
+    let names = distinct_by(std::mem::take(&mut request.groups_names), Clone::clone);
     for group in names {
         let forgotten = async {
             pauses.push(keep_empty(&broker, &group)?);

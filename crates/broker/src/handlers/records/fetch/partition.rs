@@ -4,7 +4,6 @@
 //! [`drave_partition::follower_fetch`].
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use drave_base::planted_bugs::READ_UNCOMMITTED;
 use drave_metadata::state::acls::Operation;
@@ -20,6 +19,7 @@ use drave_protocol::fetch::{EpochEndOffset, FetchPartition};
 use drave_protocol::wire::TopicRef;
 use kafka_protocol::ResponseError;
 
+use super::range_checks::RangeChecks;
 use crate::handlers::context::Context;
 use crate::handlers::lookup::{self, Readable};
 use crate::handlers::records::disk_reads::DiskReads;
@@ -27,8 +27,6 @@ use crate::handlers::records::record_reads::{self, RemoteReads};
 
 /// First version whose clients support zstd.
 const ZSTD_SINCE: i16 = 10;
-/// The timeout for a quorum to confirm the leader. After it, the quorum is considered lost.
-const CONFIRMATION_WAIT: Duration = Duration::from_secs(3);
 
 /// Why this broker does not serve a partition.
 pub(super) enum NotServed {
@@ -53,6 +51,7 @@ pub(super) struct Limit<'a> {
     pub at_least_one: bool,
     pub disk: DiskReads,
     pub remote: RemoteReads<'a>,
+    pub range_checks: &'a mut RangeChecks,
 }
 
 pub(super) struct PartitionRead {
@@ -160,12 +159,7 @@ impl PartitionReader<'_> {
         else {
             return Ok(result.map(|()| read)?);
         };
-        // A stale leader lacks the newest records, and OFFSET_OUT_OF_RANGE resets the consumer.
-        let confirmed = replica.confirm_leadership(CONFIRMATION_WAIT).await;
-        confirmed.map_err(|_| ResponseError::NotLeaderOrFollower)?;
-        let mut read = PartitionRead::empty(read.from, self.isolation);
-        self.read_replica(&mut read, requested, limit).await?;
-        Ok(read)
+        Err(limit.range_checks.error_of(replica).into())
     }
 
     /// Reads a partition that this broker does not lead, for a consumer in `rack`.
