@@ -3,6 +3,7 @@
 
 mod audit;
 mod authorization;
+mod back_pressure;
 mod bad_batches;
 mod bad_input;
 mod balance;
@@ -25,6 +26,7 @@ mod coordinators;
 mod corrupt_files;
 mod corruption;
 mod delegation_tokens;
+mod distance;
 mod doctor;
 mod durability_bench;
 mod examples;

@@ -18,6 +18,10 @@ use crate::steps::{ProduceOk, StartBrokers};
 const BUDGET_BYTES: u64 = 64 << 20;
 const TOPIC: &str = "flooded";
 const BATCH_BYTES: usize = 1_000_000;
+const SMALL_REQUEST_BUDGET: [&str; 2] = [
+    "--request-bytes-in-flight-max=8000000",
+    "--socket-request-max-bytes=2000000",
+];
 
 fn budget_flag() -> String {
     format!("--memory-max-bytes={BUDGET_BYTES}")
@@ -49,13 +53,13 @@ fn peaks_mib(cluster: &Cluster) -> [u64; 3] {
 }
 
 /// Runs `test` on a cluster in which broker 1 leads [`TOPIC`], and has slow links to its followers.
-fn with_slow_followers(partitions: i32, test: impl FnOnce(&Cluster)) {
+fn with_slow_followers(partitions: i32, flags: &[&str], test: impl FnOnce(&Cluster)) {
     let _alone = lock_machine();
     let network = match Network::new(3, 0) {
         Ok(network) => network,
         Err(why) => return skipped("slow followers", &why.to_string()),
     };
-    let cluster = Cluster::start_in(&network, 3, &[&budget_flag()]);
+    let cluster = Cluster::start_in(&network, 3, &[&[&*budget_flag()], flags].concat());
     create(&cluster.kafka(), TOPIC, partitions, &[1, 2, 3]);
     create(&cluster.kafka(), "healthy", 1, &[1]);
     let slow = Link {
@@ -70,7 +74,7 @@ fn with_slow_followers(partitions: i32, test: impl FnOnce(&Cluster)) {
 /// Sends 640 MB: as many entries as each partition may have in flight.
 fn flood(acks: i16) {
     const PARTITIONS: i32 = 80;
-    with_slow_followers(PARTITIONS, |cluster| {
+    with_slow_followers(PARTITIONS, &[], |cluster| {
         let connect = || Wire::connect(&cluster.address(1)).expect("a connection");
         let (mut wire, mut request) = (connect(), large_request(TOPIC, acks, 200));
         for partition in (0..8).flat_map(|_| 0..PARTITIONS) {
@@ -98,72 +102,111 @@ fn uncommitted_batches_of_timed_out_requests_stay_within_the_memory_limit() {
     flood(-1);
 }
 
+const SLOW_PARTITIONS: i32 = 6;
+
+/// Starts producers that send 100 MB each without reading a response.
+fn start_slow_producers(cluster: &Cluster, producers: i32) {
+    for producer in 0..producers {
+        let mut wire = Wire::connect(&cluster.address(1)).expect("a connection");
+        let mut request = large_request(TOPIC, -1, 120_000);
+        request.topic_data[0].partition_data[0].index = producer % SLOW_PARTITIONS;
+        std::thread::spawn(move || (0..100).try_for_each(|_| wire.send(9, &request).map(drop)));
+    }
+    std::thread::sleep(Duration::from_secs(5));
+}
+
+fn assert_other_producer_is_served(cluster: &Cluster) {
+    let mut wire = Wire::connect(&cluster.address(1)).expect("a connection");
+    let (began, request) = (Instant::now(), large_request("healthy", -1, 10_000));
+    for _ in 0..20 {
+        let response = wire.call(9, &request).expect("a response");
+        let partition = &response.responses[0].partition_responses[0];
+        assert_eq!(partition.error_code, code::NONE);
+    }
+    let took = began.elapsed();
+    assert!(took < Duration::from_secs(15), "20 MB took {took:?}");
+}
+
 #[test]
-fn partitions_that_cannot_commit_leave_memory_for_other_clients() {
-    const PARTITIONS: i32 = 6;
-    with_slow_followers(PARTITIONS, |cluster| {
-        let connect = || Wire::connect(&cluster.address(1)).expect("a connection");
-        // More than the budgets of requests and of queues, and more than a connection starts.
-        for partition in 0..PARTITIONS {
-            let (mut wire, mut request) = (connect(), large_request(TOPIC, -1, 120_000));
+fn slow_partitions_leave_memory_for_other_clients() {
+    with_slow_followers(SLOW_PARTITIONS, &[], |cluster| {
+        start_slow_producers(cluster, SLOW_PARTITIONS);
+        assert_other_producer_is_served(cluster);
+    });
+}
+
+#[test]
+fn more_slow_producers_than_the_budget_holds_are_limited_to_their_share() {
+    with_slow_followers(SLOW_PARTITIONS, &SMALL_REQUEST_BUDGET, |cluster| {
+        start_slow_producers(cluster, 12);
+        eventually("the first requests of the producers to be written", || {
+            (cluster.node(1).metric("drave_request_bytes_in_use") < 4e6).then_some(())
+        });
+        assert_other_producer_is_served(cluster);
+    });
+}
+
+#[test]
+fn partitions_that_wait_for_their_share_of_a_link_do_not_time_out() {
+    const PARTITIONS: i32 = 16;
+    with_slow_followers(PARTITIONS, &[], |cluster| {
+        let mut wire = Wire::connect(&cluster.address(1)).expect("a connection");
+        let mut request = large_request(TOPIC, 1, 8_000);
+        let sent = Vec::from_iter((0..PARTITIONS).map(|partition| {
             request.topic_data[0].partition_data[0].index = partition;
-            std::thread::spawn(move || (0..100).try_for_each(|_| wire.send(9, &request).map(drop)));
+            wire.send(9, &request).expect("a write")
+        }));
+        for id in sent {
+            let response = wire.receive::<ProduceRequest>(9, id).expect("a response");
+            assert_eq!(
+                response.responses[0].partition_responses[0].error_code,
+                code::NONE
+            );
         }
-        std::thread::sleep(Duration::from_secs(5));
-        let (began, mut wire) = (Instant::now(), connect());
-        let request = large_request("healthy", -1, 10_000);
-        for _ in 0..20 {
-            let response = wire.call(9, &request).expect("a response");
-            let partition = &response.responses[0].partition_responses[0];
-            assert_eq!(partition.error_code, code::NONE);
-        }
-        let took = began.elapsed();
-        assert!(took < Duration::from_secs(15), "20 MB took {took:?}");
     });
 }
 
 #[test]
 fn batches_that_wait_for_a_hung_disk_leave_memory_for_other_requests() {
-    let flags = [
-        "--request-bytes-in-flight-max=8000000",
-        "--socket-request-max-bytes=2000000",
-    ];
-    let mut cluster = Cluster::start_with(1, &flags);
+    let mut cluster = Cluster::start_with(1, &SMALL_REQUEST_BUDGET);
     let hung = restart_with_faults(&mut cluster, 1).hung;
     cluster.kafka().create(TOPIC, 1, &[]);
     std::fs::write(&hung, "").expect("a file");
     let connect = || Wire::connect(&cluster.address(1)).expect("a connection");
-    let (mut wire, request) = (connect(), large_request(TOPIC, 0, 1));
-    std::thread::spawn(move || (0..100).try_for_each(|_| wire.send(9, &request).map(drop)));
+    // One connection cannot use up the budget.
+    for _ in 0..12 {
+        let (mut wire, request) = (connect(), large_request(TOPIC, 0, 1));
+        std::thread::spawn(move || (0..100).try_for_each(|_| wire.send(9, &request).map(drop)));
+    }
     eventually("the budget of requests to be used up", || {
         (cluster.node(1).metric("drave_request_bytes_in_use") >= 8e6).then_some(())
     });
-    // One request overdraws the budget after 2 s, which lets a small request pass.
+    // One request overdraws the budget after 2 s, which lets another request pass.
     std::thread::sleep(Duration::from_secs(4));
-    let response = connect().call(0, &ApiVersionsRequest::default());
+    let small = connect().call(0, &ApiVersionsRequest::default());
+    let large = connect().call(9, &large_request("unknown", -1, 1));
     std::fs::remove_file(hung).expect("a file");
-    response.expect("a response while the disk hangs");
+    small.expect("a response to a small request while the disk hangs");
+    large.expect("a response to a large request while the disk hangs");
 }
 
 #[test]
-fn a_small_batch_at_the_end_of_a_congested_queue_does_not_keep_large_batches_in_memory() {
-    let flags = [
-        "--request-bytes-in-flight-max=8000000",
-        "--socket-request-max-bytes=2000000",
-    ];
-    let mut cluster = Cluster::start_with(1, &flags);
+fn a_small_batch_at_the_end_of_a_stalled_queue_does_not_keep_large_batches_in_memory() {
+    let mut cluster = Cluster::start_with(1, &SMALL_REQUEST_BUDGET);
     let disk = restart_with_faults(&mut cluster, 1);
     cluster.kafka().create(TOPIC, 1, &[]);
     let in_use = || cluster.node(1).metric("drave_request_bytes_in_use");
-    let mut wire = Wire::connect(&cluster.address(1)).expect("a connection");
+    let connect = || Wire::connect(&cluster.address(1)).expect("a connection");
     disk.hang_during(|| {
         eventually("memory for requests to be scarce", || {
-            wire.send(9, &large_request(TOPIC, 0, 1)).expect("a write");
+            connect()
+                .send(9, &large_request(TOPIC, 0, 1))
+                .expect("a write");
             std::thread::sleep(Duration::from_millis(200));
             (in_use() > 6.5e6).then_some(())
         });
         let small = kafka::produce_request(TOPIC, 0, 0, Batch::of(&[("k", "v")]).encode());
-        wire.send(9, &small).expect("a write");
+        connect().send(9, &small).expect("a write");
         eventually("large batches to be shed", || {
             (in_use() < 6.5e6).then_some(())
         });

@@ -52,16 +52,23 @@ pub const BUDGET_WAIT_MS_MAX: u64 = 2_000;
 pub const SCRATCH_BYTES: usize = 4 * KIB;
 /// Size of a socket read after an earlier read has filled [`SCRATCH_BYTES`].
 pub const SCRATCH_BUSY_BYTES: usize = 16 * KIB;
-/// Maximum in-flight requests per connection: dispatched, but not complete.
+/// Maximum in-flight Produce requests per connection: dispatched, but not complete.
 pub const CONNECTION_REQUESTS_IN_FLIGHT_MAX: usize = 32;
 /// Maximum queued requests per connection: read, but not dispatched.
 pub const CONNECTION_REQUESTS_QUEUED_MAX: usize = 32;
-/// A connection stops reading while its queued requests exceed this size.
-pub const CONNECTION_QUEUED_BYTES_MAX: usize = 2 * MIB;
-/// A smaller Produce request keeps its charge until it is complete, which costs less than passing
-/// the charge to its batches.
-pub const SHARED_CHARGE_BYTES_MIN: usize = 4 * KIB;
-/// A Produce request also keeps its charge if its response needs more memory than this.
+/// A connection reads no further request while its requests and their queued batches have this size.
+pub const CONNECTION_BACKLOG_BYTES_MAX: usize = scaled!(4 * MIB, 256 * KIB);
+/// Replaces [`CONNECTION_BACKLOG_BYTES_MAX`] for a Produce request while the budget is crowded.
+pub const CONNECTION_BACKLOG_CROWDED_BYTES_MAX: usize = 64 * KIB;
+/// A smaller request counts as this many bytes in its connection's backlog.
+pub const BACKLOG_REQUEST_BYTES_MIN: usize = KIB;
+/// A budget for requests is crowded while 50% of it, or this many bytes, are in use. A longer
+/// backlog would add only latency.
+pub const REQUESTS_CROWDED_BYTES: usize = 64 * MIB;
+/// Maximum bytes by which small requests may exceed an exhausted budget for requests.
+pub const SMALL_REQUESTS_RESERVE_BYTES_MAX: usize = 8 * MIB;
+/// A Produce request keeps its charge until it is complete if its response needs more memory than
+/// this.
 pub const UNCHARGED_RESPONSE_BYTES_MAX: usize = 256 * KIB;
 /// Maximum unsent response bytes per connection. Above this limit, the connection starts no new
 /// requests.
@@ -350,8 +357,8 @@ pub const APPENDS_IN_FLIGHT_MAX: usize = 8;
 pub const APPEND_COPIED_BYTES_MAX: usize = 4 * KIB;
 /// A smaller batch counts as this many bytes in the budget of all queues, for its bookkeeping.
 pub const QUEUED_BATCH_BYTES_MIN: usize = 512;
-/// Maximum batch bytes queued for one partition.
-pub const PARTITION_QUEUED_BYTES_MAX: usize = 64 * MIB;
+/// Minimum budget of the append queues, and of the store's queue.
+pub const QUEUE_BUDGET_BYTES_MIN: usize = 64 * MIB;
 /// Lower bound on the disk read limit of a Fetch request. It applies to fast consumers.
 pub const FETCH_DISK_BYTES_MIN: usize = scaled!(2 * MIB, 16 * KIB);
 /// Disk read limit of a Fetch request per ms since the previous response, if above the minimum.
@@ -486,7 +493,7 @@ const _: () = assert!(APPENDS_IN_FLIGHT_PROMPT_BUSY >= 1);
 const _: () = assert!(APPENDS_IN_FLIGHT_PROMPT_BUSY <= APPENDS_IN_FLIGHT_PROMPT);
 const _: () = assert!(APPENDS_IN_FLIGHT_PROMPT <= APPENDS_IN_FLIGHT_MAX);
 const _: () = assert!(APPEND_ENTRY_BYTES_FULL <= APPEND_ENTRY_BYTES_MAX);
-const _: () = assert!(APPEND_ENTRY_BYTES_MAX <= PARTITION_QUEUED_BYTES_MAX);
+const _: () = assert!(APPEND_ENTRY_BYTES_MAX < CONNECTION_BACKLOG_BYTES_MAX);
 // `max.message.bytes` goes up to FETCH_BYTES_MAX: the largest batch fits the queue.
-const _: () = assert!(FETCH_BYTES_MAX <= PARTITION_QUEUED_BYTES_MAX);
+const _: () = assert!(FETCH_BYTES_MAX <= QUEUE_BUDGET_BYTES_MIN);
 const _: () = assert!(PARTITION_PRODUCERS_MIN <= PRODUCERS_MAX_DEFAULT);

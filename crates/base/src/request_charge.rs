@@ -10,6 +10,9 @@ use std::sync::Arc;
 pub trait RequestCharge: Debug + Send + Sync {
     /// Whether other requests wait for that budget, or soon will.
     fn is_scarce(&self) -> bool;
+
+    /// Whether the request's connection reads no further request until it has returned some bytes.
+    fn blocks_connection(&self) -> bool;
 }
 
 /// A charge that lasts until the last batch of its request has left its queue.

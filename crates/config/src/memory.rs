@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::LazyLock;
 
 use drave_base::limits::{
-    FETCH_BYTES_MAX, FETCH_SESSION_PARTITIONS_MIN, FETCH_SESSIONS_MIN, PARTITION_QUEUED_BYTES_MAX,
+    FETCH_BYTES_MAX, FETCH_SESSION_PARTITIONS_MIN, FETCH_SESSIONS_MIN, QUEUE_BUDGET_BYTES_MIN,
     REST_QUEUED_BYTES_MIN,
 };
 
@@ -34,7 +34,7 @@ pub struct Memory {
     pub tail_cache: usize,
     /// Requests that are being read or served, and their batches until they are proposed.
     pub requests: usize,
-    /// Batches that wait for their partition.
+    /// The memory of queued batches that `requests` does not cover.
     pub queued: usize,
     /// Records in responses that are not sent yet.
     pub fetched: usize,
@@ -90,14 +90,14 @@ impl Memory {
             tail_cache: set(config.tail_cache_bytes).unwrap_or(share(16)),
             requests: (set(config.request_bytes_in_flight_max)).unwrap_or(share(4).max(largest)),
             queued: (share(4) - remote_uploads - remote_collector - remote_repack)
-                .max(PARTITION_QUEUED_BYTES_MAX),
+                .max(QUEUE_BUDGET_BYTES_MIN),
             // `read_ahead` is subtracted twice: for the store's slabs, and for prefetching.
             fetched: (share(4) - 2 * share(32) - remote_cache).max(FETCH_BYTES_MAX + 1024),
             read_ahead: share(32),
             responses: share(2).max(2 * FETCH_BYTES_MAX),
             in_flight: share(4),
             running_replicas: share(4),
-            store_queue: share(4).max(PARTITION_QUEUED_BYTES_MAX),
+            store_queue: share(4).max(QUEUE_BUDGET_BYTES_MIN),
             store_cache: share(64).max(4 << 20),
             stored_schemas: set(config.schema_registry_max_bytes).unwrap_or(schemas),
             parsed_schemas: schemas,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use drave_base::limits::LOGIN_BYTES_MAX;
 use drave_base::request_charge::RequestCharge;
 
+use super::backlog::BacklogEntry;
 use super::pool::{Charge, Pool};
 use super::principal_shares::Shares;
 use super::response_queue::UnsentBytes;
@@ -14,6 +15,9 @@ use super::response_queue::UnsentBytes;
 #[derive(Debug, Clone)]
 pub struct Budget {
     pub requests: Pool,
+    /// The share of `requests` for producers whose batches wait long. The rest stays available to
+    /// the clients of other partitions.
+    pub(crate) slow_producers: Pool,
     /// A separate pool for unauthenticated clients, so that they can't delay other clients.
     pub logins: Pool,
     pub(crate) unsent_responses: UnsentBytes,
@@ -26,6 +30,7 @@ impl Budget {
     pub(crate) fn new(bytes: usize, response_bytes: usize) -> Self {
         Self {
             requests: Pool::new(bytes),
+            slow_producers: Pool::new(bytes / 4),
             logins: Pool::new(LOGIN_BYTES_MAX),
             unsent_responses: UnsentBytes::new(response_bytes),
             shares: None,
@@ -46,16 +51,40 @@ impl Budget {
     }
 }
 
-/// A request's charges to the global pool and to its principal's share.
+/// A request's charges to the global pool, to its principal's share and to its connection.
 #[derive(Debug)]
 pub(crate) struct Charges {
     pub(crate) of_all: Charge,
     /// Released together with `of_all`.
     pub(crate) own: Option<Charge>,
+    /// The charge to [`Budget::slow_producers`].
+    pub(crate) slow: Option<Charge>,
+    pub(crate) backlog: BacklogEntry,
+}
+
+impl Charges {
+    /// Charges `bytes` more if the budgets can spare them. Returns whether they could.
+    pub(crate) fn try_add(&mut self, bytes: usize) -> bool {
+        let Some(of_all) = self.of_all.spare(bytes) else {
+            return false;
+        };
+        if let Some(own) = &mut self.own {
+            let Some(spare) = own.spare(bytes) else {
+                return false;
+            };
+            own.add(spare);
+        }
+        self.of_all.add(of_all);
+        true
+    }
 }
 
 impl RequestCharge for Charges {
     fn is_scarce(&self) -> bool {
-        self.of_all.is_scarce() || self.own.as_ref().is_some_and(Charge::is_scarce)
+        self.of_all.is_scarce() || self.own.iter().chain(&self.slow).any(Charge::is_scarce)
+    }
+
+    fn blocks_connection(&self) -> bool {
+        self.backlog.blocks_connection()
     }
 }

@@ -3,8 +3,8 @@
 //! Owned by one task, which runs two concurrent loops. One loop reads frames into a bounded queue.
 //! The other ([`Worker`]) starts the requests, awaits them in order and writes the responses.
 //!
-//! Consecutive Produce requests are in flight together, because their appends are ordered when they
-//! start. Any other request starts only after all earlier requests have completed, as in Kafka.
+//! Some kinds of requests [overlap](super::overlap). Any other request starts only after all earlier
+//! requests have completed, as in Kafka.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -21,9 +21,9 @@ use drave_auth::quotas;
 use drave_auth::sasl::{Login, Rule};
 use drave_base::failed_batches::FailedBatches;
 use drave_base::limits::{
-    CONNECTION_QUEUED_BYTES_MAX, CONNECTION_REQUESTS_IN_FLIGHT_MAX, CONNECTION_REQUESTS_QUEUED_MAX,
-    CONNECTION_RESPONSE_BYTES_MAX, RESPONSE_MEMORY_POLL_MS, SHARED_CHARGE_BYTES_MIN,
-    WRITE_STALLED_CROWDED_MS_MAX, WRITE_STALLED_MS_MAX,
+    CONNECTION_REQUESTS_IN_FLIGHT_MAX, CONNECTION_REQUESTS_QUEUED_MAX,
+    CONNECTION_RESPONSE_BYTES_MAX, RESPONSE_MEMORY_POLL_MS, WRITE_STALLED_CROWDED_MS_MAX,
+    WRITE_STALLED_MS_MAX,
 };
 use drave_base::log_message_rate;
 use drave_base::request_charge::SharedCharge;
@@ -41,6 +41,7 @@ use super::connection_quotas::ConnectionPermit;
 use super::fetch_pace::FetchPace;
 use super::frame::{FrameError, FrameReader, LENGTH_BYTES};
 use super::mute::Mute;
+use super::overlap::{self, Overlap};
 use super::response_queue::{ResponseQueue, UnsentBytes};
 use super::{CloseConnection, CompletedRequest, Dispatch, Dispatched, Options, Outcome, Request};
 
@@ -99,8 +100,8 @@ impl Connection {
         }
     }
 
-    /// Takes the charge of the Produce request that is being dispatched, unless it is small. The
-    /// caller must keep the charge for as long as it keeps records or any slice of the body.
+    /// Takes the charge of the Produce request that is being dispatched. The caller must keep the
+    /// charge for as long as it keeps records or any slice of the body.
     pub fn take_charge(&self) -> Option<SharedCharge> {
         let charge = self.offered_charge.lock().unpoisoned().take()?;
         Some(Arc::new(charge))
@@ -139,7 +140,6 @@ struct Received {
 /// A request that was dispatched and is not complete.
 struct InFlight {
     dispatched: Dispatched,
-    is_produce: bool,
     api_key: i16,
     request_bytes: usize,
     read_at: Instant,
@@ -251,13 +251,7 @@ async fn read<R: AsyncRead + Unpin>(
     queue: mpsc::Sender<Received>,
     idle: Duration,
 ) -> ReadEnd {
-    // An upper bound for the size of the requests in `queue`.
-    let mut queued_bytes = 0;
     loop {
-        if queued_bytes > CONNECTION_QUEUED_BYTES_MAX {
-            // Requests behind a stalled request must not use up the budget of all connections.
-            drop(queue.reserve_many(queue.max_capacity()).await);
-        }
         if !connection.mute.wait(idle).await {
             return ReadEnd::Frame(FrameError::Idle);
         }
@@ -280,10 +274,6 @@ async fn read<R: AsyncRead + Unpin>(
             Err(error) => return ReadEnd::Header(error),
         };
         connection.pending_requests.fetch_add(1, Ordering::Relaxed);
-        if queue.capacity() == queue.max_capacity() {
-            queued_bytes = 0;
-        }
-        queued_bytes += frame.bytes.len();
         if queue
             .send(Received {
                 request,
@@ -375,6 +365,9 @@ impl<W: AsyncWrite + Unpin> Worker<W> {
                             duration: in_flight.read_at.elapsed(),
                         });
                     }
+                    if self.in_flight.is_empty() {
+                        self.in_flight.shrink_to(CONNECTION_REQUESTS_IN_FLIGHT_MAX);
+                    }
                     if let Some(close) = close {
                         self.flush().await.map_err(End::Write)?;
                         return Err(End::Refused(close));
@@ -401,9 +394,16 @@ impl<W: AsyncWrite + Unpin> Worker<W> {
         let may_receive = self.next.is_none()
             && !self.input_ended
             && self.responses.bytes() <= CONNECTION_RESPONSE_BYTES_MAX;
+        // The response to a lookup can be far larger than its request.
+        let has_space = self.responses.is_empty()
+            || (self.responses.bytes() <= CONNECTION_RESPONSE_BYTES_MAX
+                && !self.responses.unsent().is_full());
+        let may_complete = in_flight.front().is_some_and(|oldest| {
+            has_space || Overlap::of(oldest.api_key) != Some(Overlap::OffsetLookup)
+        });
         tokio::select! {
             biased;
-            event = poll_fn(|context| poll_in_flight(in_flight, context)), if !in_flight.is_empty() => event,
+            event = poll_fn(|context| poll_in_flight(in_flight, context)), if may_complete => event,
             sent = send(&mut self.writer, &self.responses), if !self.responses.is_empty() || self.unflushed => sent,
             received = self.received.recv(), if may_receive => Event::Received(received),
             () = wait_for_capacity(self.responses.unsent()), if in_flight.is_empty() && self.next.is_some() => Event::ResponseCapacity,
@@ -414,30 +414,22 @@ impl<W: AsyncWrite + Unpin> Worker<W> {
         if self.responses.unsent().is_full() {
             return;
         }
-        let Some(received) = self.next.take_if(|received| {
-            let is_produce = received.request.header.api_key == ApiKey::Produce as i16;
-            let is_running =
-                |in_flight: &InFlight| matches!(in_flight.dispatched, Dispatched::Running(_));
-            let produces = is_produce
-                && self.in_flight.iter().all(|in_flight| in_flight.is_produce)
-                && self.in_flight.back().is_none_or(is_running);
-            self.in_flight.is_empty()
-                || (produces && self.in_flight.len() < CONNECTION_REQUESTS_IN_FLIGHT_MAX)
-        }) else {
+        let Some(received) = self.next.take_if(|it| try_start(it, &self.in_flight)) else {
             return;
         };
         let Received {
             mut request,
             bytes: request_bytes,
             read_at,
-            charge,
+            mut charge,
         } = received;
         let api_key = request.header.api_key;
         let is_produce = api_key == ApiKey::Produce as i16;
-        let (dispatched, charge) = if is_produce && request_bytes >= SHARED_CHARGE_BYTES_MIN {
+        let (dispatched, charge) = if is_produce {
             // The header outlives the charge, so it must not keep the frame in memory.
             let client_id = &mut request.header.client_id;
             *client_id = (client_id.as_deref()).map(|id| StrBytes::from_string(id.to_owned()));
+            charge.backlog.queued_at = Some(tokio::time::Instant::now());
             let offered = &self.connection.offered_charge;
             *offered.lock().unpoisoned() = Some(charge);
             let dispatched = self.dispatch.dispatch(&self.connection, request);
@@ -448,7 +440,6 @@ impl<W: AsyncWrite + Unpin> Worker<W> {
         };
         self.in_flight.push_back(InFlight {
             dispatched,
-            is_produce,
             api_key,
             request_bytes,
             read_at,
@@ -463,6 +454,24 @@ impl<W: AsyncWrite + Unpin> Worker<W> {
         }
         // Closing the connection flushes it, with a timeout.
         Ok(())
+    }
+}
+
+/// Returns whether a request may start now, and charges it for starting early.
+fn try_start(received: &mut Received, in_flight: &VecDeque<InFlight>) -> bool {
+    let Some(newest) = in_flight.back() else {
+        return true;
+    };
+    let kind = Overlap::of(received.request.header.api_key);
+    if kind != Overlap::of(newest.api_key) || !matches!(newest.dispatched, Dispatched::Running(_)) {
+        return false;
+    }
+    match kind {
+        None => false,
+        Some(Overlap::Produce) => in_flight.len() < CONNECTION_REQUESTS_IN_FLIGHT_MAX,
+        Some(Overlap::OffsetCommit | Overlap::OffsetLookup) => {
+            (received.charge).try_add(overlap::handler_bytes(received.bytes))
+        }
     }
 }
 

@@ -21,9 +21,11 @@ use drave_base::limits::{
     SCRATCH_BUSY_BYTES, SCRATCH_BYTES,
 };
 use drave_storage::{FRAME_BUFFERS, FrameBuffers};
+use kafka_protocol::messages::ApiKey;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::backlog::Backlog;
 use super::budget::{Budget, Charges};
 use super::pace::{Pace, Progress};
 use super::pool::Pool;
@@ -110,6 +112,7 @@ pub(crate) struct FrameReader<R> {
     scratch_bytes: usize,
     buffers: &'static FrameBuffers,
     budget: Budget,
+    backlog: Arc<Backlog>,
     bytes_max: usize,
     pace: Pace,
     /// Returns the client's principal once it has authenticated.
@@ -129,6 +132,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             scratch_bytes: SCRATCH_BYTES,
             buffers: &FRAME_BUFFERS,
             budget,
+            backlog: Arc::default(),
             bytes_max,
             pace,
             owner: None,
@@ -187,20 +191,20 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 bytes_max,
             },
         })?;
-        if bytes > LOGIN_REQUEST_BYTES_MAX {
-            // APIs that need no authentication keep the small limit for authenticated clients too.
-            while self.scratch.len() < API_KEY_BYTES {
-                let read = timeout_at(deadline, self.fill_scratch()).await;
-                if read.map_err(|_| FrameError::Slow)?? == 0 {
-                    return Err(FrameError::Truncated);
-                }
+        while self.scratch.len() < API_KEY_BYTES.min(bytes) {
+            let read = timeout_at(deadline, self.fill_scratch()).await;
+            if read.map_err(|_| FrameError::Slow)?? == 0 {
+                return Err(FrameError::Truncated);
             }
-            if is_before_login(i16::from_be_bytes([self.scratch[0], self.scratch[1]])) {
-                return Err(FrameError::Length {
-                    bytes: announced,
-                    bytes_max: LOGIN_REQUEST_BYTES_MAX,
-                });
-            }
+        }
+        // APIs that need no authentication keep the small limit for authenticated clients too.
+        if bytes > LOGIN_REQUEST_BYTES_MAX
+            && is_before_login(i16::from_be_bytes([self.scratch[0], self.scratch[1]]))
+        {
+            return Err(FrameError::Length {
+                bytes: announced,
+                bytes_max: LOGIN_REQUEST_BYTES_MAX,
+            });
         }
         self.body(bytes, is_unknown).await
     }
@@ -217,15 +221,34 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         };
         let mut charged = bytes.min(self.scratch.len().max(FRAME_CHARGE_BYTES_MIN));
         let share = self.share.as_ref().filter(|_| !is_unknown);
+        let is_produce = self
+            .scratch
+            .starts_with(&(ApiKey::Produce as i16).to_be_bytes());
+        let is_small = charged == bytes && !is_produce;
+        let is_crowded =
+            || is_produce && (pool.is_crowded() || share.is_some_and(|it| it.is_crowded()));
+        let backlog = self.backlog.admit(bytes, is_crowded).await;
+        let slow = if is_produce && self.backlog.is_slow() {
+            let slow = &self.budget.slow_producers;
+            Some(slow.charge(bytes.min(slow.bytes_max)).await)
+        } else {
+            None
+        };
         // Charge the whole request to the principal's share first. A request that waits for its
         // share then holds no bytes of the global pool.
         let own = match share {
-            Some(share) => Some(share.charge(bytes.min(share.bytes_max)).await),
+            Some(share) => Some(
+                share
+                    .charge_or_reserve(bytes.min(share.bytes_max), is_small)
+                    .await,
+            ),
             None => None,
         };
         let mut charge = Charges {
+            of_all: pool.charge_or_reserve(charged, is_small).await,
+            slow,
             own,
-            of_all: pool.charge(charged).await,
+            backlog,
         };
         // The client's deadlines start when the budget admits the request.
         let mut progress = Progress::begin(self.pace, bytes);

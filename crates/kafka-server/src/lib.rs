@@ -18,6 +18,7 @@ use drave_config::Config;
 use drave_config::memory::Memory;
 use drave_protocol::header::Request;
 
+mod backlog;
 pub(crate) mod budget;
 pub(crate) mod connection;
 mod connection_quotas;
@@ -26,6 +27,7 @@ pub mod fetch_pace;
 pub(crate) mod frame;
 pub mod listener;
 mod mute;
+mod overlap;
 pub(crate) mod pace;
 mod pool;
 mod principal_shares;
@@ -79,7 +81,7 @@ pub enum Dispatched {
 
 /// Handles requests.
 pub trait Dispatch: Send + Sync + 'static {
-    /// Starts a request. Appends of one connection are ordered by these calls.
+    /// Starts a request. Appends and offset commits of one connection are ordered by these calls.
     fn dispatch(&self, connection: &Arc<Connection>, request: Request) -> Dispatched;
 
     /// Called when a request is complete, for metrics.

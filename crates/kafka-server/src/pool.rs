@@ -2,12 +2,15 @@
 //!
 //! A request is charged as its bytes arrive, so several large requests can exhaust the pool before
 //! any of them is complete. To avoid a deadlock, one request at a time may then overdraw the pool.
-//! Total usage never exceeds the pool size plus one request.
+//! Small requests, such as heartbeats, use a reserve instead of waiting behind large requests.
+//! Total usage never exceeds the pool size plus the reserve and one request.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use drave_base::limits::BUDGET_WAIT_MS_MAX;
+use drave_base::limits::{
+    BUDGET_WAIT_MS_MAX, REQUESTS_CROWDED_BYTES, SMALL_REQUESTS_RESERVE_BYTES_MAX,
+};
 use drave_base::request_charge::is_scarce;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -17,6 +20,8 @@ pub struct Pool {
     pub bytes_max: usize,
     /// One permit for each free byte.
     bytes: Arc<Semaphore>,
+    /// One permit for each free byte of the reserve for small requests.
+    reserve: Arc<Semaphore>,
     /// One permit, for the request that overdraws the pool.
     overdraft: Arc<Semaphore>,
     /// How long a request waits for free bytes before it may exceed the pool's limit.
@@ -38,6 +43,20 @@ impl Charge {
         let free = self.bytes.semaphore().available_permits();
         self.overdraft.is_some() || is_scarce(self.pool_bytes - free, self.pool_bytes)
     }
+
+    /// Takes `bytes` more for [`Charge::add`], unless the pool would then be nearly exhausted.
+    pub(crate) fn spare(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        let free = self.bytes.semaphore();
+        let in_use = self.pool_bytes - free.available_permits();
+        if is_scarce(in_use + bytes, self.pool_bytes) {
+            return None;
+        }
+        (free.clone().try_acquire_many_owned(bytes.try_into().ok()?)).ok()
+    }
+
+    pub(crate) fn add(&mut self, spare: OwnedSemaphorePermit) {
+        self.bytes.merge(spare);
+    }
 }
 
 impl Pool {
@@ -45,6 +64,9 @@ impl Pool {
         Self {
             bytes_max: bytes,
             bytes: Arc::new(Semaphore::new(bytes)),
+            reserve: Arc::new(Semaphore::new(
+                SMALL_REQUESTS_RESERVE_BYTES_MAX.min(bytes / 8),
+            )),
             overdraft: Arc::new(Semaphore::new(1)),
             overdraft_after: Duration::from_millis(BUDGET_WAIT_MS_MAX),
         }
@@ -55,10 +77,29 @@ impl Pool {
             .saturating_sub(self.bytes.available_permits())
     }
 
+    /// Whether connections should stop reading ahead.
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.in_use() > REQUESTS_CROWDED_BYTES.min(self.bytes_max / 2)
+    }
+
+    /// Like [`Pool::charge`]. If the request `is_small`, these are all its bytes, and it may take
+    /// them from the reserve.
+    pub(crate) async fn charge_or_reserve(&self, bytes: usize, is_small: bool) -> Charge {
+        tokio::select! {
+            biased;
+            charge = self.charge(bytes) => charge,
+            bytes = take(&self.reserve, bytes), if is_small => Charge {
+                bytes,
+                overdraft: None,
+                pool_bytes: self.bytes_max,
+            },
+        }
+    }
+
     /// Waits for the first `bytes` of a request.
     pub(crate) async fn charge(&self, bytes: usize) -> Charge {
         Charge {
-            bytes: self.take(bytes).await,
+            bytes: take(&self.bytes, bytes).await,
             overdraft: None,
             pool_bytes: self.bytes_max,
         }
@@ -80,16 +121,16 @@ impl Pool {
         };
         tokio::select! {
             biased;
-            taken = self.take(bytes), if fits => charge.bytes.merge(taken),
+            taken = take(&self.bytes, bytes), if fits => charge.bytes.merge(taken),
             overdraft = overdraft => charge.overdraft = Some(overdraft),
         }
     }
+}
 
-    async fn take(&self, bytes: usize) -> OwnedSemaphorePermit {
-        let bytes = u32::try_from(bytes).expect("a request is below 2 GiB");
-        let taken = self.bytes.clone().acquire_many_owned(bytes).await;
-        taken.expect("the budget is never closed")
-    }
+async fn take(free: &Arc<Semaphore>, bytes: usize) -> OwnedSemaphorePermit {
+    let bytes = u32::try_from(bytes).expect("a request is below 2 GiB");
+    let taken = free.clone().acquire_many_owned(bytes).await;
+    taken.expect("the budget is never closed")
 }
 
 #[cfg(test)]

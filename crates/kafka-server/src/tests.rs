@@ -1,5 +1,6 @@
 //! Server with real sockets and a dispatcher that echoes requests.
 
+mod back_pressure;
 mod certificates;
 mod listeners;
 mod secured;
@@ -19,11 +20,12 @@ use super::listener::{Access, Server};
 use super::*;
 
 const PRODUCE: i16 = ApiKey::Produce as i16;
+const LIST_OFFSETS: i16 = ApiKey::ListOffsets as i16;
 const METADATA: i16 = ApiKey::Metadata as i16;
 /// Time limit for steps that must succeed.
 const SOON: Duration = Duration::from_secs(20);
 
-/// Echoes the request's body. Produce requests wait for a permit of `gate`.
+/// Echoes the request's body. Produce and ListOffsets requests wait for a permit of `gate`.
 struct Echo {
     gate: Arc<Semaphore>,
     dispatched: AtomicUsize,
@@ -46,9 +48,9 @@ impl Dispatch for Arc<Echo> {
             request.body = Bytes::copy_from_slice(connection.login.principal().as_bytes());
         }
         let gate = self.gate.clone();
-        let is_produce = request.header.api_key == PRODUCE;
+        let is_gated = [PRODUCE, LIST_OFFSETS].contains(&request.header.api_key);
         Dispatched::Running(Box::pin(async move {
-            if is_produce {
+            if is_gated {
                 gate.acquire().await.unwrap().forget();
             }
             if &request.body[..] == b"close" {

@@ -23,6 +23,11 @@ pub struct Recompression {
 }
 
 impl Recompression {
+    /// The size of the result if the codec saves nothing.
+    pub fn expected_bytes(&self) -> usize {
+        (HEADER_BYTES as u64 + self.decompressed_bytes).min(self.batch_bytes_max as u64) as usize
+    }
+
     /// Returns `batch` with its records recompressed. In the header, only the compression type, the
     /// length and the CRC change. Apart from the result, only the compressor allocates memory.
     pub fn of(&self, batch: &[u8]) -> Result<Bytes, BatchError> {

@@ -1,5 +1,6 @@
 // Disk faults for a broker, loaded with LD_PRELOAD. While the file $BAD_SECTOR exists, a read that
-// includes the marker fails with EIO. While the file $HUNG exists, syncs block.
+// includes the marker fails with EIO. While the file $HUNG exists, syncs block. While the file $SLOW
+// exists, each sync takes 300 ms.
 #define _GNU_SOURCE
 #include <errno.h>
 #include <stdlib.h>
@@ -24,6 +25,9 @@ ssize_t pread(int file, void *buffer, size_t count, off_t offset) {
 int fsync(int file) {
     while (access(getenv("HUNG"), F_OK) == 0) {
         usleep(20000);
+    }
+    if (access(getenv("SLOW"), F_OK) == 0) {
+        usleep(300000);
     }
     return syscall(SYS_fsync, file);
 }

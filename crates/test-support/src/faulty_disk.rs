@@ -1,4 +1,4 @@
-//! Disks that hang or have a bad sector. Needs a C compiler, but not root.
+//! Disks that are slow, hang or have a bad sector. Needs a C compiler, but not root.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -15,13 +15,15 @@ pub struct FaultyDisk {
     pub bad_sector: PathBuf,
     /// While this file exists, syncs block.
     pub hung: PathBuf,
+    /// While this file exists, each sync takes 300 ms.
+    pub slow: PathBuf,
 }
 
 impl FaultyDisk {
     /// Creates its files in `dir`.
     pub fn new(dir: &Path) -> FaultyDisk {
-        let [library, binary, bad_sector, hung] =
-            ["faults.so", "faulty", "bad", "hung"].map(|it| dir.join(it));
+        let [library, binary, bad_sector, hung, slow] =
+            ["faults.so", "faulty", "bad", "hung", "slow"].map(|it| dir.join(it));
         // Checkouts share this library's build, so it must not contain the path of a checkout.
         let source = dir.join("faults.c");
         fs::write(&source, include_str!("faulty_disk.c")).expect("a writable folder");
@@ -30,7 +32,8 @@ impl FaultyDisk {
             .args([&library, &source])
             .status();
         assert!(compiled.expect("a C compiler").success());
-        let variables = format!("LD_PRELOAD={library:?} BAD_SECTOR={bad_sector:?} HUNG={hung:?}");
+        let variables =
+            format!("LD_PRELOAD={library:?} BAD_SECTOR={bad_sector:?} HUNG={hung:?} SLOW={slow:?}");
         let script = format!("#!/bin/sh\n{variables} exec {:?} \"$@\"\n", drave());
         fs::write(&binary, script).expect("a writable folder");
         fs::set_permissions(&binary, Permissions::from_mode(0o755)).expect("an own file");
@@ -38,6 +41,7 @@ impl FaultyDisk {
             binary,
             bad_sector,
             hung,
+            slow,
         }
     }
 

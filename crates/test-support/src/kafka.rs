@@ -535,7 +535,8 @@ pub fn produce_request(topic: &str, partition: i32, acks: i16, batch: Vec<u8>) -
         .with_topic_data(topics)
 }
 
-fn list_offsets_request(topic: &str, partition: i32, timestamp: i64) -> ListOffsetsRequest {
+/// Creates a ListOffsets request for one partition.
+pub fn list_offsets_request(topic: &str, partition: i32, timestamp: i64) -> ListOffsetsRequest {
     let wanted = ListOffsetsPartition::default()
         .with_partition_index(partition)
         .with_timestamp(timestamp)

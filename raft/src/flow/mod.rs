@@ -131,6 +131,22 @@ impl Flow {
         self.proposals.acquire(Some(bytes)).await
     }
 
+    /// See [`crate::Group::queue_advanced_at`].
+    pub(crate) fn queue_advanced_at(&self, voters: &[ReplicaId]) -> Option<Instant> {
+        let healthy = voters.iter().filter(|it| self.is_healthy(it.broker));
+        if healthy.clone().count() <= voters.len() / 2 {
+            return None;
+        }
+        let advanced_at = |voter: &ReplicaId| {
+            if voter.broker == self.broker {
+                self.proposals.advanced_at()
+            } else {
+                self.peer(voter.broker).window(Class::Live).advanced_at()
+            }
+        };
+        healthy.filter_map(advanced_at).max()
+    }
+
     /// Counts a proposal with records toward the produce rate.
     pub(crate) fn count_proposal(&self, bytes: usize) {
         self.proposed_bytes.fetch_add(bytes, Ordering::Relaxed);

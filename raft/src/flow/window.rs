@@ -70,6 +70,8 @@ struct State {
     latency: Duration,
     /// When the next paced write is due.
     paced_until: Instant,
+    /// When a write last completed while other writes waited.
+    advanced_at: Option<Instant>,
     /// The virtual finish time of the last admitted waiter.
     clock: u64,
     turns: u64,
@@ -138,6 +140,7 @@ impl Window {
             oversize_bytes: 0,
             latency: Duration::ZERO,
             paced_until: Instant::now(),
+            advanced_at: None,
             clock: 0,
             turns: 0,
             waiters: BTreeMap::new(),
@@ -167,6 +170,11 @@ impl Window {
 
     pub(crate) fn has_waiters(&self) -> bool {
         !self.lock().waiters.is_empty()
+    }
+
+    /// When a write last completed while other writes waited.
+    pub(crate) fn advanced_at(&self) -> Option<Instant> {
+        self.lock().advanced_at
     }
 
     /// Whether the window cannot shorten the queue any further.
@@ -290,6 +298,9 @@ impl Drop for Credit {
         let mut state = self.window.lock();
         if let Some(latency) = self.latency {
             state.adapt(self.bytes, latency);
+            if !state.waiters.is_empty() {
+                state.advanced_at = Some(Instant::now());
+            }
         }
         state.bytes -= self.bytes;
         state.credits -= 1;

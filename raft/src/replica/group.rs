@@ -68,6 +68,14 @@ impl<M: StateMachine> Group<M> {
         network.flow.majority_round_trip(&network.voters.load())
     }
 
+    /// When the waiting writes of all groups last advanced, at the disk or link of a healthy voter.
+    /// A group that commits nothing meanwhile may only be waiting for its share. `None` without a
+    /// healthy majority.
+    pub fn queue_advanced_at(&self) -> Option<tokio::time::Instant> {
+        let network = &self.replica.inner.network;
+        network.flow.queue_advanced_at(&network.voters.load())
+    }
+
     /// Waits for credit to write about `bytes` of records to this node's disk. Fails if the
     /// leadership changes meanwhile.
     pub async fn admit(&self, bytes: usize) -> Result<Credit, ProposeError> {

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drave_base::limits::QUICK_RECOMPRESSION_BYTES_MAX;
 use drave_kafka_server::error_counts;
 use drave_metadata::peer_calls::{self, PeerRequest, Service};
 use drave_partition::batch_error::Refused;
@@ -100,7 +99,10 @@ async fn append(broker: Arc<Broker>, request: Request) -> Verdict {
         Err(refused) => return not_appended(refused),
     };
     let lacks_replicas = || !(broker.partitions).has_enough_replicas(&topic.settings, slot, true);
-    match queued.appended(deadline, lacks_replicas).await {
+    match queued
+        .appended(deadline, Duration::ZERO, lacks_replicas)
+        .await
+    {
         Ok(appended) => Verdict::Appended {
             base_offset: appended.base_offset,
             log_append_time_ms: appended.log_append_time,
@@ -123,8 +125,8 @@ async fn queue(
             reason,
         ));
     }
-    let partitions = broker.partitions.clone();
-    let incoming = Incoming::new(&partitions, to, Acks::All, PRODUCE_VERSION, batch)?;
+    let partitions = &broker.partitions;
+    let incoming = Incoming::new(partitions, to, Acks::All, PRODUCE_VERSION, batch)?;
     // The check does not block for a batch without compression and without a producer id.
     let checked = incoming.check(partitions.validates_records(), u64::MAX)?;
     let validator = &broker.schema_validator;
@@ -132,14 +134,7 @@ async fn queue(
         let results = validator.validate(vec![schemas], deadline).await;
         results.into_iter().collect::<Result<(), Refused>>()?;
     }
-    let takes_long = checked.recompressed_bytes() > QUICK_RECOMPRESSION_BYTES_MAX;
-    let queue = move || checked.queue(&partitions, Acks::All, &mut None, None);
-    if takes_long {
-        let queued = broker.partitions.run_cpu_bound(queue).await;
-        queued.ok_or(ResponseError::NotLeaderOrFollower)?
-    } else {
-        queue()
-    }
+    checked.queue_until(partitions, deadline).await
 }
 
 fn not_appended(refused: Refused) -> Verdict {

@@ -10,11 +10,12 @@
 //! are slow because the CPU is busy, the maximum stays low, and batches share entries.
 //!
 //! Records use memory only while they are queued. A proposed entry belongs to the store, which
-//! reads it back from disk if its commit takes long. The queues share the broker's budgets, so a
-//! congested partition *sheds* its newest batches, and refuses new ones, while memory is scarce.
+//! reads it back from disk if its commit takes long. A queue has no limit of its own: each batch
+//! brings [its memory](super::queue_memory), and only a [stalled](stalls) partition refuses it.
+
+mod stalls;
 
 use std::collections::{HashSet, VecDeque};
-use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -24,19 +25,18 @@ use drave_base::failed_batches::Turn;
 use drave_base::limits::{
     APPEND_COPIED_BYTES_MAX, APPEND_ENTRY_BYTES_FULL, APPEND_ENTRY_BYTES_MAX,
     APPEND_ROUND_TRIP_MS_PER_ENTRY, APPENDS_IN_FLIGHT_MAX, APPENDS_IN_FLIGHT_PROMPT,
-    APPENDS_IN_FLIGHT_PROMPT_BUSY, PARTITION_QUEUED_BYTES_MAX, PARTITIONS_BUSY_MIN,
-    QUEUED_BATCH_BYTES_MIN,
+    APPENDS_IN_FLIGHT_PROMPT_BUSY, PARTITIONS_BUSY_MIN, QUEUED_BATCH_BYTES_MIN,
 };
 use drave_base::planted_bugs;
-use drave_base::request_charge::SharedCharge;
 use drave_raft::{Credit, Group, PendingProposal, ProposeError, Proposed};
 use drave_storage::Unpoisoned;
 use tokio::sync::{Notify, oneshot};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
 use super::appenders::Appenders;
 use super::min_insync::MinInsync;
 use super::producer_order::{self, Order};
+use super::queue_memory::BatchMemory;
 use crate::state::command::Command;
 use crate::state::machine::{BatchOutcome, PartitionMachine, Reply};
 use crate::state::producers::BatchRefusal;
@@ -46,13 +46,8 @@ use crate::state::view::PartitionView;
 pub(super) const NEVER: i64 = -1;
 /// The number of batch slots that an idle queue keeps allocated.
 const IDLE_SLOTS_MAX: usize = 4;
-/// A partition is congested if it waits for the commit of a batch that was queued this long ago.
-const COMMIT_CONGESTED_AFTER: Duration = Duration::from_secs(1);
-/// A partition is also congested if it has waited this long for the local disk. A merely saturated
-/// disk slows producers down through their sockets instead.
-const DISK_CONGESTED_AFTER: Duration = Duration::from_secs(10);
-/// How often a congested partition checks whether memory is scarce.
-const SHED_INTERVAL: Duration = Duration::from_secs(1);
+/// A commit is late if its oldest batch was queued this long ago.
+const COMMIT_LATE_AFTER: Duration = Duration::from_secs(1);
 
 /// A committed batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,8 +69,8 @@ pub enum AppendError {
     /// No quorum acknowledged the batch in time. It may still be committed.
     #[error("no quorum acknowledged the batch in time")]
     TimedOut,
-    /// The queue is full, or the partition is congested while memory is scarce.
-    #[error("too many bytes are queued for the partition")]
+    /// The partition is stalled while memory is scarce.
+    #[error("the partition is not committing, and the broker cannot queue more records for it")]
     Overloaded,
     /// An earlier batch of the producer may be missing.
     #[error("an earlier batch of the producer may have failed")]
@@ -101,8 +96,8 @@ pub enum Responder {
 struct QueuedBatch {
     /// Empty once the batch is proposed.
     batch: Bytes,
-    /// The memory budget of the batch's request, until the batch is proposed.
-    charge: Option<SharedCharge>,
+    /// Released when the batch is proposed.
+    memory: BatchMemory,
     queued_at: Instant,
     expected_offset: Option<i64>,
     /// Set for an idempotent producer. Released only when the batch is appended.
@@ -115,7 +110,7 @@ impl QueuedBatch {
         self.turn.as_ref().map(Turn::producer_id)
     }
 
-    /// The bytes that the batch counts in the budget of all queues.
+    /// The bytes that the batch counts in the space ledger.
     fn weight(&self) -> usize {
         self.batch.len().max(QUEUED_BATCH_BYTES_MIN)
     }
@@ -124,6 +119,13 @@ impl QueuedBatch {
         match &self.responder {
             Responder::Never => false,
             Responder::Committed(reply) | Responder::InSync(reply) => reply.is_closed(),
+        }
+    }
+
+    /// Drops an abandoned batch.
+    fn discard(self) {
+        if planted_bugs::OVERTAKE_FAILED_BATCHES.is_planted() {
+            self.turn.into_iter().for_each(Turn::release);
         }
     }
 
@@ -145,12 +147,17 @@ struct Queue {
     in_flight: usize,
     /// The result of [`in_flight_prompt`] when `in_flight` was set.
     in_flight_prompt: usize,
-    /// Whether a new batch could not leave the queue soon.
-    is_congested: bool,
+    /// The time of the last commit, or of the first batch after an idle period.
+    progressed_at: Option<Instant>,
+    is_stalled: bool,
     running: bool,
 }
 
 impl Queue {
+    fn record_progress(&mut self, now: Instant) {
+        (self.progressed_at, self.is_stalled) = (Some(now), false);
+    }
+
     fn may_send(&self) -> bool {
         self.batches.len() > self.held
             && (self.in_flight < self.in_flight_prompt
@@ -176,7 +183,7 @@ pub(crate) struct Appender {
     view: Arc<PartitionView>,
     queue: Mutex<Queue>,
     arrived: Notify,
-    shared: Arc<Appenders>,
+    pub(crate) shared: Arc<Appenders>,
     min_insync: Arc<MinInsync<AppendResult>>,
 }
 
@@ -235,26 +242,26 @@ impl Appender {
     /// With `expected_offset`, the batch is appended only if the log ends there.
     pub(crate) fn push(
         self: &Arc<Self>,
-        (batch, charge): (Bytes, Option<SharedCharge>),
+        (batch, memory): (Bytes, BatchMemory),
         expected_offset: Option<i64>,
         turn: Option<Turn>,
         responder: Responder,
     ) -> Result<(), AppendError> {
         let batch = QueuedBatch {
             batch,
-            charge,
+            memory,
             queued_at: Instant::now(),
             expected_offset,
             turn,
             responder,
         };
         let mut queue = self.lock();
-        if queue.bytes + batch.batch.len() > PARTITION_QUEUED_BYTES_MAX
-            || (queue.is_congested && self.is_scarce(&batch))
-            || !self.shared.try_enqueue(batch.weight())
-        {
+        if !queue.running {
+            queue.record_progress(batch.queued_at);
+        } else if queue.is_stalled && batch.memory.is_scarce() {
             return Err(AppendError::Overloaded);
         }
+        self.shared.enqueued(batch.weight());
         queue.bytes += batch.batch.len();
         queue.batches.push_back(batch);
         if !queue.running {
@@ -278,26 +285,6 @@ impl Appender {
         for batch in batches {
             batch.fail(error);
         }
-    }
-
-    /// Whether a budget that `batch` counts against is nearly exhausted.
-    fn is_scarce(&self, batch: &QueuedBatch) -> bool {
-        self.shared.is_scarce() || (batch.charge.as_ref()).is_some_and(|it| it.is_scarce())
-    }
-
-    /// Fails the newest batches whose budgets are nearly exhausted.
-    fn shed(&self, queue: &mut Queue) {
-        let mut kept = Vec::new();
-        while let Some(newest) = queue.batches.pop_back() {
-            if !self.is_scarce(&newest) {
-                kept.push(newest);
-                continue;
-            }
-            (queue.bytes, queue.held) = (queue.bytes - newest.batch.len(), 0);
-            self.shared.dequeued(newest.weight());
-            newest.fail(AppendError::Overloaded);
-        }
-        queue.batches.extend(kept.into_iter().rev());
     }
 
     async fn run(self: Arc<Self>) {
@@ -333,7 +320,7 @@ impl Appender {
         in_flight: &mut VecDeque<InFlight>,
     ) -> Result<Credit, ProposeError> {
         let mut admitted = std::pin::pin!(self.group.admit(bytes));
-        let mut shedding = std::pin::pin!(self.shed_while_disk_stalls());
+        let mut shedding = std::pin::pin!(self.shed_periodically());
         loop {
             tokio::select! {
                 biased;
@@ -344,21 +331,14 @@ impl Appender {
         }
     }
 
-    async fn shed_while_disk_stalls(&self) -> Infallible {
-        sleep(DISK_CONGESTED_AFTER).await;
-        self.lock().is_congested = true;
-        loop {
-            self.shed(&mut self.lock());
-            sleep(SHED_INTERVAL).await;
-        }
-    }
-
     async fn complete_oldest(&self, in_flight: &mut VecDeque<InFlight>) {
         let oldest = in_flight.front_mut().expect("an entry is in flight");
         let outcome = (&mut oldest.proposal).await;
         self.complete(std::mem::take(&mut oldest.batches), outcome);
         in_flight.pop_front();
-        self.lock().held = 0;
+        let mut queue = self.lock();
+        queue.held = 0;
+        queue.record_progress(Instant::now());
     }
 
     /// Proposes the first queued batches, if any are left.
@@ -377,7 +357,7 @@ impl Appender {
             Ok(proposal) => {
                 // The credit covers the records until they are on disk.
                 for proposed in &mut batches {
-                    (proposed.batch, proposed.charge) = (Bytes::new(), None);
+                    (proposed.batch, proposed.memory) = Default::default();
                 }
                 Some(InFlight {
                     proposal,
@@ -404,8 +384,11 @@ impl Appender {
     }
 
     fn next(&self, in_flight: &VecDeque<InFlight>) -> Next {
-        let late_at = (in_flight.front()).map(|oldest| oldest.queued_at + COMMIT_CONGESTED_AFTER);
+        let late_at = (in_flight.front()).map(|oldest| oldest.queued_at + COMMIT_LATE_AFTER);
         let is_late = late_at.is_some_and(|at| at <= Instant::now());
+        if is_late {
+            self.shed();
+        }
         let in_flight = in_flight.len();
         let busy_partitions = self.shared.busy_partitions.load(Ordering::Relaxed);
         let mut prompt = in_flight_prompt(busy_partitions, Duration::ZERO);
@@ -419,17 +402,14 @@ impl Appender {
             "too many entries are in flight"
         );
         (queue.in_flight, queue.in_flight_prompt) = (in_flight, prompt);
-        queue.is_congested = is_late && in_flight == APPENDS_IN_FLIGHT_MAX;
-        if is_late && queue.batches.iter().any(|it| self.is_scarce(it)) {
+        let is_wanted = |it: &QueuedBatch| it.memory.is_scarce() || it.memory.blocks_connection();
+        if is_late && queue.batches.iter().any(is_wanted) {
             // Free the memory by writing the batches if possible.
             queue.in_flight_prompt = APPENDS_IN_FLIGHT_MAX;
-            if !queue.may_send() {
-                self.shed(&mut queue);
-            }
         }
         if !queue.may_send() {
             if is_late {
-                return Next::Wait(Some(Instant::now() + SHED_INTERVAL));
+                return Next::Wait(Some(Instant::now() + stalls::CHECK_INTERVAL));
             }
             if in_flight > 0 {
                 // No timer is needed while the queue is empty and a new batch wakes this task.
@@ -453,7 +433,7 @@ impl Appender {
         let (mut held, mut held_producers) = (Vec::new(), HashSet::new());
         // The producers with a batch in flight or in `taken`. Rarely needed.
         let mut pending: Option<HashSet<i64>> = None;
-        while let Some(mut next) = (queue.batches)
+        while let Some(next) = (queue.batches)
             .pop_front_if(|next| taken.is_empty() || bytes + next.batch.len() <= bytes_max)
         {
             let order = match &next.turn {
@@ -488,10 +468,7 @@ impl Appender {
                     next.fail(AppendError::Refused(BatchRefusal::OutOfOrderSequence))
                 }
                 Some(Order::Resend) => next.fail(AppendError::Resend),
-                None if planted_bugs::OVERTAKE_FAILED_BATCHES.is_planted() => {
-                    next.turn.take().into_iter().for_each(Turn::release);
-                }
-                None => {}
+                None => next.discard(),
             }
         }
         queue.held = held.len();

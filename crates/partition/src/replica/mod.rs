@@ -14,6 +14,7 @@ pub mod lag;
 pub(crate) mod min_insync;
 pub(crate) mod obsolete;
 mod producer_order;
+pub(crate) mod queue_memory;
 pub(crate) mod readers;
 pub(crate) mod resends;
 pub(crate) mod retention;
@@ -28,13 +29,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use drave_base::failed_batches::Turn;
 use drave_base::planted_bugs;
-use drave_base::request_charge::SharedCharge;
 use drave_protocol::marker::Marker;
 use drave_raft::{Clock, Group, GroupId, Replica, blocking};
 use tokio::sync::oneshot;
 
 use self::append::{AppendError, Appender, Responder};
 use self::min_insync::MinInsync;
+use self::queue_memory::BatchMemory;
 use self::readers::Readers;
 use self::share::Shares;
 use self::traffic::Traffic;
@@ -163,16 +164,16 @@ impl Partition {
     }
 
     /// Queues a validated batch; see [`Appender::push`].
-    pub fn append(
+    pub(crate) fn append(
         &self,
-        (batch, charge): (Bytes, Option<SharedCharge>),
+        (batch, memory): (Bytes, BatchMemory),
         expected_offset: Option<i64>,
         turn: Option<Turn>,
         responder: Responder,
     ) -> Result<(), AppendError> {
         self.traffic.received(&batch);
         self.appender
-            .push((batch, charge), expected_offset, turn, responder)
+            .push((batch, memory), expected_offset, turn, responder)
     }
 
     /// How many replicas acks=all waits for; 0 where a majority is enough.
@@ -211,18 +212,20 @@ impl Partition {
         if let Some(revision) = revision {
             batch = transactions::named(&batch, revision);
         }
+        // The coordinators limit the number of markers.
+        let batch = (batch, BatchMemory::default());
         if planted_bugs::ACKNOWLEDGE_MARKER_EARLY.is_planted() {
             let appender = Arc::clone(&self.appender);
             tokio::spawn(async move {
                 // The delay is long enough for any leader change to lose some markers.
                 tokio::time::sleep(std::time::Duration::from_millis(200)).await;
-                appender.push((batch, None), None, None, Responder::Never)
+                appender.push(batch, None, None, Responder::Never)
             });
             return Ok(());
         }
         let (reply, outcome) = oneshot::channel();
         self.appender
-            .push((batch, None), None, None, Responder::Committed(reply))?;
+            .push(batch, None, None, Responder::Committed(reply))?;
         let appended = outcome.await.unwrap_or(Err(AppendError::NotLeader));
         appended.map(|_| ())
     }

@@ -6,7 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drave_base::failed_batches::Turn;
-use drave_base::limits::{QUICK_CHECK_COMPRESSED_BYTES_MAX, QUICK_CHECK_DECOMPRESSED_BYTES_MAX};
+use drave_base::limits::{
+    QUICK_CHECK_COMPRESSED_BYTES_MAX, QUICK_CHECK_DECOMPRESSED_BYTES_MAX,
+    QUICK_RECOMPRESSION_BYTES_MAX,
+};
 use drave_base::request_charge::SharedCharge;
 use drave_metadata::state::feature_level::CONDITIONAL_APPEND;
 use drave_metadata::state::mirrors::Phase;
@@ -110,13 +113,14 @@ pub enum QuickCheck {
 
 /// A batch that is queued on its partition.
 pub struct Queued {
+    replica: Arc<Partition>,
     log_append_time: Option<i64>,
     /// Whether more than a majority of the replicas must sync the batch.
     awaits_replicas: bool,
     /// Receives the result of the append; `None` with acks=0.
     outcome: Option<oneshot::Receiver<AppendResult>>,
     /// Set for a [`Resendable`] batch.
-    ticket: Option<(Arc<Partition>, Ticket)>,
+    ticket: Option<Ticket>,
 }
 
 /// Where a batch was appended.
@@ -384,10 +388,10 @@ impl Checked {
         self
     }
 
-    /// Recompresses the batch with the topic's codec if necessary, and queues it.
+    /// Waits for memory, recompresses the batch with the topic's codec if necessary, and queues it.
     /// The queue takes `turn`, unless the batch is refused before. It keeps `charge` for as long as
     /// it keeps the records.
-    pub fn queue(
+    pub async fn queue(
         self,
         partitions: &Partitions,
         acks: Acks,
@@ -401,10 +405,22 @@ impl Checked {
                 "conditional append needs a finalized upgrade: see `drave cluster upgrade`";
             return Err(Refused::because(ResponseError::InvalidRecord, reason));
         }
+        let received_bytes = self.batch.len();
+        let queued_bytes = (self.recompression).map_or(received_bytes, |it| it.expected_bytes());
+        let budget = &self.replica.appender.shared.budget;
+        let mut memory = budget.reserve(charge, received_bytes, queued_bytes).await;
+        let received = self.batch;
         let batch = match self.recompression {
-            Some(recompression) => recompression.of(&self.batch)?,
-            None => self.batch,
+            None => received,
+            Some(it) if it.decompressed_bytes <= QUICK_RECOMPRESSION_BYTES_MAX => {
+                it.of(&received)?
+            }
+            Some(it) => {
+                let recompressed = Box::pin(partitions.run_cpu_bound(move || it.of(&received)));
+                (recompressed.await).ok_or(ResponseError::NotLeaderOrFollower)??
+            }
         };
+        memory.shrink_to(batch.len());
         let accepted = partitions.disk.accept(batch.len());
         accepted.map_err(|reason| Refused::because(ResponseError::KafkaStorageError, reason))?;
         let (reply, outcome) = oneshot::channel();
@@ -415,7 +431,7 @@ impl Checked {
         };
         let push = |expected_offset| {
             self.replica
-                .append((batch, charge), expected_offset, turn.take(), responder)
+                .append((batch, memory), expected_offset, turn.take(), responder)
         };
         let ticket = match self.resendable.filter(|_| has_conditions()) {
             Some(batch) => Some(batch.queue(&self.replica, self.expected_offset, push)?),
@@ -425,16 +441,31 @@ impl Checked {
             log_append_time: self.log_append_time,
             awaits_replicas: acks == Acks::All && self.replica.min_insync() > 0,
             outcome,
-            ticket: ticket.map(|ticket| (self.replica, ticket)),
+            ticket,
+            replica: self.replica,
         })
+    }
+
+    /// Queues a batch that no Produce request has brought, with acks=all.
+    pub async fn queue_until(
+        self,
+        partitions: &Partitions,
+        deadline: Instant,
+    ) -> Result<Queued, Refused> {
+        let queued = timeout_at(deadline, self.queue(partitions, Acks::All, &mut None, None)).await;
+        let reason = "the append queues of the broker are full";
+        queued.unwrap_or_else(|_| Err(Refused::because(ResponseError::RequestTimedOut, reason)))
     }
 }
 
 impl Queued {
     /// Waits for the append. `lacks_replicas` returns whether acks=all lacks in-sync replicas.
+    ///
+    /// After `deadline`, the wait continues until the partition has made no progress for `grace`.
     pub async fn appended(
         self,
-        deadline: Instant,
+        mut deadline: Instant,
+        grace: Duration,
         lacks_replicas: impl Fn() -> bool,
     ) -> Result<Appended, Refused> {
         let Some(mut outcome) = self.outcome else {
@@ -452,21 +483,26 @@ impl Queued {
             };
             match timeout_at(until, &mut outcome).await {
                 Ok(responder) => break responder.unwrap_or(Err(AppendError::NotLeader)),
-                Err(_) if until == deadline => return Err(AppendError::TimedOut.into()),
-                Err(_) if lacks_replicas() => {
+                Err(_) if self.awaits_replicas && lacks_replicas() => {
                     return Err(Refused::because(
                         ResponseError::NotEnoughReplicasAfterAppend,
                         "the batch may have been appended, but the partition has fewer in-sync \
                          replicas than min.insync.replicas",
                     ));
                 }
+                Err(_) if until == deadline => {
+                    deadline = self.replica.appender.progressed_at() + grace;
+                    if deadline <= Instant::now() {
+                        return Err(AppendError::TimedOut.into());
+                    }
+                }
                 Err(_) => {}
             }
         };
-        if let Some((replica, ticket)) = self.ticket
+        if let Some(ticket) = self.ticket
             && let Ok(_) | Err(AppendError::Refused(_)) = appended
         {
-            replica.resends.decided(ticket);
+            self.replica.resends.decided(ticket);
             if let Err(AppendError::Refused(BatchRefusal::UnexpectedOffset { .. })) = appended
                 && ticket.is_probe
             {
@@ -510,15 +546,12 @@ impl Partitions {
         let mut incoming = Incoming::new(self, to, Acks::All, produce_version, records)?;
         incoming.wanted = ScanOptions::default();
         let inspects = self.validates_records();
-        let partitions = Arc::clone(self);
-        let queue = move || {
-            let mut checked = incoming.check(inspects, u64::MAX)?;
-            checked.expected_offset = expected_offset;
-            checked.queue(&partitions, Acks::All, &mut None, None)
-        };
-        let queued = self.run_cpu_bound(queue).await;
-        let queued = queued.ok_or(ResponseError::NotLeaderOrFollower)??;
+        let checked = self.run_cpu_bound(move || incoming.check(inspects, u64::MAX));
+        let mut checked = checked.await.ok_or(ResponseError::NotLeaderOrFollower)??;
+        checked.expected_offset = expected_offset;
+        let queued = checked.queue_until(self, deadline).await?;
         let lacks_replicas = || !self.has_enough_replicas(&known.settings, slot, true);
-        queued.appended(deadline, lacks_replicas).await.map(|_| ())
+        let appended = queued.appended(deadline, Duration::ZERO, lacks_replicas);
+        appended.await.map(drop)
     }
 }

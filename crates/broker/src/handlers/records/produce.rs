@@ -1,12 +1,13 @@
 //! Produce: validates record batches and queues them on their partitions.
 //!
 //! Batches are queued before the connection starts its next request, which preserves a producer's
-//! order. The connection's task validates most batches itself. The connection waits in four cases:
+//! order. The connection's task validates most batches itself. The connection waits in five cases:
 //!
 //! - A large compressed batch is validated on a blocking thread.
 //! - A schema id is not known to be valid.
 //! - The transaction coordinator verifies the first batch of a transaction.
 //! - More than a few records are recompressed with the topic's codec.
+//! - The append queues have no memory for a batch.
 //!
 //! With acks=1 or acks=all, the response is sent once a majority has synced the batch. If
 //! `min.insync.replicas` is greater than a majority, acks=all waits for that many replicas.
@@ -32,6 +33,7 @@ use drave_partition::registry::PartitionSlot;
 use drave_protocol::produce::{ProducePartition, ProduceRequest};
 use drave_protocol::record_batch::BatchHeader;
 use drave_protocol::wire::TopicRef;
+use futures_util::FutureExt;
 use kafka_protocol::ResponseError;
 use tokio::time::{Instant, timeout_at};
 
@@ -52,6 +54,17 @@ struct PartitionBatch<T> {
     batch: Result<T, Refused>,
 }
 
+impl<T> PartitionBatch<T> {
+    /// Ends the turn of a refused batch. That must happen before the connection starts its next
+    /// request.
+    fn settled(mut self) -> Self {
+        if let Err(refused) = &self.batch {
+            refused.end_turn(self.turn.take());
+        }
+        self
+    }
+}
+
 struct TopicBatches<T> {
     topic: TopicRef,
     partitions: Vec<PartitionBatch<T>>,
@@ -62,27 +75,14 @@ fn advance<T, U>(
     topics: Vec<TopicBatches<T>>,
     mut step: impl FnMut(T) -> Result<U, Refused>,
 ) -> Vec<TopicBatches<U>> {
-    advance_with_turn(topics, |batch, _| step(batch))
-}
-
-/// Like [`advance`], and ends the turns of the refused batches. That must happen before the
-/// connection starts its next request.
-fn advance_with_turn<T, U>(
-    topics: Vec<TopicBatches<T>>,
-    mut step: impl FnMut(T, &mut Option<Turn>) -> Result<U, Refused>,
-) -> Vec<TopicBatches<U>> {
     let mut one_partition = |requested: PartitionBatch<T>| {
-        let mut turn = requested.turn;
-        let batch = requested.batch.and_then(|batch| step(batch, &mut turn));
-        if let Err(refused) = &batch {
-            refused.end_turn(turn.take());
-        }
-        PartitionBatch {
+        let advanced = PartitionBatch {
             index: requested.index,
             slot: requested.slot,
-            turn,
-            batch,
-        }
+            turn: requested.turn,
+            batch: requested.batch.and_then(&mut step),
+        };
+        advanced.settled()
     };
     let one_topic = |topic: TopicBatches<T>| TopicBatches {
         topic: topic.topic,
@@ -126,8 +126,7 @@ pub(crate) fn produce(
     // With an invalid `acks` value, producers wait for the error response.
     let acks = known_acks.unwrap_or(Acks::All);
     let received = find_partitions(partitions, context, acks, request, fault);
-    let (mut undecided, mut unconfirmed, mut recompressed_bytes) = (false, false, 0);
-    let mut unvalidated = false;
+    let (mut undecided, mut unconfirmed, mut unvalidated) = (false, false, false);
     let quick_checks = advance(received, |incoming| {
         let quick_check = incoming.quick_check(inspects);
         match &quick_check {
@@ -135,7 +134,6 @@ pub(crate) fn produce(
             Ok(QuickCheck::Checked(checked)) => {
                 unconfirmed |= checked.is_unconfirmed();
                 unvalidated |= (checked.schemas()).is_some_and(|it| !validator.has_accepted(it));
-                recompressed_bytes += checked.recompressed_bytes();
             }
             Err(_) => unconfirmed |= adds,
         }
@@ -147,16 +145,13 @@ pub(crate) fn produce(
     };
     let partitions = Arc::clone(partitions);
     let listener = Arc::clone(&context.listener);
-    let waits = undecided || unconfirmed || unvalidated;
-    if !waits && recompressed_bytes <= QUICK_RECOMPRESSION_BYTES_MAX {
-        return Appending::Queued(append(
-            partitions,
-            listener,
-            advance(quick_checks, check),
-            acks,
-            timeout,
-            charge,
-        ));
+    if !(undecided || unconfirmed || unvalidated) {
+        let checked = advance(quick_checks, check);
+        let mut queueing = Box::pin(append(partitions, listener, checked, acks, timeout, charge));
+        return match queueing.as_mut().now_or_never() {
+            Some(producing) => Appending::Queued(producing),
+            None => Appending::Checking(queueing),
+        };
     }
     let (coordinator, validator) = (Arc::clone(coordinator), Arc::clone(validator));
     Appending::Checking(Box::pin(async move {
@@ -177,15 +172,7 @@ pub(crate) fn produce(
             }
             checked = confirm(&*coordinator, &producer, version, deadline, checked).await;
         }
-        let recompressed_bytes: u64 = valid(&checked).map(Checked::recompressed_bytes).sum();
-        let takes_long = recompressed_bytes > QUICK_RECOMPRESSION_BYTES_MAX;
-        let queues = Arc::clone(&partitions);
-        let append = move || append(queues, listener, checked, acks, timeout, charge);
-        if takes_long {
-            (partitions.run_cpu_bound(append).await).unwrap_or_else(stopping)
-        } else {
-            append()
-        }
+        append(partitions, listener, checked, acks, timeout, charge).await
     }))
 }
 
@@ -377,8 +364,8 @@ fn detach_from_frame(
     None
 }
 
-/// Compresses and queues all valid batches before it returns. The future yields the response.
-fn append(
+/// Compresses and queues all valid batches. The returned future yields the response.
+async fn append(
     partitions: Arc<Partitions>,
     listener: Arc<ClientListener>,
     topics: Vec<TopicBatches<Checked>>,
@@ -386,18 +373,51 @@ fn append(
     timeout: Duration,
     charge: Option<SharedCharge>,
 ) -> Producing {
-    let mut queued = advance_with_turn(topics, |checked, turn| {
-        checked.queue(&partitions, acks, turn, charge.clone())
-    });
+    let (mut queued, mut recompressed_bytes) = (Vec::with_capacity(topics.len()), 0);
+    for topic in topics {
+        let mut batches = Vec::with_capacity(topic.partitions.len());
+        for PartitionBatch {
+            index,
+            slot,
+            mut turn,
+            batch,
+        } in topic.partitions
+        {
+            if recompressed_bytes > QUICK_RECOMPRESSION_BYTES_MAX {
+                recompressed_bytes = 0;
+                tokio::task::yield_now().await;
+            }
+            let batch = match batch {
+                Ok(checked) => {
+                    recompressed_bytes += checked.recompressed_bytes();
+                    (checked.queue(&partitions, acks, &mut turn, charge.clone())).await
+                }
+                Err(refused) => Err(refused),
+            };
+            batches.push(
+                PartitionBatch {
+                    index,
+                    slot,
+                    turn,
+                    batch,
+                }
+                .settled(),
+            );
+        }
+        queued.push(TopicBatches {
+            topic: topic.topic,
+            partitions: batches,
+        });
+    }
     let kept_charge = charge.and_then(|charge| detach_from_frame(&mut queued, charge));
-    let deadline = Instant::now() + timeout;
+    let queued_at = Instant::now();
     Box::pin(async move {
         let _charge = kept_charge;
         if acks == Acks::None {
             return check_without_acks(&queued);
         }
         Ok(Some(
-            await_response(&partitions, &listener, queued, deadline).await,
+            await_response(&partitions, &listener, queued, queued_at, timeout).await,
         ))
     })
 }

@@ -20,7 +20,7 @@ pub(crate) type Producing = Pin<Box<dyn Future<Output = Produced> + Send>>;
 pub(crate) enum Appending {
     /// Its batches are queued on their partitions.
     Queued(Producing),
-    /// Its batches are being checked on another thread, and are queued when this completes.
+    /// Its batches wait for a check or for memory, and are queued when this completes.
     Checking(Pin<Box<dyn Future<Output = Producing> + Send>>),
 }
 

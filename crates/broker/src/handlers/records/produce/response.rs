@@ -1,5 +1,7 @@
 //! Waits for the queued batches of a Produce request, and builds the response.
 
+use std::time::Duration;
+
 use drave_config::protocol::ClientListener;
 use drave_kafka_server::CloseConnection;
 use drave_partition::Partitions;
@@ -31,11 +33,15 @@ pub(super) fn check_without_acks(topics: &[TopicBatches<Queued>]) -> Produced {
 
 /// Waits for the last batch first. Batches usually commit in the order in which they were queued,
 /// so the whole request costs one wake-up and one timer.
+///
+/// A batch times out only if its partition makes no progress for `timeout`, because a producer
+/// resends it behind its later batches.
 pub(super) async fn await_response(
     partitions: &Partitions,
     listener: &ClientListener,
     topics: Vec<TopicBatches<Queued>>,
-    deadline: Instant,
+    queued_at: Instant,
+    timeout: Duration,
 ) -> ProduceResponse {
     let mut hints = LeaderHints::new(partitions, listener);
     let mut response = ProduceResponse::default();
@@ -49,7 +55,7 @@ pub(super) async fn await_response(
                 Ok(queued) => {
                     let topic = &topic.topic;
                     let lacks = || lacks_replicas(partitions, topic, index);
-                    queued.appended(deadline, lacks).await
+                    queued.appended(queued_at + timeout, timeout, lacks).await
                 }
                 Err(refused) => Err(refused),
             };
