@@ -9,6 +9,7 @@ use std::path::Path;
 
 use regex::Regex;
 
+use crate::pattern::{InvalidPattern, JavaPattern};
 use crate::{java_properties, text};
 
 const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
@@ -32,6 +33,8 @@ enum Reason {
     Parameter(String),
     #[error("its parameter {0} does not allow this placeholder")]
     NotAllowed(String),
+    #[error("its parameter {0} is invalid: {1}")]
+    Pattern(String, InvalidPattern),
     #[error("the environment variable {0} is not set")]
     Variable(String),
     #[error("{0}: {1}")]
@@ -88,7 +91,9 @@ fn look_up(
                 true
             }
             Some("param.allowlist.pattern") => {
-                Regex::new(&format!("^(?:{})$", value.trim())).is_ok_and(|it| it.is_match(key))
+                let pattern = JavaPattern::parse(value.trim());
+                let pattern = pattern.map_err(|error| Reason::Pattern(name.clone(), error))?;
+                pattern.matches(key) == Ok(true)
             }
             Some("param.allowed.paths") => {
                 let file = Path::new(path).join(key);
@@ -162,6 +167,14 @@ mod tests {
             .unwrap(),
             "from env, new, whole, ${y:z}"
         );
+    }
+
+    #[test]
+    fn the_allowlist_is_a_java_pattern() {
+        let key = "config.providers.env.param.allowlist.pattern";
+        let with = |pattern| resolved("${env:SECRET}", &[(key, pattern)]);
+        assert_eq!(with(r"\QSEC\E\p{Alnum}+").unwrap(), "from env");
+        assert!(with("(?!A).*").unwrap_err().contains("look-around"));
     }
 
     #[test]

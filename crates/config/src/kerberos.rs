@@ -8,6 +8,7 @@
 use std::sync::LazyLock;
 
 use drave_base::jaas;
+use drave_base::pattern::Undecidable;
 use regex::Regex;
 
 use crate::principal_rules::{Case, Rewrite};
@@ -143,11 +144,12 @@ impl Rules {
             return Err(no_rule());
         }
         let user = self.0.iter().find_map(|rule| match rule {
-            Rule::Default => (realm == default_realm).then(|| components[0].to_owned()),
+            Rule::Default => (realm == default_realm).then(|| Ok(components[0].to_owned())),
             Rule::Custom(rule) if rule.components != components.len() => None,
-            Rule::Custom(rule) => rule.apply(&format!("{realm}/{name}")),
+            Rule::Custom(rule) => rule.apply(&format!("{realm}/{name}")).transpose(),
         });
-        let user = user.ok_or_else(no_rule)?;
+        // An undecidable rule refuses the client, because a later rule could grant another name.
+        let user = user.and_then(Result::ok).ok_or_else(no_rule)?;
         if user.is_empty() || user.contains(['/', '@']) {
             return Err(MappingError::InvalidName(principal.to_owned(), user));
         }
@@ -184,15 +186,17 @@ impl Custom {
         })
     }
 
-    fn apply(&self, joined: &str) -> Option<String> {
-        let base = self.format.replace(joined, 1);
-        if self.filter.as_ref().is_some_and(|it| !it.matches(&base)) {
-            return None;
+    fn apply(&self, joined: &str) -> Result<Option<String>, Undecidable> {
+        let base = self.format.replace(joined, 1)?;
+        if let Some(filter) = &self.filter
+            && !filter.matches(&base)?
+        {
+            return Ok(None);
         }
-        Some(self.case.apply(match &self.substitution {
-            Some((substitution, count)) => substitution.replace(&base, *count),
+        Ok(Some(self.case.apply(match &self.substitution {
+            Some((substitution, count)) => substitution.replace(&base, *count)?,
             None => base,
-        }))
+        })))
     }
 }
 
@@ -231,6 +235,29 @@ mod tests {
         ] {
             let name = mapped(rules, principal);
             assert_eq!(name.as_deref(), expected, "{rules} of {principal}");
+        }
+    }
+
+    #[test]
+    fn patterns_have_the_meaning_of_java() {
+        for (rules, principal, expected) in [
+            (
+                r"RULE:[1:$1@$0](.*@\QA.B\E$)s/@\QA.B\E$//",
+                "bob@A.B",
+                "bob",
+            ),
+            (r"RULE:[1:$1](\p{Alnum}+)", "bob@A.B", "bob"),
+            (r"RULE:[1:$1]([\w-.]+)", "bob@A.B", "bob"),
+            (r"RULE:[1:$1]s/[^\w]/_/g", "jürgen@A.B", "j_rgen"),
+        ] {
+            assert_eq!(mapped(rules, principal).unwrap(), expected, "{rules}");
+        }
+    }
+
+    #[test]
+    fn an_undecidable_principal_does_not_reach_the_next_rule() {
+        for rules in ["RULE:[1:$1]s/b$//,DEFAULT", r"RULE:[1:$1](bob$\s),DEFAULT"] {
+            assert_eq!(mapped(rules, "bob\r@HOME"), None, "{rules}");
         }
     }
 

@@ -7,6 +7,7 @@
 
 use std::sync::LazyLock;
 
+use drave_base::pattern::{JavaPattern, Undecidable};
 use regex::{Captures, Regex};
 
 /// Matches one rule and its trailing separator.
@@ -40,9 +41,7 @@ enum Rule {
 /// A pattern and its replacement, in Java's syntax.
 #[derive(Debug)]
 pub(crate) struct Rewrite {
-    pattern: Regex,
-    /// `pattern`, anchored to match the whole subject.
-    whole: Regex,
+    pattern: JavaPattern,
     replacement: Vec<Piece>,
     case: Case,
 }
@@ -132,61 +131,47 @@ impl PrincipalRules {
 
     /// Maps a subject to a principal name. `None` if no rule matches: the client is refused.
     pub fn apply(&self, subject: &str) -> Option<String> {
-        self.rules.iter().find_map(|rule| match rule {
-            Rule::Default => Some(subject.to_owned()),
-            Rule::Rewrite(rewrite) => rewrite.apply(subject),
-        })
+        let name = self.rules.iter().find_map(|rule| match rule {
+            Rule::Default => Some(Ok(subject.to_owned())),
+            Rule::Rewrite(rewrite) => rewrite.apply(subject).transpose(),
+        });
+        // An undecidable rule refuses the client, because a later rule could grant another name.
+        name?.ok()
     }
 }
 
 impl Rewrite {
     pub(crate) fn parse(pattern: &str, replacement: &str, case: Case) -> Result<Rewrite, String> {
-        let compile = |text: &str| {
-            let error = |error: regex::Error| {
-                let lines = error.to_string();
-                lines.lines().last().unwrap_or_default().trim().to_owned()
-            };
-            Regex::new(text).map_err(error)
-        };
-        let pattern = compile(pattern)?;
+        let pattern = JavaPattern::parse(pattern).map_err(|error| error.to_string())?;
         Ok(Rewrite {
-            whole: compile(&format!(r"\A(?:{pattern})\z"))?,
             replacement: pieces(replacement, &pattern)?,
             pattern,
             case,
         })
     }
 
-    fn apply(&self, subject: &str) -> Option<String> {
-        (self.matches(subject)).then(|| self.case.apply(self.replace(subject, usize::MAX)))
+    fn apply(&self, subject: &str) -> Result<Option<String>, Undecidable> {
+        if !self.matches(subject)? {
+            return Ok(None);
+        }
+        Ok(Some(self.case.apply(self.replace(subject, usize::MAX)?)))
     }
 
     /// Whether the pattern matches the whole subject.
-    pub(crate) fn matches(&self, subject: &str) -> bool {
-        self.whole.is_match(subject)
+    pub(crate) fn matches(&self, subject: &str) -> Result<bool, Undecidable> {
+        self.pattern.matches(subject)
     }
 
-    /// Replaces the first `count` matches. Like Java's `replaceAll`, it also replaces an empty match
-    /// after a match: `.*` matches twice.
-    pub(crate) fn replace(&self, subject: &str, count: usize) -> String {
-        let (mut name, mut copied, mut from) = (String::new(), 0, 0);
-        for _ in 0..count {
-            let Some(groups) = self.pattern.captures_at(subject, from) else {
-                break;
-            };
+    /// Replaces the first `count` matches.
+    pub(crate) fn replace(&self, subject: &str, count: usize) -> Result<String, Undecidable> {
+        let (mut name, mut copied) = (String::new(), 0);
+        for groups in self.pattern.find_all(subject)?.take(count) {
             let found = groups.get_match();
             name.push_str(&subject[copied..found.start()]);
             self.expand(&groups, &mut name);
             copied = found.end();
-            from = copied;
-            if found.is_empty() {
-                let Some(next) = subject[from..].chars().next() else {
-                    break;
-                };
-                from += next.len_utf8();
-            }
         }
-        name + &subject[copied..]
+        Ok(name + &subject[copied..])
     }
 
     fn expand(&self, groups: &Captures<'_>, name: &mut String) {
@@ -201,9 +186,9 @@ impl Rewrite {
     }
 }
 
-/// Parses a replacement: `$1` is a capture group, and `\` escapes the next character.
-fn pieces(replacement: &str, pattern: &Regex) -> Result<Vec<Piece>, String> {
-    let groups = pattern.captures_len() - 1;
+/// Parses a replacement: `$1` or `${name}` is a capture group, and `\` escapes the next character.
+fn pieces(replacement: &str, pattern: &JavaPattern) -> Result<Vec<Piece>, String> {
+    let groups = pattern.group_count();
     let mut pieces = Vec::new();
     let mut rest = replacement.chars();
     while let Some(character) = rest.next() {
@@ -211,9 +196,13 @@ fn pieces(replacement: &str, pattern: &Regex) -> Result<Vec<Piece>, String> {
         let piece = match (character, digit(rest.as_str())) {
             ('\\', _) => Piece::Character(rest.next().unwrap_or(character)),
             ('$', None) => {
-                return Err(
-                    "$ must be followed by a group number, or be escaped with \\".to_owned(),
-                );
+                let braced = rest.as_str().strip_prefix('{');
+                let (name, after) = braced.and_then(|it| it.split_once('}')).ok_or(
+                    "$ must be followed by a group number or {name}, or be escaped with \\",
+                )?;
+                rest = after.chars();
+                let number = pattern.group_named(name);
+                Piece::Group(number.ok_or_else(|| format!("the pattern has no group {name}"))?)
             }
             ('$', Some(first)) if first as usize <= groups => {
                 let mut number = first as usize;
@@ -232,6 +221,11 @@ fn pieces(replacement: &str, pattern: &Regex) -> Result<Vec<Piece>, String> {
             }
             _ => Piece::Character(character),
         };
+        if let Piece::Group(number) = piece {
+            pattern
+                .check_group(number)
+                .map_err(|error| error.to_string())?;
+        }
         pieces.push(piece);
     }
     Ok(pieces)
@@ -288,6 +282,49 @@ mod tests {
         }
     }
 
+    fn mapped(rules: &str, subject: &str) -> Option<String> {
+        PrincipalRules::parse(rules).unwrap().apply(subject)
+    }
+
+    #[test]
+    fn patterns_have_the_meaning_of_java() {
+        assert_eq!(mapped(r"RULE:CN=(\w+)/$1/", "CN=jürgen"), None);
+        assert_eq!(mapped("RULE:(?i)cn=kim/admin/", "CN=\u{212a}im"), None);
+        assert_eq!(
+            mapped(r"RULE:(?U)CN=(\w+)/$1/", "CN=jürgen").unwrap(),
+            "jürgen"
+        );
+        assert_eq!(mapped("RULE:.*a|.*b/x/", "ab").unwrap(), "xx");
+    }
+
+    #[test]
+    fn a_replacement_can_name_a_group() {
+        assert_eq!(
+            mapped("RULE:CN=(?<cn>.*?),.*/${cn}1/", ALICE).unwrap(),
+            "Alice1"
+        );
+    }
+
+    #[test]
+    fn rules_of_earlier_versions_keep_working() {
+        for pattern in [
+            r"CN=(?P<cn>\p{Latin}+),.*",
+            "CN=([^,]++),.*+",
+            "CN=([^,]+)(.*)*",
+            r"(?xmiu) ^cn= (\w+) \b .* $",
+        ] {
+            assert_eq!(
+                mapped(&format!("RULE:{pattern}/$1/"), ALICE).unwrap(),
+                "Alice"
+            );
+        }
+    }
+
+    #[test]
+    fn an_undecidable_subject_does_not_reach_the_next_rule() {
+        assert_eq!(mapped(r"RULE:CN=a$\s/guest/,DEFAULT", "CN=a\n"), None);
+    }
+
     #[test]
     fn an_error_quotes_the_invalid_rule() {
         for (rules, cause) in [
@@ -298,7 +335,14 @@ mod tests {
             ("RULE:a/b/c", "`RULE:a/b/c`"),
             ("RULE:a/b/L/U", "`RULE:a/b/L/U`"),
             ("RULE:.+/a/L DEFAULT", "`RULE:.+/a/L DEFAULT`"),
-            ("RULE:(/x/,DEFAULT", "`RULE:(/x/`: error: unclosed group"),
+            ("RULE:(/x/,DEFAULT", "`RULE:(/x/`: unclosed group"),
+            ("RULE:.*+a/x/", "possessive quantifier"),
+            ("RULE:(?>a)/x/", "atomic group"),
+            ("RULE:(.|^){2}/x/", "only an anchor"),
+            (r"RULE:(a)\1/x/", "backreference"),
+            ("RULE:(a*)+/$1/", "repeated group"),
+            ("RULE:(?:(.))*b/$1/", "repeated group"),
+            ("RULE:(?<a>.)/${b}/", "no group b"),
             ("RULE:(?=a)/x/", "look-around"),
             ("RULE:^CN=.*$/$1/", "no group 1"),
             ("RULE:^CN=(.*)$/$x/", "followed by a group number"),

@@ -262,9 +262,9 @@ fn check(settings: &Settings) -> Result<(), Refusal> {
         .into_iter()
         .chain(&settings.exclude_topics)
     {
-        if Pattern::parse(pattern).is_err() {
+        if let Err(reason) = Pattern::parse_mirror(pattern) {
             return Err(invalid(format!(
-                "`{pattern}` is not a valid regular expression, such as `orders.*`"
+                "`{pattern}` is not a valid regular expression, such as `orders.*`: {reason}"
             )));
         }
     }

@@ -118,8 +118,8 @@ impl Selection {
 }
 
 pub(super) fn pattern(text: &str) -> Result<Arc<Pattern>, String> {
-    let parsed = Pattern::parse(text).map(Arc::new);
-    parsed.map_err(|_| "expected a regular expression, such as 'orders.*'".to_owned())
+    let parsed = Pattern::parse_mirror(text).map(Arc::new);
+    parsed.map_err(|why| format!("expected a regular expression, such as 'orders.*': {why}"))
 }
 
 pub(super) fn names<'a>(topics: impl IntoIterator<Item = &'a TopicStatus>) -> Vec<String> {

@@ -224,9 +224,8 @@ impl AssignedGroup {
         if pattern.is_empty() {
             return Ok(());
         }
-        if Pattern::parse(pattern).is_err() {
-            let message =
-                format!("`{pattern}` is not a valid regular expression, or is too large.");
+        if let Err(reason) = Pattern::parse(pattern) {
+            let message = format!("`{pattern}` is not a valid regular expression: {reason}.");
             return Err(Refused::new(
                 ResponseError::InvalidRegularExpression,
                 message,

@@ -224,8 +224,8 @@ impl TopicFilter {
             .filter(|it| !it.is_empty());
         let named = settings.topics.split(['|', '(', ')', ':', '^', '$']);
         Ok(TopicFilter {
-            included: Pattern::parse(&settings.topics)?,
-            excluded: excluded.map(Pattern::parse).transpose()?,
+            included: Pattern::parse_mirror(&settings.topics)?,
+            excluded: excluded.map(Pattern::parse_mirror).transpose()?,
             named: named.map(|it| it.replace('\\', "")).collect(),
         })
     }

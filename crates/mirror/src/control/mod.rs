@@ -155,7 +155,7 @@ impl Control<'_> {
             term,
             source: link.broker.client(&link.name, &link.mirror).await?,
             topics: TopicFilter::of(settings).map_err(invalid)?,
-            groups: Pattern::parse(&settings.groups).map_err(invalid)?,
+            groups: Pattern::parse_mirror(&settings.groups).map_err(invalid)?,
             obsolete: BTreeMap::new(),
             unconfirmed: BTreeMap::new(),
             open_since: BTreeMap::new(),

@@ -99,7 +99,7 @@ pub(crate) async fn list_transactions(
     let producers: HashSet<i64> = request.producer_id_filters.iter().map(|id| id.0).collect();
     let response = ListTransactionsResponse::default();
     let pattern = request.transactional_id_pattern.as_deref();
-    let Ok(pattern) = Pattern::parse(pattern.unwrap_or_default()) else {
+    let Ok(pattern) = Pattern::parse_re2(pattern.unwrap_or_default()) else {
         return response.with_error_code(ResponseError::InvalidRegularExpression.code());
     };
     let now = broker.partitions.now_ms();
