@@ -29,6 +29,7 @@ use drave_broker::recovery;
 use drave_broker::rest;
 use drave_broker::schema_registry;
 use drave_broker::scrub;
+use drave_broker::shutdown;
 use drave_broker::startup::{serve_clients, serve_http, start_parts};
 use drave_config::memory::Memory;
 use drave_config::{Config, HostPort, OnCorruption};
@@ -320,9 +321,7 @@ impl Running {
     async fn stop(self, end: &End) {
         // A broker with an outdated data directory must not transfer leaderships.
         if !matches!(end, End::Outdated(_)) {
-            let leases = self.broker.partitions.release_read_leases();
-            tokio::join!(leases, self.broker.raft.transfer_leaderships());
-            self.broker.metadata.fence_before_exit().await;
+            shutdown::leave(&self.broker).await;
         }
         self.clients.stop().await;
         self.apis.iter().for_each(JoinHandle::abort);

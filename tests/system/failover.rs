@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 
 use drave_client::{Consumer, ConsumerConfig};
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
-use kafka_protocol::messages::{DescribeClusterRequest, ElectLeadersRequest};
+use kafka_protocol::messages::{
+    DescribeClusterRequest, ElectLeadersRequest, TxnOffsetCommitRequest,
+};
 
 use crate::cluster::batch::Batch;
 use crate::cluster::groups::{commit, committed, coordinator};
@@ -203,4 +205,24 @@ fn the_preferred_leader_is_elected_after_its_broker_restarts() {
     cluster.start_and_wait([preferred]);
     assert_eq!(elect(25_000), code::NONE);
     assert_eq!(kafka.leaders(TOPIC).expect("leaders")[&0], preferred);
+}
+
+#[test]
+fn a_stopping_coordinator_stays_in_the_metadata_while_it_redirects_transactional_producers() {
+    let mut cluster = Cluster::start();
+    let kafka = cluster.kafka();
+    kafka.create(TOPIC, 1, &[]);
+    let (id, address) = eventually("a coordinator", || coordinator(&kafka, "group"));
+    let mut wire = Wire::connect(&address).unwrap();
+    wire.call(3, &TxnOffsetCommitRequest::default()).unwrap();
+    let others = Kafka::new(&cluster.bootstrap_without(id));
+    std::thread::scope(|scope| {
+        let began = Instant::now();
+        scope.spawn(|| assert!(cluster.node_mut(id).terminate().success()));
+        eventually("the broker to leave the metadata", || {
+            let brokers = others.metadata(&[TOPIC]).ok()?.brokers;
+            brokers.iter().all(|it| it.node_id.0 != id).then_some(())
+        });
+        assert!(began.elapsed() >= Duration::from_secs(3));
+    });
 }

@@ -27,6 +27,7 @@ pub mod rest;
 pub mod restart;
 pub mod schema_registry;
 pub mod scrub;
+pub mod shutdown;
 #[cfg(feature = "simulation")]
 pub mod simulated_broker;
 pub mod startup;

@@ -58,7 +58,7 @@ pub(crate) struct Charges {
     /// Released together with `of_all`.
     pub(crate) own: Option<Charge>,
     /// The charge to [`Budget::slow_producers`].
-    pub(crate) slow: Option<Charge>,
+    pub(crate) slow: Option<Box<Charge>>,
     pub(crate) backlog: BacklogEntry,
 }
 
@@ -81,7 +81,12 @@ impl Charges {
 
 impl RequestCharge for Charges {
     fn is_scarce(&self) -> bool {
-        self.of_all.is_scarce() || self.own.iter().chain(&self.slow).any(Charge::is_scarce)
+        self.of_all.is_scarce()
+            || self
+                .own
+                .iter()
+                .chain(self.slow.as_deref())
+                .any(Charge::is_scarce)
     }
 
     fn blocks_connection(&self) -> bool {

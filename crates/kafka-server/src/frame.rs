@@ -230,7 +230,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         let backlog = self.backlog.admit(bytes, is_crowded).await;
         let slow = if is_produce && self.backlog.is_slow() {
             let slow = &self.budget.slow_producers;
-            Some(slow.charge(bytes.min(slow.bytes_max)).await)
+            Some(Box::new(slow.charge(bytes.min(slow.bytes_max)).await))
         } else {
             None
         };

@@ -1,0 +1,26 @@
+//! The first steps of a controlled shutdown, during which the broker still serves its clients.
+
+use std::time::Duration;
+
+use drave_protocol::api_key::ApiKey;
+use tracing::info;
+
+use crate::broker::Broker;
+
+/// How long a former coordinator responds with NOT_COORDINATOR before it is fenced. librdkafka's
+/// `send_offsets_to_transaction` hangs if the metadata omits the coordinator that it has cached.
+const REDIRECT_TIME: Duration = Duration::from_secs(3);
+
+/// Transfers the broker's leaderships, and removes the broker from Metadata responses.
+pub async fn leave(broker: &Broker) {
+    let leases = broker.partitions.release_read_leases();
+    tokio::join!(leases, broker.raft.transfer_leaderships());
+    let has_successor =
+        (broker.raft.peers().iter()).any(|it| it.alive && it.broker != broker.config.node_id);
+    let mut served = broker.request_metrics.by_api().into_iter();
+    if has_successor && served.any(|it| it.api == ApiKey::TxnOffsetCommit && it.request_bytes > 0) {
+        info!("waiting for transactional producers to find their new coordinators");
+        tokio::time::sleep(REDIRECT_TIME).await;
+    }
+    broker.metadata.fence_before_exit().await;
+}
