@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Error, Result, ensure};
+use anyhow::{Error, Result, bail, ensure};
 use drave_storage::LogStore;
 use futures_util::future::BoxFuture;
 use kafka_protocol::messages::BrokerId;
@@ -15,7 +15,7 @@ use rand::rngs::StdRng;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{debug, info};
 
-use super::load::{BULK, Load, Profile, Topic};
+use super::load::{self, BULK, Load, Profile, Topic};
 use crate::admin::{self, BROKER_RESOURCE};
 use crate::client::Client;
 use crate::cluster::{Cluster, TopicPartition};
@@ -23,6 +23,7 @@ use crate::disk::Traffic;
 use crate::faults::Faults;
 use crate::links::Links;
 use crate::nodes::{Shape, name};
+use crate::producer::PRODUCE_VERSION;
 use crate::reassignments;
 use crate::run::Run;
 use crate::trace::now_ms;
@@ -293,6 +294,23 @@ impl Lab {
         load
     }
 
+    /// Sends one record to each partition, in one request per leader. Ignores the responses.
+    pub(super) fn send_burst(&self, topic: Topic, record_bytes: usize) {
+        for node in 0..self.cluster.shape.nodes {
+            let led = topic.places().filter(|it| self.leader(*it) == Some(node));
+            let mut requests = led.map(|place| load::request(place, record_bytes, now_ms()));
+            let Some(mut request) = requests.next() else {
+                continue;
+            };
+            let others = requests.flat_map(|mut it| it.topic_data.remove(0).partition_data);
+            request.topic_data[0].partition_data.extend(others);
+            let mut client = Client::new(&self.cluster);
+            client.request_timeout = Some(load::REQUEST_TIMEOUT);
+            let task = async move { drop(client.call(node, PRODUCE_VERSION, &request).await) };
+            self.clients.try_send(Box::pin(task)).unwrap();
+        }
+    }
+
     /// Stops a load, and waits until its last records are acknowledged.
     pub(super) fn finish(&mut self, load: &Load) -> Result<()> {
         load.responses().is_stopped = true;
@@ -359,7 +377,7 @@ impl Lab {
 
     /// Sets the round-trip time between brokers. Clients stay close to every broker.
     pub(super) fn set_round_trip_ms(&self, ms: u64) {
-        for (a, b) in [(0, 1), (0, 2), (1, 2)] {
+        for (a, b) in (0..self.cluster.shape.nodes).flat_map(|b| (0..b).map(move |a| (a, b))) {
             self.run
                 .sim
                 .set_link_latency(name(a), name(b), Duration::from_millis(ms / 2));
@@ -370,6 +388,10 @@ impl Lab {
 
     pub(super) fn leader(&self, place: TopicPartition) -> Option<usize> {
         self.leaders[&place].last().map(|(_, node)| *node)
+    }
+
+    pub(super) fn leader_epoch(&self, place: TopicPartition) -> Option<i32> {
+        self.leaders[&place].last().map(|(epoch, _)| *epoch)
     }
 
     /// The node that most brokers know as the controller.
@@ -400,6 +422,12 @@ impl Lab {
     pub(super) fn health_mentions(&self, node: usize, words: &str) -> bool {
         let health = self.cluster.health.lock().unwrap();
         health[&node].iter().any(|problem| problem.contains(words))
+    }
+
+    /// Any problem that a broker reports, with that broker's node.
+    pub(super) fn health_problem(&self) -> Option<(usize, String)> {
+        let health = self.cluster.health.lock().unwrap();
+        (health.iter()).find_map(|(node, problems)| Some((*node, problems.first()?.clone())))
     }
 
     /// Records a measurement. The run's summary shows the maximum for each name.
@@ -435,6 +463,15 @@ impl Lab {
                 );
             }
             Ok(())
+        })
+    }
+
+    /// Runs for `ms` without a fault. Whatever the load, no broker may report a problem, and no
+    /// leader may change.
+    pub(super) fn check_healthy(&mut self, ms: u64) -> Result<()> {
+        self.during(ms, |lab| match lab.health_problem() {
+            Some((node, problem)) => bail!("node {node} has no fault, but reports: {problem}"),
+            None => lab.check_leader_changes(0),
         })
     }
 

@@ -15,7 +15,7 @@ use crate::cluster::TopicPartition;
 use crate::producer::{self, PRODUCE_VERSION};
 use crate::trace::now_ms;
 
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const METADATA_TIMEOUT: Duration = Duration::from_millis(500);
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 

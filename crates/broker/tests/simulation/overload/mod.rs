@@ -5,10 +5,12 @@
 //! and sizes here: a disk of 250 kB/s stands for one of 16 MB/s. Times are not scaled.
 
 mod connectivity;
+mod distance;
 mod failover;
 mod lab;
 mod load;
 mod recovery;
+mod skew;
 mod staleness;
 mod timers;
 
@@ -74,9 +76,16 @@ scenarios! {
     28 idle_replicas_are_parked_beside_a_hung_follower: staleness::parking_beside_a_hung_follower();
     29 records_are_deleted_after_the_retention_time: timers::retention_time();
     30 records_with_expired_timestamps_stay_until_the_next_retention_check: timers::backfill();
+    31 many_partitions_fail_over_within_3_s_at_2_ms_rtt: distance::failover(300, 2, 3_000);
+    32 many_partitions_fail_over_within_10_s_at_300_ms_rtt: distance::failover(1_000, 300, 10_000);
     100 a_leader_that_reaches_no_majority_is_replaced: connectivity::leader_without_quorum();
     101 a_connected_majority_commits_whatever_the_other_links_do: connectivity::arbitrary();
     102 a_client_hastens_an_election_through_any_broker: staleness::wanted_election();
+    103 four_distant_survivors_do_not_split_their_votes: distance::failover(200, 300, 10_000);
+    104 the_least_loaded_of_equal_disks_stays_healthy: skew::least_loaded();
+    105 the_least_loaded_disk_recovers_after_throttling: skew::least_loaded_recovers();
+    106 the_most_loaded_of_equal_disks_stays_healthy: skew::most_loaded();
+    107 equal_disks_stay_healthy_under_any_skew_or_burst: skew::arbitrary();
 }
 
 /// Runs a seed. Returns its summary and its violation.
