@@ -1,72 +1,85 @@
-//! The assignor for share groups, in which several members can share a partition. Every partition
-//! gets at least one member, and every member at least one partition.
+//! The assignor for share groups, in which several members can share a partition.
 //!
-//! The assignment is sticky: a member keeps its partitions up to its fair share, so that few
-//! fetches restart when members join or leave.
+//! Among topics with the same subscribers, either each partition gets one member or each member
+//! gets one partition, whichever leaves none without. The counts on the other side differ by at
+//! most one. Within these bounds a member keeps its partitions, so that few fetches restart.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use uuid::Uuid;
 
 use super::{Class, Partitions, Task};
 
+/// The load of one partition, which is divided among the members that share it.
+const PARTITION_LOAD: usize = 1 << 16;
+
 pub(super) fn assign(task: &Task<'_>) -> Vec<Partitions> {
     let mut assigned = vec![Partitions::default(); task.members.len()];
-    for class in task.classes() {
-        distribute(task, &class, &mut assigned);
+    let mut loads = vec![0; task.members.len()];
+    for Class {
+        topics,
+        mut members,
+    } in task.classes()
+    {
+        let topics = topics.iter();
+        let partitions = topics.flat_map(|topic| (0..task.topics[topic]).map(|at| (*topic, at)));
+        let partitions: Vec<(Uuid, i32)> = partitions.collect();
+        // A remainder goes to the members with the least load from other topics.
+        members.sort_by_key(|member| loads[*member]);
+        let before = members.iter().enumerate().flat_map(|(place, member)| {
+            let before = task.members[*member].before.iter();
+            let known = before.filter_map(|it| partitions.binary_search(&it).ok());
+            known.map(move |partition| (partition, place))
+        });
+        let mut give = |partition: usize, place: usize, sharing: usize| {
+            assigned[members[place]].extend([partitions[partition]]);
+            loads[members[place]] += PARTITION_LOAD / sharing;
+        };
+        if partitions.len() >= members.len() {
+            let by_member = distribute(partitions.len(), members.len(), before);
+            for (place, owned) in by_member.iter().enumerate() {
+                owned.iter().for_each(|it| give(*it, place, 1));
+            }
+        } else if !partitions.is_empty() {
+            let before = before.map(|(partition, place)| (place, partition));
+            let by_partition = distribute(members.len(), partitions.len(), before);
+            for (partition, places) in by_partition.iter().enumerate() {
+                places
+                    .iter()
+                    .for_each(|it| give(partition, *it, places.len()));
+            }
+        }
     }
     assigned
 }
 
-/// Divides the partitions of a class of topics among the members that are subscribed to them.
-fn distribute(task: &Task<'_>, class: &Class, assigned: &mut [Partitions]) {
-    let topics = class.topics.iter();
-    let partitions = topics.flat_map(|topic| (0..task.topics[topic]).map(|at| (*topic, at)));
-    let mut members_of: BTreeMap<(Uuid, i32), usize> = partitions.map(|at| (at, 0)).collect();
-    if members_of.is_empty() {
-        return;
-    }
-    let pairs = members_of.len().max(class.members.len());
-    let (partitions_max, members_max) = (
-        pairs.div_ceil(class.members.len()),
-        pairs.div_ceil(members_of.len()),
-    );
-    let mut loads = vec![0; class.members.len()];
-    for (place, member) in class.members.iter().enumerate() {
-        for partition in task.members[*member].before.iter() {
-            let members = members_of.get_mut(&partition);
-            let Some(members) = members.filter(|members| **members < members_max) else {
-                continue;
-            };
-            if loads[place] < partitions_max {
-                *members += 1;
-                loads[place] += 1;
-                assigned[*member].insert(partition.0, partition.1);
-            }
+/// Puts each item into one bin, so that the bins' sizes differ by at most one. Keeps the previous
+/// (item, bin) pairs where that is possible, and returns the items of each bin.
+fn distribute(
+    items: usize,
+    bins: usize,
+    before: impl Iterator<Item = (usize, usize)>,
+) -> Vec<Vec<usize>> {
+    let before: Vec<(usize, usize)> = before.collect();
+    let (quota, mut remainder) = (items / bins, items % bins);
+    let mut filled = vec![Vec::new(); bins];
+    let mut free: BTreeSet<usize> = (0..items).collect();
+    for (item, bin) in &before {
+        if filled[*bin].len() < quota && free.remove(item) {
+            filled[*bin].push(*item);
         }
     }
-    let mut by_load: BTreeSet<(usize, usize)> = loads.into_iter().zip(0..).collect();
-    let without: Vec<(Uuid, i32)> = (members_of.iter())
-        .filter(|(_, members)| **members == 0)
-        .map(|(partition, _)| *partition)
-        .collect();
-    for partition in without {
-        let Some((load, place)) = by_load.pop_first() else {
-            return;
-        };
-        by_load.insert((load + 1, place));
-        members_of.insert(partition, 1);
-        assigned[class.members[place]].insert(partition.0, partition.1);
+    for (item, bin) in &before {
+        if remainder > 0 && filled[*bin].len() == quota && free.remove(item) {
+            filled[*bin].push(*item);
+            remainder -= 1;
+        }
     }
-    let partitions = members_of.into_iter();
-    let mut by_members: BTreeSet<(usize, (Uuid, i32))> = partitions
-        .map(|(partition, members)| (members, partition))
-        .collect();
-    for (_, place) in by_load.into_iter().filter(|(load, _)| *load == 0) {
-        let Some((members, partition)) = by_members.pop_first() else {
-            return;
-        };
-        by_members.insert((members + 1, partition));
-        assigned[class.members[place]].insert(partition.0, partition.1);
+    let mut by_size: BTreeSet<(usize, usize)> = filled.iter().map(Vec::len).zip(0..).collect();
+    for item in free {
+        let (size, bin) = by_size.pop_first().expect("there are bins");
+        filled[bin].push(item);
+        by_size.insert((size + 1, bin));
     }
+    filled
 }

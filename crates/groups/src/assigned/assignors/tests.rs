@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::prelude::*;
 use uuid::Uuid;
 
-use super::{ASSIGNORS, Assignor, Partitions, Subscriber, Task, range, uniform};
+use super::{ASSIGNORS, Assignor, Partitions, Subscriber, Task, range, simple, uniform};
 
 fn topic(number: usize) -> Uuid {
     Uuid::from_u128(number as u128)
@@ -206,4 +206,38 @@ fn range_gives_a_member_the_same_partition_indexes_in_all_topics() {
         .map(|partitions| partitions.iter().map(|(_, partition)| partition).collect())
         .collect();
     assert_eq!(ranges, [vec![0, 1, 2, 0, 1, 2], vec![3, 4, 3, 4]]);
+}
+
+/// Resizes a share group, and checks its balance each time. The members of the last partitions
+/// leave first.
+fn check_share_group(partitions: i32, sizes: &[usize]) {
+    let mut group = Group::alike(&[partitions], 0);
+    for size in sizes {
+        group.members.sort_by_key(|(_, it)| it.iter().next());
+        group
+            .members
+            .resize(*size, ([0].into(), Partitions::default()));
+        let assigned = group.assign(simple::assign);
+        let sharing = |at| {
+            assigned
+                .iter()
+                .filter(|it| it.contains(topic(0), at))
+                .count()
+        };
+        let by_partition: BTreeSet<usize> = (0..partitions).map(sharing).collect();
+        for counts in [by_partition, assigned.iter().map(count).collect()] {
+            let (fewest, most) = (counts.first().unwrap(), counts.last().unwrap());
+            assert!(*fewest > 0 && most - fewest <= 1, "{size}: {counts:?}");
+        }
+        assert_eq!(group.assign(simple::assign), assigned, "unstable");
+    }
+}
+
+#[test]
+fn a_share_group_stays_balanced_when_it_grows_and_shrinks() {
+    check_share_group(100, &[20, 24]);
+    check_share_group(60, &[12, 14]);
+    for partitions in 1..=36 {
+        check_share_group(partitions, &[6, 7, 9, 7, 40, 31, 2, 1]);
+    }
 }
