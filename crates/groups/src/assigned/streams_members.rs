@@ -159,6 +159,7 @@ impl AssignedGroup {
             standbys,
             tags,
             members: members.collect(),
+            has_changed: self.group_epoch != self.state.epoch,
         };
         ids.zip(assign(&work)).collect()
     }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Instant;
 
 use drave_metadata::state::image::{Image, Placement, Topic};
 use proptest::prelude::*;
@@ -11,7 +12,7 @@ use super::assignor::{Offsets, Work, Worker, assign};
 use super::client::StreamsClient;
 use super::plan::{check, plan};
 use super::status::StatusCode;
-use super::tasks::{Role, Task, id, is_active, subtopology};
+use super::tasks::{Role, Task, has, id, is_active, subtopology};
 use super::topology::{InternalTopic, Subtopology, Topology};
 use crate::assigned::partitions::Partitions;
 
@@ -141,12 +142,12 @@ struct Group {
     subtopologies: Vec<(i32, bool)>,
     standbys: usize,
     /// Each member's process. Even processes are in one zone, and odd ones in another.
-    members: Vec<u8>,
+    members: Vec<u16>,
 }
 
 fn groups() -> impl Strategy<Value = Group> {
     let subtopologies = proptest::collection::vec((0..6i32, any::<bool>()), 1..4);
-    let members = proptest::collection::vec(0..4u8, 1..7);
+    let members = proptest::collection::vec(0..4u16, 1..7);
     let group = (subtopologies, 0..3usize, members);
     group.prop_map(|(subtopologies, standbys, members)| Group {
         subtopologies,
@@ -157,9 +158,20 @@ fn groups() -> impl Strategy<Value = Group> {
 
 impl Group {
     fn assign(&self, before: &[Partitions], offsets: &Offsets) -> Vec<Partitions> {
+        self.assign_with(before, offsets, |_| {})
+    }
+
+    fn assign_with(
+        &self,
+        before: &[Partitions],
+        offsets: &Offsets,
+        adjust: fn(&mut Work<'_>),
+    ) -> Vec<Partitions> {
         let clients = self.members.iter().map(|process| StreamsClient {
             process_id: process.to_string(),
-            tags: [("zone".to_owned(), (process % 2).to_string())].into(),
+            tags: [("zone", process % 2), ("host", process / 4)]
+                .map(|(tag, value)| (tag.to_owned(), value.to_string()))
+                .into(),
             ..StreamsClient::default()
         });
         let clients: Vec<StreamsClient> = clients.collect();
@@ -169,22 +181,25 @@ impl Group {
             before: before.get(at).unwrap_or(&none),
             offsets: (at == 0).then_some(offsets),
         });
-        assign(&Work {
+        let mut work = Work {
             subtopologies: self.subtopologies.clone(),
             standbys: self.standbys,
             tags: vec!["zone"],
             members: members.collect(),
-        })
+            has_changed: true,
+        };
+        adjust(&mut work);
+        assign(&work)
     }
 
-    fn processes(&self) -> BTreeSet<u8> {
+    fn processes(&self) -> BTreeSet<u16> {
         self.members.iter().copied().collect()
     }
 
     /// Checks the processes that hold each task, and that the active tasks are balanced.
     fn check(&self, assigned: &[Partitions]) -> Result<(), TestCaseError> {
         let mut active = BTreeSet::new();
-        let mut holders: BTreeMap<Task, Vec<u8>> = BTreeMap::new();
+        let mut holders: BTreeMap<Task, Vec<u16>> = BTreeMap::new();
         for (tasks, process) in assigned.iter().zip(&self.members) {
             for (topic, partition) in tasks.iter() {
                 let task = (subtopology(topic), partition);
@@ -198,7 +213,7 @@ impl Group {
         let all = self.subtopologies.iter().map(|(count, _)| *count as usize);
         prop_assert_eq!(active.len(), all.sum::<usize>());
         for ((subtopology, _), processes) in &holders {
-            let distinct: BTreeSet<&u8> = processes.iter().collect();
+            let distinct: BTreeSet<&u16> = processes.iter().collect();
             prop_assert_eq!(distinct.len(), processes.len(), "two copies in one process");
             let standbys = if self.subtopologies[*subtopology].1 {
                 self.standbys.min(self.processes().len() - 1)
@@ -206,6 +221,8 @@ impl Group {
                 0
             };
             prop_assert_eq!(processes.len(), 1 + standbys);
+            let zones = |of: &[u16]| of.iter().map(|it| it % 2).collect::<BTreeSet<_>>().len();
+            prop_assert_eq!(zones(processes), zones(&self.members).min(1 + standbys));
         }
         let count = |tasks: &Partitions| tasks.iter().filter(|(it, _)| is_active(*it)).count();
         let most = assigned.iter().map(count).max();
@@ -218,7 +235,7 @@ impl Group {
 proptest! {
     #[test]
     fn each_task_is_active_once_with_standbys_in_other_processes(
-        group in groups(), joined in proptest::option::of(0..4u8), left in any::<bool>()
+        group in groups(), joined in proptest::option::of(0..4u16), left in any::<bool>()
     ) {
         let none = Offsets::new();
         let first = group.assign(&[], &none);
@@ -237,7 +254,7 @@ proptest! {
     }
 
     #[test]
-    fn remaining_members_keep_their_tasks_when_a_member_leaves(count in 0..20i32, members in 2..6u8) {
+    fn remaining_members_keep_their_tasks_when_a_member_leaves(count in 0..20i32, members in 2..6u16) {
         let mut group = Group {
             subtopologies: vec![(count, true)],
             standbys: 1,
@@ -277,4 +294,89 @@ fn standbys_are_placed_in_another_zone_if_possible() {
     let assigned = group.assign(&[], &Offsets::new());
     let copied = |member: usize| assigned[member].of(id(Role::Standby, 0)).map(BTreeSet::len);
     assert_eq!(copied(2), Some(4), "the standbys of the other two members");
+}
+
+impl Group {
+    /// Stateful tasks with one standby each.
+    fn with_standbys(processes: u16, threads: u16, tasks: i32) -> Group {
+        Group {
+            subtopologies: vec![(tasks, true)],
+            standbys: 1,
+            members: (0..threads).flat_map(|_| 0..processes).collect(),
+        }
+    }
+
+    fn assign_without_tags(&self, before: &[Partitions]) -> Vec<Partitions> {
+        self.assign_with(before, &Offsets::new(), |work| work.tags.clear())
+    }
+}
+
+#[test]
+fn the_tasks_of_a_failed_process_go_to_the_processes_with_their_standbys() {
+    let shapes = [
+        (3, 1, 3),
+        (4, 1, 4),
+        (6, 1, 6),
+        (4, 1, 12),
+        (5, 1, 40),
+        (3, 2, 12),
+        (4, 3, 12),
+    ];
+    for (processes, threads, tasks) in shapes {
+        for failed in 0..processes {
+            let mut group = Group::with_standbys(processes, threads, tasks);
+            let members = group.members.iter().zip(group.assign_without_tags(&[]));
+            let before: Vec<Partitions>;
+            (group.members, before) = members.filter(|(it, _)| **it != failed).unzip();
+            for (process, after) in group.members.iter().zip(group.assign_without_tags(&before)) {
+                for (_, task) in after.iter().filter(|(topic, _)| is_active(*topic)) {
+                    let mut members = group.members.iter().zip(&before);
+                    let has_state = members.any(|it| it.0 == process && has(it.1, (0, task)));
+                    assert!(has_state, "task {task} starts cold in {group:?}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn standbys_move_to_another_zone_and_host_when_both_tags_are_configured() {
+    let group = Group::with_standbys(80, 1, 200);
+    let before = group.assign_without_tags(&[]);
+    let assigned = group.assign_with(&before, &Offsets::new(), |work| work.tags.push("host"));
+    group.check(&assigned).unwrap();
+    for task in 0..200 {
+        let holders = (0..80).filter(|it| has(&assigned[*it], (0, task)));
+        assert_eq!(holders.map(|it| it / 4).collect::<BTreeSet<_>>().len(), 2);
+    }
+}
+
+#[test]
+fn uneven_standbys_move_only_if_the_group_has_changed() {
+    let group = Group::with_standbys(3, 1, 2);
+    let tasks = |active, standby| {
+        Partitions::from_iter([
+            (id(Role::Active, 0), active),
+            (id(Role::Standby, 0), standby),
+        ])
+    };
+    let before = [tasks(0, 1), tasks(1, 0), Partitions::default()];
+    let checked = group.assign_with(&before, &Offsets::new(), |work| work.has_changed = false);
+    assert_eq!(checked, before);
+    assert!(!group.assign(&before, &Offsets::new())[2].is_empty());
+}
+
+#[test]
+fn the_cost_of_an_assignment_is_about_linear_in_the_size_of_the_group() {
+    let cost = |processes: u16, repeats| {
+        let tasks = 5 * i32::from(processes);
+        let started = Instant::now();
+        for _ in 0..repeats {
+            let half = Group::with_standbys(processes / 2, 1, tasks).assign(&[], &Offsets::new());
+            Group::with_standbys(processes, 1, tasks).assign(&half, &Offsets::new());
+        }
+        started.elapsed()
+    };
+    // A quadratic cost gives a ratio near 20. Other processes can delay any one measurement.
+    assert!((0..3).any(|_| cost(600, 1) < 5 * cost(30, 20)));
 }
