@@ -137,7 +137,7 @@ impl AssignedGroup {
         let knows_previous = || {
             let owned = heartbeat.owned.as_ref();
             heartbeat.epoch == member.previous_epoch
-                && owned.is_some_and(|owned| owned.is_within(&member.assigned))
+                && owned.is_some_and(|owned| reconcile::may_own(member, owned))
         };
         if heartbeat.epoch == member.epoch || (heartbeat.epoch < member.epoch && knows_previous()) {
             return Ok(member);

@@ -2,6 +2,10 @@
 //!
 //! The member first revokes the partitions that it loses. It gets a new partition once no other
 //! member owns that partition.
+//!
+//! A Streams client closes a task that is missing from its assignment, which discards its in-memory
+//! stores. A task therefore changes its role within a member in one step: a standby stays until the
+//! active task is free, and an active task becomes a standby in the response that revokes it.
 
 use std::collections::BTreeMap;
 
@@ -9,6 +13,7 @@ use uuid::Uuid;
 
 use super::partitions::Partitions;
 use super::stored::Member;
+use crate::streams::tasks::{in_other_role, is_active};
 
 /// Returns the member's state after its next step. `owned` is the set of partitions that the member
 /// reports as owned. `is_free` returns whether no other member may read a partition.
@@ -18,16 +23,28 @@ pub(super) fn step(
     owned: Option<&Partitions>,
     is_free: impl Fn(Uuid, i32) -> bool,
 ) -> Member {
-    let still_owns = |given_up: &Partitions| match owned {
-        Some(owned) => owned.overlaps(given_up),
+    let still_owns = |given_up: &Partitions, kept: &Partitions| match owned {
+        // The member may have missed the response that changed a task's role.
+        Some(owned) => {
+            owned.overlaps(given_up) || owned.overlaps(&other_roles(member, given_up).without(kept))
+        }
         None => !given_up.is_empty(),
     };
-    if still_owns(&member.revoking) {
+    if still_owns(&member.revoking, &member.assigned) {
         return member.clone();
     }
-    let kept = member.assigned.shared_with(&member.target);
-    let revoking = member.assigned.without(&member.target);
-    if still_owns(&revoking) {
+    let changing = other_roles(member, &member.target).shared_with(&member.assigned);
+    let mut kept = member.assigned.shared_with(&member.target);
+    kept.extend(changing.iter().map(|(topic, at)| {
+        let standby = if is_active(topic) {
+            in_other_role(topic)
+        } else {
+            topic
+        };
+        (standby, at)
+    }));
+    let revoking = member.assigned.without(&kept);
+    if still_owns(&revoking, &kept) {
         // The member stays in its epoch until it has revoked these partitions.
         return Member {
             assigned: kept,
@@ -35,9 +52,11 @@ pub(super) fn step(
             ..member.clone()
         };
     }
-    let mut assigned = kept;
-    let missing = member.target.without(&assigned);
-    assigned.extend(missing.iter().filter(|(topic, at)| is_free(*topic, *at)));
+    let missing = member.target.without(&kept);
+    let granted = missing.iter().filter(|(topic, at)| is_free(*topic, *at));
+    let granted: Partitions = granted.collect();
+    let mut assigned = kept.without(&other_roles(member, &granted));
+    assigned.extend(granted.iter());
     let mut assigned_at: BTreeMap<i32, Partitions> = BTreeMap::new();
     for (topic, at) in assigned.iter() {
         let since = member
@@ -61,6 +80,25 @@ pub(super) fn step(
         revoking: Partitions::default(),
         ..member.clone()
     }
+}
+
+/// Returns a streams member's tasks with the active and standby roles swapped. The partitions of
+/// other members have no roles.
+fn other_roles(member: &Member, tasks: &Partitions) -> Partitions {
+    if member.streams.is_none() {
+        return Partitions::default();
+    }
+    tasks
+        .iter()
+        .map(|(id, at)| (in_other_role(id), at))
+        .collect()
+}
+
+/// Whether the member may still own all of `owned`. An active task includes its former standby.
+pub(super) fn may_own(member: &Member, owned: &Partitions) -> bool {
+    let others = owned.without(&member.assigned);
+    others.is_within(&other_roles(member, &member.assigned))
+        && others.iter().all(|(id, _)| !is_active(id))
 }
 
 /// Whether the member's assignment has converged to its target.

@@ -41,6 +41,16 @@ pub(crate) fn is_active(id: Uuid) -> bool {
     id.as_u64_pair().0 == Role::Active as u64
 }
 
+/// Converts the id of active tasks to that of their standbys, and the reverse.
+pub(crate) fn in_other_role(tasks: Uuid) -> Uuid {
+    let role = if is_active(tasks) {
+        Role::Standby
+    } else {
+        Role::Active
+    };
+    id(role, subtopology(tasks))
+}
+
 /// Whether a member has the task, in any role.
 pub(crate) fn has(tasks: &Partitions, (subtopology, partition): Task) -> bool {
     let mut roles = ROLES.iter();

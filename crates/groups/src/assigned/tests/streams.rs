@@ -8,7 +8,9 @@ use uuid::Uuid;
 
 use super::clients::{Client, Event, REBALANCE_TIMEOUT_MS, Run, SESSION_TIMEOUT_MS, World, events};
 use crate::assigned::partitions::Partitions;
-use crate::assigned::{AWAY, MemberKind};
+use crate::assigned::reconcile::step;
+use crate::assigned::stored::Member;
+use crate::assigned::{AWAY, LEAVE, MemberKind};
 use crate::command::{PartitionCommit, TopicCommit};
 use crate::streams::requests::StreamsResponse;
 use crate::streams::status::StatusCode;
@@ -66,6 +68,78 @@ fn standby_tasks_run_in_another_process_and_become_active_on_failure() {
         [0; 0],
         "there is no other process"
     );
+}
+
+/// A member with one active task and one standby, whose only peer has just left.
+fn survivor() -> (World, Client) {
+    let mut world = World::of_application(&[2, 1, 2]);
+    let (mut one, mut two) = (thread("one", "a"), thread("two", "b"));
+    for _ in 0..4 {
+        one.beat(&mut world);
+        two.beat(&mut world);
+    }
+    world.send(two.leaving(LEAVE)).unwrap();
+    (world, one)
+}
+
+#[test]
+fn a_standby_is_promoted_in_one_response() {
+    let (mut world, mut one) = survivor();
+    one.beat(&mut world);
+    assert_eq!(tasks(&one, Role::Active), [0, 1]);
+    assert_eq!(tasks(&one, Role::Standby), [0; 0]);
+}
+
+#[test]
+fn a_member_that_misses_a_promotion_is_not_fenced() {
+    let (mut world, mut one) = survivor();
+    world.send(one.heartbeat()).unwrap();
+    one.has_failed = true;
+    one.beat(&mut world);
+    assert_eq!(tasks(&one, Role::Active), [0, 1]);
+}
+
+fn task(role: Role) -> Partitions {
+    Partitions::from_iter([(id(role, 0), 0)])
+}
+
+fn member(assigned: Role, target: Partitions) -> Member {
+    Member {
+        assigned: task(assigned),
+        target,
+        streams: Some(Default::default()),
+        ..Member::default()
+    }
+}
+
+#[test]
+fn a_standby_stays_until_its_active_task_is_free() {
+    let waiting = step(
+        &member(Role::Standby, task(Role::Active)),
+        1,
+        None,
+        |_, _| false,
+    );
+    assert_eq!(waiting.assigned, task(Role::Standby));
+    let promoted = step(&waiting, 1, None, |_, _| true);
+    assert_eq!(promoted.assigned, task(Role::Active));
+}
+
+#[test]
+fn an_active_task_becomes_a_standby_in_the_response_that_revokes_it() {
+    let (active, standby) = (task(Role::Active), task(Role::Standby));
+    let demoted = step(&member(Role::Active, standby.clone()), 1, None, |_, _| true);
+    assert_eq!((&demoted.assigned, &demoted.revoking), (&standby, &active));
+    assert_eq!(step(&demoted, 1, Some(&active), |_, _| true), demoted);
+    let done = step(&demoted, 1, Some(&standby), |_, _| true);
+    assert_eq!((done.epoch, done.revoking.is_empty()), (1, true));
+}
+
+#[test]
+fn a_task_is_not_released_while_the_member_reports_its_former_role() {
+    let promoted = member(Role::Active, Partitions::default());
+    let next = step(&promoted, 1, Some(&task(Role::Standby)), |_, _| true);
+    assert_eq!(next.revoking, task(Role::Active));
 }
 
 #[test]
