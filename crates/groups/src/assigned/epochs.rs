@@ -9,6 +9,9 @@ use super::stored::Member;
 use super::{AssignedGroup, target};
 use crate::live_group::Millis;
 
+/// How long a new leader waits for the permissions of members: two default heartbeat intervals.
+pub(super) const PERMISSIONS_WAIT_MS: Millis = 10_000;
+
 impl AssignedGroup {
     pub(crate) fn group_epoch(&self) -> i32 {
         self.group_epoch
@@ -54,7 +57,9 @@ impl AssignedGroup {
             self.bump_epoch();
         }
         self.streams.assigns_at.take_if(|at| *at <= now);
-        let is_due = self.streams.assigns_at.is_none() && now >= self.next_target_at;
+        let is_due = self.streams.assigns_at.is_none()
+            && now >= self.next_target_at
+            && !self.awaits_permissions(now);
         // An older image may lack topics that are assigned to members.
         if !self.needs_target || !is_due || !self.is_image_current() {
             return;
@@ -81,13 +86,19 @@ impl AssignedGroup {
             }
         }
         self.needs_target = false;
-        if self.group_epoch != self.state.epoch {
-            self.state.epoch = self.group_epoch;
-            self.next_target_at = now + interval_ms;
-        }
+        self.state.epoch = self.group_epoch;
+        self.next_target_at = now + interval_ms;
     }
 
-    /// Drops deleted and unsubscribed topics from a member's outdated target.
+    /// A new leader learns from each member's first heartbeat which topics its pattern may match.
+    /// Unless the group changes, the leader checks the stored target once, after the last of them.
+    fn awaits_permissions(&self, now: Millis) -> bool {
+        !self.awaited.is_empty()
+            && self.group_epoch == self.state.epoch
+            && now < self.restored_at + PERMISSIONS_WAIT_MS
+    }
+
+    /// Drops deleted, unsubscribed and unauthorized topics from a member's outdated target.
     pub(super) fn trim_target(&mut self, id: &str) {
         let is_outdated = self.needs_target && self.is_image_current();
         let member = self.state.members.get(id);
@@ -95,9 +106,14 @@ impl AssignedGroup {
             return;
         };
         let wanted = &member.subscription;
+        let permissions = self.permissions.get(id);
+        let may_match = |topic| {
+            !wanted.pattern.is_empty()
+                && permissions.is_none_or(|it| target::may_describe(it, topic))
+        };
         let target = member.target.iter().filter(|(topic, _)| {
             let topic = self.image.topic_by_id(topic);
-            topic.is_some_and(|it| !wanted.pattern.is_empty() || wanted.topics.has(&it.name))
+            topic.is_some_and(|it| wanted.topics.has(&it.name) || may_match(it))
         });
         let member = Member {
             target: target.collect(),

@@ -78,6 +78,7 @@ impl AssignedGroup {
         if let Some(replaced) = &replaced {
             self.put(replaced, None);
         }
+        self.awaited.remove(id);
         if !after.subscription.pattern.is_empty() {
             let known = self
                 .permissions

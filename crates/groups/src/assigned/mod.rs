@@ -125,6 +125,9 @@ pub(crate) struct AssignedGroup {
     /// Permissions of members with a pattern subscription, from their last heartbeats. A new leader
     /// starts without them.
     permissions: BTreeMap<String, Permissions>,
+    /// The restored members with a pattern that have not sent a heartbeat to this leader yet.
+    awaited: BTreeSet<String>,
+    restored_at: Millis,
     /// The owner of each partition: the only member that may read it.
     owners: BTreeMap<(Uuid, i32), String>,
     /// Used only by streams groups.
@@ -182,6 +185,8 @@ impl AssignedGroup {
             sessions: BTreeMap::new(),
             instances: BTreeMap::new(),
             permissions: BTreeMap::new(),
+            awaited: BTreeSet::new(),
+            restored_at: now,
             owners: BTreeMap::new(),
             streams: StreamsState::default(),
             image,
@@ -196,6 +201,9 @@ impl AssignedGroup {
             effects: Vec::new(),
         };
         for (id, member) in members {
+            if !member.subscription.pattern.is_empty() {
+                group.awaited.insert(id.clone());
+            }
             group.put(&id, Some(member));
             group.begin_session(&id, now);
             group.watch_revocation(&id, now);
@@ -265,6 +273,7 @@ impl AssignedGroup {
             None => {
                 self.sessions.remove(id);
                 self.permissions.remove(id);
+                self.awaited.remove(id);
                 self.streams.forget(id);
             }
         }

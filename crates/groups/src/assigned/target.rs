@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use drave_auth::authorizer::{Permissions, Resource};
 use drave_base::pattern::Pattern;
-use drave_metadata::state::acls::Operation;
+use drave_metadata::state::acls::{ANY, Operation};
 use drave_metadata::state::image::{Image, Topic};
 use uuid::Uuid;
 
@@ -22,9 +22,6 @@ pub(super) fn assign(
     image: &Image,
 ) -> BTreeMap<String, Partitions> {
     let members = &group.members;
-    let mut topics = BTreeMap::new();
-    let mut subscriptions = Vec::new();
-    let mut positions = BTreeMap::new();
     let patterns = Patterns::of(members.values());
     let matched = patterns.0.iter().map(|(text, pattern)| {
         let topics = image.all_topics();
@@ -32,60 +29,98 @@ pub(super) fn assign(
         (*text, topics.collect())
     });
     let matched: BTreeMap<&str, Vec<&Arc<Topic>>> = matched.collect();
-    for (id, member) in members {
-        let permissions = permissions.get(id);
-        positions
-            .entry(view(id, member, permissions))
-            .or_insert_with(|| {
-                let is_seen = |topic: &Topic| match permissions {
-                    Some(permissions) => {
-                        permissions.allows(Operation::Describe, Resource::Topic(&topic.name))
-                    }
-                    None => member.target.topics().any(|(known, _)| *known == topic.id),
-                };
-                let wanted = subscribed(&member.subscription, &matched, is_seen, image).into_iter();
-                // A share group stores its progress in each partition's log. The internal topic's
-                // partitions are coordinators, which cannot store that progress.
-                let wanted = wanted.filter(|topic| !group.kind.is_share() || !topic.is_internal());
-                let wanted: Vec<(Uuid, i32)> = wanted.map(size).collect();
-                let ids = wanted.iter().map(|(id, _)| *id).collect::<BTreeSet<Uuid>>();
-                topics.extend(wanted);
-                subscriptions.push(ids);
-                subscriptions.len() - 1
-            });
-    }
+    let checks = permissions.len() * matched.values().map(Vec::len).sum::<usize>();
+    // Reading all ACLs must not cost more than the checks that it can save.
+    let hosts_differ = image.acls.len() >= checks || image.acls.iter().any(|it| it.host != ANY);
+    let assigned = assigned_topics(members.values());
+    let mut topics = BTreeMap::new();
+    let mut subscriptions: BTreeMap<BTreeSet<Uuid>, usize> = BTreeMap::new();
+    let mut resolve = |subscription: &Subscription, permissions: Option<&Permissions>| {
+        let is_seen = |topic: &Topic| match permissions {
+            Some(permissions) => may_describe(permissions, topic),
+            None => assigned[subscription].contains(&topic.id),
+        };
+        let wanted = subscribed(subscription, &matched, is_seen, image).into_iter();
+        // A share group stores its progress in each partition's log. The internal topic's
+        // partitions are coordinators, which cannot store that progress.
+        let wanted = wanted.filter(|topic| !group.kind.is_share() || !topic.is_internal());
+        let wanted: Vec<(Uuid, i32)> = wanted.map(size).collect();
+        let ids = wanted.iter().map(|(id, _)| *id).collect();
+        let next = subscriptions.len();
+        *subscriptions.entry(ids).or_insert_with(|| {
+            topics.extend(wanted);
+            next
+        })
+    };
     // Sort by instance id, so that a static member that restarts with a new member id keeps its
     // position, and thus its range of partitions.
     let mut ordered: Vec<(&String, &Member)> = members.iter().collect();
     ordered.sort_by_key(|(id, member)| member.instance_id.as_ref().unwrap_or(id));
-    let subscribers = ordered.iter().map(|(id, member)| Subscriber {
-        subscription: positions[&view(id, member, permissions.get(*id))],
-        before: &member.target,
+    let mut positions = BTreeMap::new();
+    let subscribers = ordered.iter().map(|(id, member)| {
+        let (subscription, permissions) = (&member.subscription, permissions.get(*id));
+        let view = View::of(subscription, permissions, hosts_differ);
+        let position = positions.entry((subscription, view));
+        Subscriber {
+            subscription: *position.or_insert_with(|| resolve(subscription, permissions)),
+            before: &member.target,
+        }
     });
+    let subscribers = subscribers.collect();
+    let mut subscriptions = Vec::from_iter(subscriptions);
+    subscriptions.sort_by_key(|(_, position)| *position);
     let task = Task {
         topics,
-        subscriptions,
-        members: subscribers.collect(),
+        subscriptions: subscriptions.into_iter().map(|(ids, _)| ids).collect(),
+        members: subscribers,
     };
     let assigned = assignor(group).1(&task);
     let ids = ordered.into_iter().map(|(id, _)| id.clone());
     ids.zip(assigned).collect()
 }
 
-/// Returns a key that is equal for members whose subscriptions resolve to the same topics. A member
-/// whose permissions are not known yet gets its own key, and keeps its current topics.
-fn view<'a>(
-    id: &'a str,
-    member: &'a Member,
-    permissions: Option<&'a Permissions>,
-) -> (&'a Subscription, Option<(&'a str, Option<IpAddr>)>) {
-    let subscription = &member.subscription;
-    let viewer = match permissions {
-        _ if subscription.pattern.is_empty() => None,
-        None => Some((id, None)),
-        Some(permissions) => (permissions.subject()).map(|it| (&*it.principal, Some(it.host))),
-    };
-    (subscription, viewer)
+/// Members with equal subscriptions and equal views resolve them to the same topics.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum View<'a> {
+    Unrestricted,
+    /// The member's permissions are not known yet. It sees the topics that are assigned to members
+    /// with its subscription, and its first heartbeat drops those that it may not describe.
+    Unknown,
+    /// A principal, its roles, and its host if ACLs may depend on that.
+    Client(&'a str, &'a [String], Option<IpAddr>),
+}
+
+impl<'a> View<'a> {
+    fn of(
+        subscription: &Subscription,
+        permissions: Option<&'a Permissions>,
+        hosts_differ: bool,
+    ) -> View<'a> {
+        match permissions.map(Permissions::subject) {
+            _ if subscription.pattern.is_empty() => View::Unrestricted,
+            None => View::Unknown,
+            Some(None) => View::Unrestricted,
+            Some(Some(it)) => {
+                View::Client(&it.principal, &it.roles, hosts_differ.then_some(it.host))
+            }
+        }
+    }
+}
+
+/// The topics in the members' targets, for each subscription with a pattern.
+fn assigned_topics<'a>(
+    members: impl Iterator<Item = &'a Member>,
+) -> BTreeMap<&'a Subscription, BTreeSet<Uuid>> {
+    let mut assigned: BTreeMap<_, BTreeSet<Uuid>> = BTreeMap::new();
+    for member in members.filter(|it| !it.subscription.pattern.is_empty()) {
+        let topics = assigned.entry(&member.subscription).or_default();
+        topics.extend(member.target.topics().map(|(id, _)| id));
+    }
+    assigned
+}
+
+pub(super) fn may_describe(permissions: &Permissions, topic: &Topic) -> bool {
+    permissions.allows(Operation::Describe, Resource::Topic(&topic.name))
 }
 
 fn size(topic: &Arc<Topic>) -> (Uuid, i32) {

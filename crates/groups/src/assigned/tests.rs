@@ -3,6 +3,7 @@
 
 mod clients;
 mod epochs;
+mod patterns;
 mod streams;
 
 use std::sync::Arc;
