@@ -14,6 +14,8 @@
 extern crate drave_simulation as tokio;
 
 pub mod assigned;
+#[cfg(test)]
+mod assignor_tests;
 mod checkpoint;
 pub mod classic;
 pub mod command;
