@@ -15,6 +15,11 @@ const LATENCY_EXPIRY: Duration = Duration::from_secs(5);
 
 /// The transfer rate is averaged over about this time.
 const RATE_PERIOD: Duration = Duration::from_secs(1);
+/// A write was part of a backlog if it took this much longer than two writes to an unloaded disk.
+/// Flow control lets producers queue for longer.
+pub(super) const BACKLOG_LATENCY: Duration = Duration::from_millis(50);
+/// A disk is saturated if it has a backlog for this share of its busy time.
+const SATURATED_SHARE: f64 = 2.0 / 3.0;
 
 /// The recent behaviour of a disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -36,15 +41,19 @@ pub(crate) struct DiskTimes {
 struct Rate {
     bytes: f64,
     busy_seconds: f64,
+    /// The part of the busy time in which the disk had a backlog.
+    backlog_seconds: f64,
     at: Instant,
 }
 
 impl Rate {
-    fn add(&mut self, bytes: u64, busy: Duration, at: Instant) {
+    fn add(&mut self, bytes: u64, busy: Duration, has_backlog: bool, at: Instant) {
+        let backlog = if has_backlog { busy } else { Duration::ZERO };
         let kept = RATE_PERIOD.div_duration_f64(RATE_PERIOD + (at - self.at));
         *self = Rate {
             bytes: self.bytes * kept + bytes as f64,
             busy_seconds: self.busy_seconds * kept + busy.as_secs_f64(),
+            backlog_seconds: self.backlog_seconds * kept + backlog.as_secs_f64(),
             at,
         };
     }
@@ -81,6 +90,12 @@ struct State {
     rate: Rate,
 }
 
+impl State {
+    fn unloaded(&self) -> Duration {
+        self.unloaded.max(self.sync_floor)
+    }
+}
+
 /// Measures the writes of all groups.
 pub(crate) struct DiskMeter(Mutex<State>);
 
@@ -99,6 +114,7 @@ impl DiskMeter {
             rate: Rate {
                 bytes: 0.0,
                 busy_seconds: 0.0,
+                backlog_seconds: 0.0,
                 at,
             },
         })))
@@ -126,6 +142,13 @@ impl DiskMeter {
         self.0.lock().unpoisoned().sync_floor = sync_floor;
     }
 
+    /// Whether [`DiskTimes::bytes_per_second`] is close to the disk's capacity. Small writes keep a
+    /// disk busy at any rate, so only a backlog shows what the disk can write.
+    pub(crate) fn is_saturated(&self) -> bool {
+        let rate = &self.0.lock().unpoisoned().rate;
+        rate.backlog_seconds > rate.busy_seconds * SATURATED_SHARE
+    }
+
     pub(crate) fn times(&self) -> DiskTimes {
         let state = self.0.lock().unpoisoned();
         let waiting = match state.pending {
@@ -137,7 +160,7 @@ impl DiskMeter {
             waiting,
             sync: waiting.max(state.sync.value),
             latency: latency.map_or(waiting, |peak| peak.value.max(waiting)),
-            unloaded: state.unloaded.max(state.sync_floor),
+            unloaded: state.unloaded(),
             bytes_per_second: state.rate.bytes_per_second(),
         }
     }
@@ -162,7 +185,8 @@ impl Drop for MeteredWrite {
         state.progressed = now;
         state.sync.add(sync, now);
         state.latency.add(latency, now);
-        state.rate.add(self.bytes, sync, now);
+        let has_backlog = latency >= 2 * state.unloaded() + BACKLOG_LATENCY;
+        state.rate.add(self.bytes, sync, has_backlog, now);
         // A sample under load must not raise the estimate, or queueing would grow the windows.
         if state.submitted_bytes - self.completed_bytes <= UNLOADED_BYTES_MAX {
             state.unloaded = (state.unloaded * 7 + latency) / 8;

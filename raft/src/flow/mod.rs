@@ -32,7 +32,7 @@ use tokio::time::Instant;
 use self::disk::{DiskMeter, DiskTimes};
 use self::peer::{Class, PeerFlow};
 use self::report::Report;
-use self::stall::StallDetector;
+use self::stall::{Load, StallDetector};
 use self::throttle::Throttles;
 use self::window::{Credit, Mode, Shape, Window};
 use crate::limits::{APPEND_BYTES_MAX, FLOW_BUDGET_BYTES_DEFAULT, LOG_READS_MAX};
@@ -231,7 +231,11 @@ impl Flow {
         state.record_proposals(self.proposed_bytes.swap(0, Ordering::Relaxed), step);
         let produce_rate = state.produce_rate as u64;
         if !planted_bugs::IGNORE_STALLED_DISKS.is_planted() {
-            (state.detector).step(step, &own, &disks, self.proposals.has_waiters());
+            let load = Load {
+                producers_wait: self.proposals.has_waiters(),
+                is_saturated: self.disk.is_saturated(),
+            };
+            state.detector.step(step, &own, &disks, load);
             stalled.extend((state.detector.is_stalled() || own.is_hung()).then_some(self.broker));
         }
         let mode = if state.detector.is_outlier() {

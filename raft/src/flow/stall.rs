@@ -4,10 +4,13 @@
 //!
 //! Only the broker itself decides, and its heartbeats carry the result. Disks that are equally slow
 //! are not stalled, because no other broker would serve better.
+//!
+//! Both measures also depend on the load. Among equal disks, the least loaded one has the lowest
+//! rate, and the most loaded one has the longest syncs. Neither is stalled.
 
 use std::time::Duration;
 
-use super::disk::DiskTimes;
+use super::disk::{BACKLOG_LATENCY, DiskTimes};
 use crate::planted_bugs;
 
 /// A shorter sync is never an outlier.
@@ -22,8 +25,6 @@ const STALLED_AFTER: Duration = Duration::from_millis(5_000);
 const RECOVERED_AFTER: Duration = Duration::from_secs(10);
 /// A low rate shows only under load, so it is remembered across the pauses between bursts.
 const RATE_RECOVERED_AFTER: Duration = Duration::from_secs(60);
-/// A disk with this write latency has a queue, so its rate is its capacity.
-const BACKLOG_LATENCY: Duration = Duration::from_millis(50);
 /// A disk is hung if one sync takes this long, whatever the other disks do.
 const HUNG_AFTER: Duration = Duration::from_secs(8);
 
@@ -45,6 +46,23 @@ impl DiskTimes {
     pub(crate) fn has_much_higher_rate_than(&self, other: &DiskTimes) -> bool {
         (1..self.bytes_per_second / u64::from(FASTER_FACTOR)).contains(&other.bytes_per_second)
     }
+
+    /// Whether the load explains this disk's long syncs: it completes small writes quickly, and the
+    /// disks with much shorter syncs write less than half as much.
+    fn is_busiest(&self, peers: &[Option<DiskTimes>]) -> bool {
+        let mut faster = (peers.iter().flatten()).filter(|peer| peer.is_much_faster_than(self));
+        self.unloaded < SLOW_SYNC / FASTER_FACTOR
+            && faster.all(|peer| (1..self.bytes_per_second / 2).contains(&peer.bytes_per_second))
+    }
+}
+
+/// The load on this broker's disk.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Load {
+    /// Whether proposals wait for the disk.
+    pub(crate) producers_wait: bool,
+    /// See [`super::disk::DiskMeter::is_saturated`].
+    pub(crate) is_saturated: bool,
 }
 
 /// Turns samples of one measure into a verdict that does not flap.
@@ -76,34 +94,49 @@ impl Outliers {
 pub(crate) struct StallDetector {
     syncs: Outliers,
     rate: Outliers,
+    /// The duration of the current sync at the last step, if most peers were much faster.
+    slow_sync: Option<Duration>,
+    /// For this long, slow syncs are no outliers, because the load has explained the last one.
+    excused_for: Duration,
 }
 
 impl StallDetector {
     /// `peers` holds the disk measurements of each live peer, or `None` if a peer reports none.
-    /// `producers_wait` is whether proposals wait for this disk.
     pub(crate) fn step(
         &mut self,
         step: Duration,
         own: &DiskTimes,
         peers: &[Option<DiskTimes>],
-        producers_wait: bool,
+        load: Load,
     ) {
-        let most_peers = |is_better: fn(&DiskTimes, &DiskTimes) -> bool| {
+        let most_peers = |is_better: &dyn Fn(&DiskTimes, &DiskTimes) -> bool| {
             let better = peers.iter().flatten().filter(|peer| is_better(peer, own));
             better.count() * 2 > peers.len() + 1
         };
-        let is_slow = own.is_in_slow_sync() && most_peers(DiskTimes::is_much_faster_than);
-        self.syncs.step(step, is_slow, RECOVERED_AFTER);
+        self.excused_for = self.excused_for.saturating_sub(step);
+        // The rate includes a sync only when that sync has ended.
+        if self.slow_sync.is_some_and(|before| own.waiting < before) && own.is_busiest(peers) {
+            (self.excused_for, self.syncs.slow_for) = (STALLED_AFTER, None);
+        }
+        let is_slow = own.is_in_slow_sync() && most_peers(&DiskTimes::is_much_faster_than);
+        self.slow_sync = is_slow.then_some(own.waiting);
+        let is_outlier = is_slow && self.excused_for.is_zero();
+        self.syncs.step(step, is_outlier, RECOVERED_AFTER);
         if own.is_hung() && self.syncs.is_stalled {
             self.syncs.healthy_for = Duration::ZERO;
         }
         // After the leaderships have moved, the load of a follower keeps the verdict. A disk with
         // long syncs has a low rate too, but recovers as soon as its syncs do.
-        let is_saturated = (producers_wait || self.rate.is_stalled)
+        let is_loaded = (load.producers_wait || self.rate.is_stalled)
             && own.latency >= BACKLOG_LATENCY
             && !self.is_outlier();
-        let is_slow = is_saturated
-            && most_peers(DiskTimes::has_much_higher_rate_than)
+        // A high latency limits the rate even without a backlog.
+        let has_more_capacity = |peer: &DiskTimes, own: &DiskTimes| {
+            peer.has_much_higher_rate_than(own)
+                && (load.is_saturated || peer.sync < own.unloaded / FASTER_FACTOR)
+        };
+        let is_slow = is_loaded
+            && most_peers(&has_more_capacity)
             && !planted_bugs::IGNORE_SLOW_DISKS.is_planted();
         self.rate.step(step, is_slow, RATE_RECOVERED_AFTER);
     }

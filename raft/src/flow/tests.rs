@@ -96,7 +96,7 @@ fn disk(sync_ms: u64, at_ms: u64) -> DiskTimes {
 fn run(detector: &mut StallDetector, syncs_ms: [u64; 3], for_ms: u64) -> bool {
     for at_ms in (100..=for_ms).step_by(100) {
         let [own, peers @ ..] = syncs_ms.map(|sync_ms| disk(sync_ms, at_ms));
-        detector.step(TICK, &own, &peers.map(Some), false);
+        detector.step(TICK, &own, &peers.map(Some), Load::default());
     }
     detector.is_stalled()
 }
@@ -130,8 +130,12 @@ fn a_low_rate_stalls_a_disk_only_if_producers_wait_for_it_and_most_disks_are_muc
                 latency: ms(latency_ms),
                 ..DiskTimes::default()
             });
+            let load = Load {
+                producers_wait,
+                is_saturated: true,
+            };
             for _ in 0..for_ms / 100 {
-                detector.step(TICK, &own, &peers.map(Some), producers_wait);
+                detector.step(TICK, &own, &peers.map(Some), load);
             }
             detector.is_stalled()
         };
@@ -144,6 +148,53 @@ fn a_low_rate_stalls_a_disk_only_if_producers_wait_for_it_and_most_disks_are_muc
     assert!(run(detector, [400, 6_000, 6_000], 100, false, 90_000));
     assert!(run(detector, [400, 6_000, 6_000], 5, false, 59_000));
     assert!(!run(detector, [400, 6_000, 6_000], 5, false, 2_000));
+}
+
+#[test]
+fn a_low_rate_without_a_backlog_stalls_only_a_disk_with_a_much_higher_latency() {
+    for (unloaded_ms, is_stalled) in [(20, false), (300, true)] {
+        let [own, peer] = [(400, unloaded_ms), (6_000, 20)].map(|(rate, sync_ms)| DiskTimes {
+            bytes_per_second: rate,
+            latency: ms(300),
+            sync: ms(sync_ms),
+            unloaded: ms(sync_ms),
+            ..DiskTimes::default()
+        });
+        let load = Load {
+            producers_wait: true,
+            is_saturated: false,
+        };
+        let mut detector = StallDetector::default();
+        (0..55).for_each(|_| detector.step(TICK, &own, &[Some(peer); 2], load));
+        assert_eq!(detector.is_stalled(), is_stalled);
+    }
+}
+
+#[test]
+fn long_syncs_stall_a_disk_unless_its_load_explains_them() {
+    for (case, sync_ms, unloaded_ms, peer_rate, is_stalled) in [
+        ("busiest", 700, 20, 400, false),
+        ("hung", 60_000, 20, 400, true),
+        ("small writes are slow too", 700, 700, 400, true),
+        ("a peer has the same load", 700, 20, 6_000, true),
+    ] {
+        let mut detector = StallDetector::default();
+        for at_ms in (100..=6_500).step_by(100) {
+            let times = |sync_ms, unloaded_ms, bytes_per_second| DiskTimes {
+                unloaded: ms(unloaded_ms),
+                bytes_per_second,
+                ..disk(sync_ms, at_ms)
+            };
+            let peers = [400, peer_rate].map(|rate| Some(times(20, 20, rate)));
+            detector.step(
+                TICK,
+                &times(sync_ms, unloaded_ms, 6_000),
+                &peers,
+                Load::default(),
+            );
+        }
+        assert_eq!(detector.is_stalled(), is_stalled, "{case}");
+    }
 }
 
 /// Returns a node that has received `report` from peer 2.
