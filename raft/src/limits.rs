@@ -125,7 +125,7 @@ const _: () = assert!(APPENDS_IN_RAFT_MAX <= APPENDS_QUEUED_MAX);
 
 // Leadership.
 
-/// Maximum concurrent campaigns of this node's groups. Further groups wait.
+/// Maximum concurrent campaigns of this node's groups on a local network. Further groups wait.
 pub(crate) const CAMPAIGNS_MAX: usize = 128;
 /// Maximum leaderships per announcement message. Longer lists are split.
 pub(crate) const LEADERSHIPS_PER_MESSAGE_MAX: usize = 4096;

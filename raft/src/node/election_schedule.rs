@@ -7,7 +7,7 @@
 //! Thousands of groups may need a leader at the same moment, but at most [`CAMPAIGNS_MAX`] campaign
 //! at once. An election is wasted if it outlasts the candidate's wait for votes, which would happen
 //! if all groups campaigned together. Parked replicas have lower priority, and use at most half of
-//! this limit.
+//! this limit. The limit bounds work, so it grows with the [`Distance`] of the voters.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Mutex, MutexGuard};
@@ -19,14 +19,46 @@ use tokio::time::Instant;
 
 use crate::limits::CAMPAIGNS_MAX;
 
-/// A campaign without an outcome releases its slot after this time.
+/// A campaign without an outcome may be repeated after this time.
 const CAMPAIGN_TIMEOUT: Duration = Duration::from_millis(1_000);
+/// Each such part of a round trip adds 1 to the [`Distance`].
+const DISTANCE_STEP_MS: u64 = 100;
+/// The distance is limited, because the round trips of an overloaded node are long too.
+const DISTANCE_MAX: u32 = 4;
+/// The parts of a slot. Every distance divides this number.
+const SLOT_PARTS: usize = 12;
+
+/// The factor by which the network prolongs a group's elections; 1 on a local network. A distant
+/// campaign mostly waits, so it takes a smaller part of a slot, and may keep it for longer.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Distance(u32);
+
+impl Distance {
+    /// `round_trip` is the time to the nearest majority of the voters.
+    pub(crate) fn of(round_trip: Duration) -> Distance {
+        let steps = round_trip.as_millis() / u128::from(DISTANCE_STEP_MS);
+        Distance((steps + 1).min(DISTANCE_MAX.into()) as u32)
+    }
+
+    /// A random delay that can separate two candidates by more than a one-way trip.
+    pub(crate) fn jitter(self) -> Duration {
+        Duration::from_millis(rand::random_range(0..DISTANCE_STEP_MS)) * self.0
+    }
+}
 
 /// A group of this node that stands for election.
 struct Campaign {
-    until: Instant,
+    started: Instant,
+    distance: Distance,
     /// Further refusals after which the election is lost.
     refusals_left: usize,
+}
+
+impl Campaign {
+    /// When the campaign releases its slot, if it has no outcome.
+    fn until(&self) -> Instant {
+        self.started + CAMPAIGN_TIMEOUT * self.distance.0
+    }
 }
 
 /// Whether clients are likely to wait for a group's leader.
@@ -76,6 +108,12 @@ impl Schedule {
         );
     }
 
+    fn used_slots(&self, now: Instant) -> usize {
+        let open = self.campaigns.values().filter(|it| it.until() > now);
+        let parts = open.map(|campaign| SLOT_PARTS / campaign.distance.0 as usize);
+        parts.sum::<usize>() / SLOT_PARTS
+    }
+
     /// Removes and returns the next group that is due. If no group is due, returns the time of the
     /// next attempt.
     fn take_due(&mut self, now: Instant) -> Result<GroupId, Option<Instant>> {
@@ -86,20 +124,19 @@ impl Schedule {
     }
 
     fn take_from(&mut self, urgency: Urgency, now: Instant) -> Result<GroupId, Option<Instant>> {
-        let queue = &mut self.queues[urgency as usize];
-        let Some(&(at, group)) = queue.first() else {
+        let Some(&(at, group)) = self.queues[urgency as usize].first() else {
             return Err(None);
         };
         if at > now {
             return Err(Some(at));
         }
         if self.campaigns.len() >= urgency.campaigns_max() {
-            self.campaigns.retain(|_, campaign| campaign.until > now);
+            self.campaigns.retain(|_, campaign| campaign.until() > now);
+            if self.used_slots(now) >= urgency.campaigns_max() {
+                return Err(self.campaigns.values().map(Campaign::until).min());
+            }
         }
-        if self.campaigns.len() >= urgency.campaigns_max() {
-            return Err(self.campaigns.values().map(|campaign| campaign.until).min());
-        }
-        queue.remove(&(at, group));
+        self.queues[urgency as usize].remove(&(at, group));
         self.due_at.remove(&group);
         Ok(group)
     }
@@ -166,9 +203,15 @@ impl Elections {
     }
 
     /// Records that the group has started a campaign, which is lost after `refusals_left` refusals.
-    pub(crate) fn campaign_started(&self, group: GroupId, refusals_left: usize) {
+    pub(crate) fn campaign_started(
+        &self,
+        group: GroupId,
+        refusals_left: usize,
+        distance: Distance,
+    ) {
         let campaign = Campaign {
-            until: Instant::now() + CAMPAIGN_TIMEOUT,
+            started: Instant::now(),
+            distance,
             refusals_left,
         };
         self.schedule().campaigns.insert(group, campaign);
@@ -178,15 +221,13 @@ impl Elections {
     pub(crate) fn is_campaigning(&self, group: GroupId) -> bool {
         let schedule = self.schedule();
         let campaign = schedule.campaigns.get(&group);
-        campaign.is_some_and(|campaign| campaign.until > Instant::now())
+        campaign.is_some_and(|campaign| campaign.started.elapsed() < CAMPAIGN_TIMEOUT)
     }
 
     /// Returns whether the number of groups in an election is so high that less urgent work should
     /// wait.
     pub(crate) fn is_busy(&self) -> bool {
-        let (schedule, now) = (self.schedule(), Instant::now());
-        let campaigns = schedule.campaigns.values();
-        campaigns.filter(|campaign| campaign.until > now).count() >= CAMPAIGNS_MAX / 2
+        self.schedule().used_slots(Instant::now()) >= CAMPAIGNS_MAX / 2
     }
 
     /// Counts a voter that refuses its vote or is unreachable.
@@ -270,11 +311,11 @@ mod tests {
         }
         for group in 0..last {
             assert_eq!(elections.next().await, GroupId(group));
-            elections.campaign_started(GroupId(group), 2);
+            elections.campaign_started(GroupId(group), 2, Distance(1));
         }
         // These campaigns must not time out, however slowly the test runs.
         for campaign in elections.schedule().campaigns.values_mut() {
-            campaign.until += Duration::from_secs(3600);
+            campaign.started += Duration::from_secs(3600);
         }
         let soon = Duration::from_millis(20);
         let next = tokio::time::timeout(soon, elections.next());
@@ -285,7 +326,7 @@ mod tests {
         elections.vote_refused(GroupId(3));
         assert!(!elections.is_campaigning(GroupId(3)));
         assert_eq!(elections.next().await, GroupId(last));
-        elections.campaign_started(GroupId(last), 2);
+        elections.campaign_started(GroupId(last), 2, Distance(1));
 
         // A campaign without an outcome does not block the others forever.
         elections.check_soon(GroupId(1_000));
@@ -308,6 +349,19 @@ mod tests {
     }
 
     #[test]
+    fn more_groups_campaign_at_once_if_their_voters_are_distant() {
+        for (round_trip_ms, factor) in [(2, 1), (150, 2), (300, 4), (5_000, 4)] {
+            let (elections, now) = (Elections::default(), Instant::now());
+            let distance = Distance::of(Duration::from_millis(round_trip_ms));
+            (0..1_000).for_each(|group| elections.check_at(GroupId(group), now, Urgency::Active));
+            for group in std::iter::from_fn(|| elections.schedule().take_due(now).ok()) {
+                elections.campaign_started(group, 2, distance);
+            }
+            assert_eq!(elections.schedule().campaigns.len(), factor * CAMPAIGNS_MAX);
+        }
+    }
+
+    #[test]
     fn parked_replicas_campaign_last_and_use_at_most_half_of_the_slots() {
         let (elections, now) = (Elections::default(), Instant::now());
         let (half, later) = (CAMPAIGNS_MAX as u64 / 2, now + Duration::from_millis(1));
@@ -319,7 +373,7 @@ mod tests {
         assert_eq!(next(), Some(GroupId(1_000)));
         for group in 0..half {
             assert_eq!(next(), Some(GroupId(group)));
-            elections.campaign_started(GroupId(group), 2);
+            elections.campaign_started(GroupId(group), 2, Distance(1));
         }
         assert_eq!(next(), None);
         // A write makes the check urgent.

@@ -233,7 +233,7 @@ pub(crate) async fn run_elections(node: Arc<NodeInner>) {
         };
         let actions = group.step(Event::CheckDue {
             is_campaigning: node.elections.is_campaigning(id),
-            jitter: Duration::from_millis(rand::random_range(0..100)),
+            jitter: group.distance().jitter(),
         });
         let campaigns = |action: &Action| matches!(action, Action::Campaign { .. });
         if actions.iter().any(campaigns) && group.reaches_floor() {

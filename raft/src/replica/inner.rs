@@ -18,7 +18,7 @@ use crate::log::entry::{EntryId, entry_id};
 use crate::log::repairs::{Lifecycle, Repairs};
 use crate::machine::apply::Progress;
 use crate::node::clock::Clock;
-use crate::node::election_schedule::{Elections, Urgency};
+use crate::node::election_schedule::{Distance, Elections, Urgency};
 use crate::node::leaders::Leaders;
 use crate::planted_bugs;
 use crate::replica::leadership::{Action, Event, GroupView, LEASE};
@@ -178,6 +178,11 @@ impl ReplicaInner {
         latency.unwrap_or_default() * STEP_TIMEOUT_WRITES
     }
 
+    pub(crate) fn distance(&self) -> Distance {
+        let network = &self.network;
+        Distance::of(network.flow.majority_round_trip(&network.voters.load()))
+    }
+
     /// Runs `work` for at most `base` plus the step timeout, which grows during a slow sync.
     pub(crate) async fn with_step_timeout<T>(
         &self,
@@ -213,16 +218,20 @@ impl ReplicaInner {
             Action::EndElection => self.elections.campaign_ended(self.id),
             Action::Campaign { refusals_max } => {
                 debug!(group = %self.id, "starting an election");
+                self.network.votes.set_withdrawn(false);
                 // A sole voter wins immediately, and takes no campaign slot.
                 if let Some(refusals_max) = refusals_max {
-                    self.elections.campaign_started(self.id, refusals_max);
+                    self.elections
+                        .campaign_started(self.id, refusals_max, self.distance());
                 }
             }
+            Action::Withdraw => self.network.votes.set_withdrawn(true),
             Action::EndCommitWaits => self.leadership.end_commit_waits(),
             Action::CheckQuorum
             | Action::RefuseWrite
             | Action::DenyPreVote(_)
             | Action::AwaitLease
+            | Action::DenyRival
             | Action::TransferToPreferred(_)
             | Action::TransferTo(_)
             | Action::AwaitSuccessor => {}
@@ -234,8 +243,8 @@ impl ReplicaInner {
         let is_parked = self.raft.instance.is_parked();
         if self.raft.leading_term().is_none() {
             if self.elections.is_scheduled(self.id) {
-                // Overdue replicas take turns again, or they would split the vote. A woken replica
-                // keeps its election backoff.
+                // Overdue replicas take turns again, so that only one of them campaigns. A woken
+                // replica keeps its election backoff.
                 let actions = is_parked.then(|| self.step(Event::LeaderStalled));
                 let turn = actions
                     .into_iter()

@@ -1,5 +1,7 @@
-//! [`Votes`]: the log end of each voter at the time that it voted for this replica.
+//! [`Votes`]: the log end of each voter at the time that it voted for this replica, and whether
+//! pre-votes for this replica count.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
 use drave_storage::Unpoisoned;
@@ -17,11 +19,23 @@ struct Election {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Votes(Mutex<Election>);
+pub(crate) struct Votes {
+    election: Mutex<Election>,
+    is_withdrawn: AtomicBool,
+}
 
 impl Votes {
     fn lock(&self) -> MutexGuard<'_, Election> {
-        self.0.lock().unpoisoned()
+        self.election.lock().unpoisoned()
+    }
+
+    pub(crate) fn set_withdrawn(&self, is_withdrawn: bool) {
+        self.is_withdrawn.store(is_withdrawn, Ordering::Relaxed);
+    }
+
+    /// Whether this replica has withdrawn its last campaign in favour of a better candidate.
+    pub(crate) fn is_withdrawn(&self) -> bool {
+        self.is_withdrawn.load(Ordering::Relaxed)
     }
 
     /// Records a vote for this replica. `its_end` is the voter's log end, and `end` is this

@@ -182,12 +182,16 @@ impl Client {
                 VOTE_TIMEOUT,
             )
             .await;
-        let reply = match reply {
+        let mut reply = match reply {
             Ok(reply) => {
                 codec::decode_message::<messages::VoteReply>(&reply.header).map_err(malformed)
             }
             Err(error) => Err(unreachable(error)),
         };
+        if let (Ok(reply), kind::PRE_VOTE) = (&mut reply, kind) {
+            // openraft has no command that cancels a pre-vote.
+            reply.granted &= !self.network.votes.is_withdrawn();
+        }
         if !reply.as_ref().is_ok_and(|reply| reply.granted) {
             self.network.elections.vote_refused(self.network.group);
         }

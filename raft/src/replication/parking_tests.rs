@@ -17,7 +17,7 @@ use super::peer_requests_tests::{GROUP, PROMPT, replica, start_pair};
 use crate::flow::report::Report;
 use crate::limits::CAMPAIGNS_MAX;
 use crate::node::announcements::run_resyncs;
-use crate::node::election_schedule::Urgency;
+use crate::node::election_schedule::{Distance, Urgency};
 use crate::replica::leadership::Event;
 use crate::replication::messages::Leaderships;
 use crate::{ParkingPolicy, RaftNode};
@@ -72,7 +72,9 @@ async fn an_election_with_a_waiting_client_precedes_elections_of_parked_replicas
         // Consume any check that is already scheduled.
         elections.check_at(GROUP, Instant::now(), Urgency::Active);
         assert_eq!(elections.next().now_or_never(), Some(GROUP));
-        (0..CAMPAIGNS_MAX as u64 / 2).for_each(|id| elections.campaign_started(GroupId(id), 1));
+        let local = Distance::of(Duration::ZERO);
+        (0..CAMPAIGNS_MAX as u64 / 2)
+            .for_each(|id| elections.campaign_started(GroupId(id), 1, local));
         if is_woken {
             elections.check_at(GROUP, Instant::now(), Urgency::Parked);
         } else {

@@ -278,10 +278,18 @@ async fn on_vote(group: Arc<ReplicaInner>, message: Message, reply: ReplySender)
             _ => group.raft.pre_vote(request).await,
         }
     };
-    let Ok(Some(response)) = timeout(VOTE_TIMEOUT, response).await else {
+    let Ok(Some(mut response)) = timeout(VOTE_TIMEOUT, response).await else {
         return;
     };
-    if response.vote_granted {
+    if response.vote_granted && message.kind == kind::PRE_VOTE {
+        let next_term = response.vote.leader_id.term.saturating_add(1);
+        let actions = group.step(Event::PreVoteQualified {
+            candidate: header.vote.replica,
+            is_ahead: last > response.last_log_id || header.vote.term > next_term,
+            is_campaigning: group.elections.is_campaigning(group.id),
+        });
+        response.vote_granted = !actions.contains(&Action::DenyRival);
+    } else if response.vote_granted {
         group.step(Event::VoteGranted);
     } else if response.last_log_id > last {
         group.step(Event::CandidateLacksEntries);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{Action, GroupView, Record};
-use crate::types::Leadership;
+use crate::types::{Leadership, ReplicaId};
 
 /// Delay between the campaigns of consecutive replicas in the election order.
 pub(super) const RANK_DELAY: Duration = Duration::from_millis(150);
@@ -75,6 +75,20 @@ impl Record {
         let again = now + pause(self.campaigns) + jitter + RANK_DELAY / 3 * self.rank(view);
         let refusals_max = (voters.len() > 1).then(|| voters.len().div_ceil(2));
         vec![Action::Campaign { refusals_max }, Action::CheckAt(again)]
+    }
+
+    /// Records a granted vote or pre-vote, and leaves time for that election.
+    pub(super) fn grant(&mut self, view: &GroupView, now: Instant) -> Action {
+        self.granted = Some(now);
+        Action::CheckNotBefore(now + CAMPAIGN_RETRY * 2 + RANK_DELAY * self.rank(view))
+    }
+
+    /// Whether `rival` takes precedence if both replicas campaign with equal logs and terms. Unlike
+    /// the rank, this order is the same on all replicas that know the same placement.
+    pub(super) fn loses_tie_to(&self, rival: ReplicaId) -> bool {
+        let position = |replica| self.placement.iter().position(|it| *it == replica);
+        let key = |replica| (position(replica).unwrap_or(usize::MAX), replica);
+        key(rival) < key(self.replica)
     }
 
     /// The leader of the group, if the process that was elected is still alive and fit to lead.

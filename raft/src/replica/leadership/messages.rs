@@ -45,7 +45,15 @@ pub(crate) enum Event {
     Candidacy { term: u64 },
     /// The given replica requests a pre-vote.
     PreVote(ReplicaId),
-    /// This replica has granted its vote or pre-vote to another replica.
+    /// The log and the term of a candidate qualify it for this replica's pre-vote.
+    PreVoteQualified {
+        candidate: ReplicaId,
+        /// The candidate has a longer log or a later term than this replica.
+        is_ahead: bool,
+        /// The outcome of this replica's last campaign is still open.
+        is_campaigning: bool,
+    },
+    /// This replica has granted its vote to another replica.
     VoteGranted,
     /// This replica has refused its vote, because the candidate's log is behind its own.
     CandidateLacksEntries,
@@ -88,6 +96,10 @@ pub(crate) enum Action {
     DenyPreVote(Leadership),
     /// Deny the pre-vote, since a leader has sent an append within the lease.
     AwaitLease,
+    /// Deny the pre-vote, because this replica's own campaign takes precedence.
+    DenyRival,
+    /// Ignore the pre-votes for this replica until its next campaign.
+    Withdraw,
     /// Transfer leadership back to the preferred leader.
     TransferToPreferred(ReplicaId),
     /// Transfer leadership to the given replica.

@@ -148,13 +148,23 @@ impl Record {
                     (view.lease_end(now) > now + LEASE_MARGIN).then_some(Action::AwaitLease);
                 Vec::from_iter(live.map(Action::DenyPreVote).or(leased))
             }
-            Event::VoteGranted => {
-                self.granted = Some(now);
-                let rank_delay = RANK_DELAY * self.rank(view);
-                vec![Action::CheckNotBefore(
-                    now + CAMPAIGN_RETRY * 2 + rank_delay,
-                )]
+            // Campaigns that start within a network delay of each other would all pass their
+            // pre-votes, and then split the votes. Only the best candidate continues. Both sides
+            // enforce this, because brokers up to 0.5.0 do not.
+            Event::PreVoteQualified {
+                candidate,
+                is_ahead,
+                is_campaigning,
+            } => {
+                if is_ahead || self.loses_tie_to(candidate) {
+                    vec![Action::Withdraw, self.grant(view, now)]
+                } else if is_campaigning {
+                    vec![Action::DenyRival]
+                } else {
+                    vec![self.grant(view, now)]
+                }
             }
+            Event::VoteGranted => vec![self.grant(view, now)],
             // The candidate can't win, so a more up-to-date replica such as this one must campaign.
             // These replicas stagger their elections by rank, because the candidate may no longer
             // be a voter that could break a tie.

@@ -182,6 +182,11 @@ fn apply(words: &[&str], itself: ReplicaId, view: &mut GroupView, now: Instant) 
         ["is", "asked", "for", "a", "pre-vote", "by", candidate] => {
             Event::PreVote(replica(candidate))
         }
+        ["finds", candidate, log @ ("equal" | "ahead"), rest @ ..] => Event::PreVoteQualified {
+            candidate: replica(candidate),
+            is_ahead: *log == "ahead",
+            is_campaigning: !rest.is_empty(),
+        },
         ["grants", "its", "vote"] => Event::VoteGranted,
         ["refuses", "its", "vote"] => Event::CandidateLacksEntries,
         ["a", "write"] => Event::Write,
@@ -234,6 +239,8 @@ fn describe(action: Action, began: Instant) -> String {
         Action::RefuseWrite => "refuse the write".to_owned(),
         Action::DenyPreVote(live) => format!("deny the pre-vote: {}", who(live)),
         Action::AwaitLease => "deny the pre-vote: the lease has not expired".to_owned(),
+        Action::DenyRival => "deny the pre-vote: its own campaign takes precedence".to_owned(),
+        Action::Withdraw => "withdraw its campaign".to_owned(),
         Action::TransferToPreferred(successor) => format!("hand back to {}", successor.broker),
         Action::TransferTo(successor) => format!("ask {} to take over", successor.broker),
         Action::AwaitSuccessor => "wait for somebody to take over".to_owned(),
