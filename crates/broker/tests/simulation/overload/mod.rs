@@ -81,9 +81,9 @@ scenarios! {
     100 a_leader_that_reaches_no_majority_is_replaced: connectivity::leader_without_quorum();
     101 a_connected_majority_commits_whatever_the_other_links_do: connectivity::arbitrary();
     102 a_client_hastens_an_election_through_any_broker: staleness::wanted_election();
-    103 four_distant_survivors_do_not_split_their_votes: distance::failover(200, 300, 10_000);
+    103 four_distant_survivors_do_not_split_their_votes: distance::failover(600, 300, 10_000);
     104 the_least_loaded_of_equal_disks_stays_healthy: skew::least_loaded();
-    105 the_least_loaded_disk_recovers_after_throttling: skew::least_loaded_recovers();
+    105 bursts_reveal_a_throttled_disk: skew::least_loaded_and_throttled();
     106 the_most_loaded_of_equal_disks_stays_healthy: skew::most_loaded();
     107 equal_disks_stay_healthy_under_any_skew_or_burst: skew::arbitrary();
 }

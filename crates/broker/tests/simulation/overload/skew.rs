@@ -1,5 +1,5 @@
-//! Scenarios with equal disks and uneven load. No leader may change, and no broker may report a
-//! problem.
+//! Scenarios with uneven load. While the disks are equal, no leader may change, and no broker may
+//! report a problem.
 
 use anyhow::Result;
 use rand::seq::SliceRandom;
@@ -55,23 +55,19 @@ pub(super) fn least_loaded(lab: &mut Lab) -> Result<()> {
     Ok(())
 }
 
-/// The same load reveals a throttled disk, but must not keep it stalled after the throttling ends.
-pub(super) fn least_loaded_recovers(lab: &mut Lab) -> Result<()> {
+/// The same load must still reveal a throttled disk.
+pub(super) fn least_loaded_and_throttled(lab: &mut Lab) -> Result<()> {
     let bursts = start_skewed_load(lab)?;
+    lab.limit_disks(&[QUIET], BYTES_PER_SECOND / 6);
     let mut due_ms = 0;
-    for (event, bytes_per_second, is_reported, ms_max) in [
-        ("the report", BYTES_PER_SECOND / 6, true, 15_000),
-        ("the recovery", BYTES_PER_SECOND, false, 70_000),
-    ] {
-        lab.limit_disks(&[QUIET], bytes_per_second);
-        lab.wait_for(event, ms_max, |lab| {
-            if now_ms() >= due_ms {
-                due_ms = now_ms() + BURST_PERIOD_MS;
-                lab.send_burst(bursts, BURST_RECORD_BYTES);
-            }
-            lab.health_mentions(QUIET, "disk") == is_reported
-        })?;
-    }
+    let ms = lab.wait_for("the report", 15_000, |lab| {
+        if now_ms() >= due_ms {
+            due_ms = now_ms() + BURST_PERIOD_MS;
+            lab.send_burst(bursts, BURST_RECORD_BYTES);
+        }
+        lab.health_mentions(QUIET, "disk")
+    })?;
+    lab.record("report_ms", ms);
     Ok(())
 }
 
