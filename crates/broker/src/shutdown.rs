@@ -21,6 +21,8 @@ pub async fn leave(broker: &Broker) {
     if has_successor && served.any(|it| it.api == ApiKey::TxnOffsetCommit && it.request_bytes > 0) {
         info!("waiting for transactional producers to find their new coordinators");
         tokio::time::sleep(REDIRECT_TIME).await;
+        // An election, or a broker of an earlier version, may have returned a leadership.
+        broker.raft.transfer_leaderships().await;
     }
     broker.metadata.fence_before_exit().await;
 }

@@ -20,7 +20,7 @@ pub(crate) mod throttle;
 pub(crate) mod window;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
 
@@ -72,6 +72,8 @@ impl State {
 pub(crate) struct Flow {
     broker: u32,
     pub(crate) started: Instant,
+    /// See [`Report::is_stopping`].
+    pub(crate) is_stopping: AtomicBool,
     budget_bytes: AtomicUsize,
     /// Each window's share of the memory budget.
     window_bytes: AtomicUsize,
@@ -95,6 +97,7 @@ impl Flow {
         Arc::new(Flow {
             broker,
             started: Instant::now(),
+            is_stopping: false.into(),
             budget_bytes: FLOW_BUDGET_BYTES_DEFAULT.into(),
             window_bytes: APPEND_BYTES_MAX.into(),
             proposed_bytes: 0.into(),
@@ -193,6 +196,7 @@ impl Flow {
             is_stalled: self.is_stalled(self.broker),
             has_only_low_rate: self.has_low_rate() && !self.has_slow_syncs(self.broker),
             has_producers: self.has_own_producers(),
+            is_stopping: self.is_stopping.load(Ordering::Relaxed),
             produce_rate,
             stalled_peers,
         };

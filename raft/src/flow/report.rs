@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! sent u64 | echo u64 | window bytes u64 | waiting u64 | sync u64 | latency u64 | unloaded u64
-//! flags u8 (1: the disk is stalled; 2: producers are writing; 4: only the disk's rate is low)
+//! flags u8 (1: the disk is stalled; 2: producers are writing; 4: only the disk's rate is low;
+//!           8: the broker is stopping)
 //! produce rate u64 | disk rate u64 | count u8 | that many ids u32 of other brokers with stalled disks
 //! ```
 //!
@@ -22,6 +23,7 @@ const REPORT_BYTES_MIN: usize = 57;
 const FLAG_STALLED: u8 = 1;
 const FLAG_PRODUCERS: u8 = 2;
 const FLAG_ONLY_LOW_RATE: u8 = 4;
+const FLAG_STOPPING: u8 = 8;
 
 /// The report that one broker sends to another broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -38,6 +40,8 @@ pub(crate) struct Report {
     pub(crate) has_only_low_rate: bool,
     /// Whether the sender has recently proposed records.
     pub(crate) has_producers: bool,
+    /// Whether the sender has begun to transfer its leaderships before it exits.
+    pub(crate) is_stopping: bool,
     /// The bytes per second that the sender has recently proposed.
     pub(crate) produce_rate: u64,
     /// The sender's live peers whose disks are stalled. The receiver may not reach them.
@@ -58,6 +62,7 @@ impl Report {
         let flag = |is_set, flag| if is_set { flag } else { 0 };
         out.put_u8(
             flag(self.is_stalled, FLAG_STALLED)
+                | flag(self.is_stopping, FLAG_STOPPING)
                 | flag(self.has_producers, FLAG_PRODUCERS)
                 | flag(self.has_only_low_rate, FLAG_ONLY_LOW_RATE),
         );
@@ -93,6 +98,7 @@ impl Report {
             is_stalled: flags & FLAG_STALLED != 0,
             has_only_low_rate: flags & FLAG_ONLY_LOW_RATE != 0,
             has_producers: flags & FLAG_PRODUCERS != 0,
+            is_stopping: flags & FLAG_STOPPING != 0,
             produce_rate,
             stalled_peers,
         })

@@ -244,6 +244,7 @@ fn the_report_encoding_is_fixed_and_ignores_trailing_bytes() {
         },
         is_stalled: true,
         has_only_low_rate: true,
+        is_stopping: true,
         has_producers: true,
         produce_rate: 8,
         stalled_peers: [10].into(),

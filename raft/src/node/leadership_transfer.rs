@@ -8,6 +8,7 @@
 //! successor has proved that it keeps up.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
@@ -56,6 +57,7 @@ pub(crate) async fn transfer_leadership(
 
 /// Transfers all leaderships of a stopping node. Parked replicas are transferred last.
 pub(crate) async fn transfer_all(node: &Arc<NodeInner>) {
+    node.flow.is_stopping.store(true, Ordering::Relaxed);
     let (mut transfers, turns) = (JoinSet::new(), WakeTurns::default());
     for group in node.groups_running_first() {
         if group.raft.leading_term().is_some()
@@ -276,8 +278,10 @@ fn preferred_leader(node: &NodeInner, group: &ReplicaInner) -> Option<ReplicaId>
         // A new leader would first have to discover the unfinished membership change.
         return None;
     }
-    let is_ready =
-        has_caught_up(node, group, preferred) && !is_avoided(node, group, preferred.broker);
+    let report = node.flow.peer(preferred.broker).report();
+    let is_ready = !report.is_some_and(|it| it.is_stopping)
+        && has_caught_up(node, group, preferred)
+        && !is_avoided(node, group, preferred.broker);
     let actions = is_ready.then(|| group.step(Event::CaughtUp(preferred)));
     let hands_back = |action| match action {
         Action::TransferToPreferred(successor) => Some(successor),
