@@ -9,7 +9,7 @@ use kafka_protocol::protocol::Request;
 use crate::cluster::batch::Batch;
 use crate::cluster::kafka::{code, eventually, list_offsets_request, text, topic_name};
 use crate::cluster::wire::Wire;
-use crate::cluster::{Cluster, groups, skipped};
+use crate::cluster::{Cluster, groups, lock_machine, skipped};
 use crate::steps::{ProduceOk, StartBrokers};
 
 const TOPIC: &str = "orders";
@@ -76,6 +76,7 @@ fn assert_codes<T>(results: &[T], expected: i16, code: impl Fn(&T) -> i16) {
 }
 
 fn with_cluster(test: impl FnOnce(&Network, &mut Cluster, &mut Steps)) {
+    let _alone = lock_machine();
     let network = match Network::new(3, 0) {
         Ok(network) => network,
         Err(why) => return skipped("distant brokers", &why.to_string()),

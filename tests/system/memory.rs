@@ -139,9 +139,14 @@ fn slow_partitions_leave_memory_for_other_clients() {
 fn more_slow_producers_than_the_budget_holds_are_limited_to_their_share() {
     with_slow_followers(SLOW_PARTITIONS, &SMALL_REQUEST_BUDGET, |cluster| {
         start_slow_producers(cluster, 12);
-        eventually("the first requests of the producers to be written", || {
-            (cluster.node(1).metric("drave_request_bytes_in_use") < 4e6).then_some(())
-        });
+        let mut wire = Wire::connect(&cluster.address(1)).expect("a connection");
+        wire.set_timeout(Duration::from_secs(120))
+            .expect("a socket");
+        // These writes wait behind the requests that were read before any producer was slow.
+        for _ in 0..5 {
+            wire.call(9, &large_request("healthy", -1, 10_000))
+                .expect("a response");
+        }
         assert_other_producer_is_served(cluster);
     });
 }

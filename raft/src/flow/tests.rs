@@ -249,7 +249,7 @@ fn the_report_encoding_is_fixed_and_ignores_trailing_bytes() {
         produce_rate: 8,
         stalled_peers: [10].into(),
     };
-    let required = (1..=7).flat_map(u64::to_be_bytes).chain([7]);
+    let required = (1..=7).flat_map(u64::to_be_bytes).chain([15]);
     let bytes: Vec<u8> = required
         .chain((8..=9).flat_map(u64::to_be_bytes))
         .chain([1, 0, 0, 0, 10, 99])

@@ -281,6 +281,27 @@ async fn a_concurrent_second_transfer_also_waits_for_the_new_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leadership_does_not_return_to_a_preferred_leader_that_is_stopping() {
+    let cluster = Cluster::start(3).await;
+    cluster.open_on(0..3, 7, None).await;
+    let (at, stopping) = cluster.leader(7).await;
+    cluster.nodes[at]
+        .as_ref()
+        .unwrap()
+        .raft
+        .transfer_leaderships()
+        .await;
+    cluster.write(7, "one").await;
+    let (_, successor) = cluster.leader(7).await;
+    successor.set_placement([0, 1, 2].map(|it| cluster.replica((at + it) % 3)).to_vec());
+    // This covers two rounds of transfers to preferred leaders.
+    for _ in 0..120 {
+        sleep(Duration::from_millis(100)).await;
+        assert_eq!(stopping.ready_term(), None);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_know_the_leaders_of_groups_without_a_local_replica() {
     let cluster = Cluster::start(3).await;
     let node = cluster.nodes[0].as_ref().unwrap();
