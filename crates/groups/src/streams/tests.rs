@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Instant;
 
 use drave_metadata::state::image::{Image, Placement, Topic};
 use proptest::prelude::*;
@@ -368,15 +367,11 @@ fn uneven_standbys_move_only_if_the_group_has_changed() {
 
 #[test]
 fn the_cost_of_an_assignment_is_about_linear_in_the_size_of_the_group() {
-    let cost = |processes: u16, repeats| {
-        let tasks = 5 * i32::from(processes);
-        let started = Instant::now();
-        for _ in 0..repeats {
+    drave_corpus::growth::assert_linear(40, |size| {
+        let (processes, tasks) = (size as u16, 5 * size as i32);
+        move || {
             let half = Group::with_standbys(processes / 2, 1, tasks).assign(&[], &Offsets::new());
             Group::with_standbys(processes, 1, tasks).assign(&half, &Offsets::new());
         }
-        started.elapsed()
-    };
-    // A quadratic cost gives a ratio near 20. Other processes can delay any one measurement.
-    assert!((0..3).any(|_| cost(600, 1) < 5 * cost(30, 20)));
+    });
 }
