@@ -8,6 +8,7 @@ use drave_base::limits::LOGIN_BYTES_MAX;
 use drave_base::request_charge::RequestCharge;
 
 use super::backlog::BacklogEntry;
+use super::overlap::EarlyStarts;
 use super::pool::{Charge, Pool};
 use super::principal_shares::Shares;
 use super::response_queue::UnsentBytes;
@@ -18,6 +19,10 @@ pub struct Budget {
     /// The share of `requests` for producers whose batches wait long. The rest stays available to
     /// the clients of other partitions.
     pub(crate) slow_producers: Pool,
+    /// The share of `requests` for large Produce requests, which take their whole size from it
+    /// before they are read. Otherwise many partly read requests would fill `requests`.
+    pub(crate) large_producers: Pool,
+    pub(crate) early_starts: EarlyStarts,
     /// A separate pool for unauthenticated clients, so that they can't delay other clients.
     pub logins: Pool,
     pub(crate) unsent_responses: UnsentBytes,
@@ -31,6 +36,8 @@ impl Budget {
         Self {
             requests: Pool::new(bytes),
             slow_producers: Pool::new(bytes / 4),
+            large_producers: Pool::new(bytes - bytes / 16),
+            early_starts: EarlyStarts::new(),
             logins: Pool::new(LOGIN_BYTES_MAX),
             unsent_responses: UnsentBytes::new(response_bytes),
             shares: None,
@@ -58,7 +65,9 @@ pub(crate) struct Charges {
     /// Released together with `of_all`.
     pub(crate) own: Option<Charge>,
     /// The charge to [`Budget::slow_producers`].
-    pub(crate) slow: Option<Box<Charge>>,
+    pub(crate) slow: Option<Charge>,
+    /// The charge to [`Budget::large_producers`].
+    pub(crate) large: Option<Charge>,
     pub(crate) backlog: BacklogEntry,
 }
 
@@ -85,7 +94,8 @@ impl RequestCharge for Charges {
             || self
                 .own
                 .iter()
-                .chain(self.slow.as_deref())
+                .chain(&self.slow)
+                .chain(&self.large)
                 .any(Charge::is_scarce)
     }
 

@@ -33,7 +33,7 @@ use drave_storage::Unpoisoned;
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::StrBytes;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tracing::{debug, warn};
 
 use super::budget::{Budget, Charges};
@@ -41,7 +41,7 @@ use super::connection_quotas::ConnectionPermit;
 use super::fetch_pace::FetchPace;
 use super::frame::{FrameError, FrameReader, LENGTH_BYTES};
 use super::mute::Mute;
-use super::overlap::{self, Overlap};
+use super::overlap::{self, EarlyStarts, Overlap};
 use super::response_queue::{ResponseQueue, UnsentBytes};
 use super::{CloseConnection, CompletedRequest, Dispatch, Dispatched, Options, Outcome, Request};
 
@@ -145,6 +145,7 @@ struct InFlight {
     read_at: Instant,
     /// Returned to the budget when the request is complete, unless its handler has taken it.
     _charge: Option<Charges>,
+    _early_start: Option<OwnedSemaphorePermit>,
 }
 
 /// Serves one client until it disconnects, sends a malformed request, or `stop` turns true.
@@ -162,6 +163,7 @@ pub(crate) async fn serve<R, W>(
     W: AsyncWrite + Unpin,
 {
     let responses = ResponseQueue::new(budget.unsent_responses.clone());
+    let early_starts = budget.early_starts.clone();
     let (queue, received) = mpsc::channel(CONNECTION_REQUESTS_QUEUED_MAX);
     let frames = FrameReader::new(reader, budget, options.request_bytes_max, options.pace);
     let client = connection.clone();
@@ -184,6 +186,7 @@ pub(crate) async fn serve<R, W>(
         input_ended: false,
         next: None,
         in_flight: VecDeque::new(),
+        early_starts,
         responses,
         unflushed: false,
     };
@@ -314,6 +317,7 @@ struct Worker<W> {
     next: Option<Received>,
     /// In request order, which is the order of the responses.
     in_flight: VecDeque<InFlight>,
+    early_starts: EarlyStarts,
     responses: ResponseQueue,
     /// TLS may buffer the last written bytes until it is flushed.
     unflushed: bool,
@@ -325,7 +329,8 @@ enum Event {
     Completed(Outcome),
     Written(io::Result<usize>),
     Flushed(io::Result<()>),
-    Received(Option<Received>),
+    /// The next request has arrived, or the input has ended.
+    Received,
     /// The unsent responses of all clients are below their limit again.
     ResponseCapacity,
 }
@@ -381,8 +386,7 @@ impl<W: AsyncWrite + Unpin> Worker<W> {
                     flushed.map_err(End::Write)?;
                     self.unflushed = false;
                 }
-                Event::Received(Some(received)) => self.next = Some(received),
-                Event::Received(None) => self.input_ended = true,
+                Event::Received => self.input_ended = self.next.is_none(),
                 Event::ResponseCapacity => {}
             }
         }
@@ -405,7 +409,10 @@ impl<W: AsyncWrite + Unpin> Worker<W> {
             biased;
             event = poll_fn(|context| poll_in_flight(in_flight, context)), if may_complete => event,
             sent = send(&mut self.writer, &self.responses), if !self.responses.is_empty() || self.unflushed => sent,
-            received = self.received.recv(), if may_receive => Event::Received(received),
+            received = self.received.recv(), if may_receive => {
+                self.next = received;
+                Event::Received
+            }
             () = wait_for_capacity(self.responses.unsent()), if in_flight.is_empty() && self.next.is_some() => Event::ResponseCapacity,
         }
     }
@@ -414,7 +421,18 @@ impl<W: AsyncWrite + Unpin> Worker<W> {
         if self.responses.unsent().is_full() {
             return;
         }
-        let Some(received) = self.next.take_if(|it| try_start(it, &self.in_flight)) else {
+        let mut early_start = None;
+        let Some(received) = self
+            .next
+            .take_if(|next| match overlap_of(next, &self.in_flight) {
+                None => self.in_flight.is_empty(),
+                Some(Overlap::Produce) => self.in_flight.len() < CONNECTION_REQUESTS_IN_FLIGHT_MAX,
+                Some(kind) => {
+                    early_start = self.early_starts.try_admit(kind);
+                    early_start.is_some() && next.charge.try_add(overlap::handler_bytes(next.bytes))
+                }
+            })
+        else {
             return;
         };
         let Received {
@@ -444,6 +462,7 @@ impl<W: AsyncWrite + Unpin> Worker<W> {
             request_bytes,
             read_at,
             _charge: charge,
+            _early_start: early_start,
         });
     }
 
@@ -457,22 +476,12 @@ impl<W: AsyncWrite + Unpin> Worker<W> {
     }
 }
 
-/// Returns whether a request may start now, and charges it for starting early.
-fn try_start(received: &mut Received, in_flight: &VecDeque<InFlight>) -> bool {
-    let Some(newest) = in_flight.back() else {
-        return true;
-    };
-    let kind = Overlap::of(received.request.header.api_key);
-    if kind != Overlap::of(newest.api_key) || !matches!(newest.dispatched, Dispatched::Running(_)) {
-        return false;
-    }
-    match kind {
-        None => false,
-        Some(Overlap::Produce) => in_flight.len() < CONNECTION_REQUESTS_IN_FLIGHT_MAX,
-        Some(Overlap::OffsetCommit | Overlap::OffsetLookup) => {
-            (received.charge).try_add(overlap::handler_bytes(received.bytes))
-        }
-    }
+/// The kind of `next`, if it can overlap with the requests that are in flight.
+fn overlap_of(next: &Received, in_flight: &VecDeque<InFlight>) -> Option<Overlap> {
+    let newest = in_flight.back()?;
+    let is_running = matches!(newest.dispatched, Dispatched::Running(_));
+    let kind = Overlap::of(next.request.header.api_key);
+    kind.filter(|_| is_running && kind == Overlap::of(newest.api_key))
 }
 
 /// Only the newest request can still be preparing, and only the oldest may send its response.

@@ -33,6 +33,9 @@ use super::pool::Pool;
 pub(crate) const LENGTH_BYTES: usize = 4;
 /// Size of the API key, the first field of a request.
 const API_KEY_BYTES: usize = 2;
+/// A client that has not sent [`FRAME_CHARGE_BYTES_MAX`] in this time returns its charge to
+/// [`Budget::large_producers`]. A mere length therefore cannot keep other producers waiting.
+const SENDER_WAIT: Duration = Duration::from_secs(1);
 
 /// One request, without the four-byte length.
 #[derive(Debug)]
@@ -230,7 +233,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         let backlog = self.backlog.admit(bytes, is_crowded).await;
         let slow = if is_produce && self.backlog.is_slow() {
             let slow = &self.budget.slow_producers;
-            Some(Box::new(slow.charge(bytes.min(slow.bytes_max)).await))
+            Some(slow.charge(bytes.min(slow.bytes_max)).await)
         } else {
             None
         };
@@ -244,7 +247,18 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             ),
             None => None,
         };
+        let large = if is_produce && charged < bytes && !is_unknown {
+            let large = &self.budget.large_producers;
+            Some(
+                large
+                    .charge(bytes.min(FRAME_STEP_BYTES).min(large.bytes_max))
+                    .await,
+            )
+        } else {
+            None
+        };
         let mut charge = Charges {
+            large,
             of_all: pool.charge_or_reserve(charged, is_small).await,
             slow,
             own,
@@ -257,6 +271,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         frame
             .space_until(charged)
             .put((&mut self.scratch).take(charged));
+        let began = Instant::now();
         while frame.received() < bytes {
             if frame.received() == charged {
                 let step = charged.clamp(FRAME_CHARGE_BYTES_MIN, FRAME_CHARGE_BYTES_MAX);
@@ -266,8 +281,14 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 progress.postpone(paused.elapsed());
                 charged += step;
             }
+            let steps = (frame.received() / FRAME_CHARGE_BYTES_MAX) as u32 + 1;
+            let yields_at = charge.large.as_ref().map(|_| began + SENDER_WAIT * steps);
+            let deadline = yields_at.map_or(progress.deadline(), |it| it.min(progress.deadline()));
             let mut buffer = frame.space_until(charged);
-            let read = timeout_at(progress.deadline(), self.reader.read_buf(&mut buffer)).await;
+            let read = timeout_at(deadline, self.reader.read_buf(&mut buffer)).await;
+            if read.is_err() && charge.large.take().is_some() {
+                continue;
+            }
             if read.map_err(|_| FrameError::Slow)?? == 0 {
                 return Err(FrameError::Truncated);
             }

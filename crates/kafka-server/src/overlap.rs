@@ -4,8 +4,15 @@
 //! Their handlers begin that round trip when they are dispatched. The connection completes the
 //! requests in order, so their results are those of serial execution.
 
-use kafka_protocol::messages::ApiKey;
+use std::sync::Arc;
 
+use kafka_protocol::messages::ApiKey;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// The broker's limit on commits that start early. Their timeouts run while they wait for each other.
+pub(crate) const EARLY_COMMITS_MAX: usize = 512;
+/// The same limit for lookups, which write nothing.
+const EARLY_LOOKUPS_MAX: usize = 4_096;
 /// The memory of a handler that waits for other brokers, apart from its partitions.
 const HANDLER_BYTES: usize = 4 << 10;
 /// A partition takes at least 8 bytes in a request, and about 1 KiB while its leader is confirmed.
@@ -34,7 +41,33 @@ impl Overlap {
     }
 }
 
-/// The additional charge of a commit or lookup that starts before its predecessor is complete.
+/// Limits the commits and lookups of all connections that start before their predecessors are
+/// complete. Beyond a limit, a request waits for its predecessor.
+#[derive(Clone, Debug)]
+pub(crate) struct EarlyStarts {
+    commits: Arc<Semaphore>,
+    lookups: Arc<Semaphore>,
+}
+
+impl EarlyStarts {
+    pub(crate) fn new() -> EarlyStarts {
+        EarlyStarts {
+            commits: Arc::new(Semaphore::new(EARLY_COMMITS_MAX)),
+            lookups: Arc::new(Semaphore::new(EARLY_LOOKUPS_MAX)),
+        }
+    }
+
+    pub(crate) fn try_admit(&self, kind: Overlap) -> Option<OwnedSemaphorePermit> {
+        let free = if kind == Overlap::OffsetCommit {
+            &self.commits
+        } else {
+            &self.lookups
+        };
+        Arc::clone(free).try_acquire_owned().ok()
+    }
+}
+
+/// The additional charge of a commit or lookup that starts early.
 pub(crate) fn handler_bytes(request_bytes: usize) -> usize {
     HANDLER_BYTES + HANDLER_BYTES_PER_REQUEST_BYTE * request_bytes
 }

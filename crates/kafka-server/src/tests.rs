@@ -21,11 +21,12 @@ use super::*;
 
 const PRODUCE: i16 = ApiKey::Produce as i16;
 const LIST_OFFSETS: i16 = ApiKey::ListOffsets as i16;
+const OFFSET_COMMIT: i16 = ApiKey::OffsetCommit as i16;
 const METADATA: i16 = ApiKey::Metadata as i16;
 /// Time limit for steps that must succeed.
 const SOON: Duration = Duration::from_secs(20);
 
-/// Echoes the request's body. Produce and ListOffsets requests wait for a permit of `gate`.
+/// Echoes the request's body. Requests that can overlap wait for a permit of `gate`.
 struct Echo {
     gate: Arc<Semaphore>,
     dispatched: AtomicUsize,
@@ -48,7 +49,7 @@ impl Dispatch for Arc<Echo> {
             request.body = Bytes::copy_from_slice(connection.login.principal().as_bytes());
         }
         let gate = self.gate.clone();
-        let is_gated = [PRODUCE, LIST_OFFSETS].contains(&request.header.api_key);
+        let is_gated = [PRODUCE, LIST_OFFSETS, OFFSET_COMMIT].contains(&request.header.api_key);
         Dispatched::Running(Box::pin(async move {
             if is_gated {
                 gate.acquire().await.unwrap().forget();

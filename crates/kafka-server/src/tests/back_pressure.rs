@@ -42,9 +42,9 @@ async fn a_small_request_is_served_while_large_requests_exhaust_the_budget() {
         ..options()
     };
     let (server, _) = start(options).await;
-    let mut producers = Vec::new();
+    let mut clients = Vec::new();
     for _ in 0..8 {
-        producers.push(send(&server, PRODUCE, 1, 1_000_000).await);
+        clients.push(send(&server, LIST_OFFSETS, 1, 1_000_000).await);
     }
     until(|| server.budget().in_use() == options.in_flight_bytes_max).await;
     let mut client = TcpStream::connect(server.address()).await.unwrap();
@@ -73,4 +73,46 @@ async fn offset_lookups_overlap_as_far_as_the_budget_allows_and_complete_in_orde
             assert_eq!(responses.read_i32().await.unwrap(), id);
         }
     }
+}
+
+#[tokio::test]
+async fn all_connections_share_one_limit_on_early_commits() {
+    let (server, echo) = start(Options {
+        in_flight_bytes_max: 100 << 20,
+        ..options()
+    })
+    .await;
+    let _first = send(&server, OFFSET_COMMIT, 1_000, 0).await;
+    let _second = send(&server, OFFSET_COMMIT, 1_000, 0).await;
+    assert_eq!(
+        dispatched_when_stalled(&echo).await,
+        2 + overlap::EARLY_COMMITS_MAX
+    );
+}
+
+/// The test runs without sockets, so that a busy machine cannot make a sender slow.
+#[tokio::test]
+async fn large_produce_requests_are_read_whole_and_leave_memory_for_small_ones() {
+    let budget = budget::Budget::new(4 << 20, usize::MAX);
+    let read = |bytes: usize, sent: usize| {
+        let (budget, request) = (budget.clone(), frame(PRODUCE, 1, &vec![7; bytes]));
+        tokio::spawn(async move {
+            let (mut client, socket) = tokio::io::duplex(2 << 20);
+            client
+                .write_all(&request[..sent.min(request.len())])
+                .await
+                .unwrap();
+            let mut frames =
+                crate::frame::FrameReader::new(socket, budget, 1 << 20, Pace::default());
+            frames.next(SOON, || false).await
+        })
+    };
+    let silent = [(); 4].map(|()| read(1_000_000, 6));
+    let large = [(); 20].map(|()| read(1_000_000, usize::MAX));
+    let complete = || large.iter().filter(|it| it.is_finished()).count();
+    until(|| complete() >= 3).await;
+    let small = tokio::time::timeout(SOON, read(1_000, usize::MAX)).await;
+    assert!(small.expect("memory is left").unwrap().is_ok());
+    assert_eq!(complete(), 3);
+    assert!(silent.iter().all(|it| !it.is_finished()));
 }
