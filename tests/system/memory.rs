@@ -183,9 +183,11 @@ fn batches_that_wait_for_a_hung_disk_leave_memory_for_other_requests() {
         let (mut wire, request) = (connect(), large_request(TOPIC, 0, 1));
         std::thread::spawn(move || (0..100).try_for_each(|_| wire.send(9, &request).map(drop)));
     }
-    eventually("the budget of large requests to be used up", || {
-        (cluster.node(1).metric("drave_request_bytes_in_use") >= 7e6).then_some(())
+    eventually("the budget of requests to be crowded", || {
+        (cluster.node(1).metric("drave_request_bytes_in_use") >= 4e6).then_some(())
     });
+    // The producers use up their share of the remaining budget.
+    std::thread::sleep(Duration::from_secs(4));
     let small = connect().call(0, &ApiVersionsRequest::default());
     let large = connect().call(9, &large_request("unknown", -1, 1));
     std::fs::remove_file(hung).expect("a file");

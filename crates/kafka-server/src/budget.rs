@@ -4,12 +4,12 @@
 
 use std::sync::Arc;
 
-use drave_base::limits::LOGIN_BYTES_MAX;
+use drave_base::limits::{FRAME_STEP_BYTES, LOGIN_BYTES_MAX};
 use drave_base::request_charge::RequestCharge;
 
 use super::backlog::BacklogEntry;
 use super::overlap::EarlyStarts;
-use super::pool::{Charge, Pool};
+use super::pool::{Charge, Pool, crowded_bytes};
 use super::principal_shares::Shares;
 use super::response_queue::UnsentBytes;
 
@@ -19,8 +19,7 @@ pub struct Budget {
     /// The share of `requests` for producers whose batches wait long. The rest stays available to
     /// the clients of other partitions.
     pub(crate) slow_producers: Pool,
-    /// The share of `requests` for large Produce requests, which take their whole size from it
-    /// before they are read. Otherwise many partly read requests would fill `requests`.
+    /// The share of `requests` for large Produce requests while `requests` is crowded.
     pub(crate) large_producers: Pool,
     pub(crate) early_starts: EarlyStarts,
     /// A separate pool for unauthenticated clients, so that they can't delay other clients.
@@ -36,7 +35,7 @@ impl Budget {
         Self {
             requests: Pool::new(bytes),
             slow_producers: Pool::new(bytes / 4),
-            large_producers: Pool::new(bytes - bytes / 16),
+            large_producers: Pool::new(bytes - bytes / 16 - crowded_bytes(bytes)),
             early_starts: EarlyStarts::new(),
             logins: Pool::new(LOGIN_BYTES_MAX),
             unsent_responses: UnsentBytes::new(response_bytes),
@@ -50,6 +49,17 @@ impl Budget {
             shares: Some(Arc::new(Shares::of(self.requests.bytes_max))),
             ..self
         }
+    }
+
+    /// While the budget is crowded, waits for all `unread_bytes` of a large Produce request at once.
+    /// Otherwise many partly read requests would fill the budget.
+    pub(crate) async fn admit_large(&self, unread_bytes: usize) -> Option<Charge> {
+        if !self.requests.is_crowded() {
+            return None;
+        }
+        let large = &self.large_producers;
+        let bytes = unread_bytes.min(FRAME_STEP_BYTES).min(large.bytes_max);
+        Some(large.charge(bytes).await)
     }
 
     /// Bytes of requests that are being read or handled.

@@ -34,7 +34,7 @@ pub(crate) const LENGTH_BYTES: usize = 4;
 /// Size of the API key, the first field of a request.
 const API_KEY_BYTES: usize = 2;
 /// A client that has not sent [`FRAME_CHARGE_BYTES_MAX`] in this time returns its charge to
-/// [`Budget::large_producers`]. A mere length therefore cannot keep other producers waiting.
+/// [`Budget::large_producers`].
 const SENDER_WAIT: Duration = Duration::from_secs(1);
 
 /// One request, without the four-byte length.
@@ -247,13 +247,9 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             ),
             None => None,
         };
-        let large = if is_produce && charged < bytes && !is_unknown {
-            let large = &self.budget.large_producers;
-            Some(
-                large
-                    .charge(bytes.min(FRAME_STEP_BYTES).min(large.bytes_max))
-                    .await,
-            )
+        let is_large = is_produce && charged < bytes && !is_unknown;
+        let large = if is_large {
+            self.budget.admit_large(bytes).await
         } else {
             None
         };
@@ -271,18 +267,24 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         frame
             .space_until(charged)
             .put((&mut self.scratch).take(charged));
-        let began = Instant::now();
+        let mut admitted_at = charge.large.as_ref().map(|_| Instant::now());
         while frame.received() < bytes {
             if frame.received() == charged {
                 let step = charged.clamp(FRAME_CHARGE_BYTES_MIN, FRAME_CHARGE_BYTES_MAX);
                 let step = step.min(bytes - charged);
                 let paused = Instant::now();
+                // Admitted requests may wait for the overdraft, so its holder must not wait for them.
+                if is_large && admitted_at.is_none() && !charge.of_all.is_overdrawn() {
+                    charge.large = self.budget.admit_large(bytes - charged).await;
+                    admitted_at = charge.large.as_ref().map(|_| Instant::now());
+                }
                 pool.charge_more(&mut charge.of_all, step).await;
                 progress.postpone(paused.elapsed());
                 charged += step;
             }
             let steps = (frame.received() / FRAME_CHARGE_BYTES_MAX) as u32 + 1;
-            let yields_at = charge.large.as_ref().map(|_| began + SENDER_WAIT * steps);
+            let yields_at =
+                (charge.large.as_ref().and(admitted_at)).map(|at| at + SENDER_WAIT * steps);
             let deadline = yields_at.map_or(progress.deadline(), |it| it.min(progress.deadline()));
             let mut buffer = frame.space_until(charged);
             let read = timeout_at(deadline, self.reader.read_buf(&mut buffer)).await;

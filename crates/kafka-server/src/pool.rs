@@ -44,6 +44,10 @@ impl Charge {
         self.overdraft.is_some() || is_scarce(self.pool_bytes - free, self.pool_bytes)
     }
 
+    pub(crate) fn is_overdrawn(&self) -> bool {
+        self.overdraft.is_some()
+    }
+
     /// Takes `bytes` more for [`Charge::add`], unless the pool would then be nearly exhausted.
     pub(crate) fn spare(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         let free = self.bytes.semaphore();
@@ -79,7 +83,7 @@ impl Pool {
 
     /// Whether connections should stop reading ahead.
     pub(crate) fn is_crowded(&self) -> bool {
-        self.in_use() > REQUESTS_CROWDED_BYTES.min(self.bytes_max / 2)
+        self.in_use() > crowded_bytes(self.bytes_max)
     }
 
     /// Like [`Pool::charge`]. If the request `is_small`, these are all its bytes, and it may take
@@ -125,6 +129,11 @@ impl Pool {
             overdraft = overdraft => charge.overdraft = Some(overdraft),
         }
     }
+}
+
+/// The bytes in use above which a pool of `bytes_max` is crowded.
+pub(crate) fn crowded_bytes(bytes_max: usize) -> usize {
+    REQUESTS_CROWDED_BYTES.min(bytes_max / 2)
 }
 
 async fn take(free: &Arc<Semaphore>, bytes: usize) -> OwnedSemaphorePermit {
