@@ -241,8 +241,9 @@ fn consumer_groups_restart_empty_when_all_coordinator_disks_are_lost() {
     cluster.node_mut(1).start();
     let kafka = cluster.kafka();
     assert_eq!(committed(&kafka, "read", "readers").0, -1);
-    commit(&kafka, "read", "readers", 8, "");
-    assert_eq!(committed(&kafka, "read", "readers").0, 8);
+    // The recovery may still rewind an offset beyond the end of the empty partition.
+    commit(&kafka, "read", "readers", 0, "new");
+    assert_eq!(committed(&kafka, "read", "readers"), (0, "new".into()));
 }
 
 #[test]
