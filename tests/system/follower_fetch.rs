@@ -259,3 +259,57 @@ fn a_follower_redirects_consumers_to_the_leader_before_it_shuts_down() {
     let data = &response.responses[0].partitions[0];
     assert!(redirects(data, LEADER) || redirects(data, 2), "{data:?}");
 }
+
+/// Fetches as kafkajs does: version 11, without a rack or a leader epoch.
+fn fetch_without_epoch(cluster: &Cluster, broker: i32, offset: i64) -> PartitionData {
+    let request = waiting(offset).with_rack_id(text(""));
+    let mut response = connect(cluster, broker).call(11, &request).expect("Fetch");
+    let data = response.responses.remove(0).partitions.remove(0);
+    assert_eq!(data.preferred_read_replica.0, -1);
+    data
+}
+
+/// Returns when broker 2 has taken over from `LEADER`, and `LEADER` has served a new record.
+fn start_with_a_former_leader() -> Cluster {
+    let cluster = Cluster::start();
+    cluster.kafka().create(TOPIC, 1, &[]);
+    move_to(&cluster, &[LEADER, 2, FOLLOWER]);
+    append(&cluster);
+    move_to(&cluster, &[2, LEADER, FOLLOWER]);
+    eventually("a new record from the former leader", || {
+        let epoch = || {
+            let partition = &partitions(&cluster.kafka(), TOPIC)[&0];
+            (partition.leader_id.0 == 2).then_some(partition.leader_epoch)
+        };
+        let before = epoch()?;
+        let data = fetch_without_epoch(&cluster, LEADER, append(&cluster));
+        (count(&data) == 1 && epoch()? == before).then_some(())
+    });
+    cluster
+}
+
+#[test]
+fn a_former_leader_serves_a_consumer_without_a_leader_epoch_until_it_loses_its_lease() {
+    let mut cluster = start_with_a_former_leader();
+    // Only the leader may make a consumer reset its offset.
+    eventually("an error for an offset beyond the log end", || {
+        let data = fetch_without_epoch(&cluster, LEADER, 1_000_000);
+        (data.error_code == code::NOT_LEADER_OR_FOLLOWER).then_some(())
+    });
+    let end = append(&cluster) + 1;
+    cluster.node_mut(FOLLOWER).kill();
+    cluster.node_mut(2).kill();
+    let data = fetch_without_epoch(&cluster, LEADER, end);
+    assert_eq!(data.error_code, code::NOT_LEADER_OR_FOLLOWER);
+}
+
+#[test]
+fn a_former_leader_serves_no_consumer_if_the_leader_can_withhold_records() {
+    let cluster = start_with_a_former_leader();
+    let altered = alter(&cluster.kafka(), TOPIC, "min.insync.replicas", "3");
+    assert_eq!(altered.0, code::NONE);
+    eventually("an error from the former leader", || {
+        let data = fetch_without_epoch(&cluster, LEADER, 0);
+        (data.error_code == code::NOT_LEADER_OR_FOLLOWER).then_some(())
+    });
+}

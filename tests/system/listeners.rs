@@ -94,6 +94,7 @@ impl Listener {
 struct Reader {
     process: Child,
     read: PathBuf,
+    log: PathBuf,
 }
 
 impl Reader {
@@ -110,8 +111,9 @@ impl Reader {
         ];
         let mut kcat = listener.kcat();
         kcat.args(group).stdout(File::create(&read).unwrap());
-        let process = kcat.stderr(Stdio::null()).spawn().unwrap();
-        Reader { process, read }
+        let log = read.with_extension("log");
+        let process = kcat.stderr(File::create(&log).unwrap()).spawn().unwrap();
+        Reader { process, read, log }
     }
 
     /// Waits until the consumer has read these records.
@@ -130,7 +132,11 @@ impl Reader {
 impl Drop for Reader {
     fn drop(&mut self) {
         self.process.kill().ok();
-        self.process.wait().ok();
+        let status = self.process.wait();
+        if std::thread::panicking() {
+            let log = fs::read_to_string(&self.log).unwrap_or_default();
+            eprintln!("---- {} ({status:?})\n{log}", self.log.display());
+        }
     }
 }
 

@@ -106,6 +106,7 @@ impl Partitions {
             prefetcher: prefetch::Prefetcher::new(memory.read_ahead, store.never_blocks()),
             registry: ArcSwap::default(),
             lease_renewers: follower_fetch::Renewers::default(),
+            lease_requests: follower_fetch::UnsentRequests::default(),
             declines_leases: AtomicBool::new(false),
             store_read_permits: Arc::new(Semaphore::new(STORE_READS_MAX)),
             cpu_permits: Arc::new(Semaphore::new(

@@ -74,6 +74,7 @@ pub struct Partitions {
     pub(crate) peers: watch::Receiver<Vec<PeerStatus>>,
     pub(crate) registry: ArcSwap<Registry>,
     pub(crate) lease_renewers: follower_fetch::Renewers,
+    pub(crate) lease_requests: follower_fetch::UnsentRequests,
     /// Whether this broker declines read leases. Set at shutdown.
     pub(crate) declines_leases: AtomicBool,
     pub(crate) store_read_permits: Arc<Semaphore>,

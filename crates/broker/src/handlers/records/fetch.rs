@@ -26,7 +26,7 @@ use drave_protocol::wire::TopicRef;
 use drave_remote::read::Reader;
 use tokio::time::{Instant, timeout_at};
 
-use self::partition::{Limit, PartitionReader};
+use self::partition::{Limit, PartitionReader, STAYS_WITH_FOLLOWER};
 #[cfg(test)]
 pub(super) use self::pass::PARTITIONS_READ;
 use self::pass::{Pass, read_all};
@@ -48,6 +48,8 @@ const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const SCAN_INTERVAL: Duration = Duration::from_secs(10);
 /// The [`SCAN_INTERVAL`] for consumers that may use read leases, since lease changes are polled.
 const LEASE_SCAN_INTERVAL: Duration = Duration::from_millis(100);
+/// Both intervals for consumers that use read leases only after a leader change.
+const STAYING_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) async fn fetch(
     partitions: &Arc<Partitions>,
@@ -124,6 +126,8 @@ impl<'a> Fetch<'a> {
         let rack = Some(&*request.rack_id).filter(|rack| !rack.is_empty());
         let (scan_interval, check_interval) = if rack.is_some() && partitions.has_follower_fetch() {
             (LEASE_SCAN_INTERVAL, LEASE_CHECK_INTERVAL)
+        } else if context.version == STAYS_WITH_FOLLOWER {
+            (STAYING_INTERVAL, STAYING_INTERVAL)
         } else {
             (SCAN_INTERVAL, SCAN_INTERVAL)
         };

@@ -2,6 +2,7 @@
 //! [`crate::requests::follower_fetch`] describes the protocol.
 
 pub(crate) mod grant;
+pub(crate) mod request;
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -10,6 +11,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use self::grant::Grant;
+use self::request::LeaseRequest;
 
 /// A lease expires this long after its last renewal has arrived.
 pub(crate) const LEASE_DURATION: Duration = Duration::from_secs(2);
@@ -20,13 +22,14 @@ pub(crate) const LAG_MAX: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(crate) struct Grants(pub(crate) Mutex<BTreeMap<u32, Grant>>);
 
-/// The last lease that a replica has received.
+/// The last lease that a replica has received or requested.
 #[derive(Default)]
 pub(crate) struct HeldLease(pub(crate) Mutex<Option<Box<Lease>>>);
 
 #[derive(Default)]
 pub(crate) struct Lease {
-    pub(crate) leader: u32,
+    /// `None` until the first renewal of a requested lease.
+    pub(crate) leader: Option<u32>,
     pub(crate) leader_epoch: i32,
     /// `None` if the lease was revoked or declined.
     pub(crate) expires: Option<Instant>,
@@ -39,4 +42,6 @@ pub(crate) struct Lease {
     pub(crate) has_failed: bool,
     /// The lowest offset beyond the log end that a fetch has waited for, and when the wait began.
     pub(crate) awaited: Option<(i64, Instant)>,
+    /// Set from a request until a fetch uses the lease.
+    pub(crate) request: Option<LeaseRequest>,
 }

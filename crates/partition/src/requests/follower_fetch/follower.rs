@@ -19,11 +19,8 @@ use crate::requests::registry::PartitionSlot;
 /// waiting fetches and receives a new fetch.
 const REDIRECT_TIME: Duration = Duration::from_millis(1_250);
 
-/// Accepts leases from other brokers, if follower fetch is enabled.
-pub(crate) fn serve(partitions: &Arc<Partitions>) {
-    if !partitions.has_follower_fetch() {
-        return;
-    }
+/// Accepts leases from other brokers.
+pub(super) fn serve(partitions: &Arc<Partitions>) {
     peer_calls::serve(
         &partitions.raft,
         partitions,
@@ -32,10 +29,11 @@ pub(crate) fn serve(partitions: &Arc<Partitions>) {
                 return Vec::new();
             }
             let now_ms = partitions.now_ms();
+            let accepts_offers = partitions.has_follower_fetch();
             let mut readers_bytes = 0;
             let responses = renewals.iter().map(|renewal| {
                 let partition = partitions.partition(&renewal.topic, renewal.index)?;
-                let mut progress = partition.renew_lease(from.broker, renewal)?;
+                let mut progress = partition.renew_lease(from.broker, renewal, accepts_offers)?;
                 if readers_bytes < REPORTED_READERS_BYTES_MAX {
                     progress.readers = partition.readers.within(LEASE_DURATION, now_ms);
                     let sizes = progress.readers.iter();
@@ -73,19 +71,20 @@ impl Partitions {
     pub fn serving_follower(
         &self,
         slot: &PartitionSlot,
-        rack: &str,
+        rack: Option<&str>,
     ) -> Option<(Arc<Partition>, i32)> {
-        let partition = (slot.replica()).filter(|it| self.is_in_rack(rack) && it.can_serve())?;
+        let is_near = rack.is_none_or(|rack| self.is_in_rack(rack));
+        let partition = slot.replica().filter(|it| is_near && it.can_serve())?;
         let restores = Some(partition.view.read().restores);
-        let epoch = {
+        let (_, epoch) = self.last_known_leader(slot)?;
+        {
             let mut lease = partition.read_lease.0.lock().unpoisoned();
             let lease = (lease.as_mut())
-                .filter(|it| it.expires > Some(Instant::now()) && it.trimmed_after == restores)?;
-            lease.is_used = true;
-            lease.leader_epoch
-        };
-        let (_, newest_epoch) = self.last_known_leader(slot)?;
-        (epoch == newest_epoch).then_some((partition, epoch))
+                .filter(|it| it.expires > Some(Instant::now()) && it.trimmed_after == restores)
+                .filter(|it| it.leader_epoch == epoch)?;
+            (lease.is_used, lease.request) = (true, None);
+        }
+        Some((partition, epoch))
     }
 
     /// The broker and the epoch of a partition's newest known leader. This broker may be unable to
@@ -95,27 +94,34 @@ impl Partitions {
             .map(|it| (it.leader.broker, i32::try_from(it.term).unwrap_or(i32::MAX)));
         let of_lease = slot.replica().and_then(|partition| {
             let lease = partition.read_lease.0.lock().unpoisoned();
-            lease.as_ref().map(|it| (it.leader, it.leader_epoch))
+            lease
+                .as_ref()
+                .and_then(|it| Some((it.leader?, it.leader_epoch)))
         });
         (announced.into_iter().chain(of_lease)).max_by_key(|(_, epoch)| *epoch)
     }
 }
 
 impl Partition {
-    fn can_serve(&self) -> bool {
+    pub(super) fn can_serve(&self) -> bool {
         !self.closed.load(Ordering::Acquire)
             && !self.group.refuses_entries()
             && self.exposes_all_commits()
     }
 
-    fn renew_lease(&self, leader: u32, renewal: &Renewal) -> Option<Progress> {
+    fn renew_lease(
+        &self,
+        leader: u32,
+        renewal: &Renewal,
+        accepts_offers: bool,
+    ) -> Option<Progress> {
         let mut lease = self.read_lease.0.lock().unpoisoned();
         let is_stale = (lease.as_ref()).is_some_and(|it| it.leader_epoch > renewal.leader_epoch);
-        if is_stale || self.group().0 != renewal.group {
+        if is_stale || (lease.is_none() && !accepts_offers) || self.group().0 != renewal.group {
             return None;
         }
         let lease = lease.get_or_insert_default();
-        (lease.leader, lease.leader_epoch) = (leader, renewal.leader_epoch);
+        (lease.leader, lease.leader_epoch) = (Some(leader), renewal.leader_epoch);
         let applied_end = self.applied_end();
         let restores = Some(self.view.read().restores);
         if self.view.local_start_offset() >= renewal.log_start_offset {

@@ -1,6 +1,7 @@
 //! The leader's side of read leases: selects a consumer's replica, and renews the leases.
 //!
-//! A fetch adds a [`Grant`] to a partition. Only the task for the follower's broker removes it.
+//! A fetch or a follower's request adds a [`Grant`] to a partition. Only the task for the follower's
+//! broker removes it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
@@ -12,7 +13,7 @@ use drave_storage::Unpoisoned;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::messages::{Progress, RenewLeases, Renewal};
+use super::messages::{Progress, RenewLeases, Renewal, RequestLeases};
 use crate::replica::Partition;
 use crate::replica::follower_fetch::LEASE_DURATION;
 use crate::replica::follower_fetch::grant::Grant;
@@ -38,6 +39,26 @@ pub enum ReadReplica {
 #[derive(Default)]
 pub(crate) struct Renewers(Mutex<BTreeMap<u32, UnboundedSender<Weak<Partition>>>>);
 
+/// Offers the leases that followers request.
+pub(super) fn serve(partitions: &Arc<Partitions>) {
+    peer_calls::serve(
+        &partitions.raft,
+        partitions,
+        |partitions, from, RequestLeases(keys)| async move {
+            for (topic, index) in keys {
+                if let Some(partition) = partitions.partition(&topic, index)
+                    && let Some(epoch) = partition.serving_epoch()
+                    && partition.exposes_all_commits()
+                {
+                    partitions.offer_lease(&partition, epoch, from.broker);
+                    // A follower without a lease gets its commit notices late.
+                    partition.announce_commit().await;
+                }
+            }
+        },
+    );
+}
+
 impl Partitions {
     /// Selects the replica for a consumer in `rack`, of a partition that this broker leads.
     pub fn select_replica(
@@ -62,26 +83,41 @@ impl Partitions {
                 it.rack.as_deref() == Some(rack) && !it.fenced && it.endpoint(listener).is_some()
             })
         });
-        let now = Instant::now();
         for broker in candidates.filter(|broker| *broker != self.broker()) {
-            let new = || Grant::new(epoch, partition.applied_end(), now);
-            let mut grants = partition.read_grants.0.lock().unpoisoned();
-            let grant = grants.entry(broker).or_insert_with(|| {
-                self.start_renewing(broker, &partition);
-                new()
-            });
-            if grant.leader_epoch != epoch {
-                *grant = new();
-            }
-            grant.used = now;
-            if grant.is_accepted(now) {
-                return ReadReplica::Follower(broker);
-            }
-            if grant.is_pending(now) {
-                selected = ReadReplica::Pending;
+            match self.offer_lease(&partition, epoch, broker) {
+                ReadReplica::Leader => {}
+                ReadReplica::Pending => selected = ReadReplica::Pending,
+                follower @ ReadReplica::Follower(_) => return follower,
             }
         }
         selected
+    }
+
+    /// Offers a lease to the follower on `broker`, or marks its existing lease as used.
+    fn offer_lease(
+        self: &Arc<Self>,
+        partition: &Arc<Partition>,
+        epoch: i32,
+        broker: u32,
+    ) -> ReadReplica {
+        let now = Instant::now();
+        let new = || Grant::new(epoch, partition.applied_end(), now);
+        let mut grants = partition.read_grants.0.lock().unpoisoned();
+        let grant = grants.entry(broker).or_insert_with(|| {
+            self.start_renewing(broker, partition);
+            new()
+        });
+        if grant.leader_epoch != epoch {
+            *grant = new();
+        }
+        grant.used = now;
+        if grant.is_accepted(now) {
+            ReadReplica::Follower(broker)
+        } else if grant.is_pending(now) {
+            ReadReplica::Pending
+        } else {
+            ReadReplica::Leader
+        }
     }
 
     #[expect(

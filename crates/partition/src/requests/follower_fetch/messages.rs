@@ -1,4 +1,4 @@
-//! The inter-broker request that grants, renews and revokes read leases.
+//! The inter-broker messages that request, grant, renew and revoke read leases.
 
 use std::net::IpAddr;
 
@@ -38,4 +38,16 @@ impl PeerRequest for RenewLeases {
     fn refuse(_: Option<FormatError>) -> Self::Response {
         Vec::new()
     }
+}
+
+/// The topics and indexes of the partitions for which a follower requests leases.
+#[derive(Serialize, Deserialize)]
+pub(super) struct RequestLeases(pub Vec<(String, i32)>);
+
+impl PeerRequest for RequestLeases {
+    /// The leader offers the leases with [`RenewLeases`].
+    type Response = ();
+    const SERVICE: Service = Service::RequestReadLeases;
+
+    fn refuse(_: Option<FormatError>) {}
 }

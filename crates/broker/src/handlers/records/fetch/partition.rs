@@ -1,7 +1,7 @@
 //! Reads one partition of a Fetch request, with all its checks.
 //!
-//! A consumer with a rack can be redirected between the leader and a follower; see
-//! [`drave_partition::follower_fetch`].
+//! A consumer with a rack can be redirected between the leader and a follower, and a consumer
+//! without a leader epoch can stay with a follower; see [`drave_partition::follower_fetch`].
 
 use std::sync::Arc;
 
@@ -27,6 +27,9 @@ use crate::handlers::records::record_reads::{self, RemoteReads};
 
 /// First version whose clients support zstd.
 const ZSTD_SINCE: i16 = 10;
+/// Kafka's followers serve consumers since this version, which kafkajs uses. kafkajs rejoins its
+/// group after NOT_LEADER_OR_FOLLOWER. The clients of later versions merely find the new leader.
+pub(super) const STAYS_WITH_FOLLOWER: i16 = 11;
 
 /// Why this broker does not serve a partition.
 pub(super) enum NotServed {
@@ -36,6 +39,8 @@ pub(super) enum NotServed {
         broker: u32,
         offsets: Option<Offsets>,
     },
+    /// This follower has requested a lease, and does not know the offsets yet.
+    AwaitsLease,
 }
 
 impl From<ResponseError> for NotServed {
@@ -128,8 +133,10 @@ impl PartitionReader<'_> {
         let (partitions, context) = (self.partitions, self.context);
         let slot = lookup::slot(registry, topic, requested.index)?;
         let from = lookup::readable(partitions, slot, requested.current_leader_epoch);
-        if let (Err(ResponseError::NotLeaderOrFollower), Some(rack)) = (&from, self.rack) {
-            return self.read_follower(slot, rack, requested, limit).await;
+        let stays = context.version == STAYS_WITH_FOLLOWER && requested.current_leader_epoch < 0;
+        if matches!(from, Err(ResponseError::NotLeaderOrFollower)) && (stays || self.rack.is_some())
+        {
+            return self.read_follower(slot, requested, limit).await;
         }
         let mut read = PartitionRead::empty(from?, self.isolation);
         if context.version < ZSTD_SINCE
@@ -162,18 +169,25 @@ impl PartitionReader<'_> {
         Err(limit.range_checks.error_of(replica).into())
     }
 
-    /// Reads a partition that this broker does not lead, for a consumer in `rack`.
+    /// Reads a partition that this broker does not lead.
     async fn read_follower(
         &self,
         slot: &PartitionSlot,
-        rack: &str,
         requested: &FetchPartition,
         limit: &mut Limit<'_>,
     ) -> Result<PartitionRead, NotServed> {
         let client_epoch = requested.current_leader_epoch;
-        let send_back = || back_to_leader(self.partitions, slot, client_epoch);
-        let follower = self.partitions.serving_follower(slot, rack);
-        let (replica, epoch) = follower.ok_or_else(send_back)?;
+        let send_back = || match self.rack {
+            Some(_) => back_to_leader(self.partitions, slot, client_epoch),
+            // kafkajs keeps the target of a redirect for 5 minutes, even if that broker stops.
+            None => ResponseError::NotLeaderOrFollower.into(),
+        };
+        let Some((replica, epoch)) = self.partitions.serving_follower(slot, self.rack) else {
+            if self.rack.is_none() && self.partitions.request_lease(slot) {
+                return Err(NotServed::AwaitsLease);
+            }
+            return Err(send_back());
+        };
         let from = Readable {
             view: Arc::clone(&replica.view),
             replica: Some(Arc::clone(&replica)),

@@ -30,7 +30,7 @@ pub(super) struct Pass {
     pub urgent: bool,
     /// Whether remote storage failed. The error is delayed, because some clients have no backoff.
     pub has_remote_error: bool,
-    /// Whether any read has [`PartitionRead::awaits_lease`].
+    /// Whether any partition waits for a read lease to begin.
     pub awaits_lease: bool,
     /// The position of the last partition with records. The session's next fetch starts after it.
     pub last: usize,
@@ -133,6 +133,7 @@ pub(super) async fn read_all(
                     limit.at_least_one = false;
                 }
             }
+            Err(NotServed::AwaitsLease) => pass.awaits_lease = true,
             Err(_) if std::mem::take(&mut limit.remote.has_failed) => pass.has_remote_error = true,
             Err(_) => pass.urgent = true,
         }
