@@ -259,7 +259,7 @@ impl Check {
         }
         if offset > manifest.start_offset {
             let pin = &self.replica.backup_pin;
-            pin.wait_to_expire(offset, || self.is_disk_low).await;
+            let _expiry = pin.wait_to_expire(offset, || self.is_disk_low).await;
             let decision = self.replica.decide(Trim { offset }, &self.image);
             let trim = self
                 .remote

@@ -195,7 +195,7 @@ async fn trim(partitions: Arc<Partitions>, replica: Arc<Partition>, decision: De
     let (offset, is_disk_low) = (decision.action().offset, || {
         partitions.disk.is_under_pressure()
     });
-    replica.backup_pin.wait_to_expire(offset, is_disk_low).await;
+    let _expiry = replica.backup_pin.wait_to_expire(offset, is_disk_low).await;
     match partitions.confirm(decision).await {
         Ok(trim) => match replica.delete_before(trim, TRIM_TIMEOUT).await {
             Ok(start) => debug!(%group, start, "deleted old records"),

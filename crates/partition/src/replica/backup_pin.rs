@@ -6,6 +6,7 @@
 //! persisted and expires, so the backup also checks whether such records were removed.
 
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use drave_base::planted_bugs::EXPIRE_PINNED;
@@ -23,27 +24,44 @@ struct Pin {
 
 /// A partition's pin.
 #[derive(Default)]
-pub struct BackupPin(Mutex<Option<Pin>>);
+pub struct BackupPin {
+    pin: Mutex<Option<Pin>>,
+    /// The log start offset that retention is committing, or 0.
+    expiring_end: AtomicI64,
+}
+
+/// A deletion by retention that no longer waits for a pin. Drop it when the deletion is complete.
+#[must_use]
+pub struct Expiry<'a>(&'a BackupPin);
+
+impl Drop for Expiry<'_> {
+    fn drop(&mut self) {
+        self.0.expiring_end.store(0, Ordering::Relaxed);
+    }
+}
 
 impl BackupPin {
-    /// Delays compaction, and the deletion of the records from `unconsumed_offset` on.
-    pub fn set(&self, unconsumed_offset: i64, limit: Duration) {
-        *self.0.lock().unpoisoned() = Instant::now().checked_add(limit).map(|until| Pin {
+    /// Delays compaction, and the deletion of the records from `unconsumed_offset` on. Returns the
+    /// first pinned offset. Records that retention has begun to delete count as deleted.
+    pub fn set(&self, unconsumed_offset: i64, limit: Duration) -> i64 {
+        let unconsumed_offset = unconsumed_offset.max(self.expiring_end.load(Ordering::Relaxed));
+        *self.pin.lock().unpoisoned() = Instant::now().checked_add(limit).map(|until| Pin {
             until,
             unconsumed_offset,
         });
+        unconsumed_offset
     }
 
     /// Allows the deletion of the records before `offset`, which all groups have consumed.
     pub fn narrow(&self, offset: i64) {
-        if let Some(pin) = &mut *self.0.lock().unpoisoned() {
+        if let Some(pin) = &mut *self.pin.lock().unpoisoned() {
             pin.unconsumed_offset = pin.unconsumed_offset.max(offset);
         }
     }
 
     /// Releases the pin, so that deletions and compaction can proceed.
     pub fn release(&self) {
-        *self.0.lock().unpoisoned() = None;
+        *self.pin.lock().unpoisoned() = None;
     }
 
     /// Waits until the records before `offset` may be deleted.
@@ -52,11 +70,13 @@ impl BackupPin {
     }
 
     /// Like [`BackupPin::wait_to_delete`], for retention, which does not wait if a disk is low.
-    pub async fn wait_to_expire(&self, offset: i64, is_disk_low: impl Fn() -> bool) {
+    pub async fn wait_to_expire(&self, offset: i64, is_disk_low: impl Fn() -> bool) -> Expiry<'_> {
         if !EXPIRE_PINNED.is_planted() {
             self.wait_while(|it| offset > it.unconsumed_offset && !is_disk_low())
                 .await;
         }
+        self.expiring_end.store(offset, Ordering::Relaxed);
+        Expiry(self)
     }
 
     /// Waits until the current pin ends.
@@ -74,7 +94,7 @@ impl BackupPin {
     }
 
     fn get(&self) -> Option<Pin> {
-        *self.0.lock().unpoisoned()
+        *self.pin.lock().unpoisoned()
     }
 }
 
@@ -83,6 +103,16 @@ mod tests {
     use futures_util::FutureExt;
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_pin_begins_after_the_records_that_retention_is_deleting() {
+        let pin = BackupPin::default();
+        let expiry = pin.wait_to_expire(8, || false).await;
+        assert_eq!([7, 8, 9].map(|it| pin.set(it, Duration::ZERO)), [8, 8, 9]);
+        // The deletion has failed.
+        drop(expiry);
+        assert_eq!(pin.set(7, Duration::ZERO), 7);
+    }
 
     #[tokio::test]
     async fn only_the_deletion_of_unconsumed_records_waits() {

@@ -138,14 +138,14 @@ impl Ends {
             let (group, epoch) = (replica.group().0, replica.serving_epoch()?);
             let shared = replica.view.read();
             let offsets = shared.offsets();
+            let unconsumed = offsets.log_start_offset.max(*committed.get(&group)?);
             let point = Point {
                 end_offset: offsets.high_watermark,
                 stable_offset: offsets.last_stable_offset,
-                unconsumed_offset: offsets.log_start_offset.max(*committed.get(&group)?),
+                unconsumed_offset: replica.backup_pin.set(unconsumed, limit),
                 round: shared.rounds.last(),
                 ..Point::default()
             };
-            replica.backup_pin.set(point.unconsumed_offset, limit);
             Some((group, (epoch, point)))
         });
         points.collect()

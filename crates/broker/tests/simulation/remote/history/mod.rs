@@ -37,8 +37,7 @@ fn a_point_in_time_restore_across_resyncs_is_complete_or_fails() {
 
 #[test]
 fn many_offsets_and_a_slow_consumer_do_not_hold_back_the_consistent_point() {
-    // About one seed in six has too many old points, such as the first seed of this range.
-    assert_range_passes(SLOW_PARTS_BASE + 1, SPAN - 1, 1);
+    assert_range_passes(SLOW_PARTS_BASE, SPAN, 1);
 }
 
 #[test]
