@@ -10,7 +10,7 @@ use kafka_protocol::messages::{ApiVersionsRequest, ProduceRequest};
 use crate::cluster::batch::Batch;
 use crate::cluster::kafka::{self, Kafka, code, eventually};
 use crate::cluster::reassignments::{partition_sizes, start_reassignment, wait_reassigned};
-use crate::cluster::wire::Wire;
+use crate::cluster::wire::{self, Wire};
 use crate::cluster::{Cluster, lock_machine, skipped};
 use crate::faulty_disk::restart_with_faults;
 use crate::steps::{ProduceOk, StartBrokers};
@@ -100,6 +100,26 @@ fn uncommitted_batches_with_acks_0_stay_within_the_memory_limit() {
 #[test]
 fn uncommitted_batches_of_timed_out_requests_stay_within_the_memory_limit() {
     flood(-1);
+}
+
+/// A former leader refuses requests at once, so new requests get buffers whose pages are resident.
+#[test]
+fn incomplete_requests_between_refused_ones_stay_within_the_memory_limit() {
+    let cluster = Cluster::start_with(1, &[&budget_flag()]);
+    let connect = || Wire::connect(&cluster.address(1)).expect("a connection");
+    let (mut refused, request) = (connect(), large_request("missing", 1, 1_000));
+    let large = wire::frame(0, 9, 1, &large_batch());
+    let incomplete = (0..480).map(|_| {
+        refused.call(9, &request).expect("Produce");
+        let mut wire = connect();
+        wire.send_bytes(&large[..100]).expect("the first bytes");
+        wire
+    });
+    let _incomplete: Vec<Wire> = incomplete.collect();
+    let peak_mib = peak_bytes(cluster.node(1).pid()).expect("a broker") >> 20;
+    let limit_mib = peak_bytes_max(BUDGET_BYTES, 0) >> 20;
+    println!("a peak of {peak_mib} MiB, limit {limit_mib} MiB");
+    assert!(peak_mib <= limit_mib);
 }
 
 const SLOW_PARTITIONS: i32 = 6;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use drave_base::limits::{FRAME_STEP_BYTES, LOGIN_BYTES_MAX};
 use drave_base::request_charge::RequestCharge;
+use tokio::sync::Semaphore;
 
 use super::backlog::BacklogEntry;
 use super::overlap::EarlyStarts;
@@ -21,6 +22,9 @@ pub struct Budget {
     pub(crate) slow_producers: Pool,
     /// The share of `requests` for large Produce requests while `requests` is crowded.
     pub(crate) large_producers: Pool,
+    /// One permit for each byte that incomplete requests may allocate before it arrives. The
+    /// allocator reuses pages, so such a byte can be resident.
+    pub(crate) preallocations: Arc<Semaphore>,
     pub(crate) early_starts: EarlyStarts,
     /// A separate pool for unauthenticated clients, so that they can't delay other clients.
     pub logins: Pool,
@@ -36,6 +40,7 @@ impl Budget {
             requests: Pool::new(bytes),
             slow_producers: Pool::new(bytes / 4),
             large_producers: Pool::new(bytes - bytes / 16 - crowded_bytes(bytes)),
+            preallocations: Arc::new(Semaphore::new(crowded_bytes(bytes))),
             early_starts: EarlyStarts::new(),
             logins: Pool::new(LOGIN_BYTES_MAX),
             unsent_responses: UnsentBytes::new(response_bytes),

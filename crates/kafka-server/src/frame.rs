@@ -3,12 +3,12 @@
 //! Invariants:
 //!
 //! - The length is validated before it is used for an allocation.
-//! - A buffer grows only as bytes arrive, unless it is reused within the limit of [`FrameBuffers`].
+//! - A buffer grows only as bytes arrive, unless it is within the limit of [`FrameBuffers`] or of
+//!   [`Budget::preallocations`].
 //! - Every byte of a frame is charged to the [`Budget`] from before it is read until the [`Frame`]
 //!   is dropped. The charge exceeds the received bytes by at most [`FRAME_CHARGE_BYTES_MAX`].
 //! - A client that sends more slowly than its [`Pace`] is disconnected.
 //! - Each frame has its own allocation, so a slice of one frame keeps no other frame in memory.
-//!
 
 use std::io;
 use std::sync::Arc;
@@ -262,8 +262,13 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         };
         // The client's deadlines start when the budget admits the request.
         let mut progress = Progress::begin(self.pace, bytes);
-        // The kernel allocates no memory for pages until they are written.
-        let mut frame = self.buffers.take(bytes, FRAME_STEP_BYTES);
+        let ahead = bytes.min(FRAME_STEP_BYTES).saturating_sub(charged) as u32;
+        let preallocation = (ahead > 0).then(|| self.budget.preallocations.try_acquire_many(ahead));
+        let allocated_max = match preallocation {
+            Some(Err(_)) => charged,
+            _ => FRAME_STEP_BYTES,
+        };
+        let mut frame = self.buffers.take(bytes, allocated_max);
         frame
             .space_until(charged)
             .put((&mut self.scratch).take(charged));
