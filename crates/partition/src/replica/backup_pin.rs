@@ -6,11 +6,11 @@
 //! persisted and expires, so the backup also checks whether such records were removed.
 
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use drave_base::planted_bugs::EXPIRE_PINNED;
 use drave_storage::Unpoisoned;
+use tokio::sync::{RwLock, RwLockReadGuard};
 use tokio::time::{Instant, sleep};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -26,30 +26,20 @@ struct Pin {
 #[derive(Default)]
 pub struct BackupPin {
     pin: Mutex<Option<Pin>>,
-    /// The log start offset that retention is committing, or 0.
-    expiring_end: AtomicI64,
+    /// Each [`Expiry`] holds a read guard.
+    expiries: RwLock<()>,
 }
 
-/// A deletion by retention that no longer waits for a pin. Drop it when the deletion is complete.
-#[must_use]
-pub struct Expiry<'a>(&'a BackupPin);
-
-impl Drop for Expiry<'_> {
-    fn drop(&mut self) {
-        self.0.expiring_end.store(0, Ordering::Relaxed);
-    }
-}
+/// A deletion by retention that no pin can delay any more. Drop it when the deletion has ended.
+pub type Expiry<'a> = RwLockReadGuard<'a, ()>;
 
 impl BackupPin {
-    /// Delays compaction, and the deletion of the records from `unconsumed_offset` on. Returns the
-    /// first pinned offset. Records that retention has begun to delete count as deleted.
-    pub fn set(&self, unconsumed_offset: i64, limit: Duration) -> i64 {
-        let unconsumed_offset = unconsumed_offset.max(self.expiring_end.load(Ordering::Relaxed));
+    /// Delays compaction, and the deletion of the records from `unconsumed_offset` on.
+    pub fn set(&self, unconsumed_offset: i64, limit: Duration) {
         *self.pin.lock().unpoisoned() = Instant::now().checked_add(limit).map(|until| Pin {
             until,
             unconsumed_offset,
         });
-        unconsumed_offset
     }
 
     /// Allows the deletion of the records before `offset`, which all groups have consumed.
@@ -75,8 +65,12 @@ impl BackupPin {
             self.wait_while(|it| offset > it.unconsumed_offset && !is_disk_low())
                 .await;
         }
-        self.expiring_end.store(offset, Ordering::Relaxed);
-        Expiry(self)
+        self.expiries.read().await
+    }
+
+    /// Waits for the deletions that retention had begun before the pin was set.
+    pub async fn wait_for_expiries(&self) {
+        drop(self.expiries.write().await);
     }
 
     /// Waits until the current pin ends.
@@ -105,13 +99,15 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_pin_begins_after_the_records_that_retention_is_deleting() {
+    async fn a_backup_waits_for_the_deletions_that_precede_its_pin() {
         let pin = BackupPin::default();
-        let expiry = pin.wait_to_expire(8, || false).await;
-        assert_eq!([7, 8, 9].map(|it| pin.set(it, Duration::ZERO)), [8, 8, 9]);
-        // The deletion has failed.
-        drop(expiry);
-        assert_eq!(pin.set(7, Duration::ZERO), 7);
+        let earlier = pin.wait_to_expire(8, || false).await;
+        pin.set(5, Duration::from_secs(3_600));
+        let mut later = Box::pin(pin.wait_to_expire(9, || false));
+        assert!((&mut later).now_or_never().is_none());
+        assert_eq!(pin.wait_for_expiries().now_or_never(), None);
+        drop(earlier);
+        assert_eq!(pin.wait_for_expiries().now_or_never(), Some(()));
     }
 
     #[tokio::test]

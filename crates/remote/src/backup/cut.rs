@@ -80,7 +80,7 @@ pub(crate) fn serve(remote: &Arc<Remote>) {
     peer_calls::serve(
         &remote.raft,
         remote,
-        |remote, _, request: Ends| async move { request.handle(&remote) },
+        |remote, _, request: Ends| async move { request.handle(&remote).await },
     );
 }
 
@@ -117,7 +117,7 @@ impl Commits {
 }
 
 impl Ends {
-    fn handle(self, remote: &Remote) -> Points {
+    async fn handle(self, remote: &Remote) -> Points {
         let led = remote.partitions.registry().led(&Selection::All);
         let (committed, limit) = match self {
             Ends::Pin(committed, limit) => (committed, limit),
@@ -134,18 +134,37 @@ impl Ends {
                 return Points::new();
             }
         };
+        for (_, replica) in &led {
+            if let Some(offset) = committed.get(&replica.group().0) {
+                replica.backup_pin.set(*offset, limit);
+            }
+        }
+        // A deletion that commits after the log start offset is read can invalidate the cut.
+        let expiries = async {
+            for (_, replica) in &led {
+                replica.backup_pin.wait_for_expiries().await;
+            }
+        };
+        let pause_ms = remote.bucket.settings().remote_backup_commit_pause_max_ms;
+        drop(
+            timeout(
+                limit.min(Duration::from_millis(pause_ms.into()) / 4),
+                expiries,
+            )
+            .await,
+        );
         let points = led.iter().filter_map(|(_, replica)| {
             let (group, epoch) = (replica.group().0, replica.serving_epoch()?);
             let shared = replica.view.read();
             let offsets = shared.offsets();
-            let unconsumed = offsets.log_start_offset.max(*committed.get(&group)?);
             let point = Point {
                 end_offset: offsets.high_watermark,
                 stable_offset: offsets.last_stable_offset,
-                unconsumed_offset: replica.backup_pin.set(unconsumed, limit),
+                unconsumed_offset: offsets.log_start_offset.max(*committed.get(&group)?),
                 round: shared.rounds.last(),
                 ..Point::default()
             };
+            replica.backup_pin.narrow(point.unconsumed_offset);
             Some((group, (epoch, point)))
         });
         points.collect()
