@@ -24,7 +24,7 @@ use drave_partition::isolation::Isolation;
 use drave_protocol::fetch::{FetchRequest, FetchResponse};
 use drave_protocol::wire::TopicRef;
 use drave_remote::read::Reader;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use self::partition::{Limit, PartitionReader, STAYS_WITH_FOLLOWER};
 #[cfg(test)]
@@ -42,6 +42,10 @@ const WAIT_MAX: Duration = Duration::from_secs(60 * 60);
 const REMOTE_ERROR_DELAY: Duration = Duration::from_millis(200);
 /// How often a waiting fetch checks whether a follower has accepted its lease.
 const OFFER_CHECK_INTERVAL: Duration = Duration::from_millis(5);
+/// How often a fetch repeats a follower's request for a lease.
+const LEASE_REQUEST_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a fetch waits for such a lease. The follower has no valid offsets to return meanwhile.
+const LEASE_REQUEST_WAIT: Duration = Duration::from_secs(2);
 /// How often a waiting fetch checks whether read leases have begun or ended.
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How often idle partitions are read although no change was reported.
@@ -161,6 +165,7 @@ impl<'a> Fetch<'a> {
         // Results of earlier passes, for partitions that have been idle since.
         let mut idle = Vec::new();
         let (mut now, mut range_checks) = (self.arrived, RangeChecks::default());
+        let mut lease_requested: Option<Instant> = None;
         let mut pass = loop {
             let due = reading.take_due(Conditions::of(self.reader.partitions, &self.consumer), now);
             idle.retain(|(place, _)| due.binary_search(place).is_err());
@@ -183,6 +188,17 @@ impl<'a> Fetch<'a> {
                 drop(read);
                 range_checks.confirm_pending().await;
             };
+            lease_requested = pass.requests_lease.then(|| lease_requested.unwrap_or(now));
+            if let Some(since) = lease_requested {
+                if pass.urgent || now >= since + LEASE_REQUEST_WAIT {
+                    break pass;
+                }
+                pass.watch(reading, &mut idle);
+                drop(pass);
+                sleep(LEASE_REQUEST_INTERVAL).await;
+                now = Instant::now();
+                continue;
+            }
             let has_backlog = pass.bytes > 0 && pass.leaves_records;
             if pass.bytes >= self.bytes_min || pass.urgent || has_backlog || reading.is_empty() {
                 break pass;

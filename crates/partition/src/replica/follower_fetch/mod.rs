@@ -2,7 +2,6 @@
 //! [`crate::requests::follower_fetch`] describes the protocol.
 
 pub(crate) mod grant;
-pub(crate) mod request;
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -11,7 +10,6 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use self::grant::Grant;
-use self::request::LeaseRequest;
 
 /// A lease expires this long after its last renewal has arrived.
 pub(crate) const LEASE_DURATION: Duration = Duration::from_secs(2);
@@ -42,6 +40,8 @@ pub(crate) struct Lease {
     pub(crate) has_failed: bool,
     /// The lowest offset beyond the log end that a fetch has waited for, and when the wait began.
     pub(crate) awaited: Option<(i64, Instant)>,
-    /// Set from a request until a fetch uses the lease.
-    pub(crate) request: Option<LeaseRequest>,
+    /// The last leader epoch in which this replica has requested a lease.
+    pub(crate) requested_epoch: Option<i32>,
+    /// The leader of this epoch has an earlier version, which does not support such requests.
+    pub(crate) refused_epoch: Option<i32>,
 }

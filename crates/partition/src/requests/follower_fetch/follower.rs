@@ -82,7 +82,7 @@ impl Partitions {
             let lease = (lease.as_mut())
                 .filter(|it| it.expires > Some(Instant::now()) && it.trimmed_after == restores)
                 .filter(|it| it.leader_epoch == epoch)?;
-            (lease.is_used, lease.request) = (true, None);
+            lease.is_used = true;
         }
         Some((partition, epoch))
     }
@@ -117,7 +117,9 @@ impl Partition {
     ) -> Option<Progress> {
         let mut lease = self.read_lease.0.lock().unpoisoned();
         let is_stale = (lease.as_ref()).is_some_and(|it| it.leader_epoch > renewal.leader_epoch);
-        if is_stale || (lease.is_none() && !accepts_offers) || self.group().0 != renewal.group {
+        let requested_epoch = lease.as_ref().and_then(|it| it.requested_epoch);
+        let is_wanted = accepts_offers || requested_epoch == Some(renewal.leader_epoch);
+        if is_stale || !is_wanted || self.group().0 != renewal.group {
             return None;
         }
         let lease = lease.get_or_insert_default();

@@ -15,7 +15,7 @@
 //!    The lease of an isolated follower expires.
 //!
 //! A consumer without a leader epoch may stay with a former leader, as in Kafka. That follower then
-//! [requests](request) the lease of step 1.
+//! requests the lease of step 1.
 //!
 //! Nothing is persisted. A partition without such consumers has no lease and causes no requests.
 

@@ -1,4 +1,6 @@
 //! A follower requests read leases for the consumers that stay with it after a leader change.
+//!
+//! A waiting fetch repeats its request, because the new leader may not be known or ready yet.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -6,49 +8,53 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use drave_metadata::peer_calls;
-use drave_raft::CallError;
+use drave_raft::{CallError, GroupId};
 use drave_storage::Unpoisoned;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::messages::RequestLeases;
 use crate::replica::Partition;
 use crate::replica::follower_fetch::LEASE_DURATION;
-use crate::replica::follower_fetch::request::{LeaseRequest, Step};
 use crate::requests::Partitions;
 use crate::requests::registry::PartitionSlot;
 
-/// The partitions of one Fetch request are collected for this long, so that they share a request.
-const BATCH_WAIT: Duration = Duration::from_millis(10);
+/// Partitions are collected for this long, so that they share a request.
+const BATCH_WAIT: Duration = Duration::from_millis(20);
 
-/// The partitions of the next request to each leader. Each entry has a task that sends it.
+/// The partitions of one request, with their leader epochs.
+type Batch = BTreeMap<GroupId, (Arc<Partition>, i32)>;
+
+/// The next request to each leader. Each entry has a task that sends it.
 #[derive(Default)]
-pub(crate) struct UnsentRequests(Mutex<BTreeMap<u32, Vec<Arc<Partition>>>>);
+pub(crate) struct UnsentRequests(Mutex<BTreeMap<u32, Batch>>);
 
 impl Partitions {
     /// Requests a lease for this broker's follower. Returns whether a fetch should wait for it.
     pub fn request_lease(self: &Arc<Self>, slot: &PartitionSlot) -> bool {
-        let is_stopping = self.declines_leases.load(Ordering::Relaxed);
-        let Some(partition) = slot.replica().filter(|it| !is_stopping && it.can_serve()) else {
+        let may_serve = !self.declines_leases.load(Ordering::Relaxed)
+            && self.count_alive(&slot.replicas) > slot.replicas.len() / 2;
+        let Some(partition) = slot.replica().filter(|it| may_serve && it.can_serve()) else {
             return false;
         };
-        let step = {
-            let now = Instant::now();
-            let mut lease = partition.read_lease.0.lock().unpoisoned();
-            let request = &mut lease.get_or_insert_default().request;
-            request.get_or_insert(LeaseRequest::new(now)).step(now)
+        let known = self.last_known_leader(slot);
+        let Some((leader, epoch)) = known.filter(|it| it.0 != self.broker()) else {
+            return true;
         };
-        if step == Step::Send
-            && let Some((leader, _)) = self.last_known_leader(slot)
-            && leader != self.broker()
         {
-            let mut unsent = self.lease_requests.0.lock().unpoisoned();
-            let batch = unsent.entry(leader).or_default();
-            if batch.is_empty() {
-                tokio::spawn(send(Arc::clone(self), leader));
+            let mut lease = partition.read_lease.0.lock().unpoisoned();
+            let lease = lease.get_or_insert_default();
+            if lease.refused_epoch == Some(epoch) {
+                return false;
             }
-            batch.push(partition);
+            lease.requested_epoch = Some(epoch);
         }
-        step != Step::GiveUp
+        let mut unsent = self.lease_requests.0.lock().unpoisoned();
+        let batch = unsent.entry(leader).or_default();
+        if batch.is_empty() {
+            tokio::spawn(send(Arc::clone(self), leader));
+        }
+        batch.insert(slot.group, (partition, epoch));
+        true
     }
 }
 
@@ -56,16 +62,13 @@ async fn send(partitions: Arc<Partitions>, leader: u32) {
     sleep(BATCH_WAIT).await;
     let batch = (partitions.lease_requests.0.lock().unpoisoned()).remove(&leader);
     let batch = batch.unwrap_or_default();
-    let keys = batch.iter().map(|it| (it.topic.clone(), it.index));
+    let keys = batch.values().map(|(it, _)| (it.topic.clone(), it.index));
     let request = RequestLeases(keys.collect());
     let response = peer_calls::call(&partitions.raft, leader, &request, LEASE_DURATION).await;
-    // The leader has an earlier version. After any other error, the next leader may grant a lease.
     if matches!(response, Err(CallError::UnknownService(..))) {
-        for partition in batch {
+        for (partition, epoch) in batch.into_values() {
             let mut lease = partition.read_lease.0.lock().unpoisoned();
-            if let Some(request) = lease.as_mut().and_then(|it| it.request.as_mut()) {
-                request.give_up(Instant::now());
-            }
+            lease.get_or_insert_default().refused_epoch = Some(epoch);
         }
     }
 }

@@ -39,8 +39,8 @@ pub(super) enum NotServed {
         broker: u32,
         offsets: Option<Offsets>,
     },
-    /// This follower has requested a lease, and does not know the offsets yet.
-    AwaitsLease,
+    /// This follower has requested a lease. Without one, the error is NOT_LEADER_OR_FOLLOWER.
+    RequestsLease,
 }
 
 impl From<ResponseError> for NotServed {
@@ -184,7 +184,7 @@ impl PartitionReader<'_> {
         };
         let Some((replica, epoch)) = self.partitions.serving_follower(slot, self.rack) else {
             if self.rack.is_none() && self.partitions.request_lease(slot) {
-                return Err(NotServed::AwaitsLease);
+                return Err(NotServed::RequestsLease);
             }
             return Err(send_back());
         };

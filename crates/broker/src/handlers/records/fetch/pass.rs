@@ -30,8 +30,10 @@ pub(super) struct Pass {
     pub urgent: bool,
     /// Whether remote storage failed. The error is delayed, because some clients have no backoff.
     pub has_remote_error: bool,
-    /// Whether any partition waits for a read lease to begin.
+    /// Whether any read has [`PartitionRead::awaits_lease`].
     pub awaits_lease: bool,
+    /// Whether any result is [`NotServed::RequestsLease`].
+    pub requests_lease: bool,
     /// The position of the last partition with records. The session's next fetch starts after it.
     pub last: usize,
     /// The position of the first omitted partition, if a read from disk was skipped.
@@ -133,7 +135,7 @@ pub(super) async fn read_all(
                     limit.at_least_one = false;
                 }
             }
-            Err(NotServed::AwaitsLease) => pass.awaits_lease = true,
+            Err(NotServed::RequestsLease) => pass.requests_lease = true,
             Err(_) if std::mem::take(&mut limit.remote.has_failed) => pass.has_remote_error = true,
             Err(_) => pass.urgent = true,
         }

@@ -131,7 +131,9 @@ fn not_served(
             log_start_offset: offsets.map_or(-1, |it| it.log_start_offset),
             ..FetchPartitionResponse::refused(index, 0)
         },
-        NotServed::AwaitsLease => FetchPartitionResponse::refused(index, 0),
+        NotServed::RequestsLease => {
+            FetchPartitionResponse::refused(index, ResponseError::NotLeaderOrFollower.code())
+        }
         NotServed::Error(error) => {
             let registry = reader.partitions.registry();
             let topic = lookup::readable_topic(&registry, &requested.topic).ok();
