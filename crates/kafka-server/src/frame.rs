@@ -283,7 +283,10 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                     charge.large = self.budget.admit_large(bytes - charged).await;
                     admitted_at = charge.large.as_ref().map(|_| Instant::now());
                 }
+                let admitted_for = admitted_at.map(|at| at.elapsed());
                 pool.charge_more(&mut charge.of_all, step).await;
+                // The broker's own wait does not count against the client.
+                admitted_at = admitted_for.map(|it| Instant::now() - it);
                 progress.postpone(paused.elapsed());
                 charged += step;
             }
