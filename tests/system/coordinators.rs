@@ -5,6 +5,7 @@
 
 mod budgets;
 mod member;
+mod slow_quorum;
 
 use std::io::Write;
 use std::thread;

@@ -202,7 +202,11 @@ async fn fetch(
 ) -> Result<Found, ResponseError> {
     let coordinator = confirmed.get(&groups.coordinator(group)?.id());
     let coordinator = coordinator.ok_or(ResponseError::CoordinatorLoadInProgress)?;
-    let coordinator = coordinator.as_ref().map_err(|error| *error)?;
+    let coordinator = coordinator.as_ref().map_err(|error| match error {
+        // The quorum is slow. librdkafka would not retry, and would never start the partitions.
+        ResponseError::CoordinatorNotAvailable => ResponseError::CoordinatorLoadInProgress,
+        other => *other,
+    })?;
     loop {
         let image = groups.image();
         // Fail during a restore: a consumer that gets no offset resets without retrying.
