@@ -92,6 +92,7 @@ impl Listener {
 
 /// A consumer in its own group that reads from the beginning. Killed on drop.
 struct Reader {
+    command: Command,
     process: Child,
     read: PathBuf,
     log: PathBuf,
@@ -101,8 +102,8 @@ impl Reader {
     fn start(name: &str, listener: &Listener, folder: &Path) -> Reader {
         let read = folder.join(name);
         let group = [
-            "-q",
             "-u",
+            "-dcgrp",
             "-X",
             "auto.offset.reset=earliest",
             "-G",
@@ -113,12 +114,38 @@ impl Reader {
         kcat.args(group).stdout(File::create(&read).unwrap());
         let log = read.with_extension("log");
         let process = kcat.stderr(File::create(&log).unwrap()).spawn().unwrap();
-        Reader { process, read, log }
+        Reader {
+            command: kcat,
+            process,
+            read,
+            log,
+        }
+    }
+
+    /// Waits for the first record. Starts kcat again if it has failed to join for one of the two
+    /// reasons in docs/TROUBLESHOOTING.md.
+    fn wait_joined(&mut self) {
+        eventually("a consumer's first record", || {
+            if fs::metadata(&self.read).unwrap().len() > 0 {
+                return Some(());
+            }
+            self.process.try_wait().unwrap()?;
+            let log = fs::read_to_string(&self.log).unwrap();
+            let error = log.lines().rfind(|it| it.starts_with("% ERROR")).unwrap();
+            let has_moved =
+                error.contains("committed offsets") && error.ends_with("Not coordinator");
+            let was_disconnected =
+                error.contains("Subscribed topic") && log.contains("no usable brokers");
+            assert!(has_moved || was_disconnected, "{error}");
+            self.process = self.command.spawn().unwrap();
+            None
+        });
     }
 
     /// Waits until the consumer has read these records.
-    fn wait(&self, written: &[&Written]) {
+    fn wait(&mut self, written: &[&Written]) {
         eventually("a consumer to have all records", || {
+            assert_eq!(self.process.try_wait().unwrap(), None, "kcat has exited");
             let read = fs::read_to_string(&self.read).unwrap();
             let read = counts(read.lines());
             let mut expected = written.iter().flat_map(|it| it.records());
@@ -135,7 +162,9 @@ impl Drop for Reader {
         let status = self.process.wait();
         if std::thread::panicking() {
             let log = fs::read_to_string(&self.log).unwrap_or_default();
-            eprintln!("---- {} ({status:?})\n{log}", self.log.display());
+            let lines = Vec::from_iter(log.lines());
+            let end = lines[lines.len().saturating_sub(20)..].join("\n");
+            eprintln!("---- the end of {} ({status:?})\n{end}", self.log.display());
         }
     }
 }
@@ -283,13 +312,15 @@ fn security_is_enabled_and_disabled_without_downtime() {
 
     let folder = secrets.0.path();
     let writer = Writer::start("plain", &plain, folder);
-    let reader = Reader::start("plain-readers", &plain, folder);
+    let mut reader = Reader::start("plain-readers", &plain, folder);
+    reader.wait_joined();
     roll(&mut cluster, 1..=1, &plain, both);
     // Clients may switch before all brokers have the new listener, and then wait for the remaining
     // brokers.
     let secured_writer = Writer::start("secured", &secured, folder);
-    let secured_reader = Reader::start("secured-readers", &secured, folder);
+    let mut secured_reader = Reader::start("secured-readers", &secured, folder);
     roll(&mut cluster, 2..=3, &plain, both);
+    secured_reader.wait_joined();
     let before = writer.stop();
     reader.wait(&[&before]);
     drop(reader);
@@ -301,7 +332,8 @@ fn security_is_enabled_and_disabled_without_downtime() {
 
     roll(&mut cluster, 1..=3, &secured, both);
     let writer = Writer::start("plain again", &plain, folder);
-    let reader = Reader::start("plain-readers-again", &plain, folder);
+    let mut reader = Reader::start("plain-readers-again", &plain, folder);
+    reader.wait_joined();
     let between = secured_writer.stop();
     secured_reader.wait(&[&before, &between]);
     drop(secured_reader);
