@@ -109,6 +109,8 @@ fn incomplete_requests_between_refused_ones_stay_within_the_memory_limit() {
     let connect = || Wire::connect(&cluster.address(1)).expect("a connection");
     let (mut refused, request) = (connect(), large_request("missing", 1, 1_000));
     let large = wire::frame(0, 9, 1, &large_batch());
+    let peak = || peak_bytes(cluster.node(1).pid()).expect("a broker");
+    let before = peak();
     let incomplete = (0..480).map(|_| {
         refused.call(9, &request).expect("Produce");
         let mut wire = connect();
@@ -116,10 +118,9 @@ fn incomplete_requests_between_refused_ones_stay_within_the_memory_limit() {
         wire
     });
     let _incomplete: Vec<Wire> = incomplete.collect();
-    let peak_mib = peak_bytes(cluster.node(1).pid()).expect("a broker") >> 20;
-    let limit_mib = peak_bytes_max(BUDGET_BYTES, 0) >> 20;
-    println!("a peak of {peak_mib} MiB, limit {limit_mib} MiB");
-    assert!(peak_mib <= limit_mib);
+    let growth = peak().saturating_sub(before);
+    println!("the peak has grown by {} MiB", growth >> 20);
+    assert!(growth <= 2 * BUDGET_BYTES);
 }
 
 const SLOW_PARTITIONS: i32 = 6;
