@@ -62,7 +62,7 @@ pub enum Service {
     /// Grants followers the leases to serve consumers.
     ReadLeases = 24,
     /// Makes a leader offer read leases to the caller.
-    RequestReadLeases = 90,
+    RequestReadLeases = 70,
     /// Makes a broker upload the newest records of the partitions that it leads.
     RemoteFlush = 25,
     /// Fetches the manifests of partitions from their leader.

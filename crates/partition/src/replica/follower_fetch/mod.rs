@@ -42,6 +42,6 @@ pub(crate) struct Lease {
     pub(crate) awaited: Option<(i64, Instant)>,
     /// The last leader epoch in which this replica has requested a lease.
     pub(crate) requested_epoch: Option<i32>,
-    /// The leader of this epoch has an earlier version, which does not support such requests.
+    /// The leader of this epoch has revoked the lease, or has a version without such requests.
     pub(crate) refused_epoch: Option<i32>,
 }
