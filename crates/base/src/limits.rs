@@ -258,8 +258,6 @@ pub const REASSIGNED_GROUPS_MAX: usize = 2;
 pub const REDUNDANCY_CHECKS_MAX: usize = 128;
 /// A coordinator stores a checkpoint after this many bytes of log.
 pub const COORDINATOR_CHECKPOINT_BYTES: u64 = scaled!(4 * MIB as u64, 32 * KIB as u64);
-/// Maximum number of members in a consumer group.
-pub const GROUP_MEMBERS_MAX: usize = 10_000;
 /// Maximum number of recent producers for which a group coordinator fences former transaction
 /// coordinators.
 pub const FENCED_PRODUCERS_MAX: usize = 10_000;
@@ -297,8 +295,9 @@ pub const TRANSACTIONAL_IDS_BYTES_KEPT: usize = 8 * MIB;
 /// Maximum number of transactions that are aborted or completed concurrently after a timeout or a
 /// leader change.
 pub const TRANSACTION_RECOVERIES_MAX: usize = 64;
-/// Maximum length of the metadata of a committed offset, as Kafka's `offset.metadata.max.bytes`.
-pub const OFFSET_METADATA_LENGTH_MAX: usize = 4_096;
+/// Maximum size of the metadata of a committed offset, even if `offset.metadata.max.bytes` is
+/// higher. Kafka's clients cannot read a longer string.
+pub const OFFSET_METADATA_BYTES_MAX: usize = i16::MAX as usize;
 
 /// Polling interval of requests that wait for unsent responses to go below their limit.
 pub const RESPONSE_MEMORY_POLL_MS: u64 = 20;
@@ -474,7 +473,7 @@ const _: () = assert!(UNAUTHENTICATED_PER_ADDRESS_MAX < UNAUTHENTICATED_CONNECTI
 const _: () = assert!(GROUP_BYTES_MAX < COORDINATOR_BYTES_MAX);
 const _: () = assert!(AUDIT_BATCH_BYTES_MAX <= AUDIT_QUEUED_BYTES_MAX);
 const _: () = assert!(TRANSACTION_BYTES_MAX < COORDINATOR_BYTES_MAX);
-const _: () = assert!(OFFSET_METADATA_LENGTH_MAX < GROUP_BYTES_MAX);
+const _: () = assert!(OFFSET_METADATA_BYTES_MAX < GROUP_BYTES_MAX);
 const _: () = assert!(QUICK_CHECK_DECOMPRESSED_BYTES_MAX < DECOMPRESSED_BYTES_BASE);
 const _: () = assert!(QUICK_RECOMPRESSION_BYTES_MAX <= QUICK_CHECK_DECOMPRESSED_BYTES_MAX);
 const _: () = assert!(MESSAGE_BYTES_MAX_DEFAULT <= FETCH_BYTES_MAX);

@@ -13,7 +13,14 @@ pub const NO_MAX: u32 = i32::MAX as u32;
 type Ranged = (&'static str, fn(&Config) -> Range);
 
 /// The configs of groups that have a range.
-pub const GROUP_RANGES: [Ranged; 12] = [
+pub const GROUP_RANGES: [Ranged; 16] = [
+    ("consumer.assignment.interval.ms", |config| {
+        [
+            config.group_consumer_min_assignment_interval_ms,
+            config.group_consumer_assignment_interval_ms,
+            config.group_consumer_max_assignment_interval_ms,
+        ]
+    }),
     ("consumer.session.timeout.ms", |config| {
         [
             config.group_consumer_min_session_timeout_ms,
@@ -26,6 +33,13 @@ pub const GROUP_RANGES: [Ranged; 12] = [
             config.group_consumer_min_heartbeat_interval_ms,
             config.group_consumer_heartbeat_interval_ms,
             config.group_consumer_max_heartbeat_interval_ms,
+        ]
+    }),
+    ("share.assignment.interval.ms", |config| {
+        [
+            config.group_share_min_assignment_interval_ms,
+            config.group_share_assignment_interval_ms,
+            config.group_share_max_assignment_interval_ms,
         ]
     }),
     ("share.session.timeout.ms", |config| {
@@ -63,6 +77,13 @@ pub const GROUP_RANGES: [Ranged; 12] = [
             config.group_share_max_partition_max_record_locks,
         ]
     }),
+    ("streams.assignment.interval.ms", |config| {
+        [
+            config.group_streams_min_assignment_interval_ms,
+            config.group_streams_assignment_interval_ms,
+            config.group_streams_max_assignment_interval_ms,
+        ]
+    }),
     ("streams.session.timeout.ms", |config| {
         [
             config.group_streams_min_session_timeout_ms,
@@ -91,6 +112,7 @@ pub const GROUP_RANGES: [Ranged; 12] = [
             config.group_streams_max_standby_replicas.into(),
         ]
     }),
+    ("streams.num.warmup.replicas", |_| [0, 2, 20]),
     ("streams.initial.rebalance.delay.ms", |config| {
         [0, config.group_streams_initial_rebalance_delay_ms, NO_MAX]
     }),
@@ -114,7 +136,11 @@ impl Config {
     /// Reports an empty range, or a session timeout that does not exceed its heartbeat interval.
     pub(crate) fn group_settings_error(&self) -> Option<String> {
         let ranges = GROUP_RANGES.map(|(name, range)| (name, range(self)));
-        let empty = ranges.iter().find(|(_, [min, _, max])| min > max);
+        // Earlier releases started with any bounds of the assignment intervals. Every range is
+        // widened to include the broker's default, so these bounds are still usable.
+        let empty = ranges
+            .iter()
+            .find(|(name, [min, _, max])| min > max && !name.ends_with(".assignment.interval.ms"));
         if let Some((kind, rest)) = empty.and_then(|(name, _)| name.split_once('.')) {
             return Some(format!(
                 "group.{kind}.min.{rest} is larger than group.{kind}.max.{rest}"

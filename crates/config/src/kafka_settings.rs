@@ -116,11 +116,9 @@ pub const KAFKA_SETTINGS: &[KafkaSettings] = &[
          group.streams.topology.description.plugin.class group.streams.acceptable.recovery.lag
          group.streams.max.warmup.replicas group.streams.num.warmup.replicas"),
     row(Ignored("the assignors are built in"),
-        "group.consumer.assignors=uniform,range group.share.assignors=simple group.streams.assignors=sticky"),
+        "group.share.assignors=simple group.streams.assignors=sticky"),
     row(Ignored("this limit is fixed"),
-        "fetch.max.bytes=57671680 group.consumer.max.size group.max.size
-         max.request.partition.size.limit=2000
-         offset.metadata.max.bytes=4096 producer.id.expiration.ms=86400000"),
+        "fetch.max.bytes=57671680 max.request.partition.size.limit=2000 producer.id.expiration.ms=86400000"),
     row(Ignored("coordinators have up to 3 replicas and commit on a majority"),
         "offsets.topic.replication.factor=1|2|3 share.coordinator.state.topic.min.isr=1|2
          share.coordinator.state.topic.replication.factor=1|2|3 transaction.state.log.min.isr=1|2
@@ -155,14 +153,11 @@ pub const KAFKA_SETTINGS: &[KafkaSettings] = &[
          remote.log.reader.* rlmm.config.*"),
     row(Irrelevant("Internals of Kafka's coordinators"),
         "add.partitions.to.txn.* group.consumer.assignor.offload.enable
-         group.consumer.max.assignment.interval.ms group.consumer.min.assignment.interval.ms
          group.consumer.regex.refresh.interval.ms group.coordinator.*
          group.share.assignor.offload.enable group.share.dlq.manager.class.name
-         group.share.initialize.retry.interval.ms group.share.max.assignment.interval.ms
-         group.share.min.assignment.interval.ms group.share.persister.class.name
-         group.streams.assignor.offload.enable
-         group.streams.max.assignment.interval.ms group.streams.min.assignment.interval.ms offsets.commit.*
-         offsets.load.buffer.size offsets.retention.check.interval.ms offsets.topic.compression.codec
+         group.share.initialize.retry.interval.ms group.share.persister.class.name
+         group.streams.assignor.offload.enable offsets.commit.*
+         offsets.load.buffer.size offsets.topic.compression.codec
          offsets.topic.segment.bytes producer.id.expiration.check.interval.ms share.coordinator.*
          transaction.abort.timed.out.transaction.cleanup.interval.ms
          transaction.remove.expired.transaction.cleanup.interval.ms transaction.state.log.load.buffer.size
@@ -209,6 +204,22 @@ const IGNORED_VALUES: [(&str, &str, &str); 1] = [(
     "true",
     "a replica that lacks acknowledged records never becomes the leader",
 )];
+
+/// Settings that earlier releases ignored. An invalid value in a file or a variable causes only a
+/// warning, so that a broker still starts after an upgrade.
+pub(crate) const FORMERLY_IGNORED: &[&str] = &[
+    "group.consumer.assignors",
+    "group.consumer.max.assignment.interval.ms",
+    "group.consumer.max.size",
+    "group.consumer.min.assignment.interval.ms",
+    "group.max.size",
+    "group.share.max.assignment.interval.ms",
+    "group.share.min.assignment.interval.ms",
+    "group.streams.max.assignment.interval.ms",
+    "group.streams.min.assignment.interval.ms",
+    "offset.metadata.max.bytes",
+    "offsets.retention.check.interval.ms",
+];
 
 /// The pattern that matches a key.
 #[derive(Clone, Copy)]

@@ -8,6 +8,7 @@
 //! decide what each means, and `validate` checks the result. No entry is dropped silently, and all
 //! problems are reported together.
 
+mod assignors;
 pub mod authorization;
 mod classify;
 mod container;
@@ -45,6 +46,7 @@ mod validate;
 mod value;
 mod value_type;
 
+pub use self::assignors::ConsumerAssignors;
 pub use self::convert::convert;
 pub use self::group_ranges::{GROUP_RANGES, NO_MAX, Range, SESSIONS_AND_HEARTBEATS};
 pub use self::kafka_settings::{

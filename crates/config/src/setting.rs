@@ -45,6 +45,18 @@ impl Setting {
         (self.set)(config, text).map_err(InvalidValue)
     }
 
+    /// Describes the bound that a number violates, such as `must be at least 1`.
+    pub(crate) fn range_error(&self, text: &str) -> Option<String> {
+        let value = text.parse::<f64>().ok()?;
+        match (self.min, self.max) {
+            (_, Some(max)) if value > max as f64 => Some(format!("must be at most {max}")),
+            (Some(min), _) if value.is_nan() || value < min as f64 => {
+                Some(format!("must be at least {min}"))
+            }
+            _ => None,
+        }
+    }
+
     /// The setting's value in `config`, as it is written in the file.
     pub fn value(&self, config: &Config) -> String {
         (self.show)(config)

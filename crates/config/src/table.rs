@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use drave_base::limits::PRODUCERS_MAX_DEFAULT;
 use drave_tls::Secret;
 
+use super::assignors::ConsumerAssignors;
 use super::listeners::{Addresses, Names, PerListenerSettings, Protocols};
 use super::protocol::SecurityProtocol;
 use super::setting::{Setting, canonical};
@@ -343,6 +344,13 @@ settings! {
     "group.min.session.timeout.ms" group_min_session_timeout_ms: u32 = 6_000, min 0, max 2_147_483_647;
     /// Maximum session timeout that a member of a classic group can request.
     "group.max.session.timeout.ms" group_max_session_timeout_ms: u32 = 1_800_000, min 1, max 2_147_483_647;
+    /// Maximum number of members of a classic group.
+    "group.max.size" group_max_size: u32 = 10_000, min 1, max 2_147_483_647;
+    /// Maximum number of members of a group with `group.protocol=consumer`.
+    "group.consumer.max.size" group_consumer_max_size: u32 = 10_000, min 1, max 2_147_483_647;
+    /// Assignors that groups with `group.protocol=consumer` can use: uniform, range, or Kafka's
+    /// class names for them, separated by commas. The first is the default.
+    "group.consumer.assignors" group_consumer_assignors: ConsumerAssignors = ConsumerAssignors::default();
     /// Session timeout of groups with `group.protocol=consumer`.
     "group.consumer.session.timeout.ms" group_consumer_session_timeout_ms: u32 = 45_000, min 1;
     /// Minimum of the group config `consumer.session.timeout.ms`.
@@ -360,10 +368,22 @@ settings! {
     "group.consumer.migration.policy" group_consumer_migration_policy: MigrationPolicy = MigrationPolicy::Bidirectional;
     /// Minimum time between two target assignments of a consumer group.
     "group.consumer.assignment.interval.ms" group_consumer_assignment_interval_ms: u32 = 1_000;
+    /// Minimum of the group config `consumer.assignment.interval.ms`.
+    "group.consumer.min.assignment.interval.ms" group_consumer_min_assignment_interval_ms: u32 = 0;
+    /// Maximum of the group config `consumer.assignment.interval.ms`.
+    "group.consumer.max.assignment.interval.ms" group_consumer_max_assignment_interval_ms: u32 = 15_000;
     /// Minimum time between two target assignments of a share group.
     "group.share.assignment.interval.ms" group_share_assignment_interval_ms: u32 = 1_000;
+    /// Minimum of the group config `share.assignment.interval.ms`.
+    "group.share.min.assignment.interval.ms" group_share_min_assignment_interval_ms: u32 = 0;
+    /// Maximum of the group config `share.assignment.interval.ms`.
+    "group.share.max.assignment.interval.ms" group_share_max_assignment_interval_ms: u32 = 15_000;
     /// Minimum time between two target assignments of a streams group.
     "group.streams.assignment.interval.ms" group_streams_assignment_interval_ms: u32 = 1_000;
+    /// Minimum of the group config `streams.assignment.interval.ms`.
+    "group.streams.min.assignment.interval.ms" group_streams_min_assignment_interval_ms: u32 = 0;
+    /// Maximum of the group config `streams.assignment.interval.ms`.
+    "group.streams.max.assignment.interval.ms" group_streams_max_assignment_interval_ms: u32 = 15_000;
     /// Session timeout of share groups.
     "group.share.session.timeout.ms" group_share_session_timeout_ms: u32 = 45_000, min 1;
     /// Minimum of the group config `share.session.timeout.ms`.
@@ -429,6 +449,12 @@ settings! {
     /// Retention of the offsets of an empty consumer group, and of a topic that a group no longer
     /// subscribes to.
     "offsets.retention.minutes" offsets_retention_minutes: u32 = 10_080, min 1;
+    /// Interval between checks for expired offsets and for empty groups without offsets. A shorter
+    /// offsets.retention.minutes takes its place.
+    "offsets.retention.check.interval.ms" offsets_retention_check_interval_ms: u64 = 600_000, min 1;
+    /// Maximum length of the metadata of a committed offset. The protocol allows at most 32,767
+    /// bytes.
+    "offset.metadata.max.bytes" offset_metadata_max_bytes: u32 = 4_096, min 0, max 2_147_483_647;
     /// Maximum `transaction.timeout.ms` that a producer can request.
     "transaction.max.timeout.ms" transaction_max_timeout_ms: u32 = 900_000, min 1;
     /// Minimum retention of an unused transactional id. It is kept longer while the coordinator has

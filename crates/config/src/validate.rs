@@ -146,15 +146,8 @@ impl Config {
                     setting.key
                 ));
             }
-            let value = text.parse::<f64>().ok();
-            if let (Some(max), Some(value)) = (setting.max, value)
-                && value > max as f64
-            {
-                problems.push(format!("{} must be at most {max}", setting.key));
-            } else if let (Some(min), Some(value)) = (setting.min, value)
-                && (value.is_nan() || value < min as f64)
-            {
-                problems.push(format!("{} must be at least {min}", setting.key));
+            if let Some(error) = setting.range_error(&text) {
+                problems.push(format!("{} {error}", setting.key));
             } else if let Some(fault) =
                 by_broker_name(setting.key).and_then(|it| it.kind.fault(&text))
             {

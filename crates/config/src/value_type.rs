@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use super::listeners::{Addresses, Names, Protocols};
 use super::protocol::SecurityProtocol;
 use super::{
-    AuditFailurePolicy, AuthorizerMode, ClientAuth, ConsoleChanges, HostPort, MigrationPolicy,
-    OnCorruption, Peers,
+    AuditFailurePolicy, AuthorizerMode, ClientAuth, ConsoleChanges, ConsumerAssignors, HostPort,
+    MigrationPolicy, OnCorruption, Peers,
 };
 
 /// Kafka's config types, with their numbers in the protocol.
@@ -66,6 +66,7 @@ value_types! {
     Option<HostPort>: String,
     Peers: List,
     ConsoleChanges: List,
+    ConsumerAssignors: List,
     Addresses: List,
     Names: List,
     Protocols: String,

@@ -48,9 +48,9 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
-use drave_base::limits::{GROUP_BYTES_MAX, GROUP_MEMBERS_MAX, OFFSET_METADATA_LENGTH_MAX};
+use drave_base::limits::GROUP_BYTES_MAX;
 use drave_config::protocol::ClientListener;
-use drave_config::{Config, MigrationPolicy};
+use drave_config::{Config, ConsumerAssignors, MigrationPolicy};
 use drave_metadata::broker::freshness::has_caught_up;
 use drave_metadata::state::feature_level::TRANSACTIONS;
 use drave_metadata::state::group_configs::{
@@ -87,6 +87,10 @@ pub struct GroupsConfig {
     pub assignment_intervals: AssignmentIntervals,
     /// `group.max.size`
     pub members_max: usize,
+    /// `group.consumer.max.size`
+    pub consumer_members_max: usize,
+    /// `group.consumer.assignors`
+    pub assignors: ConsumerAssignors,
     /// `group.share.max.size`
     pub share_members_max: usize,
     /// `group.streams.max.size`
@@ -101,6 +105,8 @@ pub struct GroupsConfig {
     pub coordinator_bytes_max: usize,
     /// `offset.metadata.max.bytes`
     pub offset_metadata_length_max: usize,
+    /// `offsets.retention.check.interval.ms`
+    pub expiry_interval: Duration,
     /// `offsets.retention.minutes`
     pub offsets_retention: Duration,
 }
@@ -118,7 +124,9 @@ impl GroupsConfig {
                 share_ms: config.group_share_assignment_interval_ms.into(),
                 streams_ms: config.group_streams_assignment_interval_ms.into(),
             },
-            members_max: GROUP_MEMBERS_MAX,
+            members_max: config.group_max_size as usize,
+            consumer_members_max: config.group_consumer_max_size as usize,
+            assignors: config.group_consumer_assignors,
             share_members_max: config.group_share_max_size as usize,
             streams_members_max: config.group_streams_max_size as usize,
             bounds: Bounds::of(config),
@@ -126,7 +134,8 @@ impl GroupsConfig {
             coordinator_bytes_max: config
                 .group_coordinator_state_max_bytes
                 .min(usize::MAX as u64 / 2) as usize,
-            offset_metadata_length_max: OFFSET_METADATA_LENGTH_MAX,
+            offset_metadata_length_max: config.offset_metadata_max_bytes as usize,
+            expiry_interval: Duration::from_millis(config.offsets_retention_check_interval_ms),
             offsets_retention: Duration::from_secs(
                 u64::from(config.offsets_retention_minutes) * 60,
             ),

@@ -1,7 +1,6 @@
 //! The task that periodically deletes expired offsets in the coordinators that this broker leads.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use drave_metadata::Metadata;
 use futures_util::future::join_all;
@@ -9,15 +8,12 @@ use tokio::time::sleep;
 
 use super::Groups;
 
-/// How often to search for expired offsets, unless the retention is shorter.
-const INTERVAL: Duration = Duration::from_secs(600);
-
 /// Runs until the task is aborted.
 pub async fn run(groups: Arc<Groups>, metadata: Arc<Metadata>) {
     let retention = groups.config.offsets_retention;
     let retention_ms = i64::try_from(retention.as_millis()).unwrap_or(i64::MAX);
     loop {
-        sleep(INTERVAL.min(retention)).await;
+        sleep(groups.config.expiry_interval.min(retention)).await;
         let coordinators = groups.coordinators();
         let mut expiries = Vec::new();
         for coordinator in &coordinators {

@@ -41,7 +41,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use drave_auth::authorizer::Permissions;
-use drave_config::MigrationPolicy;
+use drave_config::{ConsumerAssignors, MigrationPolicy};
 use drave_metadata::state::changes::TopicChange;
 use drave_metadata::state::feature_level::GROUP_DETAILS;
 use drave_metadata::state::group_configs::{
@@ -85,7 +85,9 @@ pub(crate) struct Settings {
     pub assignment_intervals: AssignmentIntervals,
     /// Timeouts and intervals that a group can override.
     pub bounds: Bounds,
-    /// `group.max.size`
+    /// `group.consumer.assignors`
+    pub assignors: ConsumerAssignors,
+    /// `group.consumer.max.size`
     pub members_max: usize,
     /// `group.share.max.size`
     pub share_members_max: usize,

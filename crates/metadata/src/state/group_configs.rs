@@ -17,6 +17,10 @@ use crate::state::image::Image;
 
 /// `consumer.session.timeout.ms`
 pub const SESSION_TIMEOUT_MS: &str = "consumer.session.timeout.ms";
+/// `consumer.assignment.interval.ms`
+pub const ASSIGNMENT_INTERVAL_MS: &str = "consumer.assignment.interval.ms";
+/// `consumer.assignor.offload.enable`
+pub const ASSIGNOR_OFFLOAD: &str = "consumer.assignor.offload.enable";
 /// `consumer.heartbeat.interval.ms`
 pub const HEARTBEAT_INTERVAL_MS: &str = "consumer.heartbeat.interval.ms";
 /// `errors.deadletterqueue.topic.name`
@@ -25,6 +29,10 @@ pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 pub const DEAD_LETTER_COPIES: &str = "errors.deadletterqueue.copy.record.enable";
 /// `share.session.timeout.ms`
 pub const SHARE_SESSION_TIMEOUT_MS: &str = "share.session.timeout.ms";
+/// `share.assignment.interval.ms`
+pub const SHARE_ASSIGNMENT_INTERVAL_MS: &str = "share.assignment.interval.ms";
+/// `share.assignor.offload.enable`
+pub const SHARE_ASSIGNOR_OFFLOAD: &str = "share.assignor.offload.enable";
 /// `share.heartbeat.interval.ms`
 pub const SHARE_HEARTBEAT_INTERVAL_MS: &str = "share.heartbeat.interval.ms";
 /// `share.record.lock.duration.ms`
@@ -41,12 +49,18 @@ pub const SHARE_ISOLATION_LEVEL: &str = "share.isolation.level";
 pub const SHARE_RENEWAL: &str = "share.renew.acknowledge.enable";
 /// `streams.session.timeout.ms`
 pub const STREAMS_SESSION_TIMEOUT_MS: &str = "streams.session.timeout.ms";
+/// `streams.assignment.interval.ms`
+pub const STREAMS_ASSIGNMENT_INTERVAL_MS: &str = "streams.assignment.interval.ms";
+/// `streams.assignor.offload.enable`
+pub const STREAMS_ASSIGNOR_OFFLOAD: &str = "streams.assignor.offload.enable";
 /// `streams.heartbeat.interval.ms`
 pub const STREAMS_HEARTBEAT_INTERVAL_MS: &str = "streams.heartbeat.interval.ms";
 /// `streams.task.offset.interval.ms`
 pub const STREAMS_OFFSET_INTERVAL_MS: &str = "streams.task.offset.interval.ms";
 /// `streams.num.standby.replicas`
 pub const STREAMS_STANDBYS: &str = "streams.num.standby.replicas";
+/// `streams.num.warmup.replicas`
+pub const STREAMS_WARMUPS: &str = "streams.num.warmup.replicas";
 /// `streams.initial.rebalance.delay.ms`
 pub const STREAMS_INITIAL_DELAY_MS: &str = "streams.initial.rebalance.delay.ms";
 /// `streams.rack.aware.assignment.tags`
@@ -67,6 +81,8 @@ pub enum GroupDefault {
     Setting(&'static str),
     /// A fixed string.
     Text(&'static str),
+    /// A fixed 32-bit integer.
+    Int(i32),
     /// A fixed 64-bit integer.
     Long(i64),
     /// A fixed boolean.
@@ -83,8 +99,21 @@ pub struct GroupConfig {
     pub doc: &'static str,
 }
 
+const ASSIGNOR_OFFLOAD_DOC: &str = "Whether the assignor runs on a background thread. Has no \
+    effect in drave: the coordinator computes assignments itself.";
+
 /// All configs of groups, in order of their names.
 pub const GROUP_CONFIGS: &[GroupConfig] = &[
+    GroupConfig {
+        name: ASSIGNMENT_INTERVAL_MS,
+        default: GroupDefault::Setting("group.consumer.assignment.interval.ms"),
+        doc: "Minimum time between two target assignments of the consumer group.",
+    },
+    GroupConfig {
+        name: ASSIGNOR_OFFLOAD,
+        default: GroupDefault::Switch(true),
+        doc: ASSIGNOR_OFFLOAD_DOC,
+    },
     GroupConfig {
         name: HEARTBEAT_INTERVAL_MS,
         default: GroupDefault::Setting("group.consumer.heartbeat.interval.ms"),
@@ -107,6 +136,16 @@ pub const GROUP_CONFIGS: &[GroupConfig] = &[
         default: GroupDefault::Text(""),
         doc: "Dead-letter queue topic for records that the share group can't process. If empty, \
             such records are dropped.",
+    },
+    GroupConfig {
+        name: SHARE_ASSIGNMENT_INTERVAL_MS,
+        default: GroupDefault::Setting("group.share.assignment.interval.ms"),
+        doc: "Minimum time between two target assignments of the share group.",
+    },
+    GroupConfig {
+        name: SHARE_ASSIGNOR_OFFLOAD,
+        default: GroupDefault::Switch(true),
+        doc: ASSIGNOR_OFFLOAD_DOC,
     },
     GroupConfig {
         name: SHARE_OFFSET_RESET,
@@ -159,9 +198,19 @@ pub const GROUP_CONFIGS: &[GroupConfig] = &[
             It does not affect task assignment, which has no warm-up tasks.",
     },
     GroupConfig {
+        name: STREAMS_ASSIGNMENT_INTERVAL_MS,
+        default: GroupDefault::Setting("group.streams.assignment.interval.ms"),
+        doc: "Minimum time between two target assignments of the streams group.",
+    },
+    GroupConfig {
         name: STREAMS_ASSIGNOR,
         default: GroupDefault::Text(STICKY),
         doc: "Task assignor of the streams group. The only assignor is sticky.",
+    },
+    GroupConfig {
+        name: STREAMS_ASSIGNOR_OFFLOAD,
+        default: GroupDefault::Switch(true),
+        doc: ASSIGNOR_OFFLOAD_DOC,
     },
     GroupConfig {
         name: STREAMS_HEARTBEAT_INTERVAL_MS,
@@ -179,6 +228,12 @@ pub const GROUP_CONFIGS: &[GroupConfig] = &[
         default: GroupDefault::Setting("group.streams.num.standby.replicas"),
         doc: "Number of standby replicas of each stateful task. They run on other instances than \
             the active task.",
+    },
+    GroupConfig {
+        name: STREAMS_WARMUPS,
+        default: GroupDefault::Int(2),
+        doc: "Maximum number of warm-up tasks of the streams group. Has no effect in drave: the \
+            sticky assignor has no warm-up tasks.",
     },
     GroupConfig {
         name: STREAMS_TAGS,
@@ -276,11 +331,20 @@ pub fn check(name: &str, value: &str) -> Result<(), Refusal> {
             !value.starts_with("__"),
             "the topic name must not start with __",
         ),
-        DEAD_LETTER_COPIES | SHARE_RENEWAL => (
+        DEAD_LETTER_COPIES
+        | SHARE_RENEWAL
+        | ASSIGNOR_OFFLOAD
+        | SHARE_ASSIGNOR_OFFLOAD
+        | STREAMS_ASSIGNOR_OFFLOAD => (
             ["true", "false"].contains(&value.to_ascii_lowercase().as_str()),
             "must be true or false",
         ),
-        STREAMS_STANDBYS | STREAMS_INITIAL_DELAY_MS => (
+        STREAMS_STANDBYS
+        | STREAMS_WARMUPS
+        | STREAMS_INITIAL_DELAY_MS
+        | ASSIGNMENT_INTERVAL_MS
+        | SHARE_ASSIGNMENT_INTERVAL_MS
+        | STREAMS_ASSIGNMENT_INTERVAL_MS => (
             value.parse::<i32>().is_ok_and(|number| number >= 0),
             "must be an integer of at least 0",
         ),

@@ -7,7 +7,6 @@ use drave_base::limits::FETCH_BYTES_MAX;
 use drave_base::log_levels;
 use drave_config::dynamic::split;
 use drave_config::{SETTINGS, ValueType, listeners};
-use drave_groups::assigned::assignors::ASSIGNORS;
 use drave_kafka_server::CloseConnection;
 use drave_metadata::controller::placement;
 use drave_metadata::state::command::Refusal;
@@ -40,10 +39,14 @@ use crate::handlers::security::role_configs;
 
 /// Kafka describes these configs only if they are set. Tools assume that a described throttle is in
 /// effect.
-const OMITTED_BY_DEFAULT: [&str; 5] = [
+const OMITTED_BY_DEFAULT: [&str; 9] = [
     "follower.replication.throttled.rate",
     "leader.replication.throttled.rate",
     "replica.alter.log.dirs.io.max.bytes.per.second",
+    group_configs::ASSIGNOR_OFFLOAD,
+    group_configs::SHARE_ASSIGNOR_OFFLOAD,
+    group_configs::STREAMS_ASSIGNOR_OFFLOAD,
+    group_configs::STREAMS_WARMUPS,
     group_configs::STREAMS_OFFSET_INTERVAL_MS,
     group_configs::STREAMS_RECOVERY_LAG,
 ];
@@ -194,6 +197,7 @@ impl Describer<'_> {
         let describe = |row: &GroupConfig| {
             let (default, is_default, value_type) = match row.default {
                 GroupDefault::Text(text) => (text.to_owned(), true, ValueType::String),
+                GroupDefault::Int(number) => (number.to_string(), true, ValueType::Int),
                 GroupDefault::Long(number) => (number.to_string(), true, ValueType::Long),
                 GroupDefault::Switch(is_on) => (is_on.to_string(), true, ValueType::Boolean),
                 GroupDefault::Setting(key) => {
@@ -284,7 +288,6 @@ impl Describer<'_> {
     /// Configs that Kafka's tools expect, and that drave names differently or treats as constants.
     fn kafka_names(&self) -> Vec<StaticConfig> {
         let config = &self.broker.config;
-        let groups = self.broker.groups.config();
         let list = |urls: Vec<String>| urls.join(",");
         let advertised = self.broker.metadata.endpoints().iter();
         let advertised = advertised.map(|it| format!("{}://{}", it.listener, it.address));
@@ -298,7 +301,6 @@ impl Describer<'_> {
             default: None,
             doc,
         };
-        let assignors: Vec<&str> = ASSIGNORS.iter().map(|(name, _)| *name).collect();
         let id = || config.node_id.to_string();
         let directory = config.data.display().to_string();
         use ValueType::{Int, List, String as Text};
@@ -327,20 +329,6 @@ impl Describer<'_> {
                 "Maximum size of the records in one Fetch response.",
             ),
             of(
-                "group.consumer.assignors",
-                List,
-                assignors.join(","),
-                true,
-                "Assignors of groups with the consumer protocol, the default first.",
-            ),
-            of(
-                "group.max.size",
-                Int,
-                groups.members_max.to_string(),
-                true,
-                "Maximum number of members of a consumer group.",
-            ),
-            of(
                 "inter.broker.protocol.version",
                 Text,
                 KAFKA_VERSION.to_owned(),
@@ -356,13 +344,6 @@ impl Describer<'_> {
             ),
             of("log.dirs", List, directory, false, "The data directory."),
             of("node.id", Int, id(), false, "Id of this broker."),
-            of(
-                "offset.metadata.max.bytes",
-                Int,
-                groups.offset_metadata_length_max.to_string(),
-                true,
-                "Maximum length of the metadata of a committed offset.",
-            ),
             of(
                 "process.roles",
                 List,

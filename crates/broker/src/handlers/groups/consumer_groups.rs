@@ -6,7 +6,6 @@
 use std::sync::Arc;
 
 use drave_groups::Groups;
-use drave_groups::assigned::assignors::ASSIGNORS;
 use drave_groups::assigned::partitions::Partitions;
 use drave_groups::assigned::stored::Member;
 use drave_groups::assigned::{AWAY, Heartbeat, LEAVE, MemberKind, Refused};
@@ -97,20 +96,20 @@ fn check(
     } else if epoch < AWAY {
         "MemberEpoch is invalid."
     } else {
-        return check_assignor(request.server_assignor.as_ref());
+        return check_assignor(groups, request.server_assignor.as_ref());
     };
     Err(Refused::new(ResponseError::InvalidRequest, fault))
 }
 
-fn check_assignor(requested: Option<&StrBytes>) -> Result<(), Refused> {
+fn check_assignor(groups: &Groups, requested: Option<&StrBytes>) -> Result<(), Refused> {
     let Some(requested) = requested else {
         return Ok(());
     };
-    let mut names = ASSIGNORS.iter().map(|(name, _)| *name);
+    let names = groups.config().assignors.names();
     if names.clone().any(|name| name == requested.as_str()) {
         return Ok(());
     }
-    let known = names.by_ref().collect::<Vec<_>>().join(", ");
+    let known = names.collect::<Vec<_>>().join(", ");
     let message = format!(
         "Assignor `{}` is not supported. Supported assignors: {known}.",
         requested.as_str()

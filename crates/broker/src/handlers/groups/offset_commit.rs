@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use drave_base::limits::OFFSET_METADATA_BYTES_MAX;
 use drave_groups::Groups;
 use drave_groups::command::{CommitOffsets, CommitPendingOffsets, PartitionCommit, TopicCommit};
 use drave_metadata::state::image::{Image, Topic};
@@ -216,8 +217,8 @@ impl Offsets<'_> {
         let length_max = self.groups.config().offset_metadata_length_max;
         let metadata = partition.committed_metadata.as_deref().unwrap_or_default();
         // Kafka counts UTF-16 code units, as Java does.
-        let is_too_long =
-            metadata.len() > length_max && metadata.encode_utf16().count() > length_max;
+        let is_too_long = metadata.len() > OFFSET_METADATA_BYTES_MAX
+            || (metadata.len() > length_max && metadata.encode_utf16().count() > length_max);
         match known {
             None => Err(topic_ids::missing(self.groups, topic)),
             Some(known) if !known.has_partition(partition.partition_index) => {

@@ -45,6 +45,7 @@ fn settings() -> Settings {
         migration_policy: any.group_consumer_migration_policy,
         assignment_intervals: Default::default(),
         bounds: Bounds::of(&any),
+        assignors: any.group_consumer_assignors,
         members_max: 10,
         share_members_max: 200,
         streams_members_max: 10,

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use drave_config::{Config, GROUP_RANGES, NO_MAX, Range, SESSIONS_AND_HEARTBEATS};
 use kafka_protocol::ResponseError;
 
-use super::text;
+use super::{STREAMS_STANDBYS, STREAMS_WARMUPS, text};
 use crate::state::command::Refusal;
 use crate::state::image::Image;
 
@@ -52,7 +52,9 @@ impl Bounds {
         match number.zip(self.range(name)) {
             Some((number, [min, _, max])) if !(min..=max).contains(&number) => {
                 Err(invalid(match (min, max) {
-                    (0, _) => format!("{name} must be less than or equal to {max}"),
+                    _ if [STREAMS_STANDBYS, STREAMS_WARMUPS].contains(&name) => {
+                        format!("{name} must be less than or equal to {max}")
+                    }
                     (_, NO_MAX) => format!("{name} must be greater than or equal to {min}"),
                     _ => format!("{name} must be in the range {min} to {max} inclusive."),
                 }))
@@ -90,7 +92,7 @@ fn invalid(message: String) -> Refusal {
 mod tests {
     use super::super::{
         GROUP_CONFIGS, HEARTBEAT_INTERVAL_MS, SESSION_TIMEOUT_MS, SHARE_DELIVERIES_MAX,
-        SHARE_HEARTBEAT_INTERVAL_MS, SHARE_LOCKS_MAX, SHARE_SESSION_TIMEOUT_MS, STREAMS_STANDBYS,
+        SHARE_HEARTBEAT_INTERVAL_MS, SHARE_LOCKS_MAX, SHARE_SESSION_TIMEOUT_MS,
     };
     use super::*;
 
