@@ -279,6 +279,10 @@ pub const THROTTLED_USERS_MAX: usize = 1_000;
 /// Maximum number of distinct regular expressions that the members of a consumer group subscribe
 /// to. Each is matched against all topics.
 pub const GROUP_PATTERNS_MAX: usize = 100;
+/// Maximum number of a coordinator's groups whose patterns are matched at the same time.
+pub const COORDINATOR_MATCH_JOBS_MAX: usize = 4;
+/// Maximum number of heartbeats that wait while their group's patterns are matched.
+pub const GROUP_HEARTBEATS_QUEUED_MAX: usize = 10_000;
 /// Maximum number of tasks in a streams group.
 pub const STREAMS_TASKS_MAX: usize = 100_000;
 /// Default of `group.coordinator.state.max.bytes` and `transaction.coordinator.state.max.bytes`.

@@ -7,7 +7,6 @@ use kafka_protocol::ResponseError;
 
 use super::assigned::classic_members::CONSUMER;
 use super::assigned::{self, AssignedGroup};
-use super::classic::subscription::subscribes;
 use super::classic::{self, ClassicGroup};
 use super::group_type::GroupType;
 use super::live_group::{Effect, LiveGroup, Millis};
@@ -61,8 +60,8 @@ impl Group {
 
     pub(crate) fn is_subscribed(&self, topic: &str) -> bool {
         match self {
-            Group::Classic(group) => subscribes(group.members(), topic),
-            Group::Assigned(group) => group.is_subscribed(&[topic]),
+            Group::Classic(group) => group.is_subscribed(topic),
+            Group::Assigned(group) => group.is_subscribed(topic),
         }
     }
 }

@@ -65,7 +65,6 @@ use kafka_protocol::ResponseError;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
-use self::assigned::AssignmentIntervals;
 use self::coordinator::Coordinator;
 use self::group_type::GroupType;
 
@@ -83,8 +82,6 @@ pub struct GroupsConfig {
     pub session_timeout_ms_max: i32,
     /// `group.consumer.migration.policy`
     pub migration_policy: MigrationPolicy,
-    /// Minimum times between two target assignments.
-    pub assignment_intervals: AssignmentIntervals,
     /// `group.max.size`
     pub members_max: usize,
     /// `group.consumer.max.size`
@@ -119,11 +116,6 @@ impl GroupsConfig {
             session_timeout_ms_min: config.group_min_session_timeout_ms as i32,
             session_timeout_ms_max: config.group_max_session_timeout_ms as i32,
             migration_policy: config.group_consumer_migration_policy,
-            assignment_intervals: AssignmentIntervals {
-                consumer_ms: config.group_consumer_assignment_interval_ms.into(),
-                share_ms: config.group_share_assignment_interval_ms.into(),
-                streams_ms: config.group_streams_assignment_interval_ms.into(),
-            },
             members_max: config.group_max_size as usize,
             consumer_members_max: config.group_consumer_max_size as usize,
             assignors: config.group_consumer_assignors,

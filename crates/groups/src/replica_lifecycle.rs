@@ -107,7 +107,6 @@ impl Groups {
             };
             let consumer_settings = Settings {
                 migration_policy: self.config.migration_policy,
-                assignment_intervals: self.config.assignment_intervals,
                 bounds: self.config.bounds,
                 assignors: self.config.assignors,
                 members_max: self.config.consumer_members_max,

@@ -4,6 +4,10 @@
 //! The next heartbeat computes the target, at most once per assignment interval (KIP-1263), and the
 //! assignment epoch then catches up. Members see only the assignment epoch, so only it is stored.
 
+use drave_metadata::state::group_configs::{
+    ASSIGNMENT_INTERVAL_MS, SHARE_ASSIGNMENT_INTERVAL_MS, STREAMS_ASSIGNMENT_INTERVAL_MS,
+};
+
 use super::kind::Kind;
 use super::stored::Member;
 use super::{AssignedGroup, target};
@@ -38,14 +42,9 @@ impl AssignedGroup {
                 || is_changed && after.instance_id.is_none();
         }
         let (before, after) = (&before.subscription, &after.subscription);
-        let mut patterns = self
-            .state
-            .members
-            .values()
-            .map(|it| &it.subscription.pattern);
         before.topics != after.topics
             || before.pattern != after.pattern
-                && (after.pattern.is_empty() || patterns.any(|it| *it == after.pattern))
+                && (after.pattern.is_empty() || self.index.patterns.contains_key(&after.pattern))
     }
 
     /// Computes the target assignment if it is due.
@@ -58,19 +57,27 @@ impl AssignedGroup {
         }
         self.streams.assigns_at.take_if(|at| *at <= now);
         let is_due = self.streams.assigns_at.is_none()
-            && now >= self.next_target_at
+            && self
+                .last_target_at
+                .is_none_or(|at| now >= at + self.assignment_interval_ms())
             && !self.awaits_permissions(now);
         // An older image may lack topics that are assigned to members.
         if !self.needs_target || !is_due || !self.is_image_current() {
             return;
         }
         self.state.metadata_index = self.image.applied_index;
-        let intervals = self.settings.assignment_intervals;
-        let partitions = || target::assign(&self.state, &self.permissions, &self.image);
-        let (targets, interval_ms) = match self.state.kind {
-            Kind::Streams(_) => (self.assign_tasks(), intervals.streams_ms),
-            Kind::Consumer => (partitions(), intervals.consumer_ms),
-            Kind::Share => (partitions(), intervals.share_ms),
+        let targets = match self.state.kind {
+            Kind::Streams(_) => self.assign_tasks(),
+            Kind::Consumer | Kind::Share => {
+                let (_, assignor) = self.partition_assignor();
+                target::assign(
+                    &self.state,
+                    assignor,
+                    &self.patterns,
+                    &self.permissions,
+                    &self.image,
+                )
+            }
         };
         for (id, target) in targets {
             let member = &self.state.members[&id];
@@ -87,7 +94,16 @@ impl AssignedGroup {
         }
         self.needs_target = false;
         self.state.epoch = self.group_epoch;
-        self.next_target_at = now + interval_ms;
+        self.last_target_at = Some(now);
+    }
+
+    fn assignment_interval_ms(&self) -> Millis {
+        let name = match self.state.kind {
+            Kind::Consumer => ASSIGNMENT_INTERVAL_MS,
+            Kind::Share => SHARE_ASSIGNMENT_INTERVAL_MS,
+            Kind::Streams(_) => STREAMS_ASSIGNMENT_INTERVAL_MS,
+        };
+        Millis::from(self.settings.bounds.value(&self.image, &self.id, name))
     }
 
     /// A new leader learns from each member's first heartbeat which topics its pattern may match.

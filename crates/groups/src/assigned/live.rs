@@ -1,8 +1,10 @@
 //! [`LiveGroup`] for groups with broker-side assignment: heartbeats, deadlines, and persisting
 //! changes.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
+use drave_base::limits::GROUP_HEARTBEATS_QUEUED_MAX;
 use kafka_protocol::ResponseError;
 
 use super::kind::Kind;
@@ -29,8 +31,11 @@ impl AssignedGroup {
             && heartbeat.client_id == member.client_id
             && heartbeat.client_host == member.client_host
             && (member.subscription.pattern.is_empty() || self.permissions.contains_key(id));
-        let is_settled =
-            self.is_saved() && !self.needs_target && !self.topics_changed && self.queue.is_empty();
+        let is_settled = self.is_saved()
+            && !self.needs_target
+            && !self.topics_changed
+            && self.queue.is_empty()
+            && !self.awaits_matches();
         if !is_known || !is_settled || !reconcile::is_reconciled(member, self.state.epoch) {
             return None;
         }
@@ -39,13 +44,17 @@ impl AssignedGroup {
             member_id: id.clone(),
             epoch: heartbeat.epoch,
             assignment: None,
-            streams: self.streams_response(heartbeat),
+            streams: self.streams_response(heartbeat, &OnceCell::new()),
         })
     }
 
     /// Handles a heartbeat. The response is emitted as an effect once its changes are stored.
     pub(crate) fn heartbeat(&mut self, heartbeat: Heartbeat, token: Token, now: Millis) {
         self.extend_session(&heartbeat.member_id, now);
+        if self.patterns.is_matching && self.queue.len() >= GROUP_HEARTBEATS_QUEUED_MAX {
+            let busy = ResponseError::CoordinatorLoadInProgress;
+            return self.send(vec![(token, Err(busy.into()))]);
+        }
         self.queue.push((token, heartbeat));
         self.advance(false, now);
     }
@@ -60,10 +69,18 @@ impl AssignedGroup {
     /// Handles the queued heartbeats and stores the changes, unless a write is in flight. If
     /// `assigns` is set, a due target assignment is computed even without a heartbeat.
     pub(super) fn advance(&mut self, mut assigns: bool, now: Millis) {
-        if self.is_storing || self.retry_at.is_some() {
+        if self.is_writing() {
             return;
         }
-        let heartbeats = std::mem::take(&mut self.queue).into_iter();
+        if self.awaits_matches() {
+            return self.save();
+        }
+        let ready = self
+            .queue
+            .iter()
+            .take_while(|(_, it)| self.patterns.unmatched(it).is_none());
+        let later = self.queue.split_off(ready.count());
+        let heartbeats = std::mem::replace(&mut self.queue, later).into_iter();
         let admitted: Vec<_> = heartbeats
             .map(|(token, heartbeat)| {
                 let admitted = self.admit(&heartbeat, now);
@@ -71,11 +88,21 @@ impl AssignedGroup {
                 (token, heartbeat, admitted)
             })
             .collect();
+        self.drop_unused_matches();
         if assigns {
             self.update_target(now);
         }
-        for (token, heartbeat, admitted) in admitted {
+        let responses = admitted.into_iter().map(|(token, heartbeat, admitted)| {
             let response = admitted.and_then(|()| self.respond(&heartbeat, now));
+            (token, heartbeat, response)
+        });
+        let endpoints = OnceCell::new();
+        for (token, heartbeat, mut response) in responses.collect::<Vec<_>>() {
+            if let Ok(accepted) = &mut response
+                && heartbeat.epoch >= 0
+            {
+                accepted.streams = self.streams_response(&heartbeat, &endpoints);
+            }
             self.responses.push((token, response));
         }
         self.save();
@@ -86,6 +113,11 @@ impl AssignedGroup {
         self.needs_full_write = true;
         self.responses.push((token, Ok(Accepted::default())));
         self.save();
+    }
+
+    /// Whether a proposal is in flight, or waits for its retry.
+    pub(super) fn is_writing(&self) -> bool {
+        self.is_storing || self.retry_at.is_some()
     }
 
     pub(super) fn is_saved(&self) -> bool {
@@ -196,7 +228,7 @@ impl LiveGroup for AssignedGroup {
     }
 
     fn next_deadline(&self) -> Option<Millis> {
-        if self.is_storing || self.retry_at.is_some() {
+        if self.is_writing() || self.patterns.is_matching {
             return self.retry_at;
         }
         let sessions = self.sessions.values();
@@ -208,7 +240,8 @@ impl LiveGroup for AssignedGroup {
     }
 
     fn tick(&mut self, now: Millis) {
-        if self.is_storing || self.retry_at.is_some_and(|at| at > now) {
+        if self.is_storing || self.patterns.is_matching || self.retry_at.is_some_and(|at| at > now)
+        {
             return;
         }
         if self.retry_at.take().is_none() {
@@ -223,6 +256,6 @@ impl LiveGroup for AssignedGroup {
     }
 
     fn bytes(&self) -> usize {
-        self.state.bytes()
+        self.state.bytes() + self.patterns.bytes()
     }
 }

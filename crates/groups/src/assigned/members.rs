@@ -1,9 +1,5 @@
 //! Handles members that join, change their subscription or leave.
 
-use std::collections::BTreeSet;
-
-use drave_base::limits::GROUP_PATTERNS_MAX;
-use drave_base::pattern::Pattern;
 use kafka_protocol::ResponseError;
 
 use super::kind::Kind;
@@ -33,7 +29,11 @@ impl AssignedGroup {
             .as_ref()
             .and_then(|it| self.holder_of(it));
         if members.len() >= members_max && !members.contains_key(id) && holder.is_none() {
-            return Err(Refused::full("members"));
+            let kind = self.state.kind.group_type().name();
+            let message = format!(
+                "The {kind} group has reached its maximum capacity of {members_max} members."
+            );
+            return Err(Refused::new(ResponseError::GroupMaxSizeReached, message));
         }
         let (replaced, before) = match heartbeat.epoch {
             0 => self.find_joining(heartbeat)?,
@@ -45,7 +45,7 @@ impl AssignedGroup {
         }
         let subscription = heartbeat.subscription(&before.subscription);
         if subscription.pattern != before.subscription.pattern {
-            self.check_pattern(id, &subscription.pattern)?;
+            self.check_pattern(&before.subscription.pattern, &subscription.pattern)?;
         }
         let mut after = Member {
             instance_id: heartbeat.instance_id.clone().or(before.instance_id.clone()),
@@ -195,48 +195,24 @@ impl AssignedGroup {
         self.bump_epoch();
         if self.state.members.is_empty() {
             self.state.epoch = self.group_epoch;
-            (self.needs_target, self.next_target_at) = (false, 0);
+            (self.needs_target, self.last_target_at) = (false, None);
         }
     }
 
     /// Checks that the group stays within its size limit when a member changes.
     fn check_capacity(&self, before: &Member, after: &Member) -> Result<(), Refused> {
-        let total = |bytes: fn(&Member) -> usize| {
-            self.state.members.values().map(bytes).sum::<usize>() + bytes(after) - bytes(before)
-        };
+        let (old, new) = (&before.subscription.topics, &after.subscription.topics);
         let lists = if self.stores_details() {
-            self.state
-                .lists
-                .bytes_after(&before.subscription.topics, &after.subscription.topics)
+            self.state.lists.bytes_after(old, new)
         } else {
             // The older format stores a separate topic list for each member.
-            total(|member| member.subscription.topics.bytes())
+            self.index.unshared_list_bytes + new.bytes() - old.bytes()
         };
-        if lists + total(Member::chosen_bytes) > self.settings.bytes_max {
+        let chosen = self.index.chosen_bytes + after.chosen_bytes() - before.chosen_bytes();
+        if lists + chosen > self.settings.bytes_max {
             Err(Refused::full("subscriptions"))
         } else {
             Ok(())
-        }
-    }
-
-    fn check_pattern(&self, id: &str, pattern: &str) -> Result<(), Refused> {
-        let others = self.state.members.iter().filter(|(other, _)| *other != id);
-        let others = others.map(|(_, member)| &member.subscription);
-        if pattern.is_empty() {
-            return Ok(());
-        }
-        if let Err(reason) = Pattern::parse(pattern) {
-            let message = format!("`{pattern}` is not a valid regular expression: {reason}.");
-            return Err(Refused::new(
-                ResponseError::InvalidRegularExpression,
-                message,
-            ));
-        }
-        let patterns: BTreeSet<&str> = others.map(|other| other.pattern.as_str()).collect();
-        if patterns.contains(pattern) || patterns.len() < GROUP_PATTERNS_MAX {
-            Ok(())
-        } else {
-            Err(Refused::full("regular expressions"))
         }
     }
 
@@ -269,7 +245,7 @@ impl AssignedGroup {
         let postpones = heartbeat.streams().is_some() && self.needs_target;
         let may_not_know =
             heartbeat.epoch == 0 || heartbeat.epoch != before.epoch || may_lack && !postpones;
-        let mut accepted = Accepted {
+        let accepted = Accepted {
             member_id: id.clone(),
             epoch: after.epoch,
             assignment: (may_not_know || after.assigned != before.assigned)
@@ -284,7 +260,6 @@ impl AssignedGroup {
         if !assert_progress || heartbeat.classic.is_some() {
             self.watch_revocation(id, now);
         }
-        accepted.streams = self.streams_response(heartbeat);
         Ok(accepted)
     }
 

@@ -22,10 +22,12 @@ mod commits;
 pub(crate) mod conversion;
 mod embedded;
 mod epochs;
+mod index;
 pub mod kind;
 mod live;
 mod members;
 pub mod partitions;
+pub(crate) mod patterns;
 mod reconcile;
 mod requests;
 pub mod stored;
@@ -51,11 +53,13 @@ use drave_metadata::state::image::{Image, Topic};
 use kafka_protocol::ResponseError;
 use uuid::Uuid;
 
+use self::assignors::{ASSIGNORS, Assignor, SHARE_ASSIGNOR};
+use self::index::MemberIndex;
 use self::kind::Kind;
+use self::patterns::Patterns;
 pub use self::requests::{Accepted, Heartbeat, MemberKind, Refused};
 use self::stored::{Member, StoredAssignedGroup};
 use self::streams_members::StreamsState;
-use self::target::Patterns;
 use super::group_type::GroupType;
 use super::live_group::{Millis, Token};
 use super::streams::assignor::STICKY;
@@ -66,23 +70,11 @@ pub const LEAVE: i32 = -1;
 /// The epoch that a static member sends to leave temporarily.
 pub const AWAY: i32 = -2;
 
-/// Minimum time between two target assignments, by group type.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct AssignmentIntervals {
-    /// `group.consumer.assignment.interval.ms`
-    pub consumer_ms: u64,
-    /// `group.share.assignment.interval.ms`
-    pub share_ms: u64,
-    /// `group.streams.assignment.interval.ms`
-    pub streams_ms: u64,
-}
-
 /// Settings of all groups.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Settings {
     /// `group.consumer.migration.policy`
     pub migration_policy: MigrationPolicy,
-    pub assignment_intervals: AssignmentIntervals,
     /// Timeouts and intervals that a group can override.
     pub bounds: Bounds,
     /// `group.consumer.assignors`
@@ -124,6 +116,8 @@ pub(crate) struct AssignedGroup {
     sessions: BTreeMap<String, Session>,
     /// Member ids by `group.instance.id`.
     instances: BTreeMap<String, String>,
+    index: MemberIndex,
+    patterns: Patterns,
     /// Permissions of members with a pattern subscription, from their last heartbeats. A new leader
     /// starts without them.
     permissions: BTreeMap<String, Permissions>,
@@ -141,8 +135,8 @@ pub(crate) struct AssignedGroup {
     group_epoch: i32,
     /// The metadata has changed in a way that bumps the group epoch.
     topics_changed: bool,
-    /// End of the assignment interval.
-    next_target_at: Millis,
+    /// When the last target assignment was computed, which starts the assignment interval.
+    last_target_at: Option<Millis>,
     /// Heartbeats that are not handled yet.
     queue: Vec<(Token, Heartbeat)>,
     responses: Responses,
@@ -181,11 +175,13 @@ impl AssignedGroup {
             group_epoch: state.epoch,
             state,
             topics_changed: false,
-            next_target_at: 0,
+            last_target_at: None,
             resubscribed: BTreeSet::new(),
             was_empty: members.is_empty(),
             sessions: BTreeMap::new(),
             instances: BTreeMap::new(),
+            index: MemberIndex::default(),
+            patterns: Patterns::default(),
             permissions: BTreeMap::new(),
             awaited: BTreeSet::new(),
             restored_at: now,
@@ -242,6 +238,7 @@ impl AssignedGroup {
             self.resubscribed.insert(id.to_owned());
         }
         if let Some(before) = before {
+            self.index.remove(id, &before);
             for partition in self.exclusive(&before) {
                 let owner = self.owners.remove(&partition);
                 assert_eq!(
@@ -270,6 +267,7 @@ impl AssignedGroup {
                 if let Some(instance) = &member.instance_id {
                     self.instances.insert(instance.clone(), id.to_owned());
                 }
+                self.index.insert(id, &member);
                 self.state.insert(id.to_owned(), member);
             }
             None => {
@@ -296,35 +294,39 @@ impl AssignedGroup {
 
     /// Applies a newer metadata image, in which the group's topics or their ACLs may have changed.
     pub(crate) fn observe(&mut self, image: &Arc<Image>) {
-        if image.applied_index <= self.image.applied_index {
-            return;
+        if image.applied_index > self.image.applied_index && !self.defer_image(image) {
+            self.apply_image(image);
         }
+    }
+
+    fn apply_image(&mut self, image: &Arc<Image>) {
         if !self.topics_changed {
-            let changes = image.topics_since(&self.image);
-            let resized: Vec<&str> = changes.filter_map(resized).collect();
+            let resized = image.topics_since(&self.image).filter(is_resized);
+            let mut resized = resized.flat_map(|it| it.before.into_iter().chain(it.now));
+            self.topics_changed =
+                resized.any(|it| self.names_topic(&it.name) || self.patterns.match_topic(it.id));
             let are_others = !image.acls.is_unchanged_since(&self.image.acls);
             let sees_others =
                 are_others && self.permissions.values().any(|it| !it.is_unrestricted());
             self.needs_target |= sees_others;
-            self.topics_changed = self.is_subscribed(&resized);
         }
         let before = std::mem::replace(&mut self.image, image.clone());
         self.follow_image(&before);
     }
 
-    /// Whether any member is subscribed to any of the topics.
-    pub(crate) fn is_subscribed(&self, topics: &[&str]) -> bool {
-        if topics.is_empty() {
-            return false;
+    /// Whether any member is subscribed to the topic, or has a pattern that is not matched against
+    /// the topic yet.
+    pub(crate) fn is_subscribed(&self, topic: &str) -> bool {
+        self.names_topic(topic) || self.may_match(topic)
+    }
+
+    fn names_topic(&self, topic: &str) -> bool {
+        match self.state.kind.topology() {
+            Some(topology) => {
+                !self.state.members.is_empty() && topology.topics().any(|name| name == topic)
+            }
+            None => self.state.lists.has(topic),
         }
-        if let Some(topology) = self.state.kind.topology() {
-            let mut needed = topology.topics();
-            return !self.state.members.is_empty() && needed.any(|name| topics.contains(&name));
-        }
-        let patterns = Patterns::of(self.state.members.values());
-        topics
-            .iter()
-            .any(|topic| self.state.lists.has(topic) || patterns.match_any(topic))
     }
 
     /// Whether every broker can read [`stored_details`].
@@ -381,8 +383,20 @@ impl AssignedGroup {
     pub(crate) fn assignor(&self) -> &'static str {
         match self.state.kind {
             Kind::Streams(_) => STICKY,
-            Kind::Consumer | Kind::Share => target::assignor(&self.state).0,
+            Kind::Consumer | Kind::Share => self.partition_assignor().0,
         }
+    }
+
+    /// The enabled assignor that most members prefer. Share groups have only one assignor.
+    fn partition_assignor(&self) -> (&'static str, Assignor) {
+        if self.state.kind.is_share() {
+            return SHARE_ASSIGNOR;
+        }
+        // On a tie, `max_by_key` returns the last item.
+        let enabled = self.settings.assignors.names().rev();
+        let preferred = enabled.max_by_key(|name| self.index.assignors.get(*name));
+        let found = ASSIGNORS.iter().find(|(name, _)| Some(*name) == preferred);
+        *found.expect("only built-in assignors can be enabled")
     }
 
     /// Checks that a member, or a client without a member id, may fetch committed offsets.
@@ -399,11 +413,10 @@ impl AssignedGroup {
     }
 }
 
-/// Returns the topic's name if it was created or deleted, or has gained partitions.
-fn resized(change: TopicChange<'_>) -> Option<&str> {
+/// Whether the topic was created or deleted, or has gained partitions.
+fn is_resized(change: &TopicChange<'_>) -> bool {
     let size = |topic: &Arc<Topic>| (topic.id, topic.partitions.len());
-    let topic = change.now.or(change.before)?;
-    (change.before.map(size) != change.now.map(size)).then_some(&topic.name)
+    change.before.map(size) != change.now.map(size)
 }
 
 impl Member {

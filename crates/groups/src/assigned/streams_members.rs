@@ -1,6 +1,8 @@
 //! Members of a streams group, which are assigned the tasks of a topology instead of partitions.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use drave_metadata::state::group_configs::{
     self, STREAMS_INITIAL_DELAY_MS, STREAMS_STANDBYS, STREAMS_TAGS,
@@ -14,7 +16,7 @@ use super::stored::{self, Member};
 use super::{AssignedGroup, Heartbeat, Refused};
 use crate::live_group::Millis;
 use crate::streams::assignor::{Offsets, Work, Worker, assign};
-use crate::streams::endpoints;
+use crate::streams::endpoints::{self, EndpointPartitions};
 use crate::streams::plan::{Plan, check, plan};
 use crate::streams::requests::{StreamsHeartbeat, StreamsResponse};
 use crate::streams::status::{Status, StatusCode};
@@ -129,14 +131,9 @@ impl AssignedGroup {
         let Some(client) = &member.streams else {
             return Vec::new();
         };
-        let others = self.state.members.iter().filter(|(other, _)| *other != id);
-        let others = others.map(|(_, other)| other);
-        others
-            .filter(|other| {
-                let process = other.streams.as_ref().map(|it| &it.process_id);
-                process == Some(&client.process_id)
-            })
-            .collect()
+        let threads = self.index.processes.get(&client.process_id);
+        let others = threads.into_iter().flatten().filter(|other| *other != id);
+        others.map(|other| &self.state.members[other]).collect()
     }
 
     /// Computes the target tasks, by member id.
@@ -164,13 +161,17 @@ impl AssignedGroup {
         ids.zip(assign(&work)).collect()
     }
 
-    /// The streams-specific response fields other than the member's tasks.
-    pub(super) fn streams_response(&self, heartbeat: &Heartbeat) -> Option<StreamsResponse> {
+    /// The streams-specific response fields other than the member's tasks. The responses of a
+    /// batch share `endpoints`, which lists all members.
+    pub(super) fn streams_response(
+        &self,
+        heartbeat: &Heartbeat,
+        endpoints: &OnceCell<Arc<[EndpointPartitions]>>,
+    ) -> Option<StreamsResponse> {
         let request = heartbeat.streams()?;
         let topology = self.state.kind.topology()?;
         let member = self.state.members.get(&heartbeat.member_id)?;
-        let mut clients = self.state.members.values().flat_map(|it| &it.streams);
-        let endpoints_epoch = if clients.any(|client| client.endpoint.is_some()) {
+        let endpoints_epoch = if self.index.endpoints > 0 {
             // Every change of the members increases the revision.
             stored::generation(self.state.revision + 1)
         } else {
@@ -179,8 +180,9 @@ impl AssignedGroup {
         let members = self.state.members.values();
         let with_endpoints =
             members.filter_map(|member| Some((member.streams.as_ref()?, &member.assigned)));
+        let list = || endpoints::partitions(topology, &self.image, with_endpoints).into();
         let endpoints = (request.endpoints_epoch != endpoints_epoch)
-            .then(|| endpoints::partitions(topology, &self.image, with_endpoints));
+            .then(|| endpoints.get_or_init(list).clone());
         let missing = if self.is_image_current() {
             self.streams.plan.missing.clone()
         } else {

@@ -5,28 +5,28 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use drave_auth::authorizer::{Permissions, Resource};
-use drave_base::pattern::Pattern;
 use drave_metadata::state::acls::{ANY, Operation};
 use drave_metadata::state::image::{Image, Topic};
 use uuid::Uuid;
 
-use super::assignors::{ASSIGNORS, Assignor, SHARE_ASSIGNOR, Subscriber, Task};
+use super::assignors::{Assignor, Subscriber, Task};
 use super::partitions::Partitions;
+use super::patterns::Patterns;
 use super::stored::{Member, StoredAssignedGroup, Subscription};
 
 /// Computes the target assignment, by member id. `permissions` holds the permissions of the pattern
 /// subscribers that have sent a heartbeat to this leader.
 pub(super) fn assign(
     group: &StoredAssignedGroup,
+    assignor: Assignor,
+    patterns: &Patterns,
     permissions: &BTreeMap<String, Permissions>,
     image: &Image,
 ) -> BTreeMap<String, Partitions> {
     let members = &group.members;
-    let patterns = Patterns::of(members.values());
-    let matched = patterns.0.iter().map(|(text, pattern)| {
-        let topics = image.all_topics();
-        let topics = topics.filter(|topic| pattern.matches(&topic.name));
-        (*text, topics.collect())
+    let matched = patterns.iter().map(|(text, ids)| {
+        let topics = ids.iter().filter_map(|id| image.topic_by_id(id));
+        (text, topics.collect())
     });
     let matched: BTreeMap<&str, Vec<&Arc<Topic>>> = matched.collect();
     let checks = permissions.len() * matched.values().map(Vec::len).sum::<usize>();
@@ -74,7 +74,7 @@ pub(super) fn assign(
         subscriptions: subscriptions.into_iter().map(|(ids, _)| ids).collect(),
         members: subscribers,
     };
-    let assigned = assignor(group).1(&task);
+    let assigned = assignor(&task);
     let ids = ordered.into_iter().map(|(id, _)| id.clone());
     ids.zip(assigned).collect()
 }
@@ -140,39 +140,4 @@ fn subscribed<'a>(
     let matched = matched.get(&*subscription.pattern).into_iter().flatten();
     let seen = matched.copied().filter(|topic| is_seen(topic));
     named.chain(seen).collect()
-}
-
-/// The patterns of all members, each compiled once.
-pub(super) struct Patterns<'a>(BTreeMap<&'a str, Pattern>);
-
-impl<'a> Patterns<'a> {
-    pub(super) fn of(members: impl Iterator<Item = &'a Member>) -> Patterns<'a> {
-        let texts = members.map(|member| member.subscription.pattern.as_str());
-        let texts: BTreeSet<&str> = texts.filter(|text| !text.is_empty()).collect();
-        // Each pattern was validated when its member sent it.
-        let parsed = texts
-            .into_iter()
-            .filter_map(|text| Some((text, Pattern::parse(text).ok()?)));
-        Patterns(parsed.collect())
-    }
-
-    pub(super) fn match_any(&self, topic: &str) -> bool {
-        self.0.values().any(|pattern| pattern.matches(topic))
-    }
-}
-
-/// Returns the assignor that most members prefer. Share groups have only one assignor.
-pub(super) fn assignor(group: &StoredAssignedGroup) -> &'static (&'static str, Assignor) {
-    if group.kind.is_share() {
-        return &SHARE_ASSIGNOR;
-    }
-    let votes = |name: &str| {
-        let members = group.members.values();
-        members
-            .filter(|member| member.assignor.as_deref() == Some(name))
-            .count()
-    };
-    // On a tie, `max_by_key` returns the last item.
-    let preferred = ASSIGNORS.iter().rev().max_by_key(|(name, _)| votes(name));
-    preferred.expect("there are assignors")
 }

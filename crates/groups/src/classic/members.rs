@@ -3,11 +3,13 @@
 //!
 //! Invariant: the totals match the member records, which only this module changes.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
 use bytes::Bytes;
 
+use super::subscription;
 use crate::command::MemberRecord;
 use crate::live_group::{Millis, Token};
 
@@ -55,6 +57,8 @@ pub(super) struct Members {
     assignment_bytes: usize,
     /// Number of members that support a protocol, by its name.
     supporters: BTreeMap<String, usize>,
+    /// The topics of all subscriptions, parsed on first use after a change.
+    topics: OnceCell<Option<BTreeSet<String>>>,
 }
 
 impl Deref for Members {
@@ -68,6 +72,7 @@ impl Deref for Members {
 impl Members {
     /// Adds a member whose id is not in use.
     pub(super) fn insert(&mut self, member: Member) {
+        self.topics.take();
         self.bytes += member.record.bytes();
         self.assignment_bytes += member.record.assignment.len();
         for name in member.protocols() {
@@ -82,6 +87,7 @@ impl Members {
 
     pub(super) fn remove(&mut self, id: &str) -> Option<Member> {
         let member = self.by_id.remove(id)?;
+        self.topics.take();
         self.bytes -= member.record.bytes();
         self.assignment_bytes -= member.record.assignment.len();
         for name in member.protocols() {
@@ -131,6 +137,13 @@ impl Members {
         let own = self.by_id.get(id).map(|member| &member.record);
         let own = own.map_or(0, |record| record.bytes() - record.assignment.len());
         self.bytes - self.assignment_bytes - own
+    }
+
+    /// An unparsable subscription is assumed to include every topic.
+    pub(super) fn subscribe_to(&self, topic: &str) -> bool {
+        let protocols = self.by_id.values().flat_map(|it| &it.record.protocols);
+        let topics = self.topics.get_or_init(|| subscription::topics(protocols));
+        topics.as_ref().is_none_or(|topics| topics.contains(topic))
     }
 
     /// Whether all members support a protocol.

@@ -19,7 +19,7 @@ mod rebalance;
 mod requests;
 mod sessions;
 pub(crate) mod stored;
-pub mod subscription;
+mod subscription;
 mod sync;
 #[cfg(test)]
 mod tests;
@@ -210,6 +210,10 @@ impl ClassicGroup {
 
     pub(crate) fn members(&self) -> impl Iterator<Item = &MemberRecord> {
         self.members.values().map(Member::record)
+    }
+
+    pub(crate) fn is_subscribed(&self, topic: &str) -> bool {
+        self.members.subscribe_to(topic)
     }
 
     /// Removes a member. An admin client may identify a static member by its instance id alone.

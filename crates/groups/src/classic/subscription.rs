@@ -1,16 +1,19 @@
 //! Subscriptions of members that use the classic protocol, read from their protocol metadata.
 
+use std::collections::BTreeSet;
+
 use bytes::{Buf, Bytes};
 
-use crate::command::MemberRecord;
-
-/// Whether any of the members subscribes to the topic. An unparsable subscription is assumed to
-/// include every topic.
-pub fn subscribes<'a>(members: impl IntoIterator<Item = &'a MemberRecord>, topic: &str) -> bool {
-    let mut subscriptions = members.into_iter().flat_map(|member| &member.protocols);
-    subscriptions.any(|(_, metadata)| {
-        subscribed_topics(metadata.clone()).is_none_or(|topics| topics.iter().any(|t| t == topic))
-    })
+/// The topics in the metadata of all these protocols; `None` if a subscription is unparsable.
+pub(super) fn topics<'a>(
+    protocols: impl IntoIterator<Item = &'a (String, Bytes)>,
+) -> Option<BTreeSet<String>> {
+    let distinct: BTreeSet<&[u8]> = protocols.into_iter().map(|(_, it)| &it[..]).collect();
+    let mut topics = BTreeSet::new();
+    for metadata in distinct {
+        topics.extend(subscribed_topics(Bytes::copy_from_slice(metadata))?);
+    }
+    Some(topics)
 }
 
 /// Parses a consumer's subscription: a version, a count, and names with 16-bit lengths.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use drave_base::pattern::Pattern;
 use kafka_protocol::ResponseError;
 use tokio::sync::oneshot::Receiver;
 
@@ -10,7 +11,7 @@ use super::locked::Locked;
 use crate::assigned::conversion::upgrade;
 use crate::assigned::kind::Kind;
 use crate::assigned::stored::StoredAssignedGroup;
-use crate::assigned::{Accepted, AssignedGroup, Heartbeat, MemberKind, Refused};
+use crate::assigned::{Accepted, AssignedGroup, Heartbeat, MemberKind, Refused, patterns};
 use crate::group::{Group, Response};
 use crate::group_type::GroupType;
 use crate::live_group::Token;
@@ -37,6 +38,7 @@ impl Coordinator {
         group: &str,
         mut heartbeat: Heartbeat,
     ) -> Result<Accepted, Refused> {
+        self.check_upgrade_pattern(group, &heartbeat).await?;
         let response = {
             let mut locked = self.lock(group)?;
             if heartbeat.epoch == 0 {
@@ -60,6 +62,27 @@ impl Coordinator {
             })
         };
         receive(response).await
+    }
+
+    /// Refuses an invalid pattern before its member converts a classic group that has members.
+    async fn check_upgrade_pattern(
+        &self,
+        group: &str,
+        heartbeat: &Heartbeat,
+    ) -> Result<(), Refused> {
+        let pattern = heartbeat.pattern.clone();
+        let Some(pattern) = pattern.filter(|it| heartbeat.epoch == 0 && !it.is_empty()) else {
+            return Ok(());
+        };
+        if !matches!(self.lock(group)?.group(), Group::Classic(it) if it.has_members()) {
+            return Ok(());
+        }
+        let check = move || match Pattern::parse(&pattern) {
+            Ok(_) => Ok(()),
+            Err(reason) => Err(patterns::invalid(&pattern, reason)),
+        };
+        let checked = self.upgrade_checks.run(check).await;
+        checked.ok_or(ResponseError::NotCoordinator)?
     }
 
     /// Calls a group with broker-side assignment, and returns the receiver for its response.

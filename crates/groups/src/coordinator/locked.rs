@@ -10,6 +10,7 @@ use super::Coordinator;
 use super::term::{Entry, Term};
 use super::writes::Write;
 use crate::assigned::AssignedGroup;
+use crate::assigned::patterns::MatchJob;
 use crate::classic::ClassicGroup;
 use crate::command::GroupCommand;
 use crate::group::{Group, OnStored};
@@ -97,9 +98,36 @@ impl Coordinator {
             locked.entry().convert(Group::Classic(classic.into()));
             return self.flush(locked);
         }
+        if let Group::Assigned(group) = locked.group()
+            && let Some(job) = group.take_match_job()
+        {
+            self.match_patterns(locked, job);
+        }
         if locked.term.reschedule(locked.id) {
             self.rescheduled.notify_one();
         }
+    }
+
+    /// Spawns the task that runs a job and then calls [`AssignedGroup::matched`].
+    fn match_patterns(self: &Arc<Self>, locked: &mut Locked<'_>, job: MatchJob) {
+        let (this, id, entry) = (self.clone(), locked.id.to_owned(), locked.entry());
+        let incarnation = (entry.serial, entry.conversions);
+        tokio::spawn(async move {
+            let matched = this.match_jobs.run(|| job.run()).await;
+            let mut locked = Locked {
+                coordinator: &this,
+                term: this.lock_term(),
+                id: &id,
+            };
+            if let Some(matched) = matched
+                && let Some(entry) = locked.term.get_mut(&id)
+                && (entry.serial, entry.conversions) == incarnation
+                && let Group::Assigned(group) = &mut entry.group
+            {
+                group.matched(matched, this.now());
+                this.flush(&mut locked);
+            }
+        });
     }
 
     /// Queues a membership record, and spawns the task that then calls [`LiveGroup::stored`].

@@ -21,6 +21,7 @@ mod leadership;
 mod locked;
 mod offset_cleanup;
 mod offsets;
+mod pattern_threads;
 mod pending_offsets;
 mod recovery;
 mod term;
@@ -31,6 +32,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, RwLockReadGuard};
 use std::time::Duration;
 
+use drave_base::limits::COORDINATOR_MATCH_JOBS_MAX;
 use drave_base::log_message_rate;
 use drave_metadata::state::image::Image;
 use drave_raft::{Clock, Group, ProposeError};
@@ -44,6 +46,7 @@ pub use self::admin::Description;
 pub use self::assigned::AssignedDescription;
 pub use self::join_pause::JoinPause;
 pub use self::offsets::ConfirmedCoordinator;
+use self::pattern_threads::PatternThreads;
 use self::pending_offsets::Confirmations;
 pub use self::recovery::RecoveredEnd;
 use self::term::Term;
@@ -76,6 +79,10 @@ pub struct Coordinator {
     /// The number of [`JoinPause`]s of each share group.
     join_pauses: Mutex<HashMap<String, usize>>,
     commit_gate: commit_pause::CommitGate,
+    /// Runs the match jobs. A group has at most one, so a slow pattern takes only one thread.
+    match_jobs: PatternThreads,
+    /// Validates the patterns of members that would convert a classic group.
+    upgrade_checks: PatternThreads,
     /// The origin of [`Millis`].
     epoch: Instant,
 }
@@ -103,6 +110,8 @@ impl Coordinator {
             queued: Notify::new(),
             join_pauses: Mutex::default(),
             commit_gate: commit_pause::CommitGate::default(),
+            match_jobs: PatternThreads::new(COORDINATOR_MATCH_JOBS_MAX),
+            upgrade_checks: PatternThreads::new(1),
             epoch: Instant::now(),
         })
     }

@@ -74,5 +74,5 @@ pub struct StreamsResponse {
     /// Current epoch of the endpoint-to-partitions map.
     pub endpoints_epoch: i32,
     /// The endpoint-to-partitions map; `None` if the member's copy is current.
-    pub endpoints: Option<Vec<EndpointPartitions>>,
+    pub endpoints: Option<Arc<[EndpointPartitions]>>,
 }

@@ -111,7 +111,7 @@ fn check_assignor(groups: &Groups, requested: Option<&StrBytes>) -> Result<(), R
     }
     let known = names.collect::<Vec<_>>().join(", ");
     let message = format!(
-        "Assignor `{}` is not supported. Supported assignors: {known}.",
+        "ServerAssignor {} is not supported. Supported assignors: {known}.",
         requested.as_str()
     );
     Err(Refused::new(ResponseError::UnsupportedAssignor, message))

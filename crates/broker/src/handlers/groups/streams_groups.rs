@@ -227,7 +227,7 @@ async fn respond(
         warmup_tasks: tasks(Role::Warmup),
         endpoint_information_epoch: update.endpoints_epoch,
         partitions_by_user_endpoint: (update.endpoints)
-            .map(|endpoints| endpoints.into_iter().map(name_partitions).collect()),
+            .map(|endpoints| endpoints.iter().cloned().map(name_partitions).collect()),
         ..response
     }
 }

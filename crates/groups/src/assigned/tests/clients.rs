@@ -39,11 +39,13 @@ fn settings() -> Settings {
         group_streams_min_session_timeout_ms: 1,
         group_streams_num_standby_replicas: 1,
         group_streams_initial_rebalance_delay_ms: 0,
+        group_consumer_assignment_interval_ms: 0,
+        group_share_assignment_interval_ms: 0,
+        group_streams_assignment_interval_ms: 0,
         ..Config::default()
     };
     Settings {
         migration_policy: any.group_consumer_migration_policy,
-        assignment_intervals: Default::default(),
         bounds: Bounds::of(&any),
         assignors: any.group_consumer_assignors,
         members_max: 10,
@@ -89,7 +91,7 @@ pub(super) struct World {
     pub stored: StoredAssignedGroup,
     /// Size of the last command.
     pub written_bytes: usize,
-    image: Arc<Image>,
+    pub image: Arc<Image>,
     /// Changes that are being stored.
     proposed: Option<(GroupCommand, Responses)>,
     responses: BTreeMap<Token, Result<Accepted, Refused>>,
@@ -166,7 +168,12 @@ impl World {
     pub(super) fn configure(&mut self, name: &str, value: &str) {
         let mut image = Image::clone(&self.image);
         image.applied_index += 1;
-        let configs = [(name.to_owned(), value.to_owned())].into();
+        let mut configs = image
+            .group_configs
+            .get("group")
+            .cloned()
+            .unwrap_or_default();
+        configs.insert(name.to_owned(), value.to_owned());
         image.group_configs.insert("group".to_owned(), configs);
         self.image = Arc::new(image);
     }
@@ -182,6 +189,9 @@ impl World {
 
     /// Executes the group's effects, up to the next proposal.
     fn work(&mut self) {
+        while let Some(job) = self.group.take_match_job() {
+            self.group.matched(job.run(), self.now);
+        }
         for effect in self.group.take_effects() {
             match effect {
                 Effect::Response(token, response) => drop(self.responses.insert(token, response)),
@@ -550,7 +560,7 @@ proptest! {
         let mut clients = ["one", "two", "three"].map(Client::new).to_vec();
         clients[2].is_classic = true;
         let mut run = Run { world: World::new(&[3, 1]), clients, crashes: 0 };
-        run.world.group.settings.assignment_intervals.consumer_ms = interval_ms;
+        run.world.configure("consumer.assignment.interval.ms", &interval_ms.to_string());
         for event in events {
             run.happen(event);
             run.read()?;

@@ -33,7 +33,7 @@ fn restart(world: &mut World) -> usize {
 #[test]
 fn changes_within_the_assignment_interval_share_one_target_assignment() {
     let mut world = World::new(&[3]);
-    world.group.settings.assignment_intervals.consumer_ms = 100;
+    world.configure("consumer.assignment.interval.ms", "100");
     let mut clients = ["one", "two", "three"].map(Client::new);
     clients.iter_mut().for_each(|it| it.beat(&mut world));
     world.pass(99);
@@ -98,7 +98,7 @@ fn members_with_the_same_subscription_share_one_topic_list() {
     world.finalize();
     let settings = &mut world.group.settings;
     (settings.members_max, settings.bytes_max) = (10_000, GROUP_BYTES_MAX);
-    settings.assignment_intervals.consumer_ms = 100;
+    world.configure("consumer.assignment.interval.ms", "100");
     let names: Vec<String> = (0..1_000)
         .map(|it| format!("cdc.production.inventory.table{it:04}"))
         .collect();

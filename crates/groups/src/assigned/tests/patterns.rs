@@ -38,7 +38,7 @@ fn a_new_leader_computes_one_target_for_all_first_heartbeats() {
         let (mut world, mut clients) = (World::new(&[1; 20]), clients(10));
         world.configure("consumer.session.timeout.ms", "45000");
         settle(&mut world, &mut clients);
-        world.group.settings.assignment_intervals.consumer_ms = interval_ms;
+        world.configure("consumer.assignment.interval.ms", &interval_ms.to_string());
         world.change_leader();
         world.pass(delay_ms);
         // Each computation records the index of its image, which `finalize` increases.

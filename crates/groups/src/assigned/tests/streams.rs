@@ -186,7 +186,7 @@ fn the_assignment_is_resent_only_to_a_member_that_reports_different_tasks() {
 #[test]
 fn a_missed_assignment_is_resent_once_the_target_is_current() {
     let mut world = World::of_application(&[2, 1, 2]);
-    world.group.settings.assignment_intervals.streams_ms = 100;
+    world.configure("streams.assignment.interval.ms", "100");
     let mut one = thread("one", "a");
     one.beat(&mut world);
     let missed = std::mem::take(&mut one.owned);
