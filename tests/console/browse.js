@@ -178,6 +178,7 @@ const CONTENTS = {
     const gap = await page.evaluate(gapAfterNumbers);
     assert.ok(gap >= 39 && gap < Infinity, `a number is ${gap} px from the next column`);
   }],
+  rebalances: [`${site}#/groups/billing`, (page) => page.getByRole('region', { name: 'Latest rebalances', exact: true }).waitFor()],
   units: [`${site}#/topics/payments`, async (page) => {
     await cell(page, 'Configs', 'retention.ms', 'Value', '3 days 259200000');
     await cell(page, 'Configs', 'retention.bytes', 'Value', '4.0 GiB 4294967296');

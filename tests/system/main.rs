@@ -37,6 +37,7 @@ mod fetch;
 mod fetch_sessions;
 mod follower_fetch;
 mod full_disk;
+mod group_rebalances;
 mod growth;
 mod hardening;
 mod java_members;

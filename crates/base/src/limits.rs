@@ -283,6 +283,12 @@ pub const GROUP_PATTERNS_MAX: usize = 100;
 pub const COORDINATOR_MATCH_JOBS_MAX: usize = 4;
 /// Maximum number of heartbeats that wait while their group's patterns are matched.
 pub const GROUP_HEARTBEATS_QUEUED_MAX: usize = 10_000;
+/// Maximum number of entries in a group's rebalance history.
+pub const GROUP_REBALANCES_MAX: usize = 20;
+/// Maximum memory of the rebalance histories of a coordinator's groups.
+pub const REBALANCE_HISTORY_BYTES_MAX: usize = MIB;
+/// A client's id or reason is truncated to this size in the rebalance history and in the log.
+pub const REBALANCE_TEXT_BYTES_MAX: usize = 255;
 /// Maximum number of tasks in a streams group.
 pub const STREAMS_TASKS_MAX: usize = 100_000;
 /// Default of `group.coordinator.state.max.bytes` and `transaction.coordinator.state.max.bytes`.

@@ -11,6 +11,7 @@ use super::classic::{self, ClassicGroup};
 use super::group_type::GroupType;
 use super::live_group::{Effect, LiveGroup, Millis};
 use super::membership::Membership;
+use super::rebalances::Event;
 
 pub(crate) enum Group {
     /// A classic group, or a group that only has offsets.
@@ -89,6 +90,10 @@ impl LiveGroup for Group {
                 effects_of(&mut **group, Response::Assigned, OnStored::Assigned)
             }
         }
+    }
+
+    fn take_events(&mut self) -> Vec<Event> {
+        either!(self, group => group.take_events())
     }
 
     fn stored(&mut self, then: OnStored, outcome: Result<(), ResponseError>, now: Millis) {

@@ -37,6 +37,7 @@ mod part_key;
 pub(crate) mod pending_offsets;
 #[cfg(test)]
 mod pending_offsets_tests;
+pub mod rebalances;
 mod replica_lifecycle;
 pub mod stored_group;
 pub mod streams;
@@ -154,6 +155,7 @@ pub struct Groups {
     coordinators: RwLock<BTreeMap<usize, Opened>>,
     /// Every broker of the cluster can read checkpoints in parts, one for each group.
     may_store_parts: Arc<AtomicBool>,
+    rebalance_counts: Arc<rebalances::Counts>,
     /// Held while replicas are opened or closed.
     opening: tokio::sync::Mutex<()>,
 }
@@ -178,6 +180,7 @@ impl Groups {
             config,
             coordinators: RwLock::default(),
             may_store_parts: Arc::default(),
+            rebalance_counts: Arc::default(),
             opening: tokio::sync::Mutex::default(),
         });
         let task = tokio::spawn(replica_lifecycle::follow_placement(groups.clone()));
@@ -187,6 +190,11 @@ impl Groups {
     /// The settings common to all groups.
     pub fn config(&self) -> &GroupsConfig {
         &self.config
+    }
+
+    /// The numbers of rebalances and evictions since the broker started.
+    pub fn rebalance_counts(&self) -> &rebalances::Counts {
+        &self.rebalance_counts
     }
 
     /// The newest metadata image on this broker.

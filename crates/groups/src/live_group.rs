@@ -8,6 +8,7 @@
 use kafka_protocol::ResponseError;
 
 use super::command::GroupCommand;
+use super::rebalances::Event;
 
 /// Milliseconds on a monotonic clock.
 pub(crate) type Millis = u64;
@@ -32,6 +33,9 @@ pub(crate) trait LiveGroup: Send + 'static {
 
     /// Returns the effects of the last calls, in order.
     fn take_effects(&mut self) -> Vec<Effect<Self::Response, Self::OnStored>>;
+
+    /// Returns the rebalances and removals of the last calls, in order.
+    fn take_events(&mut self) -> Vec<Event>;
 
     /// Called when a proposed command has been committed or has failed.
     fn stored(&mut self, then: Self::OnStored, outcome: Result<(), ResponseError>, now: Millis);

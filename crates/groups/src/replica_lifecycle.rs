@@ -115,8 +115,9 @@ impl Groups {
                 bytes_max: self.config.group_bytes_max,
             };
             let (image, clock) = (self.image.clone(), self.raft.clock());
+            let counts = self.rebalance_counts.clone();
             let coordinator =
-                Coordinator::new(group, view, limits, consumer_settings, image, clock);
+                Coordinator::new(group, view, limits, consumer_settings, image, clock, counts);
             let mut tasks = JoinSet::new();
             tasks.spawn(coordinator.clone().lead());
             tasks.spawn(coordinator.clone().submit_queue());

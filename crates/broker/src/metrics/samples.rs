@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use drave_auth::quotas::ThrottledUser;
+use drave_groups::rebalances::Count;
 use drave_kafka_server::request_metrics::ApiRequestMetrics;
 use drave_protocol::api_versions;
 use drave_protocol::cleaning_status::CleaningStatus;
@@ -25,6 +26,14 @@ pub(super) fn counters(counts: [(&'static str, u64); 2]) -> Vec<Sample<'static>>
         value: Value::Counter(count),
     };
     counts.into_iter().map(sample).collect()
+}
+
+pub(super) fn per_reason(counts: &[Count]) -> Vec<Sample<'static>> {
+    let sample = |(labels, count): &Count| Sample {
+        labels: labels.map(Cow::Borrowed).into(),
+        value: Value::Counter(*count),
+    };
+    counts.iter().map(sample).collect()
 }
 
 pub(super) fn per_peer(values: &[(u32, usize)]) -> Vec<Sample<'static>> {

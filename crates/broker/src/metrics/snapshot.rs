@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use drave_auth::quotas::ThrottledUser;
 use drave_config::memory::Memory;
+use drave_groups::rebalances::Count;
 use drave_kafka_server::request_metrics::ApiRequestMetrics;
 use drave_metadata::broker::progress;
 use drave_metadata::broker::view::PartitionInfo;
@@ -57,6 +58,8 @@ pub(crate) struct Snapshot {
     pub throttled: Vec<ThrottledUser>,
     /// Lag of the groups that this broker coordinates.
     pub lags: Vec<GroupLag>,
+    pub rebalances: Vec<Count>,
+    pub evictions: Vec<Count>,
     /// Numbers of records that this broker has written to dead-letter queues, and has dropped.
     pub dead_letters: [(&'static str, u64); 2],
     pub mirrors: Vec<MirrorMetrics>,
@@ -201,6 +204,8 @@ impl Snapshot {
             errors: broker.request_metrics.errors.by_api_and_code(),
             throttled: broker.quotas.throttled.by_user(),
             lags: named(&broker.metadata.image(), lags),
+            rebalances: broker.groups.rebalance_counts().rebalances(),
+            evictions: broker.groups.rebalance_counts().evictions(),
             dead_letters: {
                 let counts = &broker.partitions.dead_letters;
                 [("written", &counts.written), ("dropped", &counts.dropped)]

@@ -1,10 +1,12 @@
-//! `drave group describe`: shows a group's lag, in records and in time, and whether its members are
-//! fetching.
+//! `drave group describe`: shows a group's lag, in records and in time, whether its members are
+//! fetching, and its latest rebalances.
 
 use std::time::Duration;
 
 use drave_admin::inspect::groups::group_lag::{self, Line};
+use drave_base::utc;
 use drave_client::Cluster;
+use drave_protocol::extensions::rebalances::Rebalance;
 
 use crate::output::{Output, OutputArgs, count, print_json, print_line, table};
 
@@ -30,7 +32,28 @@ pub(super) async fn run(cluster: &Cluster, name: &str, output: OutputArgs) -> an
     ];
     print_line(&table(&header, reading.offsets.iter().map(row)).trim_fmt())?;
     let mut silent = reading.offsets.iter().filter_map(silence_of);
-    silent.try_for_each(|sentence| print_line(&sentence))
+    silent.try_for_each(|sentence| print_line(&sentence))?;
+    let Some(rebalances) = reading.rebalances.filter(|it| !it.is_empty()) else {
+        return Ok(());
+    };
+    print_line("\nlatest rebalances:")?;
+    let header = ["TIME", "EPOCH", "REASON", "MEMBER", "CLIENT REASON"];
+    print_line(&table(&header, rebalances.into_iter().map(rebalance_row)).trim_fmt())
+}
+
+fn rebalance_row(rebalance: Rebalance) -> Vec<String> {
+    let name = rebalance
+        .instance_id
+        .or(rebalance.client_id)
+        .or(rebalance.member_id);
+    let member = name.zip(rebalance.host);
+    vec![
+        utc::text(rebalance.at_ms),
+        rebalance.epoch.to_string(),
+        rebalance.reason,
+        member.map_or("-".to_owned(), |(name, host)| format!("{name} {host}")),
+        rebalance.client_reason.unwrap_or_else(|| "-".to_owned()),
+    ]
 }
 
 fn row(line: &Line) -> Vec<String> {

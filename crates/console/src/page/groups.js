@@ -1,5 +1,5 @@
 // @ts-check
-// The group list, and one group's offsets and lag.
+// The group list, and one group's offsets, lag and rebalances.
 
 import { change, useAnswer } from './ask.js';
 import { Change, Field, allows } from './change.js';
@@ -46,6 +46,16 @@ const offsets = [
   { title: 'Last fetch', sort: 'fetched_seconds_ago', kind: 'number', cell: (it) => (it.fetched_seconds_ago === null ? '–' : `${seconds(it.fetched_seconds_ago)} ago`) },
 ];
 
+const member = (it) => html`<span title=${it.member_id}>${it.instance_id ?? it.client_id ?? it.member_id} at ${it.host}</span>`;
+
+const rebalances = [
+  { title: 'Time (UTC)', cell: (it) => new Date(it.at_ms).toISOString().slice(0, 19).replace('T', ' ') },
+  { title: 'Reason', cell: (it) => it.reason },
+  { title: 'Member', kind: 'long', cell: (it) => (it.member_id ? member(it) : '–') },
+  { title: 'Epoch', kind: 'number', cell: (it) => it.epoch },
+  { title: 'Client reason', kind: 'long', cell: (it) => it.client_reason ?? '–' },
+];
+
 function Reset({ name, again }) {
   const reset = async ({ to, topic }) => {
     const { offsets } = await change('POST', `groups/${encodeURIComponent(name)}/offsets`, { to, topic: topic || undefined });
@@ -80,6 +90,9 @@ export function Group({ route, known }) {
       <${Table} label="Offsets by partition" columns=${offsets} rows=${answer.offsets} route=${route}
         empty=${answer.all ? 'No matching topics.' : 'The group has no committed offsets.'} />
       <${Pages} route=${route} found=${answer.found} />
+      ${answer.rebalances &&
+      html`<h2>Latest rebalances</h2>
+        <${Table} label="Latest rebalances" columns=${rebalances} rows=${answer.rebalances} empty="The current coordinator has no record of a rebalance." />`}
       ${allows(known, 'offsets') && html`<${Reset} name=${name} again=${again} />`}
     `}
   `;

@@ -53,6 +53,7 @@ impl AssignedGroup {
             epoch: 0,
             instance_id,
             rejoins,
+            reason: join.reason,
             rack: subscription.rack,
             client_id: join.client_id,
             client_host: join.client_host,

@@ -12,6 +12,7 @@ use super::kind::Kind;
 use super::stored::Member;
 use super::{AssignedGroup, target};
 use crate::live_group::Millis;
+use crate::rebalances::{Cause, Event, Reason};
 
 /// How long a new leader waits for the permissions of members: two default heartbeat intervals.
 pub(super) const PERMISSIONS_WAIT_MS: Millis = 10_000;
@@ -21,8 +22,13 @@ impl AssignedGroup {
         self.group_epoch
     }
 
-    pub(super) fn bump_epoch(&mut self) {
+    pub(super) fn bump_epoch(&mut self, cause: Cause) {
         self.group_epoch = self.group_epoch.checked_add(1).unwrap_or(1);
+        self.events.push(Event {
+            cause,
+            epoch: self.group_epoch,
+            starts_rebalance: true,
+        });
         self.topics_changed = false;
         self.needs_target = true;
     }
@@ -53,7 +59,7 @@ impl AssignedGroup {
             return;
         }
         if self.topics_changed {
-            self.bump_epoch();
+            self.bump_epoch(Reason::MetadataChanged.into());
         }
         self.streams.assigns_at.take_if(|at| *at <= now);
         let is_due = self.streams.assigns_at.is_none()
@@ -88,11 +94,12 @@ impl AssignedGroup {
                 };
                 self.put(&id, Some(member));
                 if self.group_epoch == self.state.epoch {
-                    self.bump_epoch();
+                    let cause = self.target_cause.take();
+                    self.bump_epoch(cause.unwrap_or_else(|| Reason::MetadataChanged.into()));
                 }
             }
         }
-        self.needs_target = false;
+        (self.needs_target, self.target_cause) = (false, None);
         self.state.epoch = self.group_epoch;
         self.last_target_at = Some(now);
     }

@@ -12,6 +12,7 @@ use super::stored::Changes;
 use super::{Accepted, AssignedGroup, Effect, Heartbeat, Response, Responses, reconcile};
 use crate::command::{ChangeMembers, GroupCommand};
 use crate::live_group::{LiveGroup, Millis, Token};
+use crate::rebalances::{Event, Reason};
 
 /// Backoff after a failed write.
 const RETRY_MS: Millis = 100;
@@ -184,7 +185,12 @@ impl AssignedGroup {
         let expired = sessions.filter(|(_, session)| is_expired(session));
         let expired: Vec<String> = expired.map(|(id, _)| id.clone()).collect();
         for id in expired {
-            self.remove(&id);
+            let reason = if self.sessions[&id].ends_at <= now {
+                Reason::SessionTimeout
+            } else {
+                Reason::RebalanceTimeout
+            };
+            self.remove(&id, self.state.members[&id].cause(reason, &id));
         }
     }
 }
@@ -195,6 +201,10 @@ impl LiveGroup for AssignedGroup {
 
     fn take_effects(&mut self) -> Vec<Effect> {
         std::mem::take(&mut self.effects)
+    }
+
+    fn take_events(&mut self) -> Vec<Event> {
+        std::mem::take(&mut self.events)
     }
 
     fn stored(&mut self, responses: Responses, outcome: Result<(), ResponseError>, now: Millis) {

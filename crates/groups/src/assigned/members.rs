@@ -10,6 +10,7 @@ use super::{AWAY, AssignedGroup, Session, reconcile};
 use crate::assigned::requests::Accepted;
 use crate::live_group::Millis;
 use crate::membership::Membership;
+use crate::rebalances::{Cause, Reason};
 
 impl AssignedGroup {
     /// Checks a heartbeat, and adds, changes or removes its member.
@@ -18,27 +19,12 @@ impl AssignedGroup {
             return self.leave(heartbeat);
         }
         let id = &heartbeat.member_id;
-        let members = &self.state.members;
-        let members_max = match self.state.kind {
-            Kind::Share => self.settings.share_members_max,
-            Kind::Streams(_) => self.settings.streams_members_max,
-            Kind::Consumer => self.settings.members_max,
-        };
-        let holder = heartbeat
-            .instance_id
-            .as_ref()
-            .and_then(|it| self.holder_of(it));
-        if members.len() >= members_max && !members.contains_key(id) && holder.is_none() {
-            let kind = self.state.kind.group_type().name();
-            let message = format!(
-                "The {kind} group has reached its maximum capacity of {members_max} members."
-            );
-            return Err(Refused::new(ResponseError::GroupMaxSizeReached, message));
-        }
+        self.check_size(heartbeat)?;
         let (replaced, before) = match heartbeat.epoch {
             0 => self.find_joining(heartbeat)?,
             _ => (None, Some(self.find(heartbeat)?)),
         };
+        let is_new = before.is_none();
         let before = before.cloned().unwrap_or_default();
         if let Some(request) = heartbeat.streams() {
             self.record_streams_heartbeat(id, request, now)?;
@@ -74,7 +60,10 @@ impl AssignedGroup {
         }
         let starts_epoch = self.starts_epoch(&before, &after);
         let assignor = (after.assignor != before.assignor).then(|| self.assignor());
-        self.needs_target |= after.subscription.pattern != before.subscription.pattern;
+        let cause = change_cause(heartbeat, (!is_new).then_some(&before), &after);
+        if after.subscription.pattern != before.subscription.pattern {
+            (self.needs_target, self.target_cause) = (true, Some(cause.clone()));
+        }
         if let Some(replaced) = &replaced {
             self.put(replaced, None);
         }
@@ -87,7 +76,7 @@ impl AssignedGroup {
         }
         self.put(id, Some(after));
         if starts_epoch || assignor.is_some_and(|before| before != self.assignor()) {
-            self.bump_epoch();
+            self.bump_epoch(cause);
         }
         if !self.sessions.contains_key(id) {
             self.begin_session(id, now);
@@ -98,6 +87,25 @@ impl AssignedGroup {
             session.replaced = replaced;
         }
         Ok(())
+    }
+
+    /// Refuses a new member of a full group. As in Kafka, a lowered limit evicts no member.
+    fn check_size(&self, heartbeat: &Heartbeat) -> Result<(), Refused> {
+        let members_max = match self.state.kind {
+            Kind::Share => self.settings.share_members_max,
+            Kind::Streams(_) => self.settings.streams_members_max,
+            Kind::Consumer => self.settings.members_max,
+        };
+        let instance = heartbeat.instance_id.as_ref();
+        let is_known = self.has_member(&heartbeat.member_id)
+            || instance.is_some_and(|it| self.holder_of(it).is_some());
+        if is_known || self.state.members.len() < members_max {
+            return Ok(());
+        }
+        let kind = self.state.kind.group_type().name();
+        let message =
+            format!("The {kind} group has reached its maximum capacity of {members_max} members.");
+        Err(Refused::new(ResponseError::GroupMaxSizeReached, message))
     }
 
     /// Finds the joining member, if it is already in the group. A restarted static member has a new
@@ -182,7 +190,9 @@ impl AssignedGroup {
             };
             self.put(&heartbeat.member_id, Some(away));
         } else {
-            self.remove(&heartbeat.member_id);
+            let cause = member.cause(Reason::MemberLeft, &heartbeat.member_id);
+            let cause = cause.with_client_reason(heartbeat.reason.as_deref());
+            self.remove(&heartbeat.member_id, cause);
         }
         if let Some(request) = heartbeat.streams() {
             self.record_shutdown_request(&heartbeat.member_id, request);
@@ -190,9 +200,9 @@ impl AssignedGroup {
         Ok(())
     }
 
-    pub(super) fn remove(&mut self, id: &str) {
+    pub(super) fn remove(&mut self, id: &str, cause: Cause) {
         self.put(id, None);
-        self.bump_epoch();
+        self.bump_epoch(cause);
         if self.state.members.is_empty() {
             self.state.epoch = self.group_epoch;
             (self.needs_target, self.last_target_at) = (false, None);
@@ -280,4 +290,15 @@ impl AssignedGroup {
         let timeout_ms = Millis::try_from(member.rebalance_timeout_ms).unwrap_or(0);
         session.revoked_by = (!member.revoking.is_empty()).then_some(now + timeout_ms.max(1));
     }
+}
+
+/// The cause to report if a heartbeat's change to its member starts a rebalance.
+fn change_cause(heartbeat: &Heartbeat, before: Option<&Member>, after: &Member) -> Cause {
+    let reason = match before {
+        None => Reason::MemberJoined,
+        Some(before) if before.subscription != after.subscription => Reason::SubscriptionChanged,
+        Some(_) => Reason::MemberChanged,
+    };
+    let cause = after.cause(reason, &heartbeat.member_id);
+    cause.with_client_reason(heartbeat.reason.as_deref())
 }

@@ -62,6 +62,7 @@ use self::stored::{Member, StoredAssignedGroup};
 use self::streams_members::StreamsState;
 use super::group_type::GroupType;
 use super::live_group::{Millis, Token};
+use super::rebalances::{Cause, Event, Reason};
 use super::streams::assignor::STICKY;
 use super::streams::tasks;
 
@@ -132,6 +133,8 @@ pub(crate) struct AssignedGroup {
     image: Arc<Image>,
     /// Members, subscriptions or topics have changed since the last target assignment.
     needs_target: bool,
+    /// A change that bumps the group epoch only if it changes the next target assignment.
+    target_cause: Option<Cause>,
     group_epoch: i32,
     /// The metadata has changed in a way that bumps the group epoch.
     topics_changed: bool,
@@ -154,6 +157,7 @@ pub(crate) struct AssignedGroup {
     /// When to retry a failed proposal.
     retry_at: Option<Millis>,
     effects: Vec<Effect>,
+    events: Vec<Event>,
 }
 
 impl AssignedGroup {
@@ -190,6 +194,7 @@ impl AssignedGroup {
             image,
             // Topics may have changed while the coordinator had no leader.
             needs_target: !stored.members.is_empty(),
+            target_cause: Some(Reason::CoordinatorChanged.into()),
             queue: Vec::new(),
             responses: Vec::new(),
             unsaved: BTreeSet::new(),
@@ -197,6 +202,7 @@ impl AssignedGroup {
             is_storing: false,
             retry_at: None,
             effects: Vec::new(),
+            events: Vec::new(),
         };
         for (id, member) in members {
             if !member.subscription.pattern.is_empty() {
@@ -420,6 +426,12 @@ fn is_resized(change: &TopicChange<'_>) -> bool {
 }
 
 impl Member {
+    /// Attributes a reason to the member with this id.
+    fn cause(&self, reason: Reason, id: &str) -> Cause {
+        let instance_id = self.instance_id.as_deref();
+        Cause::of_member(reason, id, instance_id, &self.client_id, &self.client_host)
+    }
+
     /// Partitions that the member may read.
     fn readable(&self) -> impl Iterator<Item = (Uuid, i32)> {
         self.assigned.iter().chain(self.revoking.iter())

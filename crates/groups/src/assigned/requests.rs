@@ -41,6 +41,8 @@ pub struct Heartbeat {
     pub classic: Option<ClassicMember>,
     /// A classic member rejoins with its existing id. It cannot replace a static member.
     pub rejoins: bool,
+    /// The client's reason in a JoinGroup or LeaveGroup request.
+    pub reason: Option<String>,
     /// The type of group that the member belongs to.
     pub kind: MemberKind,
 }

@@ -4,10 +4,12 @@ use kafka_protocol::ResponseError;
 
 use super::{
     ClassicGroup, Join, JoinRefused, Joined, Member, NEW_MEMBER_JOIN_MS, OnStored, Phase, millis,
+    subscription,
 };
 use crate::command::MemberRecord;
 use crate::live_group::{Millis, Token};
 use crate::membership::Membership;
+use crate::rebalances::{Cause, Reason};
 
 impl ClassicGroup {
     /// Handles JoinGroup. The response is emitted as an effect, now or when the rebalance
@@ -30,6 +32,7 @@ impl ClassicGroup {
     fn try_join(&mut self, join: Join, token: Token, now: Millis) -> Result<(), Refused> {
         self.check_protocols(&join)?;
         self.check_limits(&join)?;
+        self.evict_if_surplus(&join, now)?;
         if join.identity.member_id.is_empty() {
             self.join_unknown(join, token, now)
         } else {
@@ -75,12 +78,47 @@ impl ClassicGroup {
             Phase::Stable => leads || !unchanged,
         };
         if rebalance {
+            let cause = cause(self.rejoin_reason(&id, &join), &id, &join);
             self.update_member(&id, join, Some(token), now);
-            self.prepare_rebalance(now);
+            self.prepare_rebalance(cause, now);
         } else {
             self.extend_session(&id, now);
             let joined = self.joined(&id);
             self.respond_to_join(token, Ok(joined));
+        }
+        Ok(())
+    }
+
+    /// A consumer's metadata also lists its partitions, so only the topics are compared.
+    fn rejoin_reason(&self, id: &str, join: &Join) -> Reason {
+        let (before, after) = (
+            self.members[id].record().protocols.first(),
+            join.protocols.first(),
+        );
+        if self.protocol_type == "consumer"
+            && before != after
+            && subscription::topics(before) != subscription::topics(after)
+        {
+            Reason::SubscriptionChanged
+        } else {
+            Reason::MemberRejoined
+        }
+    }
+
+    /// Shrinks a group to a lowered `group.max.size`: the members that rejoin last are evicted.
+    fn evict_if_surplus(&mut self, join: &Join, now: Millis) -> Result<(), Refused> {
+        let members_max = self.limits.members_max;
+        let joined = self.members.values().filter(|it| it.join_waiter.is_some());
+        if self.members.len() > members_max
+            && let Ok(id) = self.find_leaving(&join.identity)
+            && self.members[&id].join_waiter.is_none()
+            && joined.count() >= members_max
+        {
+            self.evict(&id, Reason::GroupTooLarge, now);
+            return Err(Refused {
+                error: ResponseError::GroupMaxSizeReached,
+                member_id: Some(String::new()),
+            });
         }
         Ok(())
     }
@@ -98,6 +136,7 @@ impl ClassicGroup {
             instance_id,
             ..MemberRecord::default()
         };
+        let cause = cause(Reason::MemberJoined, &id, &join);
         self.members.insert(Member::new(record, now));
         self.update_member(&id, join, Some(token), now);
         if let Some(member) = self.members.get_mut(&id) {
@@ -107,7 +146,7 @@ impl ClassicGroup {
         if let Phase::Preparing { grew, .. } = &mut self.phase {
             *grew = true;
         }
-        self.prepare_rebalance(now);
+        self.prepare_rebalance(cause, now);
     }
 
     /// Updates a member from its JoinGroup. `waiter` is the request that awaits the rebalance.
@@ -154,6 +193,7 @@ impl ClassicGroup {
         if leads {
             self.leader = Some(id.clone());
         }
+        let cause = cause(self.rejoin_reason(&id, &join), &id, &join);
         let skip_assignment = join.supports_skip_assignment;
         let settled = self.phase == Phase::Stable;
         self.update_member(&id, join, None, now);
@@ -173,7 +213,7 @@ impl ClassicGroup {
         if let Some(member) = self.members.get_mut(&id) {
             member.join_waiter = Some(token);
         }
-        self.prepare_rebalance(now);
+        self.prepare_rebalance(cause, now);
     }
 
     /// Builds the JoinGroup response for a member of the current generation.
@@ -241,6 +281,12 @@ impl ClassicGroup {
         }
         Ok(())
     }
+}
+
+fn cause(reason: Reason, id: &str, join: &Join) -> Cause {
+    let instance_id = join.identity.instance_id.as_deref();
+    Cause::of_member(reason, id, instance_id, &join.client_id, &join.client_host)
+        .with_client_reason(join.reason.as_deref())
 }
 
 /// Error of a join. `member_id` is set if it differs from the id in the request.

@@ -4,6 +4,7 @@ use kafka_protocol::ResponseError;
 
 use super::{ClassicGroup, Effect, JoinRefused, OnStored, Phase, Response};
 use crate::live_group::{LiveGroup, Millis};
+use crate::rebalances::{Event, Reason};
 
 /// Estimated memory of a member, excluding `MemberRecord::bytes`.
 const MEMBER_BYTES: usize = 512;
@@ -14,6 +15,10 @@ impl LiveGroup for ClassicGroup {
 
     fn take_effects(&mut self) -> Vec<Effect> {
         std::mem::take(&mut self.effects)
+    }
+
+    fn take_events(&mut self) -> Vec<Event> {
+        std::mem::take(&mut self.events)
     }
 
     fn stored(&mut self, on_stored: OnStored, outcome: Result<(), ResponseError>, now: Millis) {
@@ -40,7 +45,7 @@ impl LiveGroup for ClassicGroup {
             }
             (OnStored::Assign { .. }, Err(error)) => {
                 self.fail_syncs(error);
-                self.prepare_rebalance(now);
+                self.prepare_rebalance(Reason::StoreFailed.into(), now);
             }
         }
         self.complete_join_when_ready(now);

@@ -30,11 +30,12 @@ use bytes::Bytes;
 use kafka_protocol::ResponseError;
 
 use self::members::{Member, Members};
-pub use self::requests::{Join, JoinRefused, Joined, JoinedMember, Response, Sync, Synced};
+pub use self::requests::{Join, JoinRefused, Joined, JoinedMember, Leave, Response, Sync, Synced};
 use super::command::{GroupCommand, GroupRecord, MemberRecord, StoreGroup, TopicCommit};
 use super::live_group::{Millis, Token};
 pub use super::membership::Identity;
 use super::membership::{Committer, Membership};
+use super::rebalances::{Cause, Event, Reason};
 
 /// A new member is removed if its join is not complete after this time.
 const NEW_MEMBER_JOIN_MS: Millis = 5 * 60 * 1000;
@@ -123,6 +124,7 @@ pub(crate) struct ClassicGroup {
     /// The stored state may still be that of a consumer group with members.
     is_downgraded: bool,
     effects: Vec<Effect>,
+    events: Vec<Event>,
 }
 
 impl ClassicGroup {
@@ -168,10 +170,13 @@ impl ClassicGroup {
             stores_in_flight: 0,
             is_downgraded: false,
             effects: Vec::new(),
+            events: Vec::new(),
         };
         // After a downgrade, a rebalance elects the member that assigns partitions.
         if group.has_members() && group.leader.is_none() {
-            group.prepare_rebalance(now);
+            group.prepare_rebalance(Reason::ProtocolChanged.into(), now);
+        } else if group.members.len() > limits.members_max {
+            group.prepare_rebalance(Reason::GroupTooLarge.into(), now);
         }
         group
     }
@@ -216,15 +221,38 @@ impl ClassicGroup {
         self.members.subscribe_to(topic)
     }
 
-    /// Removes a member. An admin client may identify a static member by its instance id alone.
-    pub(crate) fn leave(&mut self, identity: &Identity, now: Millis) -> Result<(), ResponseError> {
-        if identity.instance_id.is_none() && self.pending.remove(&identity.member_id).is_some() {
-            self.complete_join_when_ready(now);
-            return Ok(());
-        }
-        let id = self.find_leaving(identity)?;
-        self.remove_member(&id, now);
-        Ok(())
+    /// Removes members; returns one result for each, in order.
+    pub(crate) fn leave(
+        &mut self,
+        members: &[Leave],
+        now: Millis,
+    ) -> Vec<Result<(), ResponseError>> {
+        let results = members.iter().map(|Leave { identity, reason }| {
+            if identity.instance_id.is_none() && self.pending.remove(&identity.member_id).is_some()
+            {
+                return Ok(());
+            }
+            let id = self.find_leaving(identity)?;
+            let cause = self.cause(Reason::MemberLeft, &id);
+            self.remove_member(&id, cause.with_client_reason(reason.as_deref()), now);
+            Ok(())
+        });
+        let results = results.collect();
+        self.complete_join_when_ready(now);
+        results
+    }
+
+    /// Attributes a reason to a current member.
+    fn cause(&self, reason: Reason, id: &str) -> Cause {
+        let member = self.members[id].record();
+        let instance_id = member.instance_id.as_deref();
+        Cause::of_member(
+            reason,
+            id,
+            instance_id,
+            &member.client_id,
+            &member.client_host,
+        )
     }
 
     fn check_generation(&self, generation: i32) -> Result<(), ResponseError> {

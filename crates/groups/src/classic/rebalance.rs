@@ -4,10 +4,11 @@ use kafka_protocol::ResponseError;
 
 use super::{ClassicGroup, JoinedMember, OnStored, Phase, millis};
 use crate::live_group::Millis;
+use crate::rebalances::{Cause, Event, Reason};
 
 impl ClassicGroup {
     /// Starts a rebalance unless one is already waiting for members.
-    pub(super) fn prepare_rebalance(&mut self, now: Millis) {
+    pub(super) fn prepare_rebalance(&mut self, cause: Cause, now: Millis) {
         let (delay_ms, initial_ms_left) = match self.phase {
             Phase::Preparing { .. } => return,
             Phase::Empty => {
@@ -22,12 +23,21 @@ impl ClassicGroup {
                 (self.rebalance_timeout(), None)
             }
         };
+        self.report(cause);
         self.sync_deadline = None;
         self.phase = Phase::Preparing {
             deadline: now + delay_ms,
             initial_ms_left,
             grew: false,
         };
+    }
+
+    fn report(&mut self, cause: Cause) {
+        self.events.push(Event {
+            cause,
+            epoch: next_generation(self.generation),
+            starts_rebalance: !matches!(self.phase, Phase::Preparing { .. }),
+        });
     }
 
     /// Starts the next generation if all members have joined, or the deadline has passed.
@@ -69,7 +79,7 @@ impl ClassicGroup {
             .map(|member| member.record().id.clone())
             .collect();
         for id in missing {
-            self.forget_member(&id);
+            self.evict(&id, Reason::RebalanceTimeout, now);
         }
         if self.members.is_empty() {
             self.generation = next_generation(self.generation);
@@ -126,11 +136,18 @@ impl ClassicGroup {
         true
     }
 
-    /// Removes a member and starts a rebalance.
-    pub(super) fn remove_member(&mut self, id: &str, now: Millis) {
+    pub(super) fn evict(&mut self, id: &str, reason: Reason, now: Millis) {
+        self.remove_member(id, self.cause(reason, id), now);
+    }
+
+    /// Removes a member and starts a rebalance. After its last removal, the caller must call
+    /// [`Self::complete_join_when_ready`], which scans all members.
+    pub(super) fn remove_member(&mut self, id: &str, cause: Cause, now: Millis) {
         self.forget_member(id);
-        self.prepare_rebalance(now);
-        self.complete_join_when_ready(now);
+        match self.phase {
+            Phase::Preparing { .. } => self.report(cause),
+            _ => self.prepare_rebalance(cause, now),
+        }
     }
 
     /// Removes a member without a rebalance.
@@ -166,8 +183,7 @@ impl ClassicGroup {
             .map(|member| member.record().id.clone())
             .collect();
         for id in unsynced {
-            self.forget_member(&id);
-            self.prepare_rebalance(now);
+            self.evict(&id, Reason::RebalanceTimeout, now);
         }
         self.complete_join_when_ready(now);
     }

@@ -30,6 +30,8 @@ pub struct Join {
     pub supports_member_id_required: bool,
     /// The client supports `skip_assignment` (JoinGroup 9).
     pub supports_skip_assignment: bool,
+    /// The client's reason for joining (JoinGroup 8).
+    pub reason: Option<String>,
 }
 
 impl Join {
@@ -91,6 +93,15 @@ impl From<ResponseError> for JoinRefused {
             member_id: String::new(),
         }
     }
+}
+
+/// A member in a LeaveGroup request.
+#[derive(Clone, Debug)]
+pub struct Leave {
+    /// An admin client may identify a static member by its instance id alone.
+    pub identity: Identity,
+    /// The client's reason for leaving (LeaveGroup 5).
+    pub reason: Option<String>,
 }
 
 /// SyncGroup request.

@@ -6,6 +6,7 @@ use kafka_protocol::ResponseError;
 use super::{ClassicGroup, Identity, Phase, millis};
 use crate::live_group::Millis;
 use crate::membership::Membership;
+use crate::rebalances::Reason;
 
 impl ClassicGroup {
     /// Extends the session of a member.
@@ -66,8 +67,10 @@ impl ClassicGroup {
             let waits = member.join_waiter.is_some() || member.sync_waiter.is_some();
             if waits && !member.new {
                 member.deadline = now + millis(member.record().session_timeout_ms);
-            } else if member.deadline <= now {
-                self.remove_member(&id, now);
+            } else if waits {
+                self.evict(&id, Reason::RebalanceTimeout, now);
+            } else {
+                self.evict(&id, Reason::SessionTimeout, now);
             }
         }
         if self.sync_deadline.is_some_and(|deadline| deadline <= now) {

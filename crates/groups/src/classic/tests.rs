@@ -79,6 +79,25 @@ impl TestScenario {
         }
     }
 
+    fn try_leave(&mut self, identity: &Identity) -> Result<(), ResponseError> {
+        let (identity, reason) = (identity.clone(), None);
+        self.group.leave(&[Leave { identity, reason }], self.now)[0]
+    }
+
+    /// The new events: the reason, the member, and whether a rebalance started.
+    fn events(&mut self) -> Vec<(Reason, Option<String>, bool)> {
+        let events = self.group.take_events().into_iter();
+        events
+            .map(|it| {
+                (
+                    it.cause.reason,
+                    it.cause.entry.member_id,
+                    it.starts_rebalance,
+                )
+            })
+            .collect()
+    }
+
     fn collect(&mut self) {
         for effect in self.group.take_effects() {
             match effect {
@@ -140,7 +159,7 @@ impl TestScenario {
     }
 
     fn leave(&mut self, id: &str) {
-        self.group.leave(&member(id), self.now).unwrap();
+        self.try_leave(&member(id)).unwrap();
         self.collect();
     }
 
@@ -201,6 +220,54 @@ impl TestScenario {
         assert_eq!(self.synced(b), Ok("two".into()));
         assert_eq!(self.group.phase(), Phase::Stable);
     }
+}
+
+#[test]
+fn a_rebalance_is_reported_once_and_so_is_a_member_that_misses_it() {
+    let mut sim = TestScenario::of_two();
+    let [a, b] = ["fresh-a", "fresh-b"].map(|id| Some(id.to_owned()));
+    assert_eq!(sim.events().len(), 2);
+    sim.join(request("fresh-a"));
+    sim.join(request("fresh-b"));
+    sim.settle(3);
+    assert_eq!(sim.events(), [(Reason::MemberRejoined, a.clone(), true)]);
+    assert!(sim.group.is_subscribed("any"), "unparsable subscriptions");
+    let orders = Bytes::from_static(b"\0\0\0\0\0\x01\0\x06orders");
+    sim.join(Join {
+        protocols: vec![("range".into(), orders)],
+        ..request("fresh-b")
+    });
+    sim.now = 30_000;
+    sim.heartbeat("fresh-a", 3).unwrap_err();
+    sim.group.tick(sim.now);
+    assert_eq!(
+        sim.events(),
+        [
+            (Reason::SubscriptionChanged, b, true),
+            (Reason::RebalanceTimeout, a, false)
+        ]
+    );
+    assert!(sim.group.is_subscribed("orders") && !sim.group.is_subscribed("any"));
+}
+
+#[test]
+fn a_group_above_a_lowered_maximum_size_evicts_the_members_that_rejoin_last() {
+    let limits = Limits {
+        members_max: 1,
+        ..LIMITS
+    };
+    let mut sim = TestScenario::from(limits, TestScenario::of_two().stored);
+    assert_eq!(
+        sim.heartbeat("fresh-b", 2),
+        Err(ResponseError::RebalanceInProgress)
+    );
+    let [first, last] = ["fresh-b", "fresh-a"].map(|id| sim.join(request(id)));
+    assert_eq!(sim.refused(last), ResponseError::GroupMaxSizeReached.into());
+    assert_eq!(sim.joined(first).members.len(), 1);
+    assert_eq!(
+        sim.events()[1],
+        (Reason::GroupTooLarge, Some("fresh-a".into()), false)
+    );
 }
 
 #[test]
@@ -383,10 +450,7 @@ fn the_replaced_static_member_is_fenced() {
     let fenced = Err(ResponseError::FencedInstanceId);
     assert_eq!(sim.group.heartbeat(&old, 1, sim.now), fenced);
     assert_eq!(sim.group.check_commit(Committer::new(&old, 1), &[]), fenced);
-    assert_eq!(
-        sim.group.leave(&old, sim.now),
-        Err(ResponseError::FencedInstanceId)
-    );
+    assert_eq!(sim.try_leave(&old), Err(ResponseError::FencedInstanceId));
     let rejoin = Join {
         identity: old,
         ..static_request("i", "x")
@@ -397,7 +461,7 @@ fn the_replaced_static_member_is_fenced() {
         member_id: String::new(),
         instance_id: Some("i".into()),
     };
-    assert_eq!(sim.group.leave(&by_admin, sim.now), Ok(()));
+    assert_eq!(sim.try_leave(&by_admin), Ok(()));
 }
 
 #[test]
@@ -745,7 +809,7 @@ proptest! {
                 }
                 Act::Leave(who) => {
                     let identity = pick(who);
-                    let _any = sim.group.leave(&identity, sim.now);
+                    let _any = sim.try_leave(&identity);
                 }
                 Act::Wait(ms) => sim.wait(ms),
                 Act::Stored(ok) if !sim.stores.is_empty() => {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use drave_protocol::extensions::rebalances::Rebalance;
 use kafka_protocol::ResponseError;
 
 use super::Coordinator;
@@ -51,6 +52,11 @@ impl Coordinator {
         }))
     }
 
+    /// The group's latest rebalances under this leader, newest first.
+    pub fn rebalances(&self, group: &str) -> Vec<Rebalance> {
+        self.lock_term().rebalances.of(group)
+    }
+
     /// Describes all live and stored groups, ordered by id. Fails unless this replica is serving.
     pub fn list(&self) -> Result<Vec<(String, Description)>, ResponseError> {
         let mut ids: BTreeSet<String> = self.serving()?.ids().cloned().collect();
@@ -84,6 +90,7 @@ impl Coordinator {
         }
         // A classic group stays live while it has issued member ids that no client has used.
         let mut term = self.lock_term();
+        term.rebalances.forget(group);
         let is_unchanged = term.get(group).is_some_and(|live| {
             (live.serial, live.group.revision()) == checked
                 && live.group.group_type() == GroupType::Classic

@@ -82,7 +82,7 @@ impl Coordinator {
             Err(reason) => Err(patterns::invalid(&pattern, reason)),
         };
         let checked = self.upgrade_checks.run(check).await;
-        checked.ok_or(ResponseError::NotCoordinator)?
+        checked.map_err(|_| ResponseError::NotCoordinator)?
     }
 
     /// Calls a group with broker-side assignment, and returns the receiver for its response.

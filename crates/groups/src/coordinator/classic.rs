@@ -9,11 +9,11 @@ use super::Coordinator;
 use super::locked::Locked;
 use crate::assigned::classic_members::CONSUMER;
 use crate::assigned::{Heartbeat, LEAVE};
-use crate::classic::{self, ClassicGroup, Join, JoinRefused, Joined, Sync, Synced};
+use crate::classic::{self, ClassicGroup, Join, JoinRefused, Joined, Leave, Sync, Synced};
 use crate::group::{Group, Response};
 use crate::group_type::GroupType;
 use crate::live_group::LiveGroup;
-use crate::membership::{Identity, Membership};
+use crate::membership::Identity;
 
 impl Coordinator {
     /// Joins a group. In a classic group, waits for the rebalance to complete.
@@ -155,26 +155,26 @@ impl Coordinator {
     pub async fn leave(
         self: &Arc<Self>,
         group: &str,
-        members: &[Identity],
+        members: &[Leave],
     ) -> Result<Vec<Result<(), ResponseError>>, ResponseError> {
         let (mut results, mut removals) = (Vec::new(), Vec::new());
         {
             let mut locked = self.lock(group)?;
+            if let Group::Classic(classic) = locked.group() {
+                let results = classic.leave(members, self.now());
+                self.flush(&mut locked);
+                return Ok(results);
+            }
             let entry = locked.entry();
-            for identity in members {
-                let leaving = match &mut entry.group {
-                    Group::Classic(classic) => {
-                        results.push(classic.leave(identity, self.now()));
-                        continue;
-                    }
-                    Group::Assigned(consumer) => consumer.find_leaving(identity),
-                };
+            for Leave { identity, reason } in members {
+                let leaving = entry.group.membership().find_leaving(identity);
                 results.push(leaving.map(|member_id| {
                     let (token, removed) = entry.wait();
                     removals.push(removed);
                     let leave = Heartbeat {
                         member_id,
                         epoch: LEAVE,
+                        reason: reason.clone(),
                         ..Heartbeat::default()
                     };
                     if let Group::Assigned(consumer) = &mut entry.group {

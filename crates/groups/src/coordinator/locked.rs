@@ -4,6 +4,8 @@
 use std::sync::{Arc, MutexGuard};
 
 use kafka_protocol::ResponseError;
+use tokio::task::JoinError;
+use tokio::time::Instant;
 use tracing::warn;
 
 use super::Coordinator;
@@ -85,6 +87,7 @@ impl Coordinator {
 
     /// Executes a group's pending effects, and updates its deadline.
     pub(super) fn flush(self: &Arc<Self>, locked: &mut Locked<'_>) {
+        self.record_rebalances(locked);
         for effect in locked.group().take_effects() {
             match effect {
                 Effect::Response(token, response) => locked.entry().respond(token, response),
@@ -108,6 +111,21 @@ impl Coordinator {
         }
     }
 
+    fn record_rebalances(&self, locked: &mut Locked<'_>) {
+        let (events, of) = (locked.group().take_events(), locked.group().group_type());
+        if events.is_empty() {
+            return;
+        }
+        for event in &events {
+            self.rebalance_counts.add(of, event);
+        }
+        let (at_ms, now) = (self.clock.now_ms(), Instant::now().into_std());
+        locked
+            .term
+            .rebalances
+            .record(locked.id, of, events, at_ms, now);
+    }
+
     /// Spawns the task that runs a job and then calls [`AssignedGroup::matched`].
     fn match_patterns(self: &Arc<Self>, locked: &mut Locked<'_>, job: MatchJob) {
         let (this, id, entry) = (self.clone(), locked.id.to_owned(), locked.entry());
@@ -119,7 +137,12 @@ impl Coordinator {
                 term: this.lock_term(),
                 id: &id,
             };
-            if let Some(matched) = matched
+            // The group would wait forever. A poisoned lock stops the broker instead.
+            assert!(
+                !matched.as_ref().is_err_and(JoinError::is_panic),
+                "a match job panicked"
+            );
+            if let Ok(matched) = matched
                 && let Some(entry) = locked.term.get_mut(&id)
                 && (entry.serial, entry.conversions) == incarnation
                 && let Group::Assigned(group) = &mut entry.group

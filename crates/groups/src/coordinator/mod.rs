@@ -55,6 +55,7 @@ use super::classic::Limits;
 use super::command::GroupCommand;
 use super::live_group::Millis;
 use super::machine::{CoordinatorMachine, Outcome, State, StateView};
+use super::rebalances::Counts;
 
 /// Timeout of a proposal.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -67,6 +68,7 @@ pub struct Coordinator {
     consumer_settings: Settings,
     image: watch::Receiver<Arc<Image>>,
     clock: Arc<Clock>,
+    rebalance_counts: Arc<Counts>,
     term: Mutex<Term>,
     /// Transactional offset commits that are being verified.
     confirmations: Confirmations,
@@ -95,6 +97,7 @@ impl Coordinator {
         consumer_settings: Settings,
         image: watch::Receiver<Arc<Image>>,
         clock: Arc<Clock>,
+        rebalance_counts: Arc<Counts>,
     ) -> Arc<Coordinator> {
         Arc::new(Coordinator {
             group,
@@ -103,6 +106,7 @@ impl Coordinator {
             consumer_settings,
             image,
             clock,
+            rebalance_counts,
             term: Mutex::default(),
             confirmations: Confirmations::default(),
             serves: watch::Sender::new(false),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tokio::sync::Semaphore;
-use tokio::task::spawn_blocking;
+use tokio::task::{JoinError, spawn_blocking};
 
 /// Limits the number of threads that work at the same time.
 pub(super) struct PatternThreads(Arc<Semaphore>);
@@ -13,16 +13,16 @@ impl PatternThreads {
         PatternThreads(Arc::new(Semaphore::new(count)))
     }
 
-    /// Returns `None` if the broker is shutting down.
+    /// Fails if the work panics, or the broker is shutting down.
     pub(super) async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
-    ) -> Option<T> {
-        let permit = self.0.clone().acquire_owned().await.ok()?;
+    ) -> Result<T, JoinError> {
+        let permit = self.0.clone().acquire_owned().await;
         let thread = spawn_blocking(move || {
             let _permit = permit;
             work()
         });
-        thread.await.ok()
+        thread.await
     }
 }

@@ -11,6 +11,7 @@ use crate::command::GroupCommand;
 use crate::group::{Group, Response};
 use crate::live_group::{LiveGroup, Millis, Token};
 use crate::machine::Outcome;
+use crate::rebalances::history::Histories;
 
 pub(super) type Submitted = Result<PendingProposal<Outcome>, ProposeError>;
 
@@ -27,6 +28,7 @@ pub(super) struct Term {
     pub(super) number: Option<u64>,
     /// Commands in the order in which they were validated.
     pub(super) queue: Vec<Queued>,
+    pub(super) rebalances: Histories,
     groups: HashMap<String, Entry>,
     /// The next deadline of each group that has one.
     deadlines: BTreeSet<(Millis, String)>,

@@ -11,6 +11,7 @@ pub mod metadata_state;
 pub mod placement_state;
 pub mod readers;
 pub mod reassignment_options;
+pub mod rebalances;
 pub mod refusals;
 pub mod registry_status;
 pub mod replica_progress;
@@ -57,6 +58,8 @@ pub const READERS: i32 = 7_285;
 pub const REASSIGNMENT_OPTIONS: i32 = 7_286;
 /// The digests of `drave cluster verify`, in the DescribeLogDirs request and response.
 pub const VERIFY: i32 = 7_289;
+/// [`rebalances`], in the requests that describe groups, and in the groups of their responses.
+pub const REBALANCES: i32 = 7_290;
 
 /// The config resource type of roles and tenants. Kafka's own types are powers of two.
 pub const ROLE: i8 = 100;

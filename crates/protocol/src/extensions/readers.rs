@@ -26,11 +26,8 @@ pub struct Reader {
 pub fn encode(readers: &[Reader]) -> Bytes {
     let mut bytes = vec![FORMAT];
     for reader in readers {
-        for text in [&reader.client_id, &reader.host] {
-            let text = &text.as_bytes()[..text.len().min(u16::MAX.into())];
-            bytes.put_u16(text.len() as u16);
-            bytes.put_slice(text);
-        }
+        put_text(&mut bytes, &reader.client_id);
+        put_text(&mut bytes, &reader.host);
         bytes.put_i64(reader.fetched_ms_ago);
     }
     bytes.into()
@@ -52,7 +49,13 @@ pub fn decode(mut bytes: &[u8]) -> Option<Vec<Reader>> {
     Some(readers)
 }
 
-fn text(bytes: &mut &[u8]) -> Option<String> {
+pub(super) fn put_text(bytes: &mut Vec<u8>, text: &str) {
+    let text = &text.as_bytes()[..text.len().min(u16::MAX.into())];
+    bytes.put_u16(text.len() as u16);
+    bytes.put_slice(text);
+}
+
+pub(super) fn text(bytes: &mut &[u8]) -> Option<String> {
     let length = usize::from(bytes.try_get_u16().ok()?);
     let (text, rest) = bytes.split_at_checked(length)?;
     *bytes = rest;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use drave_protocol::extensions::rebalances::Rebalance;
 use serde::Serialize;
 
 /// A group of any protocol.
@@ -9,6 +10,7 @@ pub struct Description {
     pub state: String,
     pub protocol: &'static str,
     pub members: Vec<Member>,
+    pub rebalances: Option<Vec<Rebalance>>,
 }
 
 /// A member of a group.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use drave_client::{Cluster, EARLIEST, LATEST, available_offsets, topic_name};
+use drave_protocol::extensions::rebalances::Rebalance;
 use drave_protocol::lag::unread_offsets;
 use drave_protocol::readers::{self, Reader};
 use futures_util::future::join_all;
@@ -31,6 +32,8 @@ pub struct GroupLag {
     pub members: usize,
     /// Partitions that are assigned or have a committed offset, ordered by topic and index.
     pub offsets: Vec<Line>,
+    /// The latest rebalances, newest first; `None` if the coordinator does not report them.
+    pub rebalances: Option<Vec<Rebalance>>,
 }
 
 /// One partition that the group reads.
@@ -127,6 +130,7 @@ pub async fn without_ages(cluster: &Cluster, name: &str) -> anyhow::Result<Group
         state: group.state.clone(),
         protocol: group.protocol,
         members: group.members.len(),
+        rebalances: group.rebalances.clone(),
     })
 }
 

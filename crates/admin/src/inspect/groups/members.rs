@@ -2,6 +2,7 @@
 
 use bytes::{Buf, Bytes};
 use drave_client::{ClientError, Cluster, check, str_bytes};
+use drave_protocol::extensions::rebalances;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribeGroupsRequest,
@@ -47,7 +48,9 @@ async fn describe_once(cluster: &Cluster, name: &str) -> Result<Description, Cli
         Err(error) if rules_out_protocol(&error) => {}
         described => return described,
     }
-    let request = DescribeGroupsRequest::default().with_groups(vec![GroupId(str_bytes(name))]);
+    let request = DescribeGroupsRequest::default()
+        .with_groups(vec![GroupId(str_bytes(name))])
+        .with_unknown_tagged_fields(rebalances::request());
     let check = |response: &DescribeGroupsResponse| {
         let mut groups = response.groups.iter();
         groups.try_for_each(|group| {
@@ -72,6 +75,7 @@ async fn describe_once(cluster: &Cluster, name: &str) -> Result<Description, Cli
         state: group.group_state.to_string(),
         protocol: "classic",
         members: members.collect(),
+        rebalances: rebalances::decode(&group.unknown_tagged_fields),
     })
 }
 
@@ -81,7 +85,9 @@ async fn describe_consumer_group(
     name: &str,
 ) -> Result<Description, ClientError> {
     let ids = vec![GroupId(str_bytes(name))];
-    let request = ConsumerGroupDescribeRequest::default().with_group_ids(ids);
+    let request = ConsumerGroupDescribeRequest::default()
+        .with_group_ids(ids)
+        .with_unknown_tagged_fields(rebalances::request());
     let check = |response: &ConsumerGroupDescribeResponse| {
         let mut groups = response.groups.iter();
         groups.try_for_each(|group| check(group.error_code, || format!("group {name}"), None))
@@ -107,6 +113,7 @@ async fn describe_consumer_group(
         state: group.group_state.to_string(),
         protocol: "consumer",
         members: members.collect(),
+        rebalances: rebalances::decode(&group.unknown_tagged_fields),
     })
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use drave_client::{ByTopic, ClientError, Cluster, check, str_bytes};
+use drave_protocol::extensions::rebalances;
 use drave_protocol::newer_versions;
 use kafka_protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
@@ -29,7 +30,9 @@ pub(crate) async fn describe_group(
     name: &str,
 ) -> Result<Description, ClientError> {
     let ids = vec![GroupId(str_bytes(name))];
-    let request = ShareGroupDescribeRequest::default().with_group_ids(ids);
+    let request = ShareGroupDescribeRequest::default()
+        .with_group_ids(ids)
+        .with_unknown_tagged_fields(rebalances::request());
     let check = |response: &ShareGroupDescribeResponse| {
         let mut groups = response.groups.iter();
         groups.try_for_each(|group| check(group.error_code, || format!("group {name}"), None))
@@ -55,6 +58,7 @@ pub(crate) async fn describe_group(
         state: group.group_state.to_string(),
         protocol: PROTOCOL,
         members: members.collect(),
+        rebalances: rebalances::decode(&group.unknown_tagged_fields),
     })
 }
 

@@ -1,6 +1,7 @@
 //! The streams group requests of `drave group`.
 
 use drave_client::{ClientError, Cluster, check, str_bytes};
+use drave_protocol::extensions::rebalances;
 use drave_protocol::streams_groups::{
     DescribedGroup, DescribedSubtopology, StreamsGroupDescribeRequest,
     StreamsGroupDescribeResponse, TaskIds,
@@ -13,6 +14,7 @@ use super::description::{Description, Member, address};
 async fn describe(cluster: &Cluster, name: &str) -> Result<DescribedGroup, ClientError> {
     let request = StreamsGroupDescribeRequest {
         group_ids: vec![str_bytes(name)],
+        unknown_tagged_fields: rebalances::request(),
         ..StreamsGroupDescribeRequest::default()
     };
     let check = |response: &StreamsGroupDescribeResponse| {
@@ -70,6 +72,7 @@ pub(crate) async fn describe_group(
         state: group.group_state.to_string(),
         protocol: "streams",
         members: members.collect(),
+        rebalances: rebalances::decode(&group.unknown_tagged_fields),
     })
 }
 

@@ -27,6 +27,7 @@ use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
 use super::assigned_groups::{self, check_level, message};
+use super::group_admin::rebalance_field;
 use super::group_members::text;
 use crate::handlers::admin::topics::GROUP_OPERATIONS;
 use crate::handlers::context::Context;
@@ -148,6 +149,7 @@ fn read_heartbeat(context: &Context, request: ConsumerGroupHeartbeatRequest) -> 
         owned,
         classic: None,
         rejoins: false,
+        reason: None,
         kind: MemberKind::Consumer,
     }
 }
@@ -172,7 +174,10 @@ pub(crate) async fn describe(
         let response = DescribedGroup::default().with_group_id(id);
         match described {
             Ok(description) => {
-                let response = describe_group(response, description, &image);
+                let fields =
+                    rebalance_field(&groups, &response.group_id, &request.unknown_tagged_fields);
+                let response = describe_group(response, description, &image)
+                    .with_unknown_tagged_fields(fields);
                 if request.include_authorized_operations {
                     response.with_authorized_operations(GROUP_OPERATIONS)
                 } else {

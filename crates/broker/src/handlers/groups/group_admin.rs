@@ -2,12 +2,15 @@
 //!
 //! Only translates between Kafka's messages and [`drave_groups`].
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use drave_base::log_message_rate;
 use drave_groups::coordinator::Description;
 use drave_groups::group_type::GroupType;
 use drave_groups::{CoordinatorAddress, Groups};
+use drave_protocol::extensions::rebalances;
 use drave_protocol::newer_versions::with_message;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
@@ -118,6 +121,20 @@ pub(crate) fn not_described(groups: &Groups, id: &str, requested: GroupType) -> 
     })
 }
 
+/// The tagged field with a group's latest rebalances, if the request has the same tag.
+pub(crate) fn rebalance_field(
+    groups: &Groups,
+    id: &str,
+    requested: &BTreeMap<i32, Bytes>,
+) -> BTreeMap<i32, Bytes> {
+    if requested.contains_key(&rebalances::TAG)
+        && let Ok(coordinator) = groups.coordinator(id)
+    {
+        return rebalances::encode(&coordinator.rebalances(id));
+    }
+    BTreeMap::new()
+}
+
 pub(crate) async fn describe_groups(
     groups: Arc<Groups>,
     context: Context,
@@ -130,7 +147,10 @@ pub(crate) async fn describe_groups(
         let response = DescribedGroup::default().with_group_id(id);
         match described {
             Ok(Some(description)) if description.group_type == GroupType::Classic => {
-                let response = describe_group(response, description);
+                let fields =
+                    rebalance_field(&groups, &response.group_id, &request.unknown_tagged_fields);
+                let response =
+                    describe_group(response, description).with_unknown_tagged_fields(fields);
                 if request.include_authorized_operations {
                     response.with_authorized_operations(GROUP_OPERATIONS)
                 } else {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drave_groups::Groups;
-use drave_groups::classic::{Identity, Join, JoinRefused, Joined, Sync};
+use drave_groups::classic::{Identity, Join, JoinRefused, Joined, Leave, Sync};
 use drave_groups::coordinator::Coordinator;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
@@ -101,6 +101,7 @@ async fn join(
             .collect(),
         supports_member_id_required: context.version >= 4,
         supports_skip_assignment: context.version >= 9,
+        reason: request.reason.map(|it| it.to_string()),
     };
     match groups.coordinator(&request.group_id) {
         Ok(coordinator) => coordinator.join(&request.group_id, join).await,
@@ -159,12 +160,18 @@ pub(crate) async fn leave_group(
     context: Context,
     request: LeaveGroupRequest,
 ) -> LeaveGroupResponse {
-    let members: Vec<Identity> = match context.version {
-        ..=2 => vec![identity(&request.member_id, None)],
+    let members: Vec<Leave> = match context.version {
+        ..=2 => vec![Leave {
+            identity: identity(&request.member_id, None),
+            reason: None,
+        }],
         _ => request
             .members
             .iter()
-            .map(|member| identity(&member.member_id, member.group_instance_id.as_ref()))
+            .map(|member| Leave {
+                identity: identity(&member.member_id, member.group_instance_id.as_ref()),
+                reason: member.reason.as_ref().map(|it| it.to_string()),
+            })
             .collect(),
     };
     let left = match coordinator_of(&groups, &request.group_id) {
@@ -185,8 +192,8 @@ pub(crate) async fn leave_group(
     let members = members.into_iter().zip(results).map(|(member, result)| {
         // Java's admin client looks up the result by the member id and instance id it sent.
         MemberResponse::default()
-            .with_member_id(text(member.member_id))
-            .with_group_instance_id(member.instance_id.map(text))
+            .with_member_id(text(member.identity.member_id))
+            .with_group_instance_id(member.identity.instance_id.map(text))
             .with_error_code(code(result))
     });
     LeaveGroupResponse::default().with_members(members.collect())

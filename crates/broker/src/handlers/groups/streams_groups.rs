@@ -36,6 +36,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 
 use super::assigned_groups::{self, check_level, message};
+use super::group_admin::rebalance_field;
 use super::group_members::text;
 use crate::broker::Broker;
 use crate::handlers::admin::topics::GROUP_OPERATIONS;
@@ -301,7 +302,14 @@ pub(crate) async fn describe(
             ..DescribedGroup::default()
         };
         match described {
-            Ok(description) => describe_group(response, description, &image),
+            Ok(description) => DescribedGroup {
+                unknown_tagged_fields: rebalance_field(
+                    &groups,
+                    &response.group_id,
+                    &request.unknown_tagged_fields,
+                ),
+                ..describe_group(response, description, &image)
+            },
             Err((error_code, error_message)) => DescribedGroup {
                 error_code,
                 error_message,

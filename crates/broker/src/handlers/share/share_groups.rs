@@ -28,6 +28,7 @@ use crate::handlers::admin::topics::GROUP_OPERATIONS;
 use crate::handlers::context::Context;
 use crate::handlers::duplicates::distinct_by;
 use crate::handlers::groups::assigned_groups::{self, check_level, message};
+use crate::handlers::groups::group_admin::rebalance_field;
 use crate::handlers::groups::group_members::text;
 
 /// Responds when the coordinator has stored the heartbeat's changes.
@@ -114,7 +115,10 @@ pub(crate) async fn describe(
         let response = DescribedGroup::default().with_group_id(id);
         match described {
             Ok(description) => {
-                let response = describe_group(response, description, &image);
+                let fields =
+                    rebalance_field(&groups, &response.group_id, &request.unknown_tagged_fields);
+                let response = describe_group(response, description, &image)
+                    .with_unknown_tagged_fields(fields);
                 if request.include_authorized_operations {
                     response.with_authorized_operations(GROUP_OPERATIONS)
                 } else {

@@ -2,7 +2,7 @@
 
 use prometheus_client::metrics::MetricType;
 
-use crate::metrics::samples::{counters, per_lag};
+use crate::metrics::samples::{counters, per_lag, per_reason};
 use crate::metrics::types::{Series, Value};
 
 pub(super) const SERIES: &[Series] = &[
@@ -28,6 +28,22 @@ pub(super) const SERIES: &[Series] = &[
         help: "Age of the group's oldest unread record by its timestamp; 0 if there is none. Can \
                be absent at first if many timestamps must be read from disk.",
         samples: |now| per_lag(now, |lag| lag.seconds.map(Value::Real)),
+    },
+    Series {
+        name: "group_rebalances",
+        kind: MetricType::Counter,
+        labels: &["protocol", "reason"],
+        help: "Rebalances that this broker has started as a group coordinator. In a consumer, \
+               share or streams group, each increase of the group epoch is a rebalance.",
+        samples: |now| per_reason(&now.rebalances),
+    },
+    Series {
+        name: "group_evictions",
+        kind: MetricType::Counter,
+        labels: &["protocol", "reason"],
+        help: "Members that this broker has evicted as a group coordinator, after a timeout or \
+               because their group was too large.",
+        samples: |now| per_reason(&now.evictions),
     },
     Series {
         name: "dead_letters",

@@ -3,9 +3,10 @@
 use drave_base::limits::GROUP_BYTES_MAX;
 use kafka_protocol::ResponseError;
 
-use super::clients::{Client, World, partitions, topic};
+use super::clients::{Client, REBALANCE_TIMEOUT_MS, World, partitions, topic};
 use crate::assigned::{Heartbeat, LEAVE};
 use crate::command::{PartitionCommit, TopicCommit};
+use crate::live_group::LiveGroup;
 use crate::stored_group::{GroupState, decode_part, encode_part};
 
 fn epochs(world: &World) -> (i32, i32, &'static str) {
@@ -118,4 +119,42 @@ fn members_with_the_same_subscription_share_one_topic_list() {
     // Distinct lists still count against the limit.
     let refused = (1..200).find_map(|id| world.send(join(id, &names[id..])).err());
     assert_eq!(refused.unwrap().error, ResponseError::GroupMaxSizeReached);
+}
+
+#[test]
+fn every_group_epoch_has_one_reason() {
+    let mut world = World::new(&[2]);
+    world.configure("consumer.session.timeout.ms", "45000");
+    let [mut one, mut two] = ["one", "two"].map(Client::new);
+    one.pattern = Some("topic-.*".to_owned());
+    one.beat(&mut world);
+    world.resize(1, 2);
+    one.beat(&mut world);
+    two.beat(&mut world);
+    one.beat(&mut world);
+    world.pass(REBALANCE_TIMEOUT_MS);
+    let changes: [fn(&mut Heartbeat); 2] = [
+        |it| it.assignor = Some("range".to_owned()),
+        |it| it.topics = Some(Vec::new()),
+    ];
+    for change in changes {
+        let mut heartbeat = two.heartbeat();
+        change(&mut heartbeat);
+        two.epoch = world.send(heartbeat).unwrap().epoch;
+    }
+    world.send(two.leaving(LEAVE)).unwrap();
+    let events = world.group.take_events().into_iter().map(|it| {
+        let member = it.cause.entry.member_id.unwrap_or_default();
+        format!("{} {} {member}", it.epoch, it.cause.entry.reason)
+    });
+    let expected = [
+        "2 member_joined one",
+        "3 metadata_changed ",
+        "4 member_joined two",
+        "5 rebalance_timeout one",
+        "6 member_changed two",
+        "7 subscription_changed two",
+        "8 member_left two",
+    ];
+    assert_eq!(Vec::from_iter(events), expected);
 }

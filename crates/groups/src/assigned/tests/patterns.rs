@@ -1,4 +1,4 @@
-//! Tests of pattern subscriptions on a new leader, which does not know the members' permissions.
+//! Tests of pattern subscriptions: match jobs, and a new leader that lacks members' permissions.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use super::clients::{Client, World};
 use crate::assigned::LEAVE;
 use crate::assigned::epochs::PERMISSIONS_WAIT_MS;
+use crate::live_group::LiveGroup;
 
 fn clients(count: usize) -> Vec<Client> {
     let clients = (0..count).map(|id| Client {
@@ -110,4 +111,40 @@ fn a_new_leader_gives_no_member_a_topic_that_its_host_may_not_describe() {
     assert!(clients[1].owned.is_empty());
     settle(&mut world, &mut clients);
     assert_eq!(targets(&world), [6, 0, 6]);
+}
+
+#[test]
+fn a_long_match_job_evicts_no_waiting_member_and_misses_no_topic() {
+    let (mut world, mut clients) = (World::new(&[1]), clients(1));
+    settle(&mut world, &mut clients);
+    world.resize(1, 2);
+    world.group.observe(&world.image);
+    let job = world.group.take_match_job().unwrap();
+    world.resize(2, 4);
+    world.group.observe(&world.image);
+    world.group.heartbeat(clients[0].heartbeat(), 0, 0);
+    assert!(world.group.take_match_job().is_none());
+    world.pass(60_000);
+    world.group.matched(job.run(), 60_000);
+    assert_eq!(targets(&world), [3]);
+    clients[0].has_failed = true;
+    settle(&mut world, &mut clients);
+    assert_eq!(targets(&world), [7]);
+    world.resize(1, 0);
+    world.resize(3, 8);
+    settle(&mut world, &mut clients);
+    assert_eq!(targets(&world), [13]);
+    assert!(world.group.next_deadline() > Some(60_000));
+}
+
+#[test]
+fn a_topic_counts_as_subscribed_until_the_patterns_are_matched_against_it() {
+    let (mut world, mut clients) = (World::new(&[1, 1]), clients(1));
+    clients[0].pattern = Some("topic-0".to_owned());
+    settle(&mut world, &mut clients);
+    world.change_leader();
+    assert!(world.group.is_subscribed("topic-1"));
+    settle(&mut world, &mut clients);
+    let subscribed = ["topic-0", "topic-1", "newer"].map(|it| world.group.is_subscribed(it));
+    assert_eq!(subscribed, [true, false, true]);
 }
