@@ -9,6 +9,7 @@ use serde_json::Value;
 use self::member::{Member, PROTOCOLS, consumer_group, start};
 use crate::cluster::Cluster;
 use crate::cluster::kafka::{code, eventually};
+use crate::console::ask;
 
 fn rebalances(cluster: &Cluster, via: i32, group: &str) -> Vec<Value> {
     let output = cluster.cli(via, &format!("group describe {group} --output json"));
@@ -86,8 +87,8 @@ fn every_broker_shows_the_rebalances_unless_an_acl_hides_the_group() {
     );
     let shown = |via, group: &str| {
         let table = cluster.cli(via, &format!("group describe {group}")).stdout;
-        let page = cluster.node(via).get(&format!("/api/v1/groups/{group}"));
-        [String::from_utf8(table).unwrap(), page].map(|it| it.contains("member_left"))
+        let (page, _) = ask(&cluster.node(via).http(), &format!("groups/{group}"), &[]);
+        [String::from_utf8(table).unwrap(), page.to_string()].map(|it| it.contains("member_left"))
     };
     for (group, hidden) in [("classic", "group:classic"), ("consumer", "topic:orders")] {
         if group == "consumer" {

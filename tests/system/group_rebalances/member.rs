@@ -15,10 +15,10 @@ pub(super) const PROTOCOLS: [&str; 4] = ["classic", "consumer", "share", "stream
 pub(super) const TOPIC: &str = "orders";
 const MEMBER_ID_REQUIRED: i16 = 79;
 
-/// Starts a cluster with [`TOPIC`], in which groups have no initial delay.
+/// Starts a cluster with [`TOPIC`] and one coordinator, whose groups have no initial delay.
 pub(super) fn start(brokers: u16, flags: &[&str]) -> Cluster {
     let common = [
-        "--group-initial-rebalance-delay-ms=0",
+        "--coordinator-groups=1",
         "--group-streams-initial-rebalance-delay-ms=0",
     ];
     let cluster = Cluster::start_with(brokers, &[&common[..], flags].concat());

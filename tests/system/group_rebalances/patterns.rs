@@ -1,14 +1,10 @@
 //! A subscription pattern does not disturb other groups, or a classic group that refuses it.
 
-use drave_groups::position;
-
 use super::member::{Member, consumer_group, consumer_join, start};
 use crate::cluster::kafka::{code, text};
 use crate::cluster::wire::Wire;
 
 const INVALID_REGULAR_EXPRESSION: i16 = 128;
-/// A multiple of the number of coordinators.
-const COORDINATORS: usize = 64;
 
 #[test]
 fn a_slow_pattern_does_not_delay_the_heartbeats_of_another_group() {
@@ -21,17 +17,13 @@ fn a_slow_pattern_does_not_delay_the_heartbeats_of_another_group() {
     };
     // Case folding visits a million characters for each of these classes.
     let pattern = format!("(?xi){}", "[!-\u{10ffff}]".repeat(500));
-    let names = (0..).map(|number| format!("group-{number}"));
-    let mut neighbors =
-        names.filter(|it| position(it, COORDINATORS) == position("consumer", COORDINATORS));
-    let [slow, quick] = [(); 2].map(|()| neighbors.next().unwrap());
     let mut waiting = Wire::connect(&cluster.address(1)).unwrap();
-    waiting.send(1, &join(&slow, &pattern)).unwrap();
+    waiting.send(1, &join("slow", &pattern)).unwrap();
     // The group exists from the start of the work, and has its member only at the end.
-    let is_matching = || consumer_group(&kafka, &slow).members.is_empty();
+    let is_matching = || consumer_group(&kafka, "slow").members.is_empty();
     assert!(is_matching());
     assert_eq!(other.join(), code::NONE);
-    let quick = kafka.any(1, &join(&quick, "ord.*")).unwrap();
+    let quick = kafka.any(1, &join("quick", "ord.*")).unwrap();
     assert_eq!(quick.assignment.unwrap().topic_partitions.len(), 1);
     assert!(is_matching());
 }

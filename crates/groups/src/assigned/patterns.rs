@@ -26,7 +26,7 @@ type Matches = Result<Arc<[Uuid]>, InvalidPattern>;
 #[derive(Default)]
 pub(super) struct Patterns {
     matches: BTreeMap<String, Matches>,
-    /// An image with new topics, for the next job.
+    /// A newer image that waits for the next job.
     next_image: Option<Arc<Image>>,
     /// A job is running.
     pub is_matching: bool,
@@ -79,7 +79,10 @@ impl MatchJob {
             let (mut ids, candidates): (Vec<Uuid>, _) = match known {
                 Some(known) if created.is_empty() => return known,
                 Some(known) => (known?.to_vec(), created.clone()),
-                None => (Vec::new(), self.image.all_topics().collect()),
+                None => (
+                    Vec::new(),
+                    self.before.all_topics().chain(created.clone()).collect(),
+                ),
             };
             // A topic that only the new image lacks stays, so that the group notices its deletion.
             ids.retain(|id| self.before.topic_by_id(id).is_some());
@@ -120,8 +123,8 @@ impl AssignedGroup {
         if self.patterns.is_matching {
             return true;
         }
-        let needs_job =
-            !self.patterns.matches.is_empty() && created(&self.image, image).next().is_some();
+        let needs_job = self.lacks_matches()
+            || !self.patterns.matches.is_empty() && created(&self.image, image).next().is_some();
         self.patterns.next_image = needs_job.then(|| image.clone());
         needs_job
     }
