@@ -4,7 +4,9 @@
 //! `DRAVE_COORDINATOR_KILLS` sets how many coordinators are killed.
 
 mod budgets;
+mod empty_groups;
 mod member;
+mod settings;
 
 use std::io::Write;
 use std::thread;

@@ -408,3 +408,41 @@ fn a_converted_file_lists_omitted_settings_and_is_unusable_if_it_has_errors() {
     assert_messages(&report.errors, &["principal.builder.class"]);
     assert_messages(&Setup::toml(toml).report().errors, &["unresolved_errors"]);
 }
+
+#[test]
+fn assignors_are_listed_by_their_short_names_or_class_names() {
+    let package = "org.apache.kafka.coordinator.group.assignor";
+    let classes = format!("{package}.RangeAssignor, {package}.UniformAssignor");
+    for (value, expected) in [
+        ("range", "range"),
+        ("range,range", "range"),
+        (classes.as_str(), "range,uniform"),
+        ("", "uniform,range"),
+    ] {
+        let config = Setup::properties(&format!("group.consumer.assignors={value}")).config();
+        assert_eq!(config.group_consumer_assignors.show(), expected);
+    }
+}
+
+#[test]
+fn an_invalid_value_of_a_formerly_ignored_setting_is_only_a_warning() {
+    for (key, value) in [
+        ("group.consumer.assignors", "com.example.Assignor,range"),
+        ("group.max.size", "0"),
+        ("group.consumer.max.size", "2147483648"),
+        ("offset.metadata.max.bytes", "-1"),
+        ("offsets.retention.check.interval.ms", "0"),
+        (
+            "group.share.max.assignment.interval.ms",
+            "${vault:interval}",
+        ),
+    ] {
+        let setting = super::find(key).unwrap();
+        let (config, report) = Setup::properties(&format!("{key}={value}")).load().unwrap();
+        assert_eq!(setting.value(&config), setting.value(&Config::default()));
+        assert_messages(&report.warnings, &[&format!("{key} is ignored: ")]);
+        let flag = format!("--{}={value}", setting.flag());
+        assert!(Setup::new().flags(&[&flag]).load().is_err(), "{flag}");
+    }
+    Setup::properties("group.share.min.assignment.interval.ms=20000").config();
+}

@@ -449,8 +449,8 @@ settings! {
     /// Retention of the offsets of an empty consumer group, and of a topic that a group no longer
     /// subscribes to.
     "offsets.retention.minutes" offsets_retention_minutes: u32 = 10_080, min 1;
-    /// Interval between checks for expired offsets and for empty groups without offsets. A shorter
-    /// offsets.retention.minutes takes its place.
+    /// Time within which an expired offset, or an empty group without offsets, is deleted. It is
+    /// limited to offsets.retention.minutes.
     "offsets.retention.check.interval.ms" offsets_retention_check_interval_ms: u64 = 600_000, min 1;
     /// Maximum length of the metadata of a committed offset. The protocol allows at most 32,767
     /// bytes.

@@ -290,6 +290,25 @@ impl ChangeMembers {
     }
 }
 
+impl GroupCommand {
+    /// The id of the command's group. A command without one never adds members or offsets.
+    pub(crate) fn group(&self) -> Option<&str> {
+        match self {
+            Self::CommitOffsets(it) | Self::CommitWithOptions(it, _) => Some(&it.group),
+            Self::StoreGroup(it) | Self::ReplaceGroup(it) => Some(&it.group),
+            Self::ChangeMembers(it) => Some(&it.group),
+            Self::CommitPendingOffsets(it) => Some(&it.commit.group),
+            Self::EndPendingOffsets(it) => Some(&it.group),
+            Self::DeleteGroup(it) => Some(&it.group),
+            Self::DeleteOffsets(it) => Some(&it.group),
+            Self::ExpireOffsets(_)
+            | Self::ExpireUnsubscribed(_)
+            | Self::DropTopics(_)
+            | Self::StoreTransaction(_) => None,
+        }
+    }
+}
+
 impl Command for GroupCommand {
     fn encode(mut self) -> (u8, Bytes) {
         if let GroupCommand::ChangeMembers(record) = &mut self

@@ -10,7 +10,7 @@ use kafka_protocol::messages::offset_commit_request::{
 };
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{
-    ConsumerGroupHeartbeatRequest, GroupId, HeartbeatRequest, JoinGroupRequest,
+    ConsumerGroupHeartbeatRequest, GroupId, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest,
     OffsetCommitRequest, ShareGroupHeartbeatRequest, SyncGroupRequest,
 };
 
@@ -119,6 +119,21 @@ impl Member {
             let response = wire.call(9, &request)?;
             Ok((response.topics[0].partitions[0].error_code, ()))
         });
+    }
+
+    /// Leaves the group.
+    pub(super) fn leave(mut self, kafka: &Kafka) {
+        if matches!(self.kind, Kind::Classic | Kind::ClassicStatic) {
+            let request = LeaveGroupRequest::default()
+                .with_group_id(GroupId(text(&self.group)))
+                .with_member_id(text(&self.id));
+            at_coordinator(kafka, &self.group, |wire| {
+                Ok((wire.call(1, &request)?.error_code, ()))
+            });
+        } else {
+            self.epoch = -1;
+            self.heartbeat(kafka, None);
+        }
     }
 
     /// Sends a heartbeat; with a topic, the member joins and subscribes to it.

@@ -10,6 +10,7 @@ use kafka_protocol::messages::{
 
 use super::operator::Mirror;
 use super::{assert_mentions, start, write};
+use crate::cluster::Cluster;
 use crate::cluster::groups::{at_coordinator, commit, committed};
 use crate::cluster::kafka::{Kafka, eventually, text, topic_name};
 
@@ -116,4 +117,17 @@ fn group_offsets_are_clamped_and_follow_the_source_until_the_group_migrates() {
     }
     mirror.run("describe --wait");
     check();
+}
+
+#[test]
+fn offset_metadata_above_the_limit_of_the_destination_is_mirrored() {
+    let source = Cluster::start_with(1, &["--offset-metadata-max-bytes=32767"]);
+    let (theirs, (destination, ours)) = (source.kafka(), start(1));
+    theirs.create(TOPIC, 1, &[]);
+    write(&theirs, TOPIC, 1);
+    let metadata = "m".repeat(32_767);
+    commit(&theirs, TOPIC, "readers", 1, &metadata);
+    Mirror::create(&destination, &source.bootstrap(), "--groups readers");
+    wait_committed(&ours, "readers", 1);
+    assert!(committed(&ours, TOPIC, "readers").1 == metadata);
 }

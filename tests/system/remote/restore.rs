@@ -563,3 +563,15 @@ fn a_restore_source_is_read_from_the_region_in_its_url() {
         &["parameters"],
     );
 }
+
+#[test]
+fn offset_metadata_above_the_limit_of_the_new_cluster_is_restored() {
+    let mut source = Site::start(&["--offset-metadata-max-bytes=32767"]);
+    source.create("orders", &[]).write(1);
+    let metadata = "m".repeat(32_767);
+    commit(&source.kafka, "orders", "readers", 1, &metadata);
+    let restore = lose(&mut source);
+    let site = Site::start(&[]);
+    site.run(&restore);
+    assert!(committed(&site.kafka, "orders", "readers") == (1, metadata));
+}

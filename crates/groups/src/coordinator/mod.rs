@@ -16,6 +16,7 @@ mod admin;
 mod assigned;
 mod classic;
 pub mod commit_pause;
+mod empty_groups;
 mod join_pause;
 mod leadership;
 mod locked;

@@ -191,7 +191,10 @@ fn is_mirrored(image: &Image, topic: &str, now: i64, retention_ms: i64) -> bool 
 /// Takes as many items as fit in one expiry command, and at least one. Later passes take the rest.
 ///
 /// A coordinator's state can be larger than the largest command that Raft accepts.
-fn one_command<T>(items: impl Iterator<Item = T>, bytes_of: impl Fn(&T) -> usize) -> Vec<T> {
+pub(super) fn one_command<T>(
+    items: impl Iterator<Item = T>,
+    bytes_of: impl Fn(&T) -> usize,
+) -> Vec<T> {
     let (mut taken, mut bytes) = (Vec::new(), 0);
     for item in items {
         bytes += bytes_of(&item);

@@ -25,8 +25,10 @@ pub(super) struct Queued {
 pub(super) struct Term {
     /// Raft term; `None` while this replica does not lead.
     pub(super) number: Option<u64>,
-    /// Commands in the order in which they were validated.
+    /// Commands in the order in which they were validated. Add to it with [`Term::push`].
     pub(super) queue: Vec<Queued>,
+    /// The groups that [`super::empty_groups`] has marked, and that were not written since.
+    pub(super) marked_for_deletion: BTreeSet<String>,
     groups: HashMap<String, Entry>,
     /// The next deadline of each group that has one.
     deadlines: BTreeSet<(Millis, String)>,
@@ -89,6 +91,14 @@ impl Term {
             last_serial: self.last_serial,
             ..Term::default()
         };
+    }
+
+    /// Queues a command, which cancels a planned deletion of its group.
+    pub(super) fn push(&mut self, queued: Queued) {
+        if let Some(group) = queued.command.group() {
+            self.marked_for_deletion.remove(group);
+        }
+        self.queue.push(queued);
     }
 
     pub(super) fn get(&self, id: &str) -> Option<&Entry> {

@@ -27,7 +27,7 @@ impl Coordinator {
     pub(super) fn enqueue(&self, term: &mut Term, command: GroupCommand) -> Write {
         let deadline = Instant::now() + STORE_TIMEOUT;
         let (submitted, receiver) = oneshot::channel();
-        term.queue.push(Queued {
+        term.push(Queued {
             command,
             deadline,
             submitted,
