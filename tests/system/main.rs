@@ -7,6 +7,7 @@ mod back_pressure;
 mod bad_batches;
 mod bad_input;
 mod balance;
+mod change_log;
 mod chart;
 mod cli;
 mod client_certificates;

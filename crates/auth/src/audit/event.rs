@@ -6,17 +6,10 @@
 use std::net::IpAddr;
 
 use chrono::{DateTime, SecondsFormat};
-use drave_base::limits::AUDIT_TEXT_BYTES_MAX;
+pub use drave_metadata::audit_topic::truncated as text;
 use drave_metadata::state::acls::Acl;
 use serde::Serialize;
 use serde_json::Value;
-
-/// Truncates client-supplied text that is too long for an audit record.
-pub fn text(text: &str) -> String {
-    let kept = &text[..text.floor_char_boundary(AUDIT_TEXT_BYTES_MAX)];
-    let rest = if kept.len() < text.len() { "…" } else { "" };
-    format!("{kept}{rest}")
-}
 
 /// Formats an ACL for a change event.
 pub fn acl_text(acl: &Acl) -> String {
@@ -198,6 +191,8 @@ impl Event {
 
 #[cfg(test)]
 mod tests {
+    use drave_base::limits::AUDIT_TEXT_BYTES_MAX;
+
     use super::*;
 
     fn json(event: &Event) -> String {

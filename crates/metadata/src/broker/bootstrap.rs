@@ -22,6 +22,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{error, info, warn};
 
+use crate::controller::change_log::log_changes;
 use crate::peer_calls::{self, PeerRequest, Service};
 use crate::state::image::{Image, METADATA_GROUP};
 use crate::state::machine::MetadataMachine;
@@ -146,6 +147,12 @@ async fn open_with(
         // is assumed to belong to the original cluster until that broker connects.
         *address != own && raft.is_some_and(|raft| raft.is_left_behind(address))
     });
+    let raft = Arc::downgrade(&metadata.raft);
+    let machine = machine.observed_by(Box::new(move |before, now| {
+        if let Some(raft) = raft.upgrade() {
+            log_changes(&raft, before, now);
+        }
+    }));
     metadata.raft.open_group(spec, machine).await?;
     Ok(())
 }

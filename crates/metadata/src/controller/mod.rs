@@ -2,6 +2,7 @@
 //! runs the cluster's maintenance tasks.
 
 pub mod capacity;
+pub(crate) mod change_log;
 mod drain;
 pub(crate) mod duties;
 pub(crate) mod internal_groups;

@@ -29,6 +29,9 @@ use crate::state::names;
 use crate::state::remote::{RemoteChange, RemoteRefusal, Step};
 use crate::state::reply_cache::ReplyCache;
 
+/// Receives the previous and the new image.
+type Observer = Box<dyn Fn(&Image, &Image) + Send + Sync>;
+
 pub(crate) struct MetadataMachine {
     state: State,
     /// Topic names by [`names::collision_key`], derived from the image.
@@ -38,6 +41,7 @@ pub(crate) struct MetadataMachine {
     published: watch::Sender<Arc<Image>>,
     /// Returns whether an address belongs to the cluster that this one was copied from.
     is_left_behind: Box<dyn Fn(&HostPort) -> bool + Send + Sync>,
+    observer: Observer,
 }
 
 impl MetadataMachine {
@@ -50,6 +54,7 @@ impl MetadataMachine {
             answered: watch::Sender::default(),
             published,
             is_left_behind: Box::new(|_| false),
+            observer: Box::new(|_, _| {}),
         }
     }
 
@@ -62,6 +67,11 @@ impl MetadataMachine {
             is_left_behind: Box::new(is_left_behind),
             ..self
         }
+    }
+
+    /// Sets the observer of published images. Unlike a reader of the channel, it skips no image.
+    pub(crate) fn observed_by(self, observer: Observer) -> Self {
+        Self { observer, ..self }
     }
 
     /// Shares the recent deletions and replies with the controller.
@@ -544,7 +554,9 @@ impl MetadataMachine {
             .filter(|(_, broker)| (self.is_left_behind)(&broker.peer_address))
             .map(|(id, _)| *id);
         image.foreign_brokers = foreign_brokers.collect();
-        let before = self.published.send_replace(Arc::new(image));
+        let image = Arc::new(image);
+        let before = self.published.send_replace(image.clone());
+        (self.observer)(&before, &image);
         assert!(
             before.applied_index <= self.state.image.applied_index,
             "the index of the metadata image decreased"
