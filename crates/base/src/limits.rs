@@ -281,8 +281,6 @@ pub const THROTTLED_USERS_MAX: usize = 1_000;
 pub const GROUP_PATTERNS_MAX: usize = 100;
 /// Maximum number of a coordinator's groups whose patterns are matched at the same time.
 pub const COORDINATOR_MATCH_JOBS_MAX: usize = 4;
-/// Maximum number of heartbeats that wait while their group's patterns are matched.
-pub const GROUP_HEARTBEATS_QUEUED_MAX: usize = 10_000;
 /// Maximum number of entries in a group's rebalance history.
 pub const GROUP_REBALANCES_MAX: usize = 20;
 /// Maximum memory of the rebalance histories of a coordinator's groups.

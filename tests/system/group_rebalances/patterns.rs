@@ -16,11 +16,11 @@ fn a_slow_pattern_does_not_delay_the_heartbeats_of_another_group() {
         consumer_join(group, "member").with_subscribed_topic_regex(Some(text(pattern)))
     };
     // Case folding visits a million characters for each of these classes.
-    let pattern = format!("(?xi){}", "[!-\u{10ffff}]".repeat(500));
+    let pattern = format!("(?xi)orders|{}", "[!-\u{10ffff}]".repeat(500));
     let mut waiting = Wire::connect(&cluster.address(1)).unwrap();
     waiting.send(1, &join("slow", &pattern)).unwrap();
-    // The group exists from the start of the work, and has its member only at the end.
-    let is_matching = || consumer_group(&kafka, "slow").members.is_empty();
+    // The group exists while the work runs, and its first epoch ends when the member joins.
+    let is_matching = || consumer_group(&kafka, "slow").group_epoch == 1;
     assert!(is_matching());
     assert_eq!(other.join(), code::NONE);
     let quick = kafka.any(1, &join("quick", "ord.*")).unwrap();

@@ -4,7 +4,6 @@
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
-use drave_base::limits::GROUP_HEARTBEATS_QUEUED_MAX;
 use kafka_protocol::ResponseError;
 
 use super::kind::Kind;
@@ -32,11 +31,12 @@ impl AssignedGroup {
             && heartbeat.client_id == member.client_id
             && heartbeat.client_host == member.client_host
             && (member.subscription.pattern.is_empty() || self.permissions.contains_key(id));
-        let is_settled = self.is_saved()
-            && !self.needs_target
-            && !self.topics_changed
-            && self.queue.is_empty()
-            && !self.awaits_matches();
+        let has_work = self.needs_target
+            || self.topics_changed
+            || !self.queue.is_empty()
+            || self.awaits_matches();
+        // The group cannot change during a match job, so a reconciled member need not wait for it.
+        let is_settled = self.is_saved() && (!has_work || self.patterns.is_matching);
         if !is_known || !is_settled || !reconcile::is_reconciled(member, self.state.epoch) {
             return None;
         }
@@ -52,10 +52,11 @@ impl AssignedGroup {
     /// Handles a heartbeat. The response is emitted as an effect once its changes are stored.
     pub(crate) fn heartbeat(&mut self, heartbeat: Heartbeat, token: Token, now: Millis) {
         self.extend_session(&heartbeat.member_id, now);
-        if self.patterns.is_matching && self.queue.len() >= GROUP_HEARTBEATS_QUEUED_MAX {
+        if self.patterns.is_matching && self.queue_bytes >= self.settings.bytes_max {
             let busy = ResponseError::CoordinatorLoadInProgress;
             return self.send(vec![(token, Err(busy.into()))]);
         }
+        self.queue_bytes += heartbeat.bytes();
         self.queue.push((token, heartbeat));
         self.advance(false, now);
     }
@@ -81,6 +82,7 @@ impl AssignedGroup {
             .iter()
             .take_while(|(_, it)| self.patterns.unmatched(it).is_none());
         let later = self.queue.split_off(ready.count());
+        self.queue_bytes = later.iter().map(|(_, it)| it.bytes()).sum();
         let heartbeats = std::mem::replace(&mut self.queue, later).into_iter();
         let admitted: Vec<_> = heartbeats
             .map(|(token, heartbeat)| {
@@ -177,7 +179,7 @@ impl AssignedGroup {
     }
 
     /// Removes members whose session or revocation timeout has expired.
-    fn expire_sessions(&mut self, now: Millis) {
+    pub(super) fn expire_sessions(&mut self, now: Millis) {
         let is_expired = |session: &super::Session| {
             session.ends_at <= now || session.revoked_by.is_some_and(|by| by <= now)
         };
@@ -266,6 +268,12 @@ impl LiveGroup for AssignedGroup {
     }
 
     fn bytes(&self) -> usize {
-        self.state.bytes() + self.patterns.bytes()
+        // Heartbeats wait only briefly for a write, but can wait long for a match job.
+        let held = if self.patterns.is_matching {
+            self.queue_bytes
+        } else {
+            0
+        };
+        self.state.bytes() + self.patterns.bytes() + held
     }
 }

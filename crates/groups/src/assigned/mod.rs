@@ -142,6 +142,8 @@ pub(crate) struct AssignedGroup {
     last_target_at: Option<Millis>,
     /// Heartbeats that are not handled yet.
     queue: Vec<(Token, Heartbeat)>,
+    /// Estimated memory of `queue`.
+    queue_bytes: usize,
     responses: Responses,
     /// Ids of the members that have changed since the last proposal.
     unsaved: BTreeSet<String>,
@@ -196,6 +198,7 @@ impl AssignedGroup {
             needs_target: !stored.members.is_empty(),
             target_cause: Some(Reason::CoordinatorChanged.into()),
             queue: Vec::new(),
+            queue_bytes: 0,
             responses: Vec::new(),
             unsaved: BTreeSet::new(),
             needs_full_write: false,

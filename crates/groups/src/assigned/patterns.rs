@@ -2,8 +2,8 @@
 //!
 //! Compiling and matching a valid pattern can take seconds, so the group does neither. It emits a
 //! [`MatchJob`], which the coordinator runs without its lock. The group has at most one job, and
-//! queues its heartbeats until the job completes. A compiled pattern can take megabytes, so only
-//! the matching topics are kept.
+//! meanwhile queues the heartbeats that may change the group. A compiled pattern can take
+//! megabytes, so only the matching topics are kept.
 //!
 //! Invariant: the matches cover all topics in the group's image. An image with new topics is
 //! therefore applied only together with the result of a job.
@@ -59,47 +59,42 @@ impl Patterns {
 
 /// Matches new patterns against all topics, and known patterns against new topics.
 pub(crate) struct MatchJob {
-    /// The patterns, each with its matches in `before` if they are known.
+    /// The remaining patterns, each with its matches in `before` if they are known.
     patterns: BTreeMap<String, Option<Matches>>,
+    matches: BTreeMap<String, Matches>,
     before: Arc<Image>,
     image: Arc<Image>,
 }
 
-/// The result of a [`MatchJob`].
-pub(crate) struct Matched {
-    matches: BTreeMap<String, Matches>,
-    image: Arc<Image>,
-}
-
 impl MatchJob {
-    /// Can block for seconds.
-    pub(crate) fn run(self) -> Matched {
-        let created: Vec<_> = created(&self.before, &self.image).collect();
-        let update = |text: &str, known: Option<Matches>| -> Matches {
-            let (mut ids, candidates): (Vec<Uuid>, _) = match known {
-                Some(known) if created.is_empty() => return known,
-                Some(known) => (known?.to_vec(), created.clone()),
-                None => (
-                    Vec::new(),
-                    self.before.all_topics().chain(created.clone()).collect(),
-                ),
-            };
-            // A topic that only the new image lacks stays, so that the group notices its deletion.
-            ids.retain(|id| self.before.topic_by_id(id).is_some());
-            let pattern = Pattern::parse(text)?;
-            let matching = candidates.iter().filter(|it| pattern.matches(&it.name));
-            ids.extend(matching.map(|it| it.id));
-            ids.sort_unstable();
-            Ok(ids.into())
-        };
-        let matches = self.patterns.into_iter().map(|(text, known)| {
-            let matches = update(&text, known);
-            (text, matches)
-        });
-        Matched {
-            matches: matches.collect(),
-            image: self.image.clone(),
+    pub(crate) fn is_done(&self) -> bool {
+        self.patterns.is_empty()
+    }
+
+    /// Matches the next pattern, which can block for seconds.
+    pub(crate) fn step(mut self) -> MatchJob {
+        if let Some((text, known)) = self.patterns.pop_first() {
+            let matches = self.update(&text, known);
+            self.matches.insert(text, matches);
         }
+        self
+    }
+
+    fn update(&self, text: &str, known: Option<Matches>) -> Matches {
+        let mut candidates: Vec<_> = created(&self.before, &self.image).collect();
+        let mut ids = Vec::new();
+        match known {
+            Some(known) if candidates.is_empty() => return known,
+            Some(known) => ids.extend_from_slice(&known?),
+            None => candidates.extend(self.before.all_topics()),
+        }
+        // A topic that only the new image lacks stays, so that the group notices its deletion.
+        ids.retain(|id| self.before.topic_by_id(id).is_some());
+        let pattern = Pattern::parse(text)?;
+        let matching = candidates.iter().filter(|it| pattern.matches(&it.name));
+        ids.extend(matching.map(|it| it.id));
+        ids.sort_unstable();
+        Ok(ids.into())
     }
 }
 
@@ -140,7 +135,7 @@ impl AssignedGroup {
         subscribed.any(|it| !self.patterns.matches.contains_key(it))
     }
 
-    /// Returns the job that the group waits for. Its result must be passed to [`Self::matched`].
+    /// Returns the job that the group waits for. Once done, it must be passed to [`Self::matched`].
     pub(crate) fn take_match_job(&mut self) -> Option<MatchJob> {
         if self.patterns.is_matching || self.is_writing() {
             return None;
@@ -157,20 +152,29 @@ impl AssignedGroup {
         self.patterns.is_matching = true;
         Some(MatchJob {
             patterns,
+            matches: BTreeMap::new(),
             before: self.image.clone(),
             image: (self.patterns.next_image.take()).unwrap_or_else(|| self.image.clone()),
         })
     }
 
     /// Takes the result of a job, and handles the heartbeats that have waited for it.
-    pub(crate) fn matched(&mut self, matched: Matched, now: Millis) {
-        (self.patterns.matches, self.patterns.is_matching) = (matched.matches, false);
-        self.apply_image(&matched.image);
+    pub(crate) fn matched(&mut self, job: MatchJob, now: Millis) {
+        assert!(job.is_done(), "a match job has unmatched patterns");
+        (self.patterns.matches, self.patterns.is_matching) = (job.matches, false);
+        self.apply_image(&job.image);
         // A member sends no further heartbeat while it waits for a response.
         let waiting = self.queue.iter().map(|(_, it)| it.member_id.clone());
         for id in waiting.collect::<Vec<_>>() {
-            self.extend_session(&id, now);
+            let ends_at = now + self.session_timeout_ms(&id);
+            if let Some(session) = self.sessions.get_mut(&id) {
+                let waited_ms = ends_at.saturating_sub(session.ends_at);
+                session.ends_at = ends_at;
+                session.revoked_by = session.revoked_by.map(|by| by + waited_ms);
+            }
         }
+        // The next job can start before the timer runs.
+        self.expire_sessions(now);
         self.advance(false, now);
     }
 

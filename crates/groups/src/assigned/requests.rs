@@ -69,6 +69,18 @@ impl Heartbeat {
         }
     }
 
+    /// Estimated memory of a consumer's heartbeat, in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        let optional = [&self.instance_id, &self.rack, &self.pattern, &self.reason];
+        let texts = [&self.member_id, &self.client_id]
+            .into_iter()
+            .chain(optional.into_iter().flatten())
+            .chain(self.topics.iter().flatten())
+            .chain(self.classic.iter().flat_map(|it| &it.protocols));
+        let texts: usize = texts.map(|it| size_of::<String>() + it.len()).sum();
+        size_of::<Heartbeat>() + texts + self.owned.as_ref().map_or(0, Partitions::bytes)
+    }
+
     /// Kind of the group that is created for the member.
     pub(crate) fn new_group(&self) -> Kind {
         match &self.kind {

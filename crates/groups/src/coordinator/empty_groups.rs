@@ -101,6 +101,7 @@ impl Coordinator {
             if groups.is_empty() {
                 return Ok(0);
             }
+            groups.iter().for_each(|id| term.rebalances.forget(id));
             (
                 groups.len(),
                 self.enqueue(&mut term, sweep.deletion(groups)),

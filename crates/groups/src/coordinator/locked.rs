@@ -131,7 +131,7 @@ impl Coordinator {
         let (this, id, entry) = (self.clone(), locked.id.to_owned(), locked.entry());
         let incarnation = (entry.serial, entry.conversions);
         tokio::spawn(async move {
-            let matched = this.match_jobs.run(|| job.run()).await;
+            let matched = this.run_match_job(job).await;
             let mut locked = Locked {
                 coordinator: &this,
                 term: this.lock_term(),
@@ -151,6 +151,14 @@ impl Coordinator {
                 this.flush(&mut locked);
             }
         });
+    }
+
+    /// Releases the thread after each pattern, so that groups take turns.
+    async fn run_match_job(&self, mut job: MatchJob) -> Result<MatchJob, JoinError> {
+        while !job.is_done() {
+            job = self.match_jobs.run(|| job.step()).await?;
+        }
+        Ok(job)
     }
 
     /// Queues a membership record, and spawns the task that then calls [`LiveGroup::stored`].

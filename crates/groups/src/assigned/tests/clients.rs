@@ -189,8 +189,11 @@ impl World {
 
     /// Executes the group's effects, up to the next proposal.
     fn work(&mut self) {
-        while let Some(job) = self.group.take_match_job() {
-            self.group.matched(job.run(), self.now);
+        while let Some(mut job) = self.group.take_match_job() {
+            while !job.is_done() {
+                job = job.step();
+            }
+            self.group.matched(job, self.now);
         }
         for effect in self.group.take_effects() {
             match effect {

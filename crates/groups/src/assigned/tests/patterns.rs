@@ -125,7 +125,7 @@ fn a_long_match_job_evicts_no_waiting_member_and_misses_no_topic() {
     world.group.heartbeat(clients[0].heartbeat(), 0, 0);
     assert!(world.group.take_match_job().is_none());
     world.pass(60_000);
-    world.group.matched(job.run(), 60_000);
+    world.group.matched(job.step(), 60_000);
     assert_eq!(targets(&world), [3]);
     clients[0].has_failed = true;
     settle(&mut world, &mut clients);
@@ -135,6 +135,38 @@ fn a_long_match_job_evicts_no_waiting_member_and_misses_no_topic() {
     settle(&mut world, &mut clients);
     assert_eq!(targets(&world), [13]);
     assert!(world.group.next_deadline() > Some(60_000));
+}
+
+#[test]
+fn a_match_job_holds_only_changing_members_and_postpones_only_their_deadlines() {
+    let (mut world, mut clients) = (World::new(&[4]), clients(3));
+    settle(&mut world, &mut clients[..1]);
+    // Member 0 must revoke partitions, member 1 goes silent, and member 2 reads nothing.
+    clients[2].pattern = Some("none".to_owned());
+    for at in [1, 2, 0] {
+        clients[at].beat(&mut world);
+    }
+    world.resize(1, 1);
+    world.group.observe(&world.image);
+    let job = world.group.take_match_job().unwrap();
+    let mut revoking = clients[0].heartbeat();
+    revoking.owned = None;
+    let before = world.group.bytes();
+    for token in 0..1_000 {
+        world.group.heartbeat(revoking.clone(), token, 0);
+    }
+    let bytes_max = world.group.settings.bytes_max;
+    assert!((bytes_max..2 * bytes_max).contains(&(world.group.bytes() - before)));
+    assert!(
+        world
+            .group
+            .keep_alive(&clients[2].heartbeat(), 60_000)
+            .is_some()
+    );
+    world.group.matched(job.step().step(), 60_000);
+    let members = &world.group.state().members;
+    assert_eq!(Vec::from_iter(members.keys()), ["0", "2"]);
+    assert!(!members["0"].revoking.is_empty());
 }
 
 #[test]
