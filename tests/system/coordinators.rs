@@ -4,7 +4,9 @@
 //! `DRAVE_COORDINATOR_KILLS` sets how many coordinators are killed.
 
 mod budgets;
+mod empty_groups;
 mod member;
+mod settings;
 mod slow_quorum;
 
 use std::io::Write;

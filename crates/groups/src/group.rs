@@ -7,11 +7,11 @@ use kafka_protocol::ResponseError;
 
 use super::assigned::classic_members::CONSUMER;
 use super::assigned::{self, AssignedGroup};
-use super::classic::subscription::subscribes;
 use super::classic::{self, ClassicGroup};
 use super::group_type::GroupType;
 use super::live_group::{Effect, LiveGroup, Millis};
 use super::membership::Membership;
+use super::rebalances::Event;
 
 pub(crate) enum Group {
     /// A classic group, or a group that only has offsets.
@@ -61,8 +61,8 @@ impl Group {
 
     pub(crate) fn is_subscribed(&self, topic: &str) -> bool {
         match self {
-            Group::Classic(group) => subscribes(group.members(), topic),
-            Group::Assigned(group) => group.is_subscribed(&[topic]),
+            Group::Classic(group) => group.is_subscribed(topic),
+            Group::Assigned(group) => group.is_subscribed(topic),
         }
     }
 }
@@ -90,6 +90,10 @@ impl LiveGroup for Group {
                 effects_of(&mut **group, Response::Assigned, OnStored::Assigned)
             }
         }
+    }
+
+    fn take_events(&mut self) -> Vec<Event> {
+        either!(self, group => group.take_events())
     }
 
     fn stored(&mut self, then: OnStored, outcome: Result<(), ResponseError>, now: Millis) {

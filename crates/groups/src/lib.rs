@@ -37,6 +37,7 @@ mod part_key;
 pub(crate) mod pending_offsets;
 #[cfg(test)]
 mod pending_offsets_tests;
+pub mod rebalances;
 mod replica_lifecycle;
 pub mod stored_group;
 pub mod streams;
@@ -48,9 +49,9 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
-use drave_base::limits::{GROUP_BYTES_MAX, GROUP_MEMBERS_MAX, OFFSET_METADATA_LENGTH_MAX};
+use drave_base::limits::GROUP_BYTES_MAX;
 use drave_config::protocol::ClientListener;
-use drave_config::{Config, MigrationPolicy};
+use drave_config::{Config, ConsumerAssignors, MigrationPolicy};
 use drave_metadata::broker::freshness::has_caught_up;
 use drave_metadata::state::feature_level::TRANSACTIONS;
 use drave_metadata::state::group_configs::{
@@ -65,7 +66,6 @@ use kafka_protocol::ResponseError;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
-use self::assigned::AssignmentIntervals;
 use self::coordinator::Coordinator;
 use self::group_type::GroupType;
 
@@ -83,10 +83,12 @@ pub struct GroupsConfig {
     pub session_timeout_ms_max: i32,
     /// `group.consumer.migration.policy`
     pub migration_policy: MigrationPolicy,
-    /// Minimum times between two target assignments.
-    pub assignment_intervals: AssignmentIntervals,
     /// `group.max.size`
     pub members_max: usize,
+    /// `group.consumer.max.size`
+    pub consumer_members_max: usize,
+    /// `group.consumer.assignors`
+    pub assignors: ConsumerAssignors,
     /// `group.share.max.size`
     pub share_members_max: usize,
     /// `group.streams.max.size`
@@ -101,6 +103,8 @@ pub struct GroupsConfig {
     pub coordinator_bytes_max: usize,
     /// `offset.metadata.max.bytes`
     pub offset_metadata_length_max: usize,
+    /// `offsets.retention.check.interval.ms`
+    pub expiry_interval: Duration,
     /// `offsets.retention.minutes`
     pub offsets_retention: Duration,
 }
@@ -113,12 +117,9 @@ impl GroupsConfig {
             session_timeout_ms_min: config.group_min_session_timeout_ms as i32,
             session_timeout_ms_max: config.group_max_session_timeout_ms as i32,
             migration_policy: config.group_consumer_migration_policy,
-            assignment_intervals: AssignmentIntervals {
-                consumer_ms: config.group_consumer_assignment_interval_ms.into(),
-                share_ms: config.group_share_assignment_interval_ms.into(),
-                streams_ms: config.group_streams_assignment_interval_ms.into(),
-            },
-            members_max: GROUP_MEMBERS_MAX,
+            members_max: config.group_max_size as usize,
+            consumer_members_max: config.group_consumer_max_size as usize,
+            assignors: config.group_consumer_assignors,
             share_members_max: config.group_share_max_size as usize,
             streams_members_max: config.group_streams_max_size as usize,
             bounds: Bounds::of(config),
@@ -126,7 +127,8 @@ impl GroupsConfig {
             coordinator_bytes_max: config
                 .group_coordinator_state_max_bytes
                 .min(usize::MAX as u64 / 2) as usize,
-            offset_metadata_length_max: OFFSET_METADATA_LENGTH_MAX,
+            offset_metadata_length_max: config.offset_metadata_max_bytes as usize,
+            expiry_interval: Duration::from_millis(config.offsets_retention_check_interval_ms),
             offsets_retention: Duration::from_secs(
                 u64::from(config.offsets_retention_minutes) * 60,
             ),
@@ -153,6 +155,7 @@ pub struct Groups {
     coordinators: RwLock<BTreeMap<usize, Opened>>,
     /// Every broker of the cluster can read checkpoints in parts, one for each group.
     may_store_parts: Arc<AtomicBool>,
+    rebalance_counts: Arc<rebalances::Counts>,
     /// Held while replicas are opened or closed.
     opening: tokio::sync::Mutex<()>,
 }
@@ -177,6 +180,7 @@ impl Groups {
             config,
             coordinators: RwLock::default(),
             may_store_parts: Arc::default(),
+            rebalance_counts: Arc::default(),
             opening: tokio::sync::Mutex::default(),
         });
         let task = tokio::spawn(replica_lifecycle::follow_placement(groups.clone()));
@@ -186,6 +190,11 @@ impl Groups {
     /// The settings common to all groups.
     pub fn config(&self) -> &GroupsConfig {
         &self.config
+    }
+
+    /// The numbers of rebalances and evictions since the broker started.
+    pub fn rebalance_counts(&self) -> &rebalances::Counts {
+        &self.rebalance_counts
     }
 
     /// The newest metadata image on this broker.

@@ -107,16 +107,17 @@ impl Groups {
             };
             let consumer_settings = Settings {
                 migration_policy: self.config.migration_policy,
-                assignment_intervals: self.config.assignment_intervals,
                 bounds: self.config.bounds,
-                members_max: self.config.members_max,
+                assignors: self.config.assignors,
+                members_max: self.config.consumer_members_max,
                 share_members_max: self.config.share_members_max,
                 streams_members_max: self.config.streams_members_max,
                 bytes_max: self.config.group_bytes_max,
             };
             let (image, clock) = (self.image.clone(), self.raft.clock());
+            let counts = self.rebalance_counts.clone();
             let coordinator =
-                Coordinator::new(group, view, limits, consumer_settings, image, clock);
+                Coordinator::new(group, view, limits, consumer_settings, image, clock, counts);
             let mut tasks = JoinSet::new();
             tasks.spawn(coordinator.clone().lead());
             tasks.spawn(coordinator.clone().submit_queue());

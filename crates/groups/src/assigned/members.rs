@@ -1,9 +1,5 @@
 //! Handles members that join, change their subscription or leave.
 
-use std::collections::BTreeSet;
-
-use drave_base::limits::GROUP_PATTERNS_MAX;
-use drave_base::pattern::Pattern;
 use kafka_protocol::ResponseError;
 
 use super::kind::Kind;
@@ -14,6 +10,7 @@ use super::{AWAY, AssignedGroup, Session, reconcile};
 use crate::assigned::requests::Accepted;
 use crate::live_group::Millis;
 use crate::membership::Membership;
+use crate::rebalances::{Cause, Reason};
 
 impl AssignedGroup {
     /// Checks a heartbeat, and adds, changes or removes its member.
@@ -22,30 +19,19 @@ impl AssignedGroup {
             return self.leave(heartbeat);
         }
         let id = &heartbeat.member_id;
-        let members = &self.state.members;
-        let members_max = match self.state.kind {
-            Kind::Share => self.settings.share_members_max,
-            Kind::Streams(_) => self.settings.streams_members_max,
-            Kind::Consumer => self.settings.members_max,
-        };
-        let holder = heartbeat
-            .instance_id
-            .as_ref()
-            .and_then(|it| self.holder_of(it));
-        if members.len() >= members_max && !members.contains_key(id) && holder.is_none() {
-            return Err(Refused::full("members"));
-        }
+        self.check_size(heartbeat)?;
         let (replaced, before) = match heartbeat.epoch {
             0 => self.find_joining(heartbeat)?,
             _ => (None, Some(self.find(heartbeat)?)),
         };
+        let is_new = before.is_none();
         let before = before.cloned().unwrap_or_default();
         if let Some(request) = heartbeat.streams() {
             self.record_streams_heartbeat(id, request, now)?;
         }
         let subscription = heartbeat.subscription(&before.subscription);
         if subscription.pattern != before.subscription.pattern {
-            self.check_pattern(id, &subscription.pattern)?;
+            self.check_pattern(&before.subscription.pattern, &subscription.pattern)?;
         }
         let mut after = Member {
             instance_id: heartbeat.instance_id.clone().or(before.instance_id.clone()),
@@ -74,7 +60,10 @@ impl AssignedGroup {
         }
         let starts_epoch = self.starts_epoch(&before, &after);
         let assignor = (after.assignor != before.assignor).then(|| self.assignor());
-        self.needs_target |= after.subscription.pattern != before.subscription.pattern;
+        let cause = change_cause(heartbeat, (!is_new).then_some(&before), &after);
+        if after.subscription.pattern != before.subscription.pattern {
+            (self.needs_target, self.target_cause) = (true, Some(cause.clone()));
+        }
         if let Some(replaced) = &replaced {
             self.put(replaced, None);
         }
@@ -87,7 +76,7 @@ impl AssignedGroup {
         }
         self.put(id, Some(after));
         if starts_epoch || assignor.is_some_and(|before| before != self.assignor()) {
-            self.bump_epoch();
+            self.bump_epoch(cause);
         }
         if !self.sessions.contains_key(id) {
             self.begin_session(id, now);
@@ -98,6 +87,25 @@ impl AssignedGroup {
             session.replaced = replaced;
         }
         Ok(())
+    }
+
+    /// Refuses a new member of a full group. As in Kafka, a lowered limit evicts no member.
+    fn check_size(&self, heartbeat: &Heartbeat) -> Result<(), Refused> {
+        let members_max = match self.state.kind {
+            Kind::Share => self.settings.share_members_max,
+            Kind::Streams(_) => self.settings.streams_members_max,
+            Kind::Consumer => self.settings.members_max,
+        };
+        let instance = heartbeat.instance_id.as_ref();
+        let is_known = self.has_member(&heartbeat.member_id)
+            || instance.is_some_and(|it| self.holder_of(it).is_some());
+        if is_known || self.state.members.len() < members_max {
+            return Ok(());
+        }
+        let kind = self.state.kind.group_type().name();
+        let message =
+            format!("The {kind} group has reached its maximum capacity of {members_max} members.");
+        Err(Refused::new(ResponseError::GroupMaxSizeReached, message))
     }
 
     /// Finds the joining member, if it is already in the group. A restarted static member has a new
@@ -182,7 +190,9 @@ impl AssignedGroup {
             };
             self.put(&heartbeat.member_id, Some(away));
         } else {
-            self.remove(&heartbeat.member_id);
+            let cause = member.cause(Reason::MemberLeft, &heartbeat.member_id);
+            let cause = cause.with_client_reason(heartbeat.reason.as_deref());
+            self.remove(&heartbeat.member_id, cause);
         }
         if let Some(request) = heartbeat.streams() {
             self.record_shutdown_request(&heartbeat.member_id, request);
@@ -190,53 +200,29 @@ impl AssignedGroup {
         Ok(())
     }
 
-    pub(super) fn remove(&mut self, id: &str) {
+    pub(super) fn remove(&mut self, id: &str, cause: Cause) {
         self.put(id, None);
-        self.bump_epoch();
+        self.bump_epoch(cause);
         if self.state.members.is_empty() {
             self.state.epoch = self.group_epoch;
-            (self.needs_target, self.next_target_at) = (false, 0);
+            (self.needs_target, self.last_target_at) = (false, None);
         }
     }
 
     /// Checks that the group stays within its size limit when a member changes.
     fn check_capacity(&self, before: &Member, after: &Member) -> Result<(), Refused> {
-        let total = |bytes: fn(&Member) -> usize| {
-            self.state.members.values().map(bytes).sum::<usize>() + bytes(after) - bytes(before)
-        };
+        let (old, new) = (&before.subscription.topics, &after.subscription.topics);
         let lists = if self.stores_details() {
-            self.state
-                .lists
-                .bytes_after(&before.subscription.topics, &after.subscription.topics)
+            self.state.lists.bytes_after(old, new)
         } else {
             // The older format stores a separate topic list for each member.
-            total(|member| member.subscription.topics.bytes())
+            self.index.unshared_list_bytes + new.bytes() - old.bytes()
         };
-        if lists + total(Member::chosen_bytes) > self.settings.bytes_max {
+        let chosen = self.index.chosen_bytes + after.chosen_bytes() - before.chosen_bytes();
+        if lists + chosen > self.settings.bytes_max {
             Err(Refused::full("subscriptions"))
         } else {
             Ok(())
-        }
-    }
-
-    fn check_pattern(&self, id: &str, pattern: &str) -> Result<(), Refused> {
-        let others = self.state.members.iter().filter(|(other, _)| *other != id);
-        let others = others.map(|(_, member)| &member.subscription);
-        if pattern.is_empty() {
-            return Ok(());
-        }
-        if let Err(reason) = Pattern::parse(pattern) {
-            let message = format!("`{pattern}` is not a valid regular expression: {reason}.");
-            return Err(Refused::new(
-                ResponseError::InvalidRegularExpression,
-                message,
-            ));
-        }
-        let patterns: BTreeSet<&str> = others.map(|other| other.pattern.as_str()).collect();
-        if patterns.contains(pattern) || patterns.len() < GROUP_PATTERNS_MAX {
-            Ok(())
-        } else {
-            Err(Refused::full("regular expressions"))
         }
     }
 
@@ -269,7 +255,7 @@ impl AssignedGroup {
         let postpones = heartbeat.streams().is_some() && self.needs_target;
         let may_not_know =
             heartbeat.epoch == 0 || heartbeat.epoch != before.epoch || may_lack && !postpones;
-        let mut accepted = Accepted {
+        let accepted = Accepted {
             member_id: id.clone(),
             epoch: after.epoch,
             assignment: (may_not_know || after.assigned != before.assigned)
@@ -284,7 +270,6 @@ impl AssignedGroup {
         if !assert_progress || heartbeat.classic.is_some() {
             self.watch_revocation(id, now);
         }
-        accepted.streams = self.streams_response(heartbeat);
         Ok(accepted)
     }
 
@@ -305,4 +290,15 @@ impl AssignedGroup {
         let timeout_ms = Millis::try_from(member.rebalance_timeout_ms).unwrap_or(0);
         session.revoked_by = (!member.revoking.is_empty()).then_some(now + timeout_ms.max(1));
     }
+}
+
+/// The cause to report if a heartbeat's change to its member starts a rebalance.
+fn change_cause(heartbeat: &Heartbeat, before: Option<&Member>, after: &Member) -> Cause {
+    let reason = match before {
+        None => Reason::MemberJoined,
+        Some(before) if before.subscription != after.subscription => Reason::SubscriptionChanged,
+        Some(_) => Reason::MemberChanged,
+    };
+    let cause = after.cause(reason, &heartbeat.member_id);
+    cause.with_client_reason(heartbeat.reason.as_deref())
 }

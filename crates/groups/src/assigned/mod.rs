@@ -22,10 +22,12 @@ mod commits;
 pub(crate) mod conversion;
 mod embedded;
 mod epochs;
+mod index;
 pub mod kind;
 mod live;
 mod members;
 pub mod partitions;
+pub(crate) mod patterns;
 mod reconcile;
 mod requests;
 pub mod stored;
@@ -41,7 +43,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use drave_auth::authorizer::Permissions;
-use drave_config::MigrationPolicy;
+use drave_config::{ConsumerAssignors, MigrationPolicy};
 use drave_metadata::state::changes::TopicChange;
 use drave_metadata::state::feature_level::GROUP_DETAILS;
 use drave_metadata::state::group_configs::{
@@ -51,13 +53,16 @@ use drave_metadata::state::image::{Image, Topic};
 use kafka_protocol::ResponseError;
 use uuid::Uuid;
 
+use self::assignors::{ASSIGNORS, Assignor, SHARE_ASSIGNOR};
+use self::index::MemberIndex;
 use self::kind::Kind;
+use self::patterns::Patterns;
 pub use self::requests::{Accepted, Heartbeat, MemberKind, Refused};
 use self::stored::{Member, StoredAssignedGroup};
 use self::streams_members::StreamsState;
-use self::target::Patterns;
 use super::group_type::GroupType;
 use super::live_group::{Millis, Token};
+use super::rebalances::{Cause, Event, Reason};
 use super::streams::assignor::STICKY;
 use super::streams::tasks;
 
@@ -66,26 +71,16 @@ pub const LEAVE: i32 = -1;
 /// The epoch that a static member sends to leave temporarily.
 pub const AWAY: i32 = -2;
 
-/// Minimum time between two target assignments, by group type.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct AssignmentIntervals {
-    /// `group.consumer.assignment.interval.ms`
-    pub consumer_ms: u64,
-    /// `group.share.assignment.interval.ms`
-    pub share_ms: u64,
-    /// `group.streams.assignment.interval.ms`
-    pub streams_ms: u64,
-}
-
 /// Settings of all groups.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Settings {
     /// `group.consumer.migration.policy`
     pub migration_policy: MigrationPolicy,
-    pub assignment_intervals: AssignmentIntervals,
     /// Timeouts and intervals that a group can override.
     pub bounds: Bounds,
-    /// `group.max.size`
+    /// `group.consumer.assignors`
+    pub assignors: ConsumerAssignors,
+    /// `group.consumer.max.size`
     pub members_max: usize,
     /// `group.share.max.size`
     pub share_members_max: usize,
@@ -122,6 +117,8 @@ pub(crate) struct AssignedGroup {
     sessions: BTreeMap<String, Session>,
     /// Member ids by `group.instance.id`.
     instances: BTreeMap<String, String>,
+    index: MemberIndex,
+    patterns: Patterns,
     /// Permissions of members with a pattern subscription, from their last heartbeats. A new leader
     /// starts without them.
     permissions: BTreeMap<String, Permissions>,
@@ -136,13 +133,17 @@ pub(crate) struct AssignedGroup {
     image: Arc<Image>,
     /// Members, subscriptions or topics have changed since the last target assignment.
     needs_target: bool,
+    /// A change that bumps the group epoch only if it changes the next target assignment.
+    target_cause: Option<Cause>,
     group_epoch: i32,
     /// The metadata has changed in a way that bumps the group epoch.
     topics_changed: bool,
-    /// End of the assignment interval.
-    next_target_at: Millis,
+    /// When the last target assignment was computed, which starts the assignment interval.
+    last_target_at: Option<Millis>,
     /// Heartbeats that are not handled yet.
     queue: Vec<(Token, Heartbeat)>,
+    /// Estimated memory of `queue`.
+    queue_bytes: usize,
     responses: Responses,
     /// Ids of the members that have changed since the last proposal.
     unsaved: BTreeSet<String>,
@@ -158,6 +159,7 @@ pub(crate) struct AssignedGroup {
     /// When to retry a failed proposal.
     retry_at: Option<Millis>,
     effects: Vec<Effect>,
+    events: Vec<Event>,
 }
 
 impl AssignedGroup {
@@ -179,11 +181,13 @@ impl AssignedGroup {
             group_epoch: state.epoch,
             state,
             topics_changed: false,
-            next_target_at: 0,
+            last_target_at: None,
             resubscribed: BTreeSet::new(),
             was_empty: members.is_empty(),
             sessions: BTreeMap::new(),
             instances: BTreeMap::new(),
+            index: MemberIndex::default(),
+            patterns: Patterns::default(),
             permissions: BTreeMap::new(),
             awaited: BTreeSet::new(),
             restored_at: now,
@@ -192,13 +196,16 @@ impl AssignedGroup {
             image,
             // Topics may have changed while the coordinator had no leader.
             needs_target: !stored.members.is_empty(),
+            target_cause: Some(Reason::CoordinatorChanged.into()),
             queue: Vec::new(),
+            queue_bytes: 0,
             responses: Vec::new(),
             unsaved: BTreeSet::new(),
             needs_full_write: false,
             is_storing: false,
             retry_at: None,
             effects: Vec::new(),
+            events: Vec::new(),
         };
         for (id, member) in members {
             if !member.subscription.pattern.is_empty() {
@@ -240,6 +247,7 @@ impl AssignedGroup {
             self.resubscribed.insert(id.to_owned());
         }
         if let Some(before) = before {
+            self.index.remove(id, &before);
             for partition in self.exclusive(&before) {
                 let owner = self.owners.remove(&partition);
                 assert_eq!(
@@ -268,6 +276,7 @@ impl AssignedGroup {
                 if let Some(instance) = &member.instance_id {
                     self.instances.insert(instance.clone(), id.to_owned());
                 }
+                self.index.insert(id, &member);
                 self.state.insert(id.to_owned(), member);
             }
             None => {
@@ -294,35 +303,39 @@ impl AssignedGroup {
 
     /// Applies a newer metadata image, in which the group's topics or their ACLs may have changed.
     pub(crate) fn observe(&mut self, image: &Arc<Image>) {
-        if image.applied_index <= self.image.applied_index {
-            return;
+        if image.applied_index > self.image.applied_index && !self.defer_image(image) {
+            self.apply_image(image);
         }
+    }
+
+    fn apply_image(&mut self, image: &Arc<Image>) {
         if !self.topics_changed {
-            let changes = image.topics_since(&self.image);
-            let resized: Vec<&str> = changes.filter_map(resized).collect();
+            let resized = image.topics_since(&self.image).filter(is_resized);
+            let mut resized = resized.flat_map(|it| it.before.into_iter().chain(it.now));
+            self.topics_changed =
+                resized.any(|it| self.names_topic(&it.name) || self.patterns.match_topic(it.id));
             let are_others = !image.acls.is_unchanged_since(&self.image.acls);
             let sees_others =
                 are_others && self.permissions.values().any(|it| !it.is_unrestricted());
             self.needs_target |= sees_others;
-            self.topics_changed = self.is_subscribed(&resized);
         }
         let before = std::mem::replace(&mut self.image, image.clone());
         self.follow_image(&before);
     }
 
-    /// Whether any member is subscribed to any of the topics.
-    pub(crate) fn is_subscribed(&self, topics: &[&str]) -> bool {
-        if topics.is_empty() {
-            return false;
+    /// Whether any member is subscribed to the topic, or has a pattern that is not matched against
+    /// the topic yet.
+    pub(crate) fn is_subscribed(&self, topic: &str) -> bool {
+        self.names_topic(topic) || self.may_match(topic)
+    }
+
+    fn names_topic(&self, topic: &str) -> bool {
+        match self.state.kind.topology() {
+            Some(topology) => {
+                !self.state.members.is_empty() && topology.topics().any(|name| name == topic)
+            }
+            None => self.state.lists.has(topic),
         }
-        if let Some(topology) = self.state.kind.topology() {
-            let mut needed = topology.topics();
-            return !self.state.members.is_empty() && needed.any(|name| topics.contains(&name));
-        }
-        let patterns = Patterns::of(self.state.members.values());
-        topics
-            .iter()
-            .any(|topic| self.state.lists.has(topic) || patterns.match_any(topic))
     }
 
     /// Whether every broker can read [`stored_details`].
@@ -379,8 +392,20 @@ impl AssignedGroup {
     pub(crate) fn assignor(&self) -> &'static str {
         match self.state.kind {
             Kind::Streams(_) => STICKY,
-            Kind::Consumer | Kind::Share => target::assignor(&self.state).0,
+            Kind::Consumer | Kind::Share => self.partition_assignor().0,
         }
+    }
+
+    /// The enabled assignor that most members prefer. Share groups have only one assignor.
+    fn partition_assignor(&self) -> (&'static str, Assignor) {
+        if self.state.kind.is_share() {
+            return SHARE_ASSIGNOR;
+        }
+        // On a tie, `max_by_key` returns the last item.
+        let enabled = self.settings.assignors.names().rev();
+        let preferred = enabled.max_by_key(|name| self.index.assignors.get(*name));
+        let found = ASSIGNORS.iter().find(|(name, _)| Some(*name) == preferred);
+        *found.expect("only built-in assignors can be enabled")
     }
 
     /// Checks that a member, or a client without a member id, may fetch committed offsets.
@@ -397,14 +422,19 @@ impl AssignedGroup {
     }
 }
 
-/// Returns the topic's name if it was created or deleted, or has gained partitions.
-fn resized(change: TopicChange<'_>) -> Option<&str> {
+/// Whether the topic was created or deleted, or has gained partitions.
+fn is_resized(change: &TopicChange<'_>) -> bool {
     let size = |topic: &Arc<Topic>| (topic.id, topic.partitions.len());
-    let topic = change.now.or(change.before)?;
-    (change.before.map(size) != change.now.map(size)).then_some(&topic.name)
+    change.before.map(size) != change.now.map(size)
 }
 
 impl Member {
+    /// Attributes a reason to the member with this id.
+    fn cause(&self, reason: Reason, id: &str) -> Cause {
+        let instance_id = self.instance_id.as_deref();
+        Cause::of_member(reason, id, instance_id, &self.client_id, &self.client_host)
+    }
+
     /// Partitions that the member may read.
     fn readable(&self) -> impl Iterator<Item = (Uuid, i32)> {
         self.assigned.iter().chain(self.revoking.iter())

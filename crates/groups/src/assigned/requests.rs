@@ -41,6 +41,8 @@ pub struct Heartbeat {
     pub classic: Option<ClassicMember>,
     /// A classic member rejoins with its existing id. It cannot replace a static member.
     pub rejoins: bool,
+    /// The client's reason in a JoinGroup or LeaveGroup request.
+    pub reason: Option<String>,
     /// The type of group that the member belongs to.
     pub kind: MemberKind,
 }
@@ -65,6 +67,18 @@ impl Heartbeat {
             MemberKind::Share => GroupType::Share,
             MemberKind::Streams(_) => GroupType::Streams,
         }
+    }
+
+    /// Estimated memory of a consumer's heartbeat, in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        let optional = [&self.instance_id, &self.rack, &self.pattern, &self.reason];
+        let texts = [&self.member_id, &self.client_id]
+            .into_iter()
+            .chain(optional.into_iter().flatten())
+            .chain(self.topics.iter().flatten())
+            .chain(self.classic.iter().flat_map(|it| &it.protocols));
+        let texts: usize = texts.map(|it| size_of::<String>() + it.len()).sum();
+        size_of::<Heartbeat>() + texts + self.owned.as_ref().map_or(0, Partitions::bytes)
     }
 
     /// Kind of the group that is created for the member.

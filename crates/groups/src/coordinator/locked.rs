@@ -4,12 +4,15 @@
 use std::sync::{Arc, MutexGuard};
 
 use kafka_protocol::ResponseError;
+use tokio::task::JoinError;
+use tokio::time::Instant;
 use tracing::warn;
 
 use super::Coordinator;
 use super::term::{Entry, Term};
 use super::writes::Write;
 use crate::assigned::AssignedGroup;
+use crate::assigned::patterns::MatchJob;
 use crate::classic::ClassicGroup;
 use crate::command::GroupCommand;
 use crate::group::{Group, OnStored};
@@ -84,6 +87,7 @@ impl Coordinator {
 
     /// Executes a group's pending effects, and updates its deadline.
     pub(super) fn flush(self: &Arc<Self>, locked: &mut Locked<'_>) {
+        self.record_rebalances(locked);
         for effect in locked.group().take_effects() {
             match effect {
                 Effect::Response(token, response) => locked.entry().respond(token, response),
@@ -97,9 +101,64 @@ impl Coordinator {
             locked.entry().convert(Group::Classic(classic.into()));
             return self.flush(locked);
         }
+        if let Group::Assigned(group) = locked.group()
+            && let Some(job) = group.take_match_job()
+        {
+            self.match_patterns(locked, job);
+        }
         if locked.term.reschedule(locked.id) {
             self.rescheduled.notify_one();
         }
+    }
+
+    fn record_rebalances(&self, locked: &mut Locked<'_>) {
+        let (events, of) = (locked.group().take_events(), locked.group().group_type());
+        if events.is_empty() {
+            return;
+        }
+        for event in &events {
+            self.rebalance_counts.add(of, event);
+        }
+        let (at_ms, now) = (self.clock.now_ms(), Instant::now().into_std());
+        locked
+            .term
+            .rebalances
+            .record(locked.id, of, events, at_ms, now);
+    }
+
+    /// Spawns the task that runs a job and then calls [`AssignedGroup::matched`].
+    fn match_patterns(self: &Arc<Self>, locked: &mut Locked<'_>, job: MatchJob) {
+        let (this, id, entry) = (self.clone(), locked.id.to_owned(), locked.entry());
+        let incarnation = (entry.serial, entry.conversions);
+        tokio::spawn(async move {
+            let matched = this.run_match_job(job).await;
+            let mut locked = Locked {
+                coordinator: &this,
+                term: this.lock_term(),
+                id: &id,
+            };
+            // The group would wait forever. A poisoned lock stops the broker instead.
+            assert!(
+                !matched.as_ref().is_err_and(JoinError::is_panic),
+                "a match job panicked"
+            );
+            if let Ok(matched) = matched
+                && let Some(entry) = locked.term.get_mut(&id)
+                && (entry.serial, entry.conversions) == incarnation
+                && let Group::Assigned(group) = &mut entry.group
+            {
+                group.matched(matched, this.now());
+                this.flush(&mut locked);
+            }
+        });
+    }
+
+    /// Releases the thread after each pattern, so that groups take turns.
+    async fn run_match_job(&self, mut job: MatchJob) -> Result<MatchJob, JoinError> {
+        while !job.is_done() {
+            job = self.match_jobs.run(|| job.step()).await?;
+        }
+        Ok(job)
     }
 
     /// Queues a membership record, and spawns the task that then calls [`LiveGroup::stored`].

@@ -16,11 +16,13 @@ mod admin;
 mod assigned;
 mod classic;
 pub mod commit_pause;
+mod empty_groups;
 mod join_pause;
 mod leadership;
 mod locked;
 mod offset_cleanup;
 mod offsets;
+mod pattern_threads;
 mod pending_offsets;
 mod recovery;
 mod term;
@@ -31,6 +33,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, RwLockReadGuard};
 use std::time::Duration;
 
+use drave_base::limits::COORDINATOR_MATCH_JOBS_MAX;
 use drave_base::log_message_rate;
 use drave_metadata::state::image::Image;
 use drave_raft::{Clock, Group, ProposeError};
@@ -44,6 +47,7 @@ pub use self::admin::Description;
 pub use self::assigned::AssignedDescription;
 pub use self::join_pause::JoinPause;
 pub use self::offsets::ConfirmedCoordinator;
+use self::pattern_threads::PatternThreads;
 use self::pending_offsets::Confirmations;
 pub use self::recovery::RecoveredEnd;
 use self::term::Term;
@@ -52,6 +56,7 @@ use super::classic::Limits;
 use super::command::GroupCommand;
 use super::live_group::Millis;
 use super::machine::{CoordinatorMachine, Outcome, State, StateView};
+use super::rebalances::Counts;
 
 /// Timeout of a proposal.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -64,6 +69,7 @@ pub struct Coordinator {
     consumer_settings: Settings,
     image: watch::Receiver<Arc<Image>>,
     clock: Arc<Clock>,
+    rebalance_counts: Arc<Counts>,
     term: Mutex<Term>,
     /// Transactional offset commits that are being verified.
     confirmations: Confirmations,
@@ -76,6 +82,10 @@ pub struct Coordinator {
     /// The number of [`JoinPause`]s of each share group.
     join_pauses: Mutex<HashMap<String, usize>>,
     commit_gate: commit_pause::CommitGate,
+    /// Runs the match jobs. A group has at most one, so a slow pattern takes only one thread.
+    match_jobs: PatternThreads,
+    /// Validates the patterns of members that would convert a classic group.
+    upgrade_checks: PatternThreads,
     /// The origin of [`Millis`].
     epoch: Instant,
 }
@@ -88,6 +98,7 @@ impl Coordinator {
         consumer_settings: Settings,
         image: watch::Receiver<Arc<Image>>,
         clock: Arc<Clock>,
+        rebalance_counts: Arc<Counts>,
     ) -> Arc<Coordinator> {
         Arc::new(Coordinator {
             group,
@@ -96,6 +107,7 @@ impl Coordinator {
             consumer_settings,
             image,
             clock,
+            rebalance_counts,
             term: Mutex::default(),
             confirmations: Confirmations::default(),
             serves: watch::Sender::new(false),
@@ -103,6 +115,8 @@ impl Coordinator {
             queued: Notify::new(),
             join_pauses: Mutex::default(),
             commit_gate: commit_pause::CommitGate::default(),
+            match_jobs: PatternThreads::new(COORDINATOR_MATCH_JOBS_MAX),
+            upgrade_checks: PatternThreads::new(1),
             epoch: Instant::now(),
         })
     }

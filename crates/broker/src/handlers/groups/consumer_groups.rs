@@ -6,7 +6,6 @@
 use std::sync::Arc;
 
 use drave_groups::Groups;
-use drave_groups::assigned::assignors::ASSIGNORS;
 use drave_groups::assigned::partitions::Partitions;
 use drave_groups::assigned::stored::Member;
 use drave_groups::assigned::{AWAY, Heartbeat, LEAVE, MemberKind, Refused};
@@ -28,6 +27,7 @@ use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
 use super::assigned_groups::{self, check_level, message};
+use super::group_admin::rebalance_field;
 use super::group_members::text;
 use crate::handlers::admin::topics::GROUP_OPERATIONS;
 use crate::handlers::context::Context;
@@ -97,22 +97,22 @@ fn check(
     } else if epoch < AWAY {
         "MemberEpoch is invalid."
     } else {
-        return check_assignor(request.server_assignor.as_ref());
+        return check_assignor(groups, request.server_assignor.as_ref());
     };
     Err(Refused::new(ResponseError::InvalidRequest, fault))
 }
 
-fn check_assignor(requested: Option<&StrBytes>) -> Result<(), Refused> {
+fn check_assignor(groups: &Groups, requested: Option<&StrBytes>) -> Result<(), Refused> {
     let Some(requested) = requested else {
         return Ok(());
     };
-    let mut names = ASSIGNORS.iter().map(|(name, _)| *name);
+    let names = groups.config().assignors.names();
     if names.clone().any(|name| name == requested.as_str()) {
         return Ok(());
     }
-    let known = names.by_ref().collect::<Vec<_>>().join(", ");
+    let known = names.collect::<Vec<_>>().join(", ");
     let message = format!(
-        "Assignor `{}` is not supported. Supported assignors: {known}.",
+        "ServerAssignor {} is not supported. Supported assignors: {known}.",
         requested.as_str()
     );
     Err(Refused::new(ResponseError::UnsupportedAssignor, message))
@@ -149,6 +149,7 @@ fn read_heartbeat(context: &Context, request: ConsumerGroupHeartbeatRequest) -> 
         owned,
         classic: None,
         rejoins: false,
+        reason: None,
         kind: MemberKind::Consumer,
     }
 }
@@ -173,7 +174,10 @@ pub(crate) async fn describe(
         let response = DescribedGroup::default().with_group_id(id);
         match described {
             Ok(description) => {
-                let response = describe_group(response, description, &image);
+                let fields =
+                    rebalance_field(&groups, &response.group_id, &request.unknown_tagged_fields);
+                let response = describe_group(response, description, &image)
+                    .with_unknown_tagged_fields(fields);
                 if request.include_authorized_operations {
                     response.with_authorized_operations(GROUP_OPERATIONS)
                 } else {
