@@ -88,6 +88,12 @@ pub enum Ceiling {
 }
 
 impl Planner {
+    /// Whether every reported disk is above its limit, but still accepts records.
+    pub(super) fn are_all_overloaded(&self) -> bool {
+        let mut disks = self.open_brokers().filter_map(|(_, it)| it.disk);
+        disks.all(|disk| disk.is_overloaded() && !disk.is_full)
+    }
+
     /// Reserves the space that a reassignment still needs.
     pub fn count_in_flight(&mut self, reassignment: &Reassignment) {
         for (id, bytes) in &reassignment.remaining_bytes {

@@ -283,10 +283,14 @@ impl Planner {
         rank: impl Fn(u32, &Broker) -> (usize, usize),
     ) -> Option<u32> {
         let racks: Vec<&str> = others.iter().filter_map(|id| self.rack(*id)).collect();
+        // A broker that has just started has not reported its disk. Among overloaded brokers, it
+        // would be the only one within the limit, and would get every partition of a new topic.
+        let ignores_limit = self.are_all_overloaded();
         let best = candidates.min_by_key(|(id, broker)| {
             let rack = broker.rack.as_deref();
             let shares_rack = rack.is_some_and(|rack| racks.contains(&rack));
-            let drawbacks = (!broker.is_up, shares_rack, !broker.has_capacity(0, 0.0));
+            let is_above_limit = !ignores_limit && !broker.has_capacity(0, 0.0);
+            let drawbacks = (!broker.is_up, shares_rack, is_above_limit);
             let load = broker.load;
             let (leaders, tie_breaker) = rank(*id, broker);
             let size = load.bytes / SIGNIFICANT_BYTES;

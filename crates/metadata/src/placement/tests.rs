@@ -461,6 +461,19 @@ fn new_partitions_avoid_a_disk_above_its_limit() {
 }
 
 #[test]
+fn a_broker_without_a_disk_report_is_preferred_to_full_but_not_to_overloaded_brokers() {
+    for (is_full, expected) in [(false, [1, 2, 3]), (true, [3, 3, 3])] {
+        let mut model = Model::with_disks(&[100; 3]);
+        for id in [1, 2] {
+            model.disk_mut(id).used = 81 * GIB;
+            model.disk_mut(id).is_full = is_full;
+        }
+        model.broker_mut(3).disk = None;
+        assert_eq!(model.planner(None).create(3, 1).unwrap().concat(), expected);
+    }
+}
+
+#[test]
 fn a_broker_that_is_down_gets_followers_only_if_too_few_brokers_are_up() {
     let mut model = Model::with_disks(&[100; 4]);
     model.broker_mut(1).is_up = false;
