@@ -18,6 +18,7 @@ use crate::cluster::reassignments::{
 };
 use crate::steps::{ProduceOk, StartBrokers};
 
+mod in_sync;
 mod returning;
 
 const TOPIC: &str = "moved";
@@ -108,12 +109,12 @@ fn reassignments_are_validated_listed_and_cancelled_as_in_kafka() {
     // Leadership may be moving to the preferred replica of the first reassignment.
     let shown = eventually("a leader with in-sync followers", || {
         let shown = partitions(&kafka, TOPIC).remove(&0)?;
-        (shown.leader_id.0 >= 0 && shown.isr_nodes.len() >= 3).then_some(shown)
+        (shown.leader_id.0 >= 0 && shown.isr_nodes.len() >= 4).then_some(shown)
     });
     assert!([1, 2, 3].contains(&shown.leader_id.0));
     let mut in_sync = ids(&shown.isr_nodes);
     in_sync.sort_unstable();
-    assert_eq!(in_sync, [1, 2, 3]);
+    assert_eq!(in_sync, [1, 2, 3, 4]);
     assert_eq!(
         try_reassign(&kafka, TOPIC, &[(0, None), (1, None)]),
         [code::NONE; 2]

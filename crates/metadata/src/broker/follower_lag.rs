@@ -9,6 +9,9 @@
 //! every failover would then cause errors. `min.insync.replicas` still delays each acknowledgement
 //! until enough replicas have the records.
 //!
+//! A replica that a reassignment adds has *caught up* once it has reached a recent log end, and for
+//! as long as it keeps up like any other follower.
+//!
 //! One task checks the groups, and [`crate::broker::in_sync`] publishes the result. Caught-up
 //! followers of an idle log stay in sync, so most checks skip them.
 
@@ -102,6 +105,15 @@ fn check(
     })
 }
 
+/// Whether an adding replica has caught up, given its lag at the last and the current check. A new
+/// replica gets no grace period: it must first reach a log end.
+fn has_caught_up(had_caught_up: bool, known: Option<Behind>, lag: Option<Behind>) -> bool {
+    lag.is_none_or(|lag| {
+        let has_reached_end = known.is_some_and(|known| known.end < lag.end);
+        !lag.out_of_sync && (had_caught_up || has_reached_end)
+    })
+}
+
 /// Checks the followers periodically, after elections, and whenever a broker connects or
 /// disconnects, until the task is aborted.
 pub async fn run(metadata: Arc<Metadata>, lag_max: Duration) {
@@ -168,6 +180,7 @@ pub async fn run(metadata: Arc<Metadata>, lag_max: Duration) {
         let findings = Findings {
             nodes: nodes.values().map(|(node, _)| *node).collect(),
             out_of_sync: checked.out_of_sync,
+            caught_up: followers.caught_up.clone(),
         };
         publisher.publish(&metadata, findings, &peers).await;
     }
@@ -212,6 +225,8 @@ struct Followers {
     behind: HashMap<Follower, Behind>,
     /// Groups with a replica that is out of sync.
     unsettled: HashSet<GroupId>,
+    /// The adding replicas that have caught up.
+    caught_up: BTreeSet<(u64, ReplicaId)>,
 }
 
 impl Followers {
@@ -227,9 +242,11 @@ impl Followers {
         let now = Instant::now();
         groups.add(self.behind.keys().map(|(group, _)| *group));
         groups.add(self.unsettled.iter().copied());
+        groups.add(self.caught_up.iter().map(|(group, _)| GroupId(*group)));
         let mut led = self.led.clone();
         led.retain(|group| !groups.contains(*group));
         let mut behind = HashMap::new();
+        let mut caught_up = BTreeSet::new();
         let mut checked = Checked::default();
         let placed = image.placements().map(|it| (GroupId(it.group), Some(it)));
         let all = placed.chain([(METADATA_GROUP, None)]);
@@ -269,9 +286,15 @@ impl Followers {
                 if presence != Presence::Down && stored_end < log_end {
                     checked.incomplete.push((follower, stored_end));
                 }
-                if let Some(lag) = check(known, ends, presence, now, lag_max) {
+                let (lag, key) = (check(known, ends, presence, now, lag_max), (id.0, *replica));
+                if placement.is_some_and(|it| it.adding().any(|it| it == replica))
+                    && has_caught_up(self.caught_up.contains(&key), known, lag)
+                {
+                    caught_up.insert(key);
+                }
+                if let Some(lag) = lag {
                     behind.insert(follower, lag);
-                    (checked.lagging).extend(lag.out_of_sync.then_some((id.0, *replica)));
+                    (checked.lagging).extend(lag.out_of_sync.then_some(key));
                 }
             }
         }
@@ -282,6 +305,7 @@ impl Followers {
             led,
             behind,
             unsettled: unsettled.collect(),
+            caught_up,
         };
         checked
     }
@@ -314,6 +338,26 @@ mod tests {
         stands = check(stands, (42_000, 43_000), Up, now, MAX);
         assert!(stands.is_some_and(|behind| !behind.out_of_sync));
         assert_eq!(check(stands, (43_000, 43_000), Up, now, MAX), None);
+    }
+
+    #[test]
+    fn an_adding_replica_has_caught_up_only_while_it_reaches_recent_log_ends() {
+        let start = Instant::now();
+        let (mut known, mut is_caught_up) = (None, false);
+        for (second, ends, expected) in [
+            (0, (0, 100), false),
+            (1, (99, 110), false),
+            (2, (100, 120), true),
+            (3, (100, 130), true),
+            (32, (100, 140), false),
+            (33, (139, 150), false),
+            (34, (150, 150), true),
+        ] {
+            let lag = check(known, ends, Up, start + Duration::from_secs(second), MAX);
+            is_caught_up = has_caught_up(is_caught_up, known, lag);
+            known = lag;
+            assert_eq!(is_caught_up, expected, "after {second} s");
+        }
     }
 
     #[test]

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use drave_raft::{CallError, FormatError, GroupId, PeerStatus, ReplicaId};
+use drave_raft::{CallError, FormatError, GroupId, PeerStatus, RaftNode, ReplicaId};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
@@ -31,6 +31,10 @@ pub(crate) struct Findings {
     pub nodes: BTreeSet<ReplicaId>,
     /// Replicas that are dead, behind, or not voters yet, by group.
     pub out_of_sync: BTreeSet<(u64, ReplicaId)>,
+    /// The replicas that a reassignment adds and that have caught up, whether they vote or not.
+    /// Only [`AddingReport`] transmits this field.
+    #[serde(skip)]
+    pub caught_up: BTreeSet<(u64, ReplicaId)>,
 }
 
 impl Findings {
@@ -46,6 +50,33 @@ struct IsrReport {
     /// Sequence number within the sending process, so that a late, older report is ignored.
     number: u64,
     findings: Findings,
+}
+
+/// A report with [`Findings::caught_up`]. Sent between brokers.
+#[derive(Serialize, Deserialize)]
+struct AddingReport {
+    report: IsrReport,
+    caught_up: BTreeSet<(u64, ReplicaId)>,
+}
+
+impl From<AddingReport> for IsrReport {
+    fn from(mut message: AddingReport) -> IsrReport {
+        message.report.findings.caught_up = message.caught_up;
+        message.report
+    }
+}
+
+impl AddingReport {
+    /// Sends only the inner report if that is complete, or if the broker runs an older version.
+    async fn send(&self, raft: &RaftNode, broker: u32) -> Result<(), CallError> {
+        if !self.caught_up.is_empty() {
+            match peer_calls::notify(raft, broker, self, CALL_TIMEOUT).await {
+                Err(CallError::UnknownService(..)) => {}
+                outcome => return outcome,
+            }
+        }
+        peer_calls::notify(raft, broker, &self.report, CALL_TIMEOUT).await
+    }
 }
 
 /// The findings of this broker and of the other brokers.
@@ -98,11 +129,33 @@ impl InSync {
         if leader.levels.max <= LAST_LEVEL_WITHOUT_REPORTS {
             return true;
         }
-        let reports = self.reports.load();
-        let report = reports.get(&leader.broker);
-        let report = report.filter(|(incarnation, _)| *incarnation == leader.incarnation);
         replica.broker == leader.broker
-            || report.is_some_and(|(_, report)| report.findings.has_in_sync(group, replica))
+            || self.has_reported(leader, |findings| findings.has_in_sync(group, replica))
+    }
+
+    /// Whether an adding replica has caught up, according to the group's leader. `here` is this
+    /// broker's id.
+    pub(crate) fn has_caught_up(
+        &self,
+        here: u32,
+        leader: &PeerStatus,
+        group: GroupId,
+        replica: ReplicaId,
+    ) -> bool {
+        let is_listed = |findings: &Findings| findings.caught_up.contains(&(group.0, replica));
+        if leader.broker == here {
+            is_listed(&self.here.load())
+        } else {
+            self.has_reported(leader, is_listed)
+        }
+    }
+
+    /// Whether the last report of a broker's current process meets the condition.
+    fn has_reported(&self, broker: &PeerStatus, condition: impl Fn(&Findings) -> bool) -> bool {
+        let reports = self.reports.load();
+        let report = reports.get(&broker.broker);
+        let report = report.filter(|(incarnation, _)| *incarnation == broker.incarnation);
+        report.is_some_and(|(_, report)| condition(&report.findings))
     }
 
     fn receive(&self, broker: u32, incarnation: u64, report: IsrReport) {
@@ -127,16 +180,28 @@ impl PeerRequest for IsrReport {
     fn refuse(_: Option<FormatError>) {}
 }
 
-/// Registers the service that receives the findings of other brokers.
+impl PeerRequest for AddingReport {
+    type Response = ();
+    const SERVICE: Service = Service::InSyncAdding;
+
+    fn refuse(_: Option<FormatError>) {}
+}
+
+/// Registers the services that receive the findings of other brokers.
 pub(crate) fn serve(metadata: &Arc<Metadata>) {
+    serve_reports::<AddingReport>(metadata);
+    serve_reports::<IsrReport>(metadata);
+}
+
+fn serve_reports<R: PeerRequest<Response = ()> + Into<IsrReport>>(metadata: &Arc<Metadata>) {
     peer_calls::serve(
         &metadata.raft,
         metadata,
-        |metadata, from, report| async move {
+        |metadata, from, report: R| async move {
             let peers = metadata.raft.peers();
             let sender = peers.iter().find(|peer| peer.broker == from.broker);
             if let Some(sender) = sender {
-                (metadata.in_sync).receive(from.broker, sender.incarnation, report);
+                (metadata.in_sync).receive(from.broker, sender.incarnation, report.into());
             }
         },
     );
@@ -177,9 +242,13 @@ impl IsrPublisher {
         if uninformed.is_empty() {
             return;
         }
-        let message = Arc::new(IsrReport {
-            number: self.number,
-            findings: Findings::clone(&metadata.in_sync.here.load()),
+        let mut findings = Findings::clone(&metadata.in_sync.here.load());
+        let message = Arc::new(AddingReport {
+            caught_up: std::mem::take(&mut findings.caught_up),
+            report: IsrReport {
+                number: self.number,
+                findings,
+            },
         });
         let mut calls = JoinSet::new();
         for process in uninformed {
@@ -189,11 +258,10 @@ impl IsrPublisher {
             });
             calls.spawn(async move {
                 // A starting broker also returns `UnknownService`, but still needs the findings.
-                let is_delivered =
-                    match peer_calls::notify(&raft, process.0, &*message, CALL_TIMEOUT).await {
-                        Ok(_) => true,
-                        Err(error) => is_old && matches!(error, CallError::UnknownService(..)),
-                    };
+                let is_delivered = match message.send(&raft, process.0).await {
+                    Ok(_) => true,
+                    Err(error) => is_old && matches!(error, CallError::UnknownService(..)),
+                };
                 is_delivered.then_some(process)
             });
         }
@@ -228,6 +296,7 @@ mod tests {
             findings: Findings {
                 nodes: [1, 2, 3].map(|broker| replica(broker, 1)).into(),
                 out_of_sync: out_of_sync.iter().map(|it| (GROUP.0, *it)).collect(),
+                caught_up: BTreeSet::new(),
             },
         }
     }
@@ -250,6 +319,14 @@ mod tests {
         assert!(known.was_behind(GROUP, follower));
         known.receive(1, 2, isr_report(1, &[]));
         assert!(is_in_sync(follower, 2));
+    }
+
+    #[test]
+    fn caught_up_replicas_do_not_change_the_released_report_format() {
+        let mut report = isr_report(1, &[replica(2, 1)]);
+        report.findings.caught_up = report.findings.out_of_sync.clone();
+        let released = (1_u64, &report.findings.nodes, &report.findings.out_of_sync);
+        assert_eq!(report.encode(), drave_raft::codec::encode(1, &released));
     }
 
     #[test]

@@ -100,7 +100,7 @@ impl<'a> ClusterView<'a> {
                 self.out_of_sync(placement)
             }
             Some((broker, _)) => self.reported_out_of_sync(placement, broker),
-            None => Vec::new(),
+            None => placement.adding().copied().collect(),
         };
         let shown = match placement.origin() {
             Some(_) => placement.holders().copied().collect(),
@@ -110,13 +110,32 @@ impl<'a> ClusterView<'a> {
             let kept = shown.iter().filter(|replica| keep(replica));
             kept.map(|replica| replica.broker as i32).collect()
         };
+        let replication_factor = placement.origin().unwrap_or(&placement.replicas).len();
+        let is_in_sync = |it: &ReplicaId| self.is_alive(it) && !out_of_sync.contains(it);
+        let mut in_sync = ids(&is_in_sync);
+        // Tools judge from the size of the ISR whether a broker can be stopped. A replica that does
+        // not vote yet must therefore never hide the loss of a voter.
+        if let Some((leader, _)) = leader
+            && placement.moving.is_some()
+            && in_sync.len() >= replication_factor
+        {
+            in_sync = ids(&|it| is_in_sync(it) || self.has_caught_up(placement, leader, it));
+        }
         PartitionInfo {
             leader,
             replicas: ids(&|_| true),
-            replication_factor: placement.origin().unwrap_or(&placement.replicas).len(),
-            in_sync: ids(&|replica| self.is_alive(replica) && !out_of_sync.contains(replica)),
+            replication_factor,
+            in_sync,
             offline: ids(&|replica| !self.is_alive(replica)),
         }
+    }
+
+    /// Whether a replica that a reassignment adds is alive and has caught up with the leader.
+    fn has_caught_up(&self, placement: &Placement, leader: u32, replica: &ReplicaId) -> bool {
+        let (here, group) = (self.raft.replica().broker, GroupId(placement.group));
+        let leader = self.peers.iter().find(|peer| peer.broker == leader);
+        self.is_alive(replica)
+            && leader.is_some_and(|it| self.in_sync.has_caught_up(here, it, group, *replica))
     }
 
     /// Counts the replicas on this broker that are not known to be in sync, including those of
