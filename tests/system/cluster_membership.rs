@@ -228,6 +228,25 @@ fn initial_voters_wait_for_each_other_and_report_the_missing_brokers() {
 }
 
 #[test]
+fn describe_quorum_has_timestamps_only_for_voters_that_are_caught_up() {
+    let started_ms = cluster::batch::now_ms();
+    let mut cluster = Cluster::start_with(3, &[]);
+    let kafka = Kafka::new(&cluster.address(1));
+    let wait_caught_up = |expected: &[i32]| {
+        eventually("the timestamps of the voters", || {
+            let response = kafka.any(2, &quorum_request()).ok()?;
+            let voters = response.topics[0].partitions[0].current_voters.iter();
+            let caught_up = voters.filter(|it| it.last_caught_up_timestamp >= started_ms);
+            let caught_up: Vec<i32> = caught_up.map(|it| it.replica_id.0).collect();
+            (caught_up == expected).then_some(())
+        });
+    };
+    wait_caught_up(&[1, 2, 3]);
+    cluster.node_mut(3).kill();
+    wait_caught_up(&[1, 2]);
+}
+
+#[test]
 fn every_advertised_version_of_the_membership_apis_works() {
     let cluster = Cluster::start_with(1, &[]);
     let kafka = cluster.kafka();

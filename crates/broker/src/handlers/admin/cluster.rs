@@ -50,7 +50,8 @@ pub(crate) async fn describe_cluster(
         return Ok(DescribeClusterResponse::default()
             .with_error_code(ResponseError::MismatchedEndpointType.code())
             .with_error_message(Some(StrBytes::from_static_str(
-                "The request was sent to an endpoint of type BROKERS, but we wanted another type.",
+                "The request was sent to an endpoint of type BROKER, but we wanted an endpoint of \
+                 type CONTROLLER",
             ))));
     }
     let include_fenced = context.version >= 2 && request.include_fenced_brokers;

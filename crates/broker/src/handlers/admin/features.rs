@@ -99,7 +99,10 @@ fn switch(
         _ if PROTOCOLS.contains(&feature) => {
             "The level of this feature is determined by drave.version: see `drave cluster upgrade`."
         }
-        _ => "The controller does not support this feature: see `drave cluster upgrade`.",
+        _ if feature == "metadata.version" => {
+            "The controller does not support this feature: see `drave cluster upgrade`."
+        }
+        _ => "The controller does not support this feature.",
     };
     Err(invalid(update, why))
 }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use drave_base::utc::now_ms;
 use drave_metadata::SUBMIT_TIMEOUT;
 use drave_metadata::broker::log_end_offsets;
 use drave_metadata::controller::request::MemberChange;
@@ -121,16 +122,23 @@ pub(crate) async fn describe_quorum(
     let ends = log_end_offsets::fetch(&broker.metadata).await;
     let quorum = broker.metadata.quorum();
     let end = |last: Option<u64>| last.map_or(0, |index| index as i64 + 1);
+    let leader_end = quorum.leadership.and_then(|known| ends.get(&known.leader));
+    let (peers, now_ms) = (broker.raft.peers(), now_ms());
     let state = |replica: &ReplicaId| {
         // Versions below 2 have neither directory ids nor nodes.
         let directory = Some(replica.directory).filter(|_| context.version >= 2);
         let end = ends.get(replica).map_or(-1, |last| end(*last));
+        // Followers do not fetch, and the leader does not record when a follower fell behind.
+        let is_caught_up = leader_end.is_some()
+            && ends.get(replica) >= leader_end
+            && peers.iter().any(|peer| peer.has_live(*replica));
+        let caught_up_ms = if is_caught_up { now_ms } else { -1 };
         ReplicaState::default()
             .with_replica_id(BrokerId(replica.broker as i32))
             .with_replica_directory_id(Uuid::from_u128(directory.unwrap_or(0)))
             .with_log_end_offset(end)
-            .with_last_fetch_timestamp(-1)
-            .with_last_caught_up_timestamp(-1)
+            .with_last_fetch_timestamp(caught_up_ms)
+            .with_last_caught_up_timestamp(caught_up_ms)
     };
     let known = PartitionData::default()
         .with_error_message(None)
