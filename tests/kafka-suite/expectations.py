@@ -1,4 +1,4 @@
-"""Reads classes.txt and failures.txt, and summarizes them for docs/COMPATIBILITY.md."""
+"""Reads classes.txt, excluded.txt and failures.txt, and summarizes them for docs/COMPATIBILITY.md."""
 from collections import Counter
 from pathlib import Path
 from typing import NamedTuple
@@ -18,19 +18,32 @@ def lines(name: str) -> list[str]:
 
 def classes() -> dict[str, int]:
     """The number of tests by qualified class name."""
-    return {name: int(count) for name, count in map(str.split, lines("classes.txt"))}
+    return {name: int(count) for name, count, *_ in map(str.split, lines("classes.txt"))}
+
+
+def reasons_in(name: str) -> dict[str, str]:
+    """The reason for each indented entry of a file."""
+    found = {}
+    for paragraph in "\n".join(lines(name)).strip().split("\n\n"):
+        reason, *entries = paragraph.split("\n  ")
+        if reason.startswith(" ") or not entries:
+            raise SystemExit(f"{name}: a paragraph needs a reason and indented entries: {reason}")
+        for entry in entries:
+            found[entry] = reason.replace("\n", " ")
+    return found
+
+
+def excluded() -> set[str]:
+    """The qualified names of the classes that do not run."""
+    return set(reasons_in("excluded.txt"))
 
 
 def failures() -> dict[str, Failure]:
     """The expected failures by test name."""
-    found = {}
-    for paragraph in "\n".join(lines("failures.txt")).strip().split("\n\n"):
-        reason, *tests = paragraph.split("\n  ")
-        if reason.startswith(" ") or not tests:
-            raise SystemExit(f"failures.txt: a paragraph needs a reason and tests: {reason}")
-        for test in tests:
-            found[test.removesuffix(" chance")] = Failure(reason.replace("\n", " "), test.endswith(" chance"))
-    return found
+    return {
+        test.removesuffix(" chance"): Failure(reason, test.endswith(" chance"))
+        for test, reason in reasons_in("failures.txt").items()
+    }
 
 
 def section() -> str:
@@ -40,7 +53,8 @@ def section() -> str:
     return f"""{HEADING}
 drave passes **{total - reasons.total()} of {total}** unmodified cluster tests from {len(classes())} test classes of Apache Kafka 4.4.0.
 [`make kafka-suite`](../tests/kafka-suite/README.md) runs them, and checks the
-[list of failures](../tests/kafka-suite/failures.txt).
+[list of failures](../tests/kafka-suite/failures.txt). The same jars have {len(excluded())} more classes with
+cluster tests, which are [excluded, each with a reason](../tests/kafka-suite/excluded.txt).
 
 | Failing tests | Reason |
 | --- | --- |

@@ -10,6 +10,7 @@ import subprocess
 import sys
 import tempfile
 import time
+import zipfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
@@ -20,6 +21,8 @@ from expectations import HERE
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "drave/kafka-suite"
 PORTS_PER_JOB = 20
 ALL_METHODS = ".*"
+# The annotations of a cluster test, as a class file names them.
+CLUSTER_TEST = re.compile(rb"Lorg/apache/kafka/common/test/api/Cluster(Tests?|Template);")
 # Kafka's own timeout is 60 s per test.
 STALL_SECONDS = 600
 
@@ -66,6 +69,26 @@ def install() -> Path:
         subprocess.run(["mvn", "-q", "-B", "-f", pom, *copy], check=True)
         (jars / "complete").touch()
     return jars
+
+
+def cluster_test_classes(jars: Path) -> Iterator[str]:
+    for path in jars.glob("*-test.jar"):
+        with zipfile.ZipFile(path) as jar:
+            for name in jar.namelist():
+                if name.endswith(".class") and CLUSTER_TEST.search(jar.read(name)):
+                    yield name.removesuffix(".class").replace("/", ".")
+
+
+def check_class_lists(jars: Path) -> None:
+    """Exits unless each class with cluster tests is in exactly one of the two lists."""
+    present, run, excluded = set(cluster_test_classes(jars)), set(expectations.classes()), expectations.excluded()
+    found = [
+        *(f"{name} has cluster tests: add it to classes.txt or excluded.txt" for name in present - run - excluded),
+        *(f"{name} is listed, but has no cluster tests in the jars" for name in (run | excluded) - present),
+        *(f"{name} is in both classes.txt and excluded.txt" for name in run & excluded),
+    ]
+    if found:
+        sys.exit("\n".join(sorted(found)))
 
 
 def prepare(work: Path, jars: Path) -> None:
@@ -143,6 +166,7 @@ def main() -> None:
     parser.add_argument("tests", nargs="*", metavar="CLASS[.METHOD_REGEX]", help="default: all tests")
     options = parser.parse_intermixed_args()
     selected, drave, jars = select(options.tests), options.drave.resolve(strict=True), install()
+    check_class_lists(jars)
     work = Path(tempfile.mkdtemp(prefix="kafka-suite-"))
     prepare(work, jars)
     signal.signal(signal.SIGTERM, signal.default_int_handler)

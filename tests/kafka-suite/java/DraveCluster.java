@@ -12,6 +12,7 @@ import org.apache.kafka.clients.consumer.GroupProtocol;
 import org.apache.kafka.common.TopicPartitionInfo;
 import org.apache.kafka.common.acl.*;
 import org.apache.kafka.common.network.ListenerName;
+import org.apache.kafka.common.security.plain.PlainLoginModule;
 import org.apache.kafka.common.test.ClusterInstance;
 import org.apache.kafka.common.test.api.*;
 import org.apache.kafka.common.utils.Utils;
@@ -31,6 +32,7 @@ class DraveCluster implements ClusterInstance {
     private final Map<Integer, Process> processes = new TreeMap<>();
     private final Map<Integer, KafkaBroker> brokers = new TreeMap<>();
     private Path directory;
+    private Path passwordFile;
     private Admin admin;
     private volatile TestAbortedException abort;
 
@@ -92,7 +94,22 @@ class DraveCluster implements ClusterInstance {
             settings.put("ssl.keystore.location", KEYSTORE);
             settings.put("ssl.keystore.password", PASSWORD);
         }
+        if (usesSasl()) {
+            settings.putIfAbsent("sasl.enabled.mechanisms", "PLAIN");
+            settings.put("sasl.admin.password.file", passwordFile.toString());
+        }
         return settings;
+    }
+
+    private boolean usesSasl() { return protocol().equals("SASL_PLAINTEXT"); }
+
+    /** Kafka's superuser comes from a JAAS file. Clients authenticate as drave's superuser instead. */
+    public Map<String, Object> setClientSaslConfig(Map<String, Object> settings) {
+        if (!usesSasl()) return settings;
+        Map<String, Object> secured = new HashMap<>(settings);
+        secured.putIfAbsent("sasl.jaas.config",
+            PlainLoginModule.class.getName() + " required username=admin password=" + PASSWORD + ";");
+        return ClusterInstance.super.setClientSaslConfig(secured);
     }
 
     private String protocol() { return config.brokerSecurityProtocol().name; }
@@ -130,6 +147,7 @@ class DraveCluster implements ClusterInstance {
         Properties settings = settings(id);
         settings.put("unstable.api.versions.enable", "false");
         settings.put("inter.broker.listener.name", protocol());
+        settings.put("sasl.mechanism.inter.broker.protocol", "PLAIN");
         KafkaConfig kafkaConfig = new KafkaConfig(settings, false);
         SocketServer sockets = stub(SocketServer.class, Map.of("boundPort", call -> port(id)));
         GroupCoordinator groups = stub(GroupCoordinator.class, Map.of("groupMetadataTopicConfigs", call -> Map.of()));
@@ -165,6 +183,7 @@ class DraveCluster implements ClusterInstance {
     public void start() {
         if (started()) return;
         directory = unchecked(() -> Files.createTempDirectory("cluster"));
+        passwordFile = unchecked(() -> Files.writeString(Files.createTempFile(directory, "password", ""), PASSWORD));
         brokerIds().forEach(id -> launch(id, Map.of()));
         waitForReadyBrokers();
         config.features().forEach((feature, level) -> {
