@@ -44,7 +44,7 @@ pub enum Service {
     /// Publishes a leader's out-of-sync replicas to the other brokers.
     InSync = 12,
     /// Like `InSync`, but with the adding replicas that have caught up.
-    InSyncAdding = 90,
+    InSyncAdding = 95,
     /// Forwards a Kafka request on behalf of a principal.
     Envelope = 13,
     /// Fetches a broker's recent metrics for the console.

@@ -8,6 +8,9 @@ use crate::cluster::reassignments::{
 };
 use crate::steps::StartBrokers;
 
+/// A topic with two voters, neither of which may stop.
+const PAIR: &str = "pair";
+
 fn isr(cluster: &Cluster, broker: i32) -> Vec<i32> {
     let shown = &partitions(&Kafka::new(&cluster.address(broker)), FILLED)[&0];
     shown.isr_nodes.iter().map(|id| id.0).collect()
@@ -33,14 +36,17 @@ fn restart_third_voter(cluster: &mut Cluster) {
 fn an_adding_replica_joins_the_isr_when_it_has_caught_up_but_never_hides_a_lost_voter() {
     let mut cluster = Cluster::start_with(5, &[]);
     let kafka = cluster.kafka();
-    kafka.create(FILLED, 1, &[]);
-    start_reassignment(&kafka, FILLED, 1, &[1, 2, 3]);
-    wait_reassigned(&kafka, FILLED);
+    for (topic, replicas) in [(FILLED, &[1, 2, 3][..]), (PAIR, &[1, 2])] {
+        kafka.create(topic, 1, &[]);
+        start_reassignment(&kafka, topic, 1, replicas);
+        wait_reassigned(&kafka, topic);
+    }
     fill(&kafka, 0, 16);
     throttle(&kafka, FILLED, 10_000);
     // The reassignment cannot complete without broker 5.
     cluster.node_mut(5).kill();
     let kafka = Kafka::new(&cluster.address(1));
+    start_reassignment(&kafka, PAIR, 1, &[1, 2, 4, 5]);
     start_reassignment(&kafka, FILLED, 1, &[1, 2, 3, 4, 5]);
     eventually("the throttled replica to be created", || {
         let is_created = stored_partitions(&cluster.address(4), FILLED) == [0];
@@ -58,6 +64,7 @@ fn an_adding_replica_joins_the_isr_when_it_has_caught_up_but_never_hides_a_lost_
     restart_third_voter(&mut cluster);
     wait_isr(&cluster, &[1, 2, 3, 4]);
     assert_eq!(ongoing(&kafka, FILLED).len(), 1);
+    assert!(!partitions(&kafka, PAIR)[&0].isr_nodes.contains(&4.into()));
 
     cluster.node_mut(2).kill();
     cluster.node_mut(3).kill();

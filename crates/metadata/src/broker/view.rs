@@ -7,6 +7,7 @@ use std::sync::Arc;
 use drave_raft::{GroupId, PeerStatus, RaftNode, ReplicaId};
 
 use crate::broker::in_sync::InSync;
+use crate::placement::majority;
 use crate::state::image::{BrokerRegistration, Image, METADATA_GROUP, Placement};
 
 /// A snapshot of the cluster for one request.
@@ -114,10 +115,10 @@ impl<'a> ClusterView<'a> {
         let is_in_sync = |it: &ReplicaId| self.is_alive(it) && !out_of_sync.contains(it);
         let mut in_sync = ids(&is_in_sync);
         // Tools judge from the size of the ISR whether a broker can be stopped. A replica that does
-        // not vote yet must therefore never hide the loss of a voter.
+        // not vote yet is therefore listed only if all voters are in sync, and one can fail.
         if let Some((leader, _)) = leader
             && placement.moving.is_some()
-            && in_sync.len() >= replication_factor
+            && in_sync.len() >= replication_factor.max(majority(replication_factor) + 1)
         {
             in_sync = ids(&|it| is_in_sync(it) || self.has_caught_up(placement, leader, it));
         }
