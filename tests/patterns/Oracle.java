@@ -19,8 +19,9 @@ public class Oracle {
         a-z A-Z 0-9 +-a \u00e0-\u00ff \u00e9 \u00c9 \u03c3 s - -- & && ~~ ^ ] # [:alpha:] [:^lower:]""");
     static final String[] OTHERS = words("""
         ^ ^ $ $ \\A \\z \\Z \\b \\B \\R (?i) (?i) (?-i) (?s) (?m) (?U) (?x) (?iu) (?d)""");
-    static final String[] NOISE = words("( ) [ ] { } \\ * | \\Q \\E \\1 (?=a) {,2} {01} {2} {2,1} (?)");
+    static final String[] NOISE = words("( ) [ ] { } \\ * | \\Q \\E \\1 (?<=a) {,2} {01} {2} {2,1} (?)");
     static final String[] GROUPS = words("( ( ( ( (?: (?: (?i: (?<n> (?P<m>");
+    static final String[] JAVA_GROUPS = words("(?> (?= (?!"), JAVA_COUNTS = words("*+ ++ ?+ {1,2}+");
     static final String[] COUNTS = words("* * * + + + ? ? *? +? ?? {2} {0} {1,} {0,2} {1,3}? ++");
     static final String LETTERS =
         "aabkABKsz19-_.@&]<{:# \t\n\r\013\u0085\u00a0\u00e9\u00c9\u03a3\u017f\u212a\u0663\u0301";
@@ -55,6 +56,20 @@ public class Oracle {
                 : kind < 40 ? pick(PLAIN)
                 : pick(GROUPS) + pattern(depth + 1) + ")");
             if (random.nextInt(3) == 0) text.append(pick(COUNTS));
+            if (random.nextInt(10) == 0) text.append('|');
+        }
+        return text.toString();
+    }
+
+    /** Nests groups and quantifiers over few letters, which tests the order of backtracking. */
+    static String nested(int depth) {
+        var text = new StringBuilder();
+        for (int left = random.nextInt(2); left >= 0; left--) {
+            int kind = random.nextInt(depth < 3 ? 18 : 10);
+            text.append(kind < 1 ? pick(OTHERS)
+                : kind < 10 ? pick(words("a b . [ab] [^a]"))
+                : (kind < 11 ? pick(JAVA_GROUPS) : kind < 13 ? "(?:" : "(") + nested(depth + 1) + ")");
+            if (random.nextBoolean()) text.append(pick(random.nextInt(10) == 0 ? JAVA_COUNTS : COUNTS));
             if (random.nextInt(10) == 0) text.append('|');
         }
         return text.toString();
@@ -107,7 +122,7 @@ public class Oracle {
     public static void main(String[] arguments) {
         random = new Random(Long.parseLong(arguments[1]));
         for (int left = Integer.parseInt(arguments[0]); left > 0; left--) {
-            String text = (random.nextInt(4) == 0 ? pick(OTHERS) : "") + pattern(0);
+            String text = (random.nextInt(4) == 0 ? pick(OTHERS) : "") + (left % 3 == 0 ? nested(0) : pattern(0));
             System.out.println("re2\t" + encode(text) + results(text, false));
             // Before Java 19, \b used Unicode letters, unlike \w.
             if (Runtime.version().feature() < 19 && text.toLowerCase().contains("\\b")) continue;

@@ -174,7 +174,7 @@ mod tests {
         let key = "config.providers.env.param.allowlist.pattern";
         let with = |pattern| resolved("${env:SECRET}", &[(key, pattern)]);
         assert_eq!(with(r"\QSEC\E\p{Alnum}+").unwrap(), "from env");
-        assert!(with("(?!A).*").unwrap_err().contains("look-around"));
+        assert!(with(".*(?<!A)").unwrap_err().contains("lookbehind"));
     }
 
     #[test]

@@ -256,8 +256,11 @@ mod tests {
 
     #[test]
     fn an_undecidable_principal_does_not_reach_the_next_rule() {
-        for rules in ["RULE:[1:$1]s/b$//,DEFAULT", r"RULE:[1:$1](bob$\s),DEFAULT"] {
-            assert_eq!(mapped(rules, "bob\r@HOME"), None, "{rules}");
+        for rules in [
+            r"RULE:[1:$1]s/b\b//,DEFAULT",
+            r"RULE:[1:$1](bob\b.),DEFAULT",
+        ] {
+            assert_eq!(mapped(rules, "bob\u{301}@HOME"), None, "{rules}");
         }
     }
 

@@ -2,13 +2,13 @@
 //!
 //! The rules have Kafka's syntax and are separated by commas. `DEFAULT` uses the subject unchanged.
 //! `RULE:PATTERN/REPLACEMENT/` rewrites a subject that `PATTERN` matches in full, and a trailing
-//! `L` or `U` converts the result to lower or upper case. Matching takes linear time, so patterns
-//! with lookaround or backreferences are rejected.
+//! `L` or `U` converts the result to lower or upper case.
 
+use std::ops::Range;
 use std::sync::LazyLock;
 
 use drave_base::pattern::{JavaPattern, Undecidable};
-use regex::{Captures, Regex};
+use regex::Regex;
 
 /// Matches one rule and its trailing separator.
 #[expect(clippy::unwrap_used, reason = "the pattern is a valid constant")]
@@ -165,22 +165,19 @@ impl Rewrite {
     /// Replaces the first `count` matches.
     pub(crate) fn replace(&self, subject: &str, count: usize) -> Result<String, Undecidable> {
         let (mut name, mut copied) = (String::new(), 0);
-        for groups in self.pattern.find_all(subject)?.take(count) {
-            let found = groups.get_match();
-            name.push_str(&subject[copied..found.start()]);
-            self.expand(&groups, &mut name);
-            copied = found.end();
+        for groups in self.pattern.find(subject, count)? {
+            name.push_str(&subject[copied..groups[0].start]);
+            self.expand(subject, &groups, &mut name);
+            copied = groups[0].end;
         }
         Ok(name + &subject[copied..])
     }
 
-    fn expand(&self, groups: &Captures<'_>, name: &mut String) {
+    fn expand(&self, subject: &str, groups: &[Range<usize>], name: &mut String) {
         for piece in &self.replacement {
             match piece {
                 Piece::Character(character) => name.push(*character),
-                Piece::Group(number) => {
-                    name.push_str(groups.get(*number).map_or("", |group| group.as_str()));
-                }
+                Piece::Group(number) => name.push_str(&subject[groups[*number].clone()]),
             }
         }
     }
@@ -221,11 +218,6 @@ fn pieces(replacement: &str, pattern: &JavaPattern) -> Result<Vec<Piece>, String
             }
             _ => Piece::Character(character),
         };
-        if let Piece::Group(number) = piece {
-            pattern
-                .check_group(number)
-                .map_err(|error| error.to_string())?;
-        }
         pieces.push(piece);
     }
     Ok(pieces)
@@ -295,6 +287,11 @@ mod tests {
             "jürgen"
         );
         assert_eq!(mapped("RULE:.*a|.*b/x/", "ab").unwrap(), "xx");
+        assert_eq!(mapped("RULE:.*+a/x/", "ba"), None);
+        assert_eq!(mapped("RULE:b(a*)+/x$1/", "baa").unwrap(), "x");
+        assert_eq!(mapped("RULE:(?:(.)+?-)+/$1/", "ab-cd-").unwrap(), "d");
+        assert_eq!(mapped(r"RULE:(?:(\w)*-)+/$1/", "ab-cd-").unwrap(), "b");
+        assert_eq!(mapped("RULE:CN=(?!admin)(.*)/$1/", "CN=admin"), None);
     }
 
     #[test]
@@ -311,6 +308,10 @@ mod tests {
             r"CN=(?P<cn>\p{Latin}+),.*",
             "CN=([^,]++),.*+",
             "CN=([^,]+)(.*)*",
+            r"CN=(\w++)\W.*",
+            r"CN=((?:[^,\\]|\\.)++),.*",
+            "CN=([^,]+)(,?.*?)+$",
+            "(?:CN|=|^){2}([^,]+).*",
             r"(?xmiu) ^cn= (\w+) \b .* $",
         ] {
             assert_eq!(
@@ -322,7 +323,7 @@ mod tests {
 
     #[test]
     fn an_undecidable_subject_does_not_reach_the_next_rule() {
-        assert_eq!(mapped(r"RULE:CN=a$\s/guest/,DEFAULT", "CN=a\n"), None);
+        assert_eq!(mapped(r"RULE:CN=a\R/guest/,DEFAULT", "CN=a\r\n"), None);
     }
 
     #[test]
@@ -336,14 +337,9 @@ mod tests {
             ("RULE:a/b/L/U", "`RULE:a/b/L/U`"),
             ("RULE:.+/a/L DEFAULT", "`RULE:.+/a/L DEFAULT`"),
             ("RULE:(/x/,DEFAULT", "`RULE:(/x/`: unclosed group"),
-            ("RULE:.*+a/x/", "possessive quantifier"),
-            ("RULE:(?>a)/x/", "atomic group"),
-            ("RULE:(.|^){2}/x/", "only an anchor"),
             (r"RULE:(a)\1/x/", "backreference"),
-            ("RULE:(a*)+/$1/", "repeated group"),
-            ("RULE:(?:(.))*b/$1/", "repeated group"),
             ("RULE:(?<a>.)/${b}/", "no group b"),
-            ("RULE:(?=a)/x/", "look-around"),
+            ("RULE:(?<=a)/x/", "lookbehind"),
             ("RULE:^CN=.*$/$1/", "no group 1"),
             ("RULE:^CN=(.*)$/$x/", "followed by a group number"),
         ] {

@@ -1,36 +1,41 @@
-//! Regular expressions in Kafka's two dialects: RE2 in requests, and Java's in settings. Matching
-//! takes linear time for any pattern.
+//! Regular expressions in Kafka's two dialects: RE2 in requests, and Java's in settings.
 //!
 //! Up to version 0.5.0, every pattern had the syntax of the `regex` crate. Groups, mirrors and
 //! settings can still contain such patterns, so that syntax is the fallback. No replicated state
 //! machine may parse a pattern when it applies a command, because versions would disagree.
 
+mod characters;
+mod java;
 #[cfg(test)]
 mod oracle_tests;
-mod translate;
+mod parser;
+mod re2;
+mod syntax;
 
-use regex::{Captures, Regex, RegexBuilder, RegexSet};
+use regex::{Regex, RegexBuilder};
 
-pub use self::translate::InvalidPattern;
-use self::translate::{Dialect, Translation, translate};
+pub use self::java::{JavaPattern, Undecidable};
+pub use self::syntax::InvalidPattern;
+use self::syntax::{Dialect, Summary};
 use crate::limits::{PATTERN_BYTES_MAX, PATTERN_LENGTH_MAX};
 
-/// A pattern for a whole name. An empty one matches every name, as in Kafka.
+/// A pattern for a whole name, which matches in linear time. An empty one matches every name, as in
+/// Kafka.
 pub struct Pattern(Option<Regex>);
 
 impl Pattern {
     /// Compiles a subscription: as RE2, unless it uses syntax that only the `regex` crate has.
     pub fn parse(text: &str) -> Result<Pattern, InvalidPattern> {
         match Pattern::translate(text) {
-            Ok(re2) if re2.has_rust_operator => Pattern::parse_mirror(text),
-            re2 => (re2.and_then(|it| Pattern::compile(text, &it.text)))
+            Ok((_, summary)) if summary.has_rust_operator => Pattern::parse_mirror(text),
+            re2 => (re2.and_then(|(it, _)| Pattern::compile(text, &it)))
                 .or_else(|error| Pattern::parse_rust(text).ok_or(error)),
         }
     }
 
     /// Compiles a filter that is never stored, as RE2.
     pub fn parse_re2(text: &str) -> Result<Pattern, InvalidPattern> {
-        Pattern::compile(text, &Pattern::translate(text)?.text)
+        Pattern::compile(text, &Pattern::translate(text)?.0)
     }
 
     /// Compiles a mirror's pattern: as RE2 only if the `regex` crate refuses it. With RE2's `\w`,
@@ -45,11 +50,12 @@ impl Pattern {
         is_valid.then(|| Pattern::compile(text, text).ok())?
     }
 
-    fn translate(text: &str) -> Result<Translation, InvalidPattern> {
+    fn translate(text: &str) -> Result<(String, Summary), InvalidPattern> {
         if text.len() > PATTERN_LENGTH_MAX {
             return Err(InvalidPattern::TooLarge);
         }
-        translate(text, Dialect::Re2)
+        let (tree, summary) = parser::parse(text, Dialect::Re2)?;
+        Ok((re2::translate(&tree), summary))
     }
 
     fn compile(original: &str, translated: &str) -> Result<Pattern, InvalidPattern> {
@@ -66,94 +72,6 @@ impl Pattern {
 
 fn anchored(text: &str) -> RegexBuilder {
     RegexBuilder::new(&format!(r"\A(?:{text})\z"))
-}
-
-/// A pattern of `java.util.regex`, from a setting.
-#[derive(Debug)]
-pub struct JavaPattern {
-    anywhere: Regex,
-    whole: Regex,
-    undecidable: RegexSet,
-    translation: Translation,
-}
-
-/// Java could give a different result for this name, for example because its `$` also matches
-/// before a final line break. The caller must refuse the name, and not treat it as a mismatch.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Undecidable;
-
-impl JavaPattern {
-    /// Compiles a pattern. Only one that Java refuses is read in the syntax of the `regex` crate.
-    pub fn parse(text: &str) -> Result<JavaPattern, InvalidPattern> {
-        let translation = match translate(text, Dialect::Java) {
-            Err(error @ InvalidPattern::Malformed(_)) => Translation {
-                text: text.to_owned(),
-                exact_groups: vec![true; Regex::new(text).map_err(|_| error)?.captures_len() - 1],
-                ..Translation::default()
-            },
-            other => other?,
-        };
-        let too_large = |_| InvalidPattern::TooLarge;
-        Ok(JavaPattern {
-            anywhere: Regex::new(&translation.text).map_err(too_large)?,
-            whole: anchored(&translation.text).build().map_err(too_large)?,
-            undecidable: RegexSet::new(&translation.undecidable).map_err(too_large)?,
-            translation,
-        })
-    }
-
-    /// Whether the pattern matches all of `name`.
-    pub fn matches(&self, name: &str) -> Result<bool, Undecidable> {
-        self.check(name).map(|()| self.whole.is_match(name))
-    }
-
-    /// The matches of Java's `find`. An empty match can follow a match: `.*` matches twice.
-    pub fn find_all<'a>(
-        &self,
-        name: &'a str,
-    ) -> Result<impl Iterator<Item = Captures<'a>>, Undecidable> {
-        self.check(name)?;
-        Ok(std::iter::successors(
-            self.anywhere.captures(name),
-            move |previous| {
-                let found = previous.get_match();
-                let mut from = found.end();
-                if found.is_empty() {
-                    from += name[from..].chars().next()?.len_utf8();
-                }
-                self.anywhere.captures_at(name, from)
-            },
-        ))
-    }
-
-    fn check(&self, name: &str) -> Result<(), Undecidable> {
-        (!self.undecidable.is_match(name))
-            .then_some(())
-            .ok_or(Undecidable)
-    }
-
-    /// The number of capture groups, without group 0.
-    pub fn group_count(&self) -> usize {
-        self.translation.exact_groups.len()
-    }
-
-    /// The number of the group `(?<name>…)`.
-    pub fn group_named(&self, name: &str) -> Option<usize> {
-        self.translation.group_names.get(name).copied()
-    }
-
-    /// Fails if the group could capture different text in Java, as in `(a*)+` or `(?:(a)b)*`.
-    pub fn check_group(&self, number: usize) -> Result<(), InvalidPattern> {
-        match number
-            .checked_sub(1)
-            .and_then(|it| self.translation.exact_groups.get(it))
-        {
-            Some(false) => Err(InvalidPattern::Unsupported(
-                "a reference to this repeated group",
-            )),
-            _ => Ok(()),
-        }
-    }
 }
 
 #[cfg(test)]
@@ -224,9 +142,11 @@ mod tests {
 
     #[test]
     fn deep_nesting_does_not_overflow_the_stack() {
-        for opening in ["(", "["] {
-            let error = JavaPattern::parse(&opening.repeat(100_000)).unwrap_err();
-            assert_eq!(error, InvalidPattern::TooLarge);
+        for pattern in ["(".repeat(4_000), "a".to_owned() + &"*(?)".repeat(1_000)] {
+            assert_eq!(
+                Pattern::parse_re2(&pattern).err(),
+                Some(InvalidPattern::TooLarge)
+            );
         }
     }
 }

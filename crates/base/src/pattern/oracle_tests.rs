@@ -2,6 +2,7 @@
 //! format. `tests/patterns/oracle` replaces the stored sample with more cases.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use super::*;
 
@@ -17,17 +18,18 @@ fn decode(field: &str) -> String {
 
 fn java_agrees(pattern: &JavaPattern, name: &str, expected: &str) -> Result<bool, Undecidable> {
     let mut expected = expected.split(';');
-    let agrees = |groups: Captures<'_>, expected: &str| {
+    let agrees = |groups: &[Range<usize>], expected: &str| {
         let (start, texts) = expected.split_once(',').unwrap();
-        start.parse() == Ok(name[..groups.get_match().start()].chars().count())
-            && texts.split(',').enumerate().all(|(number, text)| {
-                pattern.check_group(number).is_err()
-                    || groups.get(number).map_or("", |it| it.as_str()) == decode(text)
-            })
+        start.parse() == Ok(name[..groups[0].start].chars().count())
+            && texts
+                .split(',')
+                .map(decode)
+                .eq(groups.iter().map(|it| &name[it.clone()]))
     };
     Ok(pattern.matches(name)? == (expected.next() == Some("1"))
         && pattern
-            .find_all(name)?
+            .find(name, usize::MAX)?
+            .iter()
             .all(|groups| expected.next().is_some_and(|it| agrees(groups, it)))
         && expected.next().is_none())
 }
@@ -47,7 +49,7 @@ fn compare(dialect: &str, text: &str, results: &[&str]) -> Result<String, String
         (Err(error), _) => return Ok(error.to_string()),
         (Ok(parsed), _) => parsed,
     };
-    if java.is_some() && translate(text, Dialect::Java).is_err() {
+    if java.is_some() && parser::parse(text, Dialect::Java).is_err() {
         return Err("read in the fallback syntax".to_owned());
     }
     let stored = re2
