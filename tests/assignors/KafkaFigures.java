@@ -153,6 +153,7 @@ public class KafkaFigures {
         members.values().forEach(it -> before.put(it, it.active));
         var states = new HashMap<Integer, Set<Partition>>();
         instances.forEach(it -> states.put(it, state(it)));
+        int moves = 0, movesMin = movesMin();
         switch (scenario.assignor) {
             case "uniform" -> assignPartitions(new UniformAssignor());
             case "range" -> assignPartitions(new RangeAssignor());
@@ -163,7 +164,11 @@ public class KafkaFigures {
         for (var member : members.values()) {
             member.onDisk = Set.of();
             member.active.forEach(it -> readers.merge(it, 1, Integer::sum));
-            add("moves", missing(member.active, before.get(member), TOPICS));
+            moves += missing(member.active, before.get(member), TOPICS);
+        }
+        add("moves", moves);
+        if (scenario.shape != Shape.MIXED_SUBSCRIPTIONS && !scenario.assignor.equals("simple")) {
+            add("avoidable_moves", Math.max(0, moves - movesMin));
         }
         addSpread("spread", it -> it.active.stream().mapToInt(at -> 1000 / readers.get(at)).sum());
         if (scenario.stateful == 0) return;
@@ -175,6 +180,18 @@ public class KafkaFigures {
             add("cold_starts", cold);
             add("restores", cold + missing(member.standby, state, scenario.stateful));
         }
+    }
+
+    /** The fewest moves that balance the group, if all members have the same subscription. */
+    int movesMin() {
+        int all = existingTopics().map(it -> topics[it]).sum(), quota = all / members.size();
+        int withinQuota = 0, aboveQuota = 0;
+        for (var member : members.values()) {
+            int count = (int) member.active.stream().filter(it -> topics[it.topic] > 0).count();
+            withinQuota += Math.min(count, quota);
+            if (count > quota) aboveQuota++;
+        }
+        return all - withinQuota - Math.min(aboveQuota, all % members.size());
     }
 
     static int missing(Set<Partition> wanted, Set<Partition> present, int topics) {

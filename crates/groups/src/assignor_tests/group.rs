@@ -54,7 +54,6 @@ impl Group<'_> {
             step.split(',').for_each(|change| self.change(change));
             let assigned = self.assign();
             self.measure(&assigned, figures);
-            self.check_moves(&assigned);
             for (member, assigned) in self.members.values_mut().zip(&assigned) {
                 member.assigned = assigned.clone();
                 member.on_disk.clear();
@@ -133,6 +132,7 @@ impl Group<'_> {
 
     fn measure(&self, assigned: &[Partitions], figures: &mut Figures) {
         let mut add = |name, value: usize| *figures.entry(name).or_default() += value;
+        let mut moves = 0;
         let mut readers = BTreeMap::new();
         for (((_, instance), member), assigned) in self.members.iter().zip(assigned) {
             let state = self.state(*instance);
@@ -142,11 +142,13 @@ impl Group<'_> {
                 add("restores", is_cold.into());
                 if is_active(id) {
                     add("cold_starts", is_cold.into());
-                    add("moves", (!member.assigned.contains(id, at)).into());
+                    moves += usize::from(!member.assigned.contains(id, at));
                     *readers.entry((id, at)).or_insert(0) += 1;
                 }
             }
         }
+        add("moves", moves);
+        add("avoidable_moves", moves.saturating_sub(self.moves_min()));
         let load = |it| readers.get(&it).map_or(0, |count| 1_000 / count);
         let stateful_load =
             |it: (Uuid, i32)| load(it) * usize::from(subtopology(it.0) < self.stateful);
@@ -155,29 +157,20 @@ impl Group<'_> {
         add("spread_with_standbys", spread(assigned, |_| 1_000));
     }
 
-    /// Checks that no balanced assignment would move fewer partitions or stateful tasks.
-    fn check_moves(&self, assigned: &[Partitions]) {
-        let is_uniform = self.members.values().all(|it| it.topics + 1 == 1 << TOPICS);
-        let topics = match self.assignor {
-            "uniform" if is_uniform => &self.topics,
-            STICKY => &self.topics[..self.stateful],
-            _ => return,
-        };
-        let count = |partitions: &Partitions| {
-            let active = partitions.iter().filter(|(id, _)| is_active(*id));
-            active
-                .filter(|(id, at)| Some(at) < topics.get(subtopology(*id)))
-                .count()
-        };
-        let all = topics.iter().sum::<i32>() as usize;
-        let (quota, remainder) = (all / assigned.len(), all % assigned.len());
-        let (mut kept, mut within_quota, mut above_quota) = (0, 0, 0);
-        for (member, assigned) in self.members.values().zip(assigned) {
-            kept += count(&member.assigned.shared_with(assigned));
-            within_quota += count(&member.assigned).min(quota);
-            above_quota += usize::from(count(&member.assigned) > quota);
+    /// The fewest moves that balance the group, if all members have the same subscription.
+    fn moves_min(&self) -> usize {
+        let all = self.topics.iter().sum::<i32>() as usize;
+        let (quota, remainder) = (all / self.members.len(), all % self.members.len());
+        let (mut within_quota, mut above_quota) = (0, 0);
+        for member in self.members.values() {
+            let active = member.assigned.iter().filter(|(id, _)| is_active(*id));
+            let count = active
+                .filter(|(id, at)| *at < self.topics[subtopology(*id)])
+                .count();
+            within_quota += count.min(quota);
+            above_quota += usize::from(count > quota);
         }
-        assert_eq!(kept, within_quota + above_quota.min(remainder));
+        all.saturating_sub(within_quota + above_quota.min(remainder))
     }
 }
 

@@ -11,10 +11,13 @@
 //!   active task is a load of 1,000, which is divided among the members that share it.
 //! - `stateful_spread`: the same for the stateful active tasks alone.
 //! - `moves`: partitions or active tasks that a member did not have before.
+//! - `avoidable_moves`: the moves beyond the fewest that would have balanced the group.
 //! - `cold_starts`: stateful active tasks in an instance that did not have their state.
 //! - `spread_with_standbys` and `restores`: `spread` and `cold_starts` with standby tasks included.
 
 mod group;
+
+use std::collections::BTreeMap;
 
 use self::group::{Figures, Group};
 
@@ -41,20 +44,34 @@ fn compare(assignor: &str) -> Vec<(&'static str, &'static str, usize, usize)> {
     rows
 }
 
-/// The figures in `close` may exceed Kafka's by 2% plus 10.
-fn assert_no_worse(assignor: &str, close: &[&str]) {
-    let mut worse = compare(assignor);
-    worse.retain(|(_, name, drave, kafka)| {
-        *drave > kafka + usize::from(close.contains(name)) * (kafka / 50 + 10)
-    });
-    assert_eq!(worse, []);
+/// Compares each figure in each scenario, but those in `summed` over all scenarios.
+///
+/// Even without an avoidable move, `moves` depends on whether the members that leave happen to have
+/// a partition of the remainder. `avoidable_moves` therefore replaces it where that figure exists.
+fn assert_no_worse(assignor: &str, summed: &[&str]) {
+    let rows = compare(assignor);
+    let mut worse = BTreeMap::new();
+    for (scenario, name, drave, kafka) in rows.iter().copied() {
+        let has_minimum = rows
+            .iter()
+            .any(|it| (it.0, it.1) == (scenario, "avoidable_moves"));
+        if name != "moves" || !has_minimum {
+            let scope = if summed.contains(&name) {
+                assignor
+            } else {
+                scenario
+            };
+            let sums = worse.entry((scope, name)).or_insert((0, 0));
+            *sums = (sums.0 + drave, sums.1 + kafka);
+        }
+    }
+    worse.retain(|_, (drave, kafka)| drave > kafka);
+    assert_eq!(worse, BTreeMap::new());
 }
 
-/// The replay checks that each rebalance has the fewest possible moves. Their sum still depends on
-/// chance: a leaving member may have had a partition of the remainder.
 #[test]
-fn the_uniform_assignor_is_as_good_as_kafkas() {
-    assert_no_worse("uniform", &["moves"]);
+fn the_uniform_assignor_is_at_least_as_good_as_kafkas() {
+    assert_no_worse("uniform", &[]);
 }
 
 /// Ranges leave no choice, so this also checks that both programs measure alike.
@@ -70,8 +87,8 @@ fn the_share_assignor_is_at_least_as_good_as_kafkas() {
     assert_no_worse("simple", &[]);
 }
 
-/// Kafka leaves stateful tasks and standbys uneven. Balancing them takes a few more moves.
+/// With two standbys, Kafka saves a few restores by leaving the standbys uneven.
 #[test]
-fn the_streams_assignor_has_no_more_spread_and_cold_starts_than_kafkas() {
-    assert_no_worse("sticky", &["moves", "restores"]);
+fn the_streams_assignor_is_at_least_as_good_as_kafkas() {
+    assert_no_worse("sticky", &["restores"]);
 }

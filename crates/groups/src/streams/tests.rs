@@ -168,9 +168,13 @@ impl Group {
     ) -> Vec<Partitions> {
         let clients = self.members.iter().map(|process| StreamsClient {
             process_id: process.to_string(),
-            tags: [("zone", process % 2), ("host", process / 4)]
-                .map(|(tag, value)| (tag.to_owned(), value.to_string()))
-                .into(),
+            tags: [
+                ("zone", process % 2),
+                ("host", process / 4),
+                ("pool", (*process).min(20)),
+            ]
+            .map(|(tag, value)| (tag.to_owned(), value.to_string()))
+            .into(),
             ..StreamsClient::default()
         });
         let clients: Vec<StreamsClient> = clients.collect();
@@ -374,4 +378,27 @@ fn the_cost_of_an_assignment_is_about_linear_in_the_size_of_the_group() {
             Group::with_standbys(processes, 1, tasks).assign(&half, &Offsets::new());
         }
     });
+}
+
+#[test]
+fn the_cost_stays_linear_if_most_processes_share_one_of_many_tag_values() {
+    drave_corpus::growth::assert_linear(100, |size| {
+        let group = Group::with_standbys(size as u16, 1, size as i32);
+        move || {
+            group.assign_with(&[], &Offsets::new(), |work| work.tags = vec!["pool"]);
+        }
+    });
+}
+
+#[test]
+fn a_standby_is_promoted_even_if_another_member_has_fewer_stateful_tasks() {
+    let group = Group {
+        subtopologies: vec![(2, true), (1, false)],
+        ..Group::with_standbys(2, 1, 0)
+    };
+    let before = [
+        Partitions::from_iter([(id(Role::Active, 0), 0), (id(Role::Standby, 0), 1)]),
+        Partitions::from_iter([(id(Role::Active, 1), 0), (id(Role::Standby, 0), 0)]),
+    ];
+    assert!(group.assign_without_tags(&before)[0].contains(id(Role::Active, 0), 1));
 }

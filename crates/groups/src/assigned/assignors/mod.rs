@@ -44,10 +44,13 @@ pub struct Subscriber<'a> {
 }
 
 /// Topics that the same members are subscribed to.
+#[derive(Default)]
 struct Class {
     topics: Vec<Uuid>,
     /// Positions in [`Task::members`].
     members: Vec<usize>,
+    /// For each of these members, its previous partitions of these topics.
+    before: Vec<Vec<(Uuid, i32)>>,
 }
 
 impl Task<'_> {
@@ -69,16 +72,37 @@ impl Task<'_> {
                 .or_default()
                 .push(topic);
         }
-        let classes = by_subscriptions.into_iter().map(|(subscriptions, topics)| {
-            let members = self.members.iter().enumerate();
-            let members =
-                members.filter(|(_, member)| subscriptions.contains(&member.subscription));
-            Class {
-                topics,
-                members: members.map(|(position, _)| position).collect(),
+        let mut classes = Vec::new();
+        let mut of_topic = BTreeMap::new();
+        let mut of_subscription = vec![Vec::new(); self.subscriptions.len()];
+        for (class, (subscriptions, topics)) in by_subscriptions.into_iter().enumerate() {
+            of_topic.extend(topics.iter().map(|topic| (*topic, class)));
+            for subscription in subscriptions {
+                of_subscription[subscription].push(class);
             }
-        });
-        let mut classes: Vec<Class> = classes.collect();
+            classes.push(Class {
+                topics,
+                ..Class::default()
+            });
+        }
+        for (position, member) in self.members.iter().enumerate() {
+            for class in &of_subscription[member.subscription] {
+                classes[*class].members.push(position);
+                classes[*class].before.push(Vec::new());
+            }
+            for (topic, partitions) in member.before.topics() {
+                if let Some(class) = of_topic.get(topic).map(|it| &mut classes[*it])
+                    && class.members.last() == Some(&position)
+                    && let Some(before) = class.before.last_mut()
+                {
+                    before.extend(
+                        partitions
+                            .range(..self.topics[topic])
+                            .map(|it| (*topic, *it)),
+                    );
+                }
+            }
+        }
         classes.retain(|class| !class.members.is_empty());
         classes.sort_by_key(|class| class.members.len());
         classes

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use uuid::Uuid;
 
-use super::{Class, Partitions, Task};
+use super::{Partitions, Task};
 
 /// The load of one partition, which is divided among the members that share it.
 const PARTITION_LOAD: usize = 1 << 16;
@@ -16,24 +16,23 @@ const PARTITION_LOAD: usize = 1 << 16;
 pub(super) fn assign(task: &Task<'_>) -> Vec<Partitions> {
     let mut assigned = vec![Partitions::default(); task.members.len()];
     let mut loads = vec![0; task.members.len()];
-    for Class {
-        topics,
-        mut members,
-    } in task.classes()
-    {
-        let topics = topics.iter();
+    for class in task.classes() {
+        let topics = class.topics.iter();
         let partitions = topics.flat_map(|topic| (0..task.topics[topic]).map(|at| (*topic, at)));
         let partitions: Vec<(Uuid, i32)> = partitions.collect();
         // A remainder goes to the members with the least load from other topics.
-        members.sort_by_key(|member| loads[*member]);
-        let before = members.iter().enumerate().flat_map(|(place, member)| {
-            let before = task.members[*member].before.iter();
-            let known = before.filter_map(|it| partitions.binary_search(&it).ok());
+        let mut members = Vec::from_iter(class.members.into_iter().zip(class.before));
+        members.sort_by_key(|(member, _)| loads[*member]);
+        let before = members.iter().enumerate().flat_map(|(place, (_, before))| {
+            let known = before
+                .iter()
+                .filter_map(|it| partitions.binary_search(it).ok());
             known.map(move |partition| (partition, place))
         });
         let mut give = |partition: usize, place: usize, sharing: usize| {
-            assigned[members[place]].extend([partitions[partition]]);
-            loads[members[place]] += PARTITION_LOAD / sharing;
+            let member = members[place].0;
+            assigned[member].extend([partitions[partition]]);
+            loads[member] += PARTITION_LOAD / sharing;
         };
         if partitions.len() >= members.len() {
             let by_member = distribute(partitions.len(), members.len(), before);

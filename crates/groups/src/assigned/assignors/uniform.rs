@@ -20,7 +20,7 @@ pub(super) fn assign(task: &Task<'_>) -> Vec<Partitions> {
     let mut loads = vec![0; task.members.len()];
     let mut shares: Vec<Share> = task.classes().into_iter().map(Share::new).collect();
     for share in &mut shares {
-        share.keep(task, &mut loads);
+        share.keep(&mut loads);
     }
     for share in &mut shares {
         share.assign_unowned(task, &mut loads);
@@ -57,22 +57,11 @@ impl Share {
     }
 
     /// Lets the members keep their current partitions.
-    fn keep(&mut self, task: &Task<'_>, loads: &mut [usize]) {
-        let topics: BTreeSet<Uuid> = self.class.topics.iter().copied().collect();
+    fn keep(&mut self, loads: &mut [usize]) {
         let mut taken = BTreeSet::new();
-        for (member, held) in self.class.members.iter().zip(&mut self.held) {
-            for (topic, partitions) in task.members[*member].before.topics() {
-                if !topics.contains(topic) {
-                    continue;
-                }
-                let count = task.topics[topic];
-                let existing = partitions.iter().filter(|partition| **partition < count);
-                for partition in existing {
-                    if taken.insert((*topic, *partition)) {
-                        held.insert((*topic, *partition));
-                    }
-                }
-            }
+        let members = self.class.members.iter().zip(&self.class.before);
+        for ((member, before), held) in members.zip(&mut self.held) {
+            held.extend(before.iter().filter(|it| taken.insert(**it)));
             loads[*member] += held.len();
         }
     }

@@ -1,137 +1,155 @@
-//! Places the active tasks.
+//! Places the active tasks. The goals are, in this order:
 //!
-//! Both the stateful tasks and all tasks are balanced: every member gets the same quota, and some
-//! get one task of the remainder. A task leaves its owner only if this requires it. The remainder
-//! is not allotted in advance, so it goes to the members that have the state of a task that moves.
+//! 1. The members' numbers of tasks differ by at most one.
+//! 2. As few tasks as possible move.
+//! 3. A task whose owner has left goes to a member with its standby.
+//! 4. The stateful tasks are balanced.
+//! 5. A task that moves goes to a member with its state.
 
 use std::collections::BinaryHeap;
+use std::ops::Range;
 
 use super::loads::Loads;
 use super::processes::Processes;
-use super::states::TaskStates;
+use super::quota::Quota;
+use super::states::{State, TaskStates};
 
-/// Returns the owners of the stateful tasks, followed by those of the stateless tasks.
-pub(super) fn place(
-    processes: &Processes,
-    stateful: &[TaskStates],
-    stateless: &[TaskStates],
-) -> Vec<usize> {
-    let expected: Vec<usize> = stateless.iter().filter_map(TaskStates::owner).collect();
-    let mut owners = Placement::new(processes, stateful, &[], &expected).complete();
-    owners.extend(Placement::new(processes, stateless, &owners, &[]).complete());
-    owners
+/// Returns the owner of each task. The first `stateful` tasks are stateful.
+pub(super) fn place(processes: &Processes, tasks: &[TaskStates], stateful: usize) -> Vec<usize> {
+    let mut owners: Vec<Option<usize>> = tasks.iter().map(TaskStates::owner).collect();
+    for pass in [0..stateful, stateful..tasks.len()] {
+        Placement::new(processes, tasks, &mut owners, pass).complete();
+    }
+    owners.into_iter().flatten().collect()
 }
+
+/// Whether a task may move to a member that has this state of the task.
+type Allows = fn(&Placement<'_>, usize, State, usize) -> bool;
 
 struct Placement<'a> {
     tasks: &'a [TaskStates],
-    owners: Vec<Option<usize>>,
-    loads: Loads<'a>,
+    owners: &'a mut [Option<usize>],
+    /// The tasks to place.
+    pass: Range<usize>,
     members: usize,
-    quota: usize,
-    remainder: usize,
-    /// The number of members with more tasks than the quota. In the end it equals the remainder.
-    above_quota: usize,
+    /// Counts the tasks up to the end of this pass, as `loads` does.
+    so_far: Quota,
+    loads: Loads<'a>,
+    /// Counts all tasks. A task moves only from its excess to its capacity.
+    total: Quota,
 }
 
 impl<'a> Placement<'a> {
-    /// Starts with the previous owners. `placed` and `expected` are the owners of the tasks that
-    /// are placed before and after these.
     fn new(
         processes: &'a Processes,
         tasks: &'a [TaskStates],
-        placed: &[usize],
-        expected: &[usize],
+        owners: &'a mut [Option<usize>],
+        pass: Range<usize>,
     ) -> Placement<'a> {
-        let owners: Vec<Option<usize>> = tasks.iter().map(TaskStates::owner).collect();
-        let counted: Vec<usize> = owners.iter().flatten().chain(placed).copied().collect();
-        let loads = Loads::new(processes, &counted, expected);
-        let (all, members) = (placed.len() + tasks.len(), processes.of_member.len());
-        let quota = all / members;
+        let members = processes.of_member.len();
+        let (so_far, later) = owners.split_at(pass.end);
+        let counted: Vec<usize> = so_far.iter().flatten().copied().collect();
+        let standbys = tasks.iter().flat_map(TaskStates::standbys);
+        let expected: Vec<usize> = later.iter().flatten().copied().chain(standbys).collect();
         Placement {
-            above_quota: (0..members).filter(|it| loads.of(*it) > quota).count(),
-            remainder: all % members,
+            so_far: Quota::new(members, so_far),
+            loads: Loads::new(processes, &counted, &expected),
+            total: Quota::new(members, owners),
             tasks,
             owners,
-            loads,
+            pass,
             members,
-            quota,
         }
     }
 
-    fn complete(mut self) -> Vec<usize> {
-        // Only the thread that has an in-memory store can reuse it. Other stores are on disk.
-        self.move_to_state(|_, holder| holder);
-        self.move_to_state(Loads::least_loaded_thread);
-        self.release_excess();
-        for task in 0..self.tasks.len() {
+    fn complete(mut self) {
+        let keeps_balance: Allows = |it, _, _, member| it.so_far.has_capacity(member);
+        let is_failover: Allows =
+            |it, task, state, _| it.owners[task].is_none() && matches!(state, State::Standby(_));
+        for allows in [keeps_balance, is_failover] {
+            // Only the thread that has an in-memory store can reuse it. Other stores are on disk.
+            self.move_to_state(|_, holder| holder, allows);
+            self.move_to_state(Self::least_loaded_thread, allows);
+        }
+        for task in self.pass.clone() {
             if self.owners[task].is_none() {
-                self.give(task, self.loads.least_loaded());
+                let member = self.with_capacity(Loads::least_loaded);
+                self.give(task, member);
             }
         }
-        self.owners.into_iter().flatten().collect()
+        self.move_excess();
     }
 
-    fn has_capacity(&self, member: usize) -> bool {
-        self.loads.of(member) < self.quota + usize::from(self.above_quota < self.remainder)
-    }
-
-    fn has_excess(&self, member: usize) -> bool {
-        self.loads.of(member) > self.quota + usize::from(self.above_quota <= self.remainder)
-    }
-
-    fn release(&mut self, task: usize) {
-        if let Some(owner) = self.owners[task].take() {
-            self.loads.remove(owner);
-            self.above_quota -= usize::from(self.loads.of(owner) == self.quota);
+    /// Repeats a search until it finds a member with capacity, or all of its candidates are full.
+    fn with_capacity(&mut self, search: impl Fn(&Loads<'a>) -> usize) -> usize {
+        loop {
+            let member = search(&self.loads);
+            if self.total.has_capacity(member) || !self.loads.set_full(member) {
+                return member;
+            }
         }
+    }
+
+    fn least_loaded_thread(&mut self, member: usize) -> usize {
+        self.with_capacity(|loads| loads.least_loaded_thread(member))
     }
 
     fn give(&mut self, task: usize, member: usize) {
-        self.release(task);
-        self.above_quota += usize::from(self.loads.of(member) == self.quota);
+        if let Some(owner) = self.owners[task].replace(member) {
+            self.so_far.remove(owner);
+            self.total.remove(owner);
+            self.loads.remove(owner);
+        }
+        self.so_far.add(member);
+        self.total.add(member);
         self.loads.add(member);
-        self.owners[task] = Some(member);
     }
 
     /// Moves unowned and excess tasks to the `recipient` of a member that has their state.
-    fn move_to_state(&mut self, recipient: impl Fn(&Loads<'a>, usize) -> usize) {
-        let mut order: Vec<usize> = (0..self.tasks.len()).collect();
+    fn move_to_state(&mut self, recipient: fn(&mut Self, usize) -> usize, allows: Allows) {
+        let tasks = self.tasks;
+        let mut order: Vec<usize> = self.pass.clone().collect();
         // The tasks with the fewest alternatives choose first.
-        order.sort_by_key(|it| (self.owners[*it].is_some(), self.tasks[*it].holders.len()));
+        order.sort_by_key(|it| (self.owners[*it].is_some(), tasks[*it].holders.len()));
         for task in order {
-            if self.owners[task].is_some_and(|owner| !self.has_excess(owner)) {
+            let has_excess = |it| self.total.has_excess(it) && self.so_far.has_excess(it);
+            if !self.owners[task].is_none_or(has_excess) {
                 continue;
             }
-            let best = (self.tasks[task].holders.iter())
-                .map(|(state, holder)| (*state, recipient(&self.loads, *holder)))
-                .filter(|(_, member)| self.has_capacity(*member))
-                .min_by_key(|(state, member)| (*state, self.loads.rank(*member)));
-            if let Some((_, member)) = best {
+            let choices = tasks[task].holders.iter().filter_map(|(state, holder)| {
+                let member = recipient(self, *holder);
+                let fits = self.total.has_capacity(member) && allows(self, task, *state, member);
+                fits.then(|| (*state, self.loads.rank(member), member))
+            });
+            if let Some((_, _, member)) = choices.min() {
                 self.give(task, member);
             }
         }
     }
 
-    /// Takes tasks from the most loaded members until none has too many.
-    fn release_excess(&mut self) {
+    /// Moves excess tasks from the most to the least loaded members, while that improves the
+    /// balance. The next pass moves the remaining excess.
+    fn move_excess(&mut self) {
         let mut owned = vec![Vec::new(); self.members];
-        for (task, owner) in self.owners.iter().enumerate() {
-            if let Some(owner) = owner {
-                owned[*owner].push(task);
+        for task in self.pass.clone() {
+            if let Some(owner) = self.owners[task] {
+                owned[owner].push(task);
             }
         }
-        // Releasing the highest partitions leaves each member with a mix of subtopologies.
+        // Moving the highest partitions leaves each member with a mix of subtopologies.
         for tasks in &mut owned {
             tasks.sort_by_key(|it| self.tasks[*it].task.1);
         }
         let members = (0..self.members).map(|it| (self.loads.rank(it), it));
         let mut members: BinaryHeap<_> = members.collect();
-        while let Some((_, member)) = members.pop() {
-            if self.has_excess(member)
-                && let Some(task) = owned[member].pop()
+        while let Some((_, from)) = members.pop() {
+            let to = self.with_capacity(Loads::least_loaded);
+            if self.total.has_excess(from)
+                && self.loads.of(from) >= self.loads.of(to) + 2
+                && let Some(task) = owned[from].pop()
             {
-                self.release(task);
-                members.push((self.loads.rank(member), member));
+                self.give(task, to);
+                members.push((self.loads.rank(from), from));
             }
         }
     }

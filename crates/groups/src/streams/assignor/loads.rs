@@ -4,12 +4,18 @@ use std::collections::BTreeSet;
 
 use super::processes::Processes;
 
-/// Orders members from the least to the most loaded.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Rank {
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Load {
+    is_full: bool,
     tasks: usize,
     /// Tasks that the member will probably get later.
     expected: usize,
+}
+
+/// Orders members from the least to the most loaded.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Rank {
+    load: Load,
     /// Tasks per 1,024 threads of the member's process.
     process_load: usize,
     member: usize,
@@ -17,11 +23,10 @@ pub(super) struct Rank {
 
 pub(super) struct Loads<'a> {
     processes: &'a Processes,
-    /// Each member's [`Rank::tasks`] and [`Rank::expected`].
-    members: Vec<(usize, usize)>,
+    members: Vec<Load>,
     process_tasks: Vec<usize>,
     /// For each process, its members by load.
-    by_process: Vec<BTreeSet<((usize, usize), usize)>>,
+    by_process: Vec<BTreeSet<(Load, usize)>>,
     /// For each zone, the least loaded member of each of its processes.
     by_zone: Vec<BTreeSet<Rank>>,
     /// The least loaded member of each zone.
@@ -33,16 +38,18 @@ impl<'a> Loads<'a> {
     pub(super) fn new(processes: &'a Processes, owners: &[usize], expected: &[usize]) -> Loads<'a> {
         let mut loads = Loads {
             processes,
-            members: vec![(0, 0); processes.of_member.len()],
+            members: vec![Load::default(); processes.of_member.len()],
             process_tasks: vec![0; processes.count()],
             by_process: vec![BTreeSet::new(); processes.count()],
             by_zone: vec![BTreeSet::new(); processes.zone_count],
             zones: BTreeSet::new(),
         };
-        owners.iter().for_each(|it| loads.members[*it].0 += 1);
-        expected.iter().for_each(|it| loads.members[*it].1 += 1);
+        owners.iter().for_each(|it| loads.members[*it].tasks += 1);
+        expected
+            .iter()
+            .for_each(|it| loads.members[*it].expected += 1);
         for (member, process) in processes.of_member.iter().enumerate() {
-            loads.process_tasks[*process] += loads.members[member].0;
+            loads.process_tasks[*process] += loads.members[member].tasks;
             loads.by_process[*process].insert((loads.members[member], member));
         }
         for (process, zone) in processes.zones.iter().enumerate() {
@@ -55,26 +62,40 @@ impl<'a> Loads<'a> {
     }
 
     pub(super) fn of(&self, member: usize) -> usize {
-        self.members[member].0
+        self.members[member].tasks
     }
 
+    /// The member's rank, whether or not it is full.
     pub(super) fn rank(&self, member: usize) -> Rank {
+        let mut rank = self.search_rank(member);
+        rank.load.is_full = false;
+        rank
+    }
+
+    fn search_rank(&self, member: usize) -> Rank {
         let process = self.processes.of_member[member];
-        let (tasks, expected) = self.members[member];
         Rank {
-            tasks,
-            expected,
+            load: self.members[member],
             process_load: 1_024 * self.process_tasks[process] / self.by_process[process].len(),
             member,
         }
     }
 
     pub(super) fn add(&mut self, member: usize) {
-        self.set(member, self.of(member) + 1);
+        self.update(member, |it| it.tasks += 1);
     }
 
     pub(super) fn remove(&mut self, member: usize) {
-        self.set(member, self.of(member) - 1);
+        self.update(member, |it| it.tasks -= 1);
+    }
+
+    /// Makes searches prefer all other members. Returns `false` if the member was already full.
+    pub(super) fn set_full(&mut self, member: usize) -> bool {
+        let is_new = !self.members[member].is_full;
+        if is_new {
+            self.update(member, |it| it.is_full = true);
+        }
+        is_new
     }
 
     pub(super) fn least_loaded(&self) -> usize {
@@ -96,15 +117,16 @@ impl<'a> Loads<'a> {
 
     fn first_of(&self, process: usize) -> Rank {
         let first = self.by_process[process].first();
-        self.rank(first.expect("a process has a member").1)
+        self.search_rank(first.expect("a process has a member").1)
     }
 
-    fn set(&mut self, member: usize, tasks: usize) {
+    fn update(&mut self, member: usize, change: fn(&mut Load)) {
         let process = self.processes.of_member[member];
         let before = self.first_of(process);
         self.by_process[process].remove(&(self.members[member], member));
-        self.process_tasks[process] = self.process_tasks[process] + tasks - self.of(member);
-        self.members[member].0 = tasks;
+        self.process_tasks[process] -= self.of(member);
+        change(&mut self.members[member]);
+        self.process_tasks[process] += self.of(member);
         self.by_process[process].insert((self.members[member], member));
         let after = self.first_of(process);
         let zone = &mut self.by_zone[self.processes.zones[process]];

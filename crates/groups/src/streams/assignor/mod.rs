@@ -9,6 +9,7 @@
 mod active;
 mod loads;
 mod processes;
+mod quota;
 mod standby;
 mod states;
 
@@ -39,6 +40,12 @@ pub(crate) struct Work<'a> {
     pub has_changed: bool,
 }
 
+impl Work<'_> {
+    fn is_stateful(&self, task: Task) -> bool {
+        self.subtopologies[task.0].1
+    }
+}
+
 pub(crate) struct Worker<'a> {
     pub client: &'a StreamsClient,
     /// The member's previous assignment.
@@ -52,10 +59,11 @@ pub(crate) fn assign(work: &Work<'_>) -> Vec<Partitions> {
         return Vec::new();
     }
     let processes = Processes::of(work);
-    let (stateful, stateless) = states::collect(work);
-    let owners = active::place(&processes, &stateful, &stateless);
+    let tasks = states::collect(work);
+    let stateful = tasks.partition_point(|it| work.is_stateful(it.task));
+    let owners = active::place(&processes, &tasks, stateful);
     let mut assigned = vec![Partitions::default(); work.members.len()];
-    for (it, owner) in stateful.iter().chain(&stateless).zip(&owners) {
+    for (it, owner) in tasks.iter().zip(&owners) {
         assigned[*owner].insert(id(Role::Active, it.task.0), it.task.1);
     }
     let with_standbys = |standbys: &standby::Placement<'_>| {
@@ -65,7 +73,8 @@ pub(crate) fn assign(work: &Work<'_>) -> Vec<Partitions> {
         }
         assigned
     };
-    let mut standbys = standby::Placement::new(&processes, &stateful, &owners, work.standbys);
+    let mut standbys =
+        standby::Placement::new(&processes, &tasks[..stateful], &owners, work.standbys);
     // Uneven standbys alone start no rebalance, so a group stays stable when its coordinator moves
     // to a broker of another version.
     if !work.has_changed {

@@ -1,15 +1,16 @@
 //! Groups the members into processes, and the processes into zones.
 //!
 //! The members of a process are its threads, and share its state directory. A zone consists of the
-//! processes that have the same values for the coarse rack-aware tags, so that a search can skip
-//! all of them at once.
+//! processes that agree in each rack-aware tag, so that a search can skip all of them at once. Rare
+//! values, such as host names, count as equal, because they would result in too many zones.
 
 use std::collections::BTreeMap;
 
 use super::Work;
 
-/// A tag with more values, such as a host name, would split the group into too many zones.
-const COARSE_VALUES_MAX: usize = 16;
+/// A value is rare if its tag has more values than this, and if less than one in this many
+/// processes has the value.
+const COMMON_VALUES_MAX: usize = 16;
 
 pub(super) struct Processes {
     /// The process of each member.
@@ -21,6 +22,8 @@ pub(super) struct Processes {
     values: Vec<Vec<Option<usize>>>,
     /// The number of distinct values of each tag.
     value_counts: Vec<usize>,
+    /// For each tag, whether each of its values is rare.
+    rare: Vec<Vec<bool>>,
 }
 
 /// Numbers keys in the order of their first appearance.
@@ -44,11 +47,22 @@ impl Processes {
             }
         }
         let value_counts: Vec<usize> = known_values.iter().map(BTreeMap::len).collect();
+        let rare = value_counts.iter().enumerate().map(|(tag, count)| {
+            let mut uses = vec![0; *count];
+            values
+                .iter()
+                .filter_map(|it| it[tag])
+                .for_each(|it| uses[it] += 1);
+            let is_rare =
+                |uses| *count > COMMON_VALUES_MAX && uses * COMMON_VALUES_MAX < values.len();
+            uses.into_iter().map(is_rare).collect()
+        });
+        let rare: Vec<Vec<bool>> = rare.collect();
         let mut known_zones = BTreeMap::new();
         let zones = values.iter().map(|values| {
-            let tags = values.iter().zip(&value_counts);
-            let coarse = tags.filter(|(_, count)| **count <= COARSE_VALUES_MAX);
-            number(&mut known_zones, Vec::from_iter(coarse))
+            let tags = values.iter().zip(&rare);
+            let common = tags.map(|(value, rare)| value.map(|it| (!rare[it]).then_some(it)));
+            number(&mut known_zones, Vec::from_iter(common))
         });
         Processes {
             of_member,
@@ -56,6 +70,7 @@ impl Processes {
             zone_count: known_zones.len(),
             values,
             value_counts,
+            rare,
         }
     }
 
@@ -88,13 +103,18 @@ impl Processes {
 
     /// An upper bound of the diversity of the members in the zone of `member`.
     pub(super) fn zone_diversity_max(&self, member: usize, others: &[usize]) -> usize {
-        let tags = self.value_counts.iter().enumerate();
-        tags.filter(|(tag, count)| **count > COARSE_VALUES_MAX || self.is_new(*tag, member, others))
+        let is_rare = |tag: usize| self.value(tag, member).is_some_and(|it| self.rare[tag][it]);
+        let tags = 0..self.value_counts.len();
+        tags.filter(|tag| is_rare(*tag) || self.is_new(*tag, member, others))
             .count()
     }
 
+    fn value(&self, tag: usize, member: usize) -> Option<usize> {
+        self.values[self.of_member[member]][tag]
+    }
+
     fn is_new(&self, tag: usize, member: usize, others: &[usize]) -> bool {
-        let value = |member: usize| self.values[self.of_member[member]][tag];
-        value(member).is_some() && others.iter().all(|it| value(*it) != value(member))
+        let value = self.value(tag, member);
+        value.is_some() && others.iter().all(|it| self.value(tag, *it) != value)
     }
 }

@@ -121,19 +121,35 @@ impl<'a> Placement<'a> {
     /// those that cannot move leave the queue.
     fn best_move(&self, from: usize, queue: &mut VecDeque<usize>) -> Option<(usize, usize)> {
         let load_max = self.loads.of(from).checked_sub(2)?;
-        let moves = std::iter::from_fn(|| queue.pop_front()).filter_map(|task| {
-            let to = self.best_member(task, &self.others(task, from), load_max)?;
-            Some((task, to))
-        });
-        let moves: Vec<(usize, usize)> = moves.take(CHOICES).collect();
-        let best = moves.iter().copied().min_by_key(|&(task, to)| {
+        let may_be_free = |task: &usize| {
+            let mut threads = self
+                .holders(*task)
+                .map(|it| self.loads.least_loaded_thread(it.1));
+            !self.has_state(*task, from) || threads.any(|it| self.loads.of(it) <= load_max)
+        };
+        let mut moves = Vec::new();
+        while moves.len() < CHOICES
+            && let Some(task) = queue.pop_front()
+        {
+            let Some(to) = self.best_member(task, &self.others(task, from), load_max) else {
+                continue;
+            };
             let restores =
                 i8::from(self.has_state(task, from)) - i8::from(self.has_state(task, to));
             let [before, after] = [from, to].map(|it| self.concentration(task, it) as isize);
-            (restores, self.loads.of(to), after - before)
-        })?;
-        queue.extend(moves.iter().filter(|it| **it != best).map(|it| it.0));
-        Some(best)
+            moves.push(((restores, self.loads.of(to), after - before), task, to));
+            // In a large group, most moves are this good, and comparing more would gain little.
+            let is_least_loaded = self.loads.of(to) == self.loads.of(self.loads.least_loaded());
+            if after == 0
+                && is_least_loaded
+                && (restores <= 0 || !queue.iter().take(CHOICES).any(may_be_free))
+            {
+                break;
+            }
+        }
+        let (_, task, to) = *moves.iter().min_by_key(|it| it.0)?;
+        queue.extend(moves.iter().map(|it| it.1).filter(|it| *it != task));
+        Some((task, to))
     }
 
     /// Moves a task's standbys as long as that adds a tag value to its replicas.
@@ -173,7 +189,7 @@ impl<'a> Placement<'a> {
     /// Chooses a member for a standby beside the replicas `others`. Returns `None` if all members
     /// with the best tags have more than `load_max` tasks.
     fn best_member(&self, task: usize, others: &[usize], load_max: usize) -> Option<usize> {
-        let (diversity, least_loaded) = self.least_loaded(others);
+        let (diversity, least_loaded) = self.least_loaded(task, others);
         let holders = self.tasks[task].holders.iter();
         let with_state = holders
             .flat_map(|(_, it)| [*it, self.loads.least_loaded_thread(*it)])
@@ -191,7 +207,7 @@ impl<'a> Placement<'a> {
 
     /// Returns the best diversity that a further replica can have, and a few of the least loaded
     /// members that have it.
-    fn least_loaded(&self, others: &[usize]) -> (usize, Vec<usize>) {
+    fn least_loaded(&self, task: usize, others: &[usize]) -> (usize, Vec<usize>) {
         let diversity_max = self.processes.diversity_max(others);
         let (mut best, mut found, mut zones) = (0, Vec::new(), 0);
         for members in self.loads.zones() {
@@ -199,11 +215,14 @@ impl<'a> Placement<'a> {
             for member in members.filter(|it| self.processes.is_apart(*it, others)) {
                 let diversity = self.processes.diversity(member, others);
                 if diversity > best {
-                    (best, found, zones, taken) = (diversity, Vec::new(), 0, 0);
+                    (best, zones, taken) = (diversity, 0, 0);
+                    found.clear();
                 }
                 if diversity == best && taken < CHOICES {
                     found.push(member);
-                    taken += 1;
+                    // Later members of the zone have more load, and no lower concentration.
+                    let is_best = self.concentration(task, member) == 0;
+                    taken = if is_best { CHOICES } else { taken + 1 };
                 }
                 let bound = self.processes.zone_diversity_max(member, others);
                 if bound < best || bound == best && taken == CHOICES {

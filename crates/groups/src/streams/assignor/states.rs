@@ -27,10 +27,16 @@ impl TaskStates {
         let active = self.holders.iter().find(|it| it.0 == State::Active);
         active.map(|(_, member)| *member)
     }
+
+    /// The members in which the task was a standby.
+    pub(super) fn standbys(&self) -> impl Iterator<Item = usize> {
+        let holders = self.holders.iter();
+        holders.filter_map(|(state, it)| matches!(state, State::Standby(_)).then_some(*it))
+    }
 }
 
-/// Returns the stateful and the stateless tasks, each in ascending order.
-pub(super) fn collect(work: &Work<'_>) -> (Vec<TaskStates>, Vec<TaskStates>) {
+/// Returns the stateful and then the stateless tasks, each in ascending order.
+pub(super) fn collect(work: &Work<'_>) -> Vec<TaskStates> {
     let subtopologies = work.subtopologies.iter().enumerate();
     let tasks = subtopologies.flat_map(|(at, (count, _))| {
         (0..*count).map(move |partition| TaskStates {
@@ -46,8 +52,8 @@ pub(super) fn collect(work: &Work<'_>) -> (Vec<TaskStates>, Vec<TaskStates>) {
             }
         }
     }
-    let is_stateful = |it: &TaskStates| work.subtopologies[it.task.0].1;
-    tasks.into_iter().partition(is_stateful)
+    tasks.sort_by_key(|it| !work.is_stateful(it.task));
+    tasks
 }
 
 fn states(member: &Worker<'_>) -> impl Iterator<Item = (Task, State)> {
