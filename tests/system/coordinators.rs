@@ -4,7 +4,7 @@
 //! `DRAVE_COORDINATOR_KILLS` sets how many coordinators are killed.
 
 mod budgets;
-mod member;
+pub(crate) mod member;
 
 use std::io::Write;
 use std::thread;

@@ -2,6 +2,7 @@
 //! version (built by `scripts/earlier`) and of this version form one cluster.
 
 mod before_levels;
+mod groups;
 mod mixed;
 
 use std::ffi::OsStr;
@@ -45,7 +46,7 @@ const TRANSACTED: &str = "transacted";
 /// A group with a consumer protocol member. It shares the coordinator of `group-0`, which stores a
 /// checkpoint.
 const SUBSCRIBERS: &str = "subscribers";
-/// Environment variable with the path of a binary of the previous feature level.
+/// Environment variable with the path of a binary of an earlier release.
 const EARLIER: &str = "TEST_EARLIER";
 /// Environment variable that makes the test write the directories instead of opening them.
 const UPDATE: &str = "DRAVE_UPDATE_LEVELS";

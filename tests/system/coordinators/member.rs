@@ -21,7 +21,7 @@ const ASSIGNMENT: &[u8] = b"everything";
 const TIMEOUT_MS: i32 = 30_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     Classic,
     /// Classic, with a `group.instance.id`.
     ClassicStatic,
@@ -35,7 +35,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    pub(super) const ALL: [Kind; 6] = [
+    pub(crate) const ALL: [Kind; 6] = [
         Kind::Classic,
         Kind::ClassicStatic,
         Kind::Consumer,
@@ -51,9 +51,9 @@ impl Kind {
 }
 
 /// The only member of a group.
-pub(super) struct Member {
-    pub(super) kind: Kind,
-    pub(super) group: String,
+pub(crate) struct Member {
+    pub(crate) kind: Kind,
+    pub(crate) group: String,
     id: String,
     /// The member epoch, or the generation in a classic group.
     epoch: i32,
@@ -67,7 +67,7 @@ struct HeartbeatResult {
 
 impl Member {
     /// Joins a new group and gets the only partition of the topic.
-    pub(super) fn join(kafka: &Kafka, kind: Kind, group: &str, topic: &str) -> Member {
+    pub(crate) fn join(kafka: &Kafka, kind: Kind, group: &str, topic: &str) -> Member {
         let mut member = Member {
             kind,
             group: group.to_owned(),
@@ -96,7 +96,7 @@ impl Member {
 
     /// Retries a heartbeat until the coordinator is available, and asserts that nothing has
     /// changed.
-    pub(super) fn beat(&self, kafka: &Kafka) {
+    pub(crate) fn beat(&self, kafka: &Kafka) {
         let beaten = self.heartbeat(kafka, None);
         let (kind, epoch) = (self.kind, self.epoch);
         assert_eq!(beaten.epoch, epoch, "{kind:?} was rebalanced");
@@ -104,7 +104,7 @@ impl Member {
     }
 
     /// Commits an offset as this member, retrying until the coordinator is available.
-    pub(super) fn commit(&self, kafka: &Kafka, topic: &str, offset: i64) {
+    pub(crate) fn commit(&self, kafka: &Kafka, topic: &str, offset: i64) {
         let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
         let topic = OffsetCommitRequestTopic::default()
             .with_name(topic_name(topic))
