@@ -6,8 +6,10 @@ from collections.abc import Callable
 
 from brokers import NODES, Site
 from programs import (
+    ConsoleConsumer,
     Day,
     Group,
+    NewShareGroup,
     Producers,
     ShareGroup,
     Streams,
@@ -85,6 +87,50 @@ def workers_change(day: Day) -> None:
         day.settle()
         for it in day.all(Group):
             it.remove_oldest()
+        day.settle()
+
+
+GROUP_TIMERS_MS = {
+    **{f"group.{it}.heartbeat.interval.ms": 1000 for it in ("share", "share.min", "streams", "streams.min")},
+    **{f"group.{it}.session.timeout.ms": 10_000 for it in ("streams", "streams.min")},
+}
+
+
+def share_groups(day: Day) -> None:
+    """A new group starts on a busy topic. Another group grows from 20 to 24 workers."""
+    # With one leader, the first delivery follows the first fetch of every partition.
+    busy, jobs = Topic(day, "busy", 48, replicas=[1, 2, 3]), Topic(day, "jobs", 100)
+    Producers(busy, "franz-go").send(500)
+    Producers(jobs, "java").send(1000)
+    day.flush()
+    with day.steady_load(busy, rate=2000):
+        day.wait([NewShareGroup(busy, "java", "10")], "start", lambda it: it.reads())
+    day.catch_up()
+    growing = ShareGroup(jobs, "java", workers=20)
+    growing.calm_seconds = 4
+    day.settle()
+    day.catch_up()
+    with day.steady_load(jobs):
+        growing.add(4)
+        day.settle()
+
+
+def workers_exit(day: Day) -> None:
+    """Console consumers leave their groups, and then one of four Streams instances is killed."""
+    browsed, topic = Topic(day, "browsed", 1), Topic(day, "in", 4)
+    Producers(browsed, "java").send(10)
+    consoles = [ConsoleConsumer(browsed, "java", it) for it in ("default", "consumer")]
+    streams = Streams(topic, "java", "streams", workers=3)
+    streams.add(1, process="killed")
+    day.settle()
+    # The stores are empty until now, so only the failure can cause a restore.
+    Producers(topic, "java").send(10_000)
+    day.catch_up()
+    for it in consoles:
+        it.remove_oldest()
+    day.wait(consoles, "stop", lambda it: it.workers[0].has_stopped)
+    with day.steady_load(topic):
+        streams.active.pop().driver.process.kill()
         day.settle()
 
 
@@ -175,6 +221,8 @@ DAYS: dict[str, tuple[Callable[[Day], None], Site]] = {
     "flood": (flood, Site(disk_mb_s=20)),
     "rolling-restart": (rolling_restart, Site()),
     "workers-change": (workers_change, Site()),
+    "share-groups": (share_groups, Site(GROUP_TIMERS_MS)),
+    "workers-exit": (workers_exit, Site(GROUP_TIMERS_MS | {"offsets.retention.check.interval.ms": 3000})),
     "brokers-change": (brokers_change, Site()),
     "distant-broker": (distant_broker, Site(round_trip_ms=100)),
     "stopped-reader": (stopped_reader, Site()),

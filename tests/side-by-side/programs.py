@@ -59,7 +59,7 @@ class Program:
     role: str
 
     def __init__(self, topic: Topic, client: str, option: str = "default", workers: int = 1, process: str = "") -> None:
-        self.day, self.topic, self.option = topic.day, topic, option
+        self.day, self.topic, self.client, self.option = topic.day, topic, client, option
         self.name = f"{topic.name}.{client}.{self.role}.{option}"
         self.driver = self.day.driver(client, process)
         self.workers: list[Worker] = []
@@ -73,10 +73,11 @@ class Program:
     def prepare(self) -> None:
         """Runs before the first worker starts."""
 
-    def add(self, count: int) -> None:
+    def add(self, count: int, process: str = "") -> None:
+        driver = self.day.driver(self.client, process) if process else self.driver
         for _ in range(count):
             name = f"{self.name}.{len(self.workers):02}"
-            self.workers.append(Worker(self.driver, name, self.role, self.topic.name, self.name, self.option))
+            self.workers.append(Worker(driver, name, self.role, self.topic.name, self.name, self.option))
             self.active.append(self.workers[-1])
 
     def remove_oldest(self) -> None:
@@ -117,10 +118,12 @@ class Group(Program):
     # The assignment when the group was last settled, as pairs of worker and partition.
     owners: frozenset[tuple[str, str]] = frozenset()
     moved = spread = initial_rebalances = 0
+    # An assignment that has not changed for this long is final.
+    calm_seconds = 2
 
     def is_settled(self) -> bool:
         owned = [partition for it in self.active for partition in it.partitions]
-        is_calm = all(it.partitions and time.monotonic() - it.changed_at > 2 for it in self.active)
+        is_calm = all(it.partitions and time.monotonic() - it.changed_at > self.calm_seconds for it in self.active)
         return is_calm and len(set(owned)) == self.topic.partitions
 
     def count_assignment(self) -> None:
@@ -138,14 +141,17 @@ class Group(Program):
     def received(self) -> list[tuple[int, str]]:
         return [(partition, key) for _, partition, key in self.reads()]
 
+    def expected(self) -> set[str]:
+        return self.topic.keys
+
     def has_caught_up(self) -> bool:
-        return self.topic.keys <= {key for it in self.workers for _, _, key in it.reads}
+        return self.expected() <= {key for it in self.workers for _, _, key in it.reads}
 
     def outcomes(self) -> Outcomes:
         reads = self.reads()
         first_of_partition = {partition: at for at, partition, _ in reversed(reads)}
         first_of_key = {key: at for at, _, key in reversed(reads)}
-        counts, in_log = tally(self.topic.keys, self.received()), tally(set(), self.topic.records)
+        counts, in_log = tally(self.expected(), self.received()), tally(set(), self.topic.records)
         # The producers are responsible for the duplicates and the order in the log.
         counts |= {it: max(0, counts[it] - in_log[it]) for it in ("repeated", "reordered")}
         return {
@@ -157,6 +163,17 @@ class Group(Program):
             "start_seconds": round(max(first_of_partition.values(), default=self.started_at) - self.started_at, 1),
             **self.day.longest_delay([(at, key) for key, at in first_of_key.items()]),
         }
+
+
+class ConsoleConsumer(Group):
+    """Commits no offsets. The day must stop it, and its group must be gone when the day ends."""
+
+    role = "browse"
+
+    def outcomes(self) -> Outcomes:
+        listed = self.day.brokers.admin.list_consumer_groups().result()
+        assert not listed.errors, listed.errors
+        return super().outcomes() | {"leftover_groups": sum(it.group_id == self.name for it in listed.valid)}
 
 
 class Transactions(Group):
@@ -178,6 +195,8 @@ class Transactions(Group):
 
 
 class ShareGroup(Group):
+    """The option is `max.poll.records`."""
+
     role = "share"
 
     def prepare(self) -> None:
@@ -186,6 +205,17 @@ class ShareGroup(Group):
     def outcomes(self) -> Outcomes:
         """A share group promises no order."""
         return super().outcomes() | {"reordered": 0}
+
+
+class NewShareGroup(ShareGroup):
+    """Starts at the latest offsets, and must get the records that are sent after its first delivery."""
+
+    def prepare(self) -> None:
+        """Keeps the default of `share.auto.offset.reset`."""
+
+    def expected(self) -> set[str]:
+        first = min((it.reads[0][0] for it in self.workers if it.reads), default=0)
+        return {key for key in self.topic.keys if self.day.due_at.get(key, 0) > first}
 
 
 class Streams(Group):
@@ -235,8 +265,9 @@ class Day:
 
     def settle(self) -> None:
         """Waits for complete assignments, and counts their changes."""
-        self.wait(self.all(Group), "settle", lambda it: it.is_settled())
-        for it in self.all(Group):
+        groups = [it for it in self.all(Group) if it.active]
+        self.wait(groups, "settle", lambda it: it.is_settled())
+        for it in groups:
             it.count_assignment()
         log("the groups have settled")
 
@@ -250,16 +281,17 @@ class Day:
         self.wait(self.all(Group), "catch up", lambda it: it.has_caught_up())
 
     @contextmanager
-    def steady_load(self, *topics: Topic) -> Iterator[None]:
+    def steady_load(self, *topics: Topic, rate: int = RECORDS_PER_SECOND) -> Iterator[None]:
         """Each producer of the topics sends records, from 2 s before the block until 2 s after it."""
         workers = [it for program in self.all(Producers) if program.topic in topics for it in program.active]
+        burst = max(1, rate // 100)
         is_over = threading.Event()
 
         def send() -> None:
-            while not is_over.wait(1 / RECORDS_PER_SECOND):
+            while not is_over.wait(burst / rate):
                 for it in workers:
-                    self.due_at[f"{it.name}:{it.requested}"] = time.monotonic()
-                    it.send(1, 100)
+                    self.due_at |= {f"{it.name}:{it.requested + at}": time.monotonic() for at in range(burst)}
+                    it.send(burst, 100)
 
         with ThreadPoolExecutor() as pool:
             sender = pool.submit(send)

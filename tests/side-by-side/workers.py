@@ -3,7 +3,7 @@
 A worker is one producer or group member. A driver is a process with the arguments CLIENT and
 BOOTSTRAP that runs the workers of one client library. It reads commands from standard input:
 
-    start WORKER ROLE TOPIC GROUP OPTION   OPTION is `default`, or the acks or group protocol
+    start WORKER ROLE TOPIC GROUP OPTION   OPTION is `default`, or a value of the role's setting
     send WORKER SIZE TOTAL                 produce until TOTAL records are sent
     stop WORKER                            close the client
 

@@ -55,7 +55,8 @@ class Driver extends Thread implements ConsumerRebalanceListener, StateRestoreLi
         try {
             switch (role) {
                 case "produce" -> produce();
-                case "consume" -> consume();
+                case "consume" -> consume("default");
+                case "browse" -> consume("false");
                 case "copy" -> repeat(this::copy);
                 case "share" -> share();
                 case "streams" -> streams();
@@ -132,8 +133,8 @@ class Driver extends Thread implements ConsumerRebalanceListener, StateRestoreLi
         }
     }
 
-    private void consume() throws InterruptedException {
-        try (var consumer = subscribe("group.protocol", option)) {
+    private void consume(String commits) throws InterruptedException {
+        try (var consumer = subscribe("group.protocol", option, "enable.auto.commit", commits)) {
             repeat(() -> reportRead(consumer.poll(POLL)));
         }
     }
@@ -155,7 +156,7 @@ class Driver extends Thread implements ConsumerRebalanceListener, StateRestoreLi
 
     private void share() throws InterruptedException {
         var text = new StringDeserializer();
-        try (var consumer = new KafkaShareConsumer<>(config("group.id", group), text, text)) {
+        try (var consumer = new KafkaShareConsumer<>(config("group.id", group, "max.poll.records", option), text, text)) {
             consumer.subscribe(List.of(topic));
             new Thread(this::watchShareAssignment).start();
             repeat(() -> reportRead(consumer.poll(POLL)));
