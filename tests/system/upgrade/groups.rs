@@ -75,7 +75,7 @@ fn groups_keep_their_members_assignments_and_offsets_in_an_upgrade_and_a_rollbac
                 assert_stable(&own);
             }
         });
-        // The share group starts at the latest offset, so it would skip records if it lost its state.
+        // The share group starts at the latest offset, so a loss of its state would skip records.
         let mut delivered = BTreeSet::new();
         eventually("the share group to start", || {
             consume(&kafka, &mut delivered)?;

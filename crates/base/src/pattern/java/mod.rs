@@ -146,6 +146,12 @@ mod tests {
     }
 
     #[test]
+    fn an_operand_without_brackets_includes_later_intersections() {
+        assert_eq!(matches("[a&&[a]b&&c]", "a"), Ok(true));
+        assert_eq!(matches("[a&&[a][b]&&c]", "a"), Ok(false));
+    }
+
+    #[test]
     fn ambiguous_patterns_decide_long_names() {
         for pattern in [
             "((a+)+)+b",

@@ -45,6 +45,7 @@ impl Parser<'_> {
         }
         let (start, is_negated, is_java) = (self.rest, self.eat("^"), self.dialect == Java);
         let (mut items, mut is_intersection) = (String::new(), false);
+        let (mut starts_operand, mut open_operands) = (false, 0);
         loop {
             self.skip_comments();
             if self.rest.is_empty() {
@@ -59,13 +60,19 @@ impl Parser<'_> {
                     return Err(Unsupported("&& without an operand"));
                 }
                 items += "&&";
-                is_intersection = true;
+                (is_intersection, starts_operand) = (true, true);
             } else if (is_intersection || self.has('x')) && self.eat("&") {
                 return Err(Unsupported("an unescaped & in a class after && or (?x)"));
             } else {
+                // Java reads `[a&&[b]c&&d]` as `[a&&[b][c&&d]]`.
+                if std::mem::take(&mut starts_operand) {
+                    items += "[";
+                    open_operands += 1;
+                }
                 items += &self.class_member()?;
             }
         }
+        items += &"]".repeat(open_operands);
         let source = &start[..start.len() - self.rest.len()];
         self.out.has_rust_operator |= ["&&", "--", "~~", "]-"]
             .iter()
