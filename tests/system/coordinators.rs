@@ -5,7 +5,7 @@
 
 mod budgets;
 mod empty_groups;
-mod member;
+pub(crate) mod member;
 mod settings;
 mod slow_quorum;
 
