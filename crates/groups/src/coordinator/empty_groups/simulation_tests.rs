@@ -47,9 +47,9 @@ enum Bug {
 
 #[derive(Debug, PartialEq)]
 enum Violation {
-    DeletedUsedGroup,
-    DeletedJoiningGroup,
-    KeptEmptyGroup,
+    DeletedWhileUsed,
+    DeletedWhileJoining,
+    KeptWhileEmpty,
 }
 
 #[derive(Default)]
@@ -218,7 +218,7 @@ impl World {
         );
         let mut used = before.iter().flatten().filter(|(_, group)| is_used(group));
         if used.any(|(id, group)| self.groups().get(id) != Some(group)) {
-            return Err(Violation::DeletedUsedGroup);
+            return Err(Violation::DeletedWhileUsed);
         }
         Ok(())
     }
@@ -256,7 +256,7 @@ impl World {
             sweep.collect(&state, &mut self.term)
         };
         if groups.iter().any(|id| self.joining.contains(id)) {
-            return Err(Violation::DeletedJoiningGroup);
+            return Err(Violation::DeletedWhileJoining);
         }
         self.write(sweep.deletion(groups));
         Ok(())
@@ -325,7 +325,7 @@ fn simulate(seed: u64, bug: Option<Bug>) -> Result<(), Violation> {
     world.sweep_after(STEPS as i64 * EMPTY_MS)?;
     let mut kept = world.groups().into_iter();
     if kept.any(|(id, group)| !is_used(&group) && !world.joining.contains(&id)) {
-        return Err(Violation::KeptEmptyGroup);
+        return Err(Violation::KeptWhileEmpty);
     }
     Ok(())
 }
@@ -340,11 +340,11 @@ fn sweeps_delete_exactly_the_empty_groups_without_offsets() {
 #[test]
 fn the_simulation_finds_its_planted_bugs() {
     for (bug, violation) in [
-        (Bug::SkipBarrier, Violation::DeletedUsedGroup),
-        (Bug::KeepMarkAfterWrite, Violation::DeletedUsedGroup),
-        (Bug::KeepMarksAcrossTerms, Violation::DeletedUsedGroup),
-        (Bug::SkipSecondCheck, Violation::DeletedUsedGroup),
-        (Bug::SkipSecondCheck, Violation::DeletedJoiningGroup),
+        (Bug::SkipBarrier, Violation::DeletedWhileUsed),
+        (Bug::KeepMarkAfterWrite, Violation::DeletedWhileUsed),
+        (Bug::KeepMarksAcrossTerms, Violation::DeletedWhileUsed),
+        (Bug::SkipSecondCheck, Violation::DeletedWhileUsed),
+        (Bug::SkipSecondCheck, Violation::DeletedWhileJoining),
     ] {
         let mut found = (0..SEEDS).filter_map(|seed| simulate(seed, Some(bug)).err());
         assert!(found.any(|it| it == violation), "{bug:?}: {violation:?}");
