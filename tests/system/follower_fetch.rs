@@ -313,3 +313,21 @@ fn a_former_leader_serves_no_consumer_if_the_leader_can_withhold_records() {
         (data.error_code == code::NOT_LEADER_OR_FOLLOWER).then_some(())
     });
 }
+
+#[test]
+fn a_stopping_leader_closes_the_connection_of_a_consumer_without_a_leader_epoch() {
+    let mut cluster = Cluster::start();
+    cluster.kafka().create(TOPIC, 1, &[]);
+    let end = append(&cluster) + 1;
+    let (broker, mut wire) = eventually("a record from the leader", || {
+        let broker = partitions(&cluster.kafka(), TOPIC)[&0].leader_id.0;
+        let mut wire = (broker > 0).then(|| connect(&cluster, broker))?;
+        let response = wire.call(12, &request(0)).ok()?;
+        (count(&response.responses[0].partitions[0]) > 0).then_some((broker, wire))
+    });
+    let request = waiting(end).with_rack_id(text(""));
+    let sent = wire.send(11, &request).expect("Fetch");
+    cluster.node_mut(broker).terminate();
+    let response = wire.receive::<FetchRequest>(11, sent);
+    assert!(response.is_err(), "{response:?}");
+}

@@ -71,6 +71,8 @@ pub struct Broker {
     pub unreadable_table: Mutex<Option<String>>,
     /// Whether the scrubber has found a table with a wrong checksum.
     pub has_corrupt_table: AtomicBool,
+    /// Whether a controlled shutdown has begun.
+    pub(crate) is_stopping: AtomicBool,
     /// The number of recovered partitions whose committed offsets are not reconciled yet.
     pub(crate) unreconciled_partitions: AtomicUsize,
 }

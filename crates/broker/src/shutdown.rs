@@ -1,8 +1,12 @@
 //! The first steps of a controlled shutdown, during which the broker still serves its clients.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use drave_kafka_server::CloseConnection;
 use drave_protocol::api_key::ApiKey;
+use drave_protocol::fetch::FetchResponse;
+use kafka_protocol::ResponseError;
 use tracing::info;
 
 use crate::broker::Broker;
@@ -13,6 +17,7 @@ const REDIRECT_TIME: Duration = Duration::from_secs(3);
 
 /// Transfers the broker's leaderships, and removes the broker from Metadata responses.
 pub async fn leave(broker: &Broker) {
+    broker.is_stopping.store(true, Ordering::Relaxed);
     let leases = broker.partitions.release_read_leases();
     tokio::join!(leases, broker.raft.transfer_leaderships());
     let has_successor =
@@ -25,4 +30,19 @@ pub async fn leave(broker: &Broker) {
         broker.raft.transfer_leaderships().await;
     }
     broker.metadata.fence_before_exit().await;
+}
+
+/// Replaces the NOT_LEADER_OR_FOLLOWER of a stopping broker, for a consumer that stays with
+/// followers. After a closed connection, kafkajs finds the new leader without rejoining its group.
+pub(crate) fn close_instead_of_refusing(
+    broker: &Broker,
+    response: &FetchResponse,
+) -> Result<(), CloseConnection> {
+    let mut partitions = response.topics.iter().flat_map(|it| &it.partitions);
+    if broker.is_stopping.load(Ordering::Relaxed)
+        && partitions.any(|it| it.error_code == ResponseError::NotLeaderOrFollower.code())
+    {
+        return Err(CloseConnection::because("the broker is shutting down"));
+    }
+    Ok(())
 }

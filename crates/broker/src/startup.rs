@@ -183,6 +183,7 @@ pub(crate) async fn assemble(
         authorizer,
         audit,
         new_partitions: Default::default(),
+        is_stopping: Default::default(),
         quotas: Arc::default(),
         request_metrics: Arc::default(),
         collectors: Default::default(),

@@ -34,6 +34,7 @@ use super::security::{acls, authentication, client_quotas, delegation_tokens, sc
 use super::share::{share_acknowledge, share_fetch, share_groups, share_offsets};
 use super::transactions::{describe_producers, producer_ids, producer_requests, transaction_admin};
 use crate::broker::Broker;
+use crate::shutdown;
 
 /// The audit log's mechanism name for clients that authenticate with only a certificate.
 const CERTIFICATE: &str = "certificate";
@@ -171,10 +172,14 @@ fn dispatch(
         ApiKey::Fetch => {
             let (broker, api_key) = (broker.clone(), request.header.api_key);
             return record_calls::fetch(request, move |body| async move {
+                let stays = fetch::stays_with_followers(context.version, &body);
                 let response =
                     fetch::fetch(&broker.partitions, &broker.remote.reader, &context, body).await;
                 broker.request_metrics.errors.count(api_key, &response);
-                response
+                if stays {
+                    shutdown::close_instead_of_refusing(&broker, &response)?;
+                }
+                Ok(response)
             });
         }
         _ => {}

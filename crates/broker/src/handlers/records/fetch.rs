@@ -92,6 +92,14 @@ pub(crate) async fn fetch(
     respond(fetch.reader, session_id, reading, pass)
 }
 
+/// Whether the consumer keeps fetching from a former leader, without having been redirected to it.
+pub(crate) fn stays_with_followers(version: i16, request: &FetchRequest) -> bool {
+    let mut partitions = request.topics.iter().flat_map(|it| &it.partitions);
+    version == STAYS_WITH_FOLLOWER
+        && request.rack_id.is_empty()
+        && partitions.any(|it| it.current_leader_epoch < 0)
+}
+
 fn key_of(reading: &FetchContext, place: usize) -> (&TopicRef, i32) {
     let requested = reading.partition(place);
     (&requested.topic, requested.partition.index)

@@ -68,7 +68,7 @@ async fn produce_outcome(
 
 pub(crate) fn fetch<F>(request: Request, handle: impl FnOnce(FetchRequest) -> F) -> Pending
 where
-    F: Future<Output = FetchResponse> + Send + 'static,
+    F: Future<Output = Result<FetchResponse, CloseConnection>> + Send + 'static,
 {
     let Request { header, body } = request;
     let body = match FetchRequest::decode(&body, header.api_version) {
@@ -77,7 +77,7 @@ where
     };
     let fetched = handle(body);
     Box::pin(async move {
-        let response = fetched.await;
+        let response = fetched.await?;
         respond(&header, |writer| {
             response.encode(writer, header.api_version)
         })
