@@ -180,7 +180,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_truncated_body_closes_the_connection_before_the_handler_runs() {
-        let never = |_| -> std::future::Ready<FetchResponse> { panic!("the handler must not run") };
+        let never = |_| -> std::future::Ready<Result<FetchResponse, CloseConnection>> {
+            panic!("the handler must not run")
+        };
         let ended = fetch(
             request(ApiKey::Fetch, 4, Bytes::from_static(&[0; 9])),
             never,
