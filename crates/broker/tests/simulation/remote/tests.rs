@@ -48,7 +48,7 @@ fn an_idle_cluster_stops_repacking() {
 
 #[test]
 fn an_application_is_exact_after_a_restore() {
-    let outcomes = assert_range_passes(SEED_BASE + SEED_SPAN, SEED_SPAN, 8);
+    let outcomes = assert_range_passes(SEED_BASE + SEED_SPAN, SEED_SPAN, 10);
     if number("SIM_SEEDS").or(number("SIM_FIRST")).is_none() {
         for event in ["fresh-point", "exact-after-old-point"] {
             assert!(
