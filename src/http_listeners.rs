@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use anyhow::ensure;
 use drave_broker::broker::Broker;
-use drave_broker::http_server::Access;
 use drave_config::listeners::{self, Listener};
 use drave_config::protocol::SecurityProtocol;
 use drave_config::{Config, HostPort};
+use drave_http::http_server::Access;
 use tokio::net::TcpListener;
 use tracing::{info, warn};
 

@@ -14,6 +14,6 @@ mod service_manager;
 mod shutdown;
 
 pub use drave_base::version;
-pub use drave_broker::metrics::SERIES;
 pub use drave_config as config;
 pub use drave_metadata::state::topic_configs;
+pub use drave_metrics::SERIES;

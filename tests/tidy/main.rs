@@ -47,7 +47,7 @@ fn assert_absent(folder: &str, only: impl Fn(&Path) -> bool, words: &[&str]) {
 const FOLDERS: [&str; 5] = ["src", "crates", "raft", "storage", "tests"];
 
 /// The source folders of the binary and of the crates between the binary and `raft/`.
-const BROKER: [&str; 15] = [
+const BROKER: [&str; 17] = [
     "src",
     "crates/admin/src",
     "crates/auth/src",
@@ -57,8 +57,10 @@ const BROKER: [&str; 15] = [
     "crates/config/src",
     "crates/console/src",
     "crates/groups/src",
+    "crates/http/src",
     "crates/kafka-server/src",
     "crates/metadata/src",
+    "crates/metrics/src",
     "crates/mirror/src",
     "crates/object-store/src",
     "crates/partition/src",

@@ -16,12 +16,13 @@ use crate::log_targets::with_current_paths;
 /// The logger name for all modules without their own level.
 pub const ROOT: &str = "root";
 /// Crates of the broker that log.
-const CRATES: [&str; 12] = [
+const CRATES: [&str; 13] = [
     "drave",
     "drave_auth",
     "drave_broker",
     "drave_console",
     "drave_groups",
+    "drave_http",
     "drave_kafka_server",
     "drave_metadata",
     "drave_partition",

@@ -1,7 +1,7 @@
 //! The parts of a running broker, for request handlers and metrics.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use drave_auth::accounts::Accounts;
 use drave_auth::audit::recorder::Recorder;
@@ -19,11 +19,15 @@ use drave_raft::RaftNode;
 use drave_registry::Registry;
 use drave_remote::Remote;
 use drave_storage::SharedStore;
+use futures_util::future::BoxFuture;
 
-use crate::metrics::collectors::Collectors;
+use crate::collectors::Collectors;
 use crate::new_partitions::NewPartitions;
 use crate::schema_registry::validation::SchemaValidator;
 use crate::transactions::Transactions;
+
+/// Returns all metrics as text; `None` if the broker stops.
+pub type MetricsText = fn(Arc<Broker>) -> BoxFuture<'static, Option<String>>;
 
 /// The parts of a running broker, assembled by [`crate::startup::start_parts`].
 pub struct Broker {
@@ -67,6 +71,8 @@ pub struct Broker {
     pub request_metrics: Arc<RequestMetrics>,
     /// Metrics of the services on top of the broker.
     pub collectors: Collectors,
+    /// Provides the metrics of a support bundle.
+    pub metrics_text: OnceLock<MetricsText>,
     /// Describes a table that the device has repeatedly failed to read.
     pub unreadable_table: Mutex<Option<String>>,
     /// Whether the scrubber has found a table with a wrong checksum.

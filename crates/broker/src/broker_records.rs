@@ -23,8 +23,10 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// A partition that brokers write to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Target {
+pub struct Target {
+    /// The topic id.
     pub topic: Uuid,
+    /// The partition index.
     pub partition: i32,
     /// The partition's Raft group.
     pub group: GroupId,

@@ -19,9 +19,6 @@ use drave_metadata::state::topic_configs::effective_config;
 use drave_protocol::report::Files;
 
 use crate::broker::Broker;
-use crate::metrics::aggregation::Detail;
-use crate::metrics::scrape::scrape;
-use crate::metrics::text_format::TextFormat;
 
 /// The duration for which threads are sampled.
 const WATCHED: Duration = Duration::from_secs(1);
@@ -37,7 +34,10 @@ pub(crate) async fn of(broker: &Arc<Broker>) -> Files {
     };
     let profile = tokio::task::spawn_blocking(|| profile::of(WATCHED));
     let (busy, profile) = tokio::join!(busy, profile);
-    let metrics = scrape(broker.clone(), TextFormat::Classic, Detail::Partition).await;
+    let metrics = match broker.metrics_text.get() {
+        Some(scrape) => scrape(broker.clone()).await,
+        None => None,
+    };
     let files = [
         ("version.txt", format!("{}\n", version::text())),
         ("settings.toml", settings(broker)),

@@ -1,4 +1,4 @@
-//! A running broker: its request handlers, transaction coordinator, metrics and HTTP server.
+//! A running broker: its request handlers, transaction coordinator and background tasks.
 //!
 //! [`startup`] assembles a [`broker::Broker`], and [`handlers`] serves requests with it.
 
@@ -6,10 +6,10 @@
 #[cfg(feature = "simulation")]
 extern crate drave_simulation as tokio;
 
-mod api_listener;
 pub mod audit_writer;
 pub mod broker;
 pub mod broker_records;
+pub mod collectors;
 pub mod dead_letters;
 pub(crate) mod diagnostics;
 pub mod disk_reports;
@@ -17,15 +17,14 @@ pub mod envelope;
 mod exposure;
 mod faults;
 pub mod handlers;
-pub mod http_server;
+pub mod health;
 pub mod lag;
-pub mod metrics;
 mod new_partitions;
 pub mod recovery;
 pub(crate) mod replica_digests;
-pub mod rest;
+pub mod rest_records;
 pub mod restart;
-pub mod schema_registry;
+mod schema_registry;
 pub mod scrub;
 pub mod shutdown;
 #[cfg(feature = "simulation")]

@@ -7,7 +7,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::Context;
-use axum::http::Request;
 use bytes::Bytes;
 use drave_config::Config;
 use drave_kafka_server::Options;
@@ -27,14 +26,15 @@ use drave_raft::{GroupId, NodeConfig, PeerListener, RaftNode, ReplicaId, Securit
 use drave_registry::Internal;
 use drave_remote::Connector;
 use drave_storage::{DiskSpace, Ledger, SharedStore};
+use http::Request;
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinHandle;
 
 use crate::broker::Broker;
 use crate::handlers::dispatch::Handlers;
-use crate::http_server::Readiness;
-use crate::startup::{assemble, health};
+use crate::health::{Readiness, health};
+use crate::startup::assemble;
 use crate::{disk_reports, envelope};
 
 /// The state of a simulated broker that survives a restart.

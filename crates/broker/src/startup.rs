@@ -1,10 +1,9 @@
-//! Starts the components of a broker above its store and Raft node, and reports their health.
+//! Starts the components of a broker above its store and Raft node.
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use drave_auth::accounts::Accounts;
 use drave_auth::audit::recorder::Recorder;
 use drave_auth::authorizer::Authorizer;
@@ -18,7 +17,6 @@ use drave_kafka_server::listener::{Access, Server};
 use drave_metadata::audit_topic;
 use drave_metadata::broker::follower_lag;
 use drave_metadata::state::image::Endpoint;
-use drave_metadata::state::names::kafka_uuid;
 use drave_metadata::{Metadata, PersistClusterId};
 use drave_mirror::Mirroring;
 use drave_partition::Partitions;
@@ -27,7 +25,6 @@ use drave_raft::{ParkingPolicy, RaftNode};
 use drave_registry::{Budgets, Registry};
 use drave_remote::{Connector, Remote};
 use drave_storage::SharedStore;
-use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
@@ -35,11 +32,8 @@ use tokio::task::JoinHandle;
 use crate::broker::Broker;
 use crate::broker_records;
 use crate::dead_letters;
-use crate::faults;
 use crate::handlers::dispatch::Handlers;
 use crate::handlers::throttling::Throttling;
-use crate::http_server::{self, Health, Readiness};
-use crate::metrics::scrape::scrape;
 use crate::schema_registry::log::TopicLog;
 use crate::schema_registry::validation::SchemaValidator;
 use crate::transactions::Transactions;
@@ -186,6 +180,7 @@ pub(crate) async fn assemble(
         is_stopping: Default::default(),
         quotas: Arc::default(),
         request_metrics: Arc::default(),
+        metrics_text: Default::default(),
         collectors: Default::default(),
         unreadable_table: Default::default(),
         has_corrupt_table: Default::default(),
@@ -193,7 +188,7 @@ pub(crate) async fn assemble(
     });
     schemas.attach(&broker);
     broker_records::serve(&broker);
-    crate::rest::leader::serve(&broker);
+    crate::rest_records::serve(&broker);
     let parts = broker.clone();
     tasks.push(tokio::spawn(async move {
         let new = &parts.new_partitions;
@@ -217,65 +212,4 @@ pub fn serve_clients(
     });
     let quotas = tokio::spawn(broker.quotas.clone().follow(broker.metadata.watch()));
     Ok((Server::start(listeners, handlers, options)?, quotas))
-}
-
-/// Serves `/health`, `/metrics` and the console until the task is aborted.
-pub fn serve_http(
-    broker: &Arc<Broker>,
-    listener: TcpListener,
-    connections_max: usize,
-    console: Router,
-    access: http_server::Access,
-) -> JoinHandle<()> {
-    let (for_health, for_metrics) = (broker.clone(), broker.clone());
-    tokio::spawn(http_server::serve(
-        listener,
-        connections_max,
-        Arc::new(move |readiness| health(&for_health, readiness)),
-        Arc::new(move |format, detail| scrape(for_metrics.clone(), format, detail).boxed()),
-        console,
-        access,
-    ))
-}
-
-/// Builds the response of `/health` for the given readiness condition.
-pub fn health(broker: &Broker, readiness: Readiness) -> Health {
-    let image = broker.metadata.image();
-    let registered = image.brokers.get(&broker.config.node_id);
-    let controller_id = broker.metadata.controller();
-    let mut reasons = Vec::from_iter(faults::disk_stall(broker));
-    if let Some(reason) = broker.metadata.outage() {
-        reasons.push(format!("no controller: {reason}"));
-    }
-    if !broker.metadata.has_caught_up() {
-        reasons.push("this broker has not caught up with the cluster's metadata".to_owned());
-    } else if registered.is_some_and(|here| here.fenced) {
-        reasons.push("the controller has fenced this broker".to_owned());
-    }
-    if readiness == Readiness::InSync {
-        let behind = broker.metadata.view().local_out_of_sync_count();
-        reasons
-            .extend((behind > 0).then(|| format!("out-of-sync replicas on this broker: {behind}")));
-    }
-    let (alive, dead): (Vec<_>, Vec<_>) =
-        broker.raft.peers().into_iter().partition(|peer| peer.alive);
-    Health {
-        ready: reasons.is_empty(),
-        node_id: broker.config.node_id,
-        cluster_id: (broker.raft.cluster_id()).map(|id| kafka_uuid(uuid::Uuid::from_u128(id))),
-        controller_id,
-        metadata_age_ms: broker.metadata.age_ms(),
-        brokers_alive: alive.iter().map(|peer| peer.broker).collect(),
-        brokers_dead: dead.iter().map(|peer| peer.broker).collect(),
-        degraded: [
-            broker.metadata.single_points_of_failure(),
-            broker.metadata.shared_addresses(),
-            broker.metadata.stalled_replicas(),
-            broker.remote.degraded(),
-            faults::persistent(broker),
-        ]
-        .concat(),
-        refuses_records: broker.partitions.refusal_reasons(),
-        reasons,
-    }
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use axum::http::{Request, Response};
 use bytes::Bytes;
 use drave_broker::broker::Broker;
-use drave_broker::http_server::Caller;
-use drave_broker::schema_registry;
+use drave_http::http_server::Caller;
+use drave_http::schema_registry;
 use drave_registry_client::{Client, Transport};
 use futures_util::future::BoxFuture;
 

@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use drave_broker::broker::Broker;
-use drave_broker::metrics::process::Process;
 use drave_kafka_server::request_metrics::RequestMetrics;
 use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metrics::process::Process;
 use drave_protocol::api_key::ApiKey;
 use drave_raft::{FormatError, RaftNode};
 use drave_storage::{DurationCounts, Unpoisoned};

@@ -1,4 +1,4 @@
-//! Refuses forged requests ([`drave_broker::http_server::hosts`]), and adds security headers to
+//! Refuses forged requests ([`drave_http::http_server::hosts`]), and adds security headers to
 //! every response.
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,8 +8,8 @@ use axum::http::header::{CONTENT_SECURITY_POLICY, REFERRER_POLICY, X_CONTENT_TYP
 use axum::http::{HeaderValue, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use drave_broker::http_server::Caller;
-use drave_broker::http_server::hosts::{self, Forged};
+use drave_http::http_server::Caller;
+use drave_http::http_server::hosts::{self, Forged};
 
 use super::Console;
 

@@ -10,7 +10,7 @@ use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
 use drave_auth::authorizer::{Permissions, Resource};
-use drave_broker::http_server::Caller;
+use drave_http::http_server::Caller;
 use drave_metadata::state::acls::Operation;
 use drave_metadata::state::image::Image;
 use drave_storage::Unpoisoned;

@@ -8,7 +8,7 @@
 pub mod admin;
 mod authorization;
 mod bulk;
-pub(crate) mod changes;
+pub mod changes;
 pub(crate) mod configs;
 pub(crate) mod context;
 pub(crate) mod control_calls;
@@ -24,3 +24,5 @@ pub(crate) mod security;
 pub(crate) mod share;
 pub mod throttling;
 pub(crate) mod transactions;
+
+pub use self::security::authentication::is_password;

@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 
 use crate::broker::Broker;
-use crate::metrics::collectors::ScrubMetrics;
+use crate::collectors::ScrubMetrics;
 use crate::restart::{can_be_rebuilt, restart_process};
 use crate::unreadable_tables::are_peers_readable;
 use progress::{Progress, pause_after};

@@ -12,7 +12,7 @@ use drave_admin::inspect::overview::{
 use drave_admin::inspect::{next_steps, reassignment_progress};
 use drave_auth::authorizer::Resource;
 use drave_base::version;
-use drave_broker::http_server::Caller;
+use drave_http::http_server::Caller;
 use drave_metadata::state::acls::Operation;
 use drave_storage::Unpoisoned;
 use futures_util::future::join_all;

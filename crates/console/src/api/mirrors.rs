@@ -2,7 +2,7 @@
 
 use axum::extract::{Extension, State};
 use drave_admin::inspect::mirrors::{self, Lag, Summary, faults};
-use drave_broker::http_server::Caller;
+use drave_http::http_server::Caller;
 use drave_metadata::mirror_api::{Description, PartitionStatus, TopicStatus};
 use serde_json::{Value, json};
 

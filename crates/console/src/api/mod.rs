@@ -16,8 +16,8 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use drave_broker::envelope::{self, Sender};
-use drave_broker::http_server::Caller;
 use drave_client::Cluster;
+use drave_http::http_server::Caller;
 use serde::Serialize;
 
 use super::Console;

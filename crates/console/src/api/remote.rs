@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use axum::extract::{Extension, State};
 use drave_admin::inspect::remote;
 use drave_auth::authorizer::Resource;
-use drave_broker::http_server::Caller;
+use drave_http::http_server::Caller;
 use drave_metadata::remote_api::TopicStatus;
 use drave_metadata::state::acls::Operation;
 use serde_json::{Value, json};

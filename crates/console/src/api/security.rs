@@ -2,8 +2,8 @@
 
 use axum::extract::{Extension, State};
 use drave_admin::inspect::{acls, users};
-use drave_broker::http_server::Caller;
 use drave_config::AuthorizerMode;
+use drave_http::http_server::Caller;
 use drave_metadata::state::acls::Acl;
 use serde_json::{Value, json};
 

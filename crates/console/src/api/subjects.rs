@@ -10,7 +10,7 @@ use axum::extract::{Extension, State};
 use axum::http::StatusCode;
 use drave_auth::authorizer::Resource;
 use drave_base::limits::CONSOLE_SCHEMA_BYTES_MAX;
-use drave_broker::http_server::Caller;
+use drave_http::http_server::Caller;
 use drave_metadata::state::acls::Operation;
 use drave_registry_client::{COMPATIBILITY_LEVEL, Client, Definition, Deleted, Version, optional};
 use drave_schema::SchemaType;

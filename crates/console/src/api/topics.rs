@@ -4,7 +4,7 @@ use axum::extract::{Extension, State};
 use drave_admin::inspect::configs::{self, Owner, Source};
 use drave_admin::inspect::sizes;
 use drave_admin::inspect::topics::{self, PartitionLine, TopicLine};
-use drave_broker::http_server::Caller;
+use drave_http::http_server::Caller;
 use serde::Serialize;
 use serde_json::{Value, json};
 

@@ -2,7 +2,7 @@
 
 use axum::extract::{Extension, State};
 use drave_admin::inspect::transactions::{self, OpenTransaction};
-use drave_broker::http_server::Caller;
+use drave_http::http_server::Caller;
 use serde_json::{Value, json};
 
 use super::{ApiResult, UncachedJson};

@@ -46,13 +46,16 @@ pub(crate) trait Mutating: Authorize + Refusable {
 
 /// A change to one resource.
 #[derive(Debug, PartialEq)]
-pub(crate) struct Described {
+pub struct Described {
     /// The resource type.
     pub kind: &'static str,
+    /// The resource's name.
     pub name: String,
     /// The required permission, on the topic, the group or the cluster.
     pub needs: (Operation, ResourceType),
+    /// The state before the change.
     pub before: Value,
+    /// The requested state.
     pub after: Value,
 }
 
@@ -206,7 +209,7 @@ impl Operator {
 }
 
 /// Describes the ACL that allows a change, or the reason why no ACL is needed.
-pub(crate) fn allowed_by(
+pub fn allowed_by(
     broker: &Broker,
     permissions: &Permissions,
     image: &Image,

@@ -342,7 +342,7 @@ async fn plain(broker: &Broker, message: &[u8]) -> Result<Stepped, CloseConnecti
 
 /// Verifies a password, in the same time for known and unknown users. Returns `None` if the broker
 /// has not loaded its users yet, or is stopping.
-pub(crate) async fn is_password(broker: &Broker, user: &str, password: Vec<u8>) -> Option<bool> {
+pub async fn is_password(broker: &Broker, user: &str, password: Vec<u8>) -> Option<bool> {
     wait_for_users(broker, user).await.ok()?;
     let image = broker.metadata.image();
     // Compute both mechanisms, so that the timing does not reveal whether the user exists.

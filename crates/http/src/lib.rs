@@ -1,0 +1,8 @@
+//! The HTTP listeners of a broker.
+//!
+//! [`http_server`] serves operators. [`rest`] and [`schema_registry`] serve applications.
+
+mod api_listener;
+pub mod http_server;
+pub mod rest;
+pub mod schema_registry;

@@ -1,0 +1,179 @@
+//! Builds labelled samples from a snapshot, for the rows of [`super::series`].
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use drave_auth::quotas::ThrottledUser;
+use drave_groups::rebalances::Count;
+use drave_kafka_server::request_metrics::ApiRequestMetrics;
+use drave_protocol::api_versions;
+use drave_protocol::cleaning_status::CleaningStatus;
+
+use crate::aggregation::label;
+use crate::mirrors::MirrorMetrics;
+use crate::snapshot::{GroupLag, PartitionMetrics, Snapshot};
+use crate::types::{Sample, Value};
+
+pub(crate) fn api_name(key: i16) -> Cow<'static, str> {
+    let api = api_versions::find(key);
+    Cow::Owned(api.map_or_else(|| key.to_string(), |api| format!("{:?}", api.key)))
+}
+
+/// One counter for each value of a single label.
+pub(crate) fn counters(counts: [(&'static str, u64); 2]) -> Vec<Sample<'static>> {
+    let sample = |(name, count): (&'static str, u64)| Sample {
+        labels: vec![Cow::Borrowed(name)],
+        value: Value::Counter(count),
+    };
+    counts.into_iter().map(sample).collect()
+}
+
+pub(crate) fn per_reason(counts: &[Count]) -> Vec<Sample<'static>> {
+    let sample = |(labels, count): &Count| Sample {
+        labels: labels.map(Cow::Borrowed).into(),
+        value: Value::Counter(*count),
+    };
+    counts.iter().map(sample).collect()
+}
+
+pub(crate) fn per_peer(values: &[(u32, usize)]) -> Vec<Sample<'static>> {
+    let sample = |(broker, value): &(u32, usize)| Sample {
+        labels: vec![Cow::Owned(broker.to_string())],
+        value: Value::Gauge(*value as i64),
+    };
+    values.iter().map(sample).collect()
+}
+
+pub(crate) fn whole(value: Option<u64>) -> Vec<Sample<'static>> {
+    let value = value.map(|value| i64::try_from(value).unwrap_or(i64::MAX));
+    value.map_or_else(Vec::new, |value| one(Value::Gauge(value)))
+}
+
+pub(crate) fn real(value: Option<f64>) -> Vec<Sample<'static>> {
+    value.map_or_else(Vec::new, |value| one(Value::Real(value)))
+}
+
+pub(crate) fn per_lag(
+    now: &Snapshot,
+    value: fn(&GroupLag) -> Option<Value<'static>>,
+) -> Vec<Sample<'_>> {
+    let sample = |lag: &'_ GroupLag| {
+        let value = value(lag)?;
+        let labels = vec![
+            Cow::Owned(lag.group.clone()),
+            Cow::Owned(lag.topic.clone()),
+            label(lag.partition),
+        ];
+        Some(Sample { labels, value })
+    };
+    now.lags.iter().filter_map(sample).collect()
+}
+
+pub(crate) fn per_mirror(
+    now: &Snapshot,
+    value: fn(&MirrorMetrics) -> Option<Value<'static>>,
+) -> Vec<Sample<'_>> {
+    let sample = |mirror: &MirrorMetrics| {
+        let labels = vec![Cow::Owned(mirror.name.clone())];
+        value(mirror).map(|value| Sample { labels, value })
+    };
+    now.mirrors.iter().filter_map(sample).collect()
+}
+
+pub(crate) fn one(value: Value<'_>) -> Vec<Sample<'_>> {
+    let labels = Vec::new();
+    vec![Sample { labels, value }]
+}
+
+pub(crate) fn per_throttled(
+    now: &Snapshot,
+    value: fn(&ThrottledUser) -> Value<'static>,
+) -> Vec<Sample<'_>> {
+    let sample = |user: &ThrottledUser| Sample {
+        labels: vec![Cow::Borrowed(user.quota), Cow::Owned(user.user.to_string())],
+        value: value(user),
+    };
+    now.throttled.iter().map(sample).collect()
+}
+
+pub(crate) fn per_api<'a>(
+    now: &'a Snapshot,
+    value: fn(&'a ApiRequestMetrics) -> Value<'a>,
+) -> Vec<Sample<'a>> {
+    let sample = |requests: &'a ApiRequestMetrics| Sample {
+        labels: vec![Cow::Owned(format!("{:?}", requests.api))],
+        value: value(requests),
+    };
+    now.requests.iter().map(sample).collect()
+}
+
+pub(crate) fn dirty_ratio(status: &CleaningStatus) -> f64 {
+    f64::from(status.dirty_millionths) / 1e6
+}
+
+/// Samples of the compacted partitions that this broker leads.
+pub(crate) fn per_compacted<'a>(
+    now: &'a Snapshot,
+    value: fn(&CleaningStatus) -> Option<f64>,
+) -> Vec<Sample<'a>> {
+    let sample = |partition: &'a PartitionMetrics| {
+        let value = value(partition.cleaning.as_ref()?)?;
+        Some((Value::Real(value), partition_labels(partition)))
+    };
+    let samples = now.partitions.iter().filter_map(sample);
+    let samples = samples.map(|(value, labels)| Sample { labels, value });
+    samples.collect()
+}
+
+pub(crate) fn per_partition(
+    now: &Snapshot,
+    value: fn(&PartitionMetrics) -> i64,
+) -> Vec<Sample<'_>> {
+    of_partitions(now, |offsets| Value::Gauge(value(offsets)))
+}
+
+/// Omits the partitions without a value.
+pub(crate) fn per_known_partition(
+    now: &Snapshot,
+    value: fn(&PartitionMetrics) -> Option<i64>,
+) -> Vec<Sample<'_>> {
+    let sample = |partition| {
+        let (value, labels) = (Value::Gauge(value(partition)?), partition_labels(partition));
+        Some(Sample { labels, value })
+    };
+    now.partitions.iter().filter_map(sample).collect()
+}
+
+pub(crate) fn per_partition_total(
+    now: &Snapshot,
+    value: fn(&PartitionMetrics) -> u64,
+) -> Vec<Sample<'_>> {
+    of_partitions(now, |offsets| Value::Counter(value(offsets)))
+}
+
+fn of_partitions(
+    now: &Snapshot,
+    value: impl Fn(&PartitionMetrics) -> Value<'static>,
+) -> Vec<Sample<'_>> {
+    let sample = |offsets| Sample {
+        labels: partition_labels(offsets),
+        value: value(offsets),
+    };
+    now.partitions.iter().map(sample).collect()
+}
+
+fn partition_labels(offsets: &PartitionMetrics) -> Vec<Cow<'_, str>> {
+    vec![
+        Cow::Borrowed(offsets.topic.as_str()),
+        label(offsets.partition),
+    ]
+}
+
+/// One counter for each HTTP status.
+pub(crate) fn per_status(responses: &BTreeMap<u16, u64>) -> Vec<Sample<'_>> {
+    let sample = |(status, count): (&u16, &u64)| Sample {
+        labels: vec![status.to_string().into()],
+        value: Value::Counter(*count),
+    };
+    responses.iter().map(sample).collect()
+}

@@ -1,0 +1,129 @@
+//! The metrics of replication and the other brokers.
+
+use std::borrow::Cow;
+
+use prometheus_client::metrics::MetricType;
+
+use crate::samples::{one, per_peer, real};
+use crate::types::{Sample, Series, Value};
+
+pub(super) const SERIES: &[Series] = &[
+    Series {
+        name: "partitions_without_leader",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Partitions with a replica on this broker and no leader. They cannot be written or \
+               read.",
+        samples: |now| one(Value::Gauge(now.unhealthy.without_leader as i64)),
+    },
+    Series {
+        name: "partitions_offline",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Leaderless partitions with a replica on this broker and no live majority of \
+               replicas. They stay offline until brokers return.",
+        samples: |now| one(Value::Gauge(now.unhealthy.offline as i64)),
+    },
+    Series {
+        name: "partitions_under_replicated",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Partitions with a replica that is down or out of sync, among those that this \
+               broker leads or that have no leader.",
+        samples: |now| one(Value::Gauge(now.unhealthy.under_replicated as i64)),
+    },
+    Series {
+        name: "partitions_under_min_isr",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Partitions with fewer in-sync replicas than min.insync.replicas, among those that \
+               this broker leads or that have no leader.",
+        samples: |now| one(Value::Gauge(now.unhealthy.under_min_isr as i64)),
+    },
+    Series {
+        name: "leader_changes",
+        kind: MetricType::Counter,
+        labels: &[],
+        help: "Times that this broker became the leader of a Raft group; the sum over all brokers counts every change.",
+        samples: |now| one(Value::Counter(now.leaderships_won)),
+    },
+    Series {
+        name: "metadata_age_seconds",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Time since this broker last received a controller's changes; 0 while it does, absent \
+               until the first controller is known.",
+        samples: |now| real(now.metadata_age_ms.map(|age| age as f64 / 1_000.0)),
+    },
+    Series {
+        name: "replicas_behind",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Replicas on any broker that are down or out of sync, in partitions that this \
+               broker leads or that have no leader.",
+        samples: |now| one(Value::Gauge(now.replicas_behind as i64)),
+    },
+    Series {
+        name: "replicas_catching_up",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Replicas assigned to this broker that are being rebuilt or know no leader, \
+               including those of internal Raft groups.",
+        samples: |now| {
+            let known = now.replicas_catching_up.into_iter();
+            known
+                .flat_map(|count| one(Value::Gauge(i64::from(count))))
+                .collect()
+        },
+    },
+    Series {
+        name: "groups_led",
+        kind: MetricType::Gauge,
+        labels: &["kind"],
+        help: "Raft groups that this broker leads: metadata, coordinator or partition.",
+        samples: |now| {
+            let sample = |(kind, count): (&&'static str, &usize)| Sample {
+                labels: vec![Cow::Borrowed(*kind)],
+                value: Value::Gauge(*count as i64),
+            };
+            now.groups_led.iter().map(sample).collect()
+        },
+    },
+    Series {
+        name: "broker_up",
+        kind: MetricType::Gauge,
+        labels: &["broker"],
+        help: "Whether each broker, including this one, is up (1) or down (0), as this broker \
+               last learned from the controller.",
+        samples: |now| per_peer(&now.brokers_up),
+    },
+    Series {
+        name: "clock_ahead_seconds",
+        kind: MetricType::Gauge,
+        labels: &["broker"],
+        help: "Clock offset of each live broker from the majority of brokers; negative if the \
+               clock is behind.",
+        samples: |now| {
+            let sample = |(broker, ahead_ms): (&u32, &i64)| Sample {
+                labels: vec![Cow::Owned(broker.to_string())],
+                value: Value::Gauge(ahead_ms / 1_000),
+            };
+            now.clocks.iter().map(sample).collect()
+        },
+    },
+    Series {
+        name: "peer_queue_bytes",
+        kind: MetricType::Gauge,
+        labels: &["broker"],
+        help: "Bytes queued for sending to another broker.",
+        samples: |now| per_peer(&now.peers),
+    },
+    Series {
+        name: "peer_plaintext_connections",
+        kind: MetricType::Gauge,
+        labels: &["broker"],
+        help: "Connections with another broker that do not use TLS. Each pair of brokers has two \
+               connections.",
+        samples: |now| per_peer(&now.plaintext_peers),
+    },
+];

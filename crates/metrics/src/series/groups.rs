@@ -1,0 +1,57 @@
+//! The metrics of consumer groups and share groups.
+
+use prometheus_client::metrics::MetricType;
+
+use crate::samples::{counters, per_lag, per_reason};
+use crate::types::{Series, Value};
+
+pub(super) const SERIES: &[Series] = &[
+    Series {
+        name: "group_committed_offset",
+        kind: MetricType::Gauge,
+        labels: &["group", "topic", "partition"],
+        help: "Committed offset of a consumer group, reported by its coordinator. For a share \
+               group, the start offset, reported by the partition leader.",
+        samples: |now| per_lag(now, |lag| Some(Value::Gauge(lag.committed))),
+    },
+    Series {
+        name: "group_lag_records",
+        kind: MetricType::Gauge,
+        labels: &["group", "topic", "partition"],
+        help: "Consumer lag in records; absent while no replica of the partition responds.",
+        samples: |now| per_lag(now, |lag| lag.records.map(Value::Gauge)),
+    },
+    Series {
+        name: "group_lag_seconds",
+        kind: MetricType::Gauge,
+        labels: &["group", "topic", "partition"],
+        help: "Age of the group's oldest unread record by its timestamp; 0 if there is none. Can \
+               be absent at first if many timestamps must be read from disk.",
+        samples: |now| per_lag(now, |lag| lag.seconds.map(Value::Real)),
+    },
+    Series {
+        name: "group_rebalances",
+        kind: MetricType::Counter,
+        labels: &["protocol", "reason"],
+        help: "Rebalances that this broker has started as a group coordinator. In a consumer, \
+               share or streams group, each increase of the group epoch is a rebalance.",
+        samples: |now| per_reason(&now.rebalances),
+    },
+    Series {
+        name: "group_evictions",
+        kind: MetricType::Counter,
+        labels: &["protocol", "reason"],
+        help: "Members that this broker has evicted as a group coordinator, after a timeout or \
+               because their group was too large.",
+        samples: |now| per_reason(&now.evictions),
+    },
+    Series {
+        name: "dead_letters",
+        kind: MetricType::Counter,
+        labels: &["outcome"],
+        help: "Records that share groups could not process, reported by the partition leader: \
+               written to the dead-letter queue, or dropped because the queue cannot accept them \
+               or they were deleted first.",
+        samples: |now| counters(now.dead_letters),
+    },
+];

@@ -1,0 +1,54 @@
+//! The metrics of mirrors.
+
+use prometheus_client::metrics::MetricType;
+
+use crate::samples::per_mirror;
+use crate::types::{Series, Value};
+
+pub(super) const SERIES: &[Series] = &[
+    Series {
+        name: "mirror_lag_records",
+        kind: MetricType::Gauge,
+        labels: &["mirror"],
+        help: "Last known number of source offsets that are not copied, over the mirrored \
+               partitions that this broker leads. Partitions with unknown lag are left out.",
+        samples: |now| per_mirror(now, |it| it.lag_records().map(Value::Gauge)),
+    },
+    Series {
+        name: "mirror_lag_seconds",
+        kind: MetricType::Gauge,
+        labels: &["mirror"],
+        help: "Greatest time lag of the mirrored partitions that this broker leads. It grows \
+               while the source is unreachable or the mirror is paused.",
+        samples: |now| per_mirror(now, |it| it.lag_seconds().map(Value::Real)),
+    },
+    Series {
+        name: "mirror_failing_partitions",
+        kind: MetricType::Gauge,
+        labels: &["mirror"],
+        help: "Mirrored partitions that this broker leads and cannot copy.",
+        samples: |now| per_mirror(now, |it| Some(Value::Gauge(it.failing_partitions() as i64))),
+    },
+    Series {
+        name: "mirror_problems",
+        kind: MetricType::Gauge,
+        labels: &["mirror"],
+        help: "Problems in copying topics, configs, group offsets and ACLs. Only the controller \
+               counts them. After the last promotion, it counts only writes to the source.",
+        samples: |now| per_mirror(now, |it| Some(Value::Gauge(it.problems as i64))),
+    },
+    Series {
+        name: "mirror_fetched_bytes",
+        kind: MetricType::Counter,
+        labels: &["mirror"],
+        help: "Bytes of record batches that this broker has fetched from the mirror's source.",
+        samples: |now| per_mirror(now, |it| Some(Value::Counter(it.fetched_bytes))),
+    },
+    Series {
+        name: "mirror_paused",
+        kind: MetricType::Gauge,
+        labels: &["mirror"],
+        help: "1 if the mirror is paused, otherwise 0.",
+        samples: |now| per_mirror(now, |it| Some(Value::Gauge(it.is_paused.into()))),
+    },
+];

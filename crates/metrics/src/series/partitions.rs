@@ -1,0 +1,144 @@
+//! The metrics of partitions and their compaction.
+
+use prometheus_client::metrics::MetricType;
+
+use crate::samples::{
+    dirty_ratio, one, per_compacted, per_known_partition, per_partition, per_partition_total,
+};
+use crate::types::{Series, Value};
+
+pub(super) const SERIES: &[Series] = &[
+    Series {
+        name: "partition_log_end_offset",
+        kind: MetricType::Gauge,
+        labels: &["topic", "partition"],
+        help: "Offset after the last record that this replica has applied. Offsets are assigned \
+               at commit.",
+        samples: |now| per_partition(now, |offsets| offsets.log_end),
+    },
+    Series {
+        name: "partition_high_watermark",
+        kind: MetricType::Gauge,
+        labels: &["topic", "partition"],
+        help: "High watermark of this replica: the offset after the last committed record that \
+               clients can read.",
+        samples: |now| per_partition(now, |offsets| offsets.high_watermark),
+    },
+    Series {
+        name: "partition_log_start_offset",
+        kind: MetricType::Gauge,
+        labels: &["topic", "partition"],
+        help: "Log start offset: the first offset that can be read.",
+        samples: |now| per_partition(now, |offsets| offsets.log_start),
+    },
+    Series {
+        name: "partition_compacted_offset",
+        kind: MetricType::Gauge,
+        labels: &["topic", "partition"],
+        help: "Offset up to which this replica is compacted; absent if it was never compacted.",
+        samples: |now| per_known_partition(now, |it| it.compacted),
+    },
+    Series {
+        name: "partition_dirty_ratio",
+        kind: MetricType::Gauge,
+        labels: &["topic", "partition"],
+        help: "Fraction of a compacted log that is not yet compacted, as last measured by its \
+               leader.",
+        samples: |now| per_compacted(now, |status| Some(dirty_ratio(status))),
+    },
+    Series {
+        name: "partition_cleaned_seconds",
+        kind: MetricType::Gauge,
+        labels: &["topic", "partition"],
+        help: "Time since the last compaction round was initiated, reported by the leader; absent \
+               before the first round.",
+        samples: |now| {
+            per_compacted(now, |status| {
+                let ms = u64::try_from(status.cleaned_ms_ago).ok()?;
+                Some(ms as f64 / 1_000.0)
+            })
+        },
+    },
+    Series {
+        name: "cleaner_dirty_ratio_max",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Highest drave_partition_dirty_ratio among the partitions that this broker leads.",
+        samples: |now| {
+            let all = now.partitions.iter().filter_map(|it| it.cleaning.as_ref());
+            one(Value::Real(all.map(dirty_ratio).fold(0.0, f64::max)))
+        },
+    },
+    Series {
+        name: "cleaner_rounds",
+        kind: MetricType::Counter,
+        labels: &[],
+        help: "Compaction rounds that this broker has completed.",
+        samples: |now| one(Value::Counter(now.cleaned.rounds)),
+    },
+    Series {
+        name: "cleaner_read_bytes",
+        kind: MetricType::Counter,
+        labels: &[],
+        help: "Bytes of record batches that compaction has read, including previously compacted \
+               batches.",
+        samples: |now| one(Value::Counter(now.cleaned.read_bytes)),
+    },
+    Series {
+        name: "cleaner_left_bytes",
+        kind: MetricType::Counter,
+        labels: &[],
+        help: "Bytes that compaction has retained and rewritten. Divide by \
+               drave_cleaner_read_bytes for the retained fraction.",
+        samples: |now| one(Value::Counter(now.cleaned.left_bytes)),
+    },
+    Series {
+        name: "cleaner_postponed",
+        kind: MetricType::Counter,
+        labels: &[],
+        help: "Attempts to compact a log, or to copy a compacted log, that were postponed for lack of disk space.",
+        samples: |now| one(Value::Counter(now.cleaner_postponements)),
+    },
+    Series {
+        name: "partition_pending_entries",
+        kind: MetricType::Gauge,
+        labels: &["topic", "partition"],
+        help: "Log entries of this replica that are stored but not yet committed and applied.",
+        samples: |now| per_partition(now, |offsets| offsets.pending_entries as i64),
+    },
+    Series {
+        name: "replicas_parked",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Idle partition replicas that have released their Raft instance.",
+        samples: |now| one(Value::Gauge(now.replicas_parked as i64)),
+    },
+    Series {
+        name: "replicas_running_bytes",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Estimated memory of the Raft instances of the partition replicas that are not parked.",
+        samples: |now| one(Value::Gauge(now.replicas_running_bytes as i64)),
+    },
+    Series {
+        name: "partition_received_bytes",
+        kind: MetricType::Counter,
+        labels: &["topic", "partition"],
+        help: "Bytes of record batches that producers sent for the partition to this broker.",
+        samples: |now| per_partition_total(now, |offsets| offsets.received_bytes),
+    },
+    Series {
+        name: "partition_received_records",
+        kind: MetricType::Counter,
+        labels: &["topic", "partition"],
+        help: "Records that producers sent for the partition to this broker.",
+        samples: |now| per_partition_total(now, |offsets| offsets.received_records),
+    },
+    Series {
+        name: "partition_sent_bytes",
+        kind: MetricType::Counter,
+        labels: &["topic", "partition"],
+        help: "Bytes of the partition's record batches that this broker sent to clients.",
+        samples: |now| per_partition_total(now, |offsets| offsets.sent_bytes),
+    },
+];

@@ -1,0 +1,128 @@
+//! The metrics of client requests, quotas and security.
+
+use drave_kafka_server::error_counts;
+use prometheus_client::metrics::MetricType;
+
+use crate::samples::{api_name, counters, one, per_api, per_throttled};
+use crate::types::{Sample, Series, Value};
+
+pub(super) const SERIES: &[Series] = &[
+    Series {
+        name: "requests",
+        kind: MetricType::Counter,
+        labels: &["api"],
+        help: "Client requests completed.",
+        samples: |now| per_api(now, |api| Value::Counter(api.durations.count())),
+    },
+    Series {
+        name: "request_errors",
+        kind: MetricType::Counter,
+        labels: &["api", "code"],
+        help: "Errors in responses to clients, counted once for each affected topic, partition or \
+               group.",
+        samples: |now| {
+            let sample = |((api, code), count): (&(i16, i16), &u64)| Sample {
+                labels: vec![api_name(*api), error_counts::name(*code)],
+                value: Value::Counter(*count),
+            };
+            now.errors.iter().map(sample).collect()
+        },
+    },
+    Series {
+        name: "throttled_requests",
+        kind: MetricType::Counter,
+        labels: &["quota", "user"],
+        help: "Requests that a quota throttled, by user. Series without a user count refused \
+               connections.",
+        samples: |now| per_throttled(now, |user| Value::Counter(user.times)),
+    },
+    Series {
+        name: "throttled_seconds",
+        kind: MetricType::Counter,
+        labels: &["quota", "user"],
+        help: "Total throttle time that quotas imposed on clients.",
+        samples: |now| per_throttled(now, |user| Value::Seconds(user.time.as_secs_f64())),
+    },
+    Series {
+        name: "connections",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Open client connections.",
+        samples: |now| one(Value::Gauge(now.connections as i64)),
+    },
+    Series {
+        name: "denials",
+        kind: MetricType::Counter,
+        labels: &[],
+        help: "Operations that ACLs denied, or would have denied with authorizer=audit.",
+        samples: |now| one(Value::Counter(now.denials)),
+    },
+    Series {
+        name: "console_refusals",
+        kind: MetricType::Counter,
+        labels: &["header"],
+        help: "Console requests that were refused as cross-site (origin), or for a host name that \
+               is not allowed (host; see console.hosts).",
+        samples: |now| {
+            let (origin, host) = now.forged;
+            counters([("origin", origin), ("host", host)])
+        },
+    },
+    Series {
+        name: "audit_records",
+        kind: MetricType::Counter,
+        labels: &["outcome"],
+        help: "Audit records that this broker generated for the topic __audit, by outcome: \
+               written or lost.",
+        samples: |now| {
+            let (written, lost) = now.audit;
+            counters([("written", written), ("lost", lost)])
+        },
+    },
+    Series {
+        name: "open_listeners",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Non-loopback listeners without authentication, on which every client has all \
+               permissions.",
+        samples: |now| one(Value::Gauge(now.open_listeners as i64)),
+    },
+    Series {
+        name: "request_bytes",
+        kind: MetricType::Counter,
+        labels: &["api"],
+        help: "Bytes of completed client requests, including length prefix and header.",
+        samples: |now| per_api(now, |api| Value::Counter(api.request_bytes)),
+    },
+    Series {
+        name: "response_bytes",
+        kind: MetricType::Counter,
+        labels: &["api"],
+        help: "Bytes of responses to clients, including length prefix and header.",
+        samples: |now| per_api(now, |api| Value::Counter(api.response_bytes)),
+    },
+    Series {
+        name: "request_duration_seconds",
+        kind: MetricType::Histogram,
+        labels: &["api"],
+        help: "Time from reading a request until its response is ready to send, including the \
+               wait time of fetches and group requests.",
+        samples: |now| per_api(now, |api| Value::Histogram(&api.durations)),
+    },
+    Series {
+        name: "request_bytes_in_use",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Bytes of requests that are being read or processed; limited by \
+               request_bytes_in_flight_max.",
+        samples: |now| one(Value::Gauge(now.request_bytes_in_use as i64)),
+    },
+    Series {
+        name: "request_bytes_max",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Limit of drave_request_bytes_in_use, above which the broker stops reading from \
+               client sockets.",
+        samples: |now| one(Value::Gauge(now.request_bytes_max as i64)),
+    },
+];
