@@ -79,6 +79,8 @@ pub struct Broker {
     pub has_corrupt_table: AtomicBool,
     /// Whether a controlled shutdown has begun.
     pub(crate) is_stopping: AtomicBool,
+    /// Becomes true when the HTTP listeners stop accepting requests.
+    pub http_stopping: tokio::sync::watch::Sender<bool>,
     /// The number of recovered partitions whose committed offsets are not reconciled yet.
     pub(crate) unreconciled_partitions: AtomicUsize,
 }

@@ -178,6 +178,7 @@ pub(crate) async fn assemble(
         audit,
         new_partitions: Default::default(),
         is_stopping: Default::default(),
+        http_stopping: Default::default(),
         quotas: Arc::default(),
         request_metrics: Arc::default(),
         metrics_text: Default::default(),
