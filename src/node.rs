@@ -2,8 +2,8 @@
 //!
 //! Startup order: listeners, data directory, store, Raft node, metadata, coordinators, partitions,
 //! client server. Listeners come first, so that a port in use is detected before anything changes.
-//! On shutdown, the broker transfers its leaderships and is fenced while it still serves clients.
-//! It then stops the components in reverse order.
+//! On shutdown, the broker finishes the requests of its HTTP APIs. It transfers its leaderships and
+//! is fenced while it still serves Kafka clients. It then stops the components in reverse order.
 //!
 //! rustc compiles generic functions and `async fn` bodies in the crate that uses them. Code that
 //! runs per request or per partition is therefore started through non-generic functions that spawn
@@ -42,6 +42,7 @@ use drave_metadata::state::names::kafka_uuid;
 use drave_partition::disk::Disk;
 use drave_raft::{NodeConfig, PeerListener, RaftNode, Rejected, ReplicaId, Security};
 use drave_storage::{DataDirectory, StorageError, Unpoisoned};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
@@ -52,12 +53,13 @@ use crate::descriptors::{DescriptorBudget, Optional, raise_limit};
 use crate::divergence;
 use crate::http_listeners::{REGISTRY, REST, console_access};
 use crate::service_manager;
-use crate::shutdown::with_deadlines;
+use crate::shutdown::{API_DRAIN, CONSOLE_DRAIN, finish, with_deadlines};
 
 struct Running {
     broker: Arc<Broker>,
     clients: Server,
     http: JoinHandle<()>,
+    stop_http: watch::Sender<bool>,
     /// The listeners of the schema registry and of HTTP produce.
     apis: Vec<JoinHandle<()>>,
     tasks: Vec<JoinHandle<()>>,
@@ -268,6 +270,8 @@ async fn start(mut config: Config) -> anyhow::Result<Running> {
         metrics.scrub = *scrubbed.lock().unpoisoned();
         metrics.forged = console.forged.counts();
     });
+    let stop_http = watch::Sender::new(false);
+    let http = (http, stop_http.subscribe());
     let http = serve_http(&broker, http, files.http, console.router, http_access);
     let registry =
         registry.map(|it| schema_registry::serve(&broker, it.socket, files.registry, it.access));
@@ -276,6 +280,7 @@ async fn start(mut config: Config) -> anyhow::Result<Running> {
         broker,
         clients,
         http,
+        stop_http,
         apis: registry.into_iter().chain(rest).collect(),
         tasks,
         directory,
@@ -321,16 +326,20 @@ fn log_shares(config: &Config, shares: &DescriptorBudget) {
 
 impl Running {
     async fn stop(self, end: &End) {
+        let is_planned = matches!(end, End::Shutdown);
+        let allowed = |time| if is_planned { time } else { Duration::ZERO };
+        self.broker.http_stopping.send_replace(true);
+        finish(self.apis, allowed(API_DRAIN)).await;
         // A broker with an outdated data directory must not transfer leaderships.
         if !matches!(end, End::Outdated(_)) {
             shutdown::leave(&self.broker).await;
         }
-        self.clients.stop().await;
-        self.apis.iter().for_each(JoinHandle::abort);
+        self.stop_http.send_replace(true);
+        let http = finish(vec![self.http], allowed(CONSOLE_DRAIN));
+        tokio::join!(self.clients.stop(), http);
         if self.broker.audit.is_on() && !matches!(end, End::Outdated(_)) {
             audit_writer::finish(&self.broker).await;
         }
-        self.http.abort();
         self.broker.partitions.stop();
         self.broker.metadata.stop();
         for task in &self.tasks {

@@ -436,3 +436,15 @@ impl Random {
         self.next() as u8
     }
 }
+
+#[test]
+fn the_log_names_a_kerberos_token_without_a_handshake() {
+    let cluster = Cluster::prepared(1, &[]).start_all();
+    let mut socket = std::net::TcpStream::connect(cluster.address(1)).unwrap();
+    let token = b"\0\0\0\x0f\x60\x82\x02\x5e\x06\x09\x2a\x86\x48\x86\xf7\x12\x01\x02\x02";
+    std::io::Write::write_all(&mut socket, token).unwrap();
+    eventually("a warning", || {
+        let log = std::fs::read_to_string(cluster.node(1).log()).unwrap();
+        log.find("Kerberos (GSSAPI) token without SaslHandshake")
+    });
+}

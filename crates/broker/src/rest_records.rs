@@ -2,7 +2,8 @@
 //! the checks of a Produce request with `acks=all`. The sender has authorized the records.
 //!
 //! A Produce response has the same error code for a batch that was never queued, and for one that
-//! a later leader may commit. This service tells them apart, so that a retry never duplicates.
+//! a later leader may commit. This service tells them apart, so that the sender can report which
+//! records were certainly not written.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +36,7 @@ pub struct Request {
     pub topic: Uuid,
     /// The partition index.
     pub partition: i32,
-    /// Not compressed, and without a producer id.
+    /// Not compressed. A producer id has epoch 0.
     pub batch: Bytes,
 }
 
@@ -60,6 +61,15 @@ pub enum Verdict {
     },
     /// The batch may have been appended.
     Unknown(String),
+}
+
+impl Verdict {
+    /// Whether the batch was refused because it does not follow its producer's last batch. Version
+    /// 0.5 reports that only in the reason.
+    pub fn is_out_of_sequence(&self) -> bool {
+        let name = || error_counts::name(ResponseError::OutOfOrderSequenceNumber.code());
+        matches!(self, Verdict::Unknown(reason) if reason.contains(&*name()))
+    }
 }
 
 impl PeerRequest for Request {
@@ -133,7 +143,7 @@ async fn queue(
     }
     let partitions = &broker.partitions;
     let incoming = Incoming::new(partitions, to, Acks::All, PRODUCE_VERSION, batch)?;
-    // The check does not block for a batch without compression and without a producer id.
+    // The check does not block for a batch without compression and without an earlier epoch.
     let checked = incoming.check(partitions.validates_records(), u64::MAX)?;
     let validator = &broker.schema_validator;
     if let Some(schemas) = checked.schemas().filter(|it| !validator.has_accepted(it)) {

@@ -24,8 +24,8 @@ use futures_util::future::BoxFuture;
 use hyper::body::{Body as _, Incoming};
 use hyper::server::conn::http1;
 use tokio::net::TcpListener;
-use tokio::task::JoinHandle;
 
+use crate::content_encoding::Decoder;
 use crate::http_server::access::{Access, Caller};
 use crate::http_server::connection::{self, Client, Handler, Responding};
 use crate::http_server::connection_limits::Connections;
@@ -71,22 +71,25 @@ impl Listener {
         }
     }
 
-    /// Serves `api` until the task is aborted.
+    /// Serves `api` until the broker stops.
     pub(crate) fn serve(
         self: Arc<Self>,
+        broker: &Broker,
         socket: TcpListener,
         tls: Option<Arc<Tls>>,
         api: Arc<dyn Api>,
-    ) -> JoinHandle<()> {
+    ) -> BoxFuture<'static, ()> {
         let mut http = http1::Builder::new();
         // Without `writev`, hyper would copy a response into a buffer outside the memory budget.
         http.header_read_timeout(None)
             .max_buf_size(API_HEAD_BYTES_MAX)
+            .half_close(true)
             .writev(true);
         let connections = self.connections.clone();
         let handler = move |slot| self.clone().handler(api.clone(), slot);
+        let socket = (socket, broker.http_stopping.subscribe());
         let served = connection::serve_all(socket, connections, http, tls, Duration::MAX, handler);
-        tokio::spawn(served)
+        Box::pin(served)
     }
 
     fn handler(self: Arc<Self>, api: Arc<dyn Api>, slot: Arc<Slot>) -> Handler {
@@ -154,6 +157,10 @@ pub(crate) enum BodyError {
     OutOfMemory,
     #[error("the request body is incomplete")]
     Incomplete,
+    #[error("this Content-Encoding is not supported: use gzip, or no compression")]
+    UnsupportedEncoding,
+    #[error("the request body is not valid gzip")]
+    InvalidGzip,
 }
 
 impl BodyError {
@@ -161,7 +168,8 @@ impl BodyError {
         match self {
             BodyError::TooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
             BodyError::OutOfMemory => StatusCode::SERVICE_UNAVAILABLE,
-            BodyError::Incomplete => StatusCode::BAD_REQUEST,
+            BodyError::UnsupportedEncoding => StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            BodyError::Incomplete | BodyError::InvalidGzip => StatusCode::BAD_REQUEST,
         }
     }
 }
@@ -197,22 +205,27 @@ pub(crate) fn discard(mut body: Body) {
 }
 
 impl Exchange {
-    /// Reads the body. A declared size above `bytes_max` is refused before any of it is read.
+    /// Reads and expands the body. A declared size above `bytes_max` is refused at once.
     pub(crate) async fn read_body(&mut self, bytes_max: usize) -> Result<Bytes, BodyError> {
         let declared = self.body.size_hint().exact();
         let declared = declared.map(|it| usize::try_from(it).unwrap_or(usize::MAX));
         if declared.is_some_and(|it| it > bytes_max) {
             return Err(BodyError::TooLarge(bytes_max));
         }
+        let mut decoder = Decoder::of(&self.head.headers)?;
+        let declared = declared.filter(|_| !decoder.is_compressed());
         let (mut bytes, mut charge) = (Vec::new(), self.slot.empty_charge());
         let mut capacity = API_SMALL_BODY_BYTES_MAX;
-        while let Some(chunk) = next_chunk(&mut self.body).await? {
+        while let Some(chunk) = decoder.next(&mut self.body).await? {
             let received = bytes.len() + chunk.len();
             if received > bytes_max {
                 return Err(BodyError::TooLarge(bytes_max));
             }
             if received > capacity {
                 capacity = declared.unwrap_or(2 * received).clamp(received, bytes_max);
+                if bytes.len() <= API_SMALL_BODY_BYTES_MAX {
+                    self.slot.wait_for_memory(capacity).await;
+                }
                 reserve(&mut charge, capacity)?;
                 bytes.reserve_exact(capacity - bytes.len());
             }

@@ -37,7 +37,7 @@ use hyper_util::rt::TokioTimer;
 use hyper_util::service::TowerToHyperService;
 use serde_json::json;
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 
 pub use self::access::{Access, Caller};
@@ -50,10 +50,11 @@ pub(crate) type HealthSource = Arc<dyn Fn(Readiness) -> Health + Send + Sync>;
 pub(crate) type MetricsSource =
     Arc<dyn Fn(TextFormat, Detail) -> BoxFuture<'static, Option<String>> + Send + Sync>;
 
-/// Serves `/health`, `/metrics` and the console until the task is aborted.
+/// Serves `/health`, `/metrics` and the console until the receiver becomes true, and then
+/// finishes its requests.
 pub fn serve_http(
     broker: &Arc<Broker>,
-    listener: TcpListener,
+    listener: (TcpListener, watch::Receiver<bool>),
     connections_max: usize,
     console: Router,
     access: Access,
@@ -69,9 +70,8 @@ pub fn serve_http(
     ))
 }
 
-/// Serves until the task is aborted.
 pub(crate) async fn serve(
-    listener: TcpListener,
+    listener: (TcpListener, watch::Receiver<bool>),
     connections_max: usize,
     health: HealthSource,
     metrics: MetricsSource,
@@ -170,6 +170,7 @@ fn protocol() -> http1::Builder {
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new())
         .header_read_timeout(Duration::from_millis(HTTP_REQUEST_MS_MAX))
+        .half_close(true)
         .keep_alive(false);
     http
 }
@@ -203,8 +204,9 @@ mod tests {
             ready(Some(format!("scrape {scrape}"))).boxed()
         };
         let health: HealthSource = Arc::new(|_| panic!("unexpected request"));
+        let (_stop, stopping) = watch::channel(false);
         let server = tokio::spawn(serve(
-            listener,
+            (listener, stopping),
             8,
             health,
             Arc::new(metrics),
@@ -245,8 +247,9 @@ mod tests {
                 reasons: vec![],
             };
             let metrics: MetricsSource = Arc::new(|_, _| panic!("unexpected request"));
+            let (_stop, stopping) = watch::channel(false);
             let server = tokio::spawn(serve(
-                listener,
+                (listener, stopping),
                 8,
                 Arc::new(source),
                 metrics,

@@ -238,6 +238,12 @@ fn log_read_end(connection: &Connection, end: &ReadEnd) {
             debug!(%peer, reason = %error, "closing a client's connection");
         }
         ReadEnd::Frame(error) => log_close(connection, error.kind(), error),
+        // A GSSAPI token begins with the byte 0x60.
+        ReadEnd::Header(header::HeaderError::UnsupportedApi(0x6000..=0x60ff)) => {
+            let reason = "the client sent a Kerberos (GSSAPI) token without SaslHandshake: \
+                          upgrade the client, for example sarama to 1.46.1 or later";
+            log_close(connection, "kerberos without handshake", &reason);
+        }
         ReadEnd::Header(error) => log_close(connection, "header", error),
     }
 }

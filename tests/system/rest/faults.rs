@@ -6,13 +6,14 @@ use std::thread;
 
 use serde_json::{Value, json};
 
-use super::{Http, start, v2_type};
+use super::{Http, assert_error, one, start, v2_type, v3_string, values};
 use crate::cluster::kafka::eventually;
+use crate::cluster::signal;
 
 const PARTITIONS: i32 = 3;
 
 /// Stops the writers, even if the test panics.
-struct Stop<'a>(&'a AtomicBool);
+pub(super) struct Stop<'a>(pub &'a AtomicBool);
 
 impl Drop for Stop<'_> {
     fn drop(&mut self) {
@@ -42,7 +43,7 @@ fn write(
         };
         for (index, value) in values.into_iter().enumerate() {
             let result = match status {
-                200 => body["offsets"][index].clone(),
+                200 | 500 => body["offsets"][index].clone(),
                 _ => json!({ "error": "the record was not written" }),
             };
             written.fetch_add(usize::from(result["offset"].is_i64()), Ordering::Relaxed);
@@ -104,4 +105,31 @@ fn through_kill_9_of_brokers_every_record_with_a_success_is_at_its_offset() {
             Some(error) => assert_eq!(places.get(&value), None, "{value}: {error}"),
         }
     }
+}
+
+#[test]
+fn after_a_long_outage_the_status_is_an_error_and_no_sequence_number_is_reused() {
+    let cluster = start(3, &[]);
+    cluster.kafka().create("orders", 1, &[]);
+    let leader = cluster.kafka().wait_leader("orders", 0);
+    let [mut stream, mut http] = [(); 2].map(|()| Http::to(&cluster, leader));
+    stream.open_stream("orders", &v3_string("first"));
+    assert_eq!(stream.report().unwrap()["offset"], 0);
+    let others = [leader % 3 + 1, (leader + 1) % 3 + 1].map(|it| cluster.node(it).pid());
+    others.iter().for_each(|it| signal("STOP", *it));
+    stream.chunk(&v3_string("in doubt"));
+    eventually("a queued record", || {
+        (cluster.node(leader).metric("drave_rest_queued_bytes") > 0.0).then_some(())
+    });
+    let response = http.produce("orders", "string", &one("never"));
+    others.iter().for_each(|it| signal("CONT", *it));
+    assert_error(response, 503, "was not written");
+    assert_eq!(stream.report().unwrap()["error_code"], 50003);
+    stream.chunk(&v3_string("after a gap"));
+    assert_eq!(stream.report().unwrap()["error_code"], 503);
+    assert_eq!(stream.report(), None);
+    http.written("orders", "string", &one("last"));
+    let mut stored = values(&cluster, "orders");
+    stored.retain(|it| it != b"in doubt");
+    assert_eq!(stored, [&b"first"[..], b"last"]);
 }

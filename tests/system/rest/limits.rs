@@ -33,7 +33,8 @@ fn a_body_past_the_limit_is_refused_before_it_is_sent() {
 
     let mut http = Http::to(&cluster, 1);
     let many = |count| json!({ "records": vec![json!({ "value": "x".repeat(200) }); count] });
-    assert_error(http.produce("orders", "json", &many(10_001)), 422, "10000");
+    let too_many = json!({ "records": vec![json!({}); 150_001] });
+    assert_error(http.produce("orders", "json", &too_many), 422, "150000");
     // These records exceed the topic's batch size.
     let response = http.written("orders", "json", &many(10_000));
     assert_eq!(response["offsets"][9_999]["offset"], 9_999);
@@ -134,30 +135,33 @@ fn stalled_connections_do_not_lock_clients_out() {
 }
 
 #[test]
-fn records_without_a_quorum_fail_within_the_memory_budget() {
+fn requests_without_a_quorum_wait_within_the_memory_budget_or_are_refused_whole() {
     const BUDGET_BYTES: f64 = (32 << 20) as f64;
     let mut cluster = start(3, &["--memory-max-bytes=268435456"]);
     cluster.kafka().create("orders", 1, &[]);
     Http::to(&cluster, 1).written("orders", "json", &one(1));
     cluster.node_mut(2).kill();
     cluster.node_mut(3).kill();
-    let body = one("x".repeat(900_000));
-    let produce = || Http::to(&cluster, 1).produce("orders", "string", &body);
-    let queued = || cluster.node(1).metric("drave_rest_queued_bytes");
+    let body = json!({ "records": vec![json!({ "value": "x".repeat(300_000) }); 3] });
+    let queued = |cluster: &Cluster| cluster.node(1).metric("drave_rest_queued_bytes");
     let responses = thread::scope(|scope| {
-        let clients = [(); 48].map(|()| scope.spawn(produce));
-        eventually("a scarce budget", || {
-            (queued() > BUDGET_BYTES / 2.0).then_some(())
+        let clients = [(); 48].map(|()| {
+            let (mut http, body) = (Http::to(&cluster, 1), &body);
+            scope.spawn(move || http.produce("orders", "string", body))
         });
-        assert!(queued() <= BUDGET_BYTES);
+        eventually("a refusal", || clients.iter().find(|it| it.is_finished()));
+        assert!(queued(&cluster) <= BUDGET_BYTES / 2.0);
+        cluster.node_mut(2).start();
         clients.map(|it| it.join().unwrap())
     });
-    let mut refused = 0;
-    for (status, body) in responses {
-        let result = &body["offsets"][0];
-        assert!(status == 503 || result["error_code"] == 50003, "{body}");
-        refused += usize::from(body.to_string().contains("too many"));
+    let (written, refused): (Vec<_>, Vec<_>) = responses.into_iter().partition(|it| it.0 == 200);
+    assert!(written.len() >= 16, "{refused:?}");
+    for response in refused {
+        assert_error(response, 503, "too many");
     }
-    assert!(refused > 0);
-    eventually("a free budget", || (queued() == 0.0).then_some(()));
+    assert_eq!(
+        cluster.kafka().end("orders", 0),
+        1 + 3 * written.len() as i64
+    );
+    eventually("a free budget", || (queued(&cluster) == 0.0).then_some(()));
 }

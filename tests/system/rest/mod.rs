@@ -2,6 +2,8 @@
 
 mod faults;
 mod limits;
+mod ordinary_clients;
+mod restarts;
 mod routes;
 mod schemas;
 mod security;
@@ -16,7 +18,7 @@ use crate::cluster::Cluster;
 use crate::cluster::ports::free_ports;
 
 /// Exceeds the time after which a record without a quorum fails.
-const READ_TIMEOUT: Duration = Duration::from_secs(60);
+const READ_TIMEOUT: Duration = Duration::from_secs(120);
 const JSON: &str = "application/json";
 
 /// Starts brokers that serve HTTP produce and the schema registry.
@@ -48,6 +50,7 @@ impl Http {
     fn connect(address: &str) -> io::Result<Http> {
         let socket = TcpStream::connect(address)?;
         socket.set_read_timeout(Some(READ_TIMEOUT))?;
+        socket.set_write_timeout(Some(READ_TIMEOUT))?;
         socket.set_nodelay(true)?;
         Ok(Http {
             socket: BufReader::new(socket),
@@ -101,9 +104,13 @@ impl Http {
         self.response().unwrap()
     }
 
-    fn post(&mut self, path: &str, media_type: &str, body: &str) -> io::Result<(u16, Value)> {
+    fn send(&mut self, path: &str, media_type: &str, body: &[u8]) -> io::Result<()> {
         self.begin(path, media_type, &format!("Content-Length: {}", body.len()))?;
-        self.write(body)?;
+        self.socket.get_mut().write_all(body)
+    }
+
+    fn post(&mut self, path: &str, media_type: &str, body: &str) -> io::Result<(u16, Value)> {
+        self.send(path, media_type, body.as_bytes())?;
         self.response()
     }
 

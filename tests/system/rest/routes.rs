@@ -98,7 +98,7 @@ fn an_invalid_request_writes_none_of_its_records() {
         assert_error(http.produce("orders", "binary", &body), code, text);
     }
     let empty = json!({ "records": [] });
-    assert_error(http.produce("orders", "json", &empty), 422, "1 to 10000");
+    assert_error(http.produce("orders", "json", &empty), 422, "1 to 150000");
     assert_error(http.produce("other", "json", &one(1)), 40401, "other");
     assert_error(
         http.produce("__consumer_offsets", "json", &one(1)),
@@ -139,7 +139,7 @@ fn concurrent_requests_share_batches_but_not_their_errors() {
             let (status, body) = http.produce("table", "string", invalid);
             assert_eq!(
                 (status, &body["offsets"][0]["error_code"]),
-                (200, &json!(50002))
+                (422, &json!(50002))
             );
         }
     });
@@ -172,7 +172,7 @@ fn the_condition_of_an_append_applies_only_to_its_own_request() {
     let mut http = Http::to(&cluster, 1);
     let path = http.records_path("account") + ":batch";
     let (status, body) = http.post(&path, JSON, &batch).unwrap();
-    assert_eq!((status, &body["successes"]), (207, &json!([])));
+    assert_eq!((status, &body["successes"]), (422, &json!([])));
     assert_eq!(values(&cluster, "account"), [b"first"]);
 }
 

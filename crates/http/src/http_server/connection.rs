@@ -2,20 +2,25 @@
 
 use std::convert::Infallible;
 use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::http::Request;
+use axum::http::header::CONNECTION;
+use axum::http::{HeaderValue, Request};
 use axum::response::Response;
 use drave_auth::tls::Tls;
 use drave_base::limits::ACCEPT_RETRY_MS;
 use drave_base::log_message_rate;
 use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, TryFutureExt};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
@@ -35,36 +40,72 @@ pub(crate) type Responding = BoxFuture<'static, Result<Response, Infallible>>;
 /// Handles the requests of a connection.
 pub(crate) type Handler = Arc<dyn Fn(Client, Request<Incoming>) -> Responding + Send + Sync>;
 
-/// Serves each connection for at most `lifetime_max`. Owns the tasks of all connections, so they
-/// end when the future is dropped.
+/// Becomes true when the listener must stop.
+pub(crate) type Stopping = watch::Receiver<bool>;
+
+/// How long a stopping listener keeps an idle connection. A busy client sends its next request in
+/// that time, and learns from the response that the connection ends.
+const IDLE_GRACE: Duration = Duration::from_secs(1);
+
+async fn stopped(mut stopping: Stopping) {
+    drop(stopping.wait_for(|it| *it).await);
+}
+
+/// Serves each connection for at most `lifetime_max`. Returns when the listener has stopped and has
+/// finished its requests. Owns the tasks of all connections, so they end when the future is dropped.
 pub(crate) async fn serve_all(
-    listener: TcpListener,
+    (listener, stopping): (TcpListener, Stopping),
     connections: Arc<Connections>,
     http: http1::Builder,
     tls: Option<Arc<Tls>>,
     lifetime_max: Duration,
     handler: impl Fn(Arc<Slot>) -> Handler,
 ) {
-    let mut tasks = JoinSet::new();
-    loop {
-        let (stream, address) = tokio::select! {
-            accepted = accept(&listener) => accepted,
-            Some(_) = tasks.join_next() => continue,
-        };
+    let start = |(stream, address): (TcpStream, IpAddr)| {
         // Fails only if the client has already disconnected.
         stream.set_nodelay(true).ok();
         let slot = Arc::new(connections.admit(address));
-        // A socket is closed when its task has ended.
-        while tasks.len() >= connections.limit && tasks.join_next().await.is_some() {}
-        let handler = handler(slot.clone());
-        let served = serve(http.clone(), tls.clone(), (stream, address), handler);
-        tasks.spawn(async move {
+        let (handler, stopping) = (handler(slot.clone()), stopping.clone());
+        let served = serve(
+            http.clone(),
+            tls.clone(),
+            (stream, address),
+            handler,
+            stopping,
+        );
+        async move {
             tokio::select! {
                 _ = timeout(lifetime_max, served) => {}
                 () = slot.closed() => {}
             }
-        });
+        }
+    };
+    let mut tasks = JoinSet::new();
+    loop {
+        let connection = tokio::select! {
+            accepted = accept(&listener) => start(accepted),
+            Some(_) = tasks.join_next() => continue,
+            () = stopped(stopping.clone()) => break,
+        };
+        // A socket is closed when its task has ended.
+        while tasks.len() >= connections.limit && tasks.join_next().await.is_some() {}
+        tasks.spawn(connection);
     }
+    for accepted in close(listener, connections.limit.saturating_sub(tasks.len())) {
+        tasks.spawn(start(accepted));
+    }
+    while tasks.join_next().await.is_some() {}
+}
+
+/// Closes a listener. Returns the connections in its backlog, which the kernel would reset.
+fn close(listener: TcpListener, count_max: usize) -> Vec<(TcpStream, IpAddr)> {
+    let listener = listener.into_std();
+    let next = || {
+        let (stream, peer) = listener.as_ref().ok()?.accept().ok()?;
+        stream.set_nonblocking(true).ok()?;
+        Some((TcpStream::from_std(stream).ok()?, peer.ip()))
+    };
+    std::iter::from_fn(next).take(count_max).collect()
 }
 
 /// Waits for the next connection. Cancel-safe.
@@ -88,26 +129,46 @@ async fn serve(
     tls: Option<Arc<Tls>>,
     (stream, address): (TcpStream, IpAddr),
     handler: Handler,
+    stopping: Stopping,
 ) {
-    let service = |principal: Option<Arc<str>>| {
-        let client = Client { address, principal };
-        service_fn(move |request: Request<Incoming>| handler(client.clone(), request))
+    let client = |principal| Client { address, principal };
+    let Some(tls) = tls else {
+        return serve_requests(http, stream, client(None), handler, stopping).await;
     };
-    let served = match tls {
-        None => {
-            let stream = TokioIo::new(stream);
-            http.serve_connection(stream, service(None)).await
+    match tls.accept_http(stream).await {
+        Ok(stream) => {
+            let client = client(tls.principal(&stream).ok().flatten());
+            serve_requests(http, stream, client, handler, stopping).await;
         }
-        Some(tls) => match tls.accept_http(stream).await {
-            Ok(stream) => {
-                let service = service(tls.principal(&stream).ok().flatten());
-                http.serve_connection(TokioIo::new(stream), service).await
+        Err(error) => debug!(%error, "tls handshake with an http client failed"),
+    }
+}
+
+async fn serve_requests(
+    http: http1::Builder,
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    client: Client,
+    handler: Handler,
+    stopping: Stopping,
+) {
+    let stop = stopped(stopping.clone());
+    let service = service_fn(move |request: Request<Incoming>| {
+        let stopping = stopping.clone();
+        handler(client.clone(), request).map_ok(move |mut response| {
+            if *stopping.borrow() {
+                (response.headers_mut()).insert(CONNECTION, HeaderValue::from_static("close"));
             }
-            Err(error) => {
-                debug!(%error, "tls handshake with an http client failed");
-                return;
-            }
-        },
+            response
+        })
+    });
+    let mut connection = pin!(http.serve_connection(TokioIo::new(stream), service));
+    let served = tokio::select! {
+        biased;
+        served = connection.as_mut() => served,
+        () = stop.then(|()| sleep(IDLE_GRACE)) => {
+            connection.as_mut().graceful_shutdown();
+            connection.await
+        }
     };
     if let Err(error) = served {
         debug!(%error, "an http connection failed");

@@ -1,10 +1,10 @@
 //! Limits the connections of an HTTP listener, and the memory of their HTTP bodies.
 //!
-//! No client waits for another. At the connection limit, a new connection evicts the least recently
-//! active connection of the IP address with the most connections. A small body is always admitted,
-//! because the connection limit bounds the memory of small bodies. Large bodies share a memory
-//! budget. If the budget is exhausted, the listener refuses the request and closes the slow
-//! connections that hold part of the budget.
+//! At the connection limit, a new connection evicts the least recently active connection of the IP
+//! address with the most connections. A small body is always admitted, because the connection limit
+//! bounds the memory of small bodies. Large bodies share a memory budget. While the budget is
+//! scarce, new large bodies wait, and the listener closes the slow connections that hold part of
+//! it. If the budget is exhausted, the listener refuses the request.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -16,12 +16,15 @@ use bytes::Bytes;
 use drave_base::limits::{API_BODIES_BYTES_MAX, API_SMALL_BODY_BYTES_MAX};
 use drave_storage::Unpoisoned;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// Maximum time for a client to send its next request, send a body, or read a response.
 const IDLE_MAX: Duration = Duration::from_secs(120);
 /// Inactivity after which a connection with a large body is closed if the budget is exhausted.
 const SLOW_AFTER: Duration = Duration::from_secs(5);
+/// How long a large body waits while the budget is scarce, and how often it checks.
+const MEMORY_TIMEOUT: Duration = Duration::from_secs(20);
+const MEMORY_POLL: Duration = Duration::from_millis(20);
 
 /// The open connections of a listener.
 pub(crate) struct Connections {
@@ -99,13 +102,28 @@ impl Connections {
 }
 
 impl State {
+    fn close_slow(&self) {
+        let is_slow = |open: &&Open| {
+            open.bytes > 0 && !open.is_waiting && open.active_at.elapsed() >= SLOW_AFTER
+        };
+        for slow in self.open.values().filter(is_slow) {
+            slow.close.notify_one();
+        }
+    }
+
     fn evict(&mut self) {
         let mut counts: HashMap<IpAddr, usize> = HashMap::new();
         for open in self.open.values() {
             *counts.entry(open.address).or_default() += 1;
         }
         let all = self.open.iter();
-        let first = all.min_by_key(|(_, open)| (Reverse(counts[&open.address]), open.active_at));
+        let first = all.min_by_key(|(_, open)| {
+            (
+                Reverse(counts[&open.address]),
+                open.is_waiting,
+                open.active_at,
+            )
+        });
         let id = first.map(|(id, _)| *id);
         if let Some(open) = id.and_then(|id| self.open.remove(&id)) {
             open.close.notify_one();
@@ -140,8 +158,33 @@ impl Slot {
     /// not count as slow.
     pub(crate) fn begin_wait(&self) {
         if let Some(open) = self.connections.lock().open.get_mut(&self.id) {
-            open.is_waiting = true;
+            (open.active_at, open.is_waiting) = (Instant::now(), true);
         }
+    }
+
+    /// Like [`Slot::touch`], but a wait for the broker continues.
+    pub(crate) fn note_activity(&self) {
+        if let Some(open) = self.connections.lock().open.get_mut(&self.id) {
+            open.active_at = Instant::now();
+        }
+    }
+
+    /// Waits until a new body fits into half of the budget, or until a timeout. The other half is
+    /// for the requests that are admitted already.
+    pub(crate) async fn wait_for_memory(&self, bytes: usize) {
+        let begun = Instant::now();
+        self.begin_wait();
+        while begun.elapsed() < MEMORY_TIMEOUT {
+            {
+                let state = self.connections.lock();
+                if state.bytes == 0 || state.bytes + bytes <= API_BODIES_BYTES_MAX / 2 {
+                    break;
+                }
+                state.close_slow();
+            }
+            sleep(MEMORY_POLL).await;
+        }
+        self.touch();
     }
 
     /// Reserves memory for a body; `None` if the budget is exhausted.
@@ -179,12 +222,7 @@ impl Charge {
         let mut state = self.connections.lock();
         let total = state.bytes - self.bytes + bytes;
         if total > API_BODIES_BYTES_MAX {
-            let is_slow = |open: &&Open| {
-                open.bytes > 0 && !open.is_waiting && open.active_at.elapsed() >= SLOW_AFTER
-            };
-            for slow in state.open.values().filter(is_slow) {
-                slow.close.notify_one();
-            }
+            state.close_slow();
             return false;
         }
         state.bytes = total;

@@ -1,41 +1,41 @@
-//! Queues the records of HTTP produce by partition, and sends them to the leaders in batches.
+//! Queues the records of HTTP produce by partition, and passes them to [`Delivery`] in batches.
 //!
 //! A partition with queued records has one task, which has one batch in flight. The records that
-//! arrive meanwhile share the next batch, so no record lingers, and records keep their order. A
-//! batch is sent again only if it was certainly not appended.
+//! arrive meanwhile share the next batch, so no record lingers, and records keep their order.
 //!
-//! A request's records are charged to the budget until the last of them has its result, even if
-//! the client has disconnected. While the budget is scarce, a stalled partition refuses records, so
-//! that it cannot block the other partitions.
+//! A record is charged to the budget until it has its result, even if the client has disconnected.
+//! A request is admitted whole, when its partitions hold less than the free part of the budget. A
+//! slow partition therefore always leaves memory for the others.
 
-use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use drave_base::limits::{
-    REST_BATCH_BYTES_MAX, REST_IN_FLIGHT_BYTES_MAX, REST_RECORD_OVERHEAD_BYTES,
-};
+use drave_base::limits::{REST_BATCH_BYTES_MAX, REST_RECORD_OVERHEAD_BYTES};
 use drave_broker::broker::Broker;
 use drave_broker::broker_records::Target;
 use drave_broker::collectors::RestMetrics;
-use drave_broker::rest_records::{self, Verdict};
-use drave_client::{BatchBuilder, Compression, partition_of};
+use drave_broker::rest_records::Verdict;
+use drave_client::partition_of;
 use drave_config::memory::Memory;
 use drave_partition::registry::TopicHandle;
 use drave_storage::Unpoisoned;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, sleep, timeout};
 
+use super::delivery::{Delivery, POLL};
 use super::error::{Error, Result, code};
 use super::record::Record;
+use crate::api_listener::{Charge, reserve};
 
-/// The time after which a record that no leader has accepted fails.
-const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
-/// A partition is stalled if its oldest queued record has waited this long.
-const STALLED_AFTER: Duration = Duration::from_secs(1);
+/// The time after which a record that no leader has accepted fails. Proxies wait for 60 s.
+pub(super) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(50);
+/// How long a request waits for its admission.
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(20);
+/// No request waits for admission to a partition that has appended nothing for this long.
+const STALLED_AFTER: Duration = Duration::from_secs(5);
 /// The bounds of the retry backoff.
 const RETRY_MIN: Duration = Duration::from_millis(10);
 const RETRY_MAX: Duration = Duration::from_millis(250);
@@ -56,40 +56,80 @@ pub(super) struct Pending(oneshot::Receiver<Result<Written>>);
 
 impl Pending {
     pub(super) async fn result(self) -> Result<Written> {
-        let stopped = |_| Err(unknown("the broker is shutting down"));
+        let stopped = |_| Err(Error::unknown("the broker is shutting down"));
         self.0.await.unwrap_or_else(stopped)
     }
 }
 
+/// How the records of a request depend on each other.
+pub(super) enum Grouping {
+    /// If the topic refuses a record, the request's other records in that batch fail too.
+    Together,
+    Separate,
+    /// The flag is set when a record of the stream times out. Its later records are then not sent.
+    Stream(Arc<AtomicBool>),
+}
+
 /// What the records of one request share.
 struct Ticket {
-    queued_at: Instant,
+    deadline: Instant,
     batch_bytes_max: usize,
-    _charge: OwnedSemaphorePermit,
+    grouping: Grouping,
+    /// The part of a very large request that stays in the listener's budget.
+    _excess: Charge,
 }
 
 struct Queued {
     record: Record,
     ticket: Arc<Ticket>,
-    /// Whether the record may share a batch with those of other requests.
+    /// The record's charge.
+    bytes: usize,
+    /// Whether the record may share a batch with records that do not depend on it.
     is_shared: bool,
     reply: oneshot::Sender<Result<Written>>,
 }
 
 impl Queued {
+    /// Identifies the request, if its records are refused together.
+    fn unit(&self) -> Option<*const Ticket> {
+        matches!(self.ticket.grouping, Grouping::Together).then(|| Arc::as_ptr(&self.ticket))
+    }
+
     fn is_with(&self, other: &Queued) -> bool {
-        Arc::ptr_eq(&self.ticket, &other.ticket)
+        self.unit().is_some() && self.unit() == other.unit()
+    }
+
+    fn follows_gap(&self) -> bool {
+        matches!(&self.ticket.grouping, Grouping::Stream(gap) if gap.load(Ordering::Relaxed))
+    }
+}
+
+struct Queue {
+    records: VecDeque<Queued>,
+    /// Includes the batch in flight.
+    bytes: usize,
+    progressed_at: Instant,
+}
+
+#[derive(Default)]
+struct Queues {
+    /// By Raft group. A queue exists while its task runs.
+    by_group: HashMap<u64, Queue>,
+    bytes: usize,
+}
+
+impl Queues {
+    fn of(&mut self, to: Target) -> &mut Queue {
+        (self.by_group.get_mut(&to.group.0)).expect("only the queue's task removes it")
     }
 }
 
 pub(super) struct Batcher {
     broker: Arc<Broker>,
-    /// By Raft group. A queue exists while its task runs.
-    queues: Mutex<HashMap<u64, VecDeque<Queued>>>,
-    budget: Arc<Semaphore>,
+    pub delivery: Delivery,
+    queues: Mutex<Queues>,
     budget_bytes: usize,
-    /// The bytes that may still be sent to each leader.
-    windows: Mutex<HashMap<u32, Arc<Semaphore>>>,
+    freed: Notify,
     hasher: RandomState,
     written: AtomicU64,
     failed: AtomicU64,
@@ -98,14 +138,12 @@ pub(super) struct Batcher {
 
 impl Batcher {
     pub(super) fn new(broker: &Arc<Broker>) -> Arc<Batcher> {
-        let budget_bytes = Memory::of(&broker.config).rest_queued;
-        let budget_bytes = budget_bytes.min(u32::MAX as usize);
         Arc::new(Batcher {
             broker: broker.clone(),
+            delivery: Delivery::new(broker),
             queues: Mutex::default(),
-            budget: Arc::new(Semaphore::new(budget_bytes)),
-            budget_bytes,
-            windows: Mutex::default(),
+            budget_bytes: Memory::of(&broker.config).rest_queued,
+            freed: Notify::new(),
             hasher: RandomState::new(),
             written: AtomicU64::new(0),
             failed: AtomicU64::new(0),
@@ -117,15 +155,85 @@ impl Batcher {
         metrics.written = self.written.load(Ordering::Relaxed);
         metrics.failed = self.failed.load(Ordering::Relaxed);
         metrics.unknown = self.unknown.load(Ordering::Relaxed);
-        metrics.queued_bytes = self.budget_bytes - self.budget.available_permits();
+        metrics.queued_bytes = self.queues.lock().unpoisoned().bytes;
     }
 
-    /// Queues the records of a request. After an error, none of them is queued.
-    pub(super) fn submit(
+    /// Queues the records of a request. After an error, none of them is queued. While the request
+    /// waits, its records are in `charge`.
+    pub(super) async fn submit(
         self: &Arc<Self>,
         topic: &TopicHandle,
         records: Vec<Record>,
+        grouping: Grouping,
+        mut charge: Charge,
     ) -> Result<Vec<Pending>> {
+        let targets = self.targets(topic, &records)?;
+        let mut groups: Vec<u64> = targets.iter().map(|it| it.group.0).collect();
+        groups.sort_unstable();
+        groups.dedup();
+        let weight: usize = records.iter().map(Record::weight).sum();
+        let share = weight.min(self.budget_bytes / 4);
+        let begun = Instant::now();
+        let mut queues = loop {
+            let freed = self.freed.notified();
+            let is_stalled = {
+                let queues = self.queues.lock().unpoisoned();
+                let own = || groups.iter().filter_map(|it| queues.by_group.get(it));
+                let backlog: usize = own().map(|it| it.bytes).sum();
+                if backlog + 2 * share <= self.budget_bytes - queues.bytes {
+                    break queues;
+                }
+                own().any(|it| it.progressed_at.elapsed() > STALLED_AFTER)
+            };
+            if is_stalled || begun.elapsed() > ADMISSION_TIMEOUT {
+                return Err(Error::new(
+                    code::UNAVAILABLE,
+                    "too many records are queued: retry",
+                ));
+            }
+            reserve(&mut charge, weight)?;
+            timeout(POLL, freed).await.ok();
+        };
+        reserve(&mut charge, weight - share)?;
+        let (now, is_conditional) = (Instant::now(), topic.settings.has_conditional_append);
+        let ticket = Arc::new(Ticket {
+            deadline: now + DELIVERY_TIMEOUT,
+            batch_bytes_max: if is_conditional {
+                // The second half of a split batch would be appended without the condition.
+                usize::MAX
+            } else {
+                topic.settings.max_message_bytes.min(REST_BATCH_BYTES_MAX)
+            },
+            grouping,
+            _excess: charge,
+        });
+        let enqueue = |(record, to): (Record, Target)| {
+            let (reply, result) = oneshot::channel();
+            let bytes = record.weight() * share / weight;
+            queues.bytes += bytes;
+            let queue = queues.by_group.entry(to.group.0).or_insert_with(|| {
+                tokio::spawn(self.clone().run(to));
+                Queue {
+                    records: VecDeque::new(),
+                    bytes: 0,
+                    progressed_at: now,
+                }
+            });
+            queue.bytes += bytes;
+            queue.records.push_back(Queued {
+                record,
+                ticket: ticket.clone(),
+                bytes,
+                // A condition applies to a whole batch.
+                is_shared: !is_conditional,
+                reply,
+            });
+            Pending(result)
+        };
+        Ok(records.into_iter().zip(targets).map(enqueue).collect())
+    }
+
+    fn targets(&self, topic: &TopicHandle, records: &[Record]) -> Result<Vec<Target>> {
         let mut sticky = None;
         let target_of = |record: &Record| {
             let partition = match (record.partition, &record.key) {
@@ -140,53 +248,7 @@ impl Batcher {
                 group: topic.partition(partition).ok_or_else(missing)?.group,
             })
         };
-        let targets: Vec<Target> = records.iter().map(target_of).collect::<Result<_>>()?;
-        let ticket = Arc::new(self.admit(topic, &records)?);
-        let is_scarce = self.budget.available_permits() < self.budget_bytes / 2;
-        let mut queues = self.queues.lock().unpoisoned();
-        let enqueue = |(record, to): (Record, Target)| {
-            let (reply, result) = oneshot::channel();
-            let queued = Queued {
-                record,
-                ticket: ticket.clone(),
-                // A condition applies to a whole batch.
-                is_shared: !topic.settings.has_conditional_append,
-                reply,
-            };
-            let queue = queues.entry(to.group.0).or_insert_with(|| {
-                tokio::spawn(self.clone().run(to));
-                VecDeque::new()
-            });
-            let is_stalled = |it: &Queued| ticket.queued_at - it.ticket.queued_at > STALLED_AFTER;
-            if is_scarce && queue.front().is_some_and(is_stalled) {
-                self.fail(
-                    queued,
-                    not_written("too many records wait for the partition"),
-                );
-            } else {
-                queue.push_back(queued);
-            }
-            Pending(result)
-        };
-        Ok(records.into_iter().zip(targets).map(enqueue).collect())
-    }
-
-    /// Charges the records to the budget. A request that exceeds the budget is admitted alone.
-    fn admit(&self, topic: &TopicHandle, records: &[Record]) -> Result<Ticket> {
-        let weight: usize = records.iter().map(Record::weight).sum();
-        let permits = weight.min(self.budget_bytes) as u32;
-        let charge = self.budget.clone().try_acquire_many_owned(permits);
-        let full = |_| Error::new(code::UNAVAILABLE, "too many records are queued: retry");
-        Ok(Ticket {
-            queued_at: Instant::now(),
-            batch_bytes_max: if topic.settings.has_conditional_append {
-                // The second half of a split batch would be appended without the condition.
-                usize::MAX
-            } else {
-                topic.settings.max_message_bytes.min(REST_BATCH_BYTES_MAX)
-            },
-            _charge: charge.map_err(full)?,
-        })
+        records.iter().map(target_of).collect()
     }
 
     fn sticky_partition(&self, topic: &TopicHandle) -> i32 {
@@ -204,24 +266,24 @@ impl Batcher {
     async fn run(self: Arc<Self>, to: Target) {
         let (mut pause, mut obstacle) = (RETRY_MIN, None);
         while let Some(batch) = self.take(to, obstacle.as_deref()) {
-            obstacle = None;
-            match self.send(to, &batch).await {
+            let records: Vec<&Record> = batch.iter().map(|it| &it.record).collect();
+            let deadline = batch[batch.len() - 1].ticket.deadline;
+            match self.delivery.send(to, &records, deadline).await {
                 Verdict::Appended {
                     base_offset,
                     log_append_time_ms,
                 } => {
-                    self.written
-                        .fetch_add(batch.len() as u64, Ordering::Relaxed);
                     let append_time = Some(log_append_time_ms).filter(|it| *it >= 0);
-                    for (offset, queued) in (base_offset..).zip(batch) {
-                        // The client may have disconnected.
-                        drop(queued.reply.send(Ok(Written {
+                    let written = |(offset, queued): (i64, Queued)| {
+                        let written = Written {
                             partition: to.partition,
                             offset,
                             timestamp_ms: append_time.unwrap_or(queued.record.timestamp_ms),
-                        })));
-                    }
-                    pause = RETRY_MIN;
+                        };
+                        (queued, Ok(written))
+                    };
+                    self.finish(to, (base_offset..).zip(batch).map(written));
+                    (pause, obstacle) = (RETRY_MIN, None);
                 }
                 Verdict::Unavailable(reason) => {
                     obstacle = Some(reason);
@@ -229,16 +291,11 @@ impl Batcher {
                     sleep(pause).await;
                     pause = RETRY_MAX.min(pause * 2);
                 }
-                Verdict::Refused { reason, records } => {
-                    self.put_back(to, self.refuse(batch, &reason, &records));
-                }
+                Verdict::Refused { reason, records } => self.refuse(to, batch, &reason, &records),
                 Verdict::Unknown(reason) => {
-                    self.unknown
-                        .fetch_add(batch.len() as u64, Ordering::Relaxed);
-                    let error = unknown(&reason);
-                    for queued in batch {
-                        drop(queued.reply.send(Err(error.clone())));
-                    }
+                    let error = Error::unknown(&reason);
+                    self.finish(to, batch.into_iter().map(|it| (it, Err(error.clone()))));
+                    obstacle = Some(reason);
                 }
             }
         }
@@ -247,30 +304,31 @@ impl Batcher {
     /// Fails the expired records, and takes the next batch. Removes the queue if it is empty.
     /// `obstacle` is the reason why the previous attempt has failed.
     fn take(&self, to: Target, obstacle: Option<&str>) -> Option<Vec<Queued>> {
-        let now = Instant::now();
-        let mut queues = self.queues.lock().unpoisoned();
-        let Entry::Occupied(mut entry) = queues.entry(to.group.0) else {
-            return None;
+        let (now, has_stopped) = (Instant::now(), self.delivery.has_stopped());
+        let (mut queues, first) = loop {
+            let mut queues = self.queues.lock().unpoisoned();
+            let Some(first) = queues.of(to).records.pop_front() else {
+                queues.by_group.remove(&to.group.0);
+                return None;
+            };
+            let reason = if has_stopped || now > first.ticket.deadline {
+                obstacle.unwrap_or("the partition is too slow")
+            } else if first.follows_gap() {
+                "an earlier record of the stream has timed out"
+            } else {
+                break (queues, first);
+            };
+            drop(queues);
+            self.finish(to, [(first, Err(Error::not_written(reason)))]);
         };
-        let queue = entry.get_mut();
-        while let Some(expired) = queue.pop_front_if(|it| now - it.ticket.queued_at > QUEUE_TIMEOUT)
-        {
-            self.fail(
-                expired,
-                not_written(obstacle.unwrap_or("the partition is too slow")),
-            );
-        }
-        let Some(first) = queue.pop_front() else {
-            entry.remove();
-            return None;
-        };
+        let queue = &mut queues.of(to).records;
         // The overhead of a record exceeds the header of a batch.
         let mut bytes = REST_RECORD_OVERHEAD_BYTES + first.record.bytes();
         let mut batch = vec![first];
         while let Some(next) = queue.pop_front_if(|next| {
             bytes += next.record.bytes();
             let may_share = next.is_with(&batch[0]) || (next.is_shared && batch[0].is_shared);
-            may_share && bytes <= next.ticket.batch_bytes_max
+            may_share && bytes <= next.ticket.batch_bytes_max && !next.follows_gap()
         }) {
             batch.push(next);
         }
@@ -279,88 +337,68 @@ impl Batcher {
 
     fn put_back(&self, to: Target, batch: Vec<Queued>) {
         let mut queues = self.queues.lock().unpoisoned();
-        let queue = queues.entry(to.group.0).or_default();
+        let queue = &mut queues.of(to).records;
         batch.into_iter().rev().for_each(|it| queue.push_front(it));
     }
 
-    async fn send(&self, to: Target, batch: &[Queued]) -> Verdict {
-        let Some(leadership) = self.broker.raft.need_leader(to.group) else {
-            return Verdict::Unavailable("the partition has no leader".to_owned());
-        };
-        let leader = leadership.leader.broker;
-        let bytes: usize = batch.iter().map(|it| it.record.bytes()).sum();
-        let window = self.window(leader);
-        let permit = window.acquire_many(bytes.min(REST_IN_FLIGHT_BYTES_MAX) as u32);
-        let Ok(_permit) = timeout_at(batch[0].ticket.queued_at + QUEUE_TIMEOUT, permit).await
-        else {
-            return Verdict::Unavailable(format!("too many records wait for broker {leader}"));
-        };
-        let mut builder = BatchBuilder::with_capacity(REST_RECORD_OVERHEAD_BYTES + bytes);
-        for Queued { record, .. } in batch {
-            let (key, value) = (record.key.as_deref(), record.value.as_deref());
-            builder.push_with_headers(record.timestamp_ms, key, value, &record.headers);
-        }
-        let batch = builder.finish(Compression::None, -1, -1, -1);
-        let request = rest_records::Request {
-            topic: to.topic,
-            partition: to.partition,
-            batch: batch.expect("only compression can fail"),
-        };
-        request.send(&self.broker, leader).await
-    }
-
-    fn window(&self, leader: u32) -> Arc<Semaphore> {
-        let new = || Arc::new(Semaphore::new(REST_IN_FLIGHT_BYTES_MAX));
-        let mut windows = self.windows.lock().unpoisoned();
-        windows.entry(leader).or_insert_with(new).clone()
-    }
-
-    /// Fails the requests that have caused the refusal of a batch. Returns the records of the other
-    /// requests. If the cause is not known, each request is tried alone.
-    fn refuse(
-        &self,
-        mut batch: Vec<Queued>,
-        reason: &str,
-        invalid: &[(i32, String)],
-    ) -> Vec<Queued> {
-        let mut causes: HashMap<*const Ticket, &str> = HashMap::new();
+    /// Fails the records that have caused the refusal of a batch, and those that depend on them.
+    /// Queues the others again. If the cause is not known, each request is tried alone.
+    fn refuse(&self, to: Target, mut batch: Vec<Queued>, reason: &str, invalid: &[(i32, String)]) {
+        let unit = |index: usize, queued: &Queued| queued.unit().ok_or(index);
+        let mut causes = HashMap::new();
         for (index, reason) in invalid {
-            if let Some(queued) = usize::try_from(*index).ok().and_then(|it| batch.get(it)) {
-                causes.entry(Arc::as_ptr(&queued.ticket)).or_insert(reason);
+            if let Ok(index) = usize::try_from(*index)
+                && let Some(queued) = batch.get(index)
+            {
+                causes.entry(unit(index, queued)).or_insert(&**reason);
             }
         }
         if causes.is_empty() {
-            if batch.iter().all(|it| it.is_with(&batch[0])) {
-                causes.insert(Arc::as_ptr(&batch[0].ticket), reason);
+            if batch[1..].iter().all(|it| it.is_with(&batch[0])) {
+                causes.insert(unit(0, &batch[0]), reason);
             }
             batch.iter_mut().for_each(|it| it.is_shared = false);
         }
-        let mut others = Vec::new();
-        for queued in batch {
-            match causes.get(&Arc::as_ptr(&queued.ticket)) {
+        let (mut refused, mut others) = (Vec::new(), Vec::new());
+        for (index, queued) in batch.into_iter().enumerate() {
+            match causes.get(&unit(index, &queued)) {
                 Some(reason) => {
                     let message = format!("the record's batch was refused: {reason}");
-                    self.fail(queued, Error::new(code::RECORD_REFUSED, message));
+                    refused.push((queued, Err(Error::new(code::RECORD_REFUSED, message))));
                 }
                 None => others.push(queued),
             }
         }
-        others
+        self.finish(to, refused);
+        self.put_back(to, others);
     }
 
-    fn fail(&self, queued: Queued, error: Error) {
-        self.failed.fetch_add(1, Ordering::Relaxed);
-        // The client may have disconnected.
-        drop(queued.reply.send(Err(error)));
+    /// Reports results. Every record leaves the budget here.
+    fn finish(&self, to: Target, results: impl IntoIterator<Item = (Queued, Result<Written>)>) {
+        let (mut bytes, mut has_progressed) = (0, false);
+        for (queued, result) in results {
+            let counter = match &result {
+                Ok(_) => &self.written,
+                Err(error) if error.may_be_written => &self.unknown,
+                Err(_) => &self.failed,
+            };
+            counter.fetch_add(1, Ordering::Relaxed);
+            if !result.as_ref().is_err_and(Error::is_retriable) {
+                has_progressed = true;
+            } else if let Grouping::Stream(gap) = &queued.ticket.grouping {
+                gap.store(true, Ordering::Relaxed);
+            }
+            bytes += queued.bytes;
+            // The client may have disconnected.
+            drop(queued.reply.send(result));
+        }
+        let mut queues = self.queues.lock().unpoisoned();
+        queues.bytes -= bytes;
+        let queue = queues.of(to);
+        queue.bytes -= bytes;
+        if has_progressed {
+            queue.progressed_at = Instant::now();
+        }
+        self.freed.notify_waiters();
     }
-}
-
-fn not_written(reason: &str) -> Error {
-    let message = format_args!("the record was not written: {reason}");
-    Error::new(code::RECORD_RETRIABLE, message)
-}
-
-fn unknown(reason: &str) -> Error {
-    let message = format_args!("the record may or may not have been written: {reason}");
-    Error::new(code::RECORD_RETRIABLE, message)
 }

@@ -45,6 +45,8 @@ pub(super) struct Error {
     #[serde(rename = "error_code")]
     pub code: u32,
     pub message: String,
+    #[serde(skip)]
+    pub may_be_written: bool,
 }
 
 pub(super) type Result<T> = std::result::Result<T, Error>;
@@ -53,7 +55,23 @@ impl Error {
     pub(super) fn new(code: u32, message: impl Display) -> Error {
         let message = message.to_string();
         let message = message.chars().take(MESSAGE_CHARS_MAX).collect();
-        Error { code, message }
+        Error {
+            code,
+            message,
+            may_be_written: false,
+        }
+    }
+
+    pub(super) fn not_written(reason: &str) -> Error {
+        Error::new(code::RECORD_RETRIABLE, reason).within("the record was not written")
+    }
+
+    pub(super) fn unknown(reason: &str) -> Error {
+        let message = format_args!("the record may or may not have been written: {reason}");
+        Error {
+            may_be_written: true,
+            ..Error::new(code::RECORD_RETRIABLE, message)
+        }
     }
 
     pub(super) fn stopping() -> Error {
@@ -70,18 +88,32 @@ impl Error {
         Error::new(self.code, format_args!("{part}: {}", self.message))
     }
 
-    pub(super) fn response(&self) -> Response {
+    pub(super) fn status(&self) -> StatusCode {
         let status = if self.code < 1000 {
             self.code
         } else {
             self.code / 100
         };
-        let mut response = respond(JSON, to_json(self));
-        *response.status_mut() =
-            StatusCode::from_u16(status as u16).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        StatusCode::from_u16(status as u16).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
+    }
+
+    pub(super) fn is_retriable(&self) -> bool {
+        matches!(
+            self.code,
+            code::THROTTLED | code::UNAVAILABLE | code::RECORD_RETRIABLE
+        )
+    }
+
+    pub(super) fn set_status(&self, response: &mut Response) {
+        *response.status_mut() = self.status();
         if matches!(self.code, code::THROTTLED | code::UNAVAILABLE) {
             (response.headers_mut()).insert(RETRY_AFTER, HeaderValue::from_static("1"));
         }
+    }
+
+    pub(super) fn response(&self) -> Response {
+        let mut response = respond(JSON, to_json(self));
+        self.set_status(&mut response);
         response
     }
 }

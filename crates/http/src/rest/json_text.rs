@@ -5,8 +5,21 @@ use bytes::{Buf, Bytes, BytesMut};
 
 use super::error::{Error, Result, code};
 
-/// Removes the whitespace of valid JSON, and the escapes that are not necessary. Confluent's proxy
-/// writes these bytes too, and the partition of a key must not depend on its formatting.
+const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+
+/// Returns the length of a byte order mark at the start of a text. Refuses other encodings.
+pub(super) fn mark_length(text: &[u8]) -> Result<usize> {
+    let message = match text {
+        [0xfe | 0xff, ..] => "the body is in UTF-16: send UTF-8",
+        [0x1f, ..] => "the body is compressed: set Content-Encoding to gzip",
+        _ if text.starts_with(BYTE_ORDER_MARK) => return Ok(BYTE_ORDER_MARK.len()),
+        _ => return Ok(0),
+    };
+    Err(Error::new(code::BAD_REQUEST, message))
+}
+
+/// Removes the whitespace of valid JSON, and the escapes that are not necessary. The partition of
+/// a key must not depend on its formatting.
 pub(super) fn compact(mut json: &str) -> Vec<u8> {
     let mut compacted = Vec::with_capacity(json.len());
     loop {
@@ -69,12 +82,15 @@ impl Splitter {
 
     /// Returns the next object, or `None` if it is not complete yet. The object may be malformed.
     pub(super) fn next_object(&mut self) -> Result<Option<Bytes>> {
-        if self.scanned == 0 {
-            let spaces = self.buffer.len() - self.buffer.trim_ascii_start().len();
-            self.buffer.advance(spaces);
-            if self.buffer.first().is_some_and(|it| *it != b'{') {
-                let message = "the body must be a sequence of JSON objects, without commas";
-                return Err(Error::new(code::BAD_REQUEST, message));
+        while self.scanned == 0 && !self.buffer.starts_with(b"{") {
+            let rest = self.buffer.trim_ascii_start();
+            match self.buffer.len() - rest.len() + mark_length(rest)? {
+                0 if BYTE_ORDER_MARK.starts_with(rest) => return Ok(None),
+                0 => {
+                    let message = "the body must be a sequence of JSON objects, without commas";
+                    return Err(Error::new(code::BAD_REQUEST, message));
+                }
+                skipped => self.buffer.advance(skipped),
             }
         }
         while let Some(&byte) = self.buffer.get(self.scanned) {
@@ -118,7 +134,10 @@ mod tests {
     #[test]
     fn objects_are_split_at_the_same_places_for_every_chunk_size() {
         let objects = [r#"{"a":{"b":"}\"{"}}"#, "{}", r#"{"c":"\\"}"#];
-        let stream = format!(" {}\r\n{}{}\n", objects[0], objects[1], objects[2]);
+        let stream = format!(
+            "\u{feff} {}\r\n\u{feff}{}{}\n",
+            objects[0], objects[1], objects[2]
+        );
         for size in 1..=stream.len() {
             let (mut splitter, mut found) = (Splitter::default(), Vec::new());
             for chunk in stream.as_bytes().chunks(size) {

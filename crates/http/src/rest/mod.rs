@@ -4,15 +4,19 @@
 //! the records (`v2`, `v3`), encodes them with their `schemas`, and queues them by partition
 //! (`batcher`). Each batch goes to the partition's leader, which may be another broker.
 //!
-//! A response with an error status means that no record of the request was written.
+//! The status of a response follows from the results of all its records (`outcome`).
 
 mod batcher;
+mod delivery;
 mod error;
 mod json_text;
 mod metadata;
+mod outcome;
 mod record;
 mod schemas;
 mod session;
+mod stream;
+mod unsent_reports;
 mod v2;
 mod v3;
 
@@ -23,14 +27,14 @@ use axum::response::Response;
 use drave_broker::broker::Broker;
 use futures_util::future::BoxFuture;
 use tokio::net::TcpListener;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 
 use self::error::{Error, Result, code};
 use self::session::{Rest, Session};
 use crate::api_listener::{Api, Exchange, Listener};
 use crate::http_server::access::Access;
 
-/// Serves HTTP produce until the task is aborted.
+/// Serves HTTP produce until [`Broker::http_stopping`], and then finishes its requests.
 pub fn serve(
     broker: &Arc<Broker>,
     socket: TcpListener,
@@ -46,7 +50,12 @@ pub fn serve(
             batcher.measure(&mut metrics.rest);
         }
     });
-    listener.serve(socket, rest.access.tls.clone(), rest)
+    let served = listener.serve(broker, socket, rest.access.tls.clone(), rest.clone());
+    tokio::spawn(async move {
+        let mut beside = JoinSet::new();
+        beside.spawn(async move { rest.batcher.delivery.prepare().await });
+        served.await;
+    })
 }
 
 impl Api for Rest {
@@ -81,11 +90,12 @@ async fn route(session: &Session, exchange: &mut Exchange) -> Result<Response> {
         {
             let cluster = session.cluster(Some(cluster))?;
             if *records == "records" {
-                v3::stream(session, exchange, cluster, topic).await
+                stream::produce(session, exchange, cluster, topic).await
             } else {
                 v3::batch(session, exchange, &cluster, topic).await
             }
         }
+        ("GET", []) => Ok(error::respond(error::V2_JSON, "{}")),
         ("GET", ["topics"]) => metadata::topics(session, &exchange.slot).await,
         ("GET", ["topics", topic]) => metadata::topic(session, &exchange.slot, topic).await,
         ("GET", ["topics", topic, "partitions"]) => {

@@ -1,6 +1,7 @@
 //! A record of HTTP produce, and the formats in which a request gives its key and value.
 
 use std::fmt;
+use std::str::FromStr;
 
 use base64::Engine;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
@@ -51,10 +52,21 @@ impl<'de, T: Deserialize<'de>, const N: usize> Visitor<'de> for Bounded<T, N> {
     }
 }
 
-/// Adds a record to the `weight` of its request. Headers and schemas can make records much larger
-/// than their JSON.
+/// Reads an optional integer. Confluent's proxy also accepts it as a string.
+pub(super) fn integer<'de, D: Deserializer<'de>, T: FromStr>(
+    from: D,
+) -> std::result::Result<Option<T>, D::Error> {
+    let parse = |json: &RawValue| json.get().trim_matches('"').parse();
+    let parsed = Option::<&RawValue>::deserialize(from)?
+        .map(parse)
+        .transpose();
+    parsed.map_err(|_| de::Error::custom("expected an integer"))
+}
+
+/// Adds a record's content to the `weight` of its request. Headers and schemas can make records
+/// much larger than their JSON.
 pub(super) fn add_weight(weight: &mut usize, record: &Record) -> Result<()> {
-    *weight += record.weight();
+    *weight += record.weight() - REST_RECORD_OVERHEAD_BYTES;
     if *weight > 2 * REST_REQUEST_BYTES_MAX {
         let message = "the decoded records are too large: send fewer records";
         return Err(Error::new(code::TOO_LARGE, message));

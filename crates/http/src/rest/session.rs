@@ -9,9 +9,10 @@ use std::time::{Duration, Instant};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
+use bytes::Bytes;
 use drave_auth::authorizer::{Resource, broker_principal};
 use drave_auth::quotas::{self, Cached};
-use drave_base::limits::API_SMALL_BODY_BYTES_MAX;
+use drave_base::limits::{API_SMALL_BODY_BYTES_MAX, REST_REQUEST_BYTES_MAX};
 use drave_broker::broker::Broker;
 use drave_broker::envelope::{self, OlderBrokers, Sender};
 use drave_client::Cluster;
@@ -19,11 +20,13 @@ use drave_metadata::state::acls::Operation;
 use drave_metadata::state::names::kafka_uuid;
 use drave_partition::registry::TopicHandle;
 
-use super::batcher::{Batcher, Pending};
+use super::batcher::{Batcher, Grouping, Pending};
+use super::delivery::POLL;
 use super::error::{Error, Result, code};
+use super::json_text::mark_length;
 use super::record::Record;
 use super::schemas::Schemas;
-use crate::api_listener::authenticate;
+use crate::api_listener::{Exchange, Slot, authenticate};
 use crate::http_server::access::{Access, Caller};
 use crate::http_server::connection::Client;
 
@@ -31,6 +34,20 @@ use crate::http_server::connection::Client;
 const CLIENT_ID: &str = "drave-rest";
 /// The longest delay of a throttled request. A request that would wait longer is refused.
 const THROTTLE_MAX: Duration = Duration::from_secs(2);
+/// How long a request waits for a broker that is behind the cluster's metadata.
+const METADATA_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Waits for a condition on the broker's metadata. Returns whether the condition holds.
+async fn wait_for_metadata(broker: &Broker, condition: impl Fn() -> bool) -> bool {
+    let begun = Instant::now();
+    while !condition() {
+        if begun.elapsed() > METADATA_TIMEOUT || *broker.http_stopping.borrow() {
+            return false;
+        }
+        tokio::time::sleep(POLL).await;
+    }
+    true
+}
 
 /// The state that all requests share.
 pub(super) struct Rest {
@@ -77,7 +94,7 @@ impl Session {
             Error::new(status.as_u16().into(), reason).response()
         };
         // Until then, the broker may have stale users, ACLs and topics.
-        if !broker.metadata.has_caught_up() {
+        if !wait_for_metadata(broker, || broker.metadata.has_caught_up()).await {
             let reason = "the broker has not caught up with the cluster's metadata";
             return Err(error(StatusCode::SERVICE_UNAVAILABLE, reason).into());
         }
@@ -216,9 +233,30 @@ impl Session {
         done.ok_or_else(Error::stopping)?
     }
 
+    /// The checks of a produce request before its body is read.
+    pub(super) async fn admit_producer(&self, topic: &str) -> Result<()> {
+        let find = || self.topic(Operation::Write, topic);
+        match find() {
+            Ok(_) => {}
+            Err(error) if error.is_retriable() => {
+                let is_decided = || !find().is_err_and(|it| it.is_retriable());
+                wait_for_metadata(&self.rest.broker, is_decided).await;
+                find()?;
+            }
+            Err(error) => return Err(error),
+        }
+        self.throttle().await
+    }
+
     /// Queues records, and charges them to the produce quota. The body may have arrived slowly, so
     /// the caller is authorized again.
-    pub(super) fn submit(&self, topic: &str, records: Vec<Record>) -> Result<Vec<Pending>> {
+    pub(super) async fn submit(
+        &self,
+        slot: &Slot,
+        topic: &str,
+        records: Vec<Record>,
+        grouping: Grouping,
+    ) -> Result<Vec<Pending>> {
         let broker = &self.rest.broker;
         let is_deleted = |it| !(broker.accounts).credential_exists(&broker.metadata.image(), it);
         if self.caller.basis.as_ref().is_some_and(is_deleted) {
@@ -226,12 +264,23 @@ impl Session {
         }
         let topic = self.topic(Operation::Write, topic)?;
         let bytes = records.iter().map(Record::bytes).sum();
-        let pending = self.rest.batcher.submit(&topic, records)?;
+        slot.begin_wait();
+        let batcher = &self.rest.batcher;
+        let pending = batcher.submit(&topic, records, grouping, slot.empty_charge());
+        let pending = pending.await?;
+        slot.note_activity();
         if let Some(quotas) = &self.quotas {
             quotas.produce(bytes, Instant::now());
         }
         Ok(pending)
     }
+}
+
+/// Reads the body of a produce request. From then on, the client waits for the broker.
+pub(super) async fn read_json(exchange: &mut Exchange) -> Result<Bytes> {
+    let body = exchange.read_body(REST_REQUEST_BYTES_MAX).await?;
+    exchange.slot.begin_wait();
+    Ok(body.slice(mark_length(&body)?..))
 }
 
 /// The media type of a request's body, in lower case and without parameters.

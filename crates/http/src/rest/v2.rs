@@ -2,26 +2,27 @@
 //! type names.
 
 use axum::response::Response;
-use drave_base::limits::{
-    REST_RECORD_OVERHEAD_BYTES, REST_REQUEST_BYTES_MAX, REST_REQUEST_RECORDS_MAX,
-};
-use drave_metadata::state::acls::Operation;
+use drave_base::limits::REST_RECORD_OVERHEAD_BYTES;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::batcher::Written;
+use super::batcher::{Grouping, Written};
 use super::error::{Error, Result, V2_JSON, code, respond_charged, to_json};
-use super::record::{Bounded, Format, Record, RequestHeaders, add_weight, decode_headers};
+use super::outcome::Outcome;
+use super::record::{Bounded, Format, Record, RequestHeaders, add_weight, decode_headers, integer};
 use super::schemas::{Lookup, Selector, Strategy};
-use super::session::{Session, media_type};
+use super::session::{Session, media_type, read_json};
 use crate::api_listener::{Exchange, reserve};
+
+/// A chunk of Fluent Bit has about 110,000 records if all its lines are empty.
+const RECORDS_MAX: usize = 150_000;
 
 /// Unknown fields are refused, because a misspelled `value` would write a tombstone.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, expecting = "an object with records")]
 struct RequestBody<'a> {
     #[serde(borrow)]
-    records: Bounded<&'a RawValue, REST_REQUEST_RECORDS_MAX>,
+    records: Bounded<&'a RawValue, RECORDS_MAX>,
     key_schema: Option<String>,
     key_schema_id: Option<&'a RawValue>,
     value_schema: Option<String>,
@@ -34,6 +35,7 @@ struct RequestRecord<'a> {
     #[serde(borrow)]
     key: Option<&'a RawValue>,
     value: Option<&'a RawValue>,
+    #[serde(default, deserialize_with = "integer")]
     partition: Option<i32>,
     headers: RequestHeaders,
 }
@@ -49,6 +51,8 @@ struct ResponseBody {
     offsets: Vec<Offset>,
     key_schema_id: Option<u32>,
     value_schema_id: Option<u32>,
+    #[serde(flatten)]
+    failure: Option<Error>,
 }
 
 #[derive(Default, Serialize)]
@@ -103,9 +107,8 @@ pub(super) async fn produce(
     partition: Option<i32>,
 ) -> Result<Response> {
     let format = format_of(&media_type(&exchange.head.headers))?;
-    session.topic(Operation::Write, topic)?;
-    session.throttle().await?;
-    let body = exchange.read_body(REST_REQUEST_BYTES_MAX).await?;
+    session.admit_producer(topic).await?;
+    let body = read_json(exchange).await?;
     let now_ms = session.rest.broker.partitions.now_ms();
     let decoded = session.decode(body.len(), move || {
         decode(&body, format, partition, now_ms).map_err(|error| classify(error, &body))
@@ -128,16 +131,24 @@ pub(super) async fn produce(
     // The queues charge the records. The response must not be refused after they were written.
     reserve(&mut charge, records.len() * REST_RECORD_OVERHEAD_BYTES / 2)?;
     let mut offsets = Vec::with_capacity(records.len());
-    exchange.slot.begin_wait();
-    for pending in session.submit(topic, records)? {
-        offsets.push(pending.result().await.into());
+    let mut outcome = Outcome::default();
+    let submitted = session.submit(&exchange.slot, topic, records, Grouping::Together);
+    for pending in submitted.await? {
+        let result = pending.result().await;
+        outcome.add(&result);
+        offsets.push(result.into());
     }
     let body = ResponseBody {
         offsets,
         key_schema_id,
         value_schema_id,
+        failure: outcome.failure(),
     };
-    Ok(respond_charged(V2_JSON, to_json(&body), charge))
+    let mut response = respond_charged(V2_JSON, to_json(&body), charge);
+    if let Some(failure) = body.failure {
+        failure.set_status(&mut response);
+    }
+    Ok(response)
 }
 
 /// A type without a format is refused: a string could be meant as JSON, as text or as base64.
@@ -161,7 +172,7 @@ fn format_of(media_type: &str) -> Result<Format> {
 fn decode(body: &[u8], format: Format, partition: Option<i32>, now_ms: i64) -> Result<Decoded> {
     let body: RequestBody<'_> = serde_json::from_slice(body)?;
     if body.records.0.is_empty() {
-        let message = format_args!("a request must have 1 to {REST_REQUEST_RECORDS_MAX} records");
+        let message = format_args!("a request must have 1 to {RECORDS_MAX} records");
         return Err(Error::new(code::UNPROCESSABLE, message));
     }
     let mut weight = 0;

@@ -1,43 +1,27 @@
-//! `POST /v3/clusters/C/topics/T/records` and `records:batch`: records that each name their formats
-//! and schemas, and each get a report.
-//!
-//! A stream can last for days, so each of its records is authenticated, authorized and throttled
-//! like a request.
+//! The records of v3, which each name their formats and schemas, and each get a report; and
+//! `POST /v3/clusters/C/topics/T/records:batch`.
 
 use std::collections::HashSet;
-use std::convert::Infallible;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
 
-use axum::body::Body;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use bytes::Bytes;
 use chrono::{DateTime, SecondsFormat};
-use drave_base::limits::{
-    API_SMALL_BODY_BYTES_MAX, REST_RECORD_OVERHEAD_BYTES, REST_REQUEST_BYTES_MAX,
-    REST_REQUEST_RECORDS_MAX, REST_STREAM_BYTES_MAX, REST_STREAM_RECORDS_MAX,
-};
+use drave_base::limits::{REST_RECORD_OVERHEAD_BYTES, REST_REQUEST_RECORDS_MAX};
 use drave_metadata::state::acls::Operation;
-use futures_util::StreamExt;
-use futures_util::stream::unfold;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::batcher::Pending;
-use super::error::{Error, JSON, Result, code, respond, respond_charged, to_json};
-use super::json_text::Splitter;
-use super::record::{Bounded, Format, Record, RequestHeaders, add_weight, decode_headers};
+use super::batcher::{Grouping, Pending};
+use super::error::{Error, JSON, Result, code, respond_charged, to_json};
+use super::outcome::Outcome;
+use super::record::{Bounded, Format, Record, RequestHeaders, add_weight, decode_headers, integer};
 use super::schemas::{Lookup, Selector, Strategy};
-use super::session::{Rest, Session, media_type};
-use crate::api_listener::{BodyError, Charge, Exchange, Slot, discard, next_chunk, reserve};
-use crate::http_server::connection::Client;
+use super::session::{Session, media_type, read_json};
+use crate::api_listener::{Exchange, Slot, reserve};
 
 /// The maximum length of the id of an entry in a batch.
 const ID_LENGTH_MAX: usize = 80;
-/// How long a stream relies on the verification of a token, which is expensive.
-const PROVEN_FOR: Duration = Duration::from_secs(1);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, expecting = "an object with a key or a value")]
@@ -45,6 +29,7 @@ struct RequestRecord {
     /// Identifies an entry of a batch.
     #[serde(rename = "id")]
     _id: Option<serde::de::IgnoredAny>,
+    #[serde(default, deserialize_with = "integer")]
     partition_id: Option<i32>,
     headers: RequestHeaders,
     key: Option<RequestData>,
@@ -58,7 +43,9 @@ struct RequestData {
     r#type: Option<Format>,
     subject: Option<String>,
     subject_name_strategy: Option<Strategy>,
+    #[serde(default, deserialize_with = "integer")]
     schema_id: Option<u32>,
+    #[serde(default, deserialize_with = "integer")]
     schema_version: Option<i32>,
     schema: Option<String>,
     data: Option<Box<RawValue>>,
@@ -81,7 +68,7 @@ struct SchemaReport {
 }
 
 #[derive(Serialize)]
-struct Report<'a> {
+pub(super) struct Report<'a> {
     error_code: u32,
     cluster_id: &'a str,
     topic_name: &'a str,
@@ -95,17 +82,17 @@ struct Report<'a> {
 }
 
 /// A record that is ready to be queued, or the future result of a queued record.
-struct Entry<T> {
+pub(super) struct Entry<T> {
     record: T,
     key: Option<DataReport>,
     value: Option<DataReport>,
 }
 
-type Submitted = Entry<Pending>;
+pub(super) type Submitted = Entry<Pending>;
 
 impl<T> Entry<T> {
     /// Separates the record from the descriptions of its key and value.
-    fn split(self) -> (T, Entry<()>) {
+    pub(super) fn split(self) -> (T, Entry<()>) {
         let Entry { record, key, value } = self;
         (
             record,
@@ -117,7 +104,7 @@ impl<T> Entry<T> {
         )
     }
 
-    fn with<U>(self, record: U) -> Entry<U> {
+    pub(super) fn with<U>(self, record: U) -> Entry<U> {
         let Entry { key, value, .. } = self;
         Entry { record, key, value }
     }
@@ -230,7 +217,7 @@ async fn encode(
 }
 
 /// Decodes a record, and encodes it with its schemas.
-async fn prepare(
+pub(super) async fn prepare(
     session: &Session,
     slot: &Slot,
     topic: &str,
@@ -250,22 +237,7 @@ async fn prepare(
     Ok(Entry { record, key, value })
 }
 
-/// Queues records as one request: if the topic refuses one, it refuses those in the same batch.
-fn submit_all(
-    session: &Session,
-    topic: &str,
-    entries: Vec<Entry<Record>>,
-) -> Result<Vec<Submitted>> {
-    let (records, entries): (Vec<_>, Vec<_>) = entries.into_iter().map(Entry::split).unzip();
-    let queued = entries.into_iter().zip(session.submit(topic, records)?);
-    Ok(queued.map(|(entry, pending)| entry.with(pending)).collect())
-}
-
-fn submit(session: &Session, topic: &str, entry: Result<Entry<Record>>) -> Result<Submitted> {
-    Ok(submit_all(session, topic, vec![entry?])?.remove(0))
-}
-
-async fn report<'a>(
+pub(super) async fn report<'a>(
     submitted: Result<Submitted>,
     cluster_id: &'a str,
     topic_name: &'a str,
@@ -286,13 +258,12 @@ async fn report<'a>(
 }
 
 /// The checks of both routes before the body is read.
-async fn admit(session: &Session, headers: &HeaderMap, topic: &str) -> Result<()> {
+pub(super) async fn admit(session: &Session, headers: &HeaderMap, topic: &str) -> Result<()> {
     if media_type(headers) != JSON {
         let message = "set Content-Type to application/json";
         return Err(Error::new(code::UNSUPPORTED_MEDIA_TYPE, message));
     }
-    session.topic(Operation::Write, topic)?;
-    session.throttle().await
+    session.admit_producer(topic).await
 }
 
 /// Returns the id and the JSON of each entry of a batch.
@@ -343,205 +314,64 @@ pub(super) async fn batch(
     struct Results<'a> {
         successes: Vec<WithId<Report<'a>>>,
         failures: Vec<WithId<Error>>,
+        #[serde(flatten)]
+        failure: Option<Error>,
     }
     admit(session, &exchange.head.headers, topic).await?;
-    let body = exchange.read_body(REST_REQUEST_BYTES_MAX).await?;
+    let body = read_json(exchange).await?;
     let entries = session.decode(body.len(), move || entries(&body)).await?;
     let count = entries.len();
-    let (mut ids, mut prepared) = (Vec::with_capacity(count), Vec::with_capacity(count));
+    let (mut records, mut prepared) = (Vec::with_capacity(count), Vec::with_capacity(count));
     let (mut charge, mut weight) = (exchange.slot.empty_charge(), 0);
+    let handle = session.topic(Operation::Write, topic)?;
+    // An entry can depend on the condition of another entry.
+    let is_conditional = handle.settings.has_conditional_append;
     for (id, json) in entries {
         let entry = Box::pin(prepare(session, &exchange.slot, topic, json)).await;
-        if let Ok(entry) = &entry {
-            add_weight(&mut weight, &entry.record)?;
-            reserve(&mut charge, weight)?;
+        let entry = entry.and_then(|entry| match entry.record.partition {
+            Some(it) if handle.partition(it).is_none() => {
+                Err(Error::partition_not_found(topic, it))
+            }
+            _ => Ok(entry.split()),
+        });
+        match entry {
+            Ok((record, entry)) => {
+                add_weight(&mut weight, &record)?;
+                records.push(record);
+                reserve(
+                    &mut charge,
+                    weight + records.len() * REST_RECORD_OVERHEAD_BYTES,
+                )?;
+                prepared.push((id, Ok(entry)));
+            }
+            Err(error) if is_conditional || error.is_retriable() => return Err(error),
+            Err(error) => prepared.push((id, Err(error))),
         }
-        ids.push(id);
-        prepared.push(entry);
     }
     // The queues charge the records. The response must not be refused after they were written.
     reserve(&mut charge, count * 2 * REST_RECORD_OVERHEAD_BYTES)?;
-    exchange.slot.begin_wait();
-    let handle = session.topic(Operation::Write, topic)?;
-    let submitted: Vec<Result<Submitted>> = if handle.settings.has_conditional_append {
-        // An entry can depend on the condition of another entry.
-        let entries = prepared.into_iter().collect::<Result<_>>()?;
-        submit_all(session, topic, entries)?
-            .into_iter()
-            .map(Ok)
-            .collect()
+    let grouping = if is_conditional {
+        Grouping::Together
     } else {
-        prepared
-            .into_iter()
-            .map(|it| submit(session, topic, it))
-            .collect()
+        Grouping::Separate
     };
-    let mut results = Results::default();
-    for (id, submitted) in ids.into_iter().zip(submitted) {
-        match report(submitted, cluster, topic).await {
+    let pending = session.submit(&exchange.slot, topic, records, grouping);
+    let mut pending = pending.await?.into_iter();
+    let (mut results, mut outcome) = (Results::default(), Outcome::default());
+    for (id, entry) in prepared {
+        let submitted = entry.map(|it| it.with(pending.next().expect("each record is queued")));
+        let result = report(submitted, cluster, topic).await;
+        outcome.add(&result);
+        match result {
             Ok(result) => results.successes.push(WithId { id, result }),
             Err(result) => results.failures.push(WithId { id, result }),
         }
     }
+    results.failure = outcome.failure();
     let mut response = respond_charged(JSON, to_json(&results), charge);
-    *response.status_mut() = StatusCode::MULTI_STATUS;
+    match results.failure {
+        Some(failure) => failure.set_status(&mut response),
+        None => *response.status_mut() = StatusCode::MULTI_STATUS,
+    }
     Ok(response)
-}
-
-/// Reads and queues the records of a stream.
-struct Source {
-    rest: Arc<Rest>,
-    slot: Arc<Slot>,
-    client: Client,
-    headers: HeaderMap,
-    topic: String,
-    body: Body,
-    splitter: Splitter,
-    /// The memory of a large record in `splitter`, and its size.
-    charge: Option<(Charge, usize)>,
-    /// One permit for each byte that may still be queued.
-    window: Arc<Semaphore>,
-    /// The session of a token or a certificate, and when it was opened.
-    proven: Option<(Session, Instant)>,
-}
-
-/// A record of a stream, or an error. The permit is its part of [`Source::window`].
-type Item = (Result<Submitted>, Option<OwnedSemaphorePermit>);
-
-impl Source {
-    /// Returns the next record's JSON, or `None` at the end of the body.
-    async fn read(&mut self) -> Result<Option<Bytes>> {
-        loop {
-            let object = self.splitter.next_object()?;
-            let bytes = object.as_ref().map_or(self.splitter.buffered(), Bytes::len);
-            if bytes > REST_REQUEST_BYTES_MAX {
-                return Err(BodyError::TooLarge(REST_REQUEST_BYTES_MAX).into());
-            }
-            if let Some(object) = object {
-                self.slot.touch();
-                let Some((charge, _)) = self.charge.take() else {
-                    return Ok(Some(object));
-                };
-                self.splitter.shrink();
-                return Ok(Some(charge.attach(object)));
-            }
-            if bytes > (self.charge.as_ref()).map_or(API_SMALL_BODY_BYTES_MAX, |it| it.1) {
-                // The buffer grows by doubling.
-                self.charge = None;
-                let charge = self.slot.charge(2 * bytes).ok_or(BodyError::OutOfMemory)?;
-                self.charge = Some((charge, 2 * bytes));
-            }
-            match next_chunk(&mut self.body).await? {
-                Some(chunk) => self.splitter.push(&chunk),
-                None if bytes == 0 => return Ok(None),
-                None => return Err(BodyError::Incomplete.into()),
-            }
-        }
-    }
-
-    async fn session(&mut self) -> Result<(Session, Instant)> {
-        if let Some(proven) = self.proven.take().filter(|it| it.1.elapsed() < PROVEN_FOR) {
-            return Ok(proven);
-        }
-        match Session::open(self.rest.clone(), &self.headers, &self.client).await {
-            Ok(session) => Ok((session, Instant::now())),
-            Err(refusal) if refusal.status().is_server_error() => {
-                let message = "the broker cannot authenticate the stream now";
-                Err(Error::new(code::UNAVAILABLE, message))
-            }
-            Err(refusal) => {
-                let message = "the credentials of the stream are no longer valid";
-                Err(Error::new(refusal.status().as_u16().into(), message))
-            }
-        }
-    }
-
-    /// Waits for the stream's turn, and queues a record. An error ends the stream.
-    async fn queue(&mut self, json: Bytes) -> Result<Item> {
-        let permits = json.len().min(REST_STREAM_BYTES_MAX) as u32;
-        let permit = self.window.clone().acquire_many_owned(permits).await.ok();
-        let (session, opened_at) = loop {
-            let (session, opened_at) = self.session().await?;
-            if session.throttle().await.is_ok() {
-                break (session, opened_at);
-            }
-            self.slot.touch();
-        };
-        let entry = session
-            .metered(prepare(&session, &self.slot, &self.topic, json))
-            .await;
-        let submitted = submit(&session, &self.topic, entry);
-        if session.caller.is_known && session.caller.basis.is_none() {
-            self.proven = Some((session, opened_at));
-        }
-        Ok((submitted, permit))
-    }
-
-    /// `json` is the next record if it is read already. Returns no source after the last item.
-    async fn next(mut self, json: Option<Bytes>) -> Option<(Item, Option<Source>)> {
-        let json = match json {
-            Some(json) => Ok(json),
-            None => self.read().await.transpose()?,
-        };
-        let queued = match json {
-            Ok(json) => self.queue(json).await,
-            Err(error) => Err(error),
-        };
-        Some(match queued {
-            Ok(item) => (item, Some(self)),
-            Err(error) => {
-                discard(self.body);
-                ((Err(error), None), None)
-            }
-        })
-    }
-}
-
-pub(super) async fn stream(
-    session: &Session,
-    exchange: &mut Exchange,
-    cluster: String,
-    topic: &str,
-) -> Result<Response> {
-    admit(session, &exchange.head.headers, topic).await?;
-    let mut source = Source {
-        rest: session.rest.clone(),
-        slot: exchange.slot.clone(),
-        client: exchange.client.clone(),
-        headers: exchange.head.headers.clone(),
-        topic: topic.to_owned(),
-        body: std::mem::take(&mut exchange.body),
-        splitter: Splitter::default(),
-        charge: None,
-        proven: None,
-        window: Arc::new(Semaphore::new(REST_STREAM_BYTES_MAX)),
-    };
-    // A client that expects `100 Continue` gets it only if the body is read before the response.
-    let empty = || Error::new(code::UNPROCESSABLE, "the request has no record");
-    let first = match source.read().await.and_then(|it| it.ok_or_else(empty)) {
-        Ok(first) => first,
-        Err(error) => {
-            exchange.body = source.body;
-            return Err(error);
-        }
-    };
-    let items = unfold((Some(source), Some(first)), |(source, json)| async move {
-        let (item, source) = source?.next(json).await?;
-        Some((item, (source, None)))
-    });
-    let names = Arc::new((cluster, topic.to_owned()));
-    let lines = items.map(move |(submitted, permit): Item| {
-        let names = names.clone();
-        async move {
-            let mut line = match report(submitted, &names.0, &names.1).await {
-                Ok(report) => to_json(&report),
-                Err(error) => to_json(&error),
-            };
-            drop(permit);
-            line.extend_from_slice(b"\r\n");
-            Ok::<_, Infallible>(line)
-        }
-    });
-    let lines = lines.buffered(REST_STREAM_RECORDS_MAX);
-    Ok(respond(JSON, Body::from_stream(lines)))
 }

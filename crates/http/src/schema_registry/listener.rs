@@ -23,7 +23,7 @@ struct RegistryApi {
     access: Access,
 }
 
-/// Serves the registry's REST API until the task is aborted.
+/// Serves the registry's REST API until [`Broker::http_stopping`], and then finishes its requests.
 pub fn serve(
     broker: &Arc<Broker>,
     socket: TcpListener,
@@ -37,7 +37,7 @@ pub fn serve(
         broker: broker.clone(),
         access: access.with_tokens(),
     });
-    listener.serve(socket, api.access.tls.clone(), api)
+    tokio::spawn(listener.serve(broker, socket, api.access.tls.clone(), api))
 }
 
 impl Api for RegistryApi {
