@@ -218,7 +218,6 @@ impl Parts {
             unloaded_ends: Mutex::new(ends),
             moved_bytes: AtomicU64::new(0),
             packed_bytes: AtomicU64::new(0),
-            lagging_read_bytes: AtomicU64::new(0),
             is_packing_paused: AtomicBool::new(false),
             is_packer_awaited: AtomicBool::new(false),
             packer_disk_reads: AtomicU64::new(0),

@@ -71,8 +71,9 @@ pub(crate) const WRITE_BATCH_BYTES_MAX: usize = 4 * MIB;
 pub(crate) const INDEX_DELAY_BYTES_MAX: usize = 8 * MIB;
 /// Bytes of one direct write to the journal.
 pub(crate) const DIRECT_WRITE_BYTES_MAX: usize = MIB;
-/// The journal uses no direct writes while at least this many bytes per second miss the tail cache.
-pub(crate) const LAGGING_READ_BYTES_MIN: u64 = MIB as u64;
+/// Large records bypass the page cache above this many bytes in 250 ms. Copying them would take
+/// about 1% of a CPU.
+pub(crate) const CACHED_WRITE_BYTES_MAX: usize = 4 * MIB;
 /// Size of one sequential read from disk.
 pub(crate) const READ_AHEAD_BYTES: usize = MIB;
 /// Lower bound of the adaptive limit on the bytes that are being read from the device.
@@ -82,7 +83,7 @@ pub(crate) const DISK_DEPTH_BYTES_MAX: usize = 8 * MIB;
 /// Initial value of the adaptive limit on device reads.
 pub(crate) const DISK_DEPTH_BYTES_INITIAL: usize = 2 * MIB;
 /// A smaller range is never read with direct I/O.
-pub(crate) const DIRECT_READ_BYTES_MIN: usize = 128 * KIB;
+pub(crate) const DIRECT_READ_BYTES_MIN: usize = 64 * KIB;
 /// Default size of the reusable buffers for block reads.
 pub(crate) const READ_BUFFER_BYTES_DEFAULT: usize = 32 * MIB;
 /// Minimum number of bytes that a read counts against the limit on device reads.

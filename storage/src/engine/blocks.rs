@@ -28,7 +28,6 @@ impl Shared {
         }
         let block =
             Reader::new(&self.index).block(group.id, range.start..on_disk.end, bytes_max)?;
-        self.count_lagging_read(block.entries.iter().map(|it| it.payload.len()).sum());
         let (inner, mut next) = (group.lock(), range.start);
         // Terms ascend, so checking both ends of a run covers the entries between them.
         let has_terms = block.entries.chunk_by(|a, b| a.term == b.term).all(|run| {

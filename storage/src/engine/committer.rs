@@ -21,7 +21,6 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use rocksdb::WriteBatch;
@@ -175,16 +174,15 @@ impl Committer {
         if !batch.is_empty() {
             let (bytes, sizes) = (record.payload_bytes(), &shared.sizes);
             let small_bytes = || record.payload_bytes_below(sizes.small_piece_bytes());
-            if bytes < sizes.direct_record_bytes() || small_bytes() > bytes / SMALL_PAYLOAD_FRACTION
+            let route = if bytes < sizes.direct_record_bytes()
+                || small_bytes() > bytes / SMALL_PAYLOAD_FRACTION
             {
-                self.journal.write(&record, batch.data(), Route::Cached)?;
+                Route::Cached
             } else {
-                let read_bytes = shared.lagging_read_bytes.load(Ordering::Relaxed);
-                let began = Instant::now();
-                let route = (self.fixed_route).unwrap_or(self.bypass.route(began, read_bytes));
-                let route = self.journal.write(&record, batch.data(), route)?;
-                self.bypass.written(route, bytes, began, began.elapsed());
-            }
+                let is_fast = shared.index.segments.is_device_fast();
+                (self.fixed_route).unwrap_or(self.bypass.route(Instant::now(), bytes, is_fast))
+            };
+            self.journal.write(&record, batch.data(), route)?;
             last_step::WRITTEN.crash_here();
             if !planted_bugs::SKIP_RECORD_SYNC.is_planted() {
                 let began = Instant::now();

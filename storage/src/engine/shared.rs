@@ -51,8 +51,6 @@ pub(crate) struct Shared {
     pub(crate) packed_bytes: AtomicU64,
     /// Pieces that the packer has not found in the tail cache.
     pub(crate) packer_disk_reads: AtomicU64,
-    /// Bytes that the readers of the logs have not found in the tail cache.
-    pub(crate) lagging_read_bytes: AtomicU64,
     /// Whether the packer lacks disk space, so that garbage collection must not wait for it.
     pub(crate) is_packing_paused: AtomicBool,
     /// See [`crate::engine::evictor::Evictor::awaits_packer`].
@@ -429,9 +427,8 @@ impl Shared {
                 disk_end = inner.tail.first_index().map_or(end, |first| first.min(end));
             }
             let reader = Reader::new(&self.index);
-            let (before, bytes_before) = (out.entries.len(), out.bytes);
+            let before = out.entries.len();
             let read = reader.entries(group.id, next..disk_end, &mut out);
-            self.count_lagging_read(out.bytes - bytes_before);
             let reached = out.entries.last().map_or(from, |entry| entry.index + 1);
             let inner = group.lock();
             if inner.truncations != truncations {
@@ -463,10 +460,6 @@ impl Shared {
             }
             next = reached;
         }
-    }
-
-    pub(super) fn count_lagging_read(&self, bytes: usize) {
-        (self.lagging_read_bytes).fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     /// Queues a corrupt entry that a background job has found, for the owner to repair.

@@ -79,12 +79,23 @@ pub(super) struct Turn<'a> {
     /// The part of `bytes` that large requests have.
     large_bytes: usize,
     began: Instant,
+    /// The [`runnable_time`] at the start. It is measured only while the device seems slow.
+    runnable: Option<Duration>,
+}
+
+/// The total time that this thread has run or has waited for a CPU.
+fn runnable_time() -> Option<Duration> {
+    let text = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
+    let fields = text.split(' ').take(2);
+    fields
+        .map(|it| it.parse().ok().map(Duration::from_nanos))
+        .sum()
 }
 
 impl DiskReads {
     /// See [`ReadSpeed::is_fast`].
     pub(super) fn is_device_fast(&self) -> bool {
-        self.state.lock().unpoisoned().speed.is_fast()
+        self.state.lock().unpoisoned().speed.is_fast(Instant::now())
     }
 
     /// Waits for a permit to read from the device. The permit may cover fewer bytes than `wanted`.
@@ -108,9 +119,12 @@ impl DiskReads {
             bytes: 0,
             large_bytes: 0,
             began: Instant::now(),
+            runnable: None,
         };
         turn.add(&mut state, wanted, bytes);
+        let is_measured = turn.large_bytes > 0 && state.speed.was_last_sample_slow();
         drop(state);
+        turn.runnable = is_measured.then(runnable_time).flatten();
         turn
     }
 
@@ -197,6 +211,7 @@ impl Turn<'_> {
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
+        let runnable = (self.runnable).and_then(|before| runnable_time()?.checked_sub(before));
         let now = Instant::now();
         let mut state = self.reads.state.lock().unpoisoned();
         let in_flight = state.bytes;
@@ -204,7 +219,10 @@ impl Drop for Turn<'_> {
         state.bytes -= self.bytes;
         if self.large_bytes > 0 {
             let busy = now.saturating_duration_since(state.busy_since.unwrap_or(now));
-            state.speed.read(self.large_bytes, busy);
+            // A busy CPU must not make the device count as slow.
+            let cpu_share = runnable.map_or(0.0, |it| it.div_duration_f64(now - self.began));
+            let busy = busy.mul_f64(1.0 - cpu_share.min(1.0));
+            state.speed.read(self.large_bytes, busy, now);
             state.large_turns -= 1;
             state.busy_since = (state.large_turns > 0).then_some(now);
         }
@@ -233,14 +251,28 @@ mod tests {
     fn small_reads_do_not_make_a_slow_device_look_fast() {
         let reads = DiskReads::default();
         for _ in 0..(64 << 20) / DIRECT_READ_BYTES_MIN {
-            let large = reads.take(DIRECT_READ_BYTES_MIN);
-            let began = large.began - Duration::from_millis(8);
-            reads.state.lock().unpoisoned().busy_since = Some(began);
+            let mut large = reads.take(DIRECT_READ_BYTES_MIN);
+            large.began -= Duration::from_millis(8);
+            reads.state.lock().unpoisoned().busy_since = Some(large.began);
             let mut small = reads.take(1 << 10);
             small.extend(1 << 10);
             drop((small, large));
         }
         assert!(!reads.is_device_fast());
+    }
+
+    #[test]
+    fn a_busy_cpu_does_not_make_a_fast_device_look_slow() {
+        let reads = DiskReads::default();
+        for _ in 0..(40 << 20) / DISK_DEPTH_BYTES_MIN {
+            let turn = reads.take(DISK_DEPTH_BYTES_MIN);
+            while turn.began.elapsed() < Duration::from_millis(2) {
+                std::thread::yield_now();
+            }
+        }
+        // Some kernels have no scheduler statistics.
+        let has_statistics = runnable_time() > Some(Duration::ZERO);
+        assert_eq!(reads.is_device_fast(), has_statistics);
     }
 
     #[test]

@@ -5,6 +5,7 @@
 //! ranges are loaded into the page cache together, and then copied.
 
 use std::io;
+use std::sync::atomic::Ordering::Relaxed;
 
 use super::PAGE_BYTES;
 use super::loading::Loader;
@@ -13,6 +14,10 @@ use super::segments::Segments;
 use crate::block::Buffer;
 use crate::limits::{DIRECT_READ_BYTES_MIN, UNPROBED_BYTES_MAX};
 use crate::slabs::{SLAB_BYTES, SLAB_FILL_BYTES_MIN};
+
+/// A page cache probe that misses causes a device read. After a miss, this many more ranges of the
+/// segment therefore count as uncached.
+const UNPROBED_READS: u8 = 15;
 
 fn is_large(range: Place) -> bool {
     range.bytes as usize >= DIRECT_READ_BYTES_MIN
@@ -88,7 +93,6 @@ impl Segments {
         let is_shared = large.map(|range| self.sharing.note_read(*range)).max();
         let mut is_direct = is_shared == Some(false) && self.reads.is_device_fast();
         let (mut loader, mut unread) = (Loader::new(self), Vec::new());
-        let mut is_cold = false;
         for &range in &gather.ranges {
             let mut start = free;
             free += space(range);
@@ -99,23 +103,14 @@ impl Segments {
             starts.push(start);
             let part = start..start + range.bytes as usize;
             if is_direct && is_large(range) {
-                // A page cache probe that misses causes a device read. After the first miss, the
-                // remaining ranges therefore count as uncached.
-                let probed = (!is_cold).then(|| loader.missing_byte(range)).flatten();
-                is_cold |= probed.is_some();
-                if is_cold {
-                    // A thread must not wait for a read permit while it holds one.
-                    loader.wait();
-                    let pages = &mut memory[start - range.offset as usize % PAGE_BYTES..];
-                    is_direct = self.read_direct(range, pages).is_ok();
-                    if is_direct {
-                        // Evict the probed page, or later probes would report the range as cached.
-                        if let Some(probed) = probed {
-                            loader.file(range.segment)?.evict(probed);
-                        }
-                        continue;
+                let pages = &mut memory[start - range.offset as usize % PAGE_BYTES..];
+                match self.read_direct(&mut loader, range, pages) {
+                    Ok(true) => continue,
+                    Ok(false) => {}
+                    Err(_) => {
+                        is_direct = false;
+                        loader.load_missing(range);
                     }
-                    loader.load_missing(range);
                 }
             } else if part.len() > UNPROBED_BYTES_MAX {
                 loader.load(range);
@@ -140,11 +135,27 @@ impl Segments {
         })
     }
 
-    /// Reads the pages of a range into the start of the aligned `memory`. Fails if the file system
-    /// has no direct I/O, or if the file ends within the last page.
-    fn read_direct(&self, range: Place, memory: &mut [u8]) -> io::Result<()> {
+    /// Reads the pages of a range into the start of the aligned `memory`, or returns `false` if the
+    /// range is in the page cache. Fails if the file system has no direct I/O, or if the file ends
+    /// within the last page.
+    fn read_direct(
+        &self,
+        loader: &mut Loader<'_>,
+        range: Place,
+        memory: &mut [u8],
+    ) -> io::Result<bool> {
         // The file is not reused while the segment is held.
         let segment = self.get(range.segment).ok_or(io::ErrorKind::NotFound)?;
+        let unprobed = &segment.unprobed_reads;
+        let is_cold = unprobed
+            .fetch_update(Relaxed, Relaxed, |it| it.checked_sub(1))
+            .is_ok();
+        let probed = (!is_cold).then(|| loader.missing_byte(range)).flatten();
+        if !is_cold && probed.is_none() {
+            return Ok(false);
+        }
+        // A thread must not wait for a read permit while it holds one.
+        loader.wait();
         let file = segment.open_direct()?;
         let start = range.offset as usize - range.offset as usize % PAGE_BYTES;
         let (length, mut filled) = (page_bytes(range), 0);
@@ -154,7 +165,12 @@ impl Segments {
             file.read_into((start + filled) as u64, &mut memory[filled..end])?;
             filled = end;
         }
-        Ok(())
+        if let Some(probed) = probed {
+            // Evict the probed page, or later probes would report the range as cached.
+            loader.file(range.segment)?.evict(probed);
+            unprobed.store(UNPROBED_READS, Relaxed);
+        }
+        Ok(true)
     }
 }
 

@@ -127,6 +127,30 @@ fn direct_reads_return_any_range_and_leave_nothing_in_the_page_cache() {
 }
 
 #[test]
+fn a_cold_replay_of_packs_probes_the_page_cache_once_in_16_reads() {
+    let cold = Cold::with_direct_reads();
+    let packs = cold.log(0, 1, 64 * KIB);
+    packs.iter().for_each(|pack| cold.read(&[*pack]));
+    let reads = cold.reads();
+    assert_eq!(reads.direct_bytes, FILE_BYTES as usize);
+    assert_eq!(
+        reads.bytes - reads.direct_bytes,
+        packs.len() / 16 * PAGE_BYTES
+    );
+}
+
+#[test]
+fn a_replay_returns_to_the_page_cache_within_16_reads() {
+    let cold = Cold::with_direct_reads();
+    let cached = cold.place(64 * KIB, FILE_BYTES - 64 * KIB);
+    cold.segments.payload(cached).unwrap();
+    for pack in cold.log(0, 1, 64 * KIB) {
+        cold.read(&[pack]);
+    }
+    assert_eq!(cold.reads().direct_bytes, 16 * 64 * KIB as usize);
+}
+
+#[test]
 fn repeated_reads_of_a_range_switch_from_direct_io_to_the_page_cache() {
     let cold = Cold::with_direct_reads();
     for place in cold.log(0, 1, 128 * KIB) {

@@ -3,7 +3,7 @@
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, RwLock};
 
 use drave_primitives::Unpoisoned;
@@ -43,6 +43,8 @@ pub(crate) struct Segment {
     length: AtomicU64,
     /// Bytes within the length that are not allocated.
     hole_bytes: AtomicU64,
+    /// The number of large ranges that [`super::gather`] still reads without a page cache probe.
+    pub(super) unprobed_reads: AtomicU8,
 }
 
 /// The classification of a file in the journal's directory.
@@ -107,6 +109,7 @@ impl Segment {
             file: RwLock::new(Some(file)),
             length: AtomicU64::new(size.length),
             hole_bytes: AtomicU64::new(size.length - size.allocated),
+            unprobed_reads: AtomicU8::new(0),
         })
     }
 

@@ -205,6 +205,11 @@ impl Segments {
         self.reads.is_write_bound()
     }
 
+    /// Whether large reads and writes may bypass the page cache.
+    pub(crate) fn is_device_fast(&self) -> bool {
+        self.reads.is_device_fast()
+    }
+
     /// Whether the journal was written recently.
     pub(crate) fn has_writes(&self) -> bool {
         self.reads.has_writes()
