@@ -27,6 +27,7 @@ mod coordinators;
 mod corrupt_files;
 mod corruption;
 mod delegation_tokens;
+mod disk_reads;
 mod distance;
 mod doctor;
 mod durability_bench;

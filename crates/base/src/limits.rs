@@ -391,6 +391,8 @@ pub const SHARE_ID_LENGTH_MAX: usize = KIB;
 /// Maximum record bytes of one partition in a ShareFetch response, unless one batch alone is
 /// larger.
 pub const SHARE_READ_BYTES_MAX: usize = MIB;
+/// Smallest read of one partition for a ShareFetch response.
+pub const SHARE_READ_BYTES_MIN: usize = scaled!(4 * KIB, 256);
 /// Maximum number of dead letters that are written as one batch.
 pub const DEAD_LETTERS_AT_ONCE_MAX: usize = 500;
 /// Maximum size of a batch of dead letters, unless its first record alone is larger.

@@ -34,6 +34,11 @@ const ENTRY_BYTES: usize = 1024;
 pub struct Loading(Vec<watch::Receiver<()>>);
 
 impl Loading {
+    /// The number of loads to wait for.
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
     /// Whether there are no loads to wait for.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()

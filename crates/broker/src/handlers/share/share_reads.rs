@@ -1,4 +1,8 @@
 //! Reads a partition's records for a share group member, and acquires them for that member.
+//!
+//! A member requests a number of records, but the log is read by bytes. A read is therefore a
+//! little larger than the previous delivery, and is repeated with a higher limit if it has too few
+//! records.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -6,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drave_base::limits::SHARE_READ_BYTES_MAX;
+use drave_base::limits::{SHARE_READ_BYTES_MAX, SHARE_READ_BYTES_MIN};
 use drave_partition::fetch_budget::BudgetPermit;
 use drave_partition::log::read::ReadRange;
 use drave_partition::share::Sharing;
@@ -95,9 +99,19 @@ pub(crate) async fn deliver(
     let (replica, epoch) = find(&registry, at)?.leader()?;
     let sharing = sharing(partitions, remote.reader, at, &replica, epoch, member).await?;
     let (shares, settings) = (&replica.shares, &member.settings);
-    let reading = sharing.reading.lock().await;
+    let mut reading = sharing.reading.lock().await;
     let releases = sharing.releases();
     shares.expire(&sharing, settings.rules).await?;
+    let wanted = AcquisitionLimits {
+        records_max: records_left,
+        is_strict: member.is_strict,
+        range_records: member.range_records,
+        acquired_max: settings.acquired_max,
+        deliveries_max: settings.rules.deliveries_max,
+        is_response_empty: has_none,
+    };
+    let bytes_max = bytes_left.min(SHARE_READ_BYTES_MAX);
+    let mut bytes = (*reading + *reading / 4).max(SHARE_READ_BYTES_MIN);
     let mut end_offset;
     loop {
         end_offset = replica.view.end_offset(settings.isolation);
@@ -106,23 +120,22 @@ pub(crate) async fn deliver(
         let Some(offset) = next else { break };
         let range = ReadRange {
             offset,
-            bytes_max: bytes_left.min(SHARE_READ_BYTES_MAX),
+            bytes_max: bytes.min(bytes_max),
             at_least_one: has_none,
             isolation: settings.isolation,
         };
-        let disk = &mut DiskReads::overlapping();
+        let (disk, loads) = (&mut DiskReads::overlapping(), remote.loading.len());
         let (read, permit) = record_reads::read(partitions, &replica, range, disk, remote).await?;
         let records = Bytes::from(read.chunks.concat());
         let batches = batches(&records, read.aborted);
         let fetched: Vec<FetchedBatch> = batches.iter().map(|(batch, _)| *batch).collect();
-        let wanted = AcquisitionLimits {
-            records_max: records_left,
-            is_strict: member.is_strict,
-            range_records: member.range_records,
-            acquired_max: settings.acquired_max,
-            deliveries_max: settings.rules.deliveries_max,
-            is_response_empty: has_none,
-        };
+        // An empty read may be waiting for remote storage. Otherwise, its first batch did not fit.
+        let has_more =
+            (fetched.last()).map_or(remote.loading.len() == loads, |it| it.span.end < end_offset);
+        if bytes < bytes_max && has_more && !shares.has_enough(&sharing, &fetched, wanted)? {
+            bytes = 4 * bytes.max(records.len());
+            continue;
+        }
         let acquired = shares.acquire(
             &sharing,
             &member.id,
@@ -132,7 +145,9 @@ pub(crate) async fn deliver(
         );
         let (acquired, had_unreadable) = acquired.await?;
         if !acquired.is_empty() {
-            let records = records.slice(bytes_of(&acquired, &batches));
+            let delivered = bytes_of(&acquired, &batches);
+            *reading = delivered.end;
+            let records = records.slice(delivered);
             replica.traffic.sent(records.len());
             return Ok(Delivery::Records(Delivered {
                 records,

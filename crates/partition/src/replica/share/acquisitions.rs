@@ -179,6 +179,19 @@ impl Acquisitions {
         available
     }
 
+    /// Whether `batches` have as many available records as a member may acquire.
+    pub(crate) fn has_enough(
+        &self,
+        stored: &SharePartition,
+        batches: &[FetchedBatch],
+        wanted: AcquisitionLimits,
+    ) -> bool {
+        let readable = batches.iter().filter(|batch| batch.is_readable);
+        let available = readable.flat_map(|batch| self.available(stored, batch.span));
+        let capacity = wanted.acquired_max - self.unfinished_count(stored);
+        available.map(|(span, _)| span.len()).sum::<i64>() >= wanted.records_max.min(capacity)
+    }
+
     /// Acquires records of `batches`, which were read from offset `from` on. Also returns the
     /// changes that settle the offsets that consumers can't read.
     pub(crate) fn acquire(

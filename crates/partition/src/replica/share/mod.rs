@@ -97,7 +97,8 @@ pub struct Sharing {
     pub leader_epoch: i32,
     acquisitions: Mutex<Acquisitions>,
     /// Held by the fetch that is reading, because a concurrent fetch would read the same records.
-    pub reading: AsyncMutex<()>,
+    /// The value is the number of bytes that the last delivery needed, which sizes the next read.
+    pub reading: AsyncMutex<usize>,
     /// Fetches of the group that wait for records.
     pub(crate) waiters: Waiters,
     /// The number of times that records have become available again.
@@ -347,6 +348,16 @@ impl Shares {
             }
             (!is_full).then(|| acquisitions.next_offset(stored))
         })
+    }
+
+    /// Whether `batches` have as many available records as a member may acquire.
+    pub fn has_enough(
+        &self,
+        sharing: &Sharing,
+        batches: &[FetchedBatch],
+        wanted: AcquisitionLimits,
+    ) -> Result<bool, ShareError> {
+        self.with(sharing, |it, stored| it.has_enough(stored, batches, wanted))
     }
 
     /// Acquires records for a member, locked for `lock`. Waits until the offsets that consumers

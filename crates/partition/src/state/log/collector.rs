@@ -64,9 +64,7 @@ impl Collector {
     /// Breaks once enough records are collected. `next_read` is set at the end of a disk read.
     pub(super) fn proceed(&mut self, next_read: Option<Position>) -> ControlFlow<()> {
         self.cursor = next_read.filter(|next| {
-            next.base_offset == self.end
-                && self.range.is_large()
-                && self.records.bytes >= self.range.bytes_max / 2
+            next.base_offset == self.end && self.range.is_large() && self.records.bytes > 0
         });
         if self.bytes_left() == 0 || self.cursor.is_some() {
             ControlFlow::Break(())

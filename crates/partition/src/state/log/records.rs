@@ -23,8 +23,8 @@ pub struct ReadRange {
 }
 
 impl ReadRange {
-    /// Whether the read is large. Such a read stops at a disk read boundary once it is half full:
-    /// continuing would load and verify a pack or large entry that the next fetch needs again.
+    /// Whether the read is large. Such a read stops after the first disk read that returns records.
+    /// The pack or entry that follows does not fit, so the next fetch would read it again.
     pub fn is_large(&self) -> bool {
         self.bytes_max >= LARGE_BYTES_MIN
     }

@@ -404,7 +404,7 @@ impl Replica {
         let found = in_place.chunks.concat();
         if found.len() < bytes.len() && range.is_large() {
             // Only a read in place stays aligned after a dead batch or an entry without batches.
-            assert!(bytes.starts_with(&found) && found.len() >= range.bytes_max / 2);
+            assert!(bytes.starts_with(&found) && !found.is_empty());
         } else {
             assert_eq!(
                 (&found, &in_place.aborted, in_place.next_offset),
