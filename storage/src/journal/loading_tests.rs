@@ -193,7 +193,7 @@ fn a_slow_device_is_read_through_the_page_cache() {
 #[test]
 fn a_read_of_a_range_that_is_being_loaded_waits_and_bypasses_the_read_throttle() {
     let cold = &Cold::new();
-    let range = cold.place(0, 100 * KIB);
+    let range = cold.place(0, DIRECT_READ_BYTES_MIN as u32 - 1);
     let claim = cold.segments.claims.try_claim(range).unwrap();
     std::thread::scope(|scope| {
         let (sender, ended) = mpsc::channel();
