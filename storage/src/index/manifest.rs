@@ -48,7 +48,7 @@ fn open(database: &Path, number: u64) -> io::Result<File> {
 
 /// Reads `file` to its end. Returns its length, and `checksum` extended by its content.
 fn read_to_end(mut file: impl Read, mut checksum: u32) -> io::Result<(u64, u32)> {
-    let (mut bytes, mut buffer) = (0, vec![0; 64 << 10]);
+    let (mut bytes, mut buffer) = (0, vec![0; 4 << 10]);
     loop {
         match file.read(&mut buffer)? {
             0 => return Ok((bytes, checksum)),
