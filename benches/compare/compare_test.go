@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"maps"
@@ -211,16 +212,18 @@ func TestAFailedSystemLeavesTheRowAndTheOthersContinue(t *testing.T) {
 }
 
 func TestPagesShowLossesFailuresAndMissedTargets(t *testing.T) {
-	saved := results{Method: methodVersion, Rows: map[string]*rowResult{
+	saved := results{Method: methodVersion, Runs: map[string]*run{"": {}}, Rows: map[string]*rowResult{
 		"write-1k": {
 			Samples: map[string][]sample{drave: rounds("mb_s", sample{"cpu_s_gb": 3}, always(80)...), kafka: rounds("mb_s", sample{"cpu_s_gb": 10}, always(100)...)},
 			Errors:  map[string]string{kafkaFsync: "broker 2 has exited"},
 		},
 		"replay-fresh": {Samples: map[string][]sample{
 			drave: rounds("mb_s", sample{"read_per_byte": 0.01}, always(50)...), kafka: rounds("mb_s", sample{"read_per_byte": 1.1}, always(100)...)}},
-		"retention": {Samples: map[string][]sample{drave: rounds("mb_s", nil, except(always(9), 11, 11, 11, 11)...), kafka: rounds("mb_s", nil, always(10)...)}},
-		"tls":       {Samples: map[string][]sample{drave: rounds("mb_s", nil, always(9)...), kafka: rounds("mb_s", nil, always(10)...)}},
-		"latency":   {Samples: map[string][]sample{drave: rounds("p50_ms", nil, always(5)...), kafka: rounds("p50_ms", sample{"machine_cpu": 99}, always(300)...)}},
+		"share-group":  {Samples: map[string][]sample{drave: rounds("records_s", nil, except(always(9), 11, 11, 11, 11)...), kafka: rounds("records_s", nil, always(10)...)}},
+		"tls":          {Samples: map[string][]sample{drave: rounds("mb_s", nil, always(9)...), kafka: rounds("mb_s", nil, always(10)...)}},
+		"transactions": {Samples: map[string][]sample{drave: rounds("transactions_s", nil, always(9)...), kafka: rounds("transactions_s", nil, always(10)...)}},
+		"fixed-20":     {Samples: map[string][]sample{drave: rounds("cpu_ms_request", sample{"memory_gb": 2}, always(5)...), kafka: rounds("cpu_ms_request", sample{"memory_gb": 1}, always(10)...)}},
+		"latency":      {Samples: map[string][]sample{drave: rounds("p50_ms", nil, always(5)...), kafka: rounds("p50_ms", sample{"machine_cpu": 99}, always(300)...)}},
 	}}
 	dir := t.TempDir()
 	readme, page := filepath.Join(dir, "README.md"), filepath.Join(dir, "docs/PERFORMANCE.md")
@@ -242,12 +245,13 @@ func TestPagesShowLossesFailuresAndMissedTargets(t *testing.T) {
 	pages["report"] = r.report()
 	for path, lines := range map[string][]string{
 		readme: {"MB/s | 80.0 | 100 | 0.80× (0.80–0.80) | Kafka |", "with fsync | 80.0 | not measured |  | not measured |",
-			"| 50.0 (from memory) | 100 (from disk) |", "drave wins 1, ties 1 and loses 3.", "head\n" + beginMarker, endMarker + "tail\n"},
-		page: {"| 5.00 | 300 (saturated) |  | saturated, not compared |", "| Produce over TLS, MB/s | 9.00 | 10.0 | 0.90× (0.90–0.90) | Kafka |",
+			"| 50.0 (from memory) | 100 (from disk) |", "drave wins 2, ties 1 and loses 4.", "head\n" + beginMarker, endMarker + "tail\n"},
+		page: {"| 5.00 | 300 (saturated) |  | saturated, not compared |",
+			"| Peak resident memory, GB | 2.00 | 1.00 | 2.00× (2.00–2.00) | Kafka |", "| Produce, MB/s | 9.00 | 10.0 | 0.90× (0.90–0.90) | Kafka |",
 			"broker 2 has exited.", "head\n" + beginMarker, endMarker + "tail\n"},
 		// Half the throughput is left of the centre at 650, and 0.3 times the CPU time is right of it.
-		filepath.Join(dir, publishedChart): {`<circle cx="583" cy="100" r="4" fill="#d1570f"/>`, `<circle cx="766" cy="80" r="4" fill="#0969da"/>`},
-		"report": {"| 0.50× (0.50–0.50) (from memory) | at least 0.6× Kafka | **missed** |", "| at most 0.4× Kafka | met |", "| at most 110,000 | not measured |",
+		filepath.Join(dir, publishedChart): {`<circle cx="583" cy="120" r="4" fill="#d1570f"/>`, `<circle cx="766" cy="80" r="4" fill="#0969da"/>`},
+		"report": {"| 0.90× (0.90–0.90) | at least 1.1× Kafka | **missed** |", "| at most 0.55× Kafka | met |", "| at most 270,000 | not measured |",
 			"| 0.90× (0.90–1.10) | not behind Kafka | met (tie) |", "| 0.90× (0.90–0.90) | not behind Kafka | **missed** |",
 			"Kafka with fsync was not measured: broker 2 has exited."},
 	} {
@@ -259,6 +263,47 @@ func TestPagesShowLossesFailuresAndMissedTargets(t *testing.T) {
 	}
 	if strings.Contains(pages[readme], "TLS") || strings.Contains(pages[page], "Target") {
 		t.Error("the README shows a smaller loss, or the page shows targets")
+	}
+}
+
+func TestAPartialRunReplacesOnlyItsOwnRows(t *testing.T) {
+	dir, empty := t.TempDir(), []byte(beginMarker+endMarker)
+	if err := errors.Join(replaceFile(dir+"/README.md", empty), replaceFile(dir+"/docs/PERFORMANCE.md", empty)); err != nil {
+		t.Fatal(err)
+	}
+	for i, names := range [][]string{{"tls", "replay"}, {"tls"}, {"tls"}} {
+		r, id := newResults(), string(rune('a'+i))
+		r.Runs[id] = &run{Versions: map[string]string{drave: "commit " + id}, Machine: "machine " + id}
+		for _, name := range names {
+			r.Rows[name] = &rowResult{Run: id, Samples: map[string][]sample{drave: {{"mb_s": float64(i + 1)}}, kafka: {{"mb_s": 1}}}}
+		}
+		if err := r.publish(dir); err != nil {
+			t.Fatal(err)
+		}
+	}
+	page, _ := os.ReadFile(dir + "/docs/PERFORMANCE.md")
+	rest, found := string(page), false
+	for _, part := range []string{"| Cold, MB/s | 1.00 | 1.00 | 1.00× | too few pairs | 1 |", "| Produce, MB/s | 3.00 | 1.00 | 3.00× | too few pairs | 2 |",
+		"Run 1", "commit a", "machine a", "Run 2", "commit c", "machine c"} {
+		if _, rest, found = strings.Cut(rest, part); !found || strings.Contains(rest, "commit b") {
+			t.Fatalf("%q is missing, or a replaced run is listed:\n%s", part, page)
+		}
+	}
+}
+
+func TestAStallShowsInTheTailAndInItsSecond(t *testing.T) {
+	output := strings.Repeat("0 1000000 2000000\n", 1997) + strings.Repeat("5000000 70000000 90000000\n", 3)
+	d, err := readDelays(bufio.NewScanner(strings.NewReader(output)), 2000)
+	if all := d.between(0, 2000); err != nil || all["p99_ms"] != 2 || all["p999_ms"] != 90 || all["produce_p999_ms"] != 70 {
+		t.Error(all, err)
+	}
+	line := timeline{d.between(0, 1000), d.between(1000, 2000)}
+	line[1]["second"] = 1
+	if text := line.slowest(1).csv(); !strings.Contains(text, "\n1,90,70,5,0,") {
+		t.Error(text)
+	}
+	if _, err := readDelays(bufio.NewScanner(strings.NewReader(output)), 2001); err == nil {
+		t.Error("a missing record is not an error")
 	}
 }
 

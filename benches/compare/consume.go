@@ -129,8 +129,8 @@ func freshSmallBatches(s *side) (round, error) {
 	}, nil
 }
 
-// settledSmallBatches counts the device's writes until drave has packed the batches, and then
-// reads them.
+// settledSmallBatches counts the device's writes until drave has packed the batches. Each round
+// then reads them.
 func settledSmallBatches(s *side) (round, error) {
 	written := func() (float64, error) {
 		synced := syncFileSystem(s.cluster.dir)
@@ -139,25 +139,22 @@ func settledSmallBatches(s *side) (round, error) {
 	}
 	// The writes that create the topic are not counted.
 	p, err := s.newProducer(smallBatches)
+	before, unknown := written()
+	if err = errors.Join(err, unknown); err != nil {
+		return nil, err
+	}
+	if err = p.fill(100e6); err == nil && s.system != kafka {
+		err = sleep(s.ctx, s.settleTime)
+	}
+	after, unknown := written()
 	return func() (sample, error) {
-		before, err := written()
-		if err != nil {
-			return nil, err
-		}
-		err = p.fill(100e6)
-		if err == nil && s.system != kafka {
-			err = sleep(s.ctx, s.settleTime)
-		}
-		after, unknown := written()
-		if err = errors.Join(err, unknown, s.displaceCache()); err != nil {
-			return nil, err
-		}
 		measured, err := p.readCold(1)
-		if err == nil {
+		// The writes were measured once, so they must not count as many pairs.
+		if err == nil && s.roundNumber == 0 {
 			measured["written_per_byte"] = (after - before) / p.storedBytes() / brokers
 		}
 		return measured, err
-	}, err
+	}, errors.Join(err, unknown, s.displaceCache())
 }
 
 // emptyFetches prepares a fetch session for many empty partitions of one broker.

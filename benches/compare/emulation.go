@@ -25,7 +25,7 @@ import (
 var preloadSources embed.FS
 
 // syncControl is the memory that slow_sync.c shares with the benchmark.
-type syncControl struct{ delayNs, syncs atomic.Int64 }
+type syncControl struct{ delayNs, syncs, longestNs atomic.Int64 }
 
 // compilePreload builds a library from the directory preload, and returns its path.
 func compilePreload(dir, name string) (string, error) {

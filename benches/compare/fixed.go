@@ -5,7 +5,6 @@ package main
 
 import (
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"hash/crc32"
 	"time"
@@ -47,11 +46,20 @@ type fixedProducer struct {
 	sequences  []int32
 }
 
-func (s *side) newFixedProducer(sh shape) (*fixedProducer, error) {
+// createLedTopic returns when each partition has the leader that the shape gives it.
+func (s *side) createLedTopic(sh shape) (*topic, error) {
 	t, err := s.createAssignedTopic(sh.partitions, func(partition int) []int32 {
 		leader := sh.leader(partition)
 		return []int32{leader, leader%brokers + 1, (leader+1)%brokers + 1}
 	})
+	if err != nil {
+		return nil, err
+	}
+	return t, eventually(s.ctx, func() error { return t.checkLeaders(sh) })
+}
+
+func (s *side) newFixedProducer(sh shape) (*fixedProducer, error) {
+	t, err := s.createLedTopic(sh)
 	if err != nil {
 		return nil, err
 	}
@@ -62,19 +70,19 @@ func (s *side) newFixedProducer(sh shape) (*fixedProducer, error) {
 			return err
 		}
 		p.producerID, p.epoch = response.ProducerID, response.ProducerEpoch
-		return errors.Join(kerr.ErrorForCode(response.ErrorCode), p.checkLeaders())
+		return kerr.ErrorForCode(response.ErrorCode)
 	})
 }
 
-func (p *fixedProducer) checkLeaders() error {
-	request := kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &p.name}}}
-	response, err := request.RequestWith(p.ctx, p.client)
+func (t *topic) checkLeaders(sh shape) error {
+	request := kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &t.name}}}
+	response, err := request.RequestWith(t.ctx, t.client)
 	if err != nil {
 		return err
 	}
 	for _, topic := range response.Topics {
 		for _, it := range topic.Partitions {
-			if wanted := p.shape.leader(int(it.Partition)); it.Leader != wanted {
+			if wanted := sh.leader(int(it.Partition)); it.Leader != wanted {
 				return fmt.Errorf("broker %d leads partition %d, instead of broker %d", it.Leader, it.Partition, wanted)
 			}
 		}

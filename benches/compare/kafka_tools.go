@@ -31,22 +31,31 @@ func (s *side) newPerfTest() (*perfTest, error) {
 	if err != nil {
 		return nil, err
 	}
-	java := exec.Command(s.kafkaScript(), "java", filepath.Join(s.repository, "benches/compare/Repeat.java"))
+	input, output, err := s.startJava("Repeat.java")
+	return &perfTest{t, input, output}, err
+}
+
+// startJava runs a source file with Kafka's libraries, at most until the end of the row.
+func (s *side) startJava(source string, arguments ...any) (io.Writer, *bufio.Scanner, error) {
+	java := exec.Command(s.kafkaScript(), "java", filepath.Join(s.repository, "benches/compare", source))
+	for _, it := range arguments {
+		java.Args = append(java.Args, fmt.Sprint(it))
+	}
 	java.Env, java.Stderr = append(os.Environ(), "HEAP=512m"), os.Stderr
 	java.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	input, err := java.StdinPipe()
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	output, err := java.StdoutPipe()
 	if err == nil {
 		err = java.Start()
 	}
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	context.AfterFunc(s.ctx, func() { _, _ = java.Process.Kill(), java.Wait() })
-	return &perfTest{t, input, bufio.NewScanner(output)}, nil
+	return input, bufio.NewScanner(output), nil
 }
 
 // run returns the output of a tool.

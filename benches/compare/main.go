@@ -23,7 +23,7 @@ import (
 type options struct {
 	drave, before, rows, resultsPath, data, profiles       string
 	withoutKafka, publish, resume, render, perf            bool
-	pairs                                                  int
+	pairs, endToEndRate                                    int
 	scale                                                  float64
 	roundTime, settleTime, warmUpMin, warmUpMax, timeLimit time.Duration
 }
@@ -34,6 +34,9 @@ type bench struct {
 	nextPort                            int
 	clusters                            map[string]*cluster
 	results                             *results
+	// This run, and its key in the results.
+	current *run
+	started string
 }
 
 func parseOptions() (o options) {
@@ -42,17 +45,18 @@ func parseOptions() (o options) {
 	flag.BoolVar(&o.withoutKafka, "without-kafka", false, "do not start Kafka; the binary of --before takes its place")
 	flag.StringVar(&o.rows, "rows", "default", "`names` of rows, separated by commas, in the order in which they run; also default, targets and all")
 	flag.IntVar(&o.pairs, "pairs", pairsMin, "measured rounds of each system; fewer than 15 give no verdicts")
+	flag.IntVar(&o.endToEndRate, "end-to-end-rate", endToEndRateDefault, "`records` per second in the row end-to-end; raise it on a larger machine")
 	flag.DurationVar(&o.roundTime, "round", time.Second, "duration of a round")
-	flag.DurationVar(&o.settleTime, "settle", 50*time.Second, "idle time for background work, in the rows with one round")
+	flag.DurationVar(&o.settleTime, "settle", 50*time.Second, "idle time for background work, such as packing")
 	flag.DurationVar(&o.warmUpMin, "warm-up", 100*time.Second, "shortest warm-up of Kafka")
 	flag.DurationVar(&o.warmUpMax, "warm-up-max", 150*time.Second, "longest warm-up of Kafka, even if its CPU time per record is not steady")
 	flag.DurationVar(&o.timeLimit, "time-limit", 24*time.Hour, "time after which the remaining rows are not measured")
 	flag.Float64Var(&o.scale, "scale", 1, "factor for data sizes and large partition counts, to test the benchmark itself")
 	flag.StringVar(&o.data, "data", os.TempDir(), "`directory` for the brokers' data; needs 50 GB on a disk")
-	flag.StringVar(&o.resultsPath, "results", "", "`path` of the raw results (default target/bench.json, or "+publishedResults+" with --publish)")
-	flag.StringVar(&o.profiles, "profiles", "", "`directory` for the files of callgrind and perf (default target/profiles)")
+	flag.StringVar(&o.resultsPath, "results", "", "`path` of the raw results (default target/bench.json, or "+publishedResults+" with --render --publish)")
+	flag.StringVar(&o.profiles, "profiles", "", "`directory` for the timelines and the files of callgrind and perf (default target/profiles)")
 	flag.BoolVar(&o.perf, "perf", false, "record a profile of drave's brokers in each row, with perf")
-	flag.BoolVar(&o.publish, "publish", false, "write the results into docs/PERFORMANCE.md and README.md")
+	flag.BoolVar(&o.publish, "publish", false, "replace the measured rows in docs/PERFORMANCE.md and README.md")
 	flag.BoolVar(&o.resume, "resume", false, "keep the complete rows of the saved results, and measure the others")
 	flag.BoolVar(&o.render, "render", false, "only print or publish the saved results")
 	flag.Usage = func() {
@@ -132,7 +136,7 @@ func (b *bench) binary(system string) string {
 
 func (b *bench) run() error {
 	if b.resultsPath == "" {
-		b.resultsPath = filepath.Join(b.repository, map[bool]string{true: publishedResults, false: "target/bench.json"}[b.publish])
+		b.resultsPath = filepath.Join(b.repository, map[bool]string{true: publishedResults, false: "target/bench.json"}[b.publish && b.render])
 	}
 	if b.profiles == "" {
 		b.profiles = filepath.Join(b.repository, "target/profiles")
@@ -143,12 +147,14 @@ func (b *bench) run() error {
 		return err
 	case flag.NArg() > 0:
 		return fmt.Errorf("unexpected argument %q; --help lists the options", flag.Arg(0))
-	case b.pairs < 1 || b.scale <= 0 || b.roundTime <= 0:
-		return errors.New("--pairs, --scale and --round must be positive")
+	case b.pairs < 1 || b.endToEndRate < 1 || b.scale <= 0 || b.roundTime <= 0:
+		return errors.New("--pairs, --end-to-end-rate, --scale and --round must be positive")
 	case b.publish && b.scale != 1:
 		return errors.New("--publish needs --scale 1, because the pages state the sizes")
 	case b.publish && b.perf:
 		return errors.New("--publish excludes --perf, which slows the brokers down")
+	case b.publish && b.withoutKafka:
+		return errors.New("--publish excludes --without-kafka, because the pages compare with Kafka")
 	case b.render:
 		if b.results, err = loadResults(b.resultsPath); err == nil {
 			fmt.Print(b.results.report())
@@ -185,7 +191,7 @@ func (b *bench) run() error {
 	if err := b.createCertificates(); err != nil {
 		return err
 	}
-	if err := b.openResults(selected); err != nil {
+	if err := b.openResults(); err != nil {
 		return err
 	}
 	// The load generator shares the cores with the brokers, so it trades memory for CPU time.
@@ -199,8 +205,13 @@ func (b *bench) run() error {
 			break
 		}
 		logf("%4.0f s: %s", time.Since(start).Seconds(), r.name)
-		b.results.Rows[r.name] = b.measure(ctx, r)
-		fmt.Print(b.results.Rows[r.name].section(r))
+		result := b.measure(ctx, r)
+		fmt.Print(result.section(r))
+		// An interruption is not a failure of a system, and must not replace a published row.
+		if ctx.Err() != nil && len(result.Errors) > 0 {
+			break
+		}
+		b.results.Rows[r.name] = result
 		if err := b.save(); err != nil {
 			return err
 		}
@@ -266,37 +277,29 @@ func (b *bench) versions() (map[string]string, error) {
 	return versions, nil
 }
 
-// openResults creates or resumes the results. Each selected row starts as not measured.
-func (b *bench) openResults(selected []row) error {
+// openResults creates or resumes the results, and adds this run to them.
+func (b *bench) openResults() error {
 	versions, err := b.versions()
 	if err != nil {
 		return err
 	}
 	r, err := loadResults(b.resultsPath)
 	if !b.resume || errors.Is(err, fs.ErrNotExist) {
-		r = &results{Method: methodVersion, Versions: map[string]string{}, Machine: describeMachine(), Rows: map[string]*rowResult{}}
-		r.Disk, err = describeDisk(b.dir, map[bool]int{true: 1e9, false: poolBytes}[b.publish])
-	}
-	if err != nil {
+		r = newResults()
+	} else if err != nil {
 		return err
 	}
-	for system, version := range versions {
-		if saved := r.Versions[system]; saved != "" && saved != version {
-			return fmt.Errorf("cannot resume: %s has results of %s, not of %s", b.resultsPath, saved, version)
-		}
-		r.Versions[system] = version
-	}
-	r.Commands = append(r.Commands, commandLine())
-	for _, it := range selected {
-		if r.Rows[it.name] == nil {
-			r.Rows[it.name] = &rowResult{Errors: map[string]string{}}
-			for _, system := range b.systemsOf(it) {
-				r.Rows[it.name].Errors[system] = "the run ended before this row"
+	for _, earlier := range r.Runs {
+		for system, version := range versions {
+			if saved := earlier.Versions[system]; saved != "" && saved != version {
+				return fmt.Errorf("cannot resume: %s has results of %s, not of %s", b.resultsPath, saved, version)
 			}
 		}
 	}
-	b.results = r
-	return nil
+	b.started, b.current = time.Now().UTC().Format(time.RFC3339), &run{Versions: versions, Machine: describeMachine(), Command: commandLine()}
+	b.current.Disk, err = describeDisk(b.dir, map[bool]int{true: 1e9, false: poolBytes}[b.publish])
+	b.results, r.Runs[b.started] = r, b.current
+	return err
 }
 
 // commandLine returns the command of this run, without the paths of this machine.
@@ -316,9 +319,5 @@ func (b *bench) save() error {
 	if err := b.results.save(b.resultsPath); err != nil || !b.publish {
 		return err
 	}
-	pages, err := b.results.pages(b.repository)
-	for path, text := range pages {
-		err = errors.Join(err, replaceFile(path, []byte(text)))
-	}
-	return errors.Join(err, b.results.save(filepath.Join(b.repository, publishedResults)))
+	return b.results.publish(b.repository)
 }

@@ -3,7 +3,9 @@
 package main
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,9 +19,26 @@ const (
 	publishedChart   = "docs/performance.svg"
 )
 
+// publish merges the results into the published results, and rewrites the pages.
+func (r *results) publish(repository string) error {
+	path := filepath.Join(repository, publishedResults)
+	published, err := loadResults(path)
+	if errors.Is(err, errOtherMethod) || errors.Is(err, fs.ErrNotExist) {
+		published = newResults()
+	} else if err != nil {
+		return err
+	}
+	published.merge(r)
+	pages, err := published.pages(repository)
+	for path, text := range pages {
+		err = errors.Join(err, replaceFile(path, []byte(text)))
+	}
+	return errors.Join(err, published.save(path))
+}
+
 // pages returns the text of each published file with its generated part replaced.
 func (r *results) pages(repository string) (map[string]string, error) {
-	pages := map[string]string{filepath.Join(repository, publishedChart): chart(r.comparisons())}
+	pages := map[string]string{filepath.Join(repository, publishedChart): chart(mainOf(r.comparisons()))}
 	for name, generated := range map[string]string{"README.md": r.readme(), "docs/PERFORMANCE.md": r.page()} {
 		path := filepath.Join(repository, name)
 		text, err := os.ReadFile(path)
@@ -38,10 +57,12 @@ func (r *results) pages(repository string) (map[string]string, error) {
 
 // A comparison is one published figure of drave and of Kafka.
 type comparison struct {
-	row, label, ours, theirs string
-	metric                   metric
-	ratios                   summary
-	verdict                  verdict
+	row, run, label, ours, theirs string
+	// The label in the chart and in the README, if this is a main comparison.
+	mainLabel string
+	metric    metric
+	ratios    summary
+	verdict   verdict
 }
 
 // advantage turns a ratio into the factor by which drave is better.
@@ -52,67 +73,94 @@ func (c comparison) advantage(ratio float64) float64 {
 	return ratio
 }
 
-// comparisons returns every published metric of the selected rows, whatever its verdict.
+// comparisons returns every figure that has a better direction and applies to both systems.
 func (r *results) comparisons() (all []comparison) {
 	for _, row := range rows {
 		result := r.Rows[row.name]
 		for i, m := range row.metrics {
-			if result == nil || m.publishedAs == "" {
+			if result == nil || m.better == neither {
 				continue
 			}
 			for _, other := range result.others() {
-				label := m.publishedAs
-				if other == kafkaFsync && i == 0 {
-					label += ", Kafka with fsync"
-				} else if other != kafka {
+				c := comparison{row: row.name, run: r.runNumber(result.Run), ours: result.value(drave, m), theirs: result.value(other, m), metric: m}
+				suffix, isKafka := map[string]string{kafka: "", kafkaFsync: ", Kafka with fsync"}[other]
+				if !isKafka || c.ours == "" || c.theirs == "" {
 					continue
 				}
-				s, v := compare(m, result.Samples[drave], result.Samples[other])
-				all = append(all, comparison{row.name, label, result.value(drave, m), result.value(other, m), m, s, v})
+				if c.label = m.label + suffix; m.chartedAs != "" && (other == kafka || i == 0) {
+					c.mainLabel = m.chartedAs + suffix
+				}
+				c.ratios, c.verdict = compare(m, result.Samples[drave], result.Samples[other])
+				all = append(all, c)
 			}
 		}
 	}
 	return all
 }
 
-func comparisonTable(comparisons []comparison) string {
-	lines := [][]string{{"Three brokers on one machine, `acks=all`", "drave", "Kafka", "drave / Kafka (95% interval)", "Better"}}
-	for _, c := range comparisons {
-		lines = append(lines, []string{c.label, c.ours, c.theirs, ratios(c.ratios), c.verdict.describe(kafka)})
+// mainOf returns the main comparisons, with labels that name their loads.
+func mainOf(all []comparison) (main []comparison) {
+	for _, c := range all {
+		if c.label = c.mainLabel; c.label != "" {
+			main = append(main, c)
+		}
 	}
-	return table(lines)
+	return main
 }
 
-// readme shows the headline metrics and drave's largest loss, and counts all verdicts.
-func (r *results) readme() string {
-	all, counts, worst := r.comparisons(), map[verdict]int{}, -1
-	for i, c := range all {
+var comparisonHeader = []string{"Three brokers on one machine, `acks=all`", "drave", "Kafka", "drave / Kafka (95% interval)", "Better", "Run"}
+
+func (c comparison) cells() []string {
+	return []string{c.label, c.ours, c.theirs, ratios(c.ratios), c.verdict.describe(kafka), c.run}
+}
+
+func score(comparisons []comparison) string {
+	counts := map[verdict]int{}
+	for _, c := range comparisons {
 		counts[c.verdict]++
-		if c.verdict == loss && (worst < 0 || c.advantage(c.ratios.median) < all[worst].advantage(all[worst].ratios.median)) {
+	}
+	return fmt.Sprintf("drave wins %d, ties %d and loses %d", counts[win], counts[tie], counts[loss])
+}
+
+// readme shows the headline metrics and drave's largest loss in a main metric, and counts the verdicts.
+func (r *results) readme() string {
+	all := r.comparisons()
+	main, worst := mainOf(all), -1
+	for i, c := range main {
+		if c.verdict == loss && (worst < 0 || c.advantage(c.ratios.median) < main[worst].advantage(main[worst].ratios.median)) {
 			worst = i
 		}
 	}
-	var shown []comparison
-	for i, c := range all {
+	lines := [][]string{comparisonHeader}
+	for i, c := range main {
 		if c.metric.isHeadline || i == worst {
-			shown = append(shown, c)
+			lines = append(lines, c.cells())
 		}
 	}
-	return comparisonTable(shown) + paragraph(fmt.Sprintf(
-		"Of [all %d comparisons](docs/PERFORMANCE.md), drave wins %d, ties %d and loses %d. Any others have no verdict. "+
-			"All are from one run of %s and %s, on %s.",
-		len(all), counts[win], counts[tie], counts[loss], r.Versions[drave], r.Versions[kafka], r.Machine))
+	text := fmt.Sprintf("Of the %d main comparisons, %s. Of [all %d](docs/PERFORMANCE.md), %s. Any others have no verdict.", len(main), score(main), len(all), score(all))
+	for _, started := range r.startTimes() {
+		if run, number := r.Runs[started], r.runNumber(started); slices.ContainsFunc(all, func(c comparison) bool { return c.run == number }) {
+			text += fmt.Sprintf(" Run %s measured %s and %s, on %s.", number, run.Versions[drave], run.Versions[kafka], run.Machine)
+		}
+	}
+	return table(lines) + paragraph(text)
 }
 
-// page shows the comparisons with Kafka, and describes their loads.
+// page shows all comparisons with Kafka, and describes their runs and their loads.
 func (r *results) page() string {
-	all := r.comparisons()
-	text := "![The ratios of the table below](" + filepath.Base(publishedChart) + ")\n\n" + comparisonTable(all) + r.environment() + "### Loads\n\n"
+	all, lines, loads := r.comparisons(), [][]string{comparisonHeader}, ""
 	for _, row := range rows {
-		if slices.ContainsFunc(all, func(c comparison) bool { return c.row == row.name }) {
-			item := paragraph(fmt.Sprintf("- **%s** (`%s`). %s%s", row.title, row.name, row.method, r.Rows[row.name].failures()))
-			text += strings.ReplaceAll(strings.TrimSpace(item), "\n", "\n  ") + "\n"
+		ofRow := slices.DeleteFunc(slices.Clone(all), func(c comparison) bool { return c.row != row.name })
+		if len(ofRow) == 0 {
+			continue
 		}
+		lines = append(lines, append([]string{"**" + row.title + "**"}, make([]string, len(comparisonHeader)-1)...))
+		for _, c := range ofRow {
+			lines = append(lines, c.cells())
+		}
+		item := paragraph(fmt.Sprintf("- **%s** (`%s`). %s%s", row.title, row.name, row.method, r.Rows[row.name].failures()))
+		loads += strings.ReplaceAll(strings.TrimSpace(item), "\n", "\n  ") + "\n"
 	}
-	return text + "\n"
+	return "![The main ratios of the table below](" + filepath.Base(publishedChart) + ")\n\n" + table(lines) +
+		"### Runs\n\n" + r.environment() + "### Loads\n\n" + loads + "\n"
 }

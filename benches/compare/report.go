@@ -119,22 +119,23 @@ func (r *results) report() string {
 	return text
 }
 
-func (r *results) environment() string {
-	lines := [][]string{{"Environment", ""}}
-	for _, system := range []string{drave, before, kafka} {
-		if version := r.Versions[system]; version != "" {
-			lines = append(lines, []string{systemNames[system], version})
+// environment has a table for each run.
+func (r *results) environment() (text string) {
+	for _, started := range r.startTimes() {
+		run, lines := r.Runs[started], [][]string{{"Run " + r.runNumber(started), ""}}
+		for _, system := range []string{drave, before, kafka} {
+			if version := run.Versions[system]; version != "" {
+				lines = append(lines, []string{systemNames[system], version})
+			}
 		}
+		lines = append(lines, []string{"Client", run.Versions["client"]}, []string{"Machine", run.Machine}, []string{"Disk", run.Disk})
+		if it := run.WarmUp; it != nil {
+			state := map[bool]string{true: "steady", false: "**not yet steady**"}[it.IsSteady]
+			lines = append(lines, []string{"Kafka's warm-up", fmt.Sprintf("%.0f s; its CPU time per record was %s", it.Seconds, state)})
+		}
+		text += table(append(lines, []string{"Command", "`" + run.Command + "`"}))
 	}
-	lines = append(lines, []string{"Client", r.Versions["client"]}, []string{"Machine", r.Machine}, []string{"Disk", r.Disk})
-	for _, it := range r.WarmUps {
-		state := map[bool]string{true: "steady", false: "**not yet steady**"}[it.IsSteady]
-		lines = append(lines, []string{"Kafka's warm-up", fmt.Sprintf("%.0f s; its CPU time per record was %s", it.Seconds, state)})
-	}
-	for _, command := range r.Commands {
-		lines = append(lines, []string{"Command", "`" + command + "`"})
-	}
-	return table(lines)
+	return text
 }
 
 func (r *rowResult) section(row row) string {
@@ -247,6 +248,8 @@ func (r *rowResult) assess(system string, m metric, t target) (figure, outcome s
 	}
 	figure += r.source(system, m)
 	switch {
+	case v == saturated:
+		return "", v.describe(t.versus)
 	case s.count == 0:
 		return "", notMeasured
 	case t.allowsTie && v == tooFewPairs:

@@ -6,25 +6,32 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 )
 
 // Raise this number when a change makes saved results unfit for the present titles and statistics.
-const methodVersion = 2
+const methodVersion = 3
 
 var errOtherMethod = errors.New("the results were measured with another version of the method, so only a new run can replace them")
 
 type results struct {
 	Method int `json:"method"`
+	// The runs that have measured the rows, by their start time.
+	Runs map[string]*run       `json:"runs"`
+	Rows map[string]*rowResult `json:"rows"`
+}
+
+// A run is one execution of the benchmark.
+type run struct {
 	// Descriptions of the systems, of which a resumed run must have the same.
 	Versions map[string]string `json:"versions"`
 	Machine  string            `json:"machine"`
 	Disk     string            `json:"disk"`
-	// More than one if the run was resumed.
-	Commands []string              `json:"commands"`
-	WarmUps  []warmUp              `json:"kafka_warm_ups"`
-	Rows     map[string]*rowResult `json:"rows"`
+	Command  string            `json:"command"`
+	WarmUp   *warmUp           `json:"kafka_warm_up,omitempty"`
 }
 
 type warmUp struct {
@@ -36,6 +43,7 @@ type warmUp struct {
 
 // A system is either in Samples, with all its rounds, or in Errors.
 type rowResult struct {
+	Run     string              `json:"run"`
 	Seconds float64             `json:"seconds"`
 	Samples map[string][]sample `json:"samples"`
 	Errors  map[string]string   `json:"errors,omitempty"`
@@ -43,6 +51,28 @@ type rowResult struct {
 
 func (r *results) isComplete(row string) bool {
 	return r.Rows[row] != nil && len(r.Rows[row].Errors) == 0
+}
+
+func newResults() *results {
+	return &results{Method: methodVersion, Runs: map[string]*run{}, Rows: map[string]*rowResult{}}
+}
+
+// merge takes the rows of newer results. The other rows keep their figures and their runs.
+func (r *results) merge(newer *results) {
+	maps.Copy(r.Rows, newer.Rows)
+	maps.Copy(r.Runs, newer.Runs)
+	used := map[string]*run{}
+	for _, row := range r.Rows {
+		used[row.Run] = r.Runs[row.Run]
+	}
+	r.Runs = used
+}
+
+func (r *results) startTimes() []string { return slices.Sorted(maps.Keys(r.Runs)) }
+
+// runNumber returns the number by which the pages refer to a run.
+func (r *results) runNumber(started string) string {
+	return fmt.Sprint(slices.Index(r.startTimes(), started) + 1)
 }
 
 func loadResults(path string) (*results, error) {

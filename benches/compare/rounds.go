@@ -134,7 +134,7 @@ func (b *bench) warmUp(ctx context.Context, c *cluster) error {
 	logf("  Kafka warmed up for %.0f s, steady: %t, CPU µs per record: %v", result.Seconds, result.IsSteady, result.Costs)
 	err := context.Cause(s.ctx)
 	if err == nil {
-		b.results.WarmUps = append(b.results.WarmUps, result)
+		b.current.WarmUp = &result
 	}
 	b.cleanUp(ctx, []*side{s})
 	return err
@@ -142,7 +142,7 @@ func (b *bench) warmUp(ctx context.Context, c *cluster) error {
 
 // measure runs a row. A system that fails leaves the row, and the others continue.
 func (b *bench) measure(ctx context.Context, r row) *rowResult {
-	result := &rowResult{Samples: map[string][]sample{}, Errors: map[string]string{}}
+	result := &rowResult{Run: b.started, Samples: map[string][]sample{}, Errors: map[string]string{}}
 	var sides, companions []*side
 	for _, system := range b.systemsOf(r) {
 		var c, second *cluster
@@ -189,9 +189,13 @@ func (b *bench) alternate(ctx context.Context, r row, sides []*side) {
 	if r.isSingle {
 		first, end, limit = 0, 1, 30*time.Minute
 	}
-	for _, s := range sides {
-		s.attempt(2*time.Minute, func() (err error) {
+	// Kafka is first, so that the clients of the other systems are not idle during its warm-up.
+	for _, s := range slices.Backward(sides) {
+		s.attempt(5*time.Minute+b.settleTime, func() (err error) {
 			s.round, err = r.prepare(s)
+			for start := time.Now(); err == nil && s.system == kafka && time.Since(start).Seconds() < b.scale*r.kafkaWarmUp.Seconds(); {
+				_, err = s.round()
+			}
 			return errors.Join(err, syncFileSystem(b.dir))
 		})
 	}
@@ -237,13 +241,18 @@ func (b *bench) alternate(ctx context.Context, r row, sides []*side) {
 	}
 }
 
-// cleanUp closes the clients, deletes the topics, and waits until the brokers have freed the space.
+// cleanUp closes the clients, and deletes the topics.
 func (b *bench) cleanUp(ctx context.Context, sides []*side) {
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
 	for _, s := range sides {
 		s.cancel(nil)
 	}
+	b.deleteTopics(ctx, sides)
+}
+
+// deleteTopics returns when the brokers have freed the space.
+func (b *bench) deleteTopics(ctx context.Context, sides []*side) {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
 	for _, s := range sides {
 		if _, err := s.admin.DeleteTopics(ctx, s.topics...); err != nil && ctx.Err() == nil {
 			logf("  %s: cannot delete the topics: %v", s.system, err)

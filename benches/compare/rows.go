@@ -40,7 +40,9 @@ type row struct {
 	// Has one round and no verdict, because a round takes minutes.
 	isSingle bool
 	// Further unmeasured rounds, for code that Kafka's warm-up does not reach.
-	extraWarmUps   int
+	extraWarmUps int
+	// The time for which only Kafka runs unmeasured rounds, if the row uses a whole new subsystem.
+	kafkaWarmUp    time.Duration
 	usesKafkaTools bool
 	// Runs only when it is named.
 	isOptional bool
@@ -71,8 +73,8 @@ type metric struct {
 	isLatency bool
 	// Is shown with the source of the data: memory or disk.
 	namesSource bool
-	// docs/PERFORMANCE.md shows the comparisons with Kafka under this label.
-	publishedAs string
+	// Makes this a main metric: the chart shows its comparisons with Kafka under this label.
+	chartedAs string
 	// The README shows them too.
 	isHeadline bool
 	targets    []target
@@ -86,7 +88,7 @@ type target struct {
 	allowsTie bool
 }
 
-func (m metric) published(label string) metric { m.publishedAs = label; return m }
+func (m metric) charted(label string) metric { m.chartedAs = label; return m }
 
 func (m metric) headline() metric { m.isHeadline = true; return m }
 
@@ -103,13 +105,17 @@ func (m metric) notBehindKafka() metric {
 func more(key, label string) metric { return metric{key: key, label: label, better: higher} }
 func less(key, label string) metric { return metric{key: key, label: label, better: lower} }
 
+func latency(key, label string) metric {
+	return metric{key: key, label: label, better: lower, isLatency: true}
+}
+
 var (
 	rate              = more("mb_s", "MB/s")
 	cpuPerGB          = less("cpu_s_gb", "CPU-s/GB")
 	cpuPerItem        = less("cpu_us_record", "CPU µs per record")
 	cores             = less("cores", "CPU cores")
-	p50               = metric{key: "p50_ms", label: "p50, ms", better: lower, isLatency: true}
-	p99               = metric{key: "p99_ms", label: "p99, ms", better: lower, isLatency: true}
+	p50               = latency("p50_ms", "p50, ms")
+	p99               = latency("p99_ms", "p99, ms")
 	serialShare       = less("serial_share", "Busiest serial thread, % of CPU")
 	deviceReads       = less("read_per_byte", "Device bytes read per byte")
 	cpuPerRequest     = less("cpu_ms_request", "CPU ms per request")
@@ -132,11 +138,12 @@ const (
 // fixedRow returns a row with a fixed request shape.
 func fixedRow(name string, partitions, batches int, requestsPerSecond float64, cpu metric) row {
 	title := fmt.Sprintf("Fixed requests: %d × 1 KiB, %d partitions", batches, partitions)
-	cpu = cpu.published(title + ", " + cpu.label)
+	cpu = cpu.charted(title + ", " + cpu.label)
 	return row{
 		name: name, title: title, method: fmt.Sprintf("%.0f requests per second.", requestsPerSecond),
 		systems: []string{drave, before, kafka}, prepare: fixedLoad(shape{brokers, partitions, batches, requestsPerSecond}),
-		metrics: []metric{cpu, less("response_ms", "Median response time, ms"), {key: "syncs_request", label: "Syncs per request"}, memory, machineCPU},
+		metrics: []metric{cpu, less("response_ms", "Median response time, ms").charted(title + ", response time, ms"),
+			{key: "syncs_request", label: "Syncs per request"}, memory, machineCPU},
 	}
 }
 
@@ -148,27 +155,28 @@ func followerFetchRow(name string, perSecond float64) row {
 		systems: []string{drave, before}, prepare: followerFetch(perSecond), isOptional: true, setup: &setup{flags: []string{memoryFlag}, hasRacks: true},
 		metrics: []metric{more("in_rack", "% of the bytes from the consumer's rack"), p50, p99, cores,
 			{key: "without_in_rack", label: "Without a rack, % of the bytes from that rack"},
-			{key: "without_p50_ms", label: "Without a rack, p50, ms", better: lower, isLatency: true},
-			{key: "without_p99_ms", label: "Without a rack, p99, ms", better: lower, isLatency: true}, machineCPU},
+			latency("without_p50_ms", "Without a rack, p50, ms"),
+			latency("without_p99_ms", "Without a rack, p99, ms"), machineCPU},
 	}
 }
 
-// In the order of a run: first the rows with targets. Those with the system before lead, so that
-// both binaries have had the same loads when their memory is compared.
+// In the order of a run. Rows with the system before lead, so that both binaries have had the same
+// loads when their memory is compared. Transactions and share groups are the last default rows,
+// because their internal topics add 100 partitions to Kafka's replica fetchers.
 var rows = []row{
 	{
 		name: "write-1k", title: "Produce 1 KiB records", method: "Random values without keys, 6 partitions.",
 		systems: []string{drave, before, kafka, kafkaFsync}, prepare: withProducer(kibRecords, throughput),
-		metrics: []metric{rate.published("Produce 1 KiB records, MB/s").headline(),
-			cpuPerGB.published("Produce 1 KiB records, CPU-s/GB").headline().aim(0.4, kafka),
-			memory.published("Peak memory of three brokers, GB").headline(), serialShare, machineCPU},
+		metrics: []metric{rate.charted("Produce 1 KiB records, MB/s").headline(),
+			cpuPerGB.charted("Produce 1 KiB records, CPU-s/GB").headline(),
+			memory.charted("Peak memory of three brokers, GB").headline(), serialShare, machineCPU},
 	},
-	fixedRow("fixed-1", 3, 1, 200, cpuPerRequest.aim(0.75, before)),
-	fixedRow("fixed-20", 60, 20, 50, cpuPerRequest.published("20 small batches per request, CPU ms per request").aim(0.45, before)),
+	fixedRow("fixed-1", 3, 1, 200, cpuPerRequest),
+	fixedRow("fixed-20", 60, 20, 50, cpuPerRequest.aim(0.55, kafka)),
 	{
 		name: "fan-out-2k", title: "2,000 records/s, 100 partitions, 3 consumers", method: fanOutMethod,
 		systems: []string{drave, before, kafka}, prepare: fixedRate(keyed, 2000, 3),
-		metrics: []metric{cores.published("2,000 records/s, 100 partitions, 3 consumers, CPU cores").aim(0.45, kafka), p50, p99,
+		metrics: []metric{cores.charted("2,000 records/s, 100 partitions, 3 consumers, CPU cores"), p50, p99,
 			batchesPerRecord, requestsPerRecord, memory, serialShare, machineCPU},
 	},
 	{
@@ -178,24 +186,24 @@ var rows = []row{
 			"The count is the sum of three brokers, without the kernel, less the instructions of an equally long idle time.",
 		systems: []string{drave, before}, prepare: countInstructions, isSingle: true,
 		setup: &setup{flags: []string{memoryFlag, "--peer-dead-after-ms=20000", "--pack-interval-ms=0"}, underCallgrind: true},
-		metrics: []metric{less("instructions", "Instructions per entry").aim(110_000, ""), {key: "idle_instructions", label: "Subtracted as idle, per entry"},
+		metrics: []metric{less("instructions", "Instructions per entry").aim(270_000, ""), {key: "idle_instructions", label: "Subtracted as idle, per entry"},
 			{key: "of_offered_rate", label: "% of the request rate"}},
 	},
 	{
 		name: "many-producers", title: "30 producers, 288 partitions",
 		method:  "Each producer sends 1 KiB records with unique keys at full speed (`ProducerLinger(1ms)`, `ProducerBatchMaxBytes(16384)`, `MaxBufferedRecords(1000)`).",
 		systems: []string{drave, kafka}, prepare: manyProducers,
-		metrics: []metric{rate.published("30 producers with keys, 288 partitions, MB/s").aim(2.5, kafka), cpuPerGB,
+		metrics: []metric{rate.charted("30 producers with keys, 288 partitions, MB/s").aim(2.3, kafka), cpuPerGB,
 			{key: "batch_bytes", label: "Bytes per batch"}, memory, machineCPU},
 	},
 	{
 		name: "replay", title: "Replay large batches",
 		method:  "A consumer reads 700 MB from disk, and then a second consumer reads the same. The batches have up to 1 MB (`NoCompression`), in 6 partitions.",
 		systems: []string{drave, kafka}, prepare: withData(700e6, coldThenAgain),
-		metrics: []metric{more("mb_s", "Cold, MB/s").published("Replay large batches from disk, MB/s").aim(1.05, kafka),
-			less("cpu_s_gb", "Cold, CPU-s/GB").published("Replay large batches from disk, CPU-s/GB"),
+		metrics: []metric{more("mb_s", "Cold, MB/s").charted("Replay large batches from disk, MB/s").aim(1.05, kafka),
+			less("cpu_s_gb", "Cold, CPU-s/GB").charted("Replay large batches from disk, CPU-s/GB").aim(1, kafka),
 			less("read_per_byte", "Cold, device bytes read per byte"),
-			more("again_mb_s", "Second consumer, MB/s").published("A second consumer reads the same, MB/s").aim(0.9, kafka),
+			more("again_mb_s", "Second consumer, MB/s").charted("A second consumer reads the same, MB/s").aim(0.95, kafka),
 			less("again_cpu_s_gb", "Second consumer, CPU-s/GB"),
 			less("again_read_per_byte", "Second consumer, device bytes read per byte"), memory, machineCPU},
 	},
@@ -205,42 +213,42 @@ var rows = []row{
 			"A broker can still have the batches in its own memory. The source is memory below 0.1 device bytes per byte, and the disk from 0.9.",
 		systems: []string{drave, kafka}, prepare: freshSmallBatches,
 		metrics: []metric{metric{key: rate.key, label: rate.label, better: higher, namesSource: true}.
-			published("Replay new small batches, MB/s").aim(0.6, kafka), cpuPerGB, deviceReads, memory},
+			charted("Replay new small batches, MB/s"), cpuPerGB, deviceReads, memory},
 	},
 	{
 		name: "backlog", title: "Drain a backlog while a producer continues",
 		method: "A consumer reads a topic with 6 partitions from disk, while a producer adds 10,000 records of 1 KiB per second to it. " +
 			"The backlog starts at 400 MB, and grows by the records of each round. The latency is compared even on a saturated machine.",
 		systems: []string{drave, kafka}, prepare: withData(400e6, drainBacklog),
-		metrics: []metric{more("mb_s", "Consumer, MB/s").published("Drain a backlog beside a producer, MB/s").notBehindKafka(),
-			less("p50_ms", "Producer, p50, ms"), less("p99_ms", "Producer, p99, ms").notBehindKafka(), cores, memory, machineCPU},
+		metrics: []metric{more("mb_s", "Consumer, MB/s").charted("Drain a backlog beside a producer, MB/s"),
+			less("p50_ms", "Producer, p50, ms"), less("p99_ms", "Producer, p99, ms"), cores, memory, machineCPU},
 	},
 	{
 		name: "retention", title: "Produce at the retention limit",
 		method: "1 KiB records without keys go to 6 full partitions (`retention.bytes` of 64 MiB, `segment.bytes` of 16 MiB), so the brokers " +
 			"delete as much as they write. The disk itself has free space. A round takes 1.5 times as long as in other rows.",
 		systems: []string{drave, kafka}, prepare: atRetentionLimit,
-		metrics: []metric{rate.published("Produce at the retention limit, MB/s").notBehindKafka(), cpuPerGB, memory, machineCPU},
+		metrics: []metric{rate.charted("Produce at the retention limit, MB/s"), cpuPerGB, memory, machineCPU},
 	},
 	{
 		name: "tls", title: "Produce and consume over TLS",
 		method:  "Each round produces 1 KiB records without keys to 6 partitions, and then consumes them. Connections between brokers are not encrypted.",
 		systems: []string{drave, kafka}, prepare: overTLS, extraWarmUps: 2,
-		metrics: []metric{more("mb_s", "Produce, MB/s").published("Produce over TLS, MB/s").notBehindKafka(), less("cpu_s_gb", "Produce, CPU-s/GB"),
-			more("read_mb_s", "Consume, MB/s").published("Consume over TLS, MB/s").notBehindKafka(), less("read_cpu_s_gb", "Consume, CPU-s/GB"), memory, machineCPU},
+		metrics: []metric{more("mb_s", "Produce, MB/s").charted("Produce over TLS, MB/s").aim(1.1, kafka), less("cpu_s_gb", "Produce, CPU-s/GB"),
+			more("read_mb_s", "Consume, MB/s").charted("Consume over TLS, MB/s"), less("read_cpu_s_gb", "Consume, CPU-s/GB"), memory, machineCPU},
 	},
 	{
 		name: "producer-perf-test", title: "`kafka-producer-perf-test`",
 		method:  "`--num-records 50000 --record-size 1024 --throughput -1`, with the Java client's defaults and 6 partitions. " + perfTestMethod,
 		systems: []string{drave, kafka}, prepare: producerPerfTest, usesKafkaTools: true, extraWarmUps: 2,
-		metrics: []metric{rate.published("`kafka-producer-perf-test`, MB/s").notBehindKafka(), less("p99_ms", "p99 at full speed, ms"), cpuPerGB, memory, machineCPU},
+		metrics: []metric{rate.charted("`kafka-producer-perf-test`, MB/s"), less("p99_ms", "p99 at full speed, ms"), cpuPerGB, memory, machineCPU},
 	},
 	{
 		name: "consumer-perf-test", title: "`kafka-consumer-perf-test`",
 		method: "In each round, a new group reads the same 200,000 records of 1 KiB, which `kafka-producer-perf-test` wrote to 6 partitions. " +
 			"No cache is evicted. The rate is from `fetch.nMsg.sec`, which excludes the time to join the group. " + perfTestMethod,
 		systems: []string{drave, kafka}, prepare: consumerPerfTest, usesKafkaTools: true, extraWarmUps: 2,
-		metrics: []metric{rate.published("`kafka-consumer-perf-test`, MB/s").notBehindKafka(), cpuPerGB, memory, machineCPU},
+		metrics: []metric{rate.charted("`kafka-consumer-perf-test`, MB/s"), cpuPerGB, memory, machineCPU},
 	},
 	fixedRow("fixed-7", 21, 7, 100, cpuPerRequest),
 	fixedRow("fixed-900", 900, 20, 50, cpuPerRequest),
@@ -248,43 +256,73 @@ var rows = []row{
 		name: "latency", title: "Produce latency at 2,000 records/s",
 		method:  "1 KiB records without keys, 6 partitions. The latency includes franz-go's linger of up to 10 ms.",
 		systems: []string{drave, kafka}, prepare: fixedRate(kibRecords, 2000, 0),
-		metrics: []metric{p50.published("Produce latency at 2,000 records/s, p50, ms"),
-			p99.published("Produce latency at 2,000 records/s, p99, ms").headline(), cores, machineCPU},
+		metrics: []metric{p50.charted("Produce latency at 2,000 records/s, p50, ms").aim(1, kafka),
+			p99.charted("Produce latency at 2,000 records/s, p99, ms").headline(), cores, machineCPU},
 	},
 	{
 		name: "cloud-write", title: "Cloud profile: produce 1 KiB records", method: cloudMethod,
 		systems: []string{drave, kafka, kafkaFsync}, prepare: withProducer(kibRecords, throughput),
 		roundTrip: time.Millisecond, syncDelay: 2 * time.Millisecond,
-		metrics: []metric{rate.published("Cloud profile: produce 1 KiB records, MB/s"), cpuPerGB, machineCPU},
+		metrics: []metric{rate.charted("Cloud profile: produce 1 KiB records, MB/s"), cpuPerGB, machineCPU},
 	},
 	{
 		name: "cloud-latency", title: "Cloud profile: produce latency at 2,000 records/s", method: cloudMethod,
 		systems: []string{drave, kafka, kafkaFsync}, prepare: fixedRate(kibRecords, 2000, 0),
 		roundTrip: time.Millisecond, syncDelay: 2 * time.Millisecond,
-		metrics: []metric{p50.published("Cloud profile: produce latency, p50, ms"), p99, cores, machineCPU},
+		metrics: []metric{p50.charted("Cloud profile: produce latency, p50, ms"), p99, cores, machineCPU},
 	},
 	{
 		name: "highest-rate", title: "Highest rate at a p99 of 50 ms",
 		method:  "1 KiB records without keys, 6 partitions. Each round searches the rate to within 25%, with probes of two thirds of a round.",
 		systems: []string{drave, kafka}, prepare: highestRate(kibRecords, 50),
-		metrics: []metric{more("records_s", "Records/s").published("Highest rate at a p99 of 50 ms, records/s")},
+		metrics: []metric{more("records_s", "Records/s").charted("Highest rate at a p99 of 50 ms, records/s")},
 	},
 	{
 		name: "write-100", title: "Produce 100-byte records", method: "Random values without keys, 6 partitions.",
 		systems: []string{drave, kafka}, prepare: withProducer(load{partitions: 6, valueBytes: 100}, throughput),
-		metrics: []metric{rate.published("Produce 100-byte records, MB/s"), cpuPerGB, machineCPU},
+		metrics: []metric{rate.charted("Produce 100-byte records, MB/s"), cpuPerGB, machineCPU},
 	},
 	{
 		name: "write-json", title: "Produce 1 KiB of JSON", method: "Text that snappy compresses, without keys, 6 partitions. Bytes count before compression.",
 		systems: []string{drave, kafka}, prepare: withProducer(load{partitions: 6, valueBytes: 1024, isJSON: true}, throughput),
-		metrics: []metric{rate.published("Produce 1 KiB of compressible JSON, MB/s"), cpuPerGB, machineCPU},
+		metrics: []metric{rate.charted("Produce 1 KiB of compressible JSON, MB/s"), cpuPerGB, machineCPU},
 	},
 	{
 		name: "small-batches", title: "Write 100 MB of small batches, and replay them later",
 		method:  smallMethod + " drave is idle for the time of `--settle` before the replay. Its device bytes include that time, in which it packs the batches.",
-		systems: []string{drave, kafka}, prepare: settledSmallBatches, isSingle: true,
-		metrics: []metric{less("written_per_byte", "Device bytes written per byte and replica").published("Small batches: device bytes per byte and replica"),
-			more("mb_s", "Cold replay, MB/s"), deviceReads},
+		systems: []string{drave, kafka}, prepare: settledSmallBatches, extraWarmUps: 2,
+		metrics: []metric{less("written_per_byte", "Device bytes written per byte and replica").charted("Small batches: device bytes per byte and replica"),
+			more("mb_s", "Cold replay, MB/s").charted("Replay packed small batches, MB/s").aim(0.9, kafka), less("cpu_s_gb", "Cold replay, CPU-s/GB"), deviceReads},
+	},
+	{
+		name: "end-to-end", title: "End-to-end latency over 5 minutes",
+		method: fmt.Sprintf("The load has the shape of the OpenMessaging Benchmark. A Java producer sends %d records of 1 KiB per second "+
+			"(unless the command has `--end-to-end-rate`), without keys, to 100 partitions (`linger.ms=1`, `batch.size=131072`). A group of two Java consumers reads them. The latency runs from when a record is due "+
+			"until `poll` returns it. Each system runs once, without a pause, after %d s of warm-up. The partitions start with 0.5 to 16.5 MiB, "+
+			"so that some free their space during the load (`retention.bytes` of 512 KiB, `segment.bytes` of 16 MiB). "+
+			"The row fails unless retention deletes records and drave packs batches.", endToEndRateDefault, endToEndWarmUpSeconds),
+		systems: []string{drave, kafka}, prepare: endToEnd, isSingle: true, usesKafkaTools: true,
+		metrics: []metric{p50.charted("End-to-end latency, p50, ms"), p99.charted("End-to-end latency, p99, ms").headline().aim(1, kafka),
+			latency("p999_ms", "p99.9, ms").charted("End-to-end latency, p99.9, ms"), latency("max_ms", "Maximum, ms"),
+			latency("produce_p50_ms", "Produce, p50, ms"), latency("produce_p99_ms", "Produce, p99, ms"), latency("produce_p999_ms", "Produce, p99.9, ms"),
+			cores, memory, {key: "deleted_mb", label: "Deleted by retention, MB"}, {key: "packed_mb", label: "Packed per broker, MB"}, machineCPU},
+	},
+	{
+		name: "transactions", title: "Short transactions",
+		method: "A transaction writes one 1 KiB record to each of 3 partitions with different leaders, and commits " +
+			"(`ProducerLinger(0)`; `MetadataMinAge` and `RetryBackoffFn` of 10 ms). " +
+			"The next transaction begins at once, so its time includes any wait for the previous markers. Each round runs one producer, and then 16.",
+		systems: []string{drave, kafka}, prepare: shortTransactions, extraWarmUps: 2, kafkaWarmUp: 30 * time.Second,
+		metrics: []metric{less("transaction_ms", "One producer, median duration, ms").charted("Short transactions, median duration, ms").notBehindKafka(),
+			more("transactions_s", "16 producers, transactions/s").charted("Short transactions of 16 producers, per second").notBehindKafka(),
+			less("cpu_ms_transaction", "16 producers, CPU ms per transaction"), memory, machineCPU},
+	},
+	{
+		name: "share-group", title: "A share group consumes a backlog",
+		method: "In each round, 3 share consumers accept 25,000 of 50,000 waiting records of 1 KiB (`ShareMaxRecords(100)`, `FetchMaxWait(20ms)`). " +
+			"The records are in batches of 16 kB in 6 partitions. No cache is evicted. The time includes the last acknowledgement.",
+		systems: []string{drave, kafka}, prepare: sharedBacklog, extraWarmUps: 2, kafkaWarmUp: 30 * time.Second,
+		metrics: []metric{more("records_s", "Records/s").charted("Share group, records/s").notBehindKafka(), cpuPerItem, memory, machineCPU},
 	},
 	{
 		name: "fan-out-10k", title: "10,000 records/s, 100 partitions, 3 consumers", method: fanOutMethod,

@@ -11,8 +11,8 @@ import (
 const pairsMin = 15
 
 // percentile returns the nearest-rank percentile of sorted values.
-func percentile(sorted []float64, percent int) float64 {
-	return sorted[max(0, (len(sorted)*percent+99)/100-1)]
+func percentile(sorted []float64, percent float64) float64 {
+	return sorted[max(0, (len(sorted)*int(math.Round(10*percent))+999)/1000-1)]
 }
 
 func median(values []float64) float64 { return summarize(values).median }

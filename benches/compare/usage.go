@@ -106,8 +106,11 @@ type thread struct {
 	seconds float64
 }
 
-// threads returns the brokers' threads by their directory in /proc.
+// threads returns the threads of drave's brokers by their directory in /proc, or nil for Kafka.
 func (c *cluster) threads() map[string]thread {
+	if c.commands == nil {
+		return nil
+	}
 	threads := map[string]thread{}
 	for _, pid := range c.pids {
 		dirs, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*", pid))
@@ -149,10 +152,7 @@ type meter struct {
 }
 
 func (c *cluster) meter() meter {
-	m := meter{c: c, syncs: c.syncs.syncs.Load(), read: c.deviceReadBytes()}
-	if c.commands != nil {
-		m.threads = c.threads()
-	}
+	m := meter{c: c, syncs: c.syncs.syncs.Load(), read: c.deviceReadBytes(), threads: c.threads()}
 	for _, pid := range c.pids {
 		_ = os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte("5"), 0) // Resets VmHWM.
 	}

@@ -1,0 +1,73 @@
+// Records what the brokers and the machine do in each second, to trace a latency spike to its cause.
+// It sends no requests to the brokers, because those would cause spikes themselves.
+
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"time"
+)
+
+// A timeline has a sample for each second.
+type timeline []sample
+
+func (s *side) recordTimeline(seconds int) (line timeline) {
+	counters := func() sample {
+		stat, _ := os.ReadFile("/proc/stat")
+		written, _ := deviceWrittenBytes(s.cluster.dir)
+		return sample{"steal_ms": 10 * field(string(stat), 8), "written_mb": written / 1e6, "read_mb": s.deviceReadBytes() / 1e6,
+			"brokers_cpu_ms": 1000 * s.cpuSeconds()}
+	}
+	start, last, threads := time.Now(), counters(), s.threads()
+	busy, total := machineTicks()
+	s.syncs.longestNs.Store(0)
+	for i := 0; i < seconds && sleep(s.ctx, time.Until(start.Add(time.Duration(i+1)*time.Second))) == nil; i++ {
+		now, threadsNow := counters(), s.threads()
+		busyNow, totalNow := machineTicks()
+		second := sample{"second": float64(i), "unix_time": float64(start.UnixMilli())/1000 + float64(i),
+			"sync_max_ms": float64(s.syncs.longestNs.Swap(0)) / 1e6, machineCPU.key: 100 * (busyNow - busy) / max(1, totalNow-total)}
+		for key := range now {
+			second[key] = now[key] - last[key]
+		}
+		byName, _ := threadSeconds(threads, threadsNow)
+		for name, cpu := range byName {
+			if cpu > 0 {
+				second["thread_"+name+"_ms"] = 1000 * cpu
+			}
+		}
+		line, last, threads, busy, total = append(line, second), now, threadsNow, busyNow, totalNow
+	}
+	return line
+}
+
+// slowest returns the seconds with the highest latencies.
+func (line timeline) slowest(count int) timeline {
+	sorted := slices.SortedFunc(slices.Values(line), func(a, b sample) int { return cmp.Compare(b["max_ms"], a["max_ms"]) })
+	return sorted[:min(count, len(sorted))]
+}
+
+func (line timeline) csv() string {
+	keys, all := []string{"second", "max_ms", "produce_max_ms", "send_max_ms", "sync_max_ms"}, sample{}
+	for _, second := range line {
+		maps.Copy(all, second)
+	}
+	for _, key := range slices.Sorted(maps.Keys(all)) {
+		if !slices.Contains(keys, key) {
+			keys = append(keys, key)
+		}
+	}
+	lines := []string{strings.Join(keys, ",")}
+	for _, second := range line {
+		var cells []string
+		for _, key := range keys {
+			cells = append(cells, strings.TrimSuffix(fmt.Sprintf("%.1f", second[key]), ".0"))
+		}
+		lines = append(lines, strings.Join(cells, ","))
+	}
+	return strings.Join(lines, "\n") + "\n"
+}
