@@ -22,7 +22,7 @@ use std::time::Duration;
 use drave_storage::abort;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{Fatal, RaftError};
-use openraft::metrics::{RaftMetrics, RaftServerMetrics};
+use openraft::metrics::RaftMetrics;
 use openraft::raft::VoteRequest;
 use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{Raft, ServerState};
@@ -36,6 +36,7 @@ use crate::machine::apply::{Driver, Progress};
 use crate::node::leaders::Leaders;
 use crate::node::parking::Parking;
 use crate::planted_bugs;
+use crate::replica::server_changes::{self, ServerMetrics};
 use crate::replication::messages::{Append, RaftVote};
 use crate::replication::network::Network;
 use crate::runtime::Tasks;
@@ -47,8 +48,6 @@ const SYNC_POLL: Duration = Duration::from_millis(1);
 const RESUME_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) type Metrics = RaftMetrics<Types>;
-/// The part of the metrics that changes only with the leader, the term or the members.
-pub(crate) type ServerMetrics = RaftServerMetrics<Types>;
 type Core = Raft<Types, OwnedMutexGuard<Driver>>;
 
 /// A running openraft instance.
@@ -56,6 +55,7 @@ pub(crate) struct Instance {
     core: Core,
     metrics: WatchReceiverOf<Types, Metrics>,
     server: WatchReceiverOf<Types, ServerMetrics>,
+    server_changes: WatchReceiverOf<Types, ()>,
     /// Whether the instance was used since [`InstanceCell::take_usage`].
     is_used: AtomicBool,
     /// Whether a command was proposed to the instance or replicated to it.
@@ -181,6 +181,7 @@ impl Parts {
         let instance = Instance {
             metrics: core.metrics(),
             server: core.server_metrics(),
+            server_changes: server_changes::watch(&self.tasks, core.server_metrics()),
             core,
             is_used: true.into(),
             has_commands: false.into(),
@@ -274,8 +275,8 @@ impl InstanceCell {
     }
 
     /// Watches the leader, the term and the voters, across parking.
-    pub(crate) fn server_changes(&self) -> Changes<ServerMetrics> {
-        Changes::new(self.slot.subscribe(), |instance| instance.server.clone())
+    pub(crate) fn server_changes(&self) -> Changes<()> {
+        Changes::new(self.slot.subscribe(), |it| it.server_changes.clone())
     }
 
     pub(crate) fn is_parked(&self) -> bool {

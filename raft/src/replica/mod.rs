@@ -10,5 +10,6 @@ pub(crate) mod leadership_cell;
 pub(crate) mod openraft_group;
 pub(crate) mod proposal;
 mod salvage;
+mod server_changes;
 pub(crate) mod synced;
 pub(crate) mod votes;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use drave_storage::memory::{MemoryDisk, Sync};
 use drave_storage::{Engine, EngineOptions, Entry, GroupId, SharedStore};
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use tokio::net::TcpListener;
 use tokio::time::{Instant, sleep, timeout};
@@ -200,6 +201,26 @@ fn probe(term: u64, index: u64, is_committed: bool) -> Message {
         leader_commit: prev_log_id.filter(|_| is_committed),
     };
     messages::encode_append(GROUP.0, replica(2), append)
+}
+
+/// Each reported change runs the leadership state machine.
+#[tokio::test]
+async fn appends_of_the_same_leader_are_not_reported_as_leadership_changes() {
+    let (leader, follower) = start(Arc::new(MemoryDisk::new(Sync::Always))).await;
+    let group = follower.group::<Nothing>(GROUP).expect("is open");
+    let mut changes = group.inner.raft.instance.server_changes();
+    let mut reported = 0;
+    for index in 0..50 {
+        let stored = leader.request(2, append(index, index + 1), SOON);
+        stored.await.expect("a reply");
+        reported += usize::from(changes.next().now_or_never().is_some());
+    }
+    assert_eq!(reported, 1, "only the first leader is a change");
+    let next_term = leader.request(2, probe(TERM + 1, 49, false), SOON);
+    next_term.await.expect("a reply");
+    assert_eq!(timeout(SOON, changes.next()).await, Ok(true));
+    leader.shutdown().await;
+    follower.shutdown().await;
 }
 
 fn snapshot(term: u64, index: u64) -> Message {
