@@ -17,9 +17,13 @@ use crate::planted_bugs;
 /// is placed on a broker later (an *arrival*) gets a new id, because Raft must never see an id
 /// return without its votes and entries. No earlier membership names the new id, and it is not
 /// bound by votes or acknowledgements under an earlier id.
+///
+/// openraft copies ids with every vote, message and metrics report. Without padding, an id has 20
+/// bytes instead of 32. `directory` can therefore be copied but not borrowed: `{ id.directory }`.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
+#[repr(C, packed(4))]
 pub struct ReplicaId {
     /// The broker id, which is the only part that is visible to clients.
     pub broker: u32,
@@ -176,6 +180,7 @@ pub enum ProposeError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::codec;
 
     const NODE: ReplicaId = ReplicaId {
         broker: 2,
@@ -183,10 +188,20 @@ mod tests {
     };
 
     #[test]
+    fn an_id_has_no_padding_and_is_ordered_and_encoded_like_its_fields() {
+        assert_eq!((size_of::<ReplicaId>(), align_of::<ReplicaId>()), (20, 4));
+        let sorted = [(1, 255), (1, 256), (1, 1 << 64), (1, u128::MAX), (256, 0)];
+        let ids = sorted.map(|(broker, directory)| ReplicaId { broker, directory });
+        assert!(ids.is_sorted_by(|first, second| first < second));
+        assert_eq!(codec::encode(1, &ids), codec::encode(1, &sorted));
+    }
+
+    #[test]
     fn each_placement_on_the_same_node_gets_a_new_replica_id() {
         let (first, second) = (NODE.arrived_at(300), NODE.arrived_at(301));
         assert_eq!(
-            first.directory, 0x0000_0000_012c_8000_8d42_aa10_7be9_2f04,
+            { first.directory },
+            0x0000_0000_012c_8000_8d42_aa10_7be9_2f04,
             "persisted"
         );
         assert!(first != second && first != NODE);

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::{self, FormatError};
 use crate::flow::window::Credit;
+pub(crate) use crate::log::membership::GroupMembership;
 use crate::machine::state_machine::{Applied, COMMAND_TAG_MIN};
 use crate::types::{RawCommand, ReplicaId};
 
@@ -29,7 +30,6 @@ pub(crate) const TAG_MEMBERSHIP: u8 = 1;
 
 /// Index and term of an entry.
 pub(crate) type EntryId = LogId<CommittedLeaderId>;
-pub(crate) type GroupMembership = Membership<ReplicaId, EmptyNode>;
 
 pub(crate) fn entry_id(term: u64, index: u64) -> EntryId {
     EntryId::new(CommittedLeaderId::new(term), index)
@@ -181,7 +181,7 @@ struct MembershipRecord {
 
 const MEMBERSHIP_VERSION: u8 = 1;
 
-pub(crate) fn encode_membership(membership: &GroupMembership) -> Bytes {
+pub(crate) fn encode_membership(membership: &Membership<ReplicaId, EmptyNode>) -> Bytes {
     let record = MembershipRecord {
         configs: membership.get_joint_config().clone(),
         nodes: membership.nodes().map(|(id, _)| *id).collect(),
@@ -197,5 +197,6 @@ pub(crate) fn decode_membership(bytes: &[u8]) -> Result<GroupMembership, FormatE
         .map(|id| (id, EmptyNode::new()))
         .collect();
     Membership::new(record.configs, nodes)
+        .map(GroupMembership::from)
         .map_err(|error| FormatError::Malformed(error.to_string()))
 }

@@ -5,6 +5,7 @@ pub(crate) mod commit_index;
 pub(crate) mod entry;
 pub(crate) mod error;
 mod head;
+mod membership;
 pub(crate) mod owner;
 pub(crate) mod repairs;
 pub(crate) mod storage;

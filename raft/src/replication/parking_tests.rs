@@ -9,7 +9,7 @@ use std::time::Duration;
 use drave_storage::memory::{MemoryDisk, Sync};
 use drave_storage::{GroupId, Unpoisoned};
 use futures_util::FutureExt;
-use openraft::EmptyNode;
+use openraft::{ChangeMembers, EmptyNode};
 use tokio::time::{Instant, timeout};
 
 use super::appends_tests::{Follower, start, until};
@@ -106,7 +106,8 @@ async fn a_leader_is_parked_while_the_disk_of_its_lagging_follower_is_stalled() 
     let group = node.group(GROUP).unwrap();
     until(|| group.ready_term().is_some() && group.inner.can_store(replica(1))).await;
     let instance = group.inner.raft.instance.wake().await.unwrap();
-    let added = instance.add_learner(replica(1), EmptyNode {}, false).await;
+    let learner = ChangeMembers::AddNodes([(replica(1), EmptyNode {})].into());
+    let added = instance.change_membership(learner, true).await;
     added.unwrap();
     drop(instance);
     park_after(&node, Duration::from_millis(10));

@@ -238,7 +238,7 @@ fn snapshot(term: u64, index: u64) -> Message {
         group: GROUP.0,
         header: codec::encode_message(&header),
         payload: vec![checkpoint::encode(
-            &StoredMembership::new(None, membership),
+            &StoredMembership::new(None, membership.into()),
             Some(&[]),
         )],
     }

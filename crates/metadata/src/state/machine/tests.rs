@@ -424,9 +424,9 @@ fn a_placement_planned_before_a_disk_loss_uses_the_new_disk() {
     });
     let image = bench.image();
     let partition = &image.topics["a"].partitions[0];
-    assert_eq!(partition.replicas[1].directory, 20);
+    assert_eq!({ partition.replicas[1].directory }, 20);
     assert_eq!(partition.initial_voters(), replicas(&[1, 2, 3]));
-    assert_eq!(image.coordinators[0].replicas[0].directory, 20);
+    assert_eq!({ image.coordinators[0].replicas[0].directory }, 20);
     assert_eq!(image.coordinators[0].initial_voters(), replicas(&[2, 3]));
     let add = || Command::CreatePartitions {
         topic: Uuid::from_u128(1),
