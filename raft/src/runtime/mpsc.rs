@@ -79,8 +79,10 @@ impl<T> State<T> {
                 self.messages = VecDeque::new();
             }
         }
-        // Wake all waiting senders, because any of them may have been cancelled.
-        self.waiting_senders.drain(..).for_each(Waker::wake);
+        if !self.waiting_senders.is_empty() {
+            // Wake all waiting senders, because any of them may have been cancelled.
+            self.waiting_senders.drain(..).for_each(Waker::wake);
+        }
         Ok(message)
     }
 }

@@ -131,6 +131,13 @@ fn bit_of(slot: usize) -> u64 {
     1 << (slot % SLOT_BITS)
 }
 
+/// Returns the first slot at or after `from` whose bit is set.
+fn next_woken(bits: u64, from: usize) -> Option<usize> {
+    let (bits, shift) = (bits & (SPAWNED - 1), from % SLOT_BITS);
+    let rotated = bits >> shift | bits << (SLOT_BITS - shift);
+    (bits != 0).then(|| from + rotated.trailing_zeros() as usize)
+}
+
 impl Runner {
     /// Moves new futures into slots, and returns the bits of those slots.
     fn take_inbox(&mut self) -> u64 {
@@ -157,17 +164,21 @@ impl Runner {
     /// passes start at the next slot. Returns whether any budget is left.
     fn poll_slots(&mut self, bits: u64) -> bool {
         let mut has_budget = true;
-        for at in (self.first..self.slots.len()).chain(0..self.first) {
-            let slot = &mut self.slots[at];
-            let Some(future) = slot.future.as_mut().filter(|_| bits & bit_of(at) != 0) else {
-                continue;
-            };
-            if (future.as_mut().poll(&mut Context::from_waker(&slot.waker))).is_ready() {
-                slot.future = None;
-                self.live -= 1;
-            }
-            if has_budget && !budget::has_remaining() {
-                (has_budget, self.first) = (false, at + 1);
+        for slots in [self.first..self.slots.len(), 0..self.first] {
+            let mut next = slots.start;
+            while let Some(at) = next_woken(bits, next).filter(|at| *at < slots.end) {
+                next = at + 1;
+                let slot = &mut self.slots[at];
+                let Some(future) = &mut slot.future else {
+                    continue;
+                };
+                if (future.as_mut().poll(&mut Context::from_waker(&slot.waker))).is_ready() {
+                    slot.future = None;
+                    self.live -= 1;
+                }
+                if has_budget && !budget::has_remaining() {
+                    (has_budget, self.first) = (false, next);
+                }
             }
         }
         has_budget
@@ -215,6 +226,21 @@ impl Drop for Runner {
             // A future in the inbox can own this set, and would never be dropped.
             let futures = self.shared.inbox.lock().unpoisoned().take();
             drop(futures);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_search_for_woken_slots_wraps_around_the_shared_bits() {
+        for bits in [0, 1, 0b1010, bit_of(61), bit_of(61) | 1, u64::MAX] {
+            for from in 0..200 {
+                let expected = (from..300).find(|slot| bits & bit_of(*slot) != 0);
+                assert_eq!(next_woken(bits | SPAWNED | ACTIVE, from), expected);
+            }
         }
     }
 }

@@ -6,7 +6,7 @@
 //! change, so a task can get one spurious wake-up after it has dropped its future.
 
 use std::future::{Future, poll_fn};
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, RwLock, RwLockReadGuard};
 use std::task::{Context, Poll, Waker, ready};
 
@@ -28,6 +28,10 @@ struct Shared<T> {
     /// The version changes only under the write lock of `value`.
     state: AtomicU64,
     waiters: Mutex<Waiters>,
+    /// Lets a sender skip the lock of `waiters`, and changes only under that lock. A receiver sets
+    /// it before it reads `state`, and a sender reads it after it writes `state`. All four accesses
+    /// are `SeqCst`, so at least one side sees the other's write.
+    has_waiters: AtomicBool,
     senders: AtomicUsize,
     receivers: AtomicUsize,
 }
@@ -43,7 +47,7 @@ struct Waiters {
 impl Waiters {
     /// Wakes the receivers that have registered at an earlier state.
     fn advance(&mut self, state: &AtomicU64) {
-        let state = state.load(Ordering::Acquire);
+        let state = state.load(Ordering::SeqCst);
         if std::mem::replace(&mut self.state, state) != state {
             self.wakers.drain(..).for_each(|(_, waker)| waker.wake());
         }
@@ -56,7 +60,9 @@ impl<T> Shared<T> {
     }
 
     fn wake(&self) {
-        self.waiters.lock().unpoisoned().advance(&self.state);
+        let mut waiters = self.waiters.lock().unpoisoned();
+        waiters.advance(&self.state);
+        (self.has_waiters).store(!waiters.wakers.is_empty(), Ordering::Relaxed);
     }
 
     fn receiver(self: &Arc<Self>, seen: u64) -> Receiver<T> {
@@ -94,6 +100,7 @@ impl openraft_rt::Watch for Watch {
             value: RwLock::new(value),
             state: AtomicU64::new(0),
             waiters: Mutex::default(),
+            has_waiters: AtomicBool::new(false),
             senders: AtomicUsize::new(1),
             receivers: AtomicUsize::new(0),
         });
@@ -120,9 +127,11 @@ impl<T: Send + Sync> WatchSender<Watch, T> for Sender<T> {
             return false;
         }
         // A plain store is enough: this sender holds the lock, and keeps the channel open.
-        (self.0.state).store(self.0.version() + VERSION_STEP, Ordering::Release);
+        (self.0.state).store(self.0.version() + VERSION_STEP, Ordering::SeqCst);
         drop(value);
-        self.0.wake();
+        if self.0.has_waiters.load(Ordering::SeqCst) {
+            self.0.wake();
+        }
         true
     }
 
@@ -170,6 +179,7 @@ impl<T> Receiver<T> {
             return true;
         }
         let mut waiters = self.shared.waiters.lock().unpoisoned();
+        self.shared.has_waiters.store(true, Ordering::SeqCst);
         // The sender of the seen version may not have woken its waiters yet. It must not remove
         // this registration when it does.
         waiters.advance(&self.shared.state);

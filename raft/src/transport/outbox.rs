@@ -200,6 +200,8 @@ impl Outbox {
         loop {
             self.wait_for_frames().await;
             let bytes = self.take_batch(&mut batch);
+            // No piece refers to the buffer now, so this reuses it.
+            heads.reserve(bytes.min(batch.len() * WRITE_COPY_BYTES_MAX));
             for frame in batch.drain(..) {
                 gather(frame, &mut heads, &mut pieces);
             }

@@ -29,8 +29,8 @@ impl LogStorage {
         } else if let Some(entries) = self.log.read_tail(from, to, bytes_max) {
             Ok(entries)
         } else {
-            self.read_stored(move |log| log.read(from, to, bytes_max))
-                .await?
+            // Rare waits are boxed, because openraft copies this future for each read.
+            Box::pin(self.read_stored(move |log| log.read(from, to, bytes_max))).await?
         };
         Ok(read.map(|entries| entries.into_iter().map(LogEntry::from).collect()))
     }
@@ -51,7 +51,7 @@ impl LogStorage {
         loop {
             match self.try_read(from, to, bytes_max).await? {
                 Ok(entries) => return Ok(entries),
-                Err(error) => self.recover(error).await?,
+                Err(error) => Box::pin(self.recover(error)).await?,
             }
         }
     }
@@ -75,7 +75,7 @@ impl LogStorage {
             gate.charge(admitted, bytes).await;
             match read {
                 Ok(entries) => return Ok(entries),
-                Err(error) => self.recover(error).await?,
+                Err(error) => Box::pin(self.recover(error)).await?,
             }
         }
     }
@@ -115,7 +115,11 @@ impl RaftLogReader<Types> for LogStorage {
             let more = self.read(from, to, APPLY_READ_BYTES_MAX).await?;
             let Some(last) = more.last() else { break };
             from = last.stored().index + 1;
-            entries.extend(more);
+            if entries.is_empty() {
+                entries = more;
+            } else {
+                entries.extend(more);
+            }
         }
         Ok(entries)
     }
