@@ -15,7 +15,9 @@
 //! recruits more, because tokio may have queued a driver behind a long-running task.
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, resume_unwind};
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::task::{Context, Wake, Waker};
@@ -241,12 +243,21 @@ impl Scheduler {
 
     async fn drive_when_recruited(&self, driver: &Job) -> std::convert::Infallible {
         loop {
-            driver.recruited.notified().await;
+            let (mut recruited, mut has_slept) = (pin!(driver.recruited.notified()), false);
+            poll_fn(|context| {
+                let polled = recruited.poll_unpin(context);
+                has_slept |= polled.is_pending();
+                polled
+            })
+            .await;
+            // A burst yields before its first slice too, so that ready connections add their jobs.
+            // A single job starts at once, because a yield can wake another worker thread.
+            let mut yields = !has_slept || self.lock().jobs.len() > 1;
             let mut drives = true;
             while drives {
-                // Yield before the first slice too, so that ready connections add their jobs to the
-                // same burst.
-                yield_now().await;
+                if std::mem::replace(&mut yields, true) {
+                    yield_now().await;
+                }
                 let mut slice = || drives = self.drive(driver);
                 match self.store.get().and_then(Weak::upgrade) {
                     Some(store) => store.batch(&mut slice),

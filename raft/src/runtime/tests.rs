@@ -183,3 +183,16 @@ async fn a_stalled_run_queue_gets_another_driver() {
     tokio::time::sleep(Duration::from_millis(10)).await;
     assert_eq!(scheduler.run(Kind::Writer, async { 7 }).await, 7);
 }
+
+#[tokio::test]
+async fn a_single_woken_job_runs_without_a_yield() {
+    let scheduler = Scheduler::with_slice(Duration::from_secs(60));
+    let (sender, mut receiver) = mpsc::channel(1);
+    let job = async move { while receiver.recv().await.is_some() {} };
+    let mut owner = Box::pin(scheduler.run(Kind::Replica, job));
+    assert!((&mut owner).now_or_never().is_none());
+    for _ in 0..3 {
+        assert_eq!(sender.try_send(()), Ok(()), "the job has not run");
+        assert!((&mut owner).now_or_never().is_none());
+    }
+}
