@@ -11,6 +11,7 @@ use futures_util::future::BoxFuture;
 use crate::config::Responder;
 use crate::flow::window::Credit;
 use crate::limits::{COMMAND_BYTES_MAX, CONTROL_COMMAND_BYTES_MAX};
+use crate::log::entry::CommittedLeaderId;
 use crate::machine::state_machine::{COMMAND_TAG_MIN, Command, StateMachine};
 use crate::replica::handle::Replica;
 use crate::replica::leadership::{Action, Event};
@@ -106,12 +107,21 @@ impl<M: StateMachine> Group<M> {
         &self,
         command: M::Command,
     ) -> Result<PendingProposal<M::Reply>, ProposeError> {
+        self.submit_in_term(command, None).await
+    }
+
+    /// Like [`Group::submit`]. With a `term`, the command is appended in that term or not at all.
+    pub async fn submit_in_term(
+        &self,
+        command: M::Command,
+        term: Option<u64>,
+    ) -> Result<PendingProposal<M::Reply>, ProposeError> {
         let (tag, payload) = command.encode();
         let mut credit = None;
         if self.replica.inner.purged_by_owner && payload.len() > CONTROL_COMMAND_BYTES_MAX {
             credit = Some(Box::pin(self.admit(payload.len())).await?);
         }
-        self.submit_encoded(tag, payload, credit).await
+        self.submit_encoded(tag, payload, credit, term).await
     }
 
     /// Like [`Group::submit`], but with the credit from [`Group::admit`].
@@ -122,7 +132,7 @@ impl<M: StateMachine> Group<M> {
     ) -> Result<PendingProposal<M::Reply>, ProposeError> {
         let (tag, payload) = command.encode();
         credit.resize(payload.len());
-        self.submit_encoded(tag, payload, Some(credit)).await
+        self.submit_encoded(tag, payload, Some(credit), None).await
     }
 
     async fn submit_encoded(
@@ -130,6 +140,7 @@ impl<M: StateMachine> Group<M> {
         tag: u8,
         payload: Bytes,
         mut credit: Option<Credit>,
+        term: Option<u64>,
     ) -> Result<PendingProposal<M::Reply>, ProposeError> {
         let inner = &self.replica.inner;
         if inner.is_closed() {
@@ -165,7 +176,12 @@ impl<M: StateMachine> Group<M> {
             credit: credit.map(Arc::new),
         };
         let (responder, outcome) = Responder::new();
-        match instance.client_write_ff(command, Some(responder)).await {
+        let mut write = instance.write(command).responder(responder);
+        if let Some(term) = term {
+            write = write.with_leader(CommittedLeaderId::new(term));
+        }
+        let written = write.await;
+        match written {
             Ok(()) => Ok(PendingProposal {
                 outcome,
                 lost_quorum,

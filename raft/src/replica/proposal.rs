@@ -37,6 +37,23 @@ pub struct PendingProposal<R> {
     pub(crate) reply: PhantomData<fn() -> R>,
 }
 
+impl<R> PendingProposal<R> {
+    /// Waits until a command that was submitted in `term` is applied or refused, or until a later
+    /// term has a leader. Unlike the outcome, this continues to wait without a quorum.
+    pub async fn settled(self, term: u64) {
+        if self.outcome.is_terminated() {
+            return;
+        }
+        let mut leadership = self.group.leadership.watch();
+        tokio::select! {
+            biased;
+            _ = self.outcome => {}
+            _ = leadership.wait_for(|known| known.is_some_and(|it| it.term > term)) => {}
+            () = self.group.closed() => {}
+        }
+    }
+}
+
 impl<R: 'static> Future for PendingProposal<R> {
     type Output = Result<Proposed<R>, ProposeError>;
 

@@ -3,26 +3,35 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
+use drave_groups::transactions::TransactionRecord;
 use drave_storage::Unpoisoned;
-use tokio::sync::OwnedMutexGuard;
+use tokio::sync::{OwnedMutexGuard, watch};
 
-/// Locks by transactional id. A lock exists while a task holds it or waits for it.
+/// Locks by transactional id. A lock exists while a task holds it, waits for it or retains it.
 #[derive(Default)]
 pub(super) struct IdLocks(Mutex<HashMap<String, Entry>>);
 
 #[derive(Default)]
 struct Entry {
-    lock: Arc<tokio::sync::Mutex<()>>,
-    /// The number of [`IdLock`]s that hold or wait for the lock.
+    lock: Arc<tokio::sync::Mutex<Option<InFlight>>>,
+    /// The number of [`IdLock`]s of the id.
     users: usize,
+}
+
+/// The last record that was submitted for an id; see [`super::locked_id`].
+pub(super) struct InFlight {
+    pub(super) term: u64,
+    pub(super) record: TransactionRecord,
+    /// Closed when this record and all earlier records have settled.
+    pub(super) unsettled: watch::Receiver<()>,
 }
 
 /// Holds the lock of an id until it is dropped.
 pub(super) struct IdLock {
     locks: Arc<IdLocks>,
     pub(super) id: String,
-    /// `None` while waiting for the lock.
-    guard: Option<OwnedMutexGuard<()>>,
+    /// `None` while the lock is only awaited or retained.
+    guard: Option<OwnedMutexGuard<Option<InFlight>>>,
 }
 
 impl IdLocks {
@@ -40,7 +49,7 @@ impl IdLocks {
         Some(entered)
     }
 
-    fn enter(self: &Arc<Self>, id: &str) -> (IdLock, Arc<tokio::sync::Mutex<()>>) {
+    fn enter(self: &Arc<Self>, id: &str) -> (IdLock, Arc<tokio::sync::Mutex<Option<InFlight>>>) {
         let mut entries = self.0.lock().unpoisoned();
         let entry = entries.entry(id.to_owned()).or_default();
         entry.users += 1;
@@ -50,6 +59,17 @@ impl IdLocks {
             guard: None,
         };
         (waiting, entry.lock.clone())
+    }
+}
+
+impl IdLock {
+    pub(super) fn in_flight(&mut self) -> &mut Option<InFlight> {
+        self.guard.as_mut().expect("the lock is held")
+    }
+
+    /// Keeps [`IdLock::in_flight`] for the next holder, until the result is dropped.
+    pub(super) fn retain(&self) -> impl Send + use<> {
+        self.locks.enter(&self.id).0
     }
 }
 

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{debug, info};
 
 use super::Transactions;
-use super::requests::LockedId;
+use super::locked_id::LockedId;
 
 /// The interval between scans of the open and ending transactions.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -68,14 +68,17 @@ impl Transactions {
         due
     }
 
-    /// Runs the due maintenance for a transactional id, unless a request holds its lock.
+    /// Runs the due maintenance for a transactional id, unless a request is changing it.
     async fn maintain(self: &Arc<Self>, coordinator: &Arc<Coordinator>, id: &str) {
         let Some(lock) = self.locks.try_lock(id) else {
             return;
         };
-        let Ok(turn) = LockedId::new(self, coordinator, lock) else {
+        let Ok(mut turn) = LockedId::new(self, coordinator, lock) else {
             return;
         };
+        if turn.has_record_in_flight() {
+            return;
+        }
         let Ok(Some(mut record)) = turn.stored() else {
             return;
         };

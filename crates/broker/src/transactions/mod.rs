@@ -6,6 +6,7 @@
 //! that participate in a transaction:
 //!
 //! - [`requests`]: handles client requests to the coordinator, one at a time per id.
+//! - [`locked_id`]: submits an id's records, several of which may await their commit.
 //! - [`markers`]: writes a transaction's markers to all participants.
 //! - [`routing`]: keeps markers from going to a deleted topic of the same name.
 //! - [`peers`]: the RPCs between the participating brokers.
@@ -26,6 +27,7 @@
 
 mod hanging;
 mod id_locks;
+mod locked_id;
 mod maintenance;
 mod markers;
 mod peers;

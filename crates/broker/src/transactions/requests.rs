@@ -3,34 +3,24 @@
 //! A request waits if the previous transaction is still completing. It fails with
 //! `CONCURRENT_TRANSACTIONS`, which makes clients back off, only if that wait times out.
 
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drave_groups::coordinator::Coordinator;
 use drave_groups::transactions::{
     self, EndTransaction, InitProducer, Participants, Producer, Step, TransactionRecord,
 };
 use kafka_protocol::ResponseError;
-use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tracing::debug;
 
-use super::id_locks::IdLock;
-use super::{TransactionalProducer, Transactions, markers};
+use super::locked_id::{LockedId, Storing, check_epoch};
+use super::{TransactionalProducer, Transactions};
 
 /// Maximum time that a request waits for the transactional id's lock.
 const TURN_WAIT: Duration = Duration::from_secs(2);
 /// EndTxn responds after this time even if markers are missing, since the outcome is decided.
 const MARKERS_WAIT: Duration = Duration::from_millis(50);
-
-/// Exclusive access to a transactional id, until it is dropped.
-pub(super) struct LockedId {
-    transactions: Arc<Transactions>,
-    coordinator: Arc<Coordinator>,
-    lock: IdLock,
-    /// The coordinator epoch. All reads and writes under the lock happen in this one term.
-    epoch: i32,
-}
 
 impl Transactions {
     /// Handles InitProducerId. A transaction that is open is aborted first.
@@ -41,11 +31,12 @@ impl Transactions {
     ) -> Result<Producer, ResponseError> {
         // The first iteration aborts the open transaction, and the second bumps the epoch.
         for _ in 0..2 {
-            let turn = self.turn(id).await?;
+            let mut turn = self.turn(id, |_| false).await?;
             let step = |stored: Option<&_>, new_producer_id, now| {
                 transactions::init_producer(stored, request, new_producer_id, now)
             };
-            let record = turn.change(step).await?;
+            let (record, storing) = self.change(&mut turn, step).await?;
+            storing.await?;
             if !record.is_prepared() {
                 return Ok(record.producer);
             }
@@ -62,10 +53,16 @@ impl Transactions {
         producer: &TransactionalProducer,
         added: &Participants,
     ) -> Result<u64, ResponseError> {
-        let turn = self.turn(&producer.transactional_id).await?;
         let step =
             |stored: Option<&_>, _, now| transactions::add(stored, producer.producer(), added, now);
-        Ok(turn.change(step).await?.public_revision(turn.epoch))
+        // A response without a write must not rely on a record that is still in flight.
+        let writes =
+            |last: &TransactionRecord| matches!(step(Some(last), None, 0), Ok(Step::Store(_)));
+        let mut turn = self.turn(&producer.transactional_id, writes).await?;
+        let (record, storing) = self.change(&mut turn, step).await?;
+        let revision = record.public_revision(turn.epoch);
+        drop(turn);
+        storing.await.map(|()| revision)
     }
 
     /// Checks that partitions and groups belong to the producer's open transaction. Returns the
@@ -93,11 +90,12 @@ impl Transactions {
         id: &str,
         request: EndTransaction,
     ) -> Result<Producer, ResponseError> {
-        let turn = self.turn(id).await?;
+        let mut turn = self.turn(id, |_| false).await?;
         let step = |stored: Option<&_>, new_producer_id, now| {
             transactions::end(stored, request, new_producer_id, now)
         };
-        let record = turn.change(step).await?;
+        let (record, storing) = self.change(&mut turn, step).await?;
+        storing.await?;
         let next_producer = record.next_producer();
         if record.is_prepared() {
             drop(timeout(MARKERS_WAIT, turn.finish(record)).await);
@@ -105,14 +103,20 @@ impl Transactions {
         Ok(next_producer)
     }
 
-    /// Waits for exclusive access to the id, and until its previous transaction has ended.
-    async fn turn(self: &Arc<Self>, id: &str) -> Result<LockedId, ResponseError> {
+    /// Waits for exclusive access to the id, and until its previous transaction has ended. Also
+    /// waits for a record in flight, unless the request `can_follow` that record.
+    async fn turn(
+        self: &Arc<Self>,
+        id: &str,
+        can_follow: impl Fn(&TransactionRecord) -> bool,
+    ) -> Result<LockedId, ResponseError> {
         let coordinator = self.coordinator(id)?;
         let wait = async {
             loop {
                 let lock = self.locks.lock(id).await;
-                let turn = LockedId::new(self, &coordinator, lock)?;
-                match turn.stored()? {
+                let mut turn = LockedId::new(self, &coordinator, lock)?;
+                turn.settle_unless(&can_follow).await?;
+                match turn.latest()? {
                     Some(record) if record.is_prepared() => drop(turn.finish(record)),
                     _ => return Ok(turn),
                 }
@@ -122,112 +126,37 @@ impl Transactions {
             .await
             .unwrap_or(Err(ResponseError::ConcurrentTransactions))
     }
-}
 
-fn check_epoch(coordinator: &Coordinator, epoch: i32) -> Result<(), ResponseError> {
-    (coordinator.epoch()? == epoch)
-        .then_some(())
-        .ok_or(ResponseError::CoordinatorLoadInProgress)
-}
-
-impl LockedId {
-    pub(super) fn new(
-        transactions: &Arc<Transactions>,
-        coordinator: &Arc<Coordinator>,
-        lock: IdLock,
-    ) -> Result<LockedId, ResponseError> {
-        Ok(LockedId {
-            transactions: transactions.clone(),
-            coordinator: coordinator.clone(),
-            lock,
-            epoch: coordinator.epoch()?,
-        })
-    }
-
-    pub(super) fn stored(&self) -> Result<Option<TransactionRecord>, ResponseError> {
-        let id = &self.lock.id;
-        let record = (self.coordinator).read_transactions(|stored| stored.get(id).cloned())?;
-        check_epoch(&self.coordinator, self.epoch)?;
-        Ok(record)
-    }
-
-    pub(super) async fn store(&self, record: &TransactionRecord) -> Result<(), ResponseError> {
-        let stored = self.coordinator.store_transaction(
-            &self.lock.id,
-            record.clone(),
-            self.transactions.bytes_max,
-        );
-        stored.await
-    }
-
-    /// Applies the transition that `decide` computes from the stored record, the time and, if
-    /// needed, a new producer id. Returns the record and the result.
+    /// Submits the transition that `decide` computes from the latest record, the time and, if
+    /// needed, a new producer id. The returned record is valid only once it is stored.
     async fn change(
         &self,
+        turn: &mut LockedId,
         decide: impl Fn(Option<&TransactionRecord>, Option<i64>, i64) -> Result<Step, ResponseError>,
-    ) -> Result<TransactionRecord, ResponseError> {
+    ) -> Result<(TransactionRecord, Storing), ResponseError> {
         let mut new_producer_id = None;
         let mut is_confirmed = false;
         loop {
-            let stored = self.stored()?;
-            let now = self.transactions.clock.now_ms();
-            let response = match decide(stored.as_ref(), new_producer_id, now) {
-                Ok(Step::Store(record)) => {
-                    self.store(&record).await?;
-                    return Ok(record);
-                }
+            let latest = turn.latest()?;
+            let response = match decide(latest.as_ref(), new_producer_id, self.clock.now_ms()) {
+                Ok(Step::Store(record)) => return Ok((record.clone(), turn.submit(record).await?)),
                 Ok(Step::NeedsProducerId) => {
-                    new_producer_id = Some(self.transactions.new_producer_id().await?);
+                    new_producer_id = Some(self.new_producer_id().await?);
                     continue;
                 }
-                Ok(Step::Known) => stored.ok_or(ResponseError::InvalidProducerIdMapping),
+                Ok(Step::Known) => latest.ok_or(ResponseError::InvalidProducerIdMapping),
                 Err(error) => Err(error),
             };
             if is_confirmed {
-                return response;
+                return Ok((response?, Box::pin(ready(Ok(())))));
             }
             // The record is stale if another broker has become the coordinator. A write would
             // detect that, so a response without a write must confirm leadership.
-            self.coordinator.confirm_leadership().await?;
+            turn.coordinator.confirm_leadership().await?;
             is_confirmed = true;
         }
     }
 
-    /// Completes a prepared transaction in a separate task, which continues if the client
-    /// disconnects. The receiver gets a message when all markers are written, and is closed on
-    /// failure.
-    pub(super) fn finish(self, prepared: TransactionRecord) -> oneshot::Receiver<()> {
-        let (written, all_written) = oneshot::channel();
-        tokio::spawn(async move {
-            let id = &self.lock.id;
-            if !markers::write(
-                &self.transactions,
-                &self.coordinator,
-                self.epoch,
-                id,
-                &prepared,
-            )
-            .await
-            {
-                return;
-            }
-            // Fails if the receiver was dropped.
-            written.send(()).ok();
-            let now = self.transactions.clock.now_ms();
-            let completed = transactions::complete(&prepared, now);
-            if let Err(error) = self.store(&completed).await {
-                debug!(
-                    transactional_id = id,
-                    %error,
-                    "cannot store the completion of a transaction yet"
-                );
-            }
-        });
-        all_written
-    }
-}
-
-impl Transactions {
     async fn new_producer_id(&self) -> Result<i64, ResponseError> {
         let id = self.metadata.next_producer_id().await;
         id.map_err(|refusal| {

@@ -14,10 +14,14 @@ use drave_partition::disk::Disk;
 use drave_raft::{HostPort, NodeConfig, ReplicaId};
 use drave_storage::memory::Sync;
 use drave_storage::{MemoryDisk, SharedStore};
+use futures_util::FutureExt;
+use futures_util::future::{join_all, select_all};
 use tokio::net::TcpListener;
+use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
+use super::locked_id::LockedId;
 use super::*;
 
 const ID: &str = "payments";
@@ -25,6 +29,8 @@ const TOPIC: &str = "orders";
 const LONG: Duration = Duration::from_secs(20);
 
 struct Broker {
+    /// With [`Sync::Manual`], nothing is committed while this lock is held.
+    syncs: Arc<Mutex<MemoryDisk>>,
     metadata: Arc<Metadata>,
     groups: Arc<Groups>,
     partitions: Arc<Partitions>,
@@ -46,7 +52,20 @@ async fn eventually<T>(what: &str, find: impl AsyncFn() -> Option<T>) -> T {
 impl Broker {
     /// Starts a broker whose topic has two partitions.
     async fn start() -> Broker {
-        let store: SharedStore = Arc::new(MemoryDisk::new(Sync::Always));
+        Broker::with_disk(Sync::Always).await
+    }
+
+    async fn with_disk(sync: Sync) -> Broker {
+        let disk = MemoryDisk::new(sync);
+        let store: SharedStore = Arc::new(disk.clone());
+        let syncs = Arc::new(Mutex::new(disk));
+        let synced = syncs.clone();
+        tokio::spawn(async move {
+            loop {
+                synced.lock().await.sync();
+                sleep(Duration::from_millis(1)).await;
+            }
+        });
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let peer_address: HostPort = listener.local_addr().expect("bound").into();
         let node = NodeConfig {
@@ -90,6 +109,7 @@ impl Broker {
             partitions.clone(),
         );
         let broker = Broker {
+            syncs,
             metadata,
             groups,
             partitions,
@@ -143,9 +163,37 @@ impl Broker {
         self.transactions.end(ID, request).await
     }
 
+    fn coordinator(&self) -> Arc<Coordinator> {
+        self.groups.coordinator(ID).expect("the coordinator")
+    }
+
+    async fn lock(&self) -> LockedId {
+        let lock = self.transactions.locks.lock(ID).await;
+        LockedId::new(&self.transactions, &self.coordinator(), lock).expect("it leads")
+    }
+
+    async fn add(
+        &self,
+        producer: &TransactionalProducer,
+        group: &str,
+    ) -> Result<u64, ResponseError> {
+        let added = Participants::of_group(group);
+        self.transactions.add(producer, &added).await
+    }
+
+    /// The index of the last entry in the coordinator's log, whether it is committed or not.
+    fn last_index(&self) -> u64 {
+        self.coordinator()
+            .replica()
+            .status()
+            .last_index
+            .unwrap_or(0)
+    }
+
     fn record(&self) -> TransactionRecord {
-        let coordinator = self.groups.coordinator(ID).expect("the coordinator");
-        let record = coordinator.read_transactions(|stored| stored.get(ID).cloned());
+        let record = self
+            .coordinator()
+            .read_transactions(|stored| stored.get(ID).cloned());
         record.expect("it leads").expect("a record")
     }
 
@@ -224,11 +272,7 @@ async fn a_new_coordinator_completes_a_prepared_transaction() {
         state: TransactionState::PrepareCommit,
         ..open
     };
-    let coordinator = broker.groups.coordinator(ID).unwrap();
-    coordinator
-        .store_transaction(ID, prepared, usize::MAX)
-        .await
-        .unwrap();
+    broker.lock().await.store(&prepared).await.unwrap();
     broker.wait_for(TransactionState::CompleteCommit).await;
     assert_eq!(broker.ends(), [1, 0]);
 }
@@ -264,7 +308,7 @@ async fn requests_for_one_transactional_id_are_serialized() {
         expected: None,
     };
     let inits = (0..20).map(|_| transactions.init_producer(ID, request));
-    let mut epochs: Vec<i16> = futures_util::future::join_all(inits)
+    let mut epochs: Vec<i16> = join_all(inits)
         .await
         .into_iter()
         .map(|producer| producer.expect("a producer").epoch)
@@ -273,4 +317,70 @@ async fn requests_for_one_transactional_id_are_serialized() {
     epochs.dedup();
     assert_eq!(epochs.len(), 20);
     assert_eq!(broker.ends(), [1, 0]);
+}
+
+#[tokio::test]
+async fn a_completion_and_three_additions_await_their_commits_together() {
+    let broker = Broker::with_disk(Sync::Manual).await;
+    let producer = broker.init(60_000).await;
+    // Without participants, no marker needs the disk.
+    let prepared = TransactionRecord {
+        revision: 2,
+        state: TransactionState::PrepareCommit,
+        ..broker.record()
+    };
+    let mut turn = broker.lock().await;
+    turn.store(&prepared).await.unwrap();
+    let (stalled, before) = (broker.syncs.lock().await, broker.last_index());
+    turn.finish(prepared).await.unwrap();
+    let mut additions = ["a", "b", "c", "c"].map(|group| Box::pin(broker.add(&producer, group)));
+    let appended = async || (broker.last_index() == before + 4).then_some(());
+    tokio::select! {
+        (result, ..) = select_all(&mut additions) => panic!("{result:?} before the commit"),
+        () = eventually("four entries", appended) => {}
+    }
+    let quiescence = broker.coordinator().pause_commits(Duration::ZERO).await;
+    assert_eq!(quiescence, None, "a backup must wait for the completion");
+    drop(stalled);
+    assert_eq!(join_all(additions).await, [4, 5, 6, 6].map(Ok));
+    assert_eq!(broker.record().participants.groups.len(), 3);
+    assert!(broker.coordinator().pause_commits(LONG).await.is_some());
+}
+
+/// The first addition would compete with the commit's record. The second addition would then have
+/// the next revision, and reopen the committed transaction.
+#[tokio::test]
+async fn additions_do_not_bypass_the_record_of_a_cancelled_request() {
+    let broker = Broker::with_disk(Sync::Manual).await;
+    let producer = broker.init(60_000).await;
+    broker.add(&producer, "a").await.unwrap();
+    let (stalled, before) = (broker.syncs.lock().await, broker.last_index());
+    let appended = async || (broker.last_index() > before).then_some(());
+    tokio::select! {
+        result = broker.end(&producer) => panic!("{result:?} before the commit"),
+        () = eventually("the commit's entry", appended) => {}
+    }
+    let mut additions = join_all(["b", "c"].map(|group| broker.add(&producer, group)));
+    assert_eq!((&mut additions).now_or_never(), None);
+    drop(stalled);
+    let results = additions.await;
+    assert!(results.iter().all(Result::is_err), "{results:?}");
+    broker.wait_for(TransactionState::CompleteCommit).await;
+}
+
+#[tokio::test]
+async fn a_record_from_another_term_is_not_stored() {
+    let broker = Broker::start().await;
+    broker.init(60_000).await;
+    let (coordinator, mut record) = (broker.coordinator(), broker.record());
+    record.revision += 1;
+    let term = coordinator.replica().ready_term().unwrap();
+    for (term, expected) in [
+        (term - 1, Err(ResponseError::NotCoordinator)),
+        (term, Ok(())),
+    ] {
+        let submitted = coordinator.submit_transaction(term, ID, record.clone(), usize::MAX);
+        let submitted = submitted.await.unwrap();
+        submitted.settle(|it| assert_eq!(it, expected)).await;
+    }
 }

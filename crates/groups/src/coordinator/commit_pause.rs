@@ -29,7 +29,7 @@ struct State {
 pub(super) struct CommitGate(watch::Sender<State>);
 
 /// A guard that is held during a proposal.
-pub(super) struct Admitted<'a>(&'a CommitGate);
+pub(super) struct Admitted(watch::Sender<State>);
 
 /// A moment at which none of a coordinator's transactions was committing. Sent between brokers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,7 +40,7 @@ pub struct Quiescence {
 
 impl CommitGate {
     /// Waits until a record in this state may be proposed.
-    pub(super) async fn admit(&self, state: TransactionState) -> Option<Admitted<'_>> {
+    pub(super) async fn admit(&self, state: TransactionState) -> Option<Admitted> {
         let pause = self.0.borrow().paused_until;
         match (state, pause) {
             (TransactionState::PrepareCommit, Some(until)) => {
@@ -52,7 +52,7 @@ impl CommitGate {
             _ => return None,
         }
         self.0.send_modify(|it| it.begun += 1);
-        Some(Admitted(self))
+        Some(Admitted(self.0.clone()))
     }
 
     fn pause_until(&self, until: Option<Instant>) {
@@ -66,9 +66,9 @@ impl CommitGate {
     }
 }
 
-impl Drop for Admitted<'_> {
+impl Drop for Admitted {
     fn drop(&mut self) {
-        self.0.0.send_modify(|it| it.ended += 1);
+        self.0.send_modify(|it| it.ended += 1);
     }
 }
 

@@ -51,6 +51,7 @@ use self::pattern_threads::PatternThreads;
 use self::pending_offsets::Confirmations;
 pub use self::recovery::RecoveredEnd;
 use self::term::Term;
+pub use self::transactions::SubmittedRecord;
 use super::assigned::Settings;
 use super::classic::Limits;
 use super::command::GroupCommand;

@@ -1,13 +1,44 @@
 //! Reads and stores the state of transactional ids for `drave_broker::transactions`.
 
-use drave_base::limits::TRANSACTION_BYTES_MAX;
-use kafka_protocol::ResponseError;
+use std::sync::Arc;
 
-use super::Coordinator;
+use drave_base::limits::TRANSACTION_BYTES_MAX;
+use drave_raft::{PendingProposal, ProposeError};
+use kafka_protocol::ResponseError;
+use tokio::time::{Instant, timeout_at};
+
+use super::commit_pause::Admitted;
+use super::{Coordinator, STORE_TIMEOUT};
 use crate::command::{GroupCommand, StoreTransaction};
 use crate::machine::Outcome;
 use crate::transactions::TransactionRecord;
 use crate::transactions::stored::StoredTransactions;
+
+/// A record that was submitted to the coordinator's log.
+pub struct SubmittedRecord {
+    coordinator: Arc<Coordinator>,
+    proposal: PendingProposal<Outcome>,
+    term: u64,
+    deadline: Instant,
+    _admitted: Option<Admitted>,
+}
+
+impl SubmittedRecord {
+    /// Reports whether the record was stored. The error is CONCURRENT_TRANSACTIONS if the stored
+    /// record does not have the preceding revision. After a timeout or a loss of the quorum, this
+    /// reports an error, and continues to wait while the record may still be applied in its term.
+    pub async fn settle(mut self, report: impl FnOnce(Result<(), ResponseError>)) {
+        let applied = self
+            .coordinator
+            .until(self.deadline, &mut self.proposal)
+            .await;
+        report(applied.and_then(|applied| match applied.reply {
+            Outcome::Done => Ok(()),
+            _ => Err(ResponseError::ConcurrentTransactions),
+        }));
+        self.proposal.settled(self.term).await;
+    }
+}
 
 impl Coordinator {
     /// Reads the records of all transactional ids. They may be stale unless
@@ -20,26 +51,42 @@ impl Coordinator {
         Ok(read(&self.state().transactions))
     }
 
-    /// Stores a record that was derived from the stored one. Returns CONCURRENT_TRANSACTIONS if the
-    /// stored record has changed since. `bytes_max` is the budget of all transactional ids.
-    pub async fn store_transaction(
-        &self,
+    /// Submits a record, which is appended in `term` or not at all. `bytes_max` is the budget of all
+    /// transactional ids. A call that fails or is cancelled has submitted nothing.
+    pub async fn submit_transaction(
+        self: &Arc<Self>,
+        term: u64,
         id: &str,
         record: TransactionRecord,
         bytes_max: usize,
-    ) -> Result<(), ResponseError> {
+    ) -> Result<SubmittedRecord, ResponseError> {
         if !self.has_capacity_for(id, &record, bytes_max) {
             return Err(self.refuse_full(id, ResponseError::PolicyViolation));
         }
-        let _admitted = self.commit_gate.admit(record.state).await;
-        let store = StoreTransaction {
+        let admitted = self.commit_gate.admit(record.state).await;
+        let command = GroupCommand::StoreTransaction(StoreTransaction {
             transactional_id: id.to_owned(),
             record,
-        };
-        match self.propose(GroupCommand::StoreTransaction(store)).await? {
-            Outcome::Done => Ok(()),
-            _ => Err(ResponseError::ConcurrentTransactions),
-        }
+        });
+        let deadline = Instant::now() + STORE_TIMEOUT;
+        let submitted = self.group.submit_in_term(command, Some(term));
+        Ok(SubmittedRecord {
+            proposal: self.until(deadline, submitted).await?,
+            coordinator: self.clone(),
+            term,
+            deadline,
+            _admitted: admitted,
+        })
+    }
+
+    /// Runs a step of a proposal, and converts its error for the client.
+    async fn until<T>(
+        &self,
+        deadline: Instant,
+        step: impl Future<Output = Result<T, ProposeError>>,
+    ) -> Result<T, ResponseError> {
+        let result = timeout_at(deadline, step).await;
+        (result.unwrap_or(Err(ProposeError::Unknown))).map_err(|error| self.refusal(&error))
     }
 
     fn has_capacity_for(&self, id: &str, record: &TransactionRecord, bytes_max: usize) -> bool {
