@@ -72,3 +72,12 @@ fn locks_and_checksums_each_come_from_one_crate() {
         }
     }
 }
+
+/// The `debug!` and `trace!` of the `tracing` package log nothing; see `crates/tracing`.
+#[test]
+fn all_crates_log_through_drave_tracing() {
+    for (name, dependencies) in graph() {
+        let is_direct = dependencies.contains(&"tracing");
+        assert_eq!(is_direct, name == "drave-tracing", "{name}");
+    }
+}

@@ -68,7 +68,7 @@ const BROKER: [&str; 17] = [
 ];
 
 /// The source folders of the other crates.
-const LIBRARIES: [&str; 11] = [
+const LIBRARIES: [&str; 12] = [
     "crates/bench-harness/src",
     "crates/client/src",
     "crates/planted-bugs/src",
@@ -78,6 +78,7 @@ const LIBRARIES: [&str; 11] = [
     "crates/registry-client/src",
     "crates/schema/src",
     "crates/tls/src",
+    "crates/tracing/src",
     "raft/src",
     "storage/src",
 ];

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 use drave_primitives::Unpoisoned;
-use tracing::info;
+use tracing::{info, warn};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::{LevelFilter, ParseError};
 
@@ -96,7 +96,7 @@ impl Levels {
 
 /// Parses the text of a log filter.
 pub fn parse_filter(text: &str) -> Result<EnvFilter, ParseError> {
-    EnvFilter::try_new(with_current_paths(text)).map(without_false_errors)
+    tracing::parse_filter(&with_current_paths(text)).map(without_false_errors)
 }
 
 /// Suppresses the errors that openraft logs for calls that are under way when a replica closes, as
@@ -135,10 +135,14 @@ pub fn alter(changes: Vec<(String, Option<LevelFilter>)>) {
         };
     }
     let filter = levels.filter();
-    reload(without_false_errors(EnvFilter::new(with_current_paths(
-        &filter,
-    ))));
-    info!(filter, "log levels changed");
+    // A filter without levels logs only errors.
+    match parse_filter(if filter.is_empty() { "error" } else { &filter }) {
+        Ok(parsed) => {
+            reload(parsed);
+            info!(filter, "log levels changed");
+        }
+        Err(error) => warn!(filter, %error, "cannot change the log levels"),
+    }
 }
 
 #[cfg(test)]

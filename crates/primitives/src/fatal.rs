@@ -6,7 +6,7 @@ use std::io::Write as _;
 /// Logs the reason and aborts the process.
 pub fn abort(reason: &dyn Display) -> ! {
     tracing::error!(%reason, "fatal error, aborting");
-    if !tracing::enabled!(tracing::Level::ERROR) {
+    if !tracing::logs_errors!() {
         // Avoids `eprintln!`, whose output the test harness captures until a test ends.
         drop(writeln!(
             std::io::stderr(),

@@ -8,7 +8,6 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tracing::{Level, Metadata};
-use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
@@ -80,7 +79,7 @@ impl<'a> MakeWriter<'a> for Sink {
 
 /// Starts the trace of this process, with the log lines that `filter` selects.
 pub fn start(filter: Option<&str>, printed: bool) {
-    let filter = EnvFilter::new(filter.unwrap_or(DEFAULT_FILTER));
+    let filter = tracing::parse_filter(filter.unwrap_or(DEFAULT_FILTER)).expect("a valid SIM_LOG");
     tracing_subscriber::fmt()
         .with_ansi(false)
         .with_timer(Clock)
