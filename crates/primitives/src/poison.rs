@@ -22,13 +22,17 @@ pub trait Unpoisoned {
 impl<G> Unpoisoned for LockResult<G> {
     type Guard = G;
 
+    #[inline]
     #[track_caller]
     fn unpoisoned(self) -> G {
         let at = Location::caller();
-        self.unwrap_or_else(|_| {
-            abort(&format_args!(
-                "the lock acquired at {at} was poisoned by a panic"
-            ))
-        })
+        self.unwrap_or_else(|_| abort_poisoned(at))
     }
+}
+
+#[cold]
+fn abort_poisoned(at: &Location<'_>) -> ! {
+    abort(&format_args!(
+        "the lock acquired at {at} was poisoned by a panic"
+    ))
 }

@@ -207,7 +207,7 @@ fn probe(term: u64, index: u64, is_committed: bool) -> Message {
 #[tokio::test]
 async fn appends_of_the_same_leader_are_not_reported_as_leadership_changes() {
     let (leader, follower) = start(Arc::new(MemoryDisk::new(Sync::Always))).await;
-    let group = follower.group::<Nothing>(GROUP).expect("is open");
+    let group = follower.group(GROUP).expect("is open");
     let mut changes = group.inner.raft.instance.server_changes();
     let mut reported = 0;
     for index in 0..50 {
