@@ -9,7 +9,6 @@
 //! the other brokers with the user's principal, so ACLs are enforced as for Kafka clients.
 
 mod api;
-mod built_in_registry;
 mod changes;
 mod cursor;
 mod error;
@@ -137,7 +136,7 @@ fn routes(broker: &Arc<Broker>, forged: &Arc<RejectedRequests>) -> anyhow::Resul
         older: Arc::default(),
         forged: forged.clone(),
         searches: Arc::new(Semaphore::new(CONSOLE_SEARCHES_MAX)),
-        external_schemas: Schemas::of(&broker.config)?,
+        external_schemas: Schemas::of(&broker.config, schemas::parser(broker))?,
     };
     let check = from_fn_with_state(console.clone(), hosts::check);
     let renew = from_fn_with_state(console.clone(), response_cache::renew);

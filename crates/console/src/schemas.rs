@@ -1,36 +1,45 @@
 //! Decodes Avro, Protobuf and JSON Schema records to JSON, with a schema registry.
 //!
-//! All users share the cache of an external registry. The built-in registry applies each user's
-//! ACLs, so its schemas are cached only within one request.
+//! The built-in registry applies each user's ACLs. All users share the schemas of an external one.
 //!
 //! A failure becomes a reason that is shown beside the raw bytes.
 
-use std::collections::HashSet;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
 use bytes::Bytes;
-use drave_base::limits::{CONSOLE_RECORD_BYTES_MAX, CONSOLE_SCHEMAS_MAX, CONSOLE_SEARCHES_MAX};
+use drave_base::limits::{CONSOLE_RECORD_BYTES_MAX, CONSOLE_SCHEMAS_MAX};
 use drave_base::text;
 use drave_broker::broker::Broker;
 use drave_config::Config;
 use drave_config::memory::Memory;
 use drave_http::http_server::Caller;
-use drave_registry_client::{Client, Decoder, DecoderLimits, HttpTransport, basic_authorization};
+use drave_http::schema_registry;
+use drave_registry_client::{
+    Client, Decoded, Decoder, DecoderLimits, Framed, HttpTransport, Parse, Problem,
+    basic_authorization,
+};
 use drave_schema::Notation::Plain;
 use drave_schema::SchemaId;
-use drave_storage::Unpoisoned;
 use serde::Serialize;
 use tokio::runtime::Handle;
 
-use crate::{Console, built_in_registry};
+use crate::Console;
 
-/// The memory for parsing one schema. Each of the concurrent searches can also cache this much, and
-/// together they have a quarter of the budget.
+/// The memory for the schemas of an external registry, and again for indenting schemas.
 pub(crate) fn parsed_bytes_max(config: &Config) -> usize {
-    Memory::of(config).parsed_schemas / (4 * 2 * CONSOLE_SEARCHES_MAX)
+    Memory::of(config).parsed_schemas / 16
+}
+
+/// Parses the schemas of an external registry within the built-in registry's memory.
+pub(crate) fn parser(broker: &Broker) -> Parse {
+    let registry = broker.registry.clone();
+    Box::new(move |kind, text, imports| {
+        let registry = registry.clone();
+        Box::pin(async move { Ok(registry.parse(kind, &text, imports).await?) })
+    })
 }
 
 fn limits(config: &Config) -> DecoderLimits {
@@ -74,26 +83,26 @@ pub(crate) enum Schemas {
 /// The built-in registry, for one request.
 pub(crate) struct BuiltIn {
     broker: Arc<Broker>,
-    decoder: Decoder,
-    registered: Mutex<HashSet<SchemaId>>,
+    decoder: schema_registry::Decoder,
 }
 
 impl BuiltIn {
-    /// Whether `bytes` start with a schema id that this broker knows. May block. Any binary data
-    /// can look like a schema id, and requesting an unknown id would call the controller and write
-    /// a denial to the audit log.
-    fn has_registered_id(&self, bytes: &[u8]) -> bool {
-        let Some((id @ SchemaId::Id(_), _)) = SchemaId::split(bytes) else {
-            return false;
+    async fn decode(&self, header: Option<&[u8]>, bytes: &[u8]) -> Option<Decoded> {
+        let too_large = |id| {
+            let json = Err(Problem::new("the data is too large to decode"));
+            Some(Decoded { id, json })
         };
-        if self.registered.lock().unpoisoned().contains(&id) {
-            return true;
+        match Framed::of(header, bytes)? {
+            // Binary data that looks like a schema id must not wait for an unavailable registry.
+            Ok(it) if header.is_none() && !self.broker.registry.has_schema(it.id) => return None,
+            Ok(it) if it.payload.len() > CONSOLE_RECORD_BYTES_MAX => return too_large(Some(it.id)),
+            _ => {}
         }
-        let names = Handle::current().block_on(self.broker.registry.record_names(id));
-        if names.is_some() {
-            self.registered.lock().unpoisoned().insert(id);
+        let decoded = self.decoder.decode(header, bytes).await?;
+        match &decoded.json {
+            Ok(json) if json.len() > CONSOLE_RECORD_BYTES_MAX => too_large(decoded.id),
+            _ => Some(decoded),
         }
-        names.is_some()
     }
 }
 
@@ -106,36 +115,29 @@ impl Console {
         if self.broker.registry.statistics().schemas == 0 {
             return Schemas::Absent;
         }
-        let client = built_in_registry::client(&self.broker, caller);
-        let limits = DecoderLimits {
-            lookups: CONSOLE_SCHEMAS_MAX,
-            ..limits(&self.broker.config)
-        };
         Schemas::BuiltIn(Arc::new(BuiltIn {
             broker: self.broker.clone(),
-            decoder: Decoder::new(client, limits, Plain),
-            registered: Mutex::default(),
+            decoder: schema_registry::Decoder::new(&self.broker, caller, Plain),
         }))
     }
 }
 
 impl Schemas {
     /// Returns the external registry, if one is configured.
-    pub(crate) fn of(config: &Config) -> anyhow::Result<Schemas> {
-        let decoder =
-            external_registry(config)?.map(|client| Decoder::new(client, limits(config), Plain));
+    pub(crate) fn of(config: &Config, parse: Parse) -> anyhow::Result<Schemas> {
+        let decoder = external_registry(config)?
+            .map(|client| Decoder::new(client, limits(config), Plain).with_parser(parse));
         Ok(decoder.map_or(Schemas::Absent, |it| Schemas::External(Arc::new(it))))
     }
 
     /// Decodes a key or value, given its schema id header. Returns `None` if the data has no schema
     /// id. Blocks while a schema is fetched.
     pub(crate) fn read(&self, header: Option<&[u8]>, bytes: &[u8]) -> Option<Read> {
-        let decoder: &Decoder = match self {
-            Schemas::External(decoder) => decoder,
-            Schemas::BuiltIn(it) if header.is_some() || it.has_registered_id(bytes) => &it.decoder,
-            Schemas::BuiltIn(_) | Schemas::Absent => return None,
+        let decoded = match self {
+            Schemas::External(it) => Handle::current().block_on(it.decode(header, bytes))?,
+            Schemas::BuiltIn(it) => Handle::current().block_on(it.decode(header, bytes))?,
+            Schemas::Absent => return None,
         };
-        let decoded = Handle::current().block_on(decoder.decode(header, bytes))?;
         let by = WriterSchema {
             id: decoded.id,
             problem: decoded.json.as_ref().err().map(ToString::to_string),
@@ -168,6 +170,7 @@ mod tests {
     use axum::Router;
     use axum::http::{HeaderMap, StatusCode};
     use axum::routing::get;
+    use drave_schema::{Schema, Strictness};
     use serde_json::json;
     use tokio::net::TcpListener;
 
@@ -190,7 +193,12 @@ mod tests {
         let router = Router::new().route("/schemas/ids/7", get(respond));
         let serving = tokio::spawn(async { axum::serve(listener, router).await });
         let read = |config: &Config| {
-            let schemas = Schemas::of(config).unwrap();
+            let parse: Parse = Box::new(|kind, text, imports| {
+                Box::pin(
+                    async move { Ok(Schema::parse(kind, &text, &imports, Strictness::Stored)?) },
+                )
+            });
+            let schemas = Schemas::of(config, parse).unwrap();
             tokio::task::block_in_place(|| schemas.read(None, b"\0\0\0\0\x07\x06")).unwrap()
         };
         let refused = read(&config);

@@ -66,7 +66,7 @@ pub enum Deletion {
 /// A client for one registry.
 #[derive(Clone)]
 pub struct Client {
-    transport: Arc<dyn Transport>,
+    pub(crate) transport: Arc<dyn Transport>,
     retry_timeout: Duration,
 }
 
@@ -170,7 +170,9 @@ impl Client {
 
     /// Registers a version with its id and number, in IMPORT mode. Returns the id that it got.
     pub(crate) async fn import(&self, version: &Version) -> anyhow::Result<u32> {
-        let path = format!("/subjects/{}/versions", escape(&version.subject)?);
+        let subject = escape(&version.subject)?;
+        // Other registries ignore this parameter.
+        let path = format!("/subjects/{subject}/versions?allowUnparsable=true");
         let body = import_body(version)?;
         let response = self.send(Method::POST, &path, Some(body)).await?;
         Ok(parse::<Registered>(&response)?.id)

@@ -7,9 +7,10 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use drave_primitives::Unpoisoned;
-use drave_schema::{Notation, Schema, SchemaId, SchemaType};
+use drave_schema::{Import, Notation, Schema, SchemaId, SchemaType};
+use futures_util::future::BoxFuture;
 
 use crate::client::Client;
 use crate::error::{ApiError, is_outage};
@@ -32,7 +33,7 @@ pub struct DecoderLimits {
     pub record_bytes: usize,
     /// The number of cached schemas.
     pub schemas: usize,
-    /// The memory of the cached schemas, and that for parsing one more.
+    /// The memory of the cached schemas, and that for parsing one more without a [`Parse`].
     pub schema_bytes: usize,
     /// Maximum number of lookups in 30 s. Arbitrary bytes can look like a schema id.
     pub lookups: usize,
@@ -53,20 +54,73 @@ pub struct Problem {
 }
 
 impl Problem {
-    fn new(message: &str) -> Problem {
+    /// A problem with the record or its schema.
+    pub fn new(message: &str) -> Problem {
         Problem {
             message: message.chars().take(PROBLEM_CHARS_MAX).collect(),
             is_outage: false,
         }
     }
 
-    fn outage(message: &str) -> Problem {
+    /// A problem with the registry.
+    pub fn outage(message: &str) -> Problem {
         Problem {
             is_outage: true,
             ..Problem::new(message)
         }
     }
 }
+
+impl From<drave_schema::Error> for Problem {
+    fn from(error: drave_schema::Error) -> Problem {
+        match error {
+            drave_schema::Error::Limit(reason) => Problem::new(&reason),
+            error => Problem::new(&format!("the data does not match its schema: {error}")),
+        }
+    }
+}
+
+/// The parts of a key or value that names a schema.
+#[derive(Clone, Copy, Debug)]
+pub struct Framed<'a> {
+    /// The writer's schema.
+    pub id: SchemaId,
+    /// The bytes that follow the id in a header.
+    pub indexes: &'a [u8],
+    /// The data without the id.
+    pub payload: &'a [u8],
+}
+
+impl<'a> Framed<'a> {
+    /// Splits a key or value, given its schema id header. Returns `None` if it names no schema, and
+    /// the result of decoding if the header is malformed.
+    pub fn of(header: Option<&'a [u8]>, bytes: &'a [u8]) -> Option<Result<Self, Decoded>> {
+        let (id, indexes, payload) = match header.map(SchemaId::split) {
+            Some(Some((id, rest))) => (id, rest, bytes),
+            Some(None) => {
+                let json = Err(Problem::new("the schema id header is malformed"));
+                return Some(Err(Decoded { id: None, json }));
+            }
+            // No registry assigns id 0, and a small 8-byte integer would parse as that id.
+            None => match SchemaId::split(bytes)? {
+                (SchemaId::Id(0) | SchemaId::Guid(_), _) => return None,
+                (id, payload) => (id, &bytes[..0], payload),
+            },
+        };
+        Some(Ok(Framed {
+            id,
+            indexes,
+            payload,
+        }))
+    }
+}
+
+/// Parses a schema with its references, within a memory budget of its own.
+pub type Parse = Box<
+    dyn Fn(SchemaType, String, Vec<Import>) -> BoxFuture<'static, anyhow::Result<Schema>>
+        + Send
+        + Sync,
+>;
 
 /// A key or value that names a schema.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,6 +136,7 @@ pub struct Decoder {
     client: Client,
     limits: DecoderLimits,
     notation: Notation,
+    parse: Option<Parse>,
     cache: Mutex<Cache>,
 }
 
@@ -133,10 +188,9 @@ impl Cache {
         Ok(None)
     }
 
-    /// Evicts the oldest entries that the new one displaces. `bytes` is the charge for parsing,
-    /// of which a schema retains at most half.
-    fn insert(&mut self, id: SchemaId, schema: Arc<Schema>, bytes: usize, limits: DecoderLimits) {
-        let bytes = bytes / 2;
+    /// Evicts the oldest entries that the new one displaces.
+    fn insert(&mut self, id: SchemaId, schema: Arc<Schema>, limits: DecoderLimits) {
+        let bytes = schema.retained_bytes();
         while (self.order.len() >= limits.schemas
             || self.schema_bytes + bytes > limits.schema_bytes)
             && let Some((oldest, bytes)) = self.order.pop_front()
@@ -160,36 +214,36 @@ impl Decoder {
             client,
             limits,
             notation,
+            parse: None,
             cache: Mutex::default(),
         }
+    }
+
+    /// Leaves the parsing of schemas to `parse`.
+    #[must_use]
+    pub fn with_parser(self, parse: Parse) -> Decoder {
+        let parse = Some(parse);
+        Decoder { parse, ..self }
     }
 
     /// Decodes a key or value, given its schema id header. Returns `None` if it names no schema.
     /// Decoding runs on the calling thread, and can take milliseconds.
     pub async fn decode(&self, header: Option<&[u8]>, bytes: &[u8]) -> Option<Decoded> {
-        let (id, indexes, payload) = match header.map(SchemaId::split) {
-            Some(Some((id, rest))) => (id, rest, bytes),
-            Some(None) => {
-                let json = Err(Problem::new("the schema id header is malformed"));
-                return Some(Decoded { id: None, json });
-            }
-            // No registry assigns id 0, and a small 8-byte integer would parse as that id.
-            None => match SchemaId::split(bytes)? {
-                (SchemaId::Id(0) | SchemaId::Guid(_), _) => return None,
-                (id, payload) => (id, &bytes[..0], payload),
+        Some(match Framed::of(header, bytes)? {
+            Ok(framed) => Decoded {
+                id: Some(framed.id),
+                json: self.decode_payload(framed).await,
             },
-        };
-        let json = self.decode_payload(id, indexes, payload).await;
-        Some(Decoded { id: Some(id), json })
+            Err(malformed) => malformed,
+        })
     }
 
-    /// `indexes` are the bytes that follow the id in a header.
-    async fn decode_payload(
-        &self,
-        id: SchemaId,
-        indexes: &[u8],
-        payload: &[u8],
-    ) -> Result<String, Problem> {
+    async fn decode_payload(&self, framed: Framed<'_>) -> Result<String, Problem> {
+        let Framed {
+            id,
+            indexes,
+            payload,
+        } = framed;
         let too_large = || Problem::new("the data is too large to decode");
         if payload.len() > self.limits.record_bytes {
             return Err(too_large());
@@ -202,12 +256,7 @@ impl Decoder {
         };
         match decoded {
             Ok(json) if json.len() > self.limits.record_bytes => Err(too_large()),
-            Ok(json) => Ok(json),
-            Err(drave_schema::Error::Limit(reason)) => Err(Problem::new(&reason)),
-            Err(error) => {
-                let message = format!("the data does not match its schema: {error}");
-                Err(Problem::new(&message))
-            }
+            decoded => Ok(decoded?),
         }
     }
 
@@ -220,9 +269,9 @@ impl Decoder {
         let mut cache = self.cache.lock().unpoisoned();
         cache.is_unresponsive |= loaded.is_err();
         let loaded = match loaded {
-            Ok(Ok((schema, bytes))) => {
+            Ok(Ok(schema)) => {
                 let schema = Arc::new(schema);
-                cache.insert(id, schema.clone(), bytes, self.limits);
+                cache.insert(id, schema.clone(), self.limits);
                 Ok(schema)
             }
             Ok(Err(error)) if is_inconclusive(&error) => {
@@ -237,7 +286,7 @@ impl Decoder {
         loaded
     }
 
-    async fn load(&self, id: SchemaId) -> anyhow::Result<(Schema, usize)> {
+    async fn load(&self, id: SchemaId) -> anyhow::Result<Schema> {
         let definition = self.client.schema(id).await;
         let mut definition = definition.context("cannot fetch the schema")?;
         // A JSON Schema record is already JSON, so it is readable even if its schema is not.
@@ -246,7 +295,18 @@ impl Decoder {
             definition.references.clear();
         }
         let (references, bytes) = (self.limits.references, self.limits.schema_bytes);
-        (self.client.parse_within(&definition, references, bytes)).await
+        let Some(parse) = &self.parse else {
+            return (self.client.parse_within(&definition, references, bytes)).await;
+        };
+        let imports = (self.client).imports(&definition.references, references, bytes / 4);
+        let imports = imports.await?;
+        let schema = parse(definition.schema_type, definition.schema, imports).await;
+        let schema = schema.context("cannot parse the schema")?;
+        ensure!(
+            schema.retained_bytes() <= bytes,
+            "the parsed schema needs more than {bytes} bytes of memory"
+        );
+        Ok(schema)
     }
 }
 
@@ -264,7 +324,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::testing::{mock, response};
+    use crate::testing::{mock, registry, response};
 
     const GUID: &str = "61616161-6161-6161-6161-616161616161";
     const LIMITS: DecoderLimits = DecoderLimits {
@@ -350,11 +410,22 @@ mod tests {
     async fn parsed_schemas_are_limited_by_their_memory() {
         let client = mock(|request| {
             let is_large = request.uri().path().ends_with('9');
-            let values = vec![[0]; if is_large { 4_000 } else { 1_400 }];
+            let values = vec![0; if is_large { 40_000 } else { 9_000 }];
             let schema = json!({ "type": "int", "values": values }).to_string();
             response(200, json!({ "schema": schema }))
         });
-        let decoder = Decoder::new(client, LIMITS, Notation::Plain);
+        let alone = Decoder::new(client.clone(), LIMITS, Notation::Plain);
+        let refused = alone.decode(None, &[0, 0, 0, 0, 1, 6]).await.unwrap().json;
+        assert!(
+            refused
+                .unwrap_err()
+                .message
+                .contains("parsing the schema needs")
+        );
+        let parse: Parse = Box::new(|kind, text, imports| {
+            Box::pin(async move { Ok(registry().parse(kind, &text, imports).await?) })
+        });
+        let decoder = Decoder::new(client, LIMITS, Notation::Plain).with_parser(parse);
         let decode = async |id| decoder.decode(None, &[0, 0, 0, 0, id, 6]).await.unwrap();
         // Reloads exceed the limit of lookups.
         for id in [1, 2, 3].repeat(LIMITS.lookups) {

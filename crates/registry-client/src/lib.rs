@@ -18,7 +18,9 @@ mod testing;
 mod transport;
 
 pub use self::client::{Client, Deleted, Deletion};
-pub use self::decoder::{Decoded, Decoder, DecoderLimits, KEY_HEADER, Problem, VALUE_HEADER};
+pub use self::decoder::{
+    Decoded, Decoder, DecoderLimits, Framed, KEY_HEADER, Parse, Problem, VALUE_HEADER,
+};
 pub use self::error::{ApiError, optional};
 pub use self::http_transport::{HttpTransport, basic_authorization};
 pub use self::model::{COMPATIBILITY_LEVEL, Config, Definition, Reference, Verdict, Version};

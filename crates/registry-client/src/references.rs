@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, ensure};
-use drave_schema::limits::{IMPORTS_MAX, TOTAL_BYTES_MAX, charged, within};
+use drave_schema::limits::{IMPORTS_MAX, TOTAL_BYTES_MAX, within};
 use drave_schema::{Import, Schema, Strictness};
 
 use crate::client::{Client, Deleted};
@@ -20,25 +20,22 @@ impl Client {
     /// have stored.
     pub async fn parse(&self, definition: &Definition) -> anyhow::Result<Schema> {
         let parsed = self.parse_within(definition, IMPORTS_MAX, usize::MAX);
-        Ok(parsed.await?.0)
+        parsed.await
     }
 
-    /// Also returns the schema's memory, which is at most `memory_bytes_max`.
+    /// As [`Client::parse`], with limits.
     pub(crate) async fn parse_within(
         &self,
         definition: &Definition,
         references_max: usize,
         memory_bytes_max: usize,
-    ) -> anyhow::Result<(Schema, usize)> {
+    ) -> anyhow::Result<Schema> {
         // Parsing is charged several times the size of the texts.
         let bytes_max = TOTAL_BYTES_MAX.min(memory_bytes_max / 4);
         let imports = self.imports(&definition.references, references_max, bytes_max);
         let imports = imports.await?;
         let (kind, text) = (definition.schema_type, definition.schema.clone());
-        let parse = move || {
-            let schema = Schema::parse(kind, &text, &imports, Strictness::Stored);
-            schema.map(|schema| (schema, charged()))
-        };
+        let parse = move || Schema::parse(kind, &text, &imports, Strictness::Stored);
         let parsed = tokio::task::spawn_blocking(move || within(memory_bytes_max, parse)).await?;
         let parsed = parsed.with_context(|| {
             format!("parsing the schema needs more than {memory_bytes_max} bytes of memory")
@@ -47,7 +44,7 @@ impl Client {
     }
 
     /// Returns the direct and indirect references, each after those that it refers to.
-    async fn imports(
+    pub(crate) async fn imports(
         &self,
         references: &[Reference],
         references_max: usize,

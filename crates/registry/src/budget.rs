@@ -5,10 +5,10 @@
 //! | Share | Use |
 //! | --- | --- |
 //! | 1/2 | One large job of the [parser](crate::parser) |
-//! | 1/16 | Four small jobs |
-//! | 1/16 | The cache of parsed schemas |
+//! | 1/8 | Six small jobs, and the records that are [converted inline](crate::codec) |
+//! | 1/8 | The [cache](crate::cache) of parsed schemas |
 //! | 1/8 | What requests hold while they wait: see [`Lease`] |
-//! | 1/4 | Left for the two decoders of the console |
+//! | 1/8 | Left for the console: indented texts, and the schemas of an external registry |
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -25,7 +25,7 @@ const FREE_LEASE_BYTES_MAX: usize = 64 << 10;
 pub struct Budgets {
     /// For schemas, versions, configs and modes. Only writes are refused, so a larger log loads.
     pub stored_bytes: usize,
-    /// For parsed schemas and decoded requests.
+    /// For parsed schemas, decoded requests, and records that are being encoded or decoded.
     pub parsed_bytes: usize,
 }
 
@@ -49,7 +49,7 @@ impl Budgets {
     }
 
     pub(crate) fn cache_bytes(self) -> usize {
-        self.parsed_bytes / 16
+        self.parsed_bytes / 8
     }
 
     pub(crate) fn lease_bytes(self) -> usize {

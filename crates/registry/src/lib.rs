@@ -7,11 +7,12 @@
 
 mod api;
 mod budget;
+mod cache;
 mod caller;
+mod codec;
 mod config;
 mod content;
 mod contract;
-mod encoding;
 mod error;
 mod follower;
 mod limits;
@@ -22,6 +23,7 @@ pub mod planted_bugs;
 mod record;
 mod record_names;
 mod registry;
+mod source;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -29,7 +31,7 @@ mod writer;
 
 pub use self::budget::Budgets;
 pub use self::caller::{Caller, Change, Internal, Operation, Resource, topic_of};
-pub use self::encoding::EncodeError;
+pub use self::codec::CodecError;
 pub use self::limits::REQUEST_BYTES_MAX;
 pub use self::log::{APPEND_BYTES_MAX, Appended, Fetched, Head, Log, Record, Unavailable};
-pub use self::registry::{Registry, Statistics};
+pub use self::registry::{Registry, Statistics, WriterSchema};

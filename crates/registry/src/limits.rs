@@ -13,9 +13,11 @@ pub(crate) const NAME_BYTES_MAX: usize = 1024;
 pub(crate) const CONTRACT_BYTES_MAX: usize = 256 << 10;
 /// Maximum bytes of JSON that a task reads or writes before it yields.
 pub(crate) const INLINE_BYTES_MAX: usize = 64 << 10;
+/// Maximum [effort](drave_schema::limits::briefly) for a record on a thread of the runtime.
+pub(crate) const INLINE_EFFORT_MAX: usize = 256 << 10;
 
-/// Maximum number of blocking threads of a parser. The REST API and validation have one parser
-/// each.
+/// Maximum number of blocking threads of a parser. The REST API, validation and the conversion of
+/// records have one parser each.
 pub(crate) const PARSER_THREADS_MAX: usize = 2;
 /// Clients read schema ids as signed 32-bit numbers.
 pub(crate) const ID_MAX: u32 = i32::MAX as u32;
@@ -27,7 +29,9 @@ pub(crate) const SKIP_SPREAD: u128 = 10_000_000;
 
 /// Timeout of one attempt to catch up with the log.
 pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(8);
-/// Time after which a job stops encoding records, because other requests wait for its thread.
-pub(crate) const ENCODE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time after which a job that converts records lets other jobs use its thread.
+pub(crate) const CODEC_JOB_TIME: Duration = Duration::from_millis(50);
+/// Thread time after which the conversion of one batch of records fails with a retriable error.
+pub(crate) const CODEC_TIME_MAX: Duration = Duration::from_secs(60);
 /// Timeout of a request, including its retries.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);

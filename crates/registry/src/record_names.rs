@@ -1,7 +1,7 @@
 //! Reads the [record names](drave_schema::Schema::record_names) of a stored schema from its text.
 //!
 //! This needs neither the references nor a tree, so the validation of produced records does not
-//! depend on the parser's memory. The text has been parsed before, so it is not checked.
+//! depend on the parser's memory. The text is not checked.
 
 use drave_schema::SchemaType;
 use serde::Deserialize;

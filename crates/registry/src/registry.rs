@@ -1,24 +1,24 @@
 //! One broker's view of the registry.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
-use drave_schema::SchemaId;
+use drave_schema::{Import, Notation, Schema, SchemaId, SchemaType};
 use futures_util::future::BoxFuture;
 use tokio::sync::Mutex;
 
 use crate::api::Api;
 use crate::budget::{Budgets, Leases};
 use crate::caller::Caller;
-use crate::encoding::{self, EncodeError};
-use crate::error::TOO_LARGE_TO_PARSE;
+use crate::codec::{Batch, CodecError, Conversion};
 use crate::follower::Follower;
 use crate::limits::REQUEST_TIMEOUT;
 use crate::log::{Log, Unavailable};
-use crate::parser::{Parser, Source};
+use crate::parser::Parser;
 use crate::record::Entry;
 use crate::record_names;
+use crate::source::Source;
 use crate::writer::Writer;
 
 /// Figures for metrics.
@@ -40,6 +40,9 @@ pub struct Statistics {
     pub conflicts: u64,
 }
 
+/// A registered schema with its references, for [`Registry::decode`].
+pub struct WriterSchema(Source);
+
 /// The registry's state in memory, and its REST API.
 pub struct Registry {
     follower: Follower,
@@ -47,6 +50,8 @@ pub struct Registry {
     parser: Parser,
     /// Separate, so that slow REST requests do not delay the validation of produced records.
     validation_parser: Parser,
+    /// For encoding and decoding records.
+    record_parser: Parser,
     listing: Mutex<()>,
     leases: Arc<Leases>,
     budgets: Budgets,
@@ -59,6 +64,7 @@ impl Registry {
         Arc::new(Registry {
             follower: Follower::new(log.clone()),
             validation_parser: parser.with_own_threads(),
+            record_parser: parser.with_own_threads(),
             parser,
             writer: Writer::new(log),
             listing: Mutex::default(),
@@ -109,6 +115,11 @@ impl Registry {
         })
     }
 
+    /// Whether the local state has this schema.
+    pub fn has_schema(&self, id: SchemaId) -> bool {
+        !self.follower.state().schemas(id).is_empty()
+    }
+
     /// Whether `subject` has a version that is not deleted, in the local state.
     pub fn has_subject(&self, subject: &str) -> bool {
         let state = self.follower.state();
@@ -131,7 +142,7 @@ impl Registry {
             let names = parser.with_schemas([source], |[it]| Ok(it.record_names()));
             match names.await {
                 // The caller caches this result, unlike that for an unknown id.
-                Err(error) if error.code == TOO_LARGE_TO_PARSE => {
+                Err(error) if error.status().is_client_error() => {
                     tracing::warn!(id = stored.id, %error, "cannot read a schema's record names");
                     Some(Vec::new())
                 }
@@ -141,27 +152,70 @@ impl Registry {
     }
 
     /// Encodes JSON texts in the standard notation with a schema in the local state, as Confluent's
-    /// serializers do. Fails if the results together exceed `bytes_max`. `meter` gets the thread
-    /// time.
+    /// serializers do. Fails if the results together exceed `bytes_max`. `meter` gets the time
+    /// that other threads spend.
     pub fn encode(
         &self,
         id: u32,
         texts: Vec<Vec<u8>>,
         bytes_max: usize,
         meter: Box<dyn Fn(Duration) + Send>,
-    ) -> BoxFuture<'_, Result<Vec<Vec<u8>>, EncodeError>> {
+    ) -> BoxFuture<'_, Result<Vec<Vec<u8>>, CodecError>> {
         Box::pin(async move {
-            let state = self.follower.state();
-            let missing = || EncodeError::Schema(format!("schema {id} does not exist"));
-            let source = Source::of(&state, state.schema(id).ok_or_else(missing)?)?;
-            let encoded = self.parser.with_schemas([source], move |[schema]| {
-                let started = Instant::now();
-                let encoded = encoding::encode_all(schema, id, &texts, bytes_max);
-                meter(started.elapsed());
-                Ok(encoded)
-            });
-            encoded.await?
+            let source = {
+                let state = self.follower.state();
+                Source::of(&state, state.schema(id).ok_or_else(vanished)?)?
+            };
+            let batch = Batch::new(Conversion::Encode(id), texts, bytes_max, meter);
+            batch.run(&self.record_parser, &source).await
         })
+    }
+
+    /// Resolves a schema of the local state. The caller checks the permission to read it.
+    pub fn writer_schema(&self, id: SchemaId) -> Result<WriterSchema, CodecError> {
+        let state = self.follower.state();
+        let stored = *state.schemas(id).first().ok_or_else(vanished)?;
+        Ok(WriterSchema(match stored.content.kind {
+            // Such a record is already JSON, so it is readable even if its schema is not.
+            SchemaType::Json => Source::new(SchemaType::Json, "{}", Vec::new()),
+            SchemaType::Avro | SchemaType::Protobuf => Source::of(&state, stored)?,
+        }))
+    }
+
+    /// Decodes a record to JSON. `indexes` are the bytes that follow the id in a record header.
+    pub fn decode<'a>(
+        &'a self,
+        WriterSchema(source): &'a WriterSchema,
+        indexes: &[u8],
+        payload: &[u8],
+        notation: Notation,
+    ) -> BoxFuture<'a, Result<String, CodecError>> {
+        let record = match source.kind() {
+            SchemaType::Protobuf => [indexes, payload].concat(),
+            SchemaType::Avro | SchemaType::Json => payload.to_vec(),
+        };
+        let batch = Batch::new(
+            Conversion::Decode(notation),
+            vec![record],
+            usize::MAX,
+            Box::new(drop),
+        );
+        Box::pin(async move {
+            let json = batch.run(&self.record_parser, source).await?.remove(0);
+            Ok(String::from_utf8(json).expect("the decoder writes a string"))
+        })
+    }
+
+    /// Parses a schema of another registry within this registry's memory for parsing. The caller
+    /// accounts for the result.
+    pub fn parse(
+        &self,
+        kind: SchemaType,
+        text: &str,
+        imports: Vec<Import>,
+    ) -> BoxFuture<'_, Result<Schema, CodecError>> {
+        let source = Source::new(kind, text, imports);
+        Box::pin(async { Ok(self.parser.job(move || source.parse_stored()).await?) })
     }
 
     /// Changes whenever the local state does. A cache of the lookups above is valid while
@@ -205,8 +259,17 @@ impl Registry {
     }
 }
 
+/// The error for a schema that was found, before a deletion or a reload of the log.
+fn vanished() -> CodecError {
+    CodecError::Unavailable("the schema registry has changed: retry the request".to_owned())
+}
+
 #[cfg(test)]
 impl Registry {
+    pub(crate) fn record_parser(&self) -> &Parser {
+        &self.record_parser
+    }
+
     pub(crate) fn leases(&self) -> &Arc<Leases> {
         &self.leases
     }

@@ -6,7 +6,7 @@
 use std::cell::Cell;
 
 use crate::Error;
-use crate::limits::charge;
+use crate::limits::charge_work;
 
 const AVRO_STEPS_MAX: usize = 5_000_000;
 /// What every operation may spend, however small its input is.
@@ -43,6 +43,14 @@ impl Budget {
         }
     }
 
+    /// Validation charges its memory separately, because most of its steps allocate nothing.
+    pub(crate) fn validation(extra_steps: usize) -> Budget {
+        Budget {
+            bytes_per_step: 0,
+            ..Budget::json_schema("validating the record", extra_steps)
+        }
+    }
+
     /// Built text is also copied and printed.
     pub(crate) fn protobuf() -> Budget {
         Budget {
@@ -59,7 +67,7 @@ impl Budget {
         if self.steps_left.get() == 0 {
             return Err(Error::Limit((self.problem)(self.task)));
         }
-        charge(steps * self.bytes_per_step)
+        charge_work(steps * self.bytes_per_step, steps)
     }
 
     /// Pays for hashing, comparing or copying `bytes` bytes.

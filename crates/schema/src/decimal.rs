@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 use std::fmt;
 
 use crate::Error;
+use crate::heap::heap_of_fields;
 
 /// With more digits, ten times a remainder would overflow a `u128`.
 const DIVISOR_DIGITS_MAX: usize = 37;
@@ -16,6 +17,8 @@ pub(crate) struct Decimal {
     digits: String,
     pub(crate) exponent: i64,
 }
+
+heap_of_fields! { Decimal { digits; is_negative, exponent } }
 
 impl Decimal {
     /// `text` is a JSON number. An exponent beyond 32 bits saturates.

@@ -2,11 +2,13 @@
 //!
 //! Schemas and records are untrusted. Every function is pure and limits its time, memory and
 //! recursion ([`limits`]); a 2 MiB stack suffices. A call can take many milliseconds, so async code
-//! makes it on a blocking thread. No reference is ever downloaded or read from a file.
+//! makes it on a blocking thread, or within [`limits::briefly`]. No reference is ever downloaded or
+//! read from a file.
 
 mod avro;
 mod budget;
 mod decimal;
+mod heap;
 mod id;
 pub mod json;
 mod json_schema;
@@ -22,6 +24,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use self::avro::Avro;
+use self::heap::Heap;
 pub use self::id::SchemaId;
 use self::json_schema::JsonSchema;
 use self::protobuf::Protobuf;
@@ -115,7 +118,11 @@ impl fmt::Display for Incompatibility {
 }
 
 /// A parsed schema, with the schemas that it refers to.
-pub struct Schema(Parsed);
+pub struct Schema {
+    parsed: Parsed,
+    /// Without the compiled patterns.
+    heap_bytes: usize,
+}
 
 enum Parsed {
     Avro(Avro),
@@ -126,7 +133,7 @@ enum Parsed {
 /// Calls the same method in each language.
 macro_rules! dispatch {
     ($schema:expr, $it:ident => $call:expr) => {
-        match &$schema.0 {
+        match &$schema.parsed {
             Parsed::Avro($it) => $call,
             Parsed::Json($it) => $call,
             Parsed::Protobuf($it) => $call,
@@ -151,12 +158,26 @@ impl Schema {
                 Protobuf::parse(text, imports, strictness).map(Parsed::Protobuf)
             }
         });
-        parsed.map(Schema)
+        let mut schema = Schema {
+            parsed: parsed?,
+            heap_bytes: 0,
+        };
+        schema.heap_bytes = dispatch!(schema, it => it.heap_bytes());
+        Ok(schema)
+    }
+
+    /// The memory that the schema occupies. It grows when a pattern is first used.
+    pub fn retained_bytes(&self) -> usize {
+        let patterns = match &self.parsed {
+            Parsed::Json(schema) => schema.compiled_bytes(),
+            Parsed::Avro(_) | Parsed::Protobuf(_) => 0,
+        };
+        size_of::<Schema>() + self.heap_bytes + patterns
     }
 
     /// The schema's language.
     pub fn kind(&self) -> SchemaType {
-        match self.0 {
+        match self.parsed {
             Parsed::Avro(_) => SchemaType::Avro,
             Parsed::Json(_) => SchemaType::Json,
             Parsed::Protobuf(_) => SchemaType::Protobuf,
@@ -180,7 +201,7 @@ impl Schema {
 
     /// Lists why this schema cannot read all data of `writer`.
     pub fn incompatibilities(&self, writer: &Schema) -> Result<Vec<Incompatibility>, Error> {
-        contain_panic(|| match (&self.0, &writer.0) {
+        contain_panic(|| match (&self.parsed, &writer.parsed) {
             (Parsed::Avro(reader), Parsed::Avro(writer)) => reader.incompatibilities(writer),
             (Parsed::Json(reader), Parsed::Json(writer)) => reader.incompatibilities(writer),
             (Parsed::Protobuf(reader), Parsed::Protobuf(writer)) => {
@@ -204,7 +225,7 @@ impl Schema {
     /// top-level Protobuf messages.
     pub fn field_names(&self) -> Vec<String> {
         let json = || serde_json::from_str::<Value>(&self.canonical()).unwrap_or_default();
-        match &self.0 {
+        match &self.parsed {
             Parsed::Avro(_) => (json()["fields"].as_array().into_iter().flatten())
                 .filter_map(|field| Some(field["name"].as_str()?.to_owned()))
                 .collect(),
@@ -218,7 +239,7 @@ impl Schema {
     /// Decodes the bytes that follow a schema id to JSON. For Protobuf they start with the message
     /// indexes.
     pub fn decode(&self, payload: &[u8], notation: Notation) -> Result<String, Error> {
-        contain_panic(|| match &self.0 {
+        contain_panic(|| match &self.parsed {
             Parsed::Avro(schema) => schema.decode(payload, notation),
             Parsed::Json(schema) => schema.decode(payload),
             Parsed::Protobuf(schema) => schema.decode(payload, notation),
@@ -238,7 +259,7 @@ impl Schema {
             payload,
             warning: None,
         };
-        contain_panic(|| match (&self.0, message) {
+        contain_panic(|| match (&self.parsed, message) {
             (Parsed::Protobuf(schema), _) => schema.encode(json, message, notation),
             (_, Some(_)) => Err(Error::Invalid(
                 "only a Protobuf schema has messages to select".to_owned(),
@@ -246,6 +267,15 @@ impl Schema {
             (Parsed::Avro(schema), None) => schema.encode(json, notation).map(certain),
             (Parsed::Json(schema), None) => schema.encode(json).map(certain),
         })
+    }
+
+    /// Encodes the standard notation, for a sender that cannot select a notation. Refuses an Avro
+    /// decimal such as `"123.45"`, whose characters that notation would store as bytes.
+    pub fn encode_unambiguous(&self, json: &str) -> Result<Vec<u8>, Error> {
+        match &self.parsed {
+            Parsed::Avro(schema) => contain_panic(|| schema.encode_unambiguous(json)),
+            _ => Ok(self.encode(json, None, Some(Notation::Standard))?.payload),
+        }
     }
 }
 

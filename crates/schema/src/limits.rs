@@ -2,8 +2,8 @@
 //!
 //! Parsing charges the meter for all texts before it starts. Work whose memory is not linear in the
 //! texts, such as copying names or comparing pairs of types, charges it before each allocation.
-//! Charges are upper bounds, and are never refunded. The registry's tests compare them with the
-//! allocated memory.
+//! Encoding and decoding charge it as they proceed. Charges are upper bounds, and only
+//! [`temporarily`] refunds them. The registry's tests compare them with the allocated memory.
 
 use std::cell::Cell;
 
@@ -23,23 +23,64 @@ pub const JSON_BYTES_MAX: usize = 4 << 20;
 /// Maximum number of incompatibilities that a comparison lists.
 pub const INCOMPATIBILITIES_MAX: usize = 100;
 
+/// A step takes about as long as filling this much memory with a tree.
+const EFFORT_PER_STEP: usize = 16;
+
+#[derive(Clone, Copy)]
+struct Meter {
+    charged: usize,
+    limit: usize,
+    /// Whether the meter runs for [`briefly`].
+    counts_time: bool,
+}
+
+const UNLIMITED: Meter = Meter {
+    charged: 0,
+    limit: usize::MAX,
+    counts_time: false,
+};
+
 thread_local! {
-    /// The bytes that this thread has charged, and its limit.
-    static METER: Cell<(usize, usize)> = const { Cell::new((0, usize::MAX)) };
+    static METER: Cell<Meter> = const { Cell::new(UNLIMITED) };
+}
+
+/// Returns the result and its charge, unless the limit was reached.
+fn metered<T>(limit: usize, counts_time: bool, work: impl FnOnce() -> T) -> Option<(T, usize)> {
+    METER.set(Meter {
+        charged: 0,
+        limit,
+        counts_time,
+    });
+    let result = work();
+    let charged = METER.replace(UNLIMITED).charged;
+    (charged <= limit).then_some((result, charged))
 }
 
 /// Runs `work` with a memory limit. Returns `None` if the limit was reached, because some
 /// operations continue with a fallback after an error. Calls must not be nested.
 pub fn within<T>(bytes_max: usize, work: impl FnOnce() -> T) -> Option<T> {
-    METER.set((0, bytes_max));
+    metered(bytes_max, false, work).map(|it| it.0)
+}
+
+/// As [`within`], for a thread that must not block. Limits and returns the effort, which counts
+/// both the allocated bytes and the steps. An effort of 1,000 takes a few microseconds.
+pub fn briefly<T>(effort_max: usize, work: impl FnOnce() -> T) -> Option<(T, usize)> {
+    metered(effort_max, true, work)
+}
+
+/// Refunds the charges of `work`, which frees its memory. A reached limit stays reached.
+pub fn temporarily<T>(work: impl FnOnce() -> T) -> T {
+    let before = METER.get();
     let result = work();
-    let (bytes, _) = METER.replace((0, usize::MAX));
-    (bytes <= bytes_max).then_some(result)
+    if charged() <= before.limit && !before.counts_time {
+        METER.set(before);
+    }
+    result
 }
 
 /// Builds something that all threads share, so the caller's limit must not make it fail.
 pub(crate) fn unmetered<T>(work: impl FnOnce() -> T) -> T {
-    let meter = METER.replace((0, usize::MAX));
+    let meter = METER.replace(UNLIMITED);
     let result = work();
     METER.set(meter);
     result
@@ -47,16 +88,32 @@ pub(crate) fn unmetered<T>(work: impl FnOnce() -> T) -> T {
 
 /// The bytes that the current call of [`within`] has charged.
 pub fn charged() -> usize {
-    METER.get().0
+    METER.get().charged
 }
 
 /// Charges memory that is about to be used. After one failure, every later call fails too.
 pub fn charge(bytes: usize) -> Result<(), Error> {
-    let (before, limit) = METER.get();
-    METER.set((before.saturating_add(bytes), limit));
-    if charged() > limit {
+    charge_work(bytes, 0)
+}
+
+/// As [`charge`]. The steps count only in [`briefly`].
+pub(crate) fn charge_work(bytes: usize, steps: usize) -> Result<(), Error> {
+    let meter @ Meter { limit, .. } = METER.get();
+    let time = steps.saturating_mul(usize::from(meter.counts_time) * EFFORT_PER_STEP);
+    let charged = meter.charged.saturating_add(bytes).saturating_add(time);
+    METER.set(Meter { charged, ..meter });
+    if charged > limit {
         return Err(Error::Limit(format!("more than {limit} bytes are needed")));
     }
+    Ok(())
+}
+
+/// Appends to the JSON of a decoded record.
+pub(crate) fn push_json(json: &mut String, text: &str) -> Result<(), Error> {
+    check_size("the JSON", json.len() + text.len(), JSON_BYTES_MAX)?;
+    // The text, its copy, and the unused capacity of both.
+    charge_work(4 * text.len(), 1)?;
+    json.push_str(text);
     Ok(())
 }
 

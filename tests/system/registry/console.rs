@@ -171,3 +171,33 @@ fn a_user_sees_no_schema_that_only_another_user_may_read() {
         assert_eq!(ask_as("bob", path).1, "200", "{path}");
     }
 }
+
+#[test]
+fn a_message_that_imports_a_library_of_options_is_decoded_with_either_registry() {
+    let memory = "--memory-max-bytes=536870912";
+    let cluster = Cluster::start_with_registry(1, &[memory]);
+    let register = |subject: &str, text: &str, references: Value| {
+        let body = json!({ "schemaType": "PROTOBUF", "schema": text, "references": references });
+        let path = format!("/subjects/{subject}/versions");
+        assert_eq!(cluster.registry(1).call("POST", &path, &body).0, 200);
+    };
+    // Like protovalidate, the library consists mostly of expressions.
+    let rules = format!("option (rule) = \"{}\";", "a == b, ".repeat(8_000));
+    register("rules", &rules, json!([]));
+    let order = "import \"rules.proto\"; message Order { optional int32 a = 1; }";
+    let references = json!([{ "name": "rules.proto", "subject": "rules", "version": 1 }]);
+    register("orders-value", order, references);
+
+    let address = cluster.node(1).flag("schema-registry-listen");
+    let external = format!("--console-schema-registry-url=http://{address}");
+    for cluster in [
+        &cluster,
+        &Cluster::start_with_registry(1, &[memory, &external]),
+    ] {
+        cluster.kafka().create("orders", 1, &[]);
+        let produce = ["produce", "orders", "--bootstrap", &cluster.bootstrap()];
+        succeeds(&run(drave(), &produce, "\0\0\0\0\x02\0\x08\x03\n"));
+        let record = get(&cluster.node(1).http(), "topics/orders/records/0/0");
+        assert_eq!(record["value"], r#"{"a":3}"#, "{record}");
+    }
+}

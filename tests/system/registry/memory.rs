@@ -103,8 +103,7 @@ fn a_broker_at_every_registry_limit_stays_within_its_memory_and_acknowledges_rec
         }
         clients.push(scope.spawn(|| {
             let (record, _) = ask(&http, "topics/wide/records/0/0", &[]);
-            let problem = record["value_schema"]["problem"].as_str();
-            assert!(problem.is_some_and(|it| it.contains("memory")), "{record}");
+            assert_eq!(record["value"], "3", "{record}");
         }));
         eventually("the end of the load", || {
             produce("orders", ORDER);

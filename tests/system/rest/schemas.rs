@@ -101,3 +101,37 @@ fn a_stream_follows_the_versions_of_a_subject() {
     assert_eq!(deleted.0, 200);
     assert_eq!(send(by_version)["error_code"], 42207);
 }
+
+#[test]
+fn valid_records_match_patterns_that_bound_a_length() {
+    let cluster = start(1, &["--memory-max-bytes=536870912"]);
+    let mut http = Http::to(&cluster, 1);
+    for (topic, pattern, text) in [
+        ("comments", "^.{0,1000}$", "a".repeat(500)),
+        ("names", r"^[\p{L} '-]{1,50}$", "Zoë O'Neil".to_owned()),
+    ] {
+        cluster.kafka().create(topic, 1, &[]);
+        let schema = json!({ "pattern": pattern }).to_string();
+        let records = vec![json!({ "value": text }); 300];
+        let body = json!({ "value_schema": schema, "records": records });
+        http.written(topic, "jsonschema", &body);
+    }
+}
+
+#[test]
+fn a_decimal_in_quotes_is_refused_even_if_its_bytes_fit_the_precision() {
+    let cluster = start(1, &[]);
+    cluster.kafka().create("prices", 1, &[]);
+    let mut http = Http::to(&cluster, 1);
+    let schema = r#"{"type":"bytes","logicalType":"decimal","precision":9,"scale":2}"#;
+    let body = |value: Value| json!({ "value_schema": schema, "records": [{ "value": value }] });
+    for text in ["123.45", "1.5"] {
+        let response = http.produce("prices", "avro", &body(json!(text)));
+        assert_error(response, 400, "send a JSON number");
+    }
+    let id = &http.written("prices", "avro", &body(json!(123.45)))["value_schema_id"];
+    assert_eq!(
+        values(&cluster, "prices"),
+        [framed(id, &12_345_u16.to_be_bytes())]
+    );
+}

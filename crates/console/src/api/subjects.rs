@@ -11,6 +11,7 @@ use axum::http::StatusCode;
 use drave_auth::authorizer::Resource;
 use drave_base::limits::CONSOLE_SCHEMA_BYTES_MAX;
 use drave_http::http_server::Caller;
+use drave_http::schema_registry;
 use drave_metadata::state::acls::Operation;
 use drave_registry_client::{COMPATIBILITY_LEVEL, Client, Definition, Deleted, Version, optional};
 use drave_schema::SchemaType;
@@ -27,8 +28,10 @@ use crate::error::{ApiError, PathParams, QueryParams};
 use crate::paging::Page;
 use crate::response_cache::CachedQuery;
 use crate::schemas::parsed_bytes_max;
-use crate::{Console, built_in_registry, line_diff};
+use crate::{Console, line_diff};
 
+/// The listener's name in the audit log.
+const LISTENER: &str = "HTTP";
 /// The suffixes of a topic's subjects under `TopicNameStrategy`.
 const SUFFIXES: [&str; 2] = ["-key", "-value"];
 /// Maximum number of schema versions read concurrently. Concurrent reads share one request to the
@@ -57,7 +60,7 @@ pub(super) async fn list(
     Extension(caller): Extension<Caller>,
     QueryParams(page): QueryParams<Page>,
 ) -> ApiResult<Value> {
-    let client = built_in_registry::client(&console.broker, &caller);
+    let client = schema_registry::client(&console.broker, &caller, LISTENER);
     let load = async {
         let names = client.subjects_unpaginated().await;
         names.map(Value::from).map_err(api_error)
@@ -129,7 +132,7 @@ pub(super) async fn describe(
     PathParams(subject): PathParams<String>,
     QueryParams(page): QueryParams<Page>,
 ) -> ApiResult<Value> {
-    let client = built_in_registry::client(&console.broker, &caller);
+    let client = schema_registry::client(&console.broker, &caller, LISTENER);
     let numbers = client.versions(&subject, Deleted::Hidden).await;
     let mut numbers = numbers.map_err(api_error)?;
     numbers.reverse();
@@ -177,7 +180,7 @@ pub(super) async fn version(
 ) -> ApiResult<Value> {
     let _permit = console.searches.acquire().await;
     let bytes_max = parsed_bytes_max(&console.broker.config);
-    let client = built_in_registry::client(&console.broker, &caller);
+    let client = schema_registry::client(&console.broker, &caller, LISTENER);
     // Soft-deleted versions are included, because a reference can name one.
     let version = client.version(&subject, Some(number), Deleted::Shown).await;
     let version = version.map_err(api_error)?;
@@ -202,7 +205,7 @@ pub(super) async fn diff(
     QueryParams(Compared { from, to }): QueryParams<Compared>,
 ) -> ApiResult<Value> {
     let _permit = console.searches.acquire().await;
-    let client = built_in_registry::client(&console.broker, &caller);
+    let client = schema_registry::client(&console.broker, &caller, LISTENER);
     let (old, new) = tokio::join!(
         client.version(&subject, Some(from), Deleted::Shown),
         client.version(&subject, Some(to), Deleted::Shown),

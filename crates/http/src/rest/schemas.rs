@@ -8,17 +8,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA256, digest};
-use axum::http::{Request, Response};
-use bytes::Bytes;
 use drave_auth::authorizer::Resource;
 use drave_base::limits::REST_REQUEST_BYTES_MAX;
 use drave_broker::broker::Broker;
 use drave_metadata::state::acls::Operation;
-use drave_registry::{EncodeError, topic_of};
-use drave_registry_client::{ApiError, Client, Definition, Deleted, Transport, Version, optional};
+use drave_registry::{CodecError, topic_of};
+use drave_registry_client::{ApiError, Client, Definition, Deleted, Version, optional};
 use drave_schema::{SchemaId, SchemaType};
 use drave_storage::Unpoisoned;
-use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
 use super::error::{Error, Result, code, to_json};
@@ -83,15 +80,6 @@ pub(super) struct Schemas {
     cache: Mutex<Cache>,
 }
 
-struct AsCaller(Arc<Broker>, Caller);
-
-impl Transport for AsCaller {
-    fn send(&self, request: Request<Bytes>) -> BoxFuture<'_, anyhow::Result<Response<Bytes>>> {
-        let response = schema_registry::respond(&self.0, &self.1, LISTENER, request);
-        Box::pin(async move { Ok(response.await) })
-    }
-}
-
 impl Schemas {
     pub(super) fn new(broker: &Arc<Broker>) -> Schemas {
         let (broker, cache) = (broker.clone(), Mutex::default());
@@ -115,7 +103,7 @@ impl Schemas {
         if let Some(found) = cached.filter(may_describe) {
             return Ok(found);
         }
-        let client = Client::new(Arc::new(AsCaller(self.broker.clone(), caller.clone())));
+        let client = schema_registry::client(&self.broker, caller, LISTENER);
         let part = lookup.part;
         let version = Box::pin(self.request(&client, lookup)).await;
         let version =
@@ -195,9 +183,13 @@ impl Schemas {
         let registry = &self.broker.registry;
         let encoded = (registry.encode(schema.id, taken, REST_REQUEST_BYTES_MAX, meter)).await;
         let encoded = encoded.map_err(|error| match error {
-            EncodeError::Schema(_) => Error::new(code::INVALID_SCHEMA, error),
-            EncodeError::TooLarge => Error::new(code::TOO_LARGE, error),
-            EncodeError::Record(index, reason) => {
+            CodecError::Schema(_) => Error::new(code::INVALID_SCHEMA, error),
+            CodecError::Unavailable(_) => Error::new(code::UNAVAILABLE, error),
+            CodecError::TooLarge(_) => Error::new(code::TOO_LARGE, error),
+            CodecError::RecordTooLarge(index, _) => {
+                Error::new(code::TOO_LARGE, error).within(name(index))
+            }
+            CodecError::Record(index, reason) => {
                 let (name, id) = (name(index), schema.id);
                 let message = format_args!("{name} does not match schema {id}: {reason}");
                 Error::new(code::BAD_REQUEST, message)

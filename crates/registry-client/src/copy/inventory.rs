@@ -268,7 +268,9 @@ impl Inventory {
 
     /// The subjects that are known to have a version or a config.
     pub(super) fn subjects(&self) -> Vec<String> {
-        self.configs.keys().flatten().cloned().collect()
+        let with_versions = self.versions.keys().map(|key| &key.subject);
+        let subjects = BTreeSet::from_iter(self.configs.keys().flatten().chain(with_versions));
+        subjects.into_iter().cloned().collect()
     }
 }
 

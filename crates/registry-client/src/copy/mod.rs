@@ -2,9 +2,10 @@
 //! configs and soft deletions.
 //!
 //! 1. Read both registries, and fail if an id or a version has different meanings in them.
-//! 2. Write the versions that the target lacks.
-//! 3. Read the target again, to verify it.
-//! 4. Write and verify the configs. They come last because they can alter registrations.
+//! 2. Make a dry run of every write, except in a mirror.
+//! 3. Write the versions that the target lacks.
+//! 4. Read the target again, to verify it.
+//! 5. Write and verify the configs. They come last because they can alter registrations.
 //!
 //! A copy keeps no state, so running it again resumes it. If nothing has changed, it writes
 //! nothing, and reads only the listings, the versions that they omit, and at most three small
@@ -12,12 +13,17 @@
 //! readable.
 
 mod compare;
+mod dry_run;
 mod inventory;
 mod modes;
 mod plan;
+mod preflight;
+#[cfg(test)]
+mod preflight_tests;
 #[cfg(test)]
 mod tests;
 mod warnings;
+mod writes;
 
 use std::collections::BTreeSet;
 
@@ -28,16 +34,10 @@ use serde::Serialize;
 use self::compare::{Relation, relate};
 use self::inventory::{Inventory, Key, if_drave, read_config};
 use self::modes::Modes;
-use self::plan::{Plan, Step};
+use self::plan::Plan;
 use self::warnings::Warnings;
-use crate::client::{Client, Deletion};
-use crate::error::{ApiError, optional};
+use crate::client::Client;
 use crate::model::Config;
-
-/// The error code for the deletion of a referenced version.
-const REFERENCE_EXISTS: u32 = 42206;
-/// drave's error code for a config field that it does not support.
-const UNSUPPORTED_CONFIG: u32 = 42291;
 
 /// The purpose of a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -159,6 +159,12 @@ struct Survey {
     warnings: Warnings,
 }
 
+impl Survey {
+    fn has_writes(&self) -> bool {
+        !self.plan.steps.is_empty() || !self.configs.is_empty()
+    }
+}
+
 impl Job<'_> {
     async fn run(&self, modes: &mut Modes) -> anyhow::Result<Report> {
         let source = Inventory::read_source(self.source).await;
@@ -176,11 +182,9 @@ impl Job<'_> {
                 checked.context("cannot write to the target registry")?;
             }
         }
+        let preflight_warnings = self.preflight(&source, &survey).await?;
         if self.mode == Mode::Import {
-            let has_writes = !survey.plan.steps.is_empty() || !survey.configs.is_empty();
-            let subjects = source.subjects();
-            let entered = modes.enter(self.target, &subjects, has_writes).await;
-            entered.context("cannot switch the target registry to IMPORT mode")?;
+            (modes.enter(self.target, &source.subjects(), survey.has_writes())).await?;
             if !survey.plan.steps.is_empty() {
                 // Until now, the target's clients could register versions.
                 survey = self.survey(&source).await?;
@@ -212,6 +216,7 @@ impl Job<'_> {
             self.warn_of_extra_configs(&source, &mut survey).await;
         }
         report.warnings = survey.warnings.into_sentences();
+        report.warnings.extend(preflight_warnings);
         // An operator could never clear this warning from a mirror's status.
         if !source.has_all_configs && self.mode != Mode::Mirror {
             let warning = "the source may not list subjects without versions, such as aliases: \
@@ -223,6 +228,25 @@ impl Job<'_> {
             report.warnings.push(warning.to_owned());
         }
         Ok(report)
+    }
+
+    /// Fails if the target would refuse a write. Otherwise returns warnings.
+    async fn preflight(&self, source: &Inventory, survey: &Survey) -> anyhow::Result<Vec<String>> {
+        if self.mode == Mode::Mirror || !survey.has_writes() {
+            return Ok(Vec::new());
+        }
+        // Only drave lists all configs.
+        if survey.target.has_all_configs {
+            let (from, Survey { plan, configs, .. }) = ((self.source, source), survey);
+            let checked = preflight::check(from, self.target, self.mode, plan, configs);
+            if let Some(warnings) = checked.await? {
+                return Ok(warnings.into_sentences());
+            }
+        }
+        let warning = "the target cannot check writes in advance, so it may still refuse some";
+        Ok(Vec::from_iter(
+            (self.mode == Mode::DryRun).then(|| warning.to_owned()),
+        ))
     }
 
     async fn survey(&self, source: &Inventory) -> anyhow::Result<Survey> {
@@ -294,16 +318,7 @@ impl Job<'_> {
         let steps = &plan.steps;
         for (done, step) in steps.iter().enumerate() {
             (self.progress)(done, steps.len());
-            match step {
-                Step::Register(key) => {
-                    let registered = self.register(key, source).await;
-                    registered.with_context(|| format!("cannot copy {key}"))?;
-                }
-                Step::Delete(key) => {
-                    let deleted = self.delete(key).await;
-                    deleted.with_context(|| format!("cannot soft-delete {key} in the target"))?;
-                }
-            }
+            writes::apply((self.source, source), self.target, step).await?;
         }
         if !steps.is_empty() {
             survey = self.survey(source).await?;
@@ -324,34 +339,10 @@ impl Job<'_> {
             if written.with_context(|| format!("cannot copy the config: {name}"))? {
                 report.configs += 1;
             } else {
-                let kind = "the target does not support all fields of these configs";
-                survey.warnings.add(kind, name);
+                survey.warnings.add(writes::INCOMPLETE_CONFIGS, name);
             }
         }
         Ok(survey)
-    }
-
-    async fn register(&self, key: &Key, source: &Inventory) -> anyhow::Result<()> {
-        let id = source.versions[key].id;
-        let version = source.fetch(self.source, key).await;
-        let version = version.context("the source failed")?;
-        ensure!(version.id == id, "the source has changed it: try again");
-        let assigned = self.target.import(&version).await?;
-        ensure!(
-            assigned == id,
-            "the target has this schema with id {assigned} instead of {id}"
-        );
-        Ok(())
-    }
-
-    /// The verification reports a version that stays because it is referenced.
-    async fn delete(&self, key: &Key) -> anyhow::Result<()> {
-        let version = Some(key.version);
-        let deleted = self.target.delete(&key.subject, version, Deletion::Soft);
-        match optional(deleted.await) {
-            Err(error) if !is_referenced(&error) => Err(error),
-            _ => Ok(()),
-        }
     }
 
     /// Returns whether the target then has the config.
@@ -363,39 +354,11 @@ impl Job<'_> {
             }
         }
         if !wanted.is_empty() {
-            self.set_supported_fields(subject, wanted).await?;
+            writes::set_supported_fields(self.target, subject, wanted).await?;
         }
         let actual = read_config(self.target, subject).await?;
         Ok(self.satisfies(&actual, wanted))
     }
-
-    /// drave refuses a whole config if it does not support one field.
-    async fn set_supported_fields(
-        &self,
-        subject: Option<&str>,
-        all: &Config,
-    ) -> anyhow::Result<()> {
-        match self.target.set_config(subject, all).await {
-            Err(error) if is_unsupported_config(&error) => {}
-            result => return result,
-        }
-        for field in all.clone() {
-            let config = Config::from_iter([field]);
-            match self.target.set_config(subject, &config).await {
-                Err(error) if is_unsupported_config(&error) => {}
-                result => result?,
-            }
-        }
-        Ok(())
-    }
-}
-
-fn is_unsupported_config(error: &anyhow::Error) -> bool {
-    ApiError::of(error).is_some_and(|it| it.code == UNSUPPORTED_CONFIG)
-}
-
-fn is_referenced(error: &anyhow::Error) -> bool {
-    ApiError::of(error).is_some_and(|it| it.code == REFERENCE_EXISTS)
 }
 
 /// Counts the plan's registrations and deletions that the target shows.

@@ -31,6 +31,16 @@ impl Modes {
         subjects: &[String],
         has_writes: bool,
     ) -> anyhow::Result<()> {
+        let switched = self.switch_all(target, subjects, has_writes).await;
+        switched.context("cannot switch the target registry to IMPORT mode")
+    }
+
+    async fn switch_all(
+        &mut self,
+        target: &Client,
+        subjects: &[String],
+        has_writes: bool,
+    ) -> anyhow::Result<()> {
         let global = target.mode(None).await?;
         let global = global.context("the registry has no global mode")?;
         self.switch(target, None, global, has_writes).await?;

@@ -8,6 +8,7 @@ use drave_schema::{SchemaId, SchemaType};
 use http::Method;
 use serde_json::{Value, json};
 
+use super::dry_run::PREFIX;
 use super::{Mode, copy, copy_until, missing};
 use crate::testing::{client, intercepted, reference, registry, response};
 use crate::{COMPATIBILITY_LEVEL, Client, Config, Definition, Deleted, Deletion, Version};
@@ -16,7 +17,7 @@ use crate::{COMPATIBILITY_LEVEL, Client, Config, Definition, Deleted, Deletion, 
 const ITEM: &str = "{ \"name\": \"Item\",\r\n  \"type\": \"record\", \"fields\": [] }";
 const CART: &str = r#"{"type":"record","name":"Cart","fields":[{"name":"item","type":"Item"}]}"#;
 
-fn avro(text: &str) -> Definition {
+pub(super) fn avro(text: &str) -> Definition {
     Definition {
         schema: text.to_owned(),
         ..Definition::default()
@@ -28,7 +29,13 @@ fn level(name: &str) -> Config {
 }
 
 /// Adds a version with a chosen id.
-async fn put(to: &Arc<Registry>, subject: &str, version: i32, id: u32, definition: Definition) {
+pub(super) async fn put(
+    to: &Arc<Registry>,
+    subject: &str,
+    version: i32,
+    id: u32,
+    definition: Definition,
+) {
     let version = Version {
         subject: subject.to_owned(),
         version,
@@ -42,7 +49,7 @@ async fn put(to: &Arc<Registry>, subject: &str, version: i32, id: u32, definitio
 }
 
 /// A registry with 5 subjects and 7 versions, of which 3 are soft-deleted.
-async fn filled() -> Arc<Registry> {
+pub(super) async fn filled() -> Arc<Registry> {
     let source = registry();
     let cart = |subject: &str| Definition {
         references: vec![reference("Item", subject)],
@@ -75,7 +82,7 @@ async fn filled() -> Arc<Registry> {
 }
 
 /// Everything in a registry, read without the copy's own listing.
-async fn dump(registry: &Arc<Registry>) -> Vec<Value> {
+pub(super) async fn dump(registry: &Arc<Registry>) -> Vec<Value> {
     let client = client(registry);
     let mut dump = vec![json!(client.config(None).await.unwrap())];
     dump.push(json!(client.subjects("", Deleted::Hidden).await.unwrap()));
@@ -96,8 +103,10 @@ fn failing(target: &Arc<Registry>, caller: Internal, from: usize) -> (Client, Ar
     let writes = Arc::new(AtomicUsize::new(0));
     let counted = writes.clone();
     let client = intercepted(target, caller, move |request| {
-        let fails =
-            request.method() != Method::GET && counted.fetch_add(1, Ordering::Relaxed) >= from;
+        let is_dry_run = request.uri().path().starts_with(PREFIX);
+        let fails = !is_dry_run
+            && request.method() != Method::GET
+            && counted.fetch_add(1, Ordering::Relaxed) >= from;
         fails.then(|| response(503, json!({})))
     });
     (client, writes)
@@ -273,7 +282,8 @@ async fn a_copy_fails_if_the_target_acknowledges_a_version_without_storing_it() 
     let source = registry();
     put(&source, "item", 1, 1, avro(ITEM)).await;
     let to = intercepted(&registry(), Internal::Client, |request| {
-        (request.method() == Method::POST).then(|| response(200, json!({ "id": 1 })))
+        (request.method() == Method::POST && !request.uri().path().starts_with(PREFIX))
+            .then(|| response(200, json!({ "id": 1 })))
     });
     let error = copy(&client(&source), &to, Mode::Import).await.unwrap_err();
     assert!(error.to_string().contains("does not have it"), "{error}");

@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use drave_schema::json::Json;
 use drave_schema::limits::{SCHEMA_BYTES_MAX, charge};
 use drave_schema::{Incompatibility, Schema, SchemaType, Strictness};
 use serde_json::Value;
@@ -15,7 +16,7 @@ use crate::budget::{Lease, decoded_bytes};
 use crate::config::Direction;
 use crate::content::{Content, Stored};
 use crate::error::{ApiError, INVALID_SCHEMA, Result};
-use crate::parser::Source;
+use crate::source::Source;
 
 /// How the schema of a request is read.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -30,7 +31,8 @@ pub(super) struct Parsing {
 pub(super) enum Likeness {
     Equal,
     /// An imported schema that differs only in what its source may have rewritten. Karapace sorts
-    /// the keys of JSON objects, reformats numbers, and ignores both in a lookup.
+    /// the keys of JSON objects, reformats numbers, and ignores both in a lookup. Also any
+    /// Avro schema that differs only in the order of properties, which Confluent's registry ignores.
     Equivalent,
     Different,
 }
@@ -122,6 +124,13 @@ fn is_same_json(one: &str, other: &str) -> Result<bool> {
     })
 }
 
+/// Whether two JSON texts differ at most in the order of their keys.
+fn is_reordered_json(one: &str, other: &str) -> Result<bool> {
+    let bytes = decoded_bytes(one.as_bytes()) + decoded_bytes(other.as_bytes());
+    charge(bytes).map_err(ApiError::invalid_schema)?;
+    Ok(matches!([one, other].map(Json::parse), [Ok(one), Ok(other)] if one == other))
+}
+
 impl Candidate {
     /// Parses `content`, unless `kept` already has the result.
     pub(super) async fn parse<'k>(
@@ -152,6 +161,19 @@ impl Candidate {
         self.refusal.clone().map_or(Ok(()), Err)
     }
 
+    /// Whether a canonical Avro text may be the candidate's with its properties in another order.
+    /// Both then consist of the same bytes, which rules out most versions without parsing them.
+    pub(super) fn may_be_reordered(&self, other: &str) -> bool {
+        let counts = |text: &str| {
+            let mut counts = [0_u32; 256];
+            text.bytes().for_each(|it| counts[usize::from(it)] += 1);
+            counts
+        };
+        self.source.kind() == SchemaType::Avro
+            && self.text.len() == other.len()
+            && counts(&self.text) == counts(other)
+    }
+
     /// Compares the parsed schemas. If only `stored` has references, they are replaced by their
     /// definitions.
     pub(super) async fn likeness(&mut self, cx: &Context<'_>, stored: &Stored) -> Result<Likeness> {
@@ -164,13 +186,19 @@ impl Candidate {
         }
         let is_resolved = !self.source.has_imports() && source.has_imports();
         let (is_normalized, is_imported) = (self.parsing.is_normalized, stored.is_imported);
-        // The second text is for a search among imported schemas.
+        let is_same = if is_imported {
+            is_same_json
+        } else {
+            is_reordered_json
+        };
+        // The second text is for a search among equivalent schemas.
         let texts = move |[schema]: [&Schema; 1]| {
             let text = |is_normalized| {
                 let resolved = is_resolved.then(|| schema.formatted("resolved")).flatten();
                 resolved.unwrap_or_else(|| text_of(schema, is_normalized))
             };
-            let is_rewritable = is_imported && !has_explicit_map_entry(schema);
+            let is_rewritable = schema.kind() == SchemaType::Avro
+                || (is_imported && !has_explicit_map_entry(schema));
             (text(is_normalized), is_rewritable.then(|| text(true)))
         };
         // One schema is parsed at a time, so that every schema that could be stored can be found.
@@ -181,7 +209,9 @@ impl Candidate {
         let compared = cx.parser.with_schemas([source], move |schema| {
             Ok(match (texts(schema), &own_normalized) {
                 ((other, _), _) if other == own => Likeness::Equal,
-                ((_, Some(other)), Some(own)) if is_same_json(own, &other)? => Likeness::Equivalent,
+                ((_, Some(other)), Some(own)) if own == &other || is_same(own, &other)? => {
+                    Likeness::Equivalent
+                }
                 _ => Likeness::Different,
             })
         });

@@ -85,7 +85,7 @@ impl<'a> Command<'a> {
     }
 
     /// The id that an import brings.
-    fn imported_id(&self) -> Option<u32> {
+    pub(super) fn imported_id(&self) -> Option<u32> {
         match (self.route, &self.body) {
             (Route::Subject(_, SubjectRoute::Register), Body::Schema(request)) => request.id,
             _ => None,

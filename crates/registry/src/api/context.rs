@@ -11,8 +11,9 @@ use crate::config::Mode;
 use crate::content::Stored;
 use crate::error::{ApiError, NOT_PERMITTED, Result};
 use crate::log::Head;
-use crate::parser::{Parser, Source};
+use crate::parser::Parser;
 use crate::record::Version;
+use crate::source::Source;
 use crate::state::{Filter, State, Subject};
 
 #[derive(Clone, Copy)]
@@ -23,6 +24,8 @@ pub(super) struct Context<'a> {
     pub(super) query: &'a Query,
     pub(super) parser: &'a Parser,
     pub(super) leases: &'a Arc<Leases>,
+    /// Whether the request is a [dry run](super::dry_run).
+    pub(super) is_dry_run: bool,
 }
 
 impl<'a> Context<'a> {
@@ -92,7 +95,7 @@ impl<'a> Context<'a> {
     /// Fails if a subject, or the registry as a whole, is read-only. Otherwise returns its mode.
     pub(super) fn writable_mode(&self, subject: Option<&str>) -> Result<Mode> {
         self.check_not_mirrored()?;
-        if self.access.caller.is_mirror() {
+        if self.access.caller.is_mirror() || self.is_dry_run {
             return Ok(Mode::Import);
         }
         match (self.state.effective_mode(subject), subject) {

@@ -32,8 +32,8 @@ pub(super) async fn import(
         )));
     }
     let content = content_of(&cx, request)?;
-    // Mirrored records need their schemas, even those that this broker cannot parse.
-    if !cx.access.caller.is_mirror() {
+    // Mirrored and migrated records need their schemas, even those that this broker cannot parse.
+    if !cx.access.caller.is_mirror() && !cx.query.flag("allowUnparsable") {
         Candidate::parse(&cx, kept, &content, Parsing::default()).await?;
     }
     let stored = Arc::new(schema(&cx, id, request, content)?);

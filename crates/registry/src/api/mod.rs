@@ -11,6 +11,7 @@ mod command;
 mod compatibility;
 mod context;
 mod delete;
+mod dry_run;
 mod import;
 mod proposal;
 mod read;
@@ -64,17 +65,24 @@ impl Api<'_> {
             Err(error) => return response::response(request.headers(), Err(error)),
         };
         let path: Vec<&str> = segments.iter().map(AsRef::as_ref).collect();
-        let result = self.serve(&request, &path).await;
+        let unprefixed = path.strip_prefix(dry_run::PREFIX);
+        let path = unprefixed.unwrap_or(&path);
+        let result = self.serve(&request, path, unprefixed.is_some()).await;
         let mut response = response::response(request.headers(), result);
         if response.status() == StatusCode::METHOD_NOT_ALLOWED
-            && let Ok(methods) = HeaderValue::try_from(route::allowed_methods(&path))
+            && let Ok(methods) = HeaderValue::try_from(route::allowed_methods(path))
         {
             response.headers_mut().insert(ALLOW, methods);
         }
         response
     }
 
-    async fn serve(self, request: &http::Request<Bytes>, path: &[&str]) -> Result<Bytes> {
+    async fn serve(
+        self,
+        request: &http::Request<Bytes>,
+        path: &[&str],
+        is_dry_run: bool,
+    ) -> Result<Bytes> {
         let route = Route::parse(request.method(), path)?;
         if let Route::Constant(body) = route {
             return Ok(body.into());
@@ -85,9 +93,11 @@ impl Api<'_> {
         let (action, operation) = command.action();
         let access = Access { caller, action };
         let query = Query::parse(request.uri().query().unwrap_or_default());
-        let is_change = operation != Operation::Describe && !matches!(route, Route::CheckImport(_));
+        let is_change = operation != Operation::Describe
+            && !matches!(route, Route::CheckImport(_))
+            && !is_dry_run;
         let mut audit = Audit::new(access, command.subject(), is_change);
-        let executed = self.execute(&command, access, &query, &mut audit);
+        let executed = self.execute(&command, access, &query, &mut audit, is_dry_run);
         let result = tokio::time::timeout(REQUEST_TIMEOUT, executed).await;
         let result = result.unwrap_or_else(|_| {
             let message = if is_change {
@@ -107,6 +117,7 @@ impl Api<'_> {
         access: Access<'_>,
         query: &Query,
         audit: &mut Audit<'_>,
+        is_dry_run: bool,
     ) -> Result<Bytes> {
         if let Some(body) = self.known_schema(command, access, query).await {
             return Ok(body);
@@ -127,9 +138,13 @@ impl Api<'_> {
                 query,
                 parser: self.parser,
                 leases: self.leases,
+                is_dry_run,
             };
             let plan = command.plan(cx, &mut candidate).await?;
             self.check_capacity(&snapshot.state, &plan.entries)?;
+            if is_dry_run {
+                return Ok(dry_run::report(cx, command.imported_id(), plan.entries)?.body);
+            }
             audit.details = plan.details;
             if !plan.entries.is_empty() && !is_confirmed {
                 audit.confirm().await?;

@@ -171,7 +171,7 @@ impl<'a> Proposal<'a> {
     }
 
     /// Returns the first of `versions` that has this schema. Texts are compared before anything is
-    /// parsed. An imported version that is only equivalent is the last resort.
+    /// parsed. A version that is only equivalent is the last resort.
     pub(super) async fn find(
         &self,
         cx: &Context<'a>,
@@ -198,10 +198,15 @@ impl<'a> Proposal<'a> {
         let candidate = Candidate::parse(cx, kept, own, self.parsing).await?;
         let (mut equivalent, mut undecided) = (None, None);
         for (version, stored, has_references) in similar {
+            consume_budget().await;
             if has_references && stored.content.text == candidate.text {
                 return Ok(Some(version));
             }
-            if self.parsing.is_normalized || stored.is_imported || !has_references {
+            if self.parsing.is_normalized
+                || stored.is_imported
+                || !has_references
+                || candidate.may_be_reordered(&stored.content.text)
+            {
                 match candidate.likeness(cx, stored).await {
                     Ok(Likeness::Equal) => return Ok(Some(version)),
                     Ok(Likeness::Equivalent) => equivalent = equivalent.or(Some(version)),

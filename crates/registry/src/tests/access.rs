@@ -290,3 +290,19 @@ async fn a_change_is_not_applied_unless_the_caller_confirms_it() {
     node.call_as(&user, line, numbered(2)).await.fails(50301);
     assert_eq!(node.get("/subjects/a/versions").await.ok(), json!([1]));
 }
+
+#[tokio::test]
+async fn a_dry_run_needs_the_permissions_of_its_request_and_changes_nothing() {
+    let node = Node::new();
+    let line = "POST /drave/dry-run/subjects/a/versions";
+    let import = with(numbered(1), json!({"id": 7}));
+    let permissions = [(Alter, Cluster), (Describe, Cluster)];
+    for one in permissions {
+        let user = User::new(&[one]);
+        node.call_as(&user, line, import.clone()).await.fails(40301);
+    }
+    let user = User::new(&permissions);
+    assert_eq!(node.call_as(&user, line, import).await.ok()["id"], 7);
+    assert_eq!(user.events(), [""; 0]);
+    assert_eq!(node.get("/drave/ids").await.ok(), json!([]));
+}

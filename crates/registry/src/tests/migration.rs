@@ -177,3 +177,34 @@ async fn a_schema_with_other_message_indexes_does_not_get_an_imported_id() {
     let descriptor = request("PROTOBUF", descriptor["schema"].as_str().unwrap());
     node.send("POST /subjects/a", descriptor).await.fails(40403);
 }
+
+#[tokio::test]
+async fn an_avro_lookup_ignores_the_order_of_properties_but_not_of_fields() {
+    let price =
+        |properties: &str| format!(r#"{{"name":"p","type":{{"type":"bytes",{properties}}}}}"#);
+    let sorted = price(r#""logicalType":"decimal","precision":9,"scale":2"#);
+    let original = price(r#""scale":2,"precision":9,"logicalType":"decimal""#);
+    let other = price(r#""scale":9,"precision":2,"logicalType":"decimal""#);
+    let id = r#"{"name":"id","type":"int"}"#;
+    let item = |first: &str, second: &str| super::record("Item", &format!("{first},{second}"));
+    for (query, stored) in [("", &sorted), ("?normalize=true", &original)] {
+        let node = Node::new();
+        let line = format!("POST /subjects/a/versions{query}");
+        node.send(&line, item(id, stored)).await.ok();
+        let lookup = |body| node.send("POST /subjects/a", body);
+        assert_eq!(lookup(item(id, &original)).await.ok()["id"], 1);
+        assert_eq!(node.id("a", item(id, &original)).await, 1);
+        lookup(item(id, &other)).await.fails(40403);
+        lookup(item(&original, id)).await.fails(40403);
+
+        // Java's serializer sends a schema with its references resolved.
+        node.id("b", super::referring("Cart", "Item", "a")).await;
+        let inner = item(id, &original);
+        let part = format!(
+            r#"{{"name":"part","type":{}}}"#,
+            inner["schema"].as_str().unwrap()
+        );
+        let resolved = super::record("Cart", &part);
+        assert_eq!(node.send("POST /subjects/b", resolved).await.ok()["id"], 2);
+    }
+}

@@ -1,6 +1,7 @@
 //! Tests of the registry through its REST API, on logs in memory.
 
 mod access;
+mod codec;
 mod contracts;
 mod deletions;
 mod faults;

@@ -4,7 +4,7 @@
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use drave_schema::limits::{charged, within};
-use drave_schema::{Import, Schema, SchemaType, Strictness};
+use drave_schema::{Import, Notation, Schema, SchemaType, Strictness};
 
 /// Just above a power of 2, where lists and hash tables have the most unused capacity.
 const COUNT: usize = 1_025;
@@ -48,14 +48,15 @@ fn is_covered(kind: SchemaType, name: &str, text: &str, imports: &[Import]) -> b
     let parses = use_once(Strictness::Stored).is_some();
     assert!(parses || name.contains("invalid"), "{name} does not parse");
     use_once(Strictness::New);
-    // The console's cache relies on this.
+    // The caches rely on this. The counts lack the allocator's rounding.
     let mut parsed = None;
     let counts = allocation_counter::measure(|| {
-        let parse = || Schema::parse(kind, text, imports, Strictness::Stored);
-        parsed = within(usize::MAX, || (parse(), charged()));
+        parsed = Schema::parse(kind, text, imports, Strictness::Stored).ok();
     });
-    let (retained, charge) = (counts.bytes_current as usize, parsed.unwrap().1);
-    assert!(kind == SchemaType::Json || retained <= charge / 2, "{name}");
+    let (real, count) = (counts.bytes_current as usize, counts.count_current as usize);
+    let retained = parsed.map_or(0, |it| it.retained_bytes() - size_of::<Schema>());
+    let range = real..=real * 5 / 4 + 16 * count;
+    assert!(range.contains(&retained), "{name}: {retained}, {range:?}");
     let bytes = text.len() + imports.iter().map(|it| it.text.len()).sum::<usize>();
     [Strictness::New, Strictness::Stored].map(|strictness| {
         let (allocated, charged, _schema) = measure(|| use_once(strictness));
@@ -301,6 +302,73 @@ fn the_charge_for_a_comparison_covers_its_memory() {
         let (reader, writer) = (reader.unwrap(), writer.unwrap());
         let (allocated, charged, _) = measure(|| reader.incompatibilities(&writer));
         println!("{kind:?}: allocated {allocated}, charged {charged}, for parsing {parsing}");
-        assert!(allocated <= charged, "{kind:?}: {allocated} > {charged}");
+        // Some charges are refunded, so only a limit reveals the highest one.
+        let [reader, writer] = parse().map(Result::unwrap);
+        let compared = within(allocated, || reader.incompatibilities(&writer));
+        assert!(compared.is_none(), "{kind:?}: {allocated} is not covered");
     }
+}
+
+#[test]
+fn the_charge_for_a_record_covers_its_memory() {
+    use SchemaType::{Avro, Json, Protobuf};
+    let array = |item| format!("[{}]", list(item));
+    let map = format!("{{{}}}", list(r##""#":0"##));
+    let padded = format!(
+        r#"{{"name":"f","type":"string","default":"{}"}}"#,
+        "x".repeat(999)
+    );
+    let padded = format!(r#"{{"type":"array","items":{}}}"#, record("n", &padded));
+    let message = "message M { repeated int64 a = 1; repeated M m = 2; }";
+    let mut cases = vec![
+        (Avro, &*padded, array("{}")),
+        (
+            Avro,
+            r#"["null",{"type":"map","values":"int"}]"#,
+            format!(r#"{{"map":{map}}}"#),
+        ),
+        (
+            Protobuf,
+            message,
+            format!(r#"{{"m":[{{"a":{}}}]}}"#, array("-1")),
+        ),
+        (Protobuf, message, format!(r#"{{"m":{}}}"#, array("{}"))),
+        (Json, "{}", map),
+        (
+            Json,
+            "{}",
+            format!(
+                "[{}]",
+                many(99, &format!("{{{}}}", many(17, r##""#":0"##, ",")), ",")
+            ),
+        ),
+        (Json, r#"{"uniqueItems":true}"#, array("#")),
+        (
+            Json,
+            r#"{"pattern":"^[\\p{L}\\p{N}]{1,9999}.\\S$"}"#,
+            "\"abc\"".to_owned(),
+        ),
+    ];
+    cases.extend(json_values().map(|(_, values)| (Json, "{}", format!("[{values}]"))));
+    for (kind, text, json) in cases {
+        let parse = || Schema::parse(kind, text, &[], Strictness::Stored).unwrap();
+        let payload = parse().encode_unambiguous(&json).unwrap();
+        let encode = |it: &Schema| drop(it.encode_unambiguous(&json));
+        let decode = |it: &Schema| drop(it.decode(&payload, Notation::Plain));
+        for work in [&encode as &dyn Fn(&Schema), &decode] {
+            let (first, second) = (parse(), parse());
+            let peak = allocation_counter::measure(|| work(&first)).bytes_max as usize;
+            let is_covered = within(peak, || work(&second)).is_none();
+            assert!(is_covered, "{text:.50} {json:.30}: {peak}");
+        }
+    }
+}
+
+#[test]
+fn the_smallest_broker_has_the_memory_for_the_largest_record_of_small_objects() {
+    let schema = Schema::parse(SchemaType::Json, "{}", &[], Strictness::Stored).unwrap();
+    let json = format!("[{}]", list(r#"{"a":1}"#));
+    let (_, charged, _) = measure(|| schema.encode_unambiguous(&json));
+    let largest = charged * drave_schema::limits::JSON_BYTES_MAX / json.len();
+    assert!(largest < crate::Budgets::default().large_job_bytes());
 }

@@ -12,7 +12,7 @@ use super::model::{Kind, Model, Primitive, Type, TypeId};
 use super::path::{Failure, Segment, invalid};
 use super::{decimal, encode, union};
 use crate::budget::Budget;
-use crate::limits::{JSON_BYTES_MAX, check_size};
+use crate::limits::push_json;
 use crate::{Error, Notation};
 
 type Read<'a, T = ()> = Result<T, Failure<'a>>;
@@ -95,9 +95,7 @@ impl<'a> Reader<'a> {
     }
 
     fn push(&mut self, text: &str) -> Read<'a> {
-        check_size("the JSON", self.json.len() + text.len(), JSON_BYTES_MAX)?;
-        self.json.push_str(text);
-        Ok(())
+        Ok(push_json(&mut self.json, text)?)
     }
 
     fn binary(&mut self, schema: &Type, bytes: &[u8]) -> Read<'a> {

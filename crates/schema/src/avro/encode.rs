@@ -13,8 +13,8 @@ use super::model::{Kind, Model, Primitive, Record, Type, TypeId};
 use super::path::{Failure, Segment, describe, invalid, prefixed, shorten};
 use super::union::{self, Reading};
 use crate::budget::Budget;
-use crate::json::{Json, Object, is_number};
-use crate::limits::{JSON_BYTES_MAX, check_size};
+use crate::json::{Comments, Json, Object, is_number};
+use crate::limits::{JSON_BYTES_MAX, charge, check_size};
 use crate::{Error, Notation};
 
 const BRANCHES_SHOWN_MAX: usize = 10;
@@ -28,18 +28,8 @@ pub(super) fn encode(
     json: &str,
     notation: Option<Notation>,
 ) -> Result<Vec<u8>, Error> {
-    check_size("the JSON", json.len(), JSON_BYTES_MAX)?;
-    let value = Json::parse_with_comments(json)?;
-    let write = |reading| -> Result<(Vec<u8>, bool), Error> {
-        let budget = Budget::avro("encoding the record");
-        let mut writer = Writer::new(model, reading, &budget);
-        if model.is_raw_bytes() {
-            writer.bytes = writer.binary(&model[model.root], &value)?;
-        } else {
-            writer.value(model.root, &value, DEPTH_MAX)?;
-        }
-        Ok((writer.bytes, writer.has_legible_decimal))
-    };
+    let value = parse(json)?;
+    let write = |reading| write(model, &value, reading);
     let written = match notation {
         Some(Notation::Plain) => write(Reading::Plain),
         Some(Notation::Standard) => write(Reading::Standard),
@@ -54,6 +44,39 @@ pub(super) fn encode(
         },
     };
     Ok(written?.0)
+}
+
+pub(super) fn encode_unambiguous(model: &Model, json: &str) -> Result<Vec<u8>, Error> {
+    Ok(write(model, &parse(json)?, Reading::Unambiguous)?.0)
+}
+
+fn parse(json: &str) -> Result<Json, Error> {
+    check_size("the JSON", json.len(), JSON_BYTES_MAX)?;
+    Json::parse_record(json, Comments::Accepted)
+}
+
+/// Also returns [`Writer::has_legible_decimal`].
+fn write(model: &Model, value: &Json, reading: Reading) -> Result<(Vec<u8>, bool), Error> {
+    let budget = Budget::avro("encoding the record");
+    let mut writer = Writer::new(model, reading, &budget);
+    if model.is_raw_bytes() {
+        writer.bytes = writer.binary(&model[model.root], value)?;
+    } else {
+        writer.value(model.root, value, DEPTH_MAX)?;
+    }
+    Ok((writer.bytes, writer.has_legible_decimal))
+}
+
+/// Nobody types a control character, so a string that has one is the bytes of a decimal.
+fn check_decimal_bytes<'a>(text: &str, value: &Json) -> Written<'a> {
+    if !is_legible(text) || text.contains(|it: char| it.is_control() && !it.is_whitespace()) {
+        return Ok(());
+    }
+    Err(invalid(format!(
+        "the decimal {} is ambiguous, because Avro's JSON encoding reads a string as bytes; send a \
+         JSON number without quotes, such as 123.45, or the bytes as {{\"base64\":\"…\"}}",
+        describe(value)
+    )))
 }
 
 fn undecided(what: &str) -> Error {
@@ -77,6 +100,8 @@ struct Writer<'a> {
     model: &'a Model,
     reading: Reading,
     bytes: Vec<u8>,
+    /// The length of `bytes` that the memory meter has been charged for.
+    charged: usize,
     budget: &'a Budget,
     /// A string such as "12,5" was read as the bytes of a decimal, but may be a mistyped number.
     has_legible_decimal: bool,
@@ -90,15 +115,21 @@ impl<'a> Writer<'a> {
             model,
             reading,
             bytes: Vec::new(),
+            charged: 0,
             budget,
             has_legible_decimal: false,
             has_tie: false,
         }
     }
 
-    fn reserve(&self, length: usize) -> Result<(), Error> {
+    fn reserve(&mut self, length: usize) -> Result<(), Error> {
         let total = self.bytes.len() + length;
         check_size("the encoded record", total, ENCODED_BYTES_MAX)?;
+        if total > self.charged {
+            // The bytes, the unused capacity, and the copy that gets the schema id.
+            charge(3 * (total - self.charged))?;
+            self.charged = total;
+        }
         self.budget.spend_bytes(length)
     }
 
@@ -191,6 +222,9 @@ impl<'a> Writer<'a> {
                 if self.reading == Reading::Undecided && (decimal.is_some() || !text.is_ascii()) {
                     return Err(undecided(&describe(value)).into());
                 }
+                if self.reading == Reading::Unambiguous && decimal.is_some() {
+                    check_decimal_bytes(text, value)?;
+                }
                 self.has_legible_decimal |=
                     self.reading == Reading::Standard && decimal.is_some() && is_legible(text);
                 let bytes: Result<_, _> = text.chars().map(u8::try_from).collect();
@@ -203,10 +237,11 @@ impl<'a> Writer<'a> {
                 Ok(bytes)
             }
             (Json::Object(object), _) if object.len() == 1 && object.contains_key("base64") => {
-                let text = object[0].as_str();
+                let (_, content) = object.at(0);
+                let text = content.as_str();
                 self.budget.spend_bytes(text.map_or(0, str::len))?;
                 let bytes = text.and_then(|text| STANDARD.decode(text).ok());
-                bytes.ok_or_else(|| expected("base64", &object[0]))
+                bytes.ok_or_else(|| expected("base64", content))
             }
             (_, Some(_)) => Err(expected("a decimal number", value)),
             (_, None) => Err(expected(r#"a string or {"base64":"…"}"#, value)),
@@ -318,7 +353,7 @@ impl<'a> Writer<'a> {
                 (shown.map(|id| shorten(self.model[*id].kind.label()))).collect();
             labels.extend((branches.len() > BRANCHES_SHOWN_MAX).then_some("…".into()));
             let form = match self.reading {
-                Reading::Standard => "an object whose only key is ",
+                Reading::Standard | Reading::Unambiguous => "an object whose only key is ",
                 _ => "",
             };
             let (labels, found) = (labels.join(", "), describe(value));
@@ -333,7 +368,7 @@ fn is_about_key(failure: &Failure, value: &Json) -> bool {
     matches!(
         (failure.outwards.last(), value),
         (Some(Segment::Field(key)), Json::Object(object))
-            if object.len() == 1 && object.contains_key(*key)
+            if object.len() == 1 && object.contains_key(key)
     )
 }
 

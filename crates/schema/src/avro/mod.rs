@@ -18,6 +18,7 @@ mod union;
 
 use self::model::{Kind, Model};
 use self::print::Style;
+use crate::heap::Heap;
 use crate::json::Json;
 use crate::limits::{SCHEMA_BYTES_MAX, check_size};
 use crate::{Error, Import, Incompatibility, Notation, Strictness};
@@ -76,5 +77,15 @@ impl Avro {
 
     pub(crate) fn encode(&self, json: &str, notation: Option<Notation>) -> Result<Vec<u8>, Error> {
         encode::encode(&self.0, json, notation)
+    }
+
+    pub(crate) fn encode_unambiguous(&self, json: &str) -> Result<Vec<u8>, Error> {
+        encode::encode_unambiguous(&self.0, json)
+    }
+}
+
+impl Heap for Avro {
+    fn heap_bytes(&self) -> usize {
+        self.0.heap_bytes()
     }
 }

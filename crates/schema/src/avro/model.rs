@@ -4,6 +4,7 @@ use std::ops::Index;
 
 use indexmap::{IndexMap, IndexSet};
 
+use crate::heap::{Heap, heap_of_fields, no_heap};
 use crate::json::{Json, Object};
 
 /// The position of a type in its [`Model`].
@@ -200,4 +201,29 @@ pub(super) struct Enum {
 pub(super) struct Fixed {
     pub(super) named: Named,
     pub(super) size: usize,
+}
+
+no_heap!(TypeId);
+
+heap_of_fields! {
+    Model { types; root, first_own }
+    Type { kind, properties }
+    Name { full; simple_start }
+    Named { name, doc, aliases }
+    Record { named, fields; is_error }
+    Field { doc, default, aliases, properties; type_id, order }
+    Enum { named, symbols, default }
+    Fixed { named; size }
+}
+
+impl Heap for Kind {
+    fn heap_bytes(&self) -> usize {
+        match self {
+            Kind::Primitive(_) | Kind::Array(_) | Kind::Map(_) => 0,
+            Kind::Union(it) => it.heap_bytes(),
+            Kind::Record(it) => it.heap_bytes(),
+            Kind::Enum(it) => it.heap_bytes(),
+            Kind::Fixed(it) => it.heap_bytes(),
+        }
+    }
 }

@@ -11,6 +11,7 @@ use super::model::{Kind, Model, Primitive, Type, TypeId};
 use crate::Error;
 use crate::budget::Budget;
 use crate::json::Json;
+use crate::limits::{charge, temporarily};
 
 /// The rules by which JSON is read.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -22,6 +23,8 @@ pub(super) enum Reading {
     Standard,
     /// As `Standard`, but fails at the first string that `Plain` would read otherwise.
     Undecided,
+    /// As `Standard`, but fails at a decimal whose string may be meant as text.
+    Unambiguous,
     /// A field's default: as `Standard`, but a union's value is never wrapped.
     Default,
 }
@@ -34,7 +37,7 @@ pub(super) fn candidates<'a>(
     reading: Reading,
 ) -> Vec<(u8, usize, &'a Json)> {
     let wrapper = match value {
-        Json::Object(it) if it.len() == 1 && reading != Reading::Default => it.first(),
+        Json::Object(it) if it.len() == 1 && reading != Reading::Default => Some(it.at(0)),
         _ => None,
     };
     let mut ranked = Vec::new();
@@ -47,7 +50,9 @@ pub(super) fn candidates<'a>(
             Reading::Plain => Some(distance),
             // The specification gives a default the first branch that fits.
             Reading::Default => Some(0),
-            Reading::Standard | Reading::Undecided => (*value == Json::Null).then_some(0),
+            Reading::Standard | Reading::Undecided | Reading::Unambiguous => {
+                (*value == Json::Null).then_some(0)
+            }
         });
         ranked.extend(rank.map(|rank| (2 + rank, index, value)));
     }
@@ -107,6 +112,8 @@ pub(super) fn needs_wrapper(
         Kind::Record(record) => record.fields.keys().collect(),
         Kind::Map(_) => {
             budget.spend_bytes(text.len())?;
+            // An entry has at least 5 bytes of text.
+            temporarily(|| charge(16 * text.len()))?;
             entries = serde_json::from_str(text).unwrap_or_default();
             entries.keys().collect()
         }

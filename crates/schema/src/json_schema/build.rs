@@ -19,7 +19,7 @@ use super::resolve::{Draft, Place, Resolver};
 use super::text::{path, quote};
 use crate::budget::Budget;
 use crate::decimal::Decimal;
-use crate::json::Json;
+use crate::json::{Json, Object};
 use crate::limits::{charge, parsed_bytes};
 use crate::{Error, SchemaType, Strictness};
 
@@ -259,7 +259,7 @@ impl<'a> Builder<'a> {
                 continue;
             };
             let mut dependencies = IndexMap::new();
-            for (name, json) in object {
+            for (name, json) in object.iter() {
                 let id = match as_names(json) {
                     Some(names) => {
                         let properties = None;
@@ -474,7 +474,7 @@ fn as_array(json: &Json) -> Option<&[Json]> {
     }
 }
 
-fn as_object(json: &Json) -> Option<&IndexMap<String, Json>> {
+fn as_object(json: &Json) -> Option<&Object> {
     match json {
         Json::Object(object) => Some(object),
         _ => None,

@@ -12,6 +12,7 @@ use indexmap::{IndexMap, IndexSet};
 use super::pattern::Patterns;
 use crate::Error;
 use crate::decimal::Decimal;
+use crate::heap::{Heap, heap_of_fields};
 use crate::json::Json;
 
 /// An index into [`Graph::nodes`].
@@ -78,6 +79,37 @@ impl Node {
             _ => Types::ALL,
         }
     }
+}
+
+impl Heap for Node {
+    fn heap_bytes(&self) -> usize {
+        match self {
+            Node::All(it) | Node::AnyOf(it) | Node::OneOf(it) => it.heap_bytes(),
+            Node::Values(it) => it.heap_bytes(),
+            Node::Bound(Bound { limit: it, .. }) | Node::MultipleOf(it) => it.heap_bytes(),
+            Node::Pattern(it) | Node::Unresolved(it) => it.heap_bytes(),
+            Node::Properties(it) => it.heap_bytes(),
+            Node::Required(it) => it.heap_bytes(),
+            Node::Dependencies(it) => it.heap_bytes(),
+            Node::Items(it) => it.heap_bytes(),
+            Node::Not(_)
+            | Node::Conditional(_)
+            | Node::Types(_)
+            | Node::PropertyNames(_)
+            | Node::UnusedAdditionalItems(_)
+            | Node::UniqueItems
+            | Node::Contains(_)
+            | Node::Unevaluated(_) => 0,
+        }
+    }
+}
+
+heap_of_fields! {
+    Graph { nodes, patterns, defaults; root, has_unevaluated }
+    Values { members; types }
+    Properties { named, patterns; rest }
+    Required { names; properties }
+    Items { prefix; rest }
 }
 
 pub(super) struct Conditional {

@@ -7,6 +7,7 @@
 //! with it. Both must limit their work and recursion, because a few references can describe an
 //! exponential number of checks.
 
+mod automaton;
 mod build;
 mod compare;
 mod graph;
@@ -21,8 +22,9 @@ use serde::de::IgnoredAny;
 
 use self::graph::Graph;
 use crate::budget::Budget;
-use crate::json::Json;
-use crate::limits::{JSON_BYTES_MAX, check_size};
+use crate::heap::heap_of_fields;
+use crate::json::{Comments, Json};
+use crate::limits::{JSON_BYTES_MAX, charge, check_size};
 use crate::{Error, Import, Incompatibility, Strictness};
 
 const PARSING_STEPS_PER_BYTE: usize = 8;
@@ -33,6 +35,8 @@ pub(crate) struct JsonSchema {
     title: Option<String>,
     graph: Graph,
 }
+
+heap_of_fields! { JsonSchema { canonical, title, graph } }
 
 impl JsonSchema {
     pub(crate) fn parse(
@@ -59,6 +63,11 @@ impl JsonSchema {
             title: root.get("title").and_then(Json::as_str).map(str::to_owned),
             canonical: root.to_string(),
         })
+    }
+
+    /// The memory of the patterns that have been compiled so far.
+    pub(crate) fn compiled_bytes(&self) -> usize {
+        self.graph.patterns.compiled_bytes()
     }
 
     pub(crate) fn canonical(&self) -> String {
@@ -90,6 +99,7 @@ impl JsonSchema {
     /// Does not validate: by default, Confluent's Java serializer does not either.
     pub(crate) fn decode(&self, payload: &[u8]) -> Result<String, Error> {
         check_size("the record", payload.len(), JSON_BYTES_MAX)?;
+        charge(2 * payload.len())?;
         let text = std::str::from_utf8(payload)
             .map_err(|error| Error::Invalid(format!("invalid JSON: {error}")))?;
         serde_json::from_str::<IgnoredAny>(text)
@@ -100,11 +110,8 @@ impl JsonSchema {
     /// Writes the parsed value, so that a repeated key cannot carry a value past the validation.
     pub(crate) fn encode(&self, json: &str) -> Result<Vec<u8>, Error> {
         check_size("the record", json.len(), JSON_BYTES_MAX)?;
-        let value = Json::parse(json)?;
-        let budget = Budget::json_schema(
-            "validating the record",
-            VALIDATION_STEPS_PER_BYTE * json.len(),
-        );
+        let value = Json::parse_record(json, Comments::Refused)?;
+        let budget = Budget::validation(VALIDATION_STEPS_PER_BYTE * json.len());
         validate::validate(&self.graph, &value, &budget)?;
         Ok(value.to_string().into_bytes())
     }

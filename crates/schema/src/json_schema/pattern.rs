@@ -7,36 +7,55 @@ use std::collections::HashMap;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use regex::{Regex, RegexBuilder};
+use regex_syntax::ParserBuilder;
 use regex_syntax::ast::ErrorKind;
 
+use super::automaton::Automaton;
 use super::text::quote;
 use crate::Error;
 use crate::budget::Budget;
+use crate::heap::{Heap, heap_of_fields};
+use crate::limits::{charge, temporarily};
 
-/// The program size limits to try when compiling a pattern. The smallest sufficient limit is the
-/// estimated cost of a match.
-const PROGRAM_SIZES: [usize; 4] = [4 << 10, 32 << 10, 256 << 10, 2 << 20];
-/// Limits the memory and the compilation time of all patterns of a schema.
-const PROGRAMS_SIZE_MAX: usize = 64 << 20;
+/// Limits the memory of all patterns of a schema.
+const COMPILED_BYTES_MAX: usize = 24 << 20;
+/// Limits the time for parsing all patterns of a schema; see [`parsing_cost`].
+const PARSING_COST_MAX: usize = 64 << 20;
+/// The memory of the syntax trees for each byte of a translated pattern.
+const TREE_BYTES_PER_BYTE: usize = 256;
 const PATTERN_LENGTH_MAX: usize = 16 << 10;
-const MATCH_CACHE_SIZE: usize = 32 << 10;
 const NESTING_MAX: u32 = 40;
 
 #[derive(Default)]
 pub(super) struct Patterns {
-    programs: HashMap<String, OnceLock<Result<Program, Error>>>,
-    programs_size: AtomicUsize,
+    slots: HashMap<String, Slot>,
+    /// The totals of the filled slots.
+    compiled_bytes: AtomicUsize,
+    parsing_cost: AtomicUsize,
 }
 
-struct Program {
-    regex: Regex,
-    size: usize,
+/// A compiled pattern, or the reason why it is not supported.
+#[derive(Default)]
+struct Slot(OnceLock<Result<Automaton, Error>>);
+
+impl Heap for Slot {
+    fn heap_bytes(&self) -> usize {
+        self.0.get().map_or(0, |compiled| match compiled {
+            Ok(automaton) => automaton.heap_bytes(),
+            Err(Error::Invalid(reason) | Error::Limit(reason)) => reason.heap_bytes(),
+        })
+    }
 }
+
+heap_of_fields! { Patterns { slots; compiled_bytes, parsing_cost } }
 
 impl Patterns {
     pub(super) fn add(&mut self, pattern: &str) {
-        self.programs.entry(pattern.to_owned()).or_default();
+        self.slots.entry(pattern.to_owned()).or_default();
+    }
+
+    pub(super) fn compiled_bytes(&self) -> usize {
+        self.compiled_bytes.load(Ordering::Relaxed)
     }
 
     /// Fails with [`Error::Invalid`] if the pattern, which must have been added, is not supported.
@@ -47,60 +66,64 @@ impl Patterns {
         budget: &Budget,
     ) -> Result<bool, Error> {
         budget.spend_on(pattern, 1)?;
-        let program = self.programs[pattern].get_or_init(|| self.compile(pattern));
-        let program = program.as_ref().map_err(Error::clone)?;
-        budget.spend(text.len().saturating_mul(program.size / PROGRAM_SIZES[0]) / 8)?;
-        Ok(program.regex.is_match(text))
+        let slot = &self.slots[pattern];
+        if slot.0.get().is_none() {
+            self.fill(slot, pattern)?;
+        }
+        let automaton = slot.0.wait().as_ref().map_err(Error::clone)?;
+        automaton.matches(text, budget)
     }
 
-    fn compile(&self, pattern: &str) -> Result<Program, Error> {
-        let unsupported = |why: &str| {
-            Error::Invalid(format!(
-                "the pattern {} cannot be checked: {why}",
-                quote(pattern)
-            ))
-        };
+    /// Leaves the slot empty at a limit, because another caller may have more memory.
+    fn fill(&self, slot: &Slot, pattern: &str) -> Result<(), Error> {
         if pattern.len() > PATTERN_LENGTH_MAX {
-            return Err(unsupported("it is too long"));
+            return Err(unsupported(pattern, "it is too long"));
         }
-        let mut builder = RegexBuilder::new(&translate(pattern));
-        builder
-            .nest_limit(NESTING_MAX)
-            .dfa_size_limit(MATCH_CACHE_SIZE);
-        for size in PROGRAM_SIZES {
-            let cost = size + MATCH_CACHE_SIZE + parsing_cost(pattern);
-            // The class for a dot is a third larger than the library's, but is no slower to match.
-            let allowance = usize::from(pattern.contains('.')) * size * 2 / 5;
-            crate::limits::charge(2 * (cost + allowance))?;
-            if self.programs_size.fetch_add(cost, Ordering::Relaxed) > PROGRAMS_SIZE_MAX {
-                let problem = "the schema has too many or too large patterns";
-                return Err(Error::Limit(problem.to_owned()));
-            }
-            match builder.size_limit(size + allowance).build() {
-                Ok(regex) => return Ok(Program { regex, size }),
-                Err(regex::Error::CompiledTooBig(_)) => {}
-                Err(error) => {
-                    // The earlier lines quote the translated pattern.
-                    let error = error.to_string();
-                    let why = error.lines().last().unwrap_or_default();
-                    return Err(unsupported(why.trim_start_matches("error: ")));
-                }
-            }
+        let cost = parsing_cost(pattern);
+        if self.parsing_cost.load(Ordering::Relaxed) + cost > PARSING_COST_MAX
+            || self.compiled_bytes() > COMPILED_BYTES_MAX
+        {
+            let problem = "the schema has too many or too large patterns";
+            return Err(Error::Limit(problem.to_owned()));
         }
-        Err(unsupported("it is too large"))
+        let compiled = temporarily(|| charge(cost).and_then(|()| compile(pattern)));
+        charge(0)?;
+        if slot.0.set(compiled).is_ok() {
+            self.parsing_cost.fetch_add(cost, Ordering::Relaxed);
+            (self.compiled_bytes).fetch_add(slot.heap_bytes(), Ordering::Relaxed);
+        }
+        charge(slot.heap_bytes())
     }
 }
 
-/// Estimates the parsing work that is done before the size limit applies, in equivalent bytes of a
-/// compiled program. A class such as `\p{L}` takes kilobytes, and ignoring case in a wide class
-/// takes milliseconds.
+fn compile(pattern: &str) -> Result<Automaton, Error> {
+    let translated = translate(pattern);
+    charge(TREE_BYTES_PER_BYTE * translated.len())?;
+    let mut parser = ParserBuilder::new().nest_limit(NESTING_MAX).build();
+    let tree = parser.parse(&translated).map_err(|error| {
+        // The earlier lines quote the translated pattern.
+        let error = error.to_string();
+        let why = error.lines().last().unwrap_or_default();
+        unsupported(pattern, why.trim_start_matches("error: "))
+    })?;
+    Automaton::new(&tree).map_err(|why| unsupported(pattern, &why.to_string()))
+}
+
+fn unsupported(pattern: &str, why: &str) -> Error {
+    let pattern = quote(pattern);
+    Error::Invalid(format!("the pattern {pattern} cannot be checked: {why}"))
+}
+
+/// Estimates the work of parsing, in bytes. A class such as `\p{L}` takes kilobytes, and ignoring
+/// case in a wide class takes milliseconds.
 fn parsing_cost(pattern: &str) -> usize {
     let folded_classes = if sets_flag(pattern, 'i') {
         pattern.matches(['[', '\\']).count()
     } else {
         0
     };
-    256 * pattern.len() + (128 << 10) * folded_classes
+    let properties = pattern.matches(r"\p").count() + pattern.matches(r"\P").count();
+    256 * pattern.len() + (32 << 10) * properties + (128 << 10) * folded_classes
 }
 
 fn sets_flag(pattern: &str, flag: char) -> bool {

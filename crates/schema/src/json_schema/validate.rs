@@ -11,10 +11,15 @@ use super::text::{path, quote, shorten};
 use crate::Error;
 use crate::budget::Budget;
 use crate::decimal::Decimal;
-use crate::json::Json;
+use crate::json::{Json, Object};
+use crate::limits::{charge, charge_work, temporarily};
 
 /// The number of nested constraints. A level of a recursive schema takes about five.
 const DEPTH_MAX: usize = 700;
+/// Deeper validation needs the whole stack of a thread, so it is never brief.
+const BRIEF_DEPTH_MAX: usize = 100;
+/// The memory of a string in a hash set, apart from its text.
+const SET_ENTRY_BYTES: usize = 96;
 const VALUES_LISTED_MAX: usize = 10;
 
 pub(super) fn validate(graph: &Graph, value: &Json, budget: &Budget) -> Result<(), Error> {
@@ -204,6 +209,9 @@ impl<'a> Validator<'a> {
             let problem = format!("validation nests more than {DEPTH_MAX} constraints");
             return Err(Error::Limit(problem).into());
         }
+        if self.active.len() == BRIEF_DEPTH_MAX {
+            charge_work(0, usize::MAX)?;
+        }
         self.active.push((id, value, self.evaluated.len()));
         Ok(true)
     }
@@ -220,7 +228,12 @@ impl<'a> Validator<'a> {
         let mut outcome = self.check(id, value);
         self.evaluated.truncate(start);
         match &mut outcome {
-            Ok(()) if self.graph.has_unevaluated => self.evaluated.push(position),
+            Ok(()) if self.graph.has_unevaluated => {
+                if self.evaluated.len() == self.evaluated.capacity() {
+                    charge(size_of_val(&self.evaluated[..]))?;
+                }
+                self.evaluated.push(position);
+            }
             Err(Failure::Violation(violation)) => {
                 violation
                     .path
@@ -280,18 +293,16 @@ impl<'a> Validator<'a> {
         }
     }
 
-    fn properties(
-        &mut self,
-        properties: &Properties,
-        object: &'a IndexMap<String, Json>,
-    ) -> Outcome<'a> {
+    fn properties(&mut self, properties: &Properties, object: &'a Object) -> Outcome<'a> {
         // Scalars come first. A discriminator then rules out an alternative before its subtrees are
         // checked, which would take exponential time in a recursive union.
         let is_nested = |value: &Json| matches!(value, Json::Object(_) | Json::Array(_));
-        let mut members: Vec<_> = object.iter().enumerate().collect();
-        members.sort_by_key(|(_, (_, value))| is_nested(value));
-        self.budget.spend(members.len() / 4)?;
-        for (position, (name, value)) in members {
+        let members = |nested| {
+            let all = object.iter().enumerate();
+            all.filter(move |(_, (_, value))| is_nested(value) == nested)
+        };
+        self.budget.spend(object.len() / 4)?;
+        for (position, (name, value)) in members(false).chain(members(true)) {
             let matches = |pattern: &str| self.graph.patterns.matches(pattern, name, self.budget);
             self.budget.spend_on(name, 1)?;
             for schema in properties.schemas_of(name, matches)? {
@@ -371,20 +382,25 @@ impl<'a> Validator<'a> {
     fn unevaluated(&mut self, schema: Id, value: &'a Json) -> Outcome<'a> {
         // The last active check is this keyword, and the one before it is its schema.
         let start = self.active.iter().nth_back(1).map_or(0, |it| it.2);
-        let evaluated: HashSet<usize> = self.evaluated[start..].iter().copied().collect();
-        let members: Vec<(Option<&str>, &Json)> = match value {
-            Json::Object(object) => object
-                .iter()
-                .map(|(name, it)| (Some(&**name), it))
-                .collect(),
-            Json::Array(array) => array.iter().map(|it| (None, it)).collect(),
-            _ => Vec::new(),
+        let count = match value {
+            Json::Object(object) => object.len(),
+            Json::Array(array) => array.len(),
+            _ => 0,
         };
-        self.budget
-            .spend(self.evaluated.len() - start + members.len())?;
-        for (position, (name, member)) in members.into_iter().enumerate() {
-            if !evaluated.contains(&position) {
-                self.member(schema, member, position, name)?;
+        self.budget.spend(self.evaluated.len() - start + count)?;
+        charge(count)?;
+        let mut is_evaluated = vec![false; count];
+        for &position in &self.evaluated[start..] {
+            is_evaluated[position] = true;
+        }
+        for position in (0..count).filter(|it| !is_evaluated[*it]) {
+            match value {
+                Json::Object(object) => {
+                    let (name, member) = object.at(position);
+                    self.member(schema, member, position, Some(name))?;
+                }
+                Json::Array(array) => self.member(schema, &array[position], position, None)?,
+                _ => {}
             }
         }
         Ok(())
@@ -414,11 +430,8 @@ impl<'a> Validator<'a> {
                 true
             }
             (Node::UniqueItems, Json::Array(array)) => {
-                let mut seen = HashSet::new();
-                for (index, item) in array.iter().enumerate() {
-                    if !seen.insert(self.identity(item)?) {
-                        return violate(id, value, Detail::Count(index));
-                    }
+                if let Some(index) = temporarily(|| self.first_repeat(array))? {
+                    return violate(id, value, Detail::Count(index));
                 }
                 true
             }
@@ -433,6 +446,18 @@ impl<'a> Validator<'a> {
         } else {
             violate(id, value, Detail::None)
         }
+    }
+
+    fn first_repeat(&self, array: &[Json]) -> Result<Option<usize>, Error> {
+        let mut seen = HashSet::new();
+        for (index, item) in array.iter().enumerate() {
+            let identity = self.identity(item)?;
+            charge(SET_ENTRY_BYTES + identity.capacity())?;
+            if !seen.insert(identity) {
+                return Ok(Some(index));
+            }
+        }
+        Ok(None)
     }
 
     fn identity(&self, value: &Json) -> Result<String, Error> {

@@ -19,7 +19,7 @@ use super::well_known::{self, NULL_VALUE, Shape};
 use super::wire::{self, Wire};
 use crate::Error;
 use crate::Notation::{self, Plain, Standard};
-use crate::limits::{JSON_BYTES_MAX, check_size};
+use crate::limits::{JSON_BYTES_MAX, charge, charge_work, check_size, push_json};
 
 pub(super) struct Decoder<'a> {
     types: &'a Types,
@@ -53,10 +53,7 @@ impl<'a> Decoder<'a> {
     }
 
     fn push(&mut self, text: &str) -> Result<(), Error> {
-        let bytes = (self.json.len() + text.len()).max(2 * self.occurrences);
-        check_size("the JSON", bytes, JSON_BYTES_MAX)?;
-        self.json.push_str(text);
-        Ok(())
+        push_json(&mut self.json, text)
     }
 
     /// Begins an item of an array, or a member of an object with its key.
@@ -71,6 +68,7 @@ impl<'a> Decoder<'a> {
     fn read(&mut self, message: &'a MessageType, parts: &[Wire<'a>]) -> Result<Fields<'a>, Error> {
         let (mut fields, mut oneofs) = (Fields::new(), HashMap::new());
         for mut bytes in parts.iter().map(|it| it.bytes()) {
+            charge_work(0, bytes.len() / 4)?;
             while let Some(&tag) = bytes.first() {
                 let (number, value) = wire::field(&mut bytes).ok_or_else(malformed)?;
                 let Some(field) = self.types.field(message, number) else {
@@ -87,7 +85,8 @@ impl<'a> Decoder<'a> {
                 let (_, occurrences) = fields.entry(number).or_insert((field, Vec::new()));
                 occurrences.push(value);
                 self.occurrences += 1;
-                self.push("")?;
+                check_size("the JSON", 2 * self.occurrences, JSON_BYTES_MAX)?;
+                charge(3 * size_of::<Wire<'_>>())?;
             }
         }
         Ok(fields)

@@ -16,8 +16,11 @@ use super::wire::{self, Wire};
 use crate::Notation::{self, Plain, Standard};
 use crate::decimal::Decimal;
 use crate::json::Json;
+use crate::limits::{charge, temporarily};
 use crate::{Encoded, Error};
 
+/// An item of 2 characters can have 11 bytes, which are copied into the enclosing message.
+const ITEM_BYTES: usize = 24;
 const AMBIGUOUS: &str = "the record is encoded in the plain notation, but Protobuf's JSON mapping \
     reads it differently (it reads bytes as base64, not as text); select --notation plain or \
     --notation standard";
@@ -149,6 +152,7 @@ impl Encoder<'_> {
             }
             (Some(_), _) => return Err(expected("an object", json)),
             (None, Json::Array(items)) if field.is_repeated() => {
+                temporarily(|| charge(ITEM_BYTES * items.len()))?;
                 let mut packed = Vec::new();
                 for (index, item) in items.iter().enumerate() {
                     let written = self.value(field.kind, item, depth, |it| {

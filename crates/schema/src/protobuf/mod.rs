@@ -16,6 +16,7 @@ mod descriptor;
 mod encode;
 mod error;
 mod from_descriptor;
+mod heap;
 mod link;
 mod normalize;
 mod options;
@@ -37,7 +38,8 @@ use self::decode::Decoder;
 use self::error::{invalid, within};
 use self::print::print;
 use self::types::{MessageType, Types};
-use crate::json::Json;
+use crate::heap::heap_of_fields;
+use crate::json::{Comments, Json};
 use crate::limits::{SCHEMA_BYTES_MAX, check_size};
 use crate::{Encoded, Error, Import, Incompatibility, Notation, Strictness};
 
@@ -47,6 +49,8 @@ pub(crate) struct Protobuf {
     file: Box<File>,
     types: Types,
 }
+
+heap_of_fields! { Protobuf { file, types } }
 
 impl Protobuf {
     pub(crate) fn parse(
@@ -159,8 +163,8 @@ impl Protobuf {
                 }
             }
         }
-        let (message, json) = (&types.messages[message], Json::parse(json)?);
-        let mut encoded = encode::encode(types, message, &json, notation)?;
+        let json = Json::parse_record(json, Comments::Refused)?;
+        let mut encoded = encode::encode(types, &types.messages[message], &json, notation)?;
         encoded.payload.splice(..0, out);
         Ok(encoded)
     }

@@ -108,7 +108,7 @@ impl Parser {
         let kind = match keyword {
             "record" | "error" => self.record(object, namespace, keyword == "error")?,
             "enum" => {
-                properties.shift_remove("default");
+                properties.remove("default");
                 self.enumeration(object, namespace)?
             }
             "fixed" => self.fixed(object, namespace)?,
@@ -309,7 +309,7 @@ fn convert_numbers(json: &mut Json) {
             _ => {}
         },
         Json::Array(items) => items.iter_mut().for_each(convert_numbers),
-        Json::Object(object) => object.values_mut().for_each(convert_numbers),
+        Json::Object(object) => object.update_values(convert_numbers),
         _ => {}
     }
 }

@@ -326,3 +326,23 @@ proptest! {
         drop(Avro::parse(ORDER, &[], Strictness::New).unwrap().decode(&bytes, Plain));
     }
 }
+
+#[test]
+fn a_sender_without_a_notation_cannot_give_a_decimal_as_legible_text() {
+    let price = schema(PRICE);
+    for text in [
+        "123.45", "7", "-1", "1e3", "12,5", " 12\n", "£5", "MDk=", "n/a", "",
+    ] {
+        let error = price.encode_unambiguous(&format!("{text:?}")).unwrap_err();
+        assert!(error.to_string().contains("send a JSON number"), "{error}");
+    }
+    for json in ["10.73", r#""\u00041""#, r#"{"base64":"BDE="}"#] {
+        assert_eq!(price.encode_unambiguous(json).unwrap(), b"\x041");
+    }
+    let fixed = r#"{"type":"fixed","name":"F","size":2,"logicalType":"decimal","precision":4}"#;
+    let optional = schema(&format!(r#"["null",{fixed}]"#));
+    assert!(optional.encode_unambiguous(r#"{"F":"12"}"#).is_err());
+    // The specification defines a default as bytes.
+    let defaulted = schema(&record("R", &[("d", &format!(r#"{PRICE},"default":"0""#))]));
+    assert_eq!(defaulted.encode_unambiguous("{}").unwrap(), b"\x020");
+}

@@ -147,3 +147,28 @@ fn oversized_records_are_refused() {
     assert_limited(schema.encode(&record, None, None));
     assert_limited(schema.decode(record.as_bytes(), Plain));
 }
+
+#[test]
+fn a_pattern_can_bound_the_length_of_a_wide_class() {
+    for (class, bound) in [
+        (r"[\p{L} '-]", 50),
+        (r"[\p{L}\p{Z}\p{N}_.:/=+\-@]", 128),
+        (r"\S", 2_048),
+        (".", 100_000),
+    ] {
+        let schema = parse(&json!({"pattern": format!("^{class}{{1,{bound}}}$")}));
+        let refusal = |length| refusal(&schema, &json!("é".repeat(length)).to_string());
+        assert_eq!([1, bound].map(refusal), [None, None]);
+        for length in [0, bound + 1] {
+            assert!(refusal(length).unwrap().contains("does not match"));
+        }
+    }
+}
+
+#[test]
+fn the_size_of_a_pattern_and_the_work_of_a_match_are_limited() {
+    let huge = parse(&json!({"pattern": "(a{4000}){4000000000}"}));
+    assert!(refusal(&huge, r#""a""#).unwrap().contains("too large"));
+    let quadratic = parse(&json!({"pattern": "a{1,20000}b"}));
+    assert_limited(quadratic.encode(&json!("a".repeat(20_000)).to_string(), None, None));
+}

@@ -3,19 +3,38 @@
 //! `serde_json` parses the structure, but it rounds numbers, which would change decimals and the
 //! identity of schemas. A scan therefore takes the numbers and comments out of the text first.
 
+mod object;
+
 use std::fmt::{self, Write};
 
-use indexmap::IndexMap;
 use serde::Deserializer;
 use serde::de::{DeserializeSeed, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
+use self::object::LISTED_MAX;
+pub use self::object::Members;
 use crate::Error;
+use crate::heap::{Heap, allocation};
+use crate::limits::{charge, check_size};
 
 /// How much of the text a syntax error quotes.
 const EXCERPT_CHARS_MAX: usize = 20;
+/// The memory for each byte of a record, apart from its tree: first for the results of [`scan`],
+/// and then for the encoded record.
+const RECORD_BYTES_PER_BYTE: usize = 6;
+/// The memory of an array's item, and of an object's member, with unused capacity.
+const ITEM_BYTES: usize = 40;
+const LISTED_MEMBER_BYTES: usize = 64;
+const HASHED_MEMBER_BYTES: usize = 192;
 
-/// A repeated key keeps its first position and its last value.
-pub type Object = IndexMap<String, Json>;
+/// The members of an object.
+pub type Object = Members<Json>;
+
+/// Java Avro accepts `//` and `/* */` comments.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Comments {
+    Refused,
+    Accepted,
+}
 
 /// A JSON value. Objects are equal regardless of the order of their keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,19 +49,24 @@ pub enum Json {
     String(String),
     /// An array.
     Array(Vec<Json>),
-    /// An object. The box more than halves the size of all other values.
-    Object(Box<Object>),
+    /// An object.
+    Object(Object),
 }
 
 impl Json {
     /// Accepts fewer than 128 levels of nesting.
     pub fn parse(text: &str) -> Result<Json, Error> {
-        parse(text, false)
+        parse(text, Comments::Refused, |_| Ok(()))
     }
 
-    /// Also accepts `//` and `/* */` comments, as Java Avro does.
     pub(crate) fn parse_with_comments(text: &str) -> Result<Json, Error> {
-        parse(text, true)
+        parse(text, Comments::Accepted, |_| Ok(()))
+    }
+
+    /// Charges the memory while the tree grows. A schema is instead charged before it is parsed.
+    pub(crate) fn parse_record(text: &str, comments: Comments) -> Result<Json, Error> {
+        charge(RECORD_BYTES_PER_BYTE * text.len())?;
+        parse(text, comments, charge)
     }
 
     /// The value of an object's key.
@@ -75,7 +99,7 @@ impl Json {
             Json::Array(items) => items.iter_mut().for_each(Json::sort_keys),
             Json::Object(object) => {
                 object.sort_keys();
-                object.values_mut().for_each(Json::sort_keys);
+                object.update_values(Json::sort_keys);
             }
             _ => {}
         }
@@ -94,6 +118,17 @@ impl Json {
                 let members = object.iter().map(|(key, it)| (Some(key.as_str()), it));
                 write_members(out, depth, ['{', '}'], members)
             }
+        }
+    }
+}
+
+impl Heap for Json {
+    fn heap_bytes(&self) -> usize {
+        match self {
+            Json::Null | Json::Bool(_) => 0,
+            Json::Number(text) | Json::String(text) => text.heap_bytes(),
+            Json::Array(items) => items.heap_bytes(),
+            Json::Object(object) => object.heap_bytes(),
         }
     }
 }
@@ -121,6 +156,11 @@ impl fmt::Display for Json {
 }
 
 fn write_string(out: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
+    if !text.bytes().any(|it| matches!(it, ..b' ' | b'"' | b'\\')) {
+        return ["\"", text, "\""]
+            .iter()
+            .try_for_each(|it| out.write_str(it));
+    }
     out.write_str(&serde_json::to_string(text).map_err(|_| fmt::Error)?)
 }
 
@@ -160,18 +200,33 @@ fn is_in_number(byte: u8) -> bool {
     byte.is_ascii_digit() || b"+-.eE".contains(&byte)
 }
 
-fn parse(text: &str, allows_comments: bool) -> Result<Json, Error> {
+/// The number that starts at `start`.
+fn number_at(text: &str, start: usize) -> &str {
+    let rest = &text[start..];
+    &rest[..rest.bytes().take_while(|it| is_in_number(*it)).count()]
+}
+
+type Charge = fn(usize) -> Result<(), Error>;
+
+fn parse(text: &str, comments: Comments, charge: Charge) -> Result<Json, Error> {
+    check_size("the JSON", text.len(), u32::MAX as usize)?;
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    let (structure, numbers) = scan(text, allows_comments);
+    let (structure, numbers) = scan(text, comments == Comments::Accepted);
     let mut parser = serde_json::Deserializer::from_slice(&structure);
-    let json = JsonVisitor(&mut numbers.into_iter()).deserialize(&mut parser);
+    let numbers = numbers.into_iter();
+    let json = JsonVisitor {
+        text,
+        numbers,
+        charge,
+    }
+    .deserialize(&mut parser);
     json.and_then(|json| parser.end().map(|()| json))
         .map_err(|error| syntax_error(text, &error))
 }
 
 /// Blanks comments and replaces each number with 0, without changing lines and columns. Returns
-/// that text and the numbers. Anything malformed is left for the parser to report.
-fn scan(text: &str, allows_comments: bool) -> (Vec<u8>, Vec<&str>) {
+/// that text and the numbers' positions. Anything malformed is left for the parser to report.
+fn scan(text: &str, allows_comments: bool) -> (Vec<u8>, Vec<u32>) {
     let (mut structure, mut numbers) = (text.as_bytes().to_vec(), Vec::new());
     let blank = |bytes: &mut [u8]| {
         let visible = bytes.iter_mut().filter(|byte| **byte != b'\n');
@@ -196,9 +251,9 @@ fn scan(text: &str, allows_comments: bool) -> (Vec<u8>, Vec<&str>) {
                 blank(&mut structure[at..at + length]);
             }
             [b'-' | b'0'..=b'9', ..] => {
-                length = (text[at..].bytes().take_while(|it| is_in_number(*it))).count();
-                let literal = &text[at..at + length];
-                numbers.push(literal);
+                let literal = number_at(text, at);
+                length = literal.len();
+                numbers.push(at as u32);
                 blank(&mut structure[at..at + length]);
                 // The parser could accept the prefix of a malformed number.
                 structure[at] = if is_number(literal) { b'0' } else { b'?' };
@@ -210,10 +265,20 @@ fn scan(text: &str, allows_comments: bool) -> (Vec<u8>, Vec<&str>) {
     (structure, numbers)
 }
 
-/// Holds the numbers that [`scan`] has replaced.
-struct JsonVisitor<'a, 'text>(&'a mut std::vec::IntoIter<&'text str>);
+struct JsonVisitor<'a> {
+    text: &'a str,
+    /// The positions of the numbers that [`scan`] has replaced.
+    numbers: std::vec::IntoIter<u32>,
+    charge: Charge,
+}
 
-impl<'de> DeserializeSeed<'de> for JsonVisitor<'_, '_> {
+impl JsonVisitor<'_> {
+    fn charge<E: serde::de::Error>(&self, bytes: usize) -> Result<(), E> {
+        (self.charge)(bytes).map_err(E::custom)
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for &mut JsonVisitor<'_> {
     type Value = Json;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Json, D::Error> {
@@ -221,7 +286,7 @@ impl<'de> DeserializeSeed<'de> for JsonVisitor<'_, '_> {
     }
 }
 
-impl<'de> Visitor<'de> for JsonVisitor<'_, '_> {
+impl<'de> Visitor<'de> for &mut JsonVisitor<'_> {
     type Value = Json;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -237,27 +302,45 @@ impl<'de> Visitor<'de> for JsonVisitor<'_, '_> {
     }
 
     fn visit_u64<E: serde::de::Error>(self, _: u64) -> Result<Json, E> {
-        let literal = self.0.next().ok_or_else(|| E::custom("invalid number"))?;
+        let start = self
+            .numbers
+            .next()
+            .ok_or_else(|| E::custom("invalid number"))?;
+        let literal = number_at(self.text, start as usize);
+        self.charge(allocation(literal.len()))?;
         Ok(Json::Number(literal.to_owned()))
     }
 
-    fn visit_str<E>(self, value: &str) -> Result<Json, E> {
+    fn visit_str<E: serde::de::Error>(self, value: &str) -> Result<Json, E> {
+        self.charge(allocation(value.len()))?;
         Ok(Json::String(value.to_owned()))
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Json, A::Error> {
         let mut array = Vec::new();
-        while let Some(item) = items.next_element_seed(JsonVisitor(self.0))? {
+        while let Some(item) = items.next_element_seed(&mut *self)? {
+            self.charge(ITEM_BYTES)?;
+            if array.len() == array.capacity() {
+                array.reserve_exact(8.max(array.len() / 4));
+            }
             array.push(item);
         }
+        array.shrink_to_fit();
         Ok(Json::Array(array))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Json, A::Error> {
-        let mut object = Box::<Object>::default();
-        while let Some(key) = entries.next_key()? {
-            object.insert(key, entries.next_value_seed(JsonVisitor(self.0))?);
+        let mut object = Object::new();
+        while let Some(key) = entries.next_key::<String>()? {
+            let bytes = match object.len() {
+                ..LISTED_MAX => LISTED_MEMBER_BYTES,
+                LISTED_MAX => (HASHED_MEMBER_BYTES - LISTED_MEMBER_BYTES) * LISTED_MAX,
+                _ => HASHED_MEMBER_BYTES,
+            };
+            self.charge(bytes + key.heap_bytes())?;
+            object.insert(key, entries.next_value_seed(&mut *self)?);
         }
+        object.shrink_list();
         Ok(Json::Object(object))
     }
 }
