@@ -411,7 +411,7 @@ mod tests {
         let client = mock(|request| {
             let is_large = request.uri().path().ends_with('9');
             let values = vec![0; if is_large { 40_000 } else { 9_000 }];
-            let schema = json!({ "type": "int", "values": values }).to_string();
+            let schema = json!({ "type": "int", "padding": values }).to_string();
             response(200, json!({ "schema": schema }))
         });
         let alone = Decoder::new(client.clone(), LIMITS, Notation::Plain);

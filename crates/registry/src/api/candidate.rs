@@ -32,7 +32,7 @@ pub(super) enum Likeness {
     Equal,
     /// An imported schema that differs only in what its source may have rewritten. Karapace sorts
     /// the keys of JSON objects, reformats numbers, and ignores both in a lookup. Also any
-    /// Avro schema that differs only in the order of properties, which Confluent's registry ignores.
+    /// Avro schema that differs only in the order of properties, which Confluent ignores.
     Equivalent,
     Different,
 }

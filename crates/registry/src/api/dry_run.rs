@@ -1,8 +1,8 @@
 //! Dry runs of the requests of an import.
 //!
 //! A request whose path has the prefix `/drave/dry-run` is authorized, decoded and planned as in
-//! IMPORT mode, so it gets every refusal of the real request. Its records are not appended. A prefix
-//! is safer than a parameter, which an older broker would ignore.
+//! IMPORT mode, so it gets every refusal of the real request. Its records are not appended. A
+//! prefix is safer than a parameter, which an older broker would ignore.
 
 use serde_json::json;
 

@@ -21,8 +21,8 @@ const EXCERPT_CHARS_MAX: usize = 20;
 /// The memory for each byte of a record, apart from its tree: first for the results of [`scan`],
 /// and then for the encoded record.
 const RECORD_BYTES_PER_BYTE: usize = 6;
-/// The memory of an array's item, and of an object's member, with unused capacity.
-const ITEM_BYTES: usize = 40;
+/// The memory of an array's item, and of an object's member, while its container grows.
+const ITEM_BYTES: usize = 72;
 const LISTED_MEMBER_BYTES: usize = 64;
 const HASHED_MEMBER_BYTES: usize = 192;
 

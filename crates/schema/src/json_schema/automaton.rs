@@ -93,7 +93,8 @@ impl Automaton {
         if self.states.len() + states.len() > STATES_MAX {
             return Err(Error::Invalid("it is too large".to_owned()));
         }
-        charge(2 * size_of_val(states))?;
+        // The states, the unused capacity, and the copy that removes it.
+        charge(3 * size_of_val(states))?;
         self.states.extend_from_slice(states);
         Ok(())
     }
