@@ -29,7 +29,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 use tracing::warn;
 
-use crate::copied_directory;
+use crate::{copied_directory, stored_level};
 
 type Opened = (Arc<DataDirectory>, SharedStore);
 
@@ -78,6 +78,7 @@ async fn open_store(
 ) -> anyhow::Result<Opened> {
     let opened = tokio::task::spawn_blocking(move || {
         let directory = DataDirectory::open_or_format(&config.data, config.node_id)?;
+        stored_level::check(&directory)?;
         directory.check_store()?;
         let memory = Memory::of(&config);
         let options = EngineOptions {

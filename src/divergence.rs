@@ -66,7 +66,8 @@ impl Loss {
         let least = if self.unknown == 0 { "" } else { "at least " };
         format!(
             "the cluster has lost {least}{lost} committed on this broker, starting at {since}, \
-             because a disk was restored from an older backup; {}",
+             because a disk was restored from an older backup, or `drave recover` kept another \
+             copy; {}",
             recovery_options(broker)
         )
     }
@@ -74,11 +75,11 @@ impl Loss {
 
 fn recovery_options(broker: u32) -> String {
     format!(
-        "this broker will not start until you choose which data to keep. To keep the running \
-         cluster's data, run `drave recover quarantine` on this broker. To keep this broker's data, \
-         stop all brokers and run `drave recover report` and \
-         `drave recover restore --prefer {broker}` (see \"Resolve diverged copies\" in \
-         docs/MAINTENANCE.md)"
+        "this broker will not start until you choose which data to keep. This broker may have the \
+         only copy of some partitions. To keep its data, stop all brokers and run \
+         `drave recover report` and `drave recover restore --prefer {broker}`, which lists any \
+         loss first. Use `drave recover quarantine` only if every partition has a leader without \
+         this broker (see \"Resolve diverged copies\" in docs/MAINTENANCE.md)"
     )
 }
 

@@ -12,6 +12,7 @@ mod http_listeners;
 mod node;
 mod service_manager;
 mod shutdown;
+mod stored_level;
 
 pub use drave_base::version;
 pub use drave_config as config;

@@ -41,6 +41,7 @@ use drave_metadata::state::image::Endpoint;
 use drave_metadata::state::names::kafka_uuid;
 use drave_partition::disk::Disk;
 use drave_raft::{NodeConfig, PeerListener, RaftNode, Rejected, ReplicaId, Security};
+use drave_storage::generation::Fence;
 use drave_storage::{DataDirectory, StorageError, Unpoisoned};
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
@@ -53,6 +54,7 @@ use crate::divergence;
 use crate::http_listeners::{REGISTRY, REST, console_access};
 use crate::service_manager;
 use crate::shutdown::with_deadlines;
+use crate::stored_level;
 
 struct Running {
     broker: Arc<Broker>,
@@ -76,6 +78,8 @@ pub(crate) async fn run(config: Config, shutdown: impl Future<Output = ()>) -> a
         () = shutdown => End::Shutdown,
         (reason, by) = running.broker.raft.rejected() => End::Rejected(reason, by),
         () = running.broker.raft.outdated() => End::Outdated(running.directory.mark_outdated()),
+        fence = running.broker.raft.fenced() => End::Unusable(fenced(&running.directory, fence)),
+        error = stored_level::follow(&running.broker, &running.directory) => End::Unusable(error),
         reason = divergence::found(&running.broker, &running.directory) => End::Undecided(reason),
     };
     info!("stopping");
@@ -87,7 +91,7 @@ pub(crate) async fn run(config: Config, shutdown: impl Future<Output = ()>) -> a
     info!("stopped");
     match end {
         End::Shutdown => Ok(()),
-        End::Undecided(error) => Err(error.into()),
+        End::Undecided(error) | End::Unusable(error) => Err(error.into()),
         End::Rejected(Rejected::OtherCluster, by) => bail!(
             "data directory {data} belongs to another cluster, according to {}: set peers to the \
              brokers of its own cluster, or start with an empty directory",
@@ -121,6 +125,15 @@ enum End {
     Outdated(StorageError),
     /// The other brokers have lost entries that were committed on this broker.
     Undecided(StorageError),
+    /// The data directory is fenced, or has a feature level that this binary does not support.
+    Unusable(StorageError),
+}
+
+fn fenced(directory: &DataDirectory, fence: Fence) -> StorageError {
+    StorageError::Directory {
+        path: directory.path().display().to_string(),
+        reason: fence.to_string(),
+    }
 }
 
 async fn start(mut config: Config) -> anyhow::Result<Running> {
@@ -237,6 +250,11 @@ async fn start(mut config: Config) -> anyhow::Result<Running> {
     let is_registry_open = registry.as_ref().is_some_and(|it| it.is_open);
     let is_only_registry_open = is_registry_open && open == 0;
     let open = open + usize::from(is_registry_open);
+    // Lost brokers that boot together could otherwise serve clients before they reach a survivor.
+    if let Err(fence) = broker.raft.first_handshakes().await {
+        stop_parts(&broker, &tasks).await;
+        return Err(fenced(&directory, fence).into());
+    }
     let (clients, quotas) = serve_clients(&broker, sockets, options)?;
     tasks.push(quotas);
     let is_loopback = http.local_addr()?.ip().is_loopback();
@@ -321,21 +339,24 @@ fn log_shares(config: &Config, shares: &DescriptorBudget) {
 
 impl Running {
     async fn stop(self, end: &End) {
-        // A broker with an outdated data directory must not transfer leaderships.
-        if !matches!(end, End::Outdated(_)) {
+        // A broker that must not use its data directory must not transfer leaderships either.
+        let is_member = !matches!(end, End::Outdated(_) | End::Unusable(_));
+        if is_member {
             shutdown::leave(&self.broker).await;
         }
         self.clients.stop().await;
         self.apis.iter().for_each(JoinHandle::abort);
-        if self.broker.audit.is_on() && !matches!(end, End::Outdated(_)) {
+        if self.broker.audit.is_on() && is_member {
             audit_writer::finish(&self.broker).await;
         }
         self.http.abort();
-        self.broker.partitions.stop();
-        self.broker.metadata.stop();
-        for task in &self.tasks {
-            task.abort();
-        }
-        self.broker.raft.shutdown().await;
+        stop_parts(&self.broker, &self.tasks).await;
     }
+}
+
+async fn stop_parts(broker: &Broker, tasks: &[JoinHandle<()>]) {
+    broker.partitions.stop();
+    broker.metadata.stop();
+    tasks.iter().for_each(JoinHandle::abort);
+    broker.raft.shutdown().await;
 }

@@ -293,6 +293,7 @@ fn hello() -> Vec<u8> {
         address: "kafka-2.example:9093".parse().ok(),
         predecessors: vec![3],
         levels: Levels { min: 1, max: 2 },
+        generation: crate::transport::handshake::HelloGeneration::Known(Default::default()),
     };
     hello.encode().to_vec()
 }

@@ -16,15 +16,12 @@ use crate::replication::messages::{concat_payload, kind};
 use crate::transport::Message;
 use crate::transport::frames::{Frame, FrameType, WireError};
 use crate::transport::handshake::{
-    GUEST_TIMEOUT, HANDSHAKE_TIMEOUT, HandshakeError, HandshakeRefusal, Hello, Identity,
-    PROTOCOL_VERSION, initiate,
+    GUEST_TIMEOUT, HANDSHAKE_TIMEOUT, HandshakeError, HandshakeRefusal, Hello, HelloGeneration,
+    Identity, NO_DIRECTORY, PROTOCOL_VERSION, initiate,
 };
 use crate::transport::reader::FrameReader;
 use crate::transport::secured::{Channel, Security};
 use crate::types::{Levels, ReplicaId};
-
-/// Replaces the id of the data directory, which a guest does not have.
-const NO_DIRECTORY: u128 = 0;
 
 /// A process without a data directory that sends requests for its broker.
 #[derive(Clone, Debug)]
@@ -135,6 +132,7 @@ impl Guest {
             address: None,
             predecessors: Vec::new(),
             levels: self.levels,
+            generation: HelloGeneration::Absent,
         };
         initiate(&mut channel, &hello).await?;
         Ok(channel)

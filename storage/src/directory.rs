@@ -10,6 +10,8 @@
 //! Each broker also stores the addresses of its peers, so that the brokers find each other after a
 //! full cluster restart.
 
+pub mod generation;
+pub mod generation_file;
 pub(crate) mod identity;
 pub mod incarnations;
 pub(crate) mod layout;
@@ -23,6 +25,8 @@ use std::sync::Mutex;
 use drave_primitives::Unpoisoned;
 use uuid::Uuid;
 
+use crate::directory::generation::{DirectoryKey, Fence, Generation, Side};
+use crate::directory::generation_file::GenerationState;
 use crate::directory::identity::{IDENTITY, Identity, lost, refused};
 use crate::directory::incarnations::{Incarnations, start_number};
 use crate::directory::layout::{RECOVERED, RECOVERED_PARTITIONS, STORE, is_kept, lock};
@@ -44,6 +48,7 @@ pub struct DataDirectory {
     path: PathBuf,
     /// A copy of the identity on disk. The lock is not held during disk writes.
     identity: Mutex<Identity>,
+    generation: Mutex<GenerationState>,
     writing: Mutex<()>,
     _lock: File,
 }
@@ -53,6 +58,9 @@ impl DataDirectory {
     pub fn open_or_format(path: &Path, broker_id: u32) -> Result<DataDirectory, StorageError> {
         let directory = DataDirectory::open_stopped(path, broker_id)?;
         let identity = directory.identity().clone();
+        if let Some(fence) = directory.generation().fence {
+            return Err(refused(path, fence.to_string()));
+        }
         if identity.outdated {
             return Err(lost(path, OUTDATED.to_owned()));
         }
@@ -62,8 +70,8 @@ impl DataDirectory {
         }
     }
 
-    /// Like [`DataDirectory::open_or_format`], but also opens a directory that is outdated or
-    /// awaits an operator's decision.
+    /// Like [`DataDirectory::open_or_format`], but also opens a directory that is outdated, is
+    /// fenced or awaits an operator's decision.
     pub fn open_stopped(path: &Path, broker_id: u32) -> Result<DataDirectory, StorageError> {
         let existed = path.exists();
         if existed {
@@ -94,6 +102,7 @@ impl DataDirectory {
         Ok(DataDirectory {
             path: path.to_owned(),
             identity: Mutex::new(identity),
+            generation: Mutex::new(GenerationState::read(path)?),
             writing: Mutex::default(),
             _lock: lock,
         })
@@ -330,6 +339,77 @@ impl DataDirectory {
             .collect()
     }
 
+    /// The feature level that a binary must support, if one is stored.
+    pub fn feature_level(&self) -> Option<u16> {
+        self.identity().feature_level
+    }
+
+    /// Durably raises that level. Releases up to 0.5.0 refuse the directory afterwards.
+    pub fn set_feature_level(&self, level: u16) -> Result<(), StorageError> {
+        self.change(|identity| identity.feature_level = identity.feature_level.max(Some(level)))
+    }
+
+    /// The directory's generation and fence.
+    pub fn generation(&self) -> GenerationState {
+        self.generation.lock().unpoisoned().clone()
+    }
+
+    /// Durably replaces the generation and removes the fence, by an operator's decision.
+    pub fn set_generation(&self, generation: Generation) -> Result<(), StorageError> {
+        self.change_generation(|state| (state.generation, state.fence) = (generation, None))
+    }
+
+    /// Durably adds the recoveries of a peer. Returns `false` if either directory is fenced.
+    pub fn adopt_generation(&self, peer: Side<'_>) -> Result<bool, StorageError> {
+        self.change_generation(|state| {
+            let own = Side {
+                directory: DirectoryKey::new(self.broker_id(), self.directory_id()),
+                has_joined: self.cluster_id().is_some(),
+                generation: Some(&state.generation),
+            };
+            let fence = state.fence.or(own.fenced_by(peer)).or(peer.fenced_by(own));
+            if let Some(theirs) = peer.generation.filter(|_| fence.is_none()) {
+                state.generation.merge(theirs);
+            }
+            fence.is_none()
+        })
+    }
+
+    /// Durably fences the directory, also for releases that do not support generations.
+    pub fn set_fence(&self, fence: Fence) -> Result<(), StorageError> {
+        self.change_generation(|state| state.fence = Some(fence))?;
+        self.require_decision(&fence.to_string())
+    }
+
+    fn change_generation<T>(
+        &self,
+        change: impl FnOnce(&mut GenerationState) -> T,
+    ) -> Result<T, StorageError> {
+        let _one_at_a_time = self.writing.lock().unpoisoned();
+        let mut next = self.generation();
+        let outcome = change(&mut next);
+        if next != self.generation() {
+            self.write_with_ballast(|| next.write(&self.path))?;
+            *self.generation.lock().unpoisoned() = next;
+        }
+        Ok(outcome)
+    }
+
+    /// Deletes the ballast if the disk is full, because peers cannot connect without these writes.
+    fn write_with_ballast(
+        &self,
+        write: impl Fn() -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
+        match write() {
+            Err(StorageError::Io { source, .. })
+                if is_out_of_space(&source) && engine::delete_ballast(&self.store_path()) =>
+            {
+                write()
+            }
+            written => written,
+        }
+    }
+
     /// Changes the identity, durably.
     fn change<T>(&self, change: impl FnOnce(&mut Identity) -> T) -> Result<T, StorageError> {
         let _one_at_a_time = self.writing.lock().unpoisoned();
@@ -338,15 +418,7 @@ impl DataDirectory {
         let outcome = change(&mut next);
         if next != before {
             let next = next.sealed();
-            match next.write(&self.path) {
-                // A restarted peer cannot connect until its incarnation is stored.
-                Err(StorageError::Io { source, .. })
-                    if is_out_of_space(&source) && engine::delete_ballast(&self.store_path()) =>
-                {
-                    next.write(&self.path)?;
-                }
-                written => written?,
-            }
+            self.write_with_ballast(|| next.write(&self.path))?;
             *self.identity() = next;
         }
         Ok(outcome)

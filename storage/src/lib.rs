@@ -36,13 +36,14 @@ mod store;
 pub use block::{Block, BlockEntry};
 pub use directory::incarnations::Incarnations;
 pub use directory::unusable_directory::UnusableDirectory;
-pub use directory::{DataDirectory, incarnations, unusable_directory};
+pub use directory::{DataDirectory, generation, incarnations, unusable_directory};
 pub use drave_primitives::{FailureTracker, RateLimiter, Unpoisoned, abort};
 pub use durations::{DurationCounts, DurationHistogram};
 pub use engine::{Engine, EngineOptions};
 pub use error::StorageError;
 pub use frame_buffers::{FRAME_BUFFERS, FrameBuffer, FrameBuffers};
 pub use group_id::GroupId;
+pub use limits::GENERATION_BYTES_MAX;
 pub use log::{
     Checkpoint, Completion, Entry, GroupState, Log, RunRecord, SharedLog, TermStart, WouldBlock,
     Write,

@@ -113,6 +113,9 @@ pub(crate) const SCRUB_READ_AHEAD_BYTES: usize = 64 * KIB;
 /// Maximum number of its own incarnations that a data directory retains. A restored copy that is
 /// older than all of them is not detected.
 pub(crate) const INCARNATIONS_MAX: usize = 64;
+/// Maximum size of a generation, on disk and in a handshake. A recovery takes about 100 bytes, and
+/// 45 bytes for each directory that it names.
+pub const GENERATION_BYTES_MAX: usize = MIB;
 /// Maximum number of peer data directories that a broker records.
 pub(crate) const PEER_DIRECTORIES_MAX: usize = 1_024;
 

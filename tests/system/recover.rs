@@ -2,6 +2,8 @@
 //! lost.
 
 mod afterwards;
+mod fencing;
+mod mistakes;
 mod runbook;
 mod without_reports;
 

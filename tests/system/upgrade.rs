@@ -4,6 +4,7 @@
 mod before_levels;
 mod groups;
 mod mixed;
+mod stored_level;
 
 use std::ffi::OsStr;
 use std::fs;
@@ -416,15 +417,13 @@ fn a_cluster_is_upgraded_rolled_back_and_upgraded_again_under_load() {
     assert_eq!(finalized["level"], level(&cluster));
     assert_intact(&kafka);
     check(&kafka, "written", &writers.stop());
-    // The earlier binary can't read the new formats, so its peers refuse it until it is upgraded.
+    // The earlier binary can't read the new formats, so it refuses the data directory.
     cluster.node_mut(3).kill();
     cluster.node_mut(3).set_binary(&earlier);
     cluster.node_mut(3).start();
-    let log = cluster.node(3).log();
-    eventually("the earlier program to be refused", || {
-        let log = fs::read_to_string(&log).expect("a log");
-        log.contains("refused by the peer").then_some(())
-    });
+    assert_eq!(cluster.node_mut(3).wait().code(), Some(1));
+    let log = fs::read_to_string(cluster.node(3).log()).expect("a log");
+    assert!(log.ends_with("run a newer version of drave\n"), "{log}");
     assert_intact(&Kafka::new(&cluster.bootstrap_without(3)));
     cluster.node_mut(3).kill();
     cluster.node_mut(3).set_binary(drave());

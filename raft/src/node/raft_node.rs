@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drave_primitives::HostPort;
+use drave_storage::generation::Fence;
 use drave_storage::{DataDirectory, GroupId, SharedStore, StorageError, Unpoisoned};
 use futures_util::future::BoxFuture;
 use tokio::sync::{broadcast, mpsc, watch};
@@ -463,6 +464,18 @@ impl RaftNode {
         if outdated.wait_for(|outdated| *outdated).await.is_err() {
             std::future::pending().await
         }
+    }
+
+    /// Waits until a peer's generation has fenced this node's data directory. The fence is then
+    /// stored, and the node refuses all peers.
+    pub async fn fenced(&self) -> Fence {
+        self.inner.transport.fenced().await
+    }
+
+    /// Waits until each known peer has been dialed once, for at most 2 s. Fails if this node's data
+    /// directory is fenced by then.
+    pub async fn first_handshakes(&self) -> Result<(), Fence> {
+        self.inner.transport.first_handshakes().await
     }
 
     /// Watches for divergence: leaders that lack entries that this node has committed. This happens

@@ -9,12 +9,14 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use drave_storage::generation::Fence;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, warn};
 
 use super::connection::Evicted;
+use super::generations::until_changed;
 use super::handshake::{HANDSHAKE_TIMEOUT, HandshakeError, HandshakeRefusal, Hello, respond};
 use super::secured::Channel;
 use super::sockets::{TcpListener, TcpStream};
@@ -71,13 +73,15 @@ pub(crate) async fn run(shared: Arc<Shared>, listener: TcpListener) {
         let mut evicted = handshakes.add(handshakes_max).await;
         let (shared, logged) = (shared.clone(), logged.clone());
         connections.spawn(async move {
+            let changes = shared.fence.subscribe();
             let outcome = tokio::select! {
                 outcome = run_handshake(&shared, stream) => outcome,
                 () = evicted.wait() => Err((None, HandshakeError::Evicted)),
             };
             match outcome {
                 Ok((channel, hello)) => {
-                    admit(&shared, channel, hello, evicted, &logged, address).await
+                    let connection = admit(&shared, channel, hello, evicted, &logged, address);
+                    until_changed(changes, connection).await;
                 }
                 Err((hello, error)) => {
                     report_refusal(&shared, address, &error);
@@ -108,6 +112,10 @@ async fn find_refusal(
     shared: &Shared,
     hello: Hello,
 ) -> Result<Option<HandshakeRefusal>, HandshakeError> {
+    // A version without generations stops permanently on this refusal.
+    if hello.side().generation.is_none() && shared.fences(&hello) {
+        return Ok(Some(HandshakeRefusal::Outdated));
+    }
     if !shared.can_follow(&hello) {
         return Ok(Some(HandshakeRefusal::OldBinary));
     }
@@ -119,10 +127,20 @@ async fn find_refusal(
     let other =
         peer.and_then(|peer| peer.other_process(hello.identity, shared.now_ms(), dead_after_ms));
     match other {
-        None => Ok((!shared.admit_peer(&hello).await?).then_some(HandshakeRefusal::Outdated)),
-        Some(other) if other.replica == hello.identity.replica => Ok(Some(HandshakeRefusal::InUse)),
-        Some(_) => Ok(Some(HandshakeRefusal::Duplicate)),
+        None => {}
+        Some(other) if other.replica == hello.identity.replica => {
+            return Ok(Some(HandshakeRefusal::InUse));
+        }
+        Some(_) => return Ok(Some(HandshakeRefusal::Duplicate)),
     }
+    // This check is last, so that a recovered copy of a broker cannot fence the original cluster.
+    // Only a dialer learns whether it lacks a plan because its directory is outdated.
+    let is_certain = |fence| fence != Fence::PlanNotApplied;
+    if !shared.compare_generations(&hello, is_certain).await {
+        return Ok(Some(HandshakeRefusal::Generation));
+    }
+    shared.adopt_generation(&hello).await?;
+    Ok((!shared.admit_peer(&hello).await?).then_some(HandshakeRefusal::Outdated))
 }
 
 async fn admit(

@@ -10,11 +10,13 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use drave_primitives::HostPort;
+use drave_storage::generation::Fence;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
-use super::handshake::{HANDSHAKE_TIMEOUT, HandshakeError, HandshakeRefusal, Hello, initiate};
+use super::generations::until_changed;
+use super::handshake::{HANDSHAKE_TIMEOUT, HandshakeError, HandshakeRefusal, Hello, exchange};
 use super::peer::{Peer, Rejected};
 use super::secured::Channel;
 use super::{Shared, connection, lock};
@@ -55,10 +57,14 @@ async fn keep_dialing(shared: Arc<Shared>, peer: Arc<Peer>) {
     let mut in_use: Option<(HandshakeRefusal, Instant)> = None;
     while !peer.is_forgotten() {
         let Some((address, is_likely)) = peer.address(failures) else {
+            peer.tried.store(true, Ordering::Release);
             peer.redial.notified().await;
             continue;
         };
-        match dial(&shared, &peer, &address).await {
+        let changes = shared.fence.subscribe();
+        let dialed = dial(&shared, &peer, &address).await;
+        peer.tried.store(true, Ordering::Release);
+        match dialed {
             Ok((channel, hello)) => {
                 failures = 0;
                 logged = None;
@@ -67,7 +73,8 @@ async fn keep_dialing(shared: Arc<Shared>, peer: Arc<Peer>) {
                 let secured = channel.is_secured();
                 info!(peer = %hello.identity.replica, secured, "connected to peer");
                 let since = Instant::now();
-                connection::run_outgoing(&shared, &peer, channel, hello).await;
+                let connection = connection::run_outgoing(&shared, &peer, channel, hello);
+                until_changed(changes, connection).await;
                 if since.elapsed() >= LASTING_CONNECTION {
                     pause = PAUSE_MIN;
                     continue;
@@ -149,13 +156,25 @@ async fn dial(
 ) -> Result<(Channel, Hello), HandshakeError> {
     let handshake = async {
         let mut channel = Channel::dial(address, shared.config.security.as_ref()).await?;
-        let hello = initiate(&mut channel, &shared.hello(peer.broker)).await?;
+        let hello = exchange(&mut channel, &shared.hello(peer.broker)).await?;
+        // An outdated copy of a participant's directory is replaced like any other outdated one.
+        let is_outdated = hello.subject == HandshakeRefusal::Outdated as u32;
+        let is_certain = |fence| !(is_outdated && fence == Fence::PlanNotApplied);
+        let is_allowed = shared.compare_generations(&hello, is_certain).await;
+        // A refusal by a fenced peer is no evidence about this node.
+        if !shared.fences(&hello) && shared.fence.borrow().is_none() {
+            hello.check_accepted()?;
+        }
+        if !is_allowed {
+            return Err(HandshakeError::RefusedHere(HandshakeRefusal::Generation));
+        }
         if !shared.can_follow(&hello) {
             return Err(HandshakeError::RefusedHere(HandshakeRefusal::OldBinary));
         }
         if !shared.admit_peer(&hello).await? {
             return Err(HandshakeError::RefusedHere(HandshakeRefusal::Outdated));
         }
+        shared.adopt_generation(&hello).await?;
         Ok((channel, hello))
     };
     timeout(HANDSHAKE_TIMEOUT, handshake)

@@ -13,13 +13,19 @@
 //! response, the subject is 0 or a refusal code. The magic and the version keep their positions in
 //! every version, so that an unknown version can be rejected with a reason. Fields with an unknown
 //! tag are skipped.
+//!
+//! The generation of a recovered cluster can exceed the size of a hello, so a field only announces
+//! it. It is sent as `length u32 | JSON`, and only to an authenticated broker of the same cluster
+//! that supports generations. The acceptor requests the dialer's generation with an interim
+//! response, and sends its own after the final response.
 
 use std::future::Future;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut};
 use drave_primitives::HostPort;
-use drave_storage::Incarnations;
+use drave_storage::generation::{DirectoryKey, Generation, Side};
+use drave_storage::{GENERATION_BYTES_MAX, Incarnations};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 
 use super::secured::{Channel, MAGIC, hang_up};
@@ -33,6 +39,10 @@ const PREFIX_BYTES: usize = 12;
 /// Bytes before the fields.
 const HELLO_BYTES: usize = 60;
 const FLAG_CLUSTER: u16 = 1;
+/// The subject of the interim response.
+const SEND_GENERATION: u32 = u32::MAX;
+/// Replaces the id of the data directory, which a guest does not have.
+pub(crate) const NO_DIRECTORY: u128 = 0;
 
 /// Field tags. They are part of the wire format: never reuse a tag.
 mod field {
@@ -42,6 +52,8 @@ mod field {
     pub(super) const PREDECESSORS: u8 = 2;
     /// Lowest and highest supported feature level, u16 each. If absent, only the first level.
     pub(super) const LEVELS: u8 = 3;
+    /// One byte: 1 if the sender's generation has any recovery, and otherwise 0.
+    pub(super) const GENERATION: u8 = 4;
 }
 /// Timeout for the response to a guest; see [`crate::guest`].
 pub(crate) const GUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -69,6 +81,42 @@ pub(crate) struct Hello {
     pub(crate) predecessors: Vec<u64>,
     /// Feature levels that the sender's binary supports.
     pub(crate) levels: Levels,
+    pub(crate) generation: HelloGeneration,
+}
+
+/// The generation of the sender's data directory.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) enum HelloGeneration {
+    /// The sender has no directory, or does not support generations.
+    #[default]
+    Absent,
+    /// The generation has not been received yet.
+    Announced,
+    Known(Generation),
+}
+
+impl HelloGeneration {
+    /// Encodes what the field announces: nothing for an empty generation.
+    fn encode(&self) -> Vec<u8> {
+        match self {
+            HelloGeneration::Known(generation) if !generation.0.is_empty() => {
+                let json = generation.to_json();
+                [&(json.len() as u32).to_be_bytes()[..], &json].concat()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    async fn read(stream: &mut (impl AsyncRead + Unpin)) -> Result<Self, HandshakeError> {
+        let length = stream.read_u32().await?;
+        if length as usize > GENERATION_BYTES_MAX {
+            return Err(HandshakeError::Malformed);
+        }
+        let mut json = Vec::new();
+        stream.take(length.into()).read_to_end(&mut json).await?;
+        let generation = Generation::from_json(&json).ok_or(HandshakeError::Malformed)?;
+        Ok(HelloGeneration::Known(generation))
+    }
 }
 
 /// Why a dialer is refused. The codes are part of the wire format.
@@ -93,6 +141,23 @@ pub(crate) enum HandshakeRefusal {
     OldBinary = 8,
     #[error("the certificate is for another broker or cluster")]
     Certificate = 9,
+    #[error("`drave recover` has fenced the data directory of one of the two brokers")]
+    Generation = 10,
+}
+
+impl HandshakeRefusal {
+    const ALL: [HandshakeRefusal; 10] = [
+        Self::UnknownVersion,
+        Self::OtherCluster,
+        Self::WrongBroker,
+        Self::OwnId,
+        Self::Duplicate,
+        Self::Outdated,
+        Self::InUse,
+        Self::OldBinary,
+        Self::Certificate,
+        Self::Generation,
+    ];
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -141,6 +206,10 @@ impl Hello {
         if self.levels != Levels::default() {
             let [min, max] = [self.levels.min, self.levels.max].map(u16::to_be_bytes);
             put_field(&mut fields, field::LEVELS, &[min, max].concat());
+        }
+        if let HelloGeneration::Known(generation) = &self.generation {
+            let is_recovered = !generation.0.is_empty();
+            put_field(&mut fields, field::GENERATION, &[is_recovered.into()]);
         }
         assert!(
             fields.len() <= HELLO_FIELDS_BYTES_MAX,
@@ -203,6 +272,7 @@ impl Hello {
             predecessors: Vec::new(),
             address: None,
             levels: Levels::default(),
+            generation: HelloGeneration::Absent,
         };
         hello.take_fields(&fields)?;
         Ok(hello)
@@ -222,6 +292,13 @@ impl Hello {
                     return Err(HandshakeError::Malformed);
                 }
                 self.predecessors = each.iter().map(|each| u64::from_be_bytes(*each)).collect();
+            }
+            if tag == field::GENERATION {
+                self.generation = match value {
+                    [0] => HelloGeneration::Known(Generation::default()),
+                    [1] => HelloGeneration::Announced,
+                    _ => return Err(HandshakeError::Malformed),
+                };
             }
             if tag == field::LEVELS {
                 let &[a, b, c, d] = value else {
@@ -245,6 +322,35 @@ impl Hello {
     /// id is checked against `here`, the cluster that it will join.
     fn is_permitted(&self, channel: &Channel, here: Option<u128>) -> bool {
         channel.permits(self.identity.replica.broker, self.cluster_id.or(here))
+    }
+
+    /// The sender's side in a comparison of generations.
+    pub(super) fn side(&self) -> Side<'_> {
+        let ReplicaId { broker, directory } = self.identity.replica;
+        Side {
+            directory: DirectoryKey::new(broker, directory),
+            has_joined: self.cluster_id.is_some() && directory != NO_DIRECTORY,
+            generation: match &self.generation {
+                HelloGeneration::Known(generation) => Some(generation),
+                _ => None,
+            },
+        }
+    }
+
+    /// Whether the generation of `peer` may change this sender's directory. A peer without a
+    /// cluster id may have adopted the generation of another cluster.
+    pub(super) fn trusts(&self, peer: &Hello) -> bool {
+        self.cluster_id.is_none() || self.cluster_id == peer.cluster_id
+    }
+
+    /// Fails if this response refuses the dialer.
+    pub(super) fn check_accepted(&self) -> Result<(), HandshakeError> {
+        let mut refusals = HandshakeRefusal::ALL.into_iter();
+        match refusals.find(|it| *it as u32 == self.subject) {
+            Some(refusal) => Err(HandshakeError::RefusedByPeer(refusal)),
+            None if self.subject == 0 => Ok(()),
+            None => Err(HandshakeError::RefusedWith(self.subject)),
+        }
     }
 
     fn clashes_with(&self, other: &Hello) -> bool {
@@ -271,48 +377,62 @@ pub(crate) async fn initiate(
     channel: &mut Channel,
     local: &Hello,
 ) -> Result<Hello, HandshakeError> {
-    let mut stream = channel.stream();
-    stream.write_all(&local.encode()).await?;
-    stream.flush().await?;
-    let response = Hello::read(&mut stream).await?;
-    if response.version != PROTOCOL_VERSION {
-        return Err(HandshakeError::RefusedHere(
-            HandshakeRefusal::UnknownVersion,
-        ));
+    let response = exchange(channel, local).await?;
+    response.check_accepted()?;
+    Ok(response)
+}
+
+/// Like [`initiate`], but also returns a refusal, if it is from the right broker and cluster.
+pub(super) async fn exchange(
+    channel: &mut Channel,
+    local: &Hello,
+) -> Result<Hello, HandshakeError> {
+    send(channel, &local.encode()).await?;
+    let mut response = read_response(channel, local).await?;
+    if response.subject == SEND_GENERATION {
+        send(channel, &local.generation.encode()).await?;
+        response = read_response(channel, local).await?;
     }
-    if !response.is_permitted(channel, local.cluster_id) {
-        return Err(HandshakeError::RefusedHere(HandshakeRefusal::Certificate));
-    }
-    match response.subject {
-        0 => {}
-        1 => {
-            return Err(HandshakeError::RefusedByPeer(
-                HandshakeRefusal::UnknownVersion,
-            ));
-        }
-        2 => {
-            return Err(HandshakeError::RefusedByPeer(
-                HandshakeRefusal::OtherCluster,
-            ));
-        }
-        3 => return Err(HandshakeError::RefusedByPeer(HandshakeRefusal::WrongBroker)),
-        4 => return Err(HandshakeError::RefusedByPeer(HandshakeRefusal::OwnId)),
-        5 => return Err(HandshakeError::RefusedByPeer(HandshakeRefusal::Duplicate)),
-        6 => return Err(HandshakeError::RefusedByPeer(HandshakeRefusal::Outdated)),
-        7 => return Err(HandshakeError::RefusedByPeer(HandshakeRefusal::InUse)),
-        8 => return Err(HandshakeError::RefusedByPeer(HandshakeRefusal::OldBinary)),
-        9 => {
-            return Err(HandshakeError::RefusedByPeer(HandshakeRefusal::Certificate));
-        }
-        code => return Err(HandshakeError::RefusedWith(code)),
-    }
-    if response.clashes_with(local) {
-        return Err(HandshakeError::RefusedHere(HandshakeRefusal::OtherCluster));
-    }
-    if response.identity.replica.broker != local.subject {
-        return Err(HandshakeError::RefusedHere(HandshakeRefusal::WrongBroker));
+    if response.generation == HelloGeneration::Announced {
+        response.generation = HelloGeneration::read(&mut channel.stream()).await?;
     }
     Ok(response)
+}
+
+async fn read_response(channel: &mut Channel, local: &Hello) -> Result<Hello, HandshakeError> {
+    let response = Hello::read(&mut channel.stream()).await?;
+    let refusal = if response.version != PROTOCOL_VERSION {
+        HandshakeRefusal::UnknownVersion
+    } else if !response.is_permitted(channel, local.cluster_id) {
+        HandshakeRefusal::Certificate
+    } else if response.clashes_with(local) {
+        response.check_accepted()?;
+        HandshakeRefusal::OtherCluster
+    } else if response.identity.replica.broker != local.subject {
+        response.check_accepted()?;
+        HandshakeRefusal::WrongBroker
+    } else {
+        return Ok(response);
+    };
+    Err(HandshakeError::RefusedHere(refusal))
+}
+
+async fn send(channel: &mut Channel, bytes: &[u8]) -> std::io::Result<()> {
+    let stream = channel.stream();
+    stream.write_all(bytes).await?;
+    stream.flush().await
+}
+
+async fn request_generation(
+    channel: &mut Channel,
+    local: &Hello,
+) -> Result<HelloGeneration, HandshakeError> {
+    let interim = Hello {
+        subject: SEND_GENERATION,
+        ..local.clone()
+    };
+    send(channel, &interim.encode()).await?;
+    HelloGeneration::read(&mut channel.stream()).await
 }
 
 /// The acceptor's side: reads the dialer's hello and responds. `find_refusal` checks a dialer of
@@ -326,7 +446,8 @@ where
     F: Future<Output = Result<Option<HandshakeRefusal>, HandshakeError>>,
 {
     let read = Hello::read(&mut channel.stream()).await;
-    let hello = read.map_err(|error| (None, error))?;
+    let mut hello = read.map_err(|error| (None, error))?;
+    let mut generation = HelloGeneration::Absent;
     let is_permitted = hello.is_permitted(channel, local.cluster_id);
     let refusal = if hello.version != PROTOCOL_VERSION {
         Some(HandshakeRefusal::UnknownVersion)
@@ -339,25 +460,29 @@ where
     } else if hello.identity.replica.broker == local.identity.replica.broker {
         Some(HandshakeRefusal::OwnId)
     } else {
+        if hello.generation == HelloGeneration::Announced {
+            let received = request_generation(channel, &local).await;
+            hello.generation = received.map_err(|error| (Some(hello.clone()), error))?;
+        }
+        if hello.generation != HelloGeneration::Absent {
+            generation = local.generation.clone();
+        }
         let judged = find_refusal(hello.clone()).await;
         judged.map_err(|error| (Some(hello.clone()), error))?
     };
     let response = Hello {
         subject: refusal.map_or(0, |refusal| refusal as u32),
+        generation,
         ..local
     };
-    let stream = channel.stream();
-    let sent = async {
-        stream.write_all(&response.encode()).await?;
-        stream.flush().await
-    };
-    if let Err(error) = sent.await {
+    let bytes = [response.encode(), response.generation.encode()].concat();
+    if let Err(error) = send(channel, &bytes).await {
         return Err((Some(hello), error.into()));
     }
     let Some(refusal) = refusal else {
         return Ok(hello);
     };
-    match hang_up(stream).await {
+    match hang_up(channel.stream()).await {
         Ok(()) => Err((Some(hello), HandshakeError::RefusedHere(refusal))),
         Err(error) => Err((Some(hello), error.into())),
     }
@@ -384,6 +509,7 @@ mod tests {
             predecessors: vec![6, 7],
             address: Some("a:6".parse().expect("an address")),
             levels: Levels { min: 1, max: 258 },
+            generation: HelloGeneration::Absent,
         };
         let mut golden = b"dravpeer".to_vec();
         golden.extend([0, 2, 0, 1]);
@@ -395,21 +521,18 @@ mod tests {
         golden.extend(b"\x02\0\x10\0\0\0\0\0\0\0\x06\0\0\0\0\0\0\0\x07");
         golden.extend(b"\x03\0\x04\0\x01\x01\x02");
         assert_eq!(hello.encode(), golden);
-        let refusals = [
-            HandshakeRefusal::UnknownVersion,
-            HandshakeRefusal::OtherCluster,
-            HandshakeRefusal::WrongBroker,
-            HandshakeRefusal::OwnId,
-            HandshakeRefusal::Duplicate,
-            HandshakeRefusal::Outdated,
-            HandshakeRefusal::InUse,
-            HandshakeRefusal::OldBinary,
-            HandshakeRefusal::Certificate,
-        ];
         assert_eq!(
-            refusals.map(|refusal| refusal as u32),
-            [1, 2, 3, 4, 5, 6, 7, 8, 9]
+            HandshakeRefusal::ALL.map(|refusal| refusal as u32),
+            [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]
         );
+    }
+
+    #[tokio::test]
+    async fn an_oversized_truncated_or_invalid_generation_is_malformed() {
+        for bytes in [&b"\0\x10\0\x01[]"[..], b"\0\0\0\x02[", b"\0\0\0\x03[1]"] {
+            let read = HelloGeneration::read(&mut &bytes[..]).await;
+            assert!(matches!(read, Err(HandshakeError::Malformed)), "{read:?}");
+        }
     }
 
     #[tokio::test]
@@ -429,6 +552,7 @@ mod tests {
             address: None,
             predecessors: Vec::new(),
             levels: Levels::default(),
+            generation: HelloGeneration::Absent,
         };
         let with = |fields: &[u8]| {
             let mut bytes = bare.encode();
@@ -440,6 +564,7 @@ mod tests {
             address: Some("[::1]:9093".parse().expect("an address")),
             predecessors: vec![3, u64::MAX],
             levels: Levels { min: 2, max: 3 },
+            generation: HelloGeneration::Known(Generation::default()),
             ..bare.clone()
         };
         for hello in [&bare, &whole] {
@@ -454,6 +579,7 @@ mod tests {
             b"\x02\0\x01a",
             b"\x01\0\x01a",
             b"\x03\0\x02\0\x01",
+            b"\x04\0\x01\x02",
             &[0; 5000],
         ] {
             let read = Hello::read(&mut &with(malformed)[..]).await;

@@ -16,6 +16,7 @@ mod addresses;
 mod connection;
 mod dial;
 pub(crate) mod frames;
+mod generations;
 pub(crate) mod handshake;
 mod known_peers;
 mod link;
@@ -39,6 +40,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use drave_primitives::HostPort;
+use drave_storage::generation::Fence;
 use drave_storage::{DataDirectory, Unpoisoned};
 use futures_util::FutureExt;
 use tokio::sync::{Notify, watch};
@@ -47,7 +49,7 @@ use tokio::time::Instant;
 
 use self::addresses::Addresses;
 use self::frames::{Frame, FrameType};
-use self::handshake::{Hello, Identity, PROTOCOL_VERSION};
+use self::handshake::{Hello, HelloGeneration, Identity, PROTOCOL_VERSION};
 use self::link::Outgoing;
 use self::peer::Peer;
 use self::pending::ReplyReceiver;
@@ -207,6 +209,8 @@ struct Shared {
     statuses: watch::Sender<Vec<PeerStatus>>,
     /// Becomes `true` when peers have seen newer incarnations of this node's directory.
     outdated: watch::Sender<bool>,
+    /// Why this node's directory is fenced. Also notified when its generation changes.
+    fence: watch::Sender<Option<Fence>>,
     /// Wakes the liveness task before its next heartbeat is due.
     recheck: Notify,
     sync_age_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
@@ -233,6 +237,7 @@ impl Transport {
             new_peer: Notify::new(),
             statuses: watch::Sender::new(Vec::new()),
             outdated: watch::Sender::new(false),
+            fence: watch::Sender::new(None),
             recheck: Notify::new(),
             sync_age_ms,
             inbound,
@@ -600,6 +605,10 @@ impl Shared {
             subject,
             address: here.map(|(_, address)| address.clone()),
             predecessors: self.predecessors(),
+            generation: match &self.config.directory {
+                Some(directory) => HelloGeneration::Known(directory.generation().generation),
+                None => HelloGeneration::Absent,
+            },
             levels: self.config.levels,
         }
     }

@@ -71,6 +71,8 @@ pub(crate) struct Peer {
     pub(crate) redial: Notify,
     /// Whether the peer has a dialer.
     pub(crate) dialed: AtomicBool,
+    /// Whether the first dial has ended, with any outcome.
+    pub(crate) tried: AtomicBool,
     /// Refused dials since the peer was last connected.
     pub(crate) refused: AtomicU32,
     /// Why the peer rejects this node, if the last handshake failed for such a reason.
@@ -123,6 +125,7 @@ impl Peer {
             outgoing: ArcSwapOption::empty(),
             redial: Notify::new(),
             dialed: AtomicBool::new(false),
+            tried: AtomicBool::new(false),
             refused: AtomicU32::new(0),
             rejected: Mutex::default(),
             state: Mutex::default(),

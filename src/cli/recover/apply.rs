@@ -11,6 +11,7 @@ use drave_cli::output::{count, print_line};
 use drave_metadata::state::image::{METADATA_GROUP, PARTITION_GROUP_MIN};
 use drave_raft::restoration::{self, Adapted};
 use drave_raft::{GroupId, LogError, ReplicaId, quorum_loss};
+use drave_storage::generation::Generation;
 use drave_storage::{DataDirectory, SharedStore, Write};
 use uuid::Uuid;
 
@@ -78,12 +79,15 @@ pub(super) fn run(
     scope: Scope,
     plan: &Plan,
     reports: &[Report],
+    generation: Generation,
 ) -> anyhow::Result<()> {
     let node = ReplicaId {
         broker: directory.broker_id(),
         directory: directory.directory_id(),
     };
     directory.require_decision(INTERRUPTED)?;
+    // The logs that the plan changes no longer show which directories were lost.
+    directory.set_generation(generation)?;
     DataDirectory::mark_recovered(directory.path())?;
     let kept = plan
         .groups
@@ -214,7 +218,15 @@ mod tests {
             unknown: [(PARTITION.0, String::new())].into(),
             ..Plan::default()
         };
-        run(&directory, &store, Scope::Restore, &plan, &reports).unwrap();
+        run(
+            &directory,
+            &store,
+            Scope::Restore,
+            &plan,
+            &reports,
+            Generation::default(),
+        )
+        .unwrap();
         assert_eq!(store.log(PARTITION).unwrap().state().last, None);
         assert!(directory.is_recovered().unwrap());
     }

@@ -18,6 +18,7 @@ pub(super) type Copies<'a> = BTreeMap<u32, &'a ReplicaReport>;
 /// Data that is lost when copies are discarded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Loss {
+    pub(super) group: u64,
     /// Brokers that hold all of the data or a prefix of it. The first broker holds all of it.
     pub(super) brokers: Vec<u32>,
     /// Number of lost committed entries.
@@ -57,6 +58,15 @@ fn surplus(copy: &ReplicaReport, other: &ReplicaReport) -> u64 {
     (copy.committed_end).saturating_sub(fork.unwrap_or(other.term_history.end()))
 }
 
+/// Whether only `other` has records after the point at which the two copies diverge. Elections add
+/// entries too, so `copy` may still be the longer log.
+fn adds_no_records(copy: &ReplicaReport, other: &ReplicaReport) -> bool {
+    let fork = fork_of(copy, other).filter(|_| surplus(other, copy) > 0);
+    fork.is_some_and(|fork| {
+        records_after(copy, other, fork) == Some(0) && records_after(other, copy, fork) > Some(0)
+    })
+}
+
 /// Returns the broker whose copy is kept; `None` if there is no copy.
 ///
 /// Each copy in turn narrows the candidates to the copies that can replace it, if there are any.
@@ -70,8 +80,11 @@ pub(super) fn furthest<R: Ord>(
     let reach = |id: &u32| copies[id].reach();
     let mut candidates: Vec<u32> = copies.keys().copied().collect();
     let mut by_priority = candidates.clone();
-    by_priority
-        .sort_by_key(|id| Reverse((prefer == Some(*id), copies[id].committed_end, reach(id))));
+    let has_only_elections = |id: &u32| copies.values().any(|it| adds_no_records(copies[id], it));
+    by_priority.sort_by_key(|id| {
+        let extent = (copies[id].committed_end, reach(id));
+        Reverse((prefer == Some(*id), !has_only_elections(id), extent))
+    });
     for id in &by_priority {
         let can_replace =
             |other: &u32| surplus(copies[id], copies[other]) == 0 && reach(other) >= reach(id);
@@ -96,6 +109,7 @@ pub(super) fn losses(copies: &Copies<'_>, best: &ReplicaReport) -> Vec<Loss> {
         match losses.iter_mut().find(has_all) {
             Some(loss) => loss.brokers.push(broker),
             None => losses.push(Loss {
+                group: copy.group,
                 brokers: vec![broker],
                 entries,
                 records: records_after(copy, best, fork_of(copy, best).unwrap_or(0))

@@ -9,8 +9,7 @@ use drave_metadata::state::names::summarize;
 
 use super::plan::{GroupPlan, Plan};
 
-const SAME_REPORTS: &str = "Use the same reports and options on every broker. Do not start any \
-    broker until the command has completed on all.";
+const SAME_REPORTS: &str = "Use the same reports and options on every broker.";
 
 pub(super) fn restore(plan: &Plan) -> anyhow::Result<()> {
     let brokers: BTreeSet<u32> = plan.groups.iter().map(|it| it.keeper.broker).collect();
@@ -31,8 +30,12 @@ pub(super) fn restore(plan: &Plan) -> anyhow::Result<()> {
     }
     print_losses(plan)?;
     if !plan.losses.is_empty() {
-        print_line("\nIf the copies have diverged, --prefer ID keeps those of another broker.")?;
+        print_line(
+            "\nIf the copies have diverged, `drave recover restore --prefer ID` keeps those of \
+             another broker.",
+        )?;
     }
+    print_fenced(plan)?;
     print_line(&format!("\n{SAME_REPORTS}"))
 }
 
@@ -50,7 +53,19 @@ pub(super) fn quorum_loss(plan: &Plan, has_reports: bool) -> anyhow::Result<()> 
     if has_reports {
         print_line(&format!("\n{SAME_REPORTS}"))?;
     }
-    print_line("\nNever start the lost brokers with their old disks.")
+    print_fenced(plan)
+}
+
+fn print_fenced(plan: &Plan) -> anyhow::Result<()> {
+    let brokers: BTreeSet<u32> = plan.lost.iter().map(|it| it.broker).collect();
+    if brokers.is_empty() {
+        return Ok(());
+    }
+    print_line(&format!(
+        "\nThe lost disks of {} will be fenced. A broker that runs on one stops when it reaches \
+         the recovered cluster. Until then, keep clients away from it.",
+        name_brokers(&Vec::from_iter(brokers))
+    ))
 }
 
 /// Lists the groups that get new voters.

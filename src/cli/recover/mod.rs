@@ -3,11 +3,12 @@
 //!
 //! The recovery from quorum loss and the restore from backups are one [`procedure`]: each broker
 //! writes a [`report`], and every broker computes the same [`plan`] from all reports and applies
-//! its own part.
+//! its own part. The plan starts a [`generation`], which fences the brokers that do not follow it.
 
 mod apply;
 mod copies;
 mod explain;
+mod generation;
 mod new_cluster;
 mod plan;
 mod procedure;
@@ -102,6 +103,7 @@ fn open(config: &Config) -> anyhow::Result<(DataDirectory, SharedStore)> {
 /// Like [`open`], but formats a data directory that is missing or empty.
 fn open_any(config: &Config) -> anyhow::Result<(DataDirectory, SharedStore)> {
     let directory = DataDirectory::open_stopped(&config.data, config.node_id)?;
+    crate::stored_level::check(&directory)?;
     directory.check_store()?;
     let store = Engine::open(&directory.store_path(), EngineOptions::default())?;
     Ok((directory, store))

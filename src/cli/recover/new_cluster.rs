@@ -58,8 +58,13 @@ pub(super) fn run(args: &NewClusterArgs) -> anyhow::Result<()> {
         left.remove(&named.to_string());
     }
     stored_image::rename_cluster(&store, new).map_err(unreadable)?;
-    // This step is last, so that an interrupted command can be repeated.
+    // This step follows the metadata, so that an interrupted command can be repeated.
     directory.change_cluster(new.as_u128(), left.into_iter().collect())?;
+    let state = directory.generation();
+    if state.fence.is_some() && new != old {
+        directory.decide(&[])?;
+        directory.set_generation(state.generation)?;
+    }
     print_line(&format!(
         "done; for each remaining copy, run: drave recover new-cluster {new_id}"
     ))?;

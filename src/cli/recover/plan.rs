@@ -26,6 +26,10 @@ use super::copies::{Copies, Loss, fork_of, furthest, losses};
 use super::report::{GroupReport, Member, ReplicaReport, Report};
 use super::running::Running;
 
+/// The distance between the terms in which different keepers would continue as the only voter. If
+/// two plans fork a group, its copies then differ in their terms, and a later plan finds the fork.
+const TERMS_PER_KEEPER: u64 = 1 << 8;
+
 /// Which groups a plan changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scope {
@@ -86,6 +90,10 @@ pub(super) struct Plan {
     pub(super) waiting: BTreeSet<u64>,
     /// The brokers that have no report, are not running and are not lost.
     pub(super) missing: BTreeSet<u32>,
+    /// The replicas and brokers whose data directories the plan declares lost.
+    pub(super) lost: BTreeSet<ReplicaId>,
+    /// The brokers that have no report and are not lost.
+    pub(super) other_survivors: BTreeSet<u32>,
     /// The ids in [`Input::lost`] that the cluster does not know.
     pub(super) unknown_brokers: Vec<u32>,
 }
@@ -152,6 +160,10 @@ pub(super) fn choose(input: Input<'_>) -> anyhow::Result<Plan> {
     if input.scope == Scope::QuorumLoss {
         (plan.missing).extend(registered.filter(|broker| planner.is_missing(*broker)));
     }
+    plan.lost = planner.lost(&plan);
+    let down = mentioned.iter().filter(|it| planner.is_missing(**it));
+    let others = down.chain(input.running.keys()).copied();
+    plan.other_survivors = (others.filter(|it| !planner.stopped.contains_key(it))).collect();
     let unknown_brokers = input.lost.iter().filter(|id| !mentioned.contains(id));
     plan.unknown_brokers = unknown_brokers.copied().collect();
     Ok(plan)
@@ -232,6 +244,22 @@ impl<'a> Planner<'a> {
         });
         let mut current = registered.chain(met).peekable();
         current.peek().is_none() || current.any(|node| replica.is_on(node))
+    }
+
+    /// The registered brokers, and the members of the changed groups, whose directories are gone.
+    fn lost(&self, plan: &Plan) -> BTreeSet<ReplicaId> {
+        let groups = plan.groups.iter().map(|it| &it.group);
+        let groups = groups
+            .chain(plan.deferred.keys())
+            .chain([&METADATA_GROUP.0]);
+        let known = groups.filter_map(|group| self.metadata.groups.get(group));
+        let kept = plan.groups.iter().map(|it| &it.kept);
+        let members = kept.flat_map(|it| it.quorums.iter().flatten().chain(&it.learners));
+        let all = known
+            .flat_map(|it| &it.holders)
+            .chain(members)
+            .map(Member::id);
+        all.filter(|it| !self.has_directory(*it)).collect()
     }
 
     /// The id under which a broker with a known directory opens its replica of a group.
@@ -362,10 +390,13 @@ impl<'a> Planner<'a> {
         self.list_losses(&all, &kept, known, plan);
         plan.unknown
             .extend(foreign.values().map(|name| (id, name.clone())));
-        let new_voters = (!best.is_some_and(is_electable))
+        let new_voters: Option<BTreeSet<ReplicaId>> = (!best.is_some_and(is_electable))
             .then(|| undescribed.into_iter().chain([keeper]).collect());
         let last_term = kept.reach().map_or(self.term_max, |(term, _)| term);
         let next_term = last_term + if new_voters.is_some() { TERMS_AHEAD } else { 1 };
+        let is_only_voter = new_voters.as_ref().is_some_and(|all| all.len() == 1);
+        let before = group.holders.iter().filter(|it| it.broker < keeper.broker);
+        let position = if is_only_voter { before.count() } else { 0 };
         // If two logs have no known entry in common, the older log has no usable entries.
         let fork = |broker| all.get(&broker).and_then(|copy| fork_of(copy, &kept));
         let brokers = group.holders.iter().map(|holder| holder.broker);
@@ -381,7 +412,7 @@ impl<'a> Planner<'a> {
                 ..kept.clone()
             },
             new_voters,
-            next_term,
+            next_term: next_term + position as u64 * TERMS_PER_KEEPER,
         });
     }
 

@@ -9,12 +9,14 @@ use anyhow::{Context, bail, ensure};
 use clap::Args;
 use drave_cli::output::print_line;
 use drave_metadata::name_brokers;
+use drave_metadata::state::image::PARTITION_GROUP_MIN;
 
 use super::apply::{self, INTERRUPTED};
+use super::copies::Loss;
 use super::plan::{self, Input, Plan, Scope};
 use super::report::{self, Report};
 use super::running::{Peers, Running};
-use super::{BrokerArgs, confirm, explain, open};
+use super::{BrokerArgs, confirm, explain, generation, open};
 
 /// Arguments of `drave recover`.
 #[derive(Args)]
@@ -63,10 +65,12 @@ pub(super) fn restore(args: &RestoreArgs) -> anyhow::Result<()> {
         prefer: args.prefer,
     })?;
     check_complete(&plan, "--without")?;
-    apply::check_unchanged(&report::read(&directory, &store)?, &reports, &plan)?;
+    let now = report::read(&directory, &store)?;
+    apply::check_unchanged(&now, &reports, &plan)?;
+    let next = generation::next(&now, &reports, &plan)?;
     explain::restore(&plan)?;
     confirm(args.yes)?;
-    apply::run(&directory, &store, Scope::Restore, &plan, &reports)?;
+    apply::run(&directory, &store, Scope::Restore, &plan, &reports, next)?;
     print_line(&format!(
         "done: start broker {} after this command has completed on every broker",
         directory.broker_id()
@@ -78,12 +82,14 @@ pub(super) fn recover(args: &QuorumLossArgs) -> anyhow::Result<()> {
     let config = args.broker.config()?;
     let (directory, store) = open(&config)?;
     let (here, now) = (config.node_id, report::read(&directory, &store)?);
+    generation::check_current(&reports, &args.lost)?;
+    let scope = generation::scope(&now, &reports)?;
     if reports.is_empty() {
         reports.push(now.clone());
     }
     let choose = |running: &BTreeMap<u32, Running>| {
         plan::choose(Input {
-            scope: Scope::QuorumLoss,
+            scope,
             reports: &reports,
             running,
             lost: &args.lost,
@@ -93,6 +99,9 @@ pub(super) fn recover(args: &QuorumLossArgs) -> anyhow::Result<()> {
     // The first plan shows which groups the running brokers must describe.
     let peers = Peers::of(&config, &directory)?;
     let mut running = peers.query(&[])?;
+    if !args.reports.is_empty() {
+        check_stopped(&reports, &running)?;
+    }
     let mut plan = choose(&running)?;
     if !running.is_empty() {
         let planned = plan.groups.iter().map(|it| it.group);
@@ -108,6 +117,7 @@ pub(super) fn recover(args: &QuorumLossArgs) -> anyhow::Result<()> {
         check_complete(&plan, "--lost")?;
     }
     apply::check_unchanged(&now, &reports, &plan)?;
+    let next = generation::next(&now, &reports, &plan)?;
     check_leaderless(&plan, here, &running)?;
     if !plan.unknown_brokers.is_empty() && (plan.groups.is_empty() || !plan.missing.is_empty()) {
         let unknown_brokers = name_brokers(&plan.unknown_brokers);
@@ -129,13 +139,17 @@ pub(super) fn recover(args: &QuorumLossArgs) -> anyhow::Result<()> {
     }
     let is_interrupted = directory.pending_decision().as_deref() == Some(INTERRUPTED);
     let is_rest_working = plan.waiting.is_empty() && plan.without_copy.is_empty();
-    let is_needed = !plan.deferred.is_empty() && is_rest_working && !args.lost.contains(&here);
+    let is_participant = !args.reports.is_empty() || !args.lost.contains(&here);
+    let is_needed = !plan.deferred.is_empty() && is_rest_working && is_participant;
     if plan.groups.is_empty() && !is_needed && !is_interrupted {
         return nothing_to_change(&plan, args.lost.contains(&here).then_some(here));
     }
-    explain::quorum_loss(&plan, !args.reports.is_empty())?;
+    match scope {
+        Scope::QuorumLoss => explain::quorum_loss(&plan, !args.reports.is_empty())?,
+        Scope::Restore => explain_reconciliation(&plan)?,
+    }
     confirm(args.yes)?;
-    apply::run(&directory, &store, Scope::QuorumLoss, &plan, &reports)?;
+    apply::run(&directory, &store, scope, &plan, &reports, next)?;
     print_line(if args.reports.is_empty() && plan.elsewhere.is_empty() {
         "done: start the broker"
     } else {
@@ -161,6 +175,32 @@ fn check_complete(plan: &Plan, flag: &str) -> anyhow::Result<()> {
              broker's disk is lost"
         ),
     }
+}
+
+/// Refuses to plan around a running broker, which would later compute another plan from its report.
+fn check_stopped(reports: &[Report], running: &BTreeMap<u32, Running>) -> anyhow::Result<()> {
+    let mut unreported: Vec<u32> = running.keys().copied().collect();
+    unreported.retain(|broker| reports.iter().all(|it| it.broker != *broker));
+    ensure!(
+        unreported.is_empty(),
+        "nothing was changed: drave is running without a report on {}; stop all brokers, and pass \
+         the reports of all that are not lost",
+        name_brokers(&unreported)
+    );
+    Ok(())
+}
+
+/// Prints a plan for brokers that follow different plans. Fails if it would discard any records.
+fn explain_reconciliation(plan: &Plan) -> anyhow::Result<()> {
+    print_line("The brokers have not all applied the same plan. This plan covers every group.\n")?;
+    explain::restore(plan)?;
+    let is_harmless = |loss: &Loss| loss.group < PARTITION_GROUP_MIN || loss.records == Some(0);
+    ensure!(
+        plan.unknown.is_empty() && plan.losses.iter().all(|(_, loss)| is_harmless(loss)),
+        "nothing was changed: the copies have different records. Copy the data directories, and \
+         then choose which records to keep with `drave recover restore --prefer ID`"
+    );
+    Ok(())
 }
 
 /// Refuses to make this broker the voter of a group that has a leader. That happens if another

@@ -6,11 +6,13 @@ use std::io::Write as _;
 
 use anyhow::anyhow;
 use clap::Args;
+use drave_metadata::state::feature_level::GENERATIONS;
 use drave_metadata::state::image::{Image, METADATA_GROUP, PARTITION_GROUP_MIN};
 use drave_metadata::state::stored_image;
 use drave_partition::log::stored::offset_before;
 use drave_raft::quorum_loss::TERMS_AHEAD;
 use drave_raft::{COMMAND_TAG_MIN, GroupId, ReplicaId, TermHistory, restoration};
+use drave_storage::generation::{Fence, Generation};
 use drave_storage::{DataDirectory, SharedLog, SharedStore};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -71,6 +73,15 @@ pub(super) struct Report {
     pub(super) broker: u32,
     pub(super) directory: Uuid,
     pub(super) cluster: Option<Uuid>,
+    /// `None` if a version without generations has written the report.
+    pub(super) generation: Option<Generation>,
+    pub(super) fence: Option<Fence>,
+    /// Whether the cluster's feature level excludes versions without generations.
+    #[serde(default)]
+    pub(super) requires_generations: bool,
+    /// Whether the directory has diverged, or has applied only a part of a plan.
+    #[serde(default)]
+    pub(super) is_undecided: bool,
     /// Data directories that the broker has seen or that its metadata lists, each with an
     /// incarnation.
     pub(super) met: Vec<(u32, Uuid, u64)>,
@@ -203,6 +214,10 @@ pub(super) fn read(directory: &DataDirectory, store: &SharedStore) -> anyhow::Re
         broker: directory.broker_id(),
         directory: Uuid::from_u128(directory.directory_id()),
         cluster: directory.cluster_id().map(Uuid::from_u128),
+        generation: Some(directory.generation().generation),
+        fence: directory.generation().fence,
+        requires_generations: directory.feature_level() >= Some(GENERATIONS.0),
+        is_undecided: directory.pending_decision().is_some(),
         met: peer_directories(directory, &image),
         incarnation: directory.incarnations().current(),
         last_seen: met.map(|(id, on, _)| (id, Uuid::from_u128(on))).collect(),

@@ -17,7 +17,9 @@ use crate::limits::PEER_DIRECTORIES_MAX;
 const FORMAT_VERSION: u32 = 4;
 /// Version of a directory that awaits an operator's decision or has `left_behind` addresses.
 /// Earlier releases support neither, and refuse this version.
-const NEWEST_VERSION: u32 = 5;
+const MARKED_VERSION: u32 = 5;
+/// Version of a directory with a `feature_level`. Releases up to 0.5.0 refuse this version.
+const NEWEST_VERSION: u32 = 6;
 pub(crate) const IDENTITY: &str = "identity.json";
 
 /// Contents of the file. Persisted: fields are only ever added, with a new version.
@@ -42,6 +44,9 @@ pub(crate) struct Identity {
     /// Broker addresses of the cluster that this directory was copied from.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) left_behind: Vec<String>,
+    /// The feature level that a binary must support to use the directory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) feature_level: Option<u16>,
     /// CRC-32C of the other fields. Without it, a flipped bit could turn this into another replica.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) checksum: Option<u32>,
@@ -79,6 +84,7 @@ impl Identity {
             outdated: false,
             undecided: None,
             left_behind: Vec::new(),
+            feature_level: None,
             checksum: None,
         };
         identity.sealed()
@@ -130,10 +136,12 @@ impl Identity {
 
     /// Returns the identity with its required format version and its checksum.
     pub(crate) fn sealed(mut self) -> Identity {
-        self.format_version = if self.undecided.is_none() && self.left_behind.is_empty() {
+        self.format_version = if self.feature_level.is_some() {
+            NEWEST_VERSION
+        } else if self.undecided.is_none() && self.left_behind.is_empty() {
             FORMAT_VERSION
         } else {
-            NEWEST_VERSION
+            MARKED_VERSION
         };
         self.checksum = Some(self.compute_checksum());
         self
@@ -290,6 +298,7 @@ mod tests {
             outdated: true,
             undecided: None,
             left_behind: Vec::new(),
+            feature_level: None,
             checksum: None,
         }
         .sealed();

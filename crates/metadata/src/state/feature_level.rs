@@ -24,12 +24,13 @@
 //! | 11 | disabled group protocols; markers that name their transaction; shared topic lists, assignment epochs, downgrades and per-commit retention in groups; repacking and repair of remote objects; tickets, initial partition counts and disabled lock renewal in share groups; durable stops, resyncs, armed promotions, ACL owners and named secrets of mirrors; catalogs of version 2; the gaps of a restore |
 //! | 12 | conditional append; the schema registry, schema validation and the mirroring of schemas |
 //! | 13 | planned reassignments that name their premises; catalogs of version 4; snapshots of group offsets; mirrors that follow group offsets after a promotion, and skip schema ids; retained schema versions and `validateNewSchemas` |
+//! | 14 | the level in the identity of each data directory; recoveries that fence unknown directories |
 
 use drave_raft::Levels;
 use serde::{Deserialize, Serialize};
 
 /// The levels that this version supports. A new level requires a new minor version.
-pub const KNOWN: Levels = Levels { min: 1, max: 13 };
+pub const KNOWN: Levels = Levels { min: 1, max: 14 };
 /// The level that enables transactions.
 pub const TRANSACTIONS: FeatureLevel = FeatureLevel(3);
 /// The level that enables log compaction.
@@ -115,6 +116,10 @@ pub const RETAINED_SCHEMAS: FeatureLevel = FeatureLevel(13);
 pub(crate) const PLANNED_MOVES: FeatureLevel = FeatureLevel(13);
 /// Brokers that support this level rewind committed offsets after `drave recover`.
 pub const RECOVERY_SERVICES: FeatureLevel = FeatureLevel(13);
+/// From this level on, each data directory stores the level, and earlier releases refuse to open it.
+pub const STORED_LEVEL: FeatureLevel = FeatureLevel(14);
+/// From this level on, every broker has a [generation](drave_storage::generation).
+pub const GENERATIONS: FeatureLevel = FeatureLevel(14);
 /// Name of the level in Kafka's ApiVersions and UpdateFeatures.
 pub const FEATURE: &str = "drave.version";
 
@@ -134,7 +139,8 @@ mod tests {
 
     /// The major version, minor version and highest feature level of each release. Never change
     /// existing rows.
-    const RELEASES: [(u16, u16, u16); 4] = [(0, 2, 10), (0, 3, 11), (0, 4, 12), (0, 5, 13)];
+    const RELEASES: [(u16, u16, u16); 5] =
+        [(0, 2, 10), (0, 3, 11), (0, 4, 12), (0, 5, 13), (0, 6, 14)];
 
     #[test]
     fn a_new_feature_level_requires_a_new_minor_version() {

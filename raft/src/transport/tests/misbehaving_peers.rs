@@ -2,6 +2,7 @@
 
 use std::future::ready;
 
+use drave_storage::generation::{DirectoryKey, Generation, Recovery};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -25,6 +26,7 @@ fn hello(broker: u32, incarnation: u64, subject: u32) -> Hello {
         predecessors: Vec::new(),
         levels: Levels::default(),
         address: None,
+        generation: Default::default(),
     }
 }
 
@@ -279,6 +281,40 @@ async fn a_peer_rejects_an_outdated_copy_of_a_known_data_directory() {
     let notified = timeout(SOON, outdated.wait_for(|outdated| *outdated)).await;
     assert!(notified.expect("in time").is_ok());
     assert!(node.events.try_recv().is_err() && !node.transport.is_alive(2));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_broker_of_the_same_cluster_can_fence_a_directory() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let directory = Arc::new(opened(folder.path(), 1));
+    let (listener, address) = bind().await;
+    let config = TransportConfig {
+        directory: Some(directory.clone()),
+        ..config(1, &[(1, address)])
+    };
+    let _node = Node::start(config, listener).await;
+    // This generation is larger than a hello.
+    let lost = (1..500).map(|id| DirectoryKey::new(id, replica(id).directory));
+    let recovery = Recovery {
+        lost: lost.collect(),
+        ..Recovery::default()
+    };
+    for (cluster_id, subject, fence) in [
+        (None, 1, None),
+        (Some(2), 1, None),
+        (Some(1), 3, None),
+        (Some(1), 1, Some(Fence::Lost)),
+    ] {
+        let hello = Hello {
+            cluster_id,
+            generation: HelloGeneration::Known(Generation([recovery.clone()].into())),
+            ..hello(500, 1, subject)
+        };
+        assert!(greet(address, &hello).await.is_err());
+        assert_eq!(directory.generation().fence, fence);
+        assert_eq!(directory.generation().generation, Generation::default());
+    }
+    assert!(greet(address, &hello(2, 1, 1)).await.is_err(), "fenced");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -163,6 +163,7 @@ fn the_diverged_history_with_more_data_is_kept_unless_another_is_preferred() {
     let plan = decide(copies(), None);
     assert_eq!(plan.leader, 3);
     let loss = |brokers: &[u32], entries, records| Loss {
+        group: PARTITION,
         brokers: brokers.to_vec(),
         entries,
         records: Some(records),

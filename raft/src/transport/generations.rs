@@ -1,0 +1,118 @@
+//! Compares [generations](drave_storage::generation) in the handshake, and stores the outcome
+//! before the connection is used.
+//!
+//! Every change closes all connections of this node. The new handshakes pass an adopted recovery
+//! on to the peers, and refuse the peers that it has declared lost. The blocking task that stores a
+//! change also reports it, because that task continues if the handshake times out.
+
+use std::future::Future;
+use std::io;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use drave_storage::generation::Fence;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
+use tracing::{error, info};
+
+use super::handshake::{HANDSHAKE_TIMEOUT, HandshakeError, HandshakeRefusal, Hello};
+use super::{Shared, Transport};
+
+const POLL: Duration = Duration::from_millis(5);
+
+impl Transport {
+    /// Waits until a peer's generation has fenced this node's directory.
+    pub(crate) async fn fenced(&self) -> Fence {
+        let mut changes = self.shared.fence.subscribe();
+        let fence = changes.wait_for(Option::is_some).await;
+        let fence = fence.ok().and_then(|it| *it);
+        fence.expect("the transport owns the sender")
+    }
+
+    /// Waits until each known peer has been dialed once, for at most one handshake timeout.
+    pub(crate) async fn first_handshakes(&self) -> Result<(), Fence> {
+        let (shared, deadline) = (&self.shared, Instant::now() + HANDSHAKE_TIMEOUT);
+        let is_done = || (shared.peers.load().values()).all(|it| it.tried.load(Ordering::Acquire));
+        while !is_done() && Instant::now() < deadline {
+            sleep(POLL).await;
+        }
+        shared.fence.borrow().map_or(Ok(()), Err)
+    }
+}
+
+impl Shared {
+    /// Returns whether the generations allow a connection with a broker of this cluster. Fences
+    /// this node's directory if the peer's generation requires it, and that reason `is_certain`.
+    pub(super) async fn compare_generations(
+        &self,
+        peer: &Hello,
+        is_certain: impl Fn(Fence) -> bool,
+    ) -> bool {
+        let local = self.hello(0);
+        let fence = local.side().fenced_by(peer.side());
+        if let Some(fence) = fence.filter(|it| local.trusts(peer) && is_certain(*it)) {
+            self.store_fence(fence, peer).await;
+        }
+        fence.is_none() && !self.fences(peer) && self.fence.borrow().is_none()
+    }
+
+    /// Whether this node's generation fences the peer's directory.
+    pub(super) fn fences(&self, peer: &Hello) -> bool {
+        peer.side().fenced_by(self.hello(0).side()).is_some()
+    }
+
+    async fn store_fence(&self, fence: Fence, by: &Hello) {
+        let Some(directory) = self.config.directory.clone() else {
+            return;
+        };
+        error!(peer = %by.identity.replica, reason = ?fence, "a recovery has fenced this broker");
+        let changes = self.fence.clone();
+        let store = move || {
+            if let Err(error) = directory.set_fence(fence) {
+                error!(%error, "failed to store that the data directory is fenced");
+            }
+            changes.send_replace(Some(fence));
+        };
+        spawn_blocking(store).await.ok();
+    }
+
+    /// Durably adopts the recoveries of an accepted peer.
+    pub(super) async fn adopt_generation(&self, peer: &Hello) -> Result<(), HandshakeError> {
+        let (local, peer) = (self.hello(0), peer.clone());
+        let directory = self.config.directory.clone();
+        let Some(directory) = directory.filter(|_| local.generation != peer.generation) else {
+            return Ok(());
+        };
+        if !local.trusts(&peer) {
+            return Ok(());
+        }
+        let changes = self.fence.clone();
+        let adopt = move || {
+            let before = directory.generation();
+            let adopted = directory.adopt_generation(peer.side());
+            let now = directory.generation();
+            if now != before {
+                let (peer, generation) = (peer.identity.replica, now.generation.number());
+                info!(%peer, generation, "adopted the generation of a recovered cluster");
+                changes.send_modify(|_| ());
+            }
+            adopted
+        };
+        let adopted = spawn_blocking(adopt).await.map_err(io::Error::other)?;
+        let refused = HandshakeError::RefusedHere(HandshakeRefusal::Generation);
+        (adopted.map_err(io::Error::other)?.then_some(())).ok_or(refused)
+    }
+}
+
+/// Runs a connection until the generation changes. `changes` must be older than its handshake.
+pub(super) async fn until_changed(
+    mut changes: watch::Receiver<Option<Fence>>,
+    connection: impl Future<Output = ()>,
+) {
+    tokio::select! {
+        biased;
+        _ = changes.changed() => {}
+        () = connection => {}
+    }
+}

@@ -1,0 +1,308 @@
+//! A seeded operator makes mistakes with the real commands, while lost brokers boot at any time.
+//! In the end, the operator follows the runbook and the error messages.
+//!
+//! No acknowledged record may be lost, and no offset may have two records. The known limit is a
+//! broker that has never reached a recovered one, so clients leave such brokers alone. A seed fixes
+//! the steps, but not their timing. `RECOVERY_SEEDS=0..100` selects other seeds.
+
+mod oracle;
+mod script;
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use self::oracle::{Oracle, TOPIC};
+use self::script::{Form, Script, Step};
+use super::{create, recover, text, wait_held, write};
+use crate::cluster::kafka::eventually;
+use crate::cluster::{Cluster, drave, signal};
+use crate::security::succeeds;
+use crate::steps::StartBrokers;
+
+const SEEDS: [u64; 3] = [0, 1, 2];
+/// How long clients try after each start. No check depends on their success.
+const TRAFFIC: Duration = Duration::from_secs(3);
+
+struct Run {
+    cluster: Cluster,
+    script: Script,
+    all: Vec<i32>,
+    partitions: i32,
+    oracle: Oracle,
+    hung: BTreeSet<i32>,
+    /// The brokers that have applied a plan, or have reached a survivor that is in this set.
+    informed: BTreeSet<i32>,
+    /// Those of them that were not refused. The operator never calls their disks lost.
+    members: BTreeSet<i32>,
+}
+
+impl Run {
+    fn new(script: Script) -> Run {
+        let all: Vec<i32> = (1..)
+            .take(script.survivors.len() + script.lost.len())
+            .collect();
+        let cluster = Cluster::start_with(all.len() as u16, &["--coordinator-groups=1"]);
+        let mut placements = vec![all.clone()];
+        if all.len() == 5 {
+            placements.extend([vec![1, 2, 4], vec![1, 2, 5], vec![3, 4, 5]]);
+        }
+        let (kafka, mut oracle) = (cluster.kafka(), Oracle::default());
+        create(&kafka, TOPIC, &placements);
+        for (partition, _) in (0..).zip(&placements) {
+            write(&kafka, TOPIC, partition, "before");
+            oracle.observe(partition, 0, b"before");
+        }
+        for (partition, replicas) in (0..).zip(&placements) {
+            (replicas.iter()).for_each(|id| wait_held(&cluster, *id, TOPIC, partition, 1));
+        }
+        Run {
+            cluster,
+            script,
+            all,
+            partitions: placements.len() as i32,
+            oracle,
+            hung: BTreeSet::new(),
+            informed: BTreeSet::new(),
+            members: BTreeSet::new(),
+        }
+    }
+
+    fn play(&mut self) {
+        if self.script.has_drill {
+            self.stop_and_report();
+            self.cluster.start_all_and_wait();
+        }
+        for id in self.script.lost.clone() {
+            if self.script.hangs {
+                signal("STOP", self.cluster.node(id).pid());
+                self.hung.insert(id);
+            } else {
+                self.stop(id);
+            }
+        }
+        for step in self.script.steps.clone() {
+            println!("{step:?}");
+            match step {
+                Step::Stop(brokers) => brokers.iter().for_each(|id| self.stop(*id)),
+                Step::Start(brokers) => self.start(&brokers),
+                Step::ReplaceDisk(id) if self.members.contains(&id) => {}
+                Step::ReplaceDisk(id) => self.replace_disk(id),
+                Step::Report(id) => self.report(id),
+                Step::Recover(id, form) => self.recover(id, form),
+                Step::Interrupt(id, form) => self.interrupt(id, form),
+            }
+        }
+    }
+
+    fn is_up(&mut self, id: i32) -> bool {
+        let node = self.cluster.node_mut(id);
+        node.is_running() && node.exit_status().is_none() && !self.hung.contains(&id)
+    }
+
+    fn log(&self, id: i32) -> String {
+        fs::read_to_string(self.cluster.node(id).log()).unwrap()
+    }
+
+    fn stop(&mut self, id: i32) {
+        self.hung.remove(&id);
+        self.cluster.node_mut(id).kill();
+    }
+
+    fn start(&mut self, brokers: &[i32]) {
+        let logged: Vec<_> = self
+            .all
+            .iter()
+            .map(|id| (*id, self.log(*id).len()))
+            .collect();
+        let started: Vec<i32> = brokers
+            .iter()
+            .copied()
+            .filter(|id| !self.is_up(*id))
+            .collect();
+        for &id in &started {
+            if self.hung.remove(&id) {
+                signal("CONT", self.cluster.node(id).pid());
+            } else {
+                self.stop(id);
+                self.cluster.node_mut(id).start();
+            }
+        }
+        let mut sources = self.script.survivors.clone();
+        sources.retain(|id| self.informed.contains(id));
+        for source in sources {
+            for &(id, logged) in &logged {
+                let is_new = started.contains(&id) || (started.contains(&source) && self.is_up(id));
+                if is_new && !self.informed.contains(&id) {
+                    self.wait_for_contact(id, source, logged);
+                }
+            }
+        }
+        self.send_traffic();
+    }
+
+    fn wait_for_contact(&mut self, id: i32, source: i32, logged: usize) {
+        let connected = format!("connected to peer peer={source}/");
+        eventually(&format!("broker {id} to reach broker {source}"), || {
+            if self.log(id)[logged..].contains(&connected) {
+                self.members.insert(id);
+            } else if self.is_up(id) {
+                return (!self.is_up(source)).then_some(());
+            }
+            self.informed.insert(id);
+            Some(())
+        });
+    }
+
+    fn send_traffic(&mut self) {
+        let deadline = Instant::now() + TRAFFIC;
+        let mut left: Vec<i32> = (0..self.partitions).collect();
+        let mut brokers = self.informed.clone();
+        while !left.is_empty() && !brokers.is_empty() && Instant::now() < deadline {
+            sleep(Duration::from_millis(200));
+            brokers.retain(|id| self.is_up(*id));
+            left.retain(|partition| {
+                let addresses = brokers.iter().map(|id| self.cluster.address(*id));
+                let outcomes = addresses.map(|it| self.oracle.probe(&it, *partition));
+                outcomes.filter(|it| matches!(it, Ok(true))).count() == 0
+            });
+        }
+    }
+
+    fn replace_disk(&mut self, id: i32) {
+        self.stop(id);
+        self.informed.remove(&id);
+        let data = self.cluster.node(id).data();
+        fs::remove_dir_all(&data).unwrap();
+        fs::create_dir(data).unwrap();
+    }
+
+    fn report_path(&self, id: i32) -> PathBuf {
+        self.cluster.dir().join(format!("broker-{id}.json"))
+    }
+
+    fn report(&mut self, id: i32) {
+        if !self.is_up(id) && !self.hung.contains(&id) {
+            let report = super::report(self.cluster.node(id), &["--new-disk"]);
+            fs::write(self.report_path(id), report).unwrap();
+        }
+    }
+
+    fn stop_and_report(&mut self) {
+        self.all.clone().into_iter().for_each(|id| self.stop(id));
+        self.all.clone().into_iter().for_each(|id| self.report(id));
+    }
+
+    fn reports(&self) -> Vec<String> {
+        let paths = self.all.iter().map(|id| self.report_path(*id));
+        let existing = paths.filter(|path| path.exists());
+        existing.map(|path| path.display().to_string()).collect()
+    }
+
+    fn command(&self, id: i32, form: Form) -> Command {
+        let mut command = Command::new(drave());
+        command
+            .args(["recover", "--yes"])
+            .args(self.cluster.node(id).flags());
+        let lost = self
+            .script
+            .lost
+            .iter()
+            .filter(|id| !self.members.contains(id));
+        command.args(lost.map(|id| format!("--lost={id}")));
+        if form == Form::WithReports {
+            command.args(self.reports());
+        }
+        command
+    }
+
+    fn recover(&mut self, id: i32, form: Form) {
+        let printed = text(&self.command(id, form).output().unwrap());
+        println!("    {}", printed.lines().last().unwrap_or_default());
+        assert!(!printed.contains("panicked"), "{printed}");
+        let is_outdated = |id: &&i32| printed.contains(&format!("broker {id} is outdated"));
+        if let Some(outdated) = self.all.iter().find(is_outdated) {
+            fs::remove_file(self.report_path(*outdated)).unwrap();
+            self.recover(id, form);
+        } else if printed.contains("done: ") {
+            self.informed.insert(id);
+            self.members.insert(id);
+        }
+    }
+
+    fn interrupt(&self, id: i32, form: Form) {
+        let mut command = self.command(id, form);
+        let mut process = command
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()
+            .unwrap();
+        let mark = self.cluster.node(id).data().join(".recovered");
+        while process.try_wait().unwrap().is_none() && !mark.exists() {
+            sleep(Duration::from_millis(1));
+        }
+        process.kill().unwrap();
+        process.wait().unwrap();
+    }
+
+    /// Follows the runbook without a mistake. Fails with the last log line of a broker that exits.
+    fn follow_runbook(&mut self) -> Result<(), String> {
+        self.stop_and_report();
+        let reports = self.reports();
+        let mut arguments: Vec<&str> = reports.iter().map(String::as_str).collect();
+        let survivor = self.script.survivors[0];
+        for id in self.script.lost.clone() {
+            let printed = text(&recover(self.cluster.node(survivor), &arguments));
+            if printed.contains(&format!("directory of broker {id} lost")) {
+                self.replace_disk(id);
+                self.report(id);
+            }
+        }
+        arguments.push("--yes");
+        let nodes = self.cluster.nodes_mut().iter();
+        let plans: Vec<String> = nodes.map(|it| succeeds(&recover(it, &arguments))).collect();
+        println!("the runbook: {}", plans[0]);
+        self.cluster.start_brokers(self.all.clone());
+        eventually("a healthy cluster", || {
+            sleep(Duration::from_millis(500));
+            let is_healthy = self
+                .cluster
+                .cli(survivor, "cluster health")
+                .status
+                .success();
+            match self.all.clone().into_iter().find(|id| !self.is_up(*id)) {
+                Some(id) => Some(Err(self.log(id).lines().last().unwrap().to_owned())),
+                None => is_healthy.then_some(Ok(())),
+            }
+        })
+    }
+}
+
+#[test]
+fn an_operator_who_makes_mistakes_loses_no_acknowledged_record() {
+    let given = std::env::var("RECOVERY_SEEDS").map(|range| {
+        let (first, end) = range.split_once("..").expect("FIRST..END");
+        (first.parse::<u64>().unwrap()..end.parse().unwrap()).collect()
+    });
+    for seed in given.unwrap_or(SEEDS.to_vec()) {
+        let script = Script::of(seed);
+        let (end, drill, hangs) = (seed + 1, script.has_drill, script.hangs);
+        println!("RECOVERY_SEEDS={seed}..{end}: drill {drill}, hung brokers {hangs}");
+        let mut run = Run::new(script);
+        run.play();
+        // A survivor that has run with the lost brokers may notice its divergence only now.
+        if let Err(line) = run.follow_runbook() {
+            assert!(line.contains("the cluster has lost"), "{line}");
+            run.follow_runbook().expect("the brokers form one cluster");
+        }
+        let kafka = run.cluster.kafka();
+        for partition in 0..run.partitions {
+            run.oracle.check(&kafka, partition);
+            write(&kafka, TOPIC, partition, "after");
+        }
+        println!("seed {seed} has kept {} records", run.oracle.acknowledged);
+    }
+}
