@@ -55,6 +55,7 @@ pub use replica::handle::{GroupStatus, Replica};
 pub use replica::leader_term::LeaderTerm;
 pub use replica::proposal::{PendingProposal, Proposed};
 pub use replica::synced::Synced;
+pub use replica::voter_shortage::VoterShortage;
 pub use replication::divergence::{Divergence, HistoryComparison};
 pub use replication::notices::COMMIT_NOTICE_WAIT;
 pub use retries::{Retries, StuckTask};

@@ -11,4 +11,5 @@ pub(crate) mod openraft_group;
 pub(crate) mod proposal;
 mod salvage;
 pub(crate) mod synced;
+pub(crate) mod voter_shortage;
 pub(crate) mod votes;

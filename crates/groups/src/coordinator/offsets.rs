@@ -71,6 +71,7 @@ impl Coordinator {
         topics: Vec<TopicCommit>,
         retention_ms: Option<i64>,
     ) -> Result<(), ResponseError> {
+        self.check_voters()?;
         let committer = Committer {
             supports_epochs,
             ..Committer::new(identity, generation)

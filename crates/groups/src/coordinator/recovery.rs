@@ -31,6 +31,18 @@ pub struct RecoveredEnd {
 type Ends = BTreeMap<(Uuid, i32), Vec<RecoveredEnd>>;
 
 impl Coordinator {
+    /// Refuses an offset commit or a transaction that a recovered coordinator would store on too
+    /// few replicas. Groups can still form, so that consumers can read from a lone survivor.
+    pub(super) fn check_voters(&self) -> Result<(), ResponseError> {
+        let image = self.image.borrow();
+        let placed = image.coordinators.iter().find(|it| it.group == self.id().0);
+        let shortage = placed.and_then(|it| {
+            let before = it.origin().unwrap_or(&it.replicas).len();
+            self.group.voter_shortage(before.min(it.replicas.len()), 1)
+        });
+        shortage.map_or(Ok(()), |_| Err(ResponseError::CoordinatorNotAvailable))
+    }
+
     /// Lowers every committed offset that refers to lost records to the end of its partition.
     pub async fn rewind_offsets(&self, ends: &[RecoveredEnd]) -> Result<(), ResponseError> {
         self.confirm_leadership().await?;

@@ -28,6 +28,7 @@ impl Coordinator {
         record: TransactionRecord,
         bytes_max: usize,
     ) -> Result<(), ResponseError> {
+        self.check_voters()?;
         if !self.has_capacity_for(id, &record, bytes_max) {
             return Err(self.refuse_full(id, ResponseError::PolicyViolation));
         }

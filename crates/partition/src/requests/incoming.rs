@@ -165,6 +165,10 @@ impl Incoming {
     ) -> Result<Incoming, Refused> {
         let (replica, _) = slot.leader()?;
         check_writable(topic, &replica)?;
+        if let Some(lacking) = topic.voter_shortage(slot, &replica, acks == Acks::All) {
+            let error = ResponseError::NotEnoughReplicas;
+            return Err(Refused::because(error, lacking.to_string()));
+        }
         let lacking = partitions.replica_shortage(&topic.settings, slot, acks == Acks::All);
         if let Some(lacking) = lacking {
             replica.group.prioritize();

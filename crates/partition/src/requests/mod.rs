@@ -247,19 +247,29 @@ impl Partitions {
     /// Returns why this broker refuses records with acks=all, one sentence for each reason.
     pub fn refusal_reasons(&self) -> Vec<String> {
         let registry = self.registry();
-        let lacking = registry.topics().flat_map(|topic| {
-            let slots = topic.partitions.iter().enumerate();
-            let lacking = slots.filter(move |(_, slot)| {
-                let leads = |replica: Arc<Partition>| replica.serving_epoch().is_some();
-                !self.has_enough_replicas(&topic.settings, slot, true)
-                    && slot.replica().is_some_and(leads)
-            });
-            lacking.map(|(index, _)| format!("{}-{index}", topic.topic.name))
+        let (mut rebuilding, mut lacking) = (Vec::new(), Vec::new());
+        for topic in registry.topics() {
+            for (index, slot) in topic.partitions.iter().enumerate() {
+                let Ok((leader, _)) = slot.leader() else {
+                    continue;
+                };
+                let name = || format!("{}-{index}", topic.topic.name);
+                if topic.voter_shortage(slot, &leader, true).is_some() {
+                    rebuilding.push(name());
+                } else if !self.has_enough_replicas(&topic.settings, slot, true) {
+                    lacking.push(name());
+                }
+            }
+        }
+        let reasons = [
+            ("too few replicas are rebuilt after a recovery", rebuilding),
+            ("fewer in-sync replicas than min.insync.replicas", lacking),
+        ];
+        let reasons = reasons.into_iter().filter_map(|(reason, partitions)| {
+            let (count, named) = summarize(partitions.into_iter());
+            (count > 0).then(|| format!("{reason}: {named}"))
         });
-        let (count, named) = summarize(lacking);
-        let lacking = format!("fewer in-sync replicas than min.insync.replicas: {named}");
-        let lacking = (count > 0).then_some(lacking);
-        self.disk.refusal().into_iter().chain(lacking).collect()
+        self.disk.refusal().into_iter().chain(reasons).collect()
     }
 
     /// Returns the cluster time, on which the live brokers agree, in ms since 1970.

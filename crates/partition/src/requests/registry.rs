@@ -13,7 +13,7 @@ use drave_metadata::protected_topics::is_protected;
 use drave_metadata::state::image::{Image, PARTITION_GROUP_MIN, Topic};
 use drave_metadata::state::mirrors::Phase;
 use drave_metadata::state::topic_configs::TopicSettings;
-use drave_raft::{GroupId, ReplicaId, Selection};
+use drave_raft::{GroupId, ReplicaId, Selection, VoterShortage};
 use imbl::ordmap::DiffItem;
 use kafka_protocol::ResponseError;
 use uuid::Uuid;
@@ -50,6 +50,23 @@ impl TopicHandle {
         let slots = self.topic.partitions.iter().zip(&self.partitions);
         let selected = slots.filter(|(placed, _)| groups.contains(GroupId(placed.group)));
         selected.filter_map(|(_, slot)| slot.replica())
+    }
+
+    /// Checks that the `leader` of a recovered partition can store the promised copies. With a
+    /// reassignment to fewer replicas, the operator has accepted that number.
+    pub(crate) fn voter_shortage(
+        &self,
+        slot: &PartitionSlot,
+        leader: &Partition,
+        acks_all: bool,
+    ) -> Option<VoterShortage> {
+        let [before, after] = slot.replica_counts;
+        let synced_min = if acks_all {
+            self.settings.min_insync_replicas
+        } else {
+            1
+        };
+        leader.group.voter_shortage(before.min(after), synced_min)
     }
 
     /// Applies `min.insync.replicas` to the replica of a partition, if it is open.
