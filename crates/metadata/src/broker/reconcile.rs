@@ -10,9 +10,12 @@
 //! The group's leader adds the new replicas as learners, promotes them to voters when they have
 //! caught up, and removes the old replicas ([`crate::broker::membership_run`]).
 //!
-//! The task checks only groups whose placement has ever changed. It checks one group when the
-//! placement changes or this broker becomes the leader, and all of them when a broker connects or
-//! disconnects. Otherwise the task is idle.
+//! `drave recover` instead changes the members, and leaves the placement as it is.
+//!
+//! The task tracks the groups whose placement has ever changed, and those whose members differed
+//! from it when this broker became the leader. It checks one group when the placement changes or
+//! this broker becomes the leader, and all of them when a broker connects or disconnects. Otherwise
+//! the task is idle.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound;
@@ -57,8 +60,8 @@ pub(crate) async fn run(metadata: Arc<Metadata>) {
                 reconciler.mark_all_due();
             }
             group = won.recv() => match group {
-                Ok(group) => reconciler.mark_due(group),
-                Err(RecvError::Lagged(_)) => reconciler.mark_all_due(),
+                Ok(group) => reconciler.won(group),
+                Err(RecvError::Lagged(_)) => reconciler.won_any(),
                 Err(RecvError::Closed) => return,
             },
             Some(ended) = reconciler.turns.join_next() => reconciler.end_turn(ended),
@@ -71,8 +74,10 @@ pub(crate) async fn run(metadata: Arc<Metadata>) {
 struct Reconciler {
     metadata: Arc<Metadata>,
     image: Arc<Image>,
-    /// Placements that have ever changed.
-    changed_placements: BTreeMap<GroupId, (Place, Placement)>,
+    /// The groups with a replica on this broker that are not tracked.
+    untracked: BTreeMap<GroupId, Place>,
+    /// The groups whose members may differ from their placement.
+    tracked: BTreeMap<GroupId, (Place, Placement)>,
     /// Groups to check at `check_at`.
     due: BTreeSet<GroupId>,
     check_at: Option<Instant>,
@@ -101,7 +106,8 @@ impl Reconciler {
         Self {
             metadata,
             image: Arc::default(),
-            changed_placements: BTreeMap::new(),
+            untracked: BTreeMap::new(),
+            tracked: BTreeMap::new(),
             due: BTreeSet::new(),
             check_at: None,
             queue: BTreeSet::new(),
@@ -125,11 +131,18 @@ impl Reconciler {
             for placement in change.before {
                 let group = GroupId(placement.group);
                 self.mark_due(group);
-                old.extend(Some(group).zip(self.changed_placements.remove(&group)));
+                self.untracked.remove(&group);
+                old.extend(Some(group).zip(self.tracked.remove(&group)));
             }
-            let changed = change.now();
-            for placed in changed.filter(|(_, placement)| placement.initial_voters.is_some()) {
+            for placed in change.now() {
                 let group = GroupId(placed.1.group);
+                let is_tracked = placed.1.initial_voters.is_some() || old.contains_key(&group);
+                if !is_tracked && !self.leads_other_members(placed.1) {
+                    if placed.1.is_on(self.metadata.raft.replica().broker) {
+                        self.untracked.insert(group, placed.0);
+                    }
+                    continue;
+                }
                 let placed = (placed.0, placed.1.clone());
                 if old.get(&group) != Some(&placed) {
                     if let Some(turn) = self.busy.get(&group) {
@@ -139,7 +152,7 @@ impl Reconciler {
                     self.queue.remove(&group);
                     self.moves.remove(&group);
                 }
-                self.changed_placements.insert(group, placed);
+                self.tracked.insert(group, placed);
                 self.mark_due(group);
             }
         }
@@ -153,24 +166,53 @@ impl Reconciler {
     /// reassignments, so it must not run for every change of the metadata.
     fn set_throttle(&self) {
         let raft = &self.metadata.raft;
-        let moving = self.changed_placements.values();
+        let moving = self.tracked.values();
         let moving = moving.filter(|(_, placement)| placement.moving.is_some());
         let leader = |group| raft.leadership(group).map(|known| known.leader.broker);
         let here = raft.replica().broker;
         raft.set_throttle(throttle::of(&self.image, here, moving, leader));
     }
 
-    /// Schedules a check of the group, if its placement has ever changed.
+    /// Whether this broker leads the group, and its members differ from the placement.
+    fn leads_other_members(&self, placement: &Placement) -> bool {
+        let open = self.metadata.raft.group(GroupId(placement.group));
+        let led = open.filter(|it| it.ready_term().is_some());
+        led.is_some_and(|it| {
+            next_step(placement, it.replica(), &[], &it.status(), 0) != Step::Complete
+        })
+    }
+
+    /// Handles an election that this broker has won.
+    fn won(&mut self, group: GroupId) {
+        if let Some(&place) = self.untracked.get(&group)
+            && let Some(placement) = self.image.placement(place)
+            && self.leads_other_members(placement)
+        {
+            self.untracked.remove(&group);
+            self.tracked.insert(group, (place, placement.clone()));
+        }
+        self.mark_due(group);
+    }
+
+    /// Handles elections whose notifications were dropped.
+    fn won_any(&mut self) {
+        for group in Vec::from_iter(self.untracked.keys().copied()) {
+            self.won(group);
+        }
+        self.mark_all_due();
+    }
+
+    /// Schedules a check of the group, if it is tracked.
     fn mark_due(&mut self, group: GroupId) {
-        if self.changed_placements.contains_key(&group) {
+        if self.tracked.contains_key(&group) {
             self.due.insert(group);
             self.check_in(CHECK_DELAY);
         }
     }
 
     fn mark_all_due(&mut self) {
-        if !self.changed_placements.is_empty() {
-            self.due.extend(self.changed_placements.keys());
+        if !self.tracked.is_empty() {
+            self.due.extend(self.tracked.keys());
             self.check_in(CHECK_DELAY);
         }
     }
@@ -191,7 +233,7 @@ impl Reconciler {
             self.queue.remove(&group);
             self.moves.remove(&group);
             let was_lost = self.lost.remove(&group);
-            let Some((_, placement)) = self.changed_placements.get(&group) else {
+            let Some((_, placement)) = self.tracked.get(&group) else {
                 continue;
             };
             if self.busy.contains_key(&group) {
@@ -280,7 +322,7 @@ impl Reconciler {
             && let Some(id) = self.next_group()
         {
             let open = self.metadata.raft.group(id);
-            let (Some(group), Some(placed)) = (open, self.changed_placements.get(&id)) else {
+            let (Some(group), Some(placed)) = (open, self.tracked.get(&id)) else {
                 // The group was closed or deleted since the check.
                 self.moving.remove(&id);
                 self.mark_due(id);
