@@ -147,6 +147,20 @@ impl Bucket {
         }
     }
 
+    /// Reads the newest catalog from the bucket alone, for a broker that is stopped.
+    pub async fn latest_catalog(config: Config) -> Result<Option<Catalog>, RemoteError> {
+        let images = watch::channel(Arc::default()).1;
+        let bucket = Bucket::new(config.into(), images, Arc::new(drave_object_store::connect));
+        let store = bucket.open(bucket.url()?).await?;
+        // As in a round of the backup, the pointer comes first: a later catalog can be unpublished.
+        let latest = match read_latest(&store).await? {
+            None => newest_catalog(&store).await?,
+            latest => latest,
+        };
+        let Some(id) = latest else { return Ok(None) };
+        read_catalog(&store, id).await.map(Some)
+    }
+
     /// Claims an unused bucket by writing this cluster's ownership marker. A bucket that has data
     /// but no marker is rejected, because the garbage collector would empty it.
     pub(crate) async fn claim(&self) -> Result<(), RemoteError> {

@@ -6,7 +6,9 @@
 
 use std::collections::BTreeSet;
 
-use drave_storage::{Checkpoint, Entry, GroupId, GroupState, SharedLog, SharedStore, Write};
+use drave_storage::{
+    Checkpoint, Entry, GroupId, GroupState, SharedLog, SharedStore, StorageError, Write,
+};
 
 use crate::limits::OFFLINE_READ_BYTES_MAX;
 use crate::log::entry::{
@@ -36,20 +38,36 @@ pub(crate) fn membership(
         let stored = checkpoint::decode(&newest.bytes)?.membership;
         membership = Some(stored.membership().clone());
     }
-    read_after(log, state, newest.as_ref(), |entry| {
-        if entry.tag == TAG_MEMBERSHIP {
-            membership = Some(decode_membership(&entry.payload)?);
-        }
-        Ok(())
-    })?;
+    // Other payloads are not read, because they may be corrupt.
+    let checkpointed = newest.map_or(0, |newest| newest.index + 1);
+    if let Some(&index) = log.tagged(checkpointed, TAG_MEMBERSHIP)?.last() {
+        let entry = log.read(index, index + 1, OFFLINE_READ_BYTES_MAX)?.pop();
+        let entry = entry.filter(|entry| entry.tag == TAG_MEMBERSHIP);
+        let entry = entry.ok_or(LogError::MissingEntry(index))?;
+        membership = Some(decode_membership(&entry.payload)?);
+    }
     Ok(membership)
+}
+
+/// Returns the index of the first corrupt entry after the newest checkpoint. A replica cannot serve
+/// until another replica has supplied that entry. Blocks.
+pub fn first_corrupt_entry(log: &SharedLog) -> Result<Option<u64>, LogError> {
+    let state = log.state();
+    let newest = checkpoint::newest(log, &state)?;
+    match read_after(log, &state, newest.as_ref(), |_| Ok(())) {
+        Err(LogError::Storage(StorageError::Corrupt { index, .. })) => Ok(Some(index)),
+        read => read.map(|()| None),
+    }
 }
 
 /// Returns the time of the last command in ms since 1970, or 0 if the last entries contain none.
 pub(crate) fn last_ms(log: &SharedLog, state: &GroupState) -> Result<i64, LogError> {
     let end = state.next_index();
     for index in (state.first_index()..end).rev().take(LAST_ENTRIES) {
-        let entry = log.read(index, index + 1, OFFLINE_READ_BYTES_MAX)?;
+        let entry = match log.read(index, index + 1, OFFLINE_READ_BYTES_MAX) {
+            Err(StorageError::Corrupt { .. }) => continue,
+            read => read?,
+        };
         if let Some(entry) = entry.first()
             && entry.tag >= COMMAND_TAG_MIN
         {

@@ -6,7 +6,9 @@
 //! its own part.
 
 mod apply;
+mod bucket;
 mod copies;
+mod corruption;
 mod explain;
 mod new_cluster;
 mod plan;

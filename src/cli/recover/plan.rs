@@ -130,6 +130,9 @@ pub(super) fn choose(input: Input<'_>) -> anyhow::Result<Plan> {
         let members = copies.values().flat_map(|copy| copy.voters());
         let members = members.chain(known.holders.iter().map(Member::id));
         mentioned.extend(members.map(|member| member.broker));
+        if input.reports.iter().any(|it| it.is_unreadable(group)) {
+            continue;
+        }
         let foreign = planner.take_foreign(group, known, &mut copies)?;
         planner.plan_group(group, known, copies, &foreign, &mut plan);
     }

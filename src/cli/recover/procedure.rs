@@ -14,7 +14,7 @@ use super::apply::{self, INTERRUPTED};
 use super::plan::{self, Input, Plan, Scope};
 use super::report::{self, Report};
 use super::running::{Peers, Running};
-use super::{BrokerArgs, confirm, explain, open};
+use super::{BrokerArgs, bucket, confirm, explain, open};
 
 /// Arguments of `drave recover`.
 #[derive(Args)]
@@ -54,7 +54,9 @@ pub(super) struct RestoreArgs {
 
 pub(super) fn restore(args: &RestoreArgs) -> anyhow::Result<()> {
     let reports = read_reports(&args.reports)?;
-    let (directory, store) = open(&args.broker.config()?)?;
+    reports.iter().for_each(Report::warn_of_corruption);
+    let config = args.broker.config()?;
+    let (directory, store) = open(&config)?;
     let plan = plan::choose(Input {
         scope: Scope::Restore,
         reports: &reports,
@@ -65,6 +67,7 @@ pub(super) fn restore(args: &RestoreArgs) -> anyhow::Result<()> {
     check_complete(&plan, "--without")?;
     apply::check_unchanged(&report::read(&directory, &store)?, &reports, &plan)?;
     explain::restore(&plan)?;
+    bucket::print(&config, &plan, &reports)?;
     confirm(args.yes)?;
     apply::run(&directory, &store, Scope::Restore, &plan, &reports)?;
     print_line(&format!(
@@ -81,6 +84,7 @@ pub(super) fn recover(args: &QuorumLossArgs) -> anyhow::Result<()> {
     if reports.is_empty() {
         reports.push(now.clone());
     }
+    reports.iter().for_each(Report::warn_of_corruption);
     let choose = |running: &BTreeMap<u32, Running>| {
         plan::choose(Input {
             scope: Scope::QuorumLoss,
@@ -134,6 +138,7 @@ pub(super) fn recover(args: &QuorumLossArgs) -> anyhow::Result<()> {
         return nothing_to_change(&plan, args.lost.contains(&here).then_some(here));
     }
     explain::quorum_loss(&plan, !args.reports.is_empty())?;
+    bucket::print(&config, &plan, &reports)?;
     confirm(args.yes)?;
     apply::run(&directory, &store, Scope::QuorumLoss, &plan, &reports)?;
     print_line(if args.reports.is_empty() && plan.elsewhere.is_empty() {

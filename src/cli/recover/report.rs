@@ -15,6 +15,7 @@ use drave_storage::{DataDirectory, SharedLog, SharedStore};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::corruption::Corruption;
 use super::{BrokerArgs, open, open_any};
 
 const FORMAT: u32 = 2;
@@ -80,6 +81,11 @@ pub(super) struct Report {
     pub(super) last_seen: BTreeMap<u32, Uuid>,
     /// Whether the cluster stores records in a bucket.
     pub(super) has_bucket: bool,
+    /// The sequence number of the last backup catalog in the broker's metadata.
+    pub(super) catalog: Option<u64>,
+    /// The corrupt replicas, by group id.
+    #[serde(default)]
+    pub(super) corrupt: BTreeMap<u64, Corruption>,
     /// The groups in the broker's metadata, by id.
     pub(super) groups: BTreeMap<u64, GroupReport>,
     pub(super) replicas: Vec<ReplicaReport>,
@@ -146,6 +152,19 @@ impl Report {
         Member(self.broker, self.directory).id()
     }
 
+    /// Whether the broker has a replica of the group that it cannot describe.
+    pub(super) fn is_unreadable(&self, group: u64) -> bool {
+        (self.corrupt.get(&group)).is_some_and(Corruption::is_unreadable)
+    }
+
+    pub(super) fn warn_of_corruption(&self) {
+        for (group, corruption) in &self.corrupt {
+            if let Some(known) = self.groups.get(group) {
+                corruption.warn(&known.name, self.broker);
+            }
+        }
+    }
+
     /// Parses a report from untrusted text.
     pub(super) fn parse(text: &[u8]) -> anyhow::Result<Report> {
         #[derive(Deserialize)]
@@ -170,6 +189,7 @@ pub(super) fn run(args: &ReportArgs) -> anyhow::Result<()> {
     let open = if args.new_disk { open_any } else { open };
     let (directory, store) = open(&args.broker.config()?)?;
     let report = read(&directory, &store)?;
+    report.warn_of_corruption();
     let mut out = std::io::stdout().lock();
     serde_json::to_writer(&mut out, &report)?;
     writeln!(out)?;
@@ -190,8 +210,12 @@ pub(super) fn read(directory: &DataDirectory, store: &SharedStore) -> anyhow::Re
             .iter()
             .map(|(id, it)| (GroupId(*id), it.name.clone())),
     );
-    let mut replicas = Vec::new();
+    let (mut replicas, mut corrupt) = (Vec::new(), BTreeMap::new());
     for (group, name) in &names {
+        corrupt.extend(Corruption::find(store, *group)?.map(|it| (group.0, it)));
+        if corrupt.get(&group.0).is_some_and(Corruption::is_unreadable) {
+            continue;
+        }
         let replica = replica(store, *group, name);
         replicas.extend(replica.map_err(|reason| anyhow!("can't read {name}: {reason}"))?);
     }
@@ -207,6 +231,8 @@ pub(super) fn read(directory: &DataDirectory, store: &SharedStore) -> anyhow::Re
         incarnation: directory.incarnations().current(),
         last_seen: met.map(|(id, on, _)| (id, Uuid::from_u128(on))).collect(),
         has_bucket: image.remote.is_claimed,
+        catalog: image.remote.catalog_id().map(|it| it.sequence),
+        corrupt,
         groups,
         replicas,
     })

@@ -1,0 +1,142 @@
+//! Compares a plan with the newest backup, so that the operator knows before the confirmation
+//! whether the bucket has the better data. The comparison changes neither the plan nor the bucket.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use drave_admin::inspect::times;
+use drave_cli::output::{causes, print_line, print_message, table};
+use drave_config::Config;
+use drave_metadata::state::image::{METADATA_GROUP, PARTITION_GROUP_MIN};
+use drave_partition::tiers::manifest::ChainKind;
+use drave_remote::bucket::Bucket;
+use drave_remote::catalog::Catalog;
+
+use super::plan::Plan;
+use super::report::Report;
+
+/// An unreachable object store must not prevent a recovery.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Prints what only the bucket has, and how to get it. Prints nothing without a bucket.
+pub(super) fn print(config: &Config, plan: &Plan, reports: &[Report]) -> anyhow::Result<()> {
+    if config.remote_url().is_none() && !reports.iter().any(|it| it.has_bucket) {
+        return Ok(());
+    }
+    match read(config, reports) {
+        Ok(catalog) => print_line(&format!(
+            "\n{}",
+            compare(&catalog, plan, reports).join("\n\n")
+        )),
+        Err(error) => {
+            let reason = causes(&error);
+            let warning = format!("cannot check whether the bucket has newer records: {reason}");
+            print_message("warning", &warning);
+            Ok(())
+        }
+    }
+}
+
+fn read(config: &Config, reports: &[Report]) -> anyhow::Result<Catalog> {
+    let catalog = drave_cli::client(async {
+        let read = tokio::time::timeout(TIMEOUT, Bucket::latest_catalog(config.clone())).await;
+        read.context("the object store does not respond")??
+            .context("no catalog was found")
+    })?;
+    let is_own = reports
+        .iter()
+        .any(|it| it.cluster == Some(catalog.cluster_id));
+    ensure!(is_own, "another cluster has written its newest catalog");
+    Ok(catalog)
+}
+
+/// Returns the paragraphs to print.
+fn compare(catalog: &Catalog, plan: &Plan, reports: &[Report]) -> Vec<String> {
+    let metadata = plan.groups.iter().find(|it| it.group == METADATA_GROUP.0);
+    let kept = metadata.and_then(|kept| reports.iter().find(|it| it.broker == kept.keeper.broker));
+    let is_ahead = kept.is_some_and(|it| it.catalog < Some(catalog.id.sequence));
+    let rows = newer_partitions(
+        catalog,
+        plan,
+        kept.map_or(reports, std::slice::from_ref),
+        is_ahead,
+    );
+    let backup = format!("The bucket's backup of {}", times::utc(catalog.taken_at_ms));
+    let mut paragraphs = Vec::new();
+    if rows.is_empty() {
+        paragraphs.push(format!(
+            "{backup} has no newer records than the kept copies."
+        ));
+    } else {
+        paragraphs.push(format!("{backup} has newer records than the kept copies:"));
+        let header = ["PARTITION", "KEPT END OFFSET", "END OFFSET IN BUCKET"];
+        paragraphs.push(table(&header, rows.into_iter()).trim_fmt());
+        paragraphs.push(String::from(if is_ahead {
+            "To get these records, restore a new cluster with `drave remote restore`, instead of \
+             this recovery or beside it."
+        } else {
+            "To get these records, run `drave remote restore --topic NAME --topic-id ID --as NEW` \
+             after the recovery. They expire after remote.deleted.topic.retention.ms (by default \
+             1 day)."
+        }));
+    }
+    if is_ahead {
+        paragraphs.push(String::from(
+            "The backup is newer than the kept metadata. After the recovery, backup, uploads and \
+             deletions in the bucket stop until you discard its catalogs.",
+        ));
+    }
+    let mut internal = plan
+        .groups
+        .iter()
+        .filter(|it| it.group < PARTITION_GROUP_MIN);
+    let loses_offsets = !plan.deferred.is_empty() || internal.any(|it| it.kept.reach().is_none());
+    if loses_offsets && catalog.cluster.is_some() {
+        paragraphs.push(String::from(
+            "The backup has the offsets of the coordinators that restart empty. Copy the bucket \
+             before you start the brokers, because the next backup replaces those offsets.",
+        ));
+    }
+    if paragraphs.len() > 1 {
+        paragraphs.push("See \"Restore after a recovery\" in docs/BACKUP.md.".to_owned());
+    }
+    paragraphs
+}
+
+/// Returns a table row for each partition whose backup ends after the kept copy. If the backup
+/// `is_ahead` of the metadata, the partitions that `reports` do not know are lost too.
+fn newer_partitions(
+    catalog: &Catalog,
+    plan: &Plan,
+    reports: &[Report],
+    is_ahead: bool,
+) -> Vec<Vec<String>> {
+    let groups = reports.iter().flat_map(|report| &report.groups);
+    let groups = BTreeMap::from_iter(groups.map(|(id, it)| ((it.topic, it.name.clone()), *id)));
+    let kept = BTreeMap::from_iter(plan.groups.iter().map(|it| (it.group, &it.kept)));
+    let mut rows = Vec::new();
+    for (id, topic) in catalog
+        .topics
+        .iter()
+        .filter(|it| it.1.deleted_at_ms.is_none())
+    {
+        for (index, backup) in topic.partitions.iter().enumerate() {
+            let name = format!("{}-{index}", topic.name);
+            let kept_end = match groups.get(&(Some(*id), name.clone())) {
+                Some(group) if kept.contains_key(group) => kept[group].end_offset(),
+                Some(group) if plan.without_copy.contains_key(group) => None,
+                Some(group) if reports.iter().any(|it| it.is_unreadable(*group)) => None,
+                None if is_ahead => None,
+                _ => continue,
+            };
+            let end = backup.manifest.end(ChainKind::Unstable);
+            if end > kept_end.unwrap_or(0) {
+                let kept_end = kept_end.map_or("-".to_owned(), |it| it.to_string());
+                rows.push(vec![name, kept_end, end.to_string()]);
+            }
+        }
+    }
+    rows.sort();
+    rows
+}
