@@ -147,6 +147,15 @@ def kafka_cluster(directory: Path) -> Iterator[Cluster]:
         kafka.stop()
 
 
+def has_started(drave: Cluster) -> bool:
+    """Until its restore, a cluster is degraded by the bucket that it does not own yet."""
+    command = drave.command("cluster", "health", "--output", "json")
+    done = subprocess.run(command, capture_output=True, timeout=TIMEOUT_SECONDS, check=False)
+    if done.returncode != 1:
+        return done.returncode == 0
+    return all("remote storage access" in it for it in json.loads(done.stdout)["reasons"])
+
+
 @contextmanager
 def drave_cluster(directory: Path, *flags: str) -> Iterator[Cluster]:
     drave = Cluster("drave", directory, {1: 18092, 2: 18102, 3: 18112})
@@ -166,7 +175,7 @@ def drave_cluster(directory: Path, *flags: str) -> Iterator[Cluster]:
                 *flags,
             ]
             drave.start(node)
-        wait_for("drave to start", lambda: drave.run("cluster", "health"))
+        wait_for("drave to start", lambda: has_started(drave))
         yield drave
     finally:
         drave.stop()

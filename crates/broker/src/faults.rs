@@ -1,5 +1,5 @@
-//! Describes the faults of this broker that need an operator, for `/health` and
-//! `drave cluster health`. Nothing here touches the disk.
+//! The only source of a broker's health problems. `/health` lists them, and DescribeCluster returns
+//! them to `drave cluster health`, the console and the doctor. Nothing here touches the disk.
 
 use std::sync::atomic::Ordering;
 
@@ -9,8 +9,32 @@ use drave_storage::Unpoisoned;
 
 use crate::broker::Broker;
 
+/// The problems that a broker knows, one sentence each. Callers destructure it without `..`, so
+/// that a new field reaches every view of the health.
+pub(crate) struct Problems {
+    pub(crate) disk_stall: Option<String>,
+    /// Why producers are refused.
+    pub(crate) refusals: Vec<String>,
+    pub(crate) single_points_of_failure: Vec<String>,
+    pub(crate) stalled_replicas: Vec<String>,
+    /// All other problems.
+    pub(crate) faults: Vec<String>,
+}
+
+impl Problems {
+    pub(crate) fn of(broker: &Broker) -> Problems {
+        Problems {
+            disk_stall: disk_stall(broker),
+            refusals: broker.partitions.refusal_reasons(),
+            single_points_of_failure: broker.metadata.single_points_of_failure(),
+            stalled_replicas: broker.metadata.stalled_replicas(),
+            faults: [broker.metadata.shared_addresses(), persistent(broker)].concat(),
+        }
+    }
+}
+
 /// Describes this broker's disk if it is stalled.
-pub(crate) fn disk_stall(broker: &Broker) -> Option<String> {
+fn disk_stall(broker: &Broker) -> Option<String> {
     let seconds = broker.raft.disk_stall()?.as_secs_f64();
     let (id, data) = (broker.config.node_id, broker.config.data.display());
     Some(format!(
@@ -18,14 +42,12 @@ pub(crate) fn disk_stall(broker: &Broker) -> Option<String> {
     ))
 }
 
-/// Describes a slow disk, broken links, an unreadable table, lost remote objects, an overdue
-/// consistent point, an unfinished recovery, hanging transactions and stuck tasks, in one sentence
-/// each.
-pub(crate) fn persistent(broker: &Broker) -> Vec<String> {
+/// Describes a slow disk, broken links, an unreadable table, failures of remote storage, an
+/// unfinished recovery, hanging transactions and stuck tasks, in one sentence each.
+fn persistent(broker: &Broker) -> Vec<String> {
     let (id, image) = (broker.config.node_id, broker.metadata.image());
     let table = broker.unreadable_table.lock().unpoisoned().clone();
     let stuck = broker.raft.retries().stuck().into_iter();
-    let lost = "objects are missing from remote storage: see `drave remote status`";
     let slow_disk = broker.raft.slow_disk_rate().map(|rate| {
         let (data, mb) = (broker.config.data.display(), rate as f64 / 1e6);
         format!("the disk of {data} writes {mb:.1} MB/s, far less than those of the other brokers")
@@ -42,8 +64,7 @@ pub(crate) fn persistent(broker: &Broker) -> Vec<String> {
         .into_iter()
         .chain(links.map(|(peer, fault)| describe_link(id, peer, fault)))
         .chain(table)
-        .chain(broker.remote.has_lost_objects().then(|| lost.to_owned()))
-        .chain(broker.remote.overdue_point())
+        .chain(broker.remote.degraded())
         .chain(recovery)
         .chain(broker.transactions.faults())
         .chain(stuck.map(|task| describe(&task, &image)));

@@ -4,7 +4,7 @@ use drave_metadata::state::names::kafka_uuid;
 use serde::Serialize;
 
 use crate::broker::Broker;
-use crate::faults;
+use crate::faults::Problems;
 
 /// Response of `/health`, as JSON.
 #[derive(Clone, Debug, Serialize)]
@@ -48,7 +48,14 @@ pub fn health(broker: &Broker, readiness: Readiness) -> Health {
     let image = broker.metadata.image();
     let registered = image.brokers.get(&broker.config.node_id);
     let controller_id = broker.metadata.controller();
-    let mut reasons = Vec::from_iter(faults::disk_stall(broker));
+    let Problems {
+        disk_stall,
+        refusals,
+        single_points_of_failure,
+        stalled_replicas,
+        faults,
+    } = Problems::of(broker);
+    let mut reasons = Vec::from_iter(disk_stall);
     if let Some(reason) = broker.metadata.outage() {
         reasons.push(format!("no controller: {reason}"));
     }
@@ -72,15 +79,8 @@ pub fn health(broker: &Broker, readiness: Readiness) -> Health {
         metadata_age_ms: broker.metadata.age_ms(),
         brokers_alive: alive.iter().map(|peer| peer.broker).collect(),
         brokers_dead: dead.iter().map(|peer| peer.broker).collect(),
-        degraded: [
-            broker.metadata.single_points_of_failure(),
-            broker.metadata.shared_addresses(),
-            broker.metadata.stalled_replicas(),
-            broker.remote.degraded(),
-            faults::persistent(broker),
-        ]
-        .concat(),
-        refuses_records: broker.partitions.refusal_reasons(),
+        degraded: [single_points_of_failure, stalled_replicas, faults].concat(),
+        refuses_records: refusals,
         reasons,
     }
 }

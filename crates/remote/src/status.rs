@@ -235,23 +235,23 @@ impl Remote {
     }
 
     /// Whether this broker, as the controller, knows that objects of existing topics are lost.
-    pub fn has_lost_objects(&self) -> bool {
+    pub(crate) fn has_lost_objects(&self) -> bool {
         let problems = self.bucket.problems.current();
         problems.iter().any(|it| it.0 == Activity::Integrity)
     }
 
-    /// What holds back the backup's consistent point, if this broker is the controller and the
-    /// point is overdue.
-    pub fn overdue_point(&self) -> Option<String> {
-        self.bucket.problems.overdue_point()
-    }
-
-    /// The entries for the `degraded` list of `/health`. That endpoint needs no authentication, so
-    /// the entries omit the error messages, which reveal the bucket and its server.
+    /// The problems that degrade the health. `/health` needs no authentication, so the entries omit
+    /// the error messages, which reveal the bucket and its server.
     pub fn degraded(&self) -> Vec<String> {
         let overdue = self.backup_status().and_then(|it| it.overdue());
         let problems = self.problems().into_iter().map(|Problem { activity, .. }| {
-            format!("remote storage {activity} fails: see `drave remote status`")
+            match self.bucket.problems.overdue_point() {
+                Some(cause) if activity == Activity::Backup.name() => cause,
+                _ if activity == Activity::Integrity.name() => {
+                    "objects are missing from remote storage: see `drave remote status`".to_owned()
+                }
+                _ => format!("remote storage {activity} fails: see `drave remote status`"),
+            }
         });
         problems.chain(overdue).collect()
     }

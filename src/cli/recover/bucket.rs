@@ -71,7 +71,7 @@ fn compare(catalog: &Catalog, plan: &Plan, reports: &[Report]) -> Vec<String> {
     } else {
         paragraphs.push(format!("{backup} has newer records than the kept copies:"));
         let header = ["PARTITION", "KEPT END OFFSET", "END OFFSET IN BUCKET"];
-        paragraphs.push(table(&header, rows.into_iter()).trim_fmt());
+        paragraphs.push(table(&header, rows).trim_fmt());
         paragraphs.push(String::from(if is_ahead {
             "To get these records, restore a new cluster with `drave remote restore`, instead of \
              this recovery or beside it."

@@ -1,6 +1,6 @@
 //! Rates the health of a cluster, and lists the reasons for a degraded rating.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use drave_metadata::describe_shared_address;
 use serde::Serialize;
@@ -113,6 +113,9 @@ pub fn health_of(overview: &Overview) -> (Health, Vec<String>) {
         found.push((Health::Degraded, format!("{replicas} catching up")));
     }
     let worst = found.iter().map(|(health, _)| *health).max();
+    // Several brokers can report one problem.
+    let mut seen = BTreeSet::new();
+    found.retain(|(_, reason)| seen.insert(reason.clone()));
     let reasons = found.into_iter().map(|(_, reason)| reason).collect();
     (worst.unwrap_or(Health::Healthy), reasons)
 }

@@ -266,7 +266,7 @@ impl Partitions {
             ("fewer in-sync replicas than min.insync.replicas", lacking),
         ];
         let reasons = reasons.into_iter().filter_map(|(reason, partitions)| {
-            let (count, named) = summarize(partitions.into_iter());
+            let (count, named) = summarize(partitions);
             (count > 0).then(|| format!("{reason}: {named}"))
         });
         self.disk.refusal().into_iter().chain(reasons).collect()

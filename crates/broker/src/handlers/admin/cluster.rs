@@ -36,6 +36,7 @@ use super::metadata::{check_listener, controller, wait_caught_up};
 use super::topics::CLUSTER_OPERATIONS;
 use crate::broker::Broker;
 use crate::disk_reports;
+use crate::faults::Problems;
 use crate::handlers::context::Context;
 
 /// Kafka's endpoint type BROKERS. The other type, CONTROLLERS, does not exist here.
@@ -96,20 +97,23 @@ pub(crate) async fn describe_cluster(
     if include_fenced && (context.permissions).allows(Operation::Describe, Resource::Cluster) {
         let fields = &mut response.unknown_tagged_fields;
         fields.insert(metadata_state::TAG, broker.metadata.state().encode());
-        fields.insert(
-            refusals::TAG,
-            refusals::encode(&broker.partitions.refusal_reasons()),
-        );
+        let Problems {
+            disk_stall,
+            refusals,
+            single_points_of_failure,
+            stalled_replicas,
+            mut faults,
+        } = Problems::of(&broker);
+        fields.insert(refusals::TAG, refusals::encode(&refusals));
         let is_disk_full = refusals::encode_disk_full(broker.partitions.disk.refusal().is_some());
         fields.insert(drave_protocol::extensions::DISK_FULL, is_disk_full);
+        let internal = broker.metadata.internal_groups(single_points_of_failure);
+        fields.insert(internal_groups::TAG, internal.encode());
         fields.insert(
-            internal_groups::TAG,
-            broker.metadata.internal_groups().encode(),
+            stalled_replicas::TAG,
+            stalled_replicas::encode(&stalled_replicas),
         );
-        let stalled = stalled_replicas::encode(&broker.metadata.stalled_replicas());
-        fields.insert(stalled_replicas::TAG, stalled);
-        let mut faults = crate::faults::persistent(&broker);
-        faults.extend(crate::faults::disk_stall(&broker));
+        faults.extend(disk_stall);
         fields.insert(
             drave_protocol::extensions::FAULTS,
             refusals::encode(&faults),

@@ -15,8 +15,8 @@ use crate::state::image::{Image, Placement};
 use crate::{Metadata, name_brokers};
 
 impl Metadata {
-    /// Returns this broker's view of the coordinator groups, and the single points of failure.
-    pub fn internal_groups(&self) -> InternalGroups {
+    /// Returns this broker's view of the coordinator groups, with these single points of failure.
+    pub fn internal_groups(&self, single_points_of_failure: Vec<String>) -> InternalGroups {
         let view = self.view();
         let image = &view.image;
         let placed = image.coordinators.iter();
@@ -34,7 +34,7 @@ impl Metadata {
             cordoned: (image.brokers.keys().copied())
                 .filter(|broker| image.is_cordoned(*broker))
                 .collect(),
-            single_points_of_failure: self.single_points_of_failure(),
+            single_points_of_failure,
         }
     }
 
@@ -70,7 +70,10 @@ impl Metadata {
                     || (!is_local(own) && other.endpoints.iter().any(|it| it.address == **own))
             })?;
             Some(describe_shared_address(
-                &[here, other.replica.broker],
+                &[
+                    here.min(other.replica.broker),
+                    here.max(other.replica.broker),
+                ],
                 address,
             ))
         });
