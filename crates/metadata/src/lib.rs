@@ -189,6 +189,7 @@ impl Metadata {
         broker::broker_discovery::serve(&metadata);
         broker::redundancy::serve(&metadata);
         broker::in_sync::serve(&metadata);
+        broker::lost_topics::serve(&metadata, &store);
         broker::recovered_groups::serve(&metadata);
         let never_blocks = store.never_blocks();
         let opening = broker::bootstrap::open(&metadata, store, published).await?;

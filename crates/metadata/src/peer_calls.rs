@@ -91,6 +91,8 @@ pub enum Service {
     RemoteFlushPartition = 52,
     /// Queries whether a broker has an unreadable table.
     UnreadableTables = 35,
+    /// Queries whether a broker's replica of an internal topic is empty or corrupt.
+    IsCopyLost = 110,
     /// Fetches the controller's latest readiness check of a mirror.
     MirrorReadiness = 36,
     /// Lists a coordinator's offsets in mirrored topics.

@@ -2,7 +2,8 @@
 //!
 //! A client can read these topics, subject to ACLs, and can reassign their replicas. A client can't
 //! create them, produce to them, delete their records, add partitions or delete them. Only the
-//! lists of throttled replicas and the audit log's retention can be altered.
+//! lists of throttled replicas and the audit log's retention can be altered. A topic that has
+//! [lost all copies](crate::broker::lost_topics) can be deleted.
 
 use drave_config::Config;
 use kafka_protocol::ResponseError;

@@ -5,7 +5,8 @@ use crate::state::image::Image;
 
 /// Returns the schema history id, which is initially 0. The id changes whenever acknowledged
 /// records of `__schemas` may have been lost: when a cluster restore completes, and before a broker
-/// registers after `drave recover`. The id also changes when a mirror stops copying schemas.
+/// registers after `drave recover`. The id also changes when a mirror stops copying schemas,
+/// and before a lost `__schemas` is deleted or restored.
 pub fn history(image: &Image) -> u128 {
     image.schema_history.as_u128()
 }

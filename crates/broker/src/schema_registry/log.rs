@@ -115,6 +115,9 @@ impl TopicLog {
         if is_restoring_cluster(&image) {
             return Err(unavailable("the cluster is being restored"));
         }
+        if is_restoring_registry(&image) {
+            return Err(unavailable("the schema registry is being restored"));
+        }
         let (log_id, end_offset) = match target(&image) {
             Some(target) => {
                 let end_offset = self.end_offset(target).await?;
@@ -320,9 +323,15 @@ fn is_restoring_cluster(image: &Image) -> bool {
     restore.is_some_and(|it| it.request.topic.is_none())
 }
 
-/// The registry's partition. `None` during a cluster restore, when the log is incomplete.
+fn is_restoring_registry(image: &Image) -> bool {
+    let restore = image.remote.active_restore();
+    restore.is_some_and(|it| it.topics.contains_key(SCHEMAS_TOPIC))
+}
+
+/// The registry's partition. `None` during its restore, when the log is incomplete.
 fn target(image: &Image) -> Option<Target> {
-    let topic = schemas_topic::find(image).filter(|_| !is_restoring_cluster(image))?;
+    let topic = schemas_topic::find(image)
+        .filter(|_| !is_restoring_cluster(image) && !is_restoring_registry(image))?;
     Some(Target {
         topic: topic.id,
         partition: 0,

@@ -10,6 +10,7 @@ pub mod follower_lag;
 pub mod freshness;
 pub(crate) mod in_sync;
 pub mod log_end_offsets;
+pub mod lost_topics;
 mod membership_run;
 pub(crate) mod outage;
 pub(crate) mod producer_ids;

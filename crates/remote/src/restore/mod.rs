@@ -15,6 +15,7 @@ mod audit;
 mod control;
 mod gaps;
 mod history;
+mod lost_registry;
 mod markers;
 mod plan;
 mod preview;

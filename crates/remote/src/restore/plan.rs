@@ -9,6 +9,7 @@ use drave_config::{AuthorizerMode, Config};
 use drave_metadata::audit_topic::AUDIT_TOPIC;
 use drave_metadata::protected_topics::{Protected, check_creation};
 use drave_metadata::restore_api::{Backup, BackupTopic, Choice, Options};
+use drave_metadata::schemas_topic::SCHEMAS_TOPIC;
 use drave_metadata::state::feature_level::CONSISTENT_BACKUPS;
 use drave_metadata::state::image::Image;
 use drave_metadata::state::names::{
@@ -22,11 +23,11 @@ use tokio::time::sleep;
 use uuid::Uuid;
 
 use super::{
-    CLOCK_SKEW_MS_MAX, adoption, current_image, has_old_point, history, refused,
+    CLOCK_SKEW_MS_MAX, adoption, current_image, has_old_point, history, lost_registry, refused,
     rewinds_predecessor, schemas, select_state, unavailable, warnings,
 };
 use crate::Remote;
-use crate::bucket::{confirm_owner, newest_catalog, read_catalog};
+use crate::bucket::{confirm_owner, newest_catalog, read_catalog, read_latest};
 use crate::catalog::{Catalog, PartitionBackup, Transactions};
 use crate::error::RemoteError;
 use crate::format::{origin_of, split_region};
@@ -165,6 +166,7 @@ async fn attempt(
     });
     // Compares completion times, which the next step overwrites.
     let lacking = match request.topic {
+        Some(ref name) if name == SCHEMAS_TOPIC => None,
         Some(_) => schemas::check_topic(&catalog, state.owns(&restore.source)),
         None => schemas::check_cluster(&catalog, options.skip_missing).map_err(refused)?,
     };
@@ -183,6 +185,7 @@ async fn attempt(
     };
     add_topics(&mut restore, image, &catalog, selected);
     warnings::add(remote, &mut restore, options, &catalog);
+    lost_registry::prepare(remote, image, &restore).await?;
     let (previous, restore) = (state.restore_id(), restore.into());
     let change = if has_options {
         RemoteChange::BeginRestoreWith(previous, restore, options)
@@ -332,7 +335,21 @@ pub(super) async fn locate(
         newest_catalog(&store).await?
     };
     let id = id.ok_or_else(|| refused(format!("{url} has no backup: no catalog was found")))?;
-    let catalog = read_catalog(&store, id).await.map_err(|error| {
+    let catalog = read_catalog(&store, id).await;
+    // After a rollback of the metadata, the collector may already have deleted its last catalog.
+    if is_own
+        && catalog.as_ref().is_err_and(RemoteError::is_corruption)
+        && let Some(latest) = read_latest(&store).await?
+        && Some(latest.sequence)
+            > current_image(remote)
+                .await?
+                .remote
+                .catalog_id()
+                .map(|it| it.sequence)
+    {
+        return Err(RemoteError::UnknownCatalog(latest.sequence));
+    }
+    let catalog = catalog.map_err(|error| {
         if choice.catalog == Some(id) && error.is_corruption() {
             refused(format!(
                 "cannot read the catalog of the preview: {error}; repeat the command"
@@ -437,7 +454,9 @@ fn select_topic(
     if name == METADATA_TOPIC || COORDINATOR_TOPICS.contains(&name) {
         return Err(refused(format!("{name} is the name of an internal topic")));
     }
-    check_creation(&remote.bucket.settings(), name)?;
+    if !lost_registry::is_selected(restore, &catalog.topics[&id], name) {
+        check_creation(&remote.bucket.settings(), name)?;
+    }
     Ok((name.to_owned(), id))
 }
 

@@ -363,8 +363,11 @@ async fn delete_by_name_or_id(
         if found.is_some_and(|topic| topic.is_internal()) {
             return Err(not_writable("it cannot be deleted"));
         }
-        if let Some(topic) = found {
-            protected_topics::check_change(&broker.config, topic)?;
+        let mut lost = None;
+        if let Some(topic) = found
+            && let Err(refusal) = protected_topics::check_change(&broker.config, topic)
+        {
+            lost = Some(broker.metadata.confirm_loss(topic).await.ok_or(refusal)?);
         }
         if let Some((found, partitions)) = found.map(|topic| (topic.id, topic.partitions.len())) {
             if !seen.lock().unpoisoned().insert(found) {
@@ -373,7 +376,11 @@ async fn delete_by_name_or_id(
             let known = image.topic_names.get(&found).map_or("", String::as_str);
             check_deletion(&context.permissions, known)?;
             check_mutation(context, partitions, 5)?;
-            match delete(broker, found).await {
+            let deleted = match lost {
+                Some(lost) => broker.metadata.delete_lost(lost).await,
+                None => delete(broker, found).await,
+            };
+            match deleted {
                 Ok(()) => {
                     let known = image.topic_names.get(&found).cloned();
                     let known = known.map(|name| TopicName(StrBytes::from_string(name)));

@@ -1,0 +1,41 @@
+//! Lets the restore of a single topic bring back the schema registry.
+
+use drave_metadata::schemas_topic::{self, SCHEMAS_TOPIC, is_registry};
+use drave_metadata::state::image::Image;
+use drave_metadata::state::remote::Restore;
+
+use super::refused;
+use crate::Remote;
+use crate::catalog::TopicBackup;
+use crate::error::RemoteError;
+
+/// Whether `backup` may become this cluster's registry under `name`. The registry of another
+/// cluster must be selected by its topic id.
+pub(super) fn is_selected(restore: &Restore, backup: &TopicBackup, name: &str) -> bool {
+    is_registry(name, &backup.configs)
+        && name == backup.name
+        && (restore.source.is_own || restore.request.topic_id.is_some())
+}
+
+/// Deletes the lost registry that the restore replaces, and skips the ids that the backup may lack.
+/// Runs just before the restore reserves the name, because a registration in between would create
+/// an empty registry.
+pub(super) async fn prepare(
+    remote: &Remote,
+    image: &Image,
+    restore: &Restore,
+) -> Result<(), RemoteError> {
+    if restore.request.topic.is_none() || !restore.topics.contains_key(SCHEMAS_TOPIC) {
+        return Ok(());
+    }
+    let Some(existing) = schemas_topic::find(image) else {
+        return Ok(remote.metadata.skip_schema_ids().await?);
+    };
+    let Some(lost) = remote.metadata.confirm_loss(existing).await else {
+        return Err(refused(format!(
+            "{SCHEMAS_TOPIC} is restored only if all of its brokers are up, and none has a usable \
+             copy: see \"Internal topics\" in docs/BACKUP.md"
+        )));
+    };
+    Ok(remote.metadata.delete_lost(lost).await?)
+}
