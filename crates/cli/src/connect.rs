@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
-use drave_client::{Cluster, Security};
+use drave_client::{Cluster, PinnedId, Security};
 
 use super::profile::{Profile, addresses};
 use super::{command_config, waiting};
@@ -41,6 +41,8 @@ struct ConnectArgs {
 pub struct Connect {
     bootstrap: String,
     security: Security,
+    /// Shared by all clients of the command.
+    pinned_id: PinnedId,
     pub timeout: Duration,
 }
 
@@ -63,6 +65,7 @@ impl FromArgMatches for Connect {
         Ok(Connect {
             bootstrap: bootstrap.unwrap_or(args.bootstrap),
             security: security.or(args.command_config).unwrap_or_default(),
+            pinned_id: PinnedId::default(),
             timeout: args.timeout,
         })
     }
@@ -98,6 +101,7 @@ impl Connect {
         let retry_timeout = self.timeout.mul_f64(1.25);
         let security = self.security.clone();
         Cluster::secured(&self.bootstrap, "drave-cli", retry_timeout, security)
+            .with_pinned_id(Some(self.pinned_id.clone()))
     }
 
     /// Returns the same settings with more bootstrap addresses, which are tried first.

@@ -18,6 +18,7 @@ use kafka_protocol::protocol::{Request, StrBytes};
 
 use super::connection::Connection;
 use super::error::{ClientError, check, check_topic};
+use super::pinned_id::PinnedId;
 use super::sasl::{AUTHENTICATION_FAILED, authenticate};
 use super::security::Security;
 use super::waits::{Wait, Waits};
@@ -48,6 +49,8 @@ struct Inner {
     bootstrap: Vec<String>,
     client_id: String,
     security: Security,
+    /// If set, the client refuses brokers of other clusters.
+    pinned_id: Option<PinnedId>,
     /// Broker addresses in the newest metadata, by broker id.
     brokers: Mutex<BTreeMap<i32, String>>,
     connections: Mutex<HashMap<String, Connection>>,
@@ -94,6 +97,7 @@ impl Cluster {
             bootstrap: addresses.map(str::to_owned).collect(),
             client_id: client_id.to_owned(),
             security,
+            pinned_id: None,
             brokers: Mutex::new(BTreeMap::new()),
             connections: Mutex::new(HashMap::new()),
             first: AtomicUsize::new(0),
@@ -149,7 +153,18 @@ impl Cluster {
 
     /// Like [`Cluster::with_own_connections`], with another client id.
     pub fn with_client_id(&self, client_id: &str) -> Cluster {
+        self.copy(client_id, self.0.pinned_id.clone())
+    }
+
+    /// Like [`Cluster::with_own_connections`]. With `pinned_id`, each new connection costs one
+    /// Metadata request, and fails if it leads to another cluster.
+    pub fn with_pinned_id(&self, pinned_id: Option<PinnedId>) -> Cluster {
+        self.copy(&self.0.client_id, pinned_id)
+    }
+
+    fn copy(&self, client_id: &str, pinned_id: Option<PinnedId>) -> Cluster {
         Cluster(Arc::new(Inner {
+            pinned_id,
             bootstrap: self.0.bootstrap.clone(),
             client_id: client_id.to_owned(),
             security: self.0.security.clone(),
@@ -196,10 +211,33 @@ impl Cluster {
         if let Some(sasl) = &security.sasl {
             authenticate(&connection, sasl, CONNECT_TIMEOUT).await?;
         }
-        let mut connections = self.0.connections.lock().unpoisoned();
-        connections.retain(|_, it| !it.is_lost());
-        connections.insert(address.to_owned(), connection.clone());
+        if self.check_cluster_id(&connection).await? {
+            let mut connections = self.0.connections.lock().unpoisoned();
+            connections.retain(|_, it| !it.is_lost());
+            connections.insert(address.to_owned(), connection.clone());
+        }
         Ok(connection)
+    }
+
+    /// Fails unless the client may use a new connection. Returns whether it may also reuse it.
+    async fn check_cluster_id(&self, connection: &Connection) -> Result<bool, ClientError> {
+        let Some(pinned_id) = &self.0.pinned_id else {
+            return Ok(true);
+        };
+        let request = metadata_request().with_topics(Some(Vec::new()));
+        let response = match connection.call(&request, METADATA_TIMEOUT).await {
+            // The caller's request fails in the same way, for example without authentication.
+            Err(ClientError::Lost { .. }) => return Ok(false),
+            response => response?,
+        };
+        let address = connection.address();
+        match response.cluster_id {
+            Some(id) => pinned_id.check(address, &id).map(|()| true),
+            None if !response.brokers.is_empty() => Ok(true),
+            // A starting broker reports no id, but can explain to the operator what it waits for.
+            None if pinned_id.is_unknown() => Ok(false),
+            None => Err(ClientError::NotReady(address.to_owned())),
+        }
     }
 
     /// Returns a connection to a broker of the newest metadata.

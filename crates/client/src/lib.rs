@@ -26,6 +26,7 @@ mod group_coordinator;
 mod group_member;
 mod kerberos;
 mod offsets;
+mod pinned_id;
 mod producer;
 mod response_guard;
 mod restrictions;
@@ -56,6 +57,7 @@ pub use offsets::{
     Committer, EARLIEST, LATEST, available_offsets, commit_offsets, last_stable_offsets,
     leader_epochs, list_offsets, list_offsets_of, stable_offsets,
 };
+pub use pinned_id::PinnedId;
 pub use producer::{BatchReport, NewRecord, Producer, ProducerConfig, partition_of};
 pub use restrictions::Restrictions;
 pub use scram::{ScramHash, random_text};

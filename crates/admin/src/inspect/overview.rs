@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use drave_base::utc;
-use drave_client::{ClientError, Cluster, Connection, host_port, metadata_request};
+use drave_client::{ClientError, Cluster, Connection, PinnedId, host_port, metadata_request};
 use drave_metadata::state::internal_topic::OFFSETS_TOPIC;
 use drave_protocol::internal_groups::{self, InternalGroups};
 use drave_protocol::machine::{self, Machine};
@@ -330,7 +330,10 @@ impl BrokerResponses {
         };
         for broker in self.described.iter().flat_map(|response| &response.brokers) {
             let rack = broker.rack.as_ref().map(ToString::to_string);
-            let address = host_port(&broker.host, broker.port);
+            let address = match broker.host.as_str() {
+                "" => String::new(),
+                host => host_port(host, broker.port),
+            };
             add(*broker.broker_id, address, rack, !broker.is_fenced);
         }
         for broker in &self.metadata.brokers {
@@ -355,16 +358,22 @@ pub async fn overview(cluster: &Cluster) -> anyhow::Result<Overview> {
 /// The part of [`overview`] that the principal may describe. Counts can be too low and problems can
 /// be missing: check [`Overview::hidden`] before drawing a conclusion from their absence.
 pub async fn visible_overview(cluster: &Cluster) -> anyhow::Result<Overview> {
+    // The clients of the console and of the doctor are not pinned.
+    let pinned_id = &PinnedId::default();
     let query_broker = |address: String| async move {
         let connection = cluster.connection(&address).await?;
-        BrokerResponses::of(&connection).await
+        let responses = BrokerResponses::of(&connection).await?;
+        if let Some(id) = &responses.metadata.cluster_id {
+            pinned_id.check(&address, id)?;
+        }
+        Ok::<_, ClientError>(responses)
     };
     let bootstrap = cluster.bootstrap().iter().cloned();
     let first = Arc::new(preferred(bootstrap.map(query_broker).collect()).await?);
     let mut brokers = first.brokers();
     // Skip fenced brokers, whose requests would only time out. Without a controller, the list of
     // fenced brokers may be stale.
-    let others = brokers.values();
+    let others = brokers.values().filter(|it| !it.address.is_empty());
     let others = others.filter(|broker| broker.alive || first.controller().is_none());
     let others = others.map(|broker| {
         let known = (broker.address == first.address).then(|| first.clone());

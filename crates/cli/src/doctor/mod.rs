@@ -143,8 +143,7 @@ fn capitalized(sentence: &str) -> String {
 
 /// Returns advice for a command that could not connect.
 pub(crate) async fn hint(cluster: &Cluster) -> Option<String> {
-    let cluster = cluster.with_own_connections();
-    let examined = tokio::time::timeout(HINT_TIMEOUT, examine(&cluster)).await;
+    let examined = tokio::time::timeout(HINT_TIMEOUT, examine(cluster)).await;
     // If a broker was reached but has no metadata, the command's error already explains that.
     let examined = examined.ok().filter(|it| !it.is_without_cluster)?;
     examined.advice
@@ -152,6 +151,8 @@ pub(crate) async fn hint(cluster: &Cluster) -> Option<String> {
 
 /// Runs the connection checks in the order of a client's steps.
 async fn examine(cluster: &Cluster) -> Examination {
+    // These checks must reach a broker of another cluster, to report it.
+    let cluster = &cluster.with_pinned_id(None);
     let mut found = Examination::default();
     let mut is_reached = false;
     for address in cluster.bootstrap() {

@@ -74,10 +74,13 @@ pub(crate) async fn describe_cluster(
         })
         .filter_map(|broker| {
             let (host, port) = broker.endpoint(&context.listener)?;
+            // A clone knows only the original's address of a broker that was not copied.
+            let advertised = view.image.advertised_broker(broker.replica.broker);
+            let (host, port) = advertised.map_or(("", -1), |_| (host, i32::from(port)));
             let described = DescribeClusterBroker::default()
                 .with_broker_id(BrokerId(broker.replica.broker as i32))
                 .with_host(StrBytes::from_string(host.to_owned()))
-                .with_port(i32::from(port))
+                .with_port(port)
                 .with_rack(broker.rack.clone().map(StrBytes::from_string))
                 .with_is_fenced(!view.is_up(broker));
             Some(described)
