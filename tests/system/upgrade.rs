@@ -383,6 +383,23 @@ fn roll(cluster: &mut Cluster, program: &Path, topics: &[&str]) {
 }
 
 #[test]
+fn finalize_names_the_broker_with_an_older_version() {
+    let Some(earlier) = earlier() else {
+        return skipped(
+            "an upgrade",
+            "TEST_EARLIER names no program: see scripts/earlier",
+        );
+    };
+    let mut cluster = Cluster::start_binary(&earlier, 2);
+    assert!(cluster.node_mut(1).terminate().success());
+    cluster.node_mut(1).set_binary(drave());
+    cluster.start_and_wait([1]);
+    let is_older = upgrade(&cluster, "status")["highest"] != newest_level();
+    let outdated = Value::from_iter(is_older.then_some(2));
+    assert_eq!(upgrade(&cluster, "finalize")["outdated_brokers"], outdated);
+}
+
+#[test]
 fn a_cluster_is_upgraded_rolled_back_and_upgraded_again_under_load() {
     let Some(earlier) = earlier() else {
         return skipped(

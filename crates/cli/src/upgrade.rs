@@ -8,6 +8,7 @@ use clap::Subcommand;
 use drave_admin::inspect::controller::REQUEST_TIMEOUT;
 use drave_admin::inspect::overview::visible_overview;
 use drave_client::{Cluster, check};
+use drave_metadata::name_brokers;
 use drave_metadata::state::feature_level::FEATURE;
 use futures_util::future::join_all;
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
@@ -48,24 +49,27 @@ pub(crate) async fn run(command: UpgradeCommand) -> anyhow::Result<()> {
         }
         UpgradeCommand::Finalize { connect, output } => {
             let finalized = connect.run(async |cluster| finalize(cluster).await);
-            let (before, level) = finalized.await?;
+            let (before, level, status) = finalized.await?;
+            let outdated = status.outdated_brokers();
             let sentence = if level > before {
                 format!("raised the cluster's feature level from {before} to {level}")
-            } else {
+            } else if outdated.is_empty() {
                 format!("the cluster is already on feature level {level}")
+            } else {
+                format!("the upgrade is not finalized: the cluster stays on feature level {level}")
             };
             print_done(
                 output,
-                &sentence,
-                json!({ "before": before, "level": level }),
+                &(sentence + &status.advice()),
+                json!({ "before": before, "level": level, "outdated_brokers": outdated }),
             )
         }
     }
 }
 
 /// Raises the feature level to the highest that all brokers support. Returns the levels before
-/// and after.
-async fn finalize(cluster: &Cluster) -> anyhow::Result<(i16, i16)> {
+/// and after, and the status before.
+async fn finalize(cluster: &Cluster) -> anyhow::Result<(i16, i16, Status)> {
     let status = Status::of(cluster).await?;
     let highest = status.highest.with_context(|| status.sentence())?;
     let level = status.level.with_context(|| status.sentence())?;
@@ -84,7 +88,7 @@ async fn finalize(cluster: &Cluster) -> anyhow::Result<(i16, i16)> {
             .map(|message| message.as_str());
         check(response.error_code, || FEATURE.to_owned(), message)?;
     }
-    Ok((level, level.max(highest)))
+    Ok((level, level.max(highest), status))
 }
 
 /// Range of feature levels that a broker supports, inclusive.
@@ -129,6 +133,27 @@ impl Status {
         }
     }
 
+    /// The brokers that support fewer levels than another broker.
+    fn outdated_brokers(&self) -> Vec<u32> {
+        let newest = self.brokers.values().flatten().map(|it| it.max).max();
+        let brokers = self.brokers.iter();
+        let outdated = brokers.filter(|(_, levels)| levels.is_some_and(|it| Some(it.max) < newest));
+        outdated
+            .filter_map(|(id, _)| u32::try_from(*id).ok())
+            .collect()
+    }
+
+    /// A clause that names the outdated brokers; empty if there are none.
+    fn advice(&self) -> String {
+        match &self.outdated_brokers()[..] {
+            [] => String::new(),
+            outdated => format!(
+                "; an older version runs on {}: install the new version there, and then finalize",
+                name_brokers(outdated)
+            ),
+        }
+    }
+
     fn sentence(&self) -> String {
         let level = match self.level {
             Some(level) => format!("the cluster is on feature level {level}"),
@@ -150,7 +175,7 @@ impl Status {
         if output.output == Output::Json {
             return print_json(self);
         }
-        print_line(&self.sentence())?;
+        print_line(&(self.sentence() + &self.advice()))?;
         let rows = self.brokers.iter().map(|(id, levels)| {
             let levels = levels.map(|Supported { min, max }| format!("{min} to {max}"));
             vec![
@@ -200,6 +225,8 @@ mod tests {
         let status = |responses: [_; 2]| Status::new([1, 2].into_iter().zip(responses).collect());
         let mixed = status([supports(2, 1), supports(1, 1)]);
         assert_eq!((mixed.level, mixed.highest), (Some(1), Some(1)));
+        assert!(mixed.advice().contains("runs on broker 2:"));
+        assert_eq!(status([supports(2, 2), supports(2, 2)]).advice(), "");
         let ready = status([supports(2, 1), supports(3, 1)]);
         assert_eq!((ready.level, ready.highest), (Some(1), Some(2)));
         assert!(
