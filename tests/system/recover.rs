@@ -2,6 +2,7 @@
 //! lost.
 
 mod afterwards;
+mod copies;
 mod runbook;
 mod without_reports;
 
@@ -43,7 +44,7 @@ fn report(node: &Node, more: &[&str]) -> String {
 }
 
 /// Recovers a stopped cluster in which the `lost` brokers have new disks. Returns the printed plan.
-fn follow_runbook(cluster: &mut Cluster, lost: &[i32]) -> String {
+pub(crate) fn follow_runbook(cluster: &mut Cluster, lost: &[i32]) -> String {
     let (dir, mut arguments) = (cluster.dir().to_owned(), vec!["--yes".to_owned()]);
     for node in cluster.nodes_mut() {
         let path = dir.join(format!("broker-{}.json", node.id));
@@ -62,7 +63,7 @@ fn follow_runbook(cluster: &mut Cluster, lost: &[i32]) -> String {
 }
 
 /// Kills brokers and deletes their data directories.
-fn destroy(cluster: &mut Cluster, brokers: &[i32]) {
+pub(crate) fn destroy(cluster: &mut Cluster, brokers: &[i32]) {
     brokers.iter().for_each(|id| cluster.node_mut(*id).kill());
     for id in brokers {
         fs::remove_dir_all(cluster.node(*id).data()).expect("removed");
@@ -116,7 +117,13 @@ fn held_records(cluster: &Cluster, broker: i32, topic: &str, partition: i32) -> 
 }
 
 /// The majority that has acknowledged a record need not include a given broker.
-fn wait_held(cluster: &Cluster, broker: i32, topic: &str, partition: i32, records: usize) {
+pub(crate) fn wait_held(
+    cluster: &Cluster,
+    broker: i32,
+    topic: &str,
+    partition: i32,
+    records: usize,
+) {
     eventually("a replica to have the records", || {
         (held_records(cluster, broker, topic, partition) >= records).then_some(())
     });

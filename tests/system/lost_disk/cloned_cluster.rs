@@ -11,9 +11,10 @@ use std::time::Duration;
 
 use super::restored::{EACH, TOPIC, check, run_copy, write};
 use crate::cluster::corruption::copy;
-use crate::cluster::kafka::Kafka;
+use crate::cluster::kafka::{Kafka, eventually};
 use crate::cluster::replication::wait_fully_replicated;
 use crate::cluster::{self, Cluster, Node};
+use crate::recover::text;
 use crate::steps::StartBrokers;
 
 /// Starts a cluster with records, copies its disks while it is stopped, and restarts it. Returns
@@ -195,4 +196,44 @@ fn clones_with_a_new_cluster_id_are_rejected_by_the_original_and_keep_their_data
             .iter_mut()
             .all(|node| node.exit_status().is_none())
     );
+}
+
+#[test]
+fn the_status_of_a_partial_clone_has_no_address_of_the_original() {
+    let (original, disks) = copied();
+    let copies = Cluster::start_on_copies(2, &disks);
+    let status = text(&copies.cli(1, "cluster status"));
+    assert!(status.contains(&copies.address(2)), "{status}");
+    assert!(!status.contains(&original.address(3)), "{status}");
+    let levels = text(&copies.cli(1, "cluster upgrade status"));
+    assert!(levels.contains("no response from broker 3"), "{levels}");
+}
+
+#[test]
+fn a_command_does_not_continue_on_a_broker_of_another_cluster() {
+    let [mut ours, theirs] = [(); 2].map(|()| Cluster::start_with(1, &["--coordinator-groups=1"]));
+    for cluster in [&ours, &theirs] {
+        cluster.kafka().create(TOPIC, 1, &[]);
+        write(&cluster.kafka(), 0, EACH);
+    }
+    let own = Kafka::new(&ours.address(1));
+    let node = ours.node_mut(1);
+    node.kill();
+    node.set_flag("advertise", &theirs.address(1));
+    node.start();
+    eventually("the wrong address", || {
+        let broker = own.metadata(&[]).ok()?.brokers.pop()?;
+        theirs
+            .address(1)
+            .ends_with(&format!(":{}", broker.port))
+            .then_some(())
+    });
+    let trim = format!("topic trim {TOPIC} --before-offset 1 --yes --timeout 3");
+    let expected = format!("belongs to cluster {}", cluster_id(&theirs));
+    eventually("the refusal", || {
+        let trimmed = ours.cli(1, &trim);
+        assert!(!trimmed.status.success(), "{}", text(&trimmed));
+        text(&trimmed).find(&expected)
+    });
+    check(&theirs.kafka(), EACH);
 }

@@ -9,6 +9,7 @@ mod maintenance;
 mod operations;
 mod point;
 mod reads;
+mod recovery;
 mod replicas;
 mod restore;
 mod restore_choice;

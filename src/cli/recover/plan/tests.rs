@@ -399,3 +399,15 @@ fn a_group_without_a_copy_restarts_empty_on_one_new_disk_unless_a_bucket_has_its
     );
     assert_eq!(recover(&reports, &[4, 9], &[]).unknown_brokers, [9]);
 }
+
+#[test]
+fn a_group_with_an_unreadable_copy_is_neither_emptied_nor_deleted() {
+    use crate::cli::recover::corruption::Corruption;
+    let mut survivor = report(1, copy(PARTITION, &[(1, 0)], 9, 9));
+    survivor.replicas.pop();
+    survivor.corrupt = [(PARTITION, Corruption::Unreadable(String::new()))].into();
+    let plan = recover(&[survivor], &[2, 3], &[]);
+    let planned = Vec::from_iter(plan.groups.iter().map(|it| it.group));
+    assert_eq!(planned, [METADATA_GROUP.0]);
+    assert!(plan.unknown.is_empty());
+}

@@ -1,0 +1,208 @@
+//! Follows "Restore after a recovery" in docs/BACKUP.md.
+
+use std::fs;
+
+use drave_metadata::restore_api::Backup;
+use serde_json::Value;
+
+use super::fixture::{ACLS, NO_COLLECTOR, Site};
+use super::restore::assert_contains;
+use crate::cluster::corruption::copy;
+use crate::cluster::groups::{commit, committed};
+use crate::cluster::kafka::eventually;
+use crate::cluster::registry::avro_record;
+use crate::mirror::operator::wait_for_level;
+use crate::recover::{
+    create, destroy, follow_runbook, recover, text, wait_healthy, wait_held, write,
+};
+use crate::security::succeeds;
+
+/// Keeps the controller from adding replicas to internal topics.
+const ONE_REPLICA: &str = "--default-replication-factor=1";
+
+fn start(brokers: u16, flags: &[&str]) -> Site {
+    let mut site = Site::prepared(brokers, &[flags, &["--coordinator-groups=1"]].concat());
+    site.cluster.node_mut(1).enable_registry();
+    site.restart();
+    wait_for_level(&site.cluster, 13);
+    site
+}
+
+fn register(site: &Site, name: &str) -> i64 {
+    site.cluster
+        .registry(1)
+        .register(name, &avro_record(name, &["a"]))
+}
+
+/// Moves topics to broker 3 alone.
+fn isolate(site: &Site, topics: &[&str]) {
+    for topic in topics {
+        site.kafka.wait_leader(topic, 0);
+        site.run(&format!("topic reassign {topic} --replicas 3"));
+    }
+    site.wait_backup();
+}
+
+fn deleted_id(site: &Site, topic: &str) -> String {
+    eventually("the former log in the backup", || {
+        let mut topics = site.json::<Backup>("remote list").ok()?.topics.into_iter();
+        let found = topics.find(|it| it.name == topic && it.deleted_at_ms.is_some());
+        found.map(|it| it.id)
+    })
+}
+
+#[test]
+fn recover_and_health_report_a_backup_that_is_ahead_of_the_survivor() {
+    let mut site = start(3, &[]);
+    create(&site.kafka, "orders", &[vec![2, 3, 1]]);
+    write(&site.kafka, "orders", 0, "kept");
+    wait_held(&site.cluster, 1, "orders", 0, 1);
+    site.wait_backup();
+    assert!(site.cluster.node_mut(1).terminate().success());
+    write(&site.kafka, "orders", 0, "only in the bucket");
+    let end = site.kafka.end("orders", 0);
+    // The second round begins after the first has published its pointer.
+    (0..2).for_each(|_| site.wait_backup());
+    destroy(&mut site.cluster, &[2, 3]);
+
+    let unconfirmed = || text(&recover(site.cluster.node(1), &["--lost=2,3"]));
+    let expected = [
+        "has newer records",
+        "newer than the kept metadata",
+        "nothing was changed",
+    ];
+    assert_contains(&unconfirmed(), &expected);
+    let elsewhere = site.cluster.dir().join("elsewhere");
+    fs::rename(&site.bucket.0, &elsewhere).unwrap();
+    assert_contains(
+        &unconfirmed(),
+        &["cannot check whether the bucket", "pass --yes"],
+    );
+    fs::rename(&elsewhere, &site.bucket.0).unwrap();
+
+    follow_runbook(&mut site.cluster, &[2, 3]);
+    for command in ["cluster health", "doctor"] {
+        eventually(command, || {
+            let printed = site.json::<Value>(command).ok()?.to_string();
+            printed.find("remote storage backup fails")
+        });
+    }
+    let (other, url) = (start(1, &[]), site.bucket.url());
+    other.run(&format!(
+        "remote restore --from {url} --download --topic orders"
+    ));
+    assert_eq!(other.kafka.end("orders", 0), end);
+
+    fs::remove_dir_all(site.bucket.0.join("catalog")).unwrap();
+    fs::remove_file(site.bucket.0.join("latest.json")).unwrap();
+    wait_healthy(&site.cluster);
+}
+
+#[test]
+fn a_lost_registry_and_a_lost_audit_log_are_restored() {
+    let mut site = start(3, &[ACLS, &[ONE_REPLICA]].concat());
+    let id = register(&site, "original");
+    site.create("recorded", &[]);
+    site.kafka.delete("recorded");
+    site.run("topic reassign __consumer_offsets --replicas 1");
+    isolate(&site, &["__schemas", "__audit"]);
+    let assert_protected = |site: &Site| {
+        assert_contains(
+            &site.fails("topic delete __audit --yes"),
+            &["cannot delete"],
+        );
+        site.fails("remote restore --topic __schemas");
+    };
+    assert_protected(&site);
+    destroy(&mut site.cluster, &[3]);
+    eventually("a partition without a leader", || {
+        text(&site.cluster.cli(1, "cluster health")).find("__audit-0")
+    });
+    // The broker might still return with its disk.
+    assert_protected(&site);
+    site.cluster.node_mut(3).start();
+    site.cluster.wait_ready();
+
+    site.run("remote restore --topic __schemas");
+    assert_eq!(
+        site.cluster
+            .registry(1)
+            .get(&format!("/schemas/ids/{id}"))
+            .0,
+        200
+    );
+    assert!(register(&site, "later") > id + 100_000);
+    site.run("remote restore --topic __audit --as audit-before");
+    let records = site.kafka.read_all("audit-before", 0);
+    assert!(
+        records
+            .iter()
+            .any(|it| String::from_utf8_lossy(&it.value).contains("recorded"))
+    );
+    site.run("topic delete __audit --yes");
+    site.kafka.wait_leader("__audit", 0);
+    assert_protected(&site);
+}
+
+#[test]
+fn records_schemas_and_offsets_are_restored_after_their_groups_have_restarted_empty() {
+    let mut site = start(3, &[ONE_REPLICA, NO_COLLECTOR]);
+    let id = register(&site, "original");
+    site.create("orders", &[]).write(5);
+    create(&site.kafka, "kept", &[vec![1]]);
+    site.topic("kept").write(5);
+    commit(&site.kafka, "kept", "readers", 3, "");
+    isolate(&site, &["orders", "__schemas", "__consumer_offsets"]);
+    site.wait_backup();
+    destroy(&mut site.cluster, &[3]);
+    site.cluster.node_mut(3).start();
+    site.cluster.wait_ready();
+    assert!(site.cluster.node_mut(3).terminate().success());
+    let plan = succeeds(&recover(site.cluster.node(3), &["--lost=3", "--yes"]));
+    assert_contains(
+        &plan,
+        &["has newer records", "--topic-id", "Copy the bucket"],
+    );
+    site.kill();
+    let saved = site.cluster.dir().join("saved");
+    copy(&site.bucket.0, &saved);
+    site.restart();
+
+    let former = deleted_id(&site, "orders");
+    site.run(&format!(
+        "remote restore --topic orders --topic-id={former} --as before"
+    ));
+    assert_eq!(site.kafka.end("before", 0), 5);
+
+    let (other, former) = (start(1, &[]), deleted_id(&site, "__schemas"));
+    let from = format!("--from {} --download", site.bucket.url());
+    other.run(&format!(
+        "remote restore {from} --topic __schemas --topic-id={former}"
+    ));
+    site.run(&format!(
+        "schema import --from {}",
+        other.cluster.registry(1).url()
+    ));
+    assert_eq!(
+        site.cluster
+            .registry(1)
+            .get(&format!("/schemas/ids/{id}"))
+            .0,
+        200
+    );
+
+    drop(other);
+    let other = start(1, &[]);
+    other.run(&format!(
+        "remote restore --from file://{} --download --topic kept",
+        saved.display()
+    ));
+    let offset = committed(&other.kafka, "kept", "readers").0;
+    let file = site.cluster.dir().join("offsets.csv");
+    fs::write(&file, format!("kept,0,{offset}\n")).unwrap();
+    site.run(&format!(
+        "group reset-offsets readers --from-file {}",
+        file.display()
+    ));
+    assert_eq!(committed(&site.kafka, "kept", "readers").0, 3);
+}
