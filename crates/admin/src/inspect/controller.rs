@@ -60,7 +60,8 @@ pub(crate) fn sentence(age_ms: Option<u64>, reason: &str) -> String {
 /// Explains why the cluster has no controller. Returns `None` if any broker knows a controller, or
 /// if no broker responds. Uses separate connections.
 pub async fn outage(cluster: &Cluster, within: Duration) -> Option<String> {
-    let cluster = &cluster.with_own_connections();
+    // A starting broker has the explanation, but no cluster id yet.
+    let cluster = &cluster.with_pinned_id(None);
     let query_broker = |address: String| async move {
         let connection = cluster.connection(&address).await.ok()?;
         try_describe(&connection).await.ok()?
