@@ -9,16 +9,16 @@ use super::fixture::{ACLS, NO_COLLECTOR, Site};
 use super::restore::assert_contains;
 use crate::cluster::corruption::copy;
 use crate::cluster::groups::{commit, committed};
-use crate::cluster::kafka::eventually;
+use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::registry::avro_record;
 use crate::mirror::operator::wait_for_level;
 use crate::recover::{
     create, destroy, follow_runbook, recover, text, wait_healthy, wait_held, write,
 };
 use crate::security::succeeds;
+use crate::topics::configs::alter_resource;
 
-/// Keeps the controller from adding replicas to internal topics.
-const ONE_REPLICA: &str = "--default-replication-factor=1";
+const BROKER_RESOURCE: i8 = 4;
 
 fn start(brokers: u16, flags: &[&str]) -> Site {
     let mut site = Site::prepared(brokers, &[flags, &["--coordinator-groups=1"]].concat());
@@ -34,8 +34,19 @@ fn register(site: &Site, name: &str) -> i64 {
         .register(name, &avro_record(name, &["a"]))
 }
 
-/// Moves topics to broker 3 alone.
+/// Moves topics to broker 3 alone. The cordons keep the controller from adding replicas.
 fn isolate(site: &Site, topics: &[&str]) {
+    site.set("controller.quorum.auto.join.enable", "false");
+    for id in [1, 2] {
+        let kafka = Kafka::new(&site.cluster.address(id));
+        let (error, message) = alter_resource(
+            &kafka,
+            (BROKER_RESOURCE, &id.to_string()),
+            "cordoned.log.dirs",
+            "*",
+        );
+        assert_eq!(error, code::NONE, "{message}");
+    }
     for topic in topics {
         site.kafka.wait_leader(topic, 0);
         site.run(&format!("topic reassign {topic} --replicas 3"));
@@ -100,11 +111,10 @@ fn recover_and_health_report_a_backup_that_is_ahead_of_the_survivor() {
 
 #[test]
 fn a_lost_registry_and_a_lost_audit_log_are_restored() {
-    let mut site = start(3, &[ACLS, &[ONE_REPLICA]].concat());
+    let mut site = start(3, ACLS);
     let id = register(&site, "original");
     site.create("recorded", &[]);
     site.kafka.delete("recorded");
-    site.run("topic reassign __consumer_offsets --replicas 1");
     isolate(&site, &["__schemas", "__audit"]);
     let assert_protected = |site: &Site| {
         assert_contains(
@@ -146,7 +156,7 @@ fn a_lost_registry_and_a_lost_audit_log_are_restored() {
 
 #[test]
 fn records_schemas_and_offsets_are_restored_after_their_groups_have_restarted_empty() {
-    let mut site = start(3, &[ONE_REPLICA, NO_COLLECTOR]);
+    let mut site = start(3, &[NO_COLLECTOR]);
     let id = register(&site, "original");
     site.create("orders", &[]).write(5);
     create(&site.kafka, "kept", &[vec![1]]);

@@ -73,7 +73,12 @@ pub(crate) fn alter_brokers(kafka: &Kafka, name: &str, value: &str) -> (i16, Str
     alter_resource(kafka, (BROKER_RESOURCE, ""), name, value)
 }
 
-fn alter_resource(kafka: &Kafka, (kind, of): (i8, &str), name: &str, value: &str) -> (i16, String) {
+pub(crate) fn alter_resource(
+    kafka: &Kafka,
+    (kind, of): (i8, &str),
+    name: &str,
+    value: &str,
+) -> (i16, String) {
     let config = AlterableConfig::default()
         .with_name(text(name))
         .with_value(Some(text(value)));
