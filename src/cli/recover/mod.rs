@@ -6,7 +6,9 @@
 //! its own part. The plan starts a [`generation`], which fences the brokers that do not follow it.
 
 mod apply;
+mod bucket;
 mod copies;
+mod corruption;
 mod explain;
 mod generation;
 mod new_cluster;

@@ -16,7 +16,7 @@ use super::copies::Loss;
 use super::plan::{self, Input, Plan, Scope};
 use super::report::{self, Report};
 use super::running::{Peers, Running};
-use super::{BrokerArgs, confirm, explain, generation, open};
+use super::{BrokerArgs, bucket, confirm, explain, generation, open};
 
 /// Arguments of `drave recover`.
 #[derive(Args)]
@@ -56,7 +56,9 @@ pub(super) struct RestoreArgs {
 
 pub(super) fn restore(args: &RestoreArgs) -> anyhow::Result<()> {
     let reports = read_reports(&args.reports)?;
-    let (directory, store) = open(&args.broker.config()?)?;
+    reports.iter().for_each(Report::warn_of_corruption);
+    let config = args.broker.config()?;
+    let (directory, store) = open(&config)?;
     let plan = plan::choose(Input {
         scope: Scope::Restore,
         reports: &reports,
@@ -69,6 +71,7 @@ pub(super) fn restore(args: &RestoreArgs) -> anyhow::Result<()> {
     apply::check_unchanged(&now, &reports, &plan)?;
     let next = generation::next(&now, &reports, &plan)?;
     explain::restore(&plan)?;
+    bucket::print(&config, &plan, &reports)?;
     confirm(args.yes)?;
     apply::run(&directory, &store, Scope::Restore, &plan, &reports, next)?;
     print_line(&format!(
@@ -87,6 +90,7 @@ pub(super) fn recover(args: &QuorumLossArgs) -> anyhow::Result<()> {
     if reports.is_empty() {
         reports.push(now.clone());
     }
+    reports.iter().for_each(Report::warn_of_corruption);
     let choose = |running: &BTreeMap<u32, Running>| {
         plan::choose(Input {
             scope,
@@ -148,6 +152,7 @@ pub(super) fn recover(args: &QuorumLossArgs) -> anyhow::Result<()> {
         Scope::QuorumLoss => explain::quorum_loss(&plan, !args.reports.is_empty())?,
         Scope::Restore => explain_reconciliation(&plan)?,
     }
+    bucket::print(&config, &plan, &reports)?;
     confirm(args.yes)?;
     apply::run(&directory, &store, scope, &plan, &reports, next)?;
     print_line(if args.reports.is_empty() && plan.elsewhere.is_empty() {
