@@ -133,9 +133,10 @@ async fn find_refusal(
         }
         Some(_) => return Ok(Some(HandshakeRefusal::Duplicate)),
     }
-    // This check is last, so that a recovered copy of a broker cannot fence the original cluster.
-    // Only a dialer learns whether it lacks a plan because its directory is outdated.
-    let is_certain = |fence| fence != Fence::PlanNotApplied;
+    // A recovered copy of the cluster must not fence the original. Its brokers either fail the
+    // checks above, or have directories that this node has never seen. Only a dialer learns whether
+    // it lacks a plan because its directory is outdated.
+    let is_certain = |fence| fence != Fence::PlanNotApplied && shared.has_seen(&hello);
     if !shared.compare_generations(&hello, is_certain).await {
         return Ok(Some(HandshakeRefusal::Generation));
     }

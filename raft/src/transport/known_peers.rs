@@ -11,7 +11,7 @@ use tokio::task::spawn_blocking;
 use tracing::warn;
 
 use super::Shared;
-use super::handshake::{HandshakeError, Hello};
+use super::handshake::{HandshakeError, Hello, NO_DIRECTORY};
 use crate::types::ReplicaId;
 
 impl Shared {
@@ -21,6 +21,17 @@ impl Shared {
         let directory = self.config.directory.as_ref();
         Ok(directory
             .is_none_or(|directory| directory.check_peer(peer.broker, peer.directory, &now)))
+    }
+
+    /// Whether a peer's data directory has connected or registered before.
+    pub(super) fn has_seen(&self, hello: &Hello) -> bool {
+        let ReplicaId { broker, directory } = hello.identity.replica;
+        let mut seen = self
+            .config
+            .directory
+            .iter()
+            .flat_map(|it| it.peer_directories());
+        directory != NO_DIRECTORY && seen.any(|it| (it.0, it.1) == (broker, directory))
     }
 
     /// Like [`Shared::recognises`]. The peer's current incarnation is on disk when this returns.

@@ -284,7 +284,7 @@ async fn a_peer_rejects_an_outdated_copy_of_a_known_data_directory() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_a_broker_of_the_same_cluster_can_fence_a_directory() {
+async fn only_a_known_broker_of_the_same_cluster_can_fence_a_directory() {
     let folder = tempfile::tempdir().expect("a folder");
     let directory = Arc::new(opened(folder.path(), 1));
     let (listener, address) = bind().await;
@@ -299,16 +299,18 @@ async fn only_a_broker_of_the_same_cluster_can_fence_a_directory() {
         lost: lost.collect(),
         ..Recovery::default()
     };
-    for (cluster_id, subject, fence) in [
-        (None, 1, None),
-        (Some(2), 1, None),
-        (Some(1), 3, None),
-        (Some(1), 1, Some(Fence::Lost)),
+    greet(address, &hello(500, 1, 1)).await.expect("accepted");
+    for (broker, cluster_id, subject, fence) in [
+        (500, None, 1, None),
+        (500, Some(2), 1, None),
+        (500, Some(1), 3, None),
+        (501, Some(1), 1, None),
+        (500, Some(1), 1, Some(Fence::Lost)),
     ] {
         let hello = Hello {
             cluster_id,
             generation: HelloGeneration::Known(Generation([recovery.clone()].into())),
-            ..hello(500, 1, subject)
+            ..hello(broker, 1, subject)
         };
         assert!(greet(address, &hello).await.is_err());
         assert_eq!(directory.generation().fence, fence);
