@@ -45,6 +45,11 @@ fn report(node: &Node, more: &[&str]) -> String {
 
 /// Recovers a stopped cluster in which the `lost` brokers have new disks. Returns the printed plan.
 pub(crate) fn follow_runbook(cluster: &mut Cluster, lost: &[i32]) -> String {
+    follow_runbook_with(cluster, lost, &[])
+}
+
+/// Like [`follow_runbook`], with more arguments for `drave recover`.
+pub(crate) fn follow_runbook_with(cluster: &mut Cluster, lost: &[i32], more: &[&str]) -> String {
     let (dir, mut arguments) = (cluster.dir().to_owned(), vec!["--yes".to_owned()]);
     for node in cluster.nodes_mut() {
         let path = dir.join(format!("broker-{}.json", node.id));
@@ -52,6 +57,7 @@ pub(crate) fn follow_runbook(cluster: &mut Cluster, lost: &[i32]) -> String {
         fs::write(&path, report(node, &new_disk)).expect("written");
         arguments.push(path.display().to_string());
     }
+    arguments.extend(more.iter().map(ToString::to_string));
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     // The second run stands for the repetition of an interrupted command.
     let nodes = cluster.nodes_mut().iter().flat_map(|node| [node; 2]);

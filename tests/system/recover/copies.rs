@@ -29,7 +29,7 @@ fn start(topics: &[&str]) -> Cluster {
             &cluster.kafka(),
             topic,
             0,
-            &format!("a record of {topic}, and some padding"),
+            &format!("a record of {topic:.<300}"),
         );
         wait_held(&cluster, 1, topic, 0, 1);
     }

@@ -13,9 +13,9 @@ use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::registry::avro_record;
 use crate::mirror::operator::wait_for_level;
 use crate::recover::{
-    create, destroy, follow_runbook, recover, text, wait_healthy, wait_held, write,
+    create, destroy, follow_runbook, follow_runbook_with, recover, text, wait_healthy, wait_held,
+    write,
 };
-use crate::security::succeeds;
 use crate::topics::configs::alter_resource;
 
 const BROKER_RESOURCE: i8 = 4;
@@ -165,18 +165,15 @@ fn records_schemas_and_offsets_are_restored_after_their_groups_have_restarted_em
     isolate(&site, &["orders", "__schemas", "__consumer_offsets"]);
     site.wait_backup();
     destroy(&mut site.cluster, &[3]);
-    site.cluster.node_mut(3).start();
-    site.cluster.wait_ready();
-    assert!(site.cluster.node_mut(3).terminate().success());
-    let plan = succeeds(&recover(site.cluster.node(3), &["--lost=3", "--yes"]));
+    site.kill();
+    let saved = site.cluster.dir().join("saved");
+    copy(&site.bucket.0, &saved);
+    let plan = follow_runbook_with(&mut site.cluster, &[3], &["--lost=3"]);
     assert_contains(
         &plan,
         &["has newer records", "--topic-id", "Copy the bucket"],
     );
-    site.kill();
-    let saved = site.cluster.dir().join("saved");
-    copy(&site.bucket.0, &saved);
-    site.restart();
+    site.cluster.wait_ready();
 
     let former = deleted_id(&site, "orders");
     site.run(&format!(
