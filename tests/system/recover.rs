@@ -62,6 +62,13 @@ pub(crate) fn follow_runbook_with(cluster: &mut Cluster, lost: &[i32], more: &[&
     // The second run stands for the repetition of an interrupted command.
     let nodes = cluster.nodes_mut().iter().flat_map(|node| [node; 2]);
     let mut plans: Vec<String> = nodes.map(|it| succeeds(&recover(it, &arguments))).collect();
+    for plan in &mut plans {
+        // This line is about one broker's own copies.
+        let common = plan
+            .split_inclusive('\n')
+            .filter(|it| !it.contains("will be copied"));
+        *plan = common.collect();
+    }
     plans.dedup();
     assert_eq!(plans.len(), 1, "{plans:#?}");
     cluster.nodes_mut().iter_mut().for_each(Node::start);

@@ -10,7 +10,7 @@ use kafka_protocol::messages::{GroupId, OffsetCommitRequest};
 
 use super::{create, destroy, recover, report, text, wait_healthy, wait_held, write};
 use crate::cluster::batch::Batch;
-use crate::cluster::corruption::flip_payload;
+use crate::cluster::corruption::{flip_payload, noise};
 use crate::cluster::groups::commit;
 use crate::cluster::kafka::{self, Kafka, code, eventually, topic_name};
 use crate::cluster::{Cluster, drave};
@@ -29,7 +29,7 @@ fn start(topics: &[&str]) -> Cluster {
             &cluster.kafka(),
             topic,
             0,
-            &format!("a record of {topic:.<300}"),
+            &format!("a record of {topic}: {}", noise(1, 40_000)),
         );
         wait_held(&cluster, 1, topic, 0, 1);
     }
