@@ -48,6 +48,13 @@ class Verdicts(unittest.TestCase):
         found = compare("day", {"p": {"records": 1, "lost": 1, "moved": 1}}, [{"p": {"records": 1}}], rules)
         self.assertEqual({it.subject: it.reason for it in found}, {"day p lost": "", "day p moved": "why"})
 
+    def test_http_producers_must_match_the_java_producer_on_kafka(self) -> None:
+        for day, program in (("rolling-restart", "out.http.produce.default"), ("flood", "all.http.produce.retry")):
+            runs = json.loads((SUITE / "kafka" / f"{day}.json").read_text())
+            for outcome in ("lost", "repeated", "reordered", "errors"):
+                found = compare(day, runs[0] | {program: {"records": 1, outcome: 1}}, runs, RULES)
+                self.assertEqual([it.subject for it in found if program in it.subject and not it.reason], [f"{day} {program} {outcome}"])
+
     def test_no_stored_run_of_kafka_has_an_idle_or_stuck_program(self) -> None:
         for file in (SUITE / "kafka").iterdir():
             for run in json.loads(file.read_text()):

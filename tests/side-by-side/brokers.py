@@ -73,6 +73,10 @@ class Brokers(Cluster):
     def decommission(self, node: int) -> None:
         raise NotImplementedError
 
+    def http_addresses(self) -> str:
+        """Kafka has none."""
+        return ""
+
     def is_ready(self, node: int) -> bool:
         with socket.socket() as probe:
             return probe.connect_ex((self.hosts[node], self.ports[node])) == 0
@@ -153,10 +157,14 @@ class Drave(Brokers):
             "listen": self.address(node),
             "peer.listen": self.address(node, 1),
             "http.listen": self.address(node, 2),
+            "rest.listen": self.address(node, 4),
             "peers": self.peers(node),
             **self.site.settings,
         }
         return [DRAVE, "server", *(f"--{name.replace('.', '-')}={value}" for name, value in settings.items())]
+
+    def http_addresses(self) -> str:
+        return ",".join(self.address(it, 4) for it in NODES)
 
     def is_ready(self, node: int) -> bool:
         with suppress(OSError), closing(HTTPConnection(self.address(node, 2), timeout=5)) as connection:

@@ -9,6 +9,7 @@ from programs import (
     ConsoleConsumer,
     Day,
     Group,
+    HttpProducers,
     NewShareGroup,
     Producers,
     ShareGroup,
@@ -52,18 +53,26 @@ def flood(day: Day) -> None:
     """Producers write records of 10 kB to one partition, faster than the disks."""
     Producers(Topic(day, "one", 1), "librdkafka", "0").send(20_000, 10_000)
     day.catch_up()
-    Producers(Topic(day, "four", 1), "librdkafka", workers=4).send(6_000, 10_000)
-    day.catch_up()
+    four = Topic(day, "four", 1)
+    Producers(four, "librdkafka", workers=4).send(6_000, 10_000)
+    day.flush()
     topic = Topic(day, "all", 1)
     for client, acks in PRODUCERS:
         Producers(topic, client, acks).send(2_500 if acks == "0" else 1_000, 10_000)
+    if day.brokers.http_addresses():
+        HttpProducers(topic, "http", "retry", workers=40).send(100, 10_000)
+    # Reading now, while the producers wait for the disks, shortens the day.
+    four.read_to_end()
 
 
 def rolling_restart(day: Day) -> None:
     """librdkafka hangs if its group coordinator leaves the metadata before it has returned NOT_COORDINATOR."""
     topic = Topic(day, "offsets", 3)
     TransactionalProducers(topic, "librdkafka", workers=4)
-    with day.steady_load(topic, *start_every_program(day)):
+    written, read = start_every_program(day)
+    if day.brokers.http_addresses():
+        HttpProducers(written, "http", workers=3)
+    with day.steady_load(topic, written, read):
         for node in NODES:
             day.brokers.restart(node)
             time.sleep(8)
@@ -218,7 +227,8 @@ def many_partitions(day: Day) -> None:
 
 
 DAYS: dict[str, tuple[Callable[[Day], None], Site]] = {
-    "flood": (flood, Site(disk_mb_s=20)),
+    # The requests of the HTTP producers exceed their share of this memory.
+    "flood": (flood, Site({"memory.max.bytes": 512 << 20}, disk_mb_s=20)),
     "rolling-restart": (rolling_restart, Site()),
     "workers-change": (workers_change, Site()),
     "share-groups": (share_groups, Site(GROUP_TIMERS_MS)),

@@ -94,6 +94,8 @@ class Producers(Program):
     """The option is `acks`."""
 
     role = "produce"
+    # Multiplies the rate of the steady load.
+    speed = 1
 
     def send(self, count: int, size: int = 100) -> None:
         for it in self.active:
@@ -109,6 +111,13 @@ class TransactionalProducers(Producers):
     """Each worker commits its records and an offset of its own group once a second."""
 
     role = "transact"
+
+
+class HttpProducers(Producers):
+    """Read only the status. With the option `retry`, they obey the Retry-After of a refused request."""
+
+    # Some requests must be in flight at each leader change.
+    speed = 10
 
 
 class Group(Program):
@@ -245,7 +254,8 @@ class Day:
     def driver(self, client: str, process: str) -> Driver:
         name = f"{process}-{client}" if process else client
         if name not in self.drivers:
-            self.drivers[name] = Driver(client, self.brokers.bootstrap, self.directory / f"{name}.log", self.cleanup)
+            addresses = self.brokers.http_addresses() if client == "http" else self.brokers.bootstrap
+            self.drivers[name] = Driver(client, addresses, self.directory / f"{name}.log", self.cleanup)
         return self.drivers[name]
 
     def all(self, kind: type[P]) -> list[P]:
@@ -283,25 +293,27 @@ class Day:
     @contextmanager
     def steady_load(self, *topics: Topic, rate: int = RECORDS_PER_SECOND) -> Iterator[None]:
         """Each producer of the topics sends records, from 2 s before the block until 2 s after it."""
-        workers = [it for program in self.all(Producers) if program.topic in topics for it in program.active]
+        programs = [it for it in self.all(Producers) if it.topic in topics]
         burst = max(1, rate // 100)
         is_over = threading.Event()
 
-        def send() -> None:
-            while not is_over.wait(burst / rate):
+        def send(speed: int) -> None:
+            workers = [it for program in programs if program.speed == speed for it in program.active]
+            while not is_over.wait(burst / rate / speed):
                 for it in workers:
                     self.due_at |= {f"{it.name}:{it.requested + at}": time.monotonic() for at in range(burst)}
                     it.send(burst, 100)
 
         with ThreadPoolExecutor() as pool:
-            sender = pool.submit(send)
+            senders = [pool.submit(send, speed) for speed in {it.speed for it in programs}]
             try:
                 time.sleep(2)
                 yield
                 time.sleep(2)
             finally:
                 is_over.set()
-            sender.result()
+            for sender in senders:
+                sender.result()
 
     def longest_delay(self, arrivals: list[tuple[float, str]]) -> Outcomes:
         return {"delay_seconds": round(max((at - self.due_at.get(key, at) for at, key in arrivals), default=0), 1)}

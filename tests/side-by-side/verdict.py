@@ -62,10 +62,16 @@ def matching(rules: Rules, kind: str, subject: str) -> list[dict[str, Any]]:
     return list(filter(applies, rules.get(kind, [])))
 
 
+def counterpart(program: str) -> str:
+    """Kafka has no HTTP listener. A proxy in front of Kafka would use the Java producer."""
+    topic, is_http, _ = program.partition(".http.")
+    return f"{topic}.java.produce.default" if is_http else program
+
+
 def compare(day: str, drave: Results, kafka_runs: list[Results], rules: Rules) -> Iterator[Difference]:
     """Yields the outcomes that exceed the limit for Kafka's worst run."""
     for program in sorted(set(drave).union(*kafka_runs)):
-        ours, theirs = drave.get(program, {}), [it.get(program, {}) for it in kafka_runs]
+        ours, theirs = drave.get(program, {}), [it.get(counterpart(program), {}) for it in kafka_runs]
         if not ours.get("records"):
             yield Difference(f"{day} {program}", "did no work on drave")
         elif not theirs or not all(it.get("records") for it in theirs):

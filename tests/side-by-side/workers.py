@@ -37,6 +37,7 @@ DRIVERS = {
     "sarama": GO,
     "kafkajs": [f"{os.environ['NODE_PATH']}/.bin/node", f"{SOURCES}/driver.cjs"],
     "aiokafka": PYTHON,
+    "http": PYTHON,
 }
 
 

@@ -1,12 +1,15 @@
-"""The workers of librdkafka and aiokafka. ../workers.py describes the commands and events."""
+"""The workers of librdkafka, aiokafka and HTTP. ../workers.py describes the commands and events."""
 
 import asyncio
+import json
 import os
+import select
 import sys
 import threading
 import time
 from collections.abc import Iterator
 from functools import partial
+from http.client import HTTPConnection, HTTPException
 from typing import Any
 
 import aiokafka
@@ -165,11 +168,49 @@ class Aiokafka(Worker, aiokafka.ConsumerRebalanceListener):  # type: ignore[misc
                     self.report("error", repr(error))
 
 
+class Http(Worker):
+    """Reads only the status, and moves to the next broker only if its connection is refused."""
+
+    def produce(self) -> None:
+        self.connections = [HTTPConnection(it, timeout=90) for it in BOOTSTRAP.split(",")]
+        # The workers of a flood share a broker, to fill its queue.
+        self.broker = 0 if self.option == "retry" else int(self.name.rpartition(".")[2])
+        while self.is_running:
+            if batch := range(self.sent, min(self.requested, self.sent + 100)):
+                records = [{"key": f"{self.name}:{it}", "value": "x" * self.size} for it in batch]
+                error, self.sent = self.post(json.dumps({"records": records}).encode()), batch.stop
+                for sequence in batch:
+                    self.delivered(sequence, error)
+            else:
+                time.sleep(0.02)
+
+    def post(self, body: bytes) -> object:
+        """Returns the error, if any."""
+        while True:
+            connection = self.connections[self.broker % len(self.connections)]
+            # Like any connection pool, this notices that the broker has closed an idle connection.
+            if connection.sock and select.select([connection.sock], [], [], 0)[0]:
+                connection.close()
+            try:
+                connection.request("POST", f"/topics/{self.topic}", body, {"Content-Type": "application/vnd.kafka.string.v2+json"})
+                response = connection.getresponse()
+                response.read()
+            except (OSError, HTTPException) as error:
+                connection.close()
+                if not isinstance(error, ConnectionRefusedError):
+                    return error
+                self.broker += 1
+                continue
+            if self.option != "retry" or response.status != 503 or "Retry-After" not in response.headers:
+                return None if response.status == 200 else f"status {response.status}"
+            time.sleep(int(response.headers["Retry-After"]))
+
+
 def main() -> None:
     workers: dict[str, Worker] = {}
     for command, name, *words in map(str.split, sys.stdin):
         if command == "start":
-            workers[name] = (Librdkafka if CLIENT == "librdkafka" else Aiokafka)(name, *words)
+            workers[name] = {"librdkafka": Librdkafka, "aiokafka": Aiokafka, "http": Http}[CLIENT](name, *words)
             workers[name].start()
         elif command == "send":
             workers[name].size, workers[name].requested = map(int, words)

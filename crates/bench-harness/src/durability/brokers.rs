@@ -67,6 +67,8 @@ pub(super) struct FaultInjection {
     pub(super) remote_storage: bool,
     /// drave's `memory.max.bytes`; `None`: the default.
     pub(super) memory_bytes: Option<u64>,
+    /// Gives the brokers a listener for HTTP producers, if the implementation has one.
+    pub(super) rest: bool,
     /// Number of brokers in addition to [`BROKERS`].
     pub(super) more_brokers: u32,
 }
@@ -88,7 +90,12 @@ impl Brokers {
             network.set_all(fault_injection.initial_link);
         }
         let mut ports = Ports::default();
-        let configs = configs(folder, count, network.as_ref(), &mut ports)?;
+        let mut configs = configs(folder, count, network.as_ref(), &mut ports)?;
+        if fault_injection.rest && implementation.has_rest() {
+            for config in &mut configs {
+                config.rest = Some(format!("127.0.0.1:{}", ports.reserve(0)?));
+            }
+        }
         let mut brokers = Brokers {
             implementation: implementation.clone(),
             children: configs.iter().map(|_| None).collect(),
@@ -151,6 +158,11 @@ impl Brokers {
     pub(super) fn bootstrap(&self) -> String {
         let addresses = self.configs.iter().map(|config| config.advertised.clone());
         addresses.collect::<Vec<_>>().join(",")
+    }
+
+    /// The listeners for HTTP producers, if the scenario has any.
+    pub(super) fn rest_addresses(&self) -> Vec<String> {
+        Vec::from_iter(self.configs.iter().filter_map(|it| it.rest.clone()))
     }
 
     /// Address of a broker's client listener.
@@ -439,6 +451,7 @@ fn configs(
             client,
             peer,
             http,
+            rest: None,
             folder,
             data,
             cleans: false,

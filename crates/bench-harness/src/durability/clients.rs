@@ -14,7 +14,7 @@ use super::clock::Clock;
 use super::operation_client::OperationClient;
 use super::producers::{self, Counters, ProducerHistory, ProducerTask};
 use super::share_consumers::{self, ShareConsumerTask, ShareGroup};
-use super::{admins, committers, consumers, transactions, transformers};
+use super::{admins, committers, consumers, http_producers, transactions, transformers};
 use drave_client::{Cluster, delete_group};
 
 /// Clients that create and delete topics.
@@ -148,6 +148,29 @@ impl Load {
         self.producers + self.plain_producers + self.acks1_producers + self.transactional_producers
     }
 
+    /// Settings of an idempotent producer with `acks=all`.
+    fn producer_task(
+        &self,
+        cluster: Cluster,
+        topic: &str,
+        clock: Clock,
+        counters: &Arc<Counters>,
+    ) -> ProducerTask {
+        ProducerTask {
+            cluster,
+            topic: topic.to_owned(),
+            partitions: self.partitions,
+            acks: -1,
+            idempotent: true,
+            rate: self.rate.div_ceil(self.all_producers()),
+            value_bytes: self.value_bytes,
+            keyed: self.compacted,
+            request_timeout: self.request_timeout.unwrap_or(producers::REQUEST_TIMEOUT),
+            clock,
+            counters: counters.clone(),
+        }
+    }
+
     /// Settings of each producer, with a transactional id if it writes transactions.
     fn producer_tasks(
         &self,
@@ -201,17 +224,9 @@ impl Clients {
             callers: JoinSet::new(),
         };
         let task = |acks, idempotent| ProducerTask {
-            cluster: cluster(),
-            topic: topic.to_owned(),
-            partitions: load.partitions,
             acks,
             idempotent,
-            rate: load.rate.div_ceil(load.all_producers()),
-            value_bytes: load.value_bytes,
-            keyed: load.compacted,
-            request_timeout: load.request_timeout.unwrap_or(producers::REQUEST_TIMEOUT),
-            clock,
-            counters: counters.clone(),
+            ..load.producer_task(cluster(), topic, clock, counters)
         };
         for (task, transactional_id) in load.producer_tasks(topic, task) {
             let stop = clients.stop_producers.subscribe();
@@ -265,6 +280,16 @@ impl Clients {
             }
         }
         clients
+    }
+
+    /// Starts an HTTP producer for each address.
+    pub(super) fn start_http(&mut self, load: &Load, addresses: &[String], clock: Clock) {
+        for first in 0..addresses.len() {
+            let task = load.producer_task(self.admin.clone(), &self.topic, clock, &self.counters);
+            let addresses = [&addresses[first..], &addresses[..first]].concat();
+            let stop = self.stop_producers.subscribe();
+            (self.producers).spawn(http_producers::produce(task, addresses, stop));
+        }
     }
 
     /// Stops the producers, then the consumers, and adds their records to the history. Adds a

@@ -55,6 +55,8 @@ pub(super) struct BrokerConfig {
     pub(super) peer: String,
     /// Listener for `/metrics`, `HOST:PORT`.
     pub(super) http: String,
+    /// drave's `rest.listen`, `HOST:PORT`.
+    pub(super) rest: Option<String>,
     /// Folder for the broker's configuration and log output. Disk faults don't affect it.
     pub(super) folder: PathBuf,
     /// Data directory.
@@ -111,6 +113,17 @@ impl Implementation {
     /// directly.
     pub(super) fn followers_serve(&self) -> bool {
         matches!(self, Implementation::Kafka { .. })
+    }
+
+    /// Whether the brokers can accept records over HTTP, which older versions of drave cannot.
+    pub(super) fn has_rest(&self) -> bool {
+        let Implementation::Drave { program } = self else {
+            return false;
+        };
+        program.as_ref().is_none_or(|program| {
+            let help = Command::new(program).args(["server", "--help"]).output();
+            help.is_ok_and(|it| String::from_utf8_lossy(&it.stdout).contains("--rest-listen"))
+        })
     }
 
     /// Time limit for the start of a cluster, in seconds.
@@ -192,6 +205,9 @@ impl Implementation {
                 command.extend(sharing.map(OsString::from));
                 if let Some(bytes) = config.memory_bytes {
                     command.push(format!("--memory-max-bytes={bytes}").into());
+                }
+                if let Some(address) = &config.rest {
+                    command.push(format!("--rest-listen={address}").into());
                 }
                 if config.cleans {
                     command.push(format!("--log-cleaner-backoff-ms={CLEANER_BACKOFF_MS}").into());

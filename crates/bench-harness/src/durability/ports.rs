@@ -32,7 +32,7 @@ impl Ports {
     }
 
     /// Reserves `port`, or any free port if it is 0.
-    fn reserve(&mut self, port: u16) -> io::Result<u16> {
+    pub(super) fn reserve(&mut self, port: u16) -> io::Result<u16> {
         let socket = TcpSocket::new_v4()?;
         socket.bind((Ipv4Addr::LOCALHOST, port).into())?;
         // The option is set after the bind, so that two reservations never share a port.

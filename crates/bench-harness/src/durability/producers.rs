@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout};
 
 use super::clock::Clock;
+use super::http_producers::Requests;
 use drave_client::{BatchReport, Cluster, Producer, ProducerConfig};
 
 /// Time between bursts of records.
@@ -40,6 +41,7 @@ pub(super) struct Counters {
     pub(super) read_to: Vec<AtomicI64>,
     /// When a share consumer last received records or failed to fetch, in microseconds.
     pub(super) last_shared_us: AtomicU64,
+    pub(super) http_requests: Mutex<Requests>,
     next_producer: AtomicU32,
     pub(super) next_transaction: AtomicU32,
 }
@@ -52,6 +54,7 @@ impl Counters {
             worst_gap_us: AtomicU64::new(0),
             read_to: (0..partitions).map(|_| AtomicI64::new(0)).collect(),
             last_shared_us: AtomicU64::new(0),
+            http_requests: Mutex::default(),
             next_producer: AtomicU32::new(0),
             next_transaction: AtomicU32::new(0),
         }

@@ -28,6 +28,7 @@ use super::testbed::Testbed;
 use super::topics::create_topic;
 use crate::checker::Verdict;
 use crate::load::{self, ProduceLoad};
+use crate::poison::Unpoisoned;
 use drave_client::{Cluster, ProducerConfig};
 
 /// Time without faults before the first fault and after the last.
@@ -109,6 +110,8 @@ impl Runner {
                 .await;
         }
         fault_injection.cleaning = load.compacted;
+        // The records of HTTP producers have no keys.
+        fault_injection.rest &= !load.compacted;
         let mut brokers = Brokers::start(&self.implementation, &folder, fault_injection).await?;
         let bootstrap = brokers.bootstrap();
         let cluster = || Cluster::new(&bootstrap, "drave-bench");
@@ -130,7 +133,7 @@ impl Runner {
         let clock = Clock::start();
         let counters = Arc::new(Counters::new(self.load.partitions));
         progress.scenario(&scenario.name(), &counters);
-        let clients = Clients::start(
+        let mut clients = Clients::start(
             &load,
             share_group,
             TOPIC,
@@ -139,6 +142,8 @@ impl Runner {
             clock,
             &counters,
         );
+        let rest_addresses = brokers.rest_addresses();
+        clients.start_http(&load, &rest_addresses, clock);
         sleep(TIME_WITHOUT_FAULTS).await;
         let mut testbed = Testbed {
             brokers: &mut brokers,
@@ -196,6 +201,10 @@ impl Runner {
             let peak_bytes = testbed.brokers.peak_bytes();
             let replicas = load.partitions.into();
             read = read.and(memory::check(peak_bytes, replicas, &mut testbed.notes));
+        }
+        if !rest_addresses.is_empty() {
+            let requests = counters.http_requests.lock().unpoisoned();
+            read = read.and(requests.check(scenario == Scenario::KillRolling, &mut testbed.notes));
         }
         testbed.note_flipped_bits();
         history.faults = std::mem::take(&mut testbed.faults);

@@ -169,6 +169,7 @@ impl Scenario {
             disk_bytes: None,
             without_holes: None,
             memory_bytes: self.is_overload().then_some(memory::BUDGET_BYTES),
+            rest: matches!(self, Scenario::RollingRestart | Scenario::KillRolling),
             more_brokers: match self {
                 Scenario::Move | Scenario::MoveAndKill => reassignments::MORE_BROKERS,
                 _ => 0,
