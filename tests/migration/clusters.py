@@ -148,7 +148,7 @@ def kafka_cluster(directory: Path) -> Iterator[Cluster]:
 
 
 @contextmanager
-def drave_cluster(directory: Path, *flags: str) -> Iterator[Cluster]:
+def drave_cluster(directory: Path, *flags: str, has_rest: bool = False) -> Iterator[Cluster]:
     drave = Cluster("drave", directory, {1: 18092, 2: 18102, 3: 18112})
     peers = ",".join(f"{node}@127.0.0.1:{port + 1}" for node, port in drave.ports.items())
     try:
@@ -163,6 +163,7 @@ def drave_cluster(directory: Path, *flags: str) -> Iterator[Cluster]:
                 f"--http-listen=127.0.0.1:{port + 2}",
                 f"--peers={peers}",
                 "--group-initial-rebalance-delay-ms=0",
+                *([f"--rest-listen=127.0.0.1:{port + 4}"] if has_rest else []),
                 *flags,
             ]
             drave.start(node)

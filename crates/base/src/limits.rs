@@ -116,6 +116,12 @@ pub const REST_STREAM_RECORDS_MAX: usize = 256;
 pub const REST_STREAM_BYTES_MAX: usize = 2 * MIB;
 /// Bytes of one read of the schema registry's topic, unless one batch is larger.
 pub const SCHEMAS_READ_BYTES: usize = scaled!(MIB, 2 * KIB);
+/// Maximum size of the records in a response or event of HTTP consume. A larger record is sent alone.
+pub const REST_PAGE_BYTES_MAX: usize = MIB;
+/// Maximum size of a decompressed record of HTTP consume. It must fit an inter-broker message.
+pub const REST_READ_RECORD_BYTES_MAX: usize = 56 * MIB;
+/// Maximum number of partitions in a new cursor of HTTP consume, which must fit the request head.
+pub const REST_READ_PARTITIONS_MAX: usize = 2_000;
 /// Maximum size of a request that the console forwards to another broker.
 pub const ENVELOPE_BYTES_MAX: usize = MIB;
 /// Buffer size of the pipe between the console's client and the inter-broker connections.

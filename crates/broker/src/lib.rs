@@ -32,3 +32,5 @@ pub mod simulated_broker;
 pub mod startup;
 pub(crate) mod transactions;
 mod unreadable_tables;
+
+pub use handlers::records::rest_reads;

@@ -190,6 +190,7 @@ pub(crate) async fn assemble(
     schemas.attach(&broker);
     broker_records::serve(&broker);
     crate::rest_records::serve(&broker);
+    crate::handlers::records::rest_reads::serve(&broker);
     let parts = broker.clone();
     tasks.push(tokio::spawn(async move {
         let new = &parts.new_partitions;

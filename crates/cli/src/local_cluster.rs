@@ -395,6 +395,7 @@ impl Plan {
             ])
             .args(registry_port.map(|port| format!("--schema-registry-listen=127.0.0.1:{port}")))
             .args(rest_port.map(|port| format!("--rest-listen=127.0.0.1:{port}")))
+            .args(rest_port.map(|_| "--rest-consume-enable=true"))
             .args(["--peers", &peers.collect::<Vec<_>>().join(",")])
             .args(["--local-brokers", &self.nodes.to_string()])
             .args(["--group-initial-rebalance-delay-ms", "0"])

@@ -54,7 +54,7 @@ pub use group_member::GroupMember;
 pub use kerberos::Kerberos;
 pub use offsets::{
     Committer, EARLIEST, LATEST, available_offsets, commit_offsets, last_stable_offsets,
-    leader_epochs, list_offsets, list_offsets_of, stable_offsets,
+    leader_epochs, list_offsets, list_offsets_of, list_readable_offsets, stable_offsets,
 };
 pub use producer::{BatchReport, NewRecord, Producer, ProducerConfig, partition_of};
 pub use restrictions::Restrictions;

@@ -49,6 +49,16 @@ pub async fn list_offsets_of(
     retry_list_offsets(cluster, topic, timestamp, false, Some(partitions)).await
 }
 
+/// Like [`list_offsets_of`], for a `read_committed` consumer.
+pub async fn list_readable_offsets(
+    cluster: &Cluster,
+    topic: &str,
+    partitions: &[i32],
+    timestamp: i64,
+) -> Result<BTreeMap<i32, i64>, ClientError> {
+    retry_list_offsets(cluster, topic, timestamp, true, Some(partitions)).await
+}
+
 /// Lists the last stable offset of each partition, which is where a `read_committed` consumer
 /// stops.
 pub async fn last_stable_offsets(

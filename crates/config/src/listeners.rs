@@ -76,6 +76,15 @@ pub fn registry_protocol(config: &Config) -> SecurityProtocol {
     (config.schema_registry_security_protocol).unwrap_or_else(|| most_secure_protocol(config))
 }
 
+/// The entries of `rest.consume.origins`.
+pub fn consume_origins(config: &Config) -> impl Iterator<Item = &str> {
+    let origins = config.rest_consume_origins.as_deref().unwrap_or_default();
+    origins
+        .split(',')
+        .map(str::trim)
+        .filter(|it| !it.is_empty())
+}
+
 /// The protocol of `rest.listen`, with the same default as [`registry_protocol`].
 pub fn rest_protocol(config: &Config) -> SecurityProtocol {
     (config.rest_security_protocol).unwrap_or_else(|| most_secure_protocol(config))

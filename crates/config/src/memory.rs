@@ -3,7 +3,7 @@
 //! The budgets overlap, and rarely fill together. Apart from the replicas, they must total at most
 //! twice the setting, as the formula in `docs/DEPLOYING.md` states. Replicas, connections and
 //! idempotent producers are further terms: their memory grows with their number, not with the load.
-//! The budgets for schemas and for HTTP produce belong to the formula's term for state.
+//! The budgets for schemas and for HTTP clients belong to the formula's term for state.
 
 use std::fs;
 use std::path::Path;
@@ -64,6 +64,8 @@ pub struct Memory {
     pub parsed_schemas: usize,
     /// Records of HTTP produce that wait for their partition's leader.
     pub rest_queued: usize,
+    /// Records of HTTP consume that are not sent yet.
+    pub rest_read: usize,
     /// The number of fetch sessions.
     pub fetch_sessions: usize,
     /// The number of partitions in all fetch sessions. Each uses about 250 unbudgeted bytes.
@@ -102,6 +104,7 @@ impl Memory {
             stored_schemas: set(config.schema_registry_max_bytes).unwrap_or(schemas),
             parsed_schemas: schemas,
             rest_queued: share(16).max(REST_QUEUED_BYTES_MIN),
+            rest_read: share(16).max(REST_QUEUED_BYTES_MIN),
             fetch_sessions: set(config.max_incremental_fetch_session_cache_slots)
                 .unwrap_or(share(1 << 20).max(FETCH_SESSIONS_MIN)),
             fetch_session_partitions: share(4 << 10).max(FETCH_SESSION_PARTITIONS_MIN),

@@ -211,6 +211,12 @@ settings! {
     /// Security protocol of rest.listen, with the values and the default of
     /// schema.registry.security.protocol.
     "rest.security.protocol" rest_security_protocol: Option<SecurityProtocol> = None;
+    /// Whether clients of rest.listen can read records. ACLs apply. Without ACLs, every client that
+    /// can produce there can then also read every topic.
+    "rest.consume.enable" rest_consume_enable: bool = false;
+    /// Origins of other sites whose pages may read records from rest.listen (CORS), separated by
+    /// commas, such as `https://app.example.com`; default: none.
+    "rest.consume.origins" rest_consume_origins: Option<String> = None;
     /// Whether the web console is served. ACLs apply to its users. By default it is enabled for
     /// local and for authenticated users. It is never served without authentication if clients must
     /// authenticate.

@@ -137,6 +137,15 @@ impl Config {
     }
 
     fn check_limits(&self, problems: &mut Vec<String>) {
+        for origin in crate::listeners::consume_origins(self) {
+            let host = origin.split_once("://").map(|(_, host)| host);
+            if host.is_none_or(|it| it.is_empty() || it.contains(['/', '*', ' '])) {
+                problems.push(format!(
+                    "rest.consume.origins has {origin:?}: expected SCHEME://HOST[:PORT], without a \
+                     path or a wildcard"
+                ));
+            }
+        }
         for setting in SETTINGS {
             let text = setting.value(self);
             // Clients can read settings, and the doctor's support bundle includes them.
@@ -214,6 +223,15 @@ fn has_user(url: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::super::tests::load;
+
+    #[test]
+    fn an_origin_names_exactly_one_site() {
+        let is_valid = |origins| load(None, &["--rest-consume-origins", origins]).is_ok();
+        assert!(is_valid("https://a.example, http://localhost:3000"));
+        for origins in ["*", "null", "https://*.example", "https://a.example/"] {
+            assert!(!is_valid(origins), "{origins}");
+        }
+    }
 
     #[test]
     fn a_ratio_above_1_and_a_password_in_a_url_are_refused() {

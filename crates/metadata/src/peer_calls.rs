@@ -47,6 +47,10 @@ pub enum Service {
     InSyncAdding = 95,
     /// Forwards a Kafka request on behalf of a principal.
     Envelope = 13,
+    /// Reads records for HTTP consume.
+    RestReads = 120,
+    /// Waits for records for HTTP consume.
+    RestWaits = 121,
     /// Fetches a broker's recent metrics for the console.
     History = 14,
     /// Queries a partition leader for consumer lag.

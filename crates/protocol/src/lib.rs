@@ -39,6 +39,7 @@ pub mod scan;
 pub mod schema_ids;
 pub mod streams_groups;
 pub mod throttle_time;
+pub mod whole_records;
 pub mod wire;
 
 pub use extensions::{

@@ -45,7 +45,7 @@ pub(crate) enum HeaderPiece<'a> {
     /// A chunk of the value. A null value has no chunks.
     Value(&'a [u8]),
     /// The header is complete.
-    End,
+    End { has_value: bool },
 }
 
 /// Like [`next_with_fields`], but also passes the record's headers to `header`.
@@ -71,8 +71,8 @@ pub(crate) fn next_with_headers(
     for _ in 0..headers {
         let name = u64::try_from(fields.varint()?).map_err(|_| ErrorKind::InvalidData)?;
         fields.visit(name, |chunk| header(HeaderPiece::Name(chunk)))?;
-        fields.visit_nullable(|chunk| header(HeaderPiece::Value(chunk)))?;
-        header(HeaderPiece::End);
+        let has_value = fields.visit_nullable(|chunk| header(HeaderPiece::Value(chunk)))?;
+        header(HeaderPiece::End { has_value });
     }
     match fields.left {
         0 => Ok(RecordHead {

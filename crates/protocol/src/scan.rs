@@ -84,7 +84,7 @@ impl Scan {
         let on_header = |piece: HeaderPiece<'_>| match piece {
             HeaderPiece::Name(chunk) => name.extend(chunk),
             HeaderPiece::Value(chunk) => content.extend(chunk),
-            HeaderPiece::End => {
+            HeaderPiece::End { .. } => {
                 let (name, content) = (std::mem::take(&mut name), std::mem::take(&mut content));
                 let is_named = |header: &str| name.as_slice() == header.as_bytes();
                 if self.wanted.expected_offset && is_named(EXPECTED_OFFSET_HEADER) {

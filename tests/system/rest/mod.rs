@@ -1,5 +1,6 @@
 //! HTTP produce, on the listener `rest.listen`.
 
+mod consume;
 mod faults;
 mod limits;
 mod routes;

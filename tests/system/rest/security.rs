@@ -9,7 +9,7 @@ use crate::cluster::kafka::eventually;
 use crate::oauthbearer::Provider;
 use crate::security::{Secured, run, succeeds};
 
-fn port(cluster: &Secured) -> u16 {
+pub(super) fn port(cluster: &Secured) -> u16 {
     let (_, port) = cluster.bootstrap.rsplit_once(':').unwrap();
     port.parse::<u16>().unwrap() + 4
 }

@@ -70,7 +70,11 @@ impl StartPosition {
             .await
     }
 
-    async fn resolve<F>(self, list: impl Fn(i64) -> F) -> Result<BTreeMap<i32, i64>, ClientError>
+    /// Resolves the position with `list`, which returns the offsets for a ListOffsets timestamp.
+    pub async fn resolve<F>(
+        self,
+        list: impl Fn(i64) -> F,
+    ) -> Result<BTreeMap<i32, i64>, ClientError>
     where
         F: Future<Output = Result<BTreeMap<i32, i64>, ClientError>>,
     {

@@ -43,11 +43,19 @@ pub struct ListenerMetrics {
     pub responses: BTreeMap<u16, u64>,
 }
 
-/// The metrics of HTTP produce.
+/// The metrics of HTTP produce and consume.
 #[derive(Clone, Debug, Default)]
 pub struct RestMetrics {
     /// The listener `rest.listen`.
     pub listener: ListenerMetrics,
+    /// Open reads and streams.
+    pub consumers: usize,
+    /// Reads that were refused because of their number.
+    pub refused_consumers: u64,
+    /// Records that were returned to consumers.
+    pub consumed: u64,
+    /// The memory of the records that wait for their consumers.
+    pub unsent_bytes: usize,
     /// Records that were written.
     pub written: u64,
     /// Records that were queued, and certainly not written.

@@ -7,6 +7,7 @@
 //! A response with an error status means that no record of the request was written.
 
 mod batcher;
+mod consume;
 mod error;
 mod json_text;
 mod metadata;
@@ -37,7 +38,7 @@ pub fn serve(
     connections_max: usize,
     access: Access,
 ) -> JoinHandle<()> {
-    let rest = Arc::new(Rest::new(broker, access.with_tokens()));
+    let rest = Arc::new(Rest::new(broker, access.with_tokens(), connections_max));
     let listener = Listener::new(connections_max);
     let (counted, batcher) = (listener.clone(), Arc::downgrade(&rest.batcher));
     broker.collectors.register(move |metrics| {
@@ -52,6 +53,9 @@ pub fn serve(
 impl Api for Rest {
     fn handle(self: Arc<Self>, exchange: &mut Exchange) -> BoxFuture<'_, Response> {
         Box::pin(async move {
+            if let Some(response) = consume::handle(&self, exchange).await {
+                return response;
+            }
             let session = match Session::open(self, &exchange.head.headers, &exchange.client).await
             {
                 Ok(session) => session,
@@ -102,7 +106,8 @@ async fn route(session: &Session, exchange: &mut Exchange) -> Result<Response> {
         ("GET", ["v3", "clusters", id]) => metadata::clusters(session, &exchange.head, Some(id)),
         (_, ["consumers", ..]) => Err(Error::new(
             code::NOT_FOUND,
-            "drave has no consumer API over HTTP: use a Kafka client, or Strimzi's Kafka Bridge",
+            "drave has no consumer groups over HTTP: use GET /topics/T/records, a Kafka client, \
+             or Strimzi's Kafka Bridge",
         )),
         _ => Err(Error::new(
             code::NOT_FOUND,

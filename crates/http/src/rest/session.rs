@@ -20,6 +20,7 @@ use drave_metadata::state::names::kafka_uuid;
 use drave_partition::registry::TopicHandle;
 
 use super::batcher::{Batcher, Pending};
+use super::consume::Readers;
 use super::error::{Error, Result, code};
 use super::record::Record;
 use super::schemas::Schemas;
@@ -38,12 +39,13 @@ pub(super) struct Rest {
     pub access: Access,
     pub batcher: Arc<Batcher>,
     pub schemas: Schemas,
+    pub readers: Arc<Readers>,
     /// Has this broker's principal, so a request must be authorized first.
     pub cluster: Cluster,
 }
 
 impl Rest {
-    pub(super) fn new(broker: &Arc<Broker>, access: Access) -> Rest {
+    pub(super) fn new(broker: &Arc<Broker>, access: Access, connections_max: usize) -> Rest {
         let sender = Sender {
             principal: broker_principal(broker.config.node_id),
             address: Ipv4Addr::LOCALHOST.into(),
@@ -54,6 +56,7 @@ impl Rest {
             access,
             batcher: Batcher::new(broker),
             schemas: Schemas::new(broker),
+            readers: Readers::new(broker, connections_max),
             cluster: envelope::cluster_for(broker, sender, &OlderBrokers::default()),
         }
     }
@@ -63,7 +66,7 @@ impl Rest {
 pub(super) struct Session {
     pub rest: Arc<Rest>,
     pub caller: Caller,
-    quotas: Option<Arc<quotas::Client>>,
+    pub quotas: Option<Arc<quotas::Client>>,
 }
 
 impl Session {

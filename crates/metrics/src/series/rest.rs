@@ -1,4 +1,4 @@
-//! The metrics of HTTP produce.
+//! The metrics of HTTP produce and consume.
 
 use prometheus_client::metrics::MetricType;
 
@@ -43,5 +43,33 @@ pub(super) const SERIES: &[Series] = &[
         labels: &[],
         help: "Memory of the records from rest.listen that wait for their partition's leader.",
         samples: |now| one(Value::Gauge(now.rest.queued_bytes as i64)),
+    },
+    Series {
+        name: "rest_consumers",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Open reads and event streams on rest.listen.",
+        samples: |now| one(Value::Gauge(now.rest.consumers as i64)),
+    },
+    Series {
+        name: "rest_refused_consumers",
+        kind: MetricType::Counter,
+        labels: &[],
+        help: "Reads that rest.listen has refused because it had too many consumers.",
+        samples: |now| one(Value::Counter(now.rest.refused_consumers)),
+    },
+    Series {
+        name: "rest_consumed_records",
+        kind: MetricType::Counter,
+        labels: &[],
+        help: "Records that rest.listen has returned to consumers.",
+        samples: |now| one(Value::Counter(now.rest.consumed)),
+    },
+    Series {
+        name: "rest_unsent_bytes",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Memory of the records that wait for consumers on rest.listen.",
+        samples: |now| one(Value::Gauge(now.rest.unsent_bytes as i64)),
     },
 ];

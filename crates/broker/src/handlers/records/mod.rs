@@ -8,5 +8,6 @@ pub(crate) mod offset_lookup;
 pub(crate) mod produce;
 pub(crate) mod record_calls;
 pub(crate) mod record_reads;
+pub mod rest_reads;
 #[cfg(test)]
 mod tests;

@@ -1,0 +1,68 @@
+//! Server-sent events. An event has a page of records, and the cursor after them as its id.
+//!
+//! An EventSource reconnects after a stream ends, but never after an error status. A temporary
+//! error is therefore an event of a stream with status 200.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::response::Response;
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+
+use super::budget::Charge;
+use super::reader::{Reader, is_temporary};
+use super::request::EVENT_STREAM;
+use crate::api_listener::Slot;
+use crate::rest::error::{Result, code, respond, to_json};
+
+/// Keeps proxies from closing an idle stream, and reveals a client that has left.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
+const HEARTBEAT: Bytes = Bytes::from_static(b":\n");
+/// The milliseconds before an EventSource reconnects.
+const RETRY: &str = "retry: 1000\n";
+
+pub(super) async fn stream(mut reader: Reader, slot: Arc<Slot>) -> Result<Response> {
+    let (records, charge) = match reader.read().await {
+        Ok((page, _)) => (page.records, page.charge),
+        Err(error) if !is_temporary(error.code) => return Err(error),
+        Err(_) => (Vec::new(), Charge::new(&reader.rest.readers.budget)),
+    };
+    // Even without records: a client that has started at the end must resume there.
+    let first = event(RETRY, &reader, &records, charge);
+    let others = stream::unfold(Some(reader), move |reader| {
+        slot.touch();
+        async move {
+            let mut reader = reader.filter(|it| !*it.rest.broker.http_stopping.borrow())?;
+            let sent = reader.cursor.clone();
+            let chunk = match reader.next(HEARTBEAT_INTERVAL).await {
+                Ok(_) if reader.cursor == sent => HEARTBEAT,
+                Ok(page) => event("", &reader, &page.records, page.charge),
+                Err(error) if error.code == code::THROTTLED => HEARTBEAT,
+                // After a temporary error, another broker may be able to continue.
+                Err(error) => return Some((error_event(&to_json(&error)), None)),
+            };
+            Some((chunk, Some(reader)))
+        }
+    });
+    let chunks = stream::iter([first]).chain(others).map(Ok::<_, Infallible>);
+    Ok(respond(EVENT_STREAM, Body::from_stream(chunks)))
+}
+
+/// The id comes last, because some clients keep the id of an incomplete event.
+fn event(fields: &str, reader: &Reader, records: &[u8], charge: Charge) -> Bytes {
+    let end = format!("]\nid: {}\n\n", reader.cursor.text());
+    charge.attach([fields.as_bytes(), b"data: [", records, end.as_bytes()].concat())
+}
+
+fn error_event(json: &[u8]) -> Bytes {
+    Bytes::from([RETRY.as_bytes(), b"event: error\ndata: ", json, b"\n\n"].concat())
+}
+
+/// Turns the response for a temporary error into a stream.
+pub(super) async fn reconnect_after(refusal: Response) -> Response {
+    let json = axum::body::to_bytes(refusal.into_body(), usize::MAX).await;
+    respond(EVENT_STREAM, error_event(&json.unwrap_or_default()))
+}

@@ -1,0 +1,266 @@
+//! Reads pages of records for one request, and advances its cursor.
+//!
+//! Every read authenticates and authorizes the client again, and the cursor passes only the records
+//! that are in a page.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use axum::http::HeaderMap;
+use drave_base::limits::REST_READ_RECORD_BYTES_MAX;
+use drave_broker::rest_reads::{Outcome, Position};
+use drave_metadata::state::acls::Operation;
+use drave_partition::registry::TopicHandle;
+use drave_schema::Notation;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, sleep};
+
+use super::budget::Charge;
+use super::cursor::Cursor;
+use super::leaders::{self, Waits};
+use super::render::Renderer;
+use super::request::Request;
+use crate::http_server::connection::Client;
+use crate::rest::error::{Error, Result, code};
+use crate::rest::session::{Rest, Session};
+use crate::schema_registry::Decoder;
+
+const OUT_OF_RANGE: u32 = 41001;
+const OTHER_TOPIC: u32 = 41002;
+const TRUNCATED: u32 = 41003;
+/// A request retries at least this long, so that it outlasts a failover.
+const RETRY_TIME: Duration = Duration::from_secs(5);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+pub(super) struct Reader {
+    pub rest: Arc<Rest>,
+    pub credentials: (HeaderMap, Client),
+    pub request: Request,
+    pub cursor: Cursor,
+    pub waits: Waits,
+    pub _permit: OwnedSemaphorePermit,
+}
+
+pub(super) struct Page {
+    /// JSON objects, separated by commas.
+    pub records: Vec<u8>,
+    pub charge: Charge,
+    /// Whether a partition has advanced, and has more to read.
+    has_more: bool,
+}
+
+pub(super) fn is_temporary(code: u32) -> bool {
+    matches!(code, code::UNAVAILABLE | code::THROTTLED)
+}
+
+impl Reader {
+    /// Waits for records. The page is empty only at the end of all partitions.
+    pub(super) async fn next(&mut self, wait: Duration) -> Result<Page> {
+        let (begun, broker) = (Instant::now(), self.rest.broker.clone());
+        let (mut stopping, mut failing_since) = (broker.http_stopping.subscribe(), None);
+        loop {
+            let read = self.read().await;
+            let is_stopping = *stopping.borrow();
+            let is_due = is_stopping || begun.elapsed() >= wait;
+            failing_since = read
+                .is_err()
+                .then(|| failing_since.unwrap_or_else(Instant::now));
+            let has_retried =
+                is_stopping || failing_since.is_some_and(|it| it.elapsed() >= RETRY_TIME);
+            match read {
+                Ok((page, _)) if !page.records.is_empty() => return Ok(page),
+                Ok((page, _)) if page.has_more => {}
+                Ok((page, _)) if is_due => return Ok(page),
+                Ok((_, topic)) => {
+                    let leaders = leaders::of(&broker, &topic, &self.cursor);
+                    tokio::select! {
+                        () = self.waits.any(leaders, begun + wait) => {}
+                        _ = stopping.changed() => {}
+                    }
+                }
+                Err(it) if !is_temporary(it.code) || (is_due && has_retried) => return Err(it),
+                Err(_) => sleep(RETRY_PAUSE).await,
+            }
+        }
+    }
+
+    /// Reads once from each leader. An unavailable partition is an error only if no other partition
+    /// has records.
+    pub(super) async fn read(&mut self) -> Result<(Page, Arc<TopicHandle>)> {
+        let (headers, client) = &self.credentials;
+        let opened = Session::open(self.rest.clone(), headers, client).await;
+        let session = opened.map_err(|refusal| {
+            Error::new(
+                refusal.status().as_u16().into(),
+                "the credentials are no longer accepted",
+            )
+        })?;
+        let topic = session.topic(Operation::Read, &self.request.topic)?;
+        if topic.topic.id != self.cursor.topic {
+            return Err(other_topic(&session, &self.request.topic, &self.cursor).await);
+        }
+        let mut cursor = self.cursor.clone();
+        if cursor.partition.is_none() {
+            let count = topic.partitions.len().max(cursor.positions.len());
+            cursor.positions.resize(
+                count,
+                Position {
+                    offset: 0,
+                    epoch: -1,
+                },
+            );
+        }
+        let page = session
+            .metered(read_page(&session, &self.request, &topic, &mut cursor))
+            .await?;
+        self.cursor = cursor;
+        Ok((page, topic))
+    }
+}
+
+/// The cursor may also be newer than this broker's metadata.
+async fn other_topic(session: &Session, name: &str, cursor: &Cursor) -> Error {
+    let metadata = &session.rest.broker.metadata;
+    let is_current = Box::pin(metadata.catch_up(RETRY_TIME)).await.is_ok();
+    if !is_current || (metadata.image().topic(name)).is_some_and(|it| it.id == cursor.topic) {
+        return Error::new(
+            code::UNAVAILABLE,
+            "this broker is behind the cluster's metadata: retry",
+        );
+    }
+    let message = "the topic was recreated, or the cursor is of another topic: start without it";
+    Error::new(OTHER_TOPIC, message)
+}
+
+/// The weight that the caller's quotas allow now.
+fn allowance(session: &Session) -> Result<usize> {
+    let Some(quotas) = &session.quotas else {
+        return Ok(usize::MAX);
+    };
+    let now = std::time::Instant::now();
+    let mut delay = (quotas.send(0, now)).or_longer(quotas.work(Duration::ZERO, now));
+    if delay.time.is_zero() {
+        return Ok(quotas.fetch_bytes_max());
+    }
+    delay.time = RETRY_PAUSE;
+    (session.rest.broker.quotas.throttled).count(&quotas.user, delay);
+    let message = format_args!("the quota {} is exceeded: retry later", delay.quota);
+    Err(Error::new(code::THROTTLED, message))
+}
+
+async fn read_page(
+    session: &Session,
+    request: &Request,
+    topic: &Arc<TopicHandle>,
+    cursor: &mut Cursor,
+) -> Result<Page> {
+    let Rest {
+        broker, readers, ..
+    } = &*session.rest;
+    let weight_max = request.weight_max.min(allowance(session)?);
+    let leaders = leaders::of(broker, topic, cursor);
+    let (mut outcomes, charges) = leaders::read(&leaders, &readers.budget, weight_max).await;
+    let renderer = Renderer {
+        session,
+        decoder: Decoder::new(broker, &session.caller, Notation::Standard),
+        topic: &request.topic,
+        formats: request.formats,
+    };
+    // Schemas and escapes can expand records far beyond their charge.
+    let json_max = charges.iter().map(Charge::bytes).max().unwrap_or(0) / 2;
+    let (mut json, mut weight, mut count) = (Vec::new(), 0, 0);
+    let (mut obstacle, mut has_more) = (None, false);
+    'partitions: for (index, partition) in cursor.in_turn() {
+        let offset = cursor.positions[index].offset;
+        let (records, next) = match outcomes.remove(&partition) {
+            Some(Outcome::Records {
+                records,
+                next,
+                is_behind,
+            }) if !is_behind || next.offset > offset => {
+                has_more |= is_behind;
+                (records, next)
+            }
+            other => {
+                let place = format_args!("offset {offset} of {}-{partition}", request.topic);
+                match error_of(other).within(place) {
+                    error if is_temporary(error.code) => obstacle = Some(error),
+                    error => return Err(error),
+                }
+                continue;
+            }
+        };
+        for (record, epoch) in records {
+            weight += record.weight;
+            if count == 0 {
+                cursor.turn = (index + 1) % cursor.positions.len();
+            } else if weight > weight_max || json.len() > json_max {
+                continue 'partitions;
+            } else {
+                json.push(b',');
+            }
+            cursor.positions[index] = Position {
+                offset: record.offset + 1,
+                epoch,
+            };
+            json.extend(renderer.render(partition, record).await?);
+            count += 1;
+            tokio::task::consume_budget().await;
+        }
+        cursor.positions[index] = next;
+    }
+    if let Some(error) = obstacle.filter(|_| count == 0 && !has_more) {
+        return Err(error);
+    }
+    drop(charges);
+    let mut charge = Charge::new(&readers.budget);
+    if !charge.require(json.len()) {
+        return Err(out_of_memory());
+    }
+    if let Some(quotas) = &session.quotas {
+        quotas.send(json.len(), std::time::Instant::now());
+    }
+    readers.records.fetch_add(count, Relaxed);
+    Ok(Page {
+        records: json,
+        charge,
+        has_more,
+    })
+}
+
+fn out_of_memory() -> Error {
+    Error::new(
+        code::UNAVAILABLE,
+        "too many large records wait for HTTP consumers: retry",
+    )
+}
+
+/// Why a partition has not advanced.
+fn error_of(outcome: Option<Outcome>) -> Error {
+    match outcome {
+        Some(Outcome::OutOfRange(start, end)) => Error::new(
+            OUT_OF_RANGE,
+            format_args!(
+                "the position is not in the log, which starts at {start} and ends at {end}"
+            ),
+        ),
+        Some(Outcome::Truncated(end)) => Error::new(
+            TRUNCATED,
+            format_args!("a recovery has removed the records from offset {end} on"),
+        ),
+        Some(Outcome::TooLarge(weight)) if weight > REST_READ_RECORD_BYTES_MAX => Error::new(
+            code::UNPROCESSABLE,
+            format_args!("the next record expands to {weight} bytes: use a Kafka client"),
+        ),
+        Some(Outcome::TooLarge(_)) => out_of_memory(),
+        Some(Outcome::Unavailable(reason)) => Error::new(code::UNAVAILABLE, reason),
+        Some(Outcome::Records { .. }) => {
+            Error::new(code::UNAVAILABLE, "the records are still loading: retry")
+        }
+        None => Error::new(
+            code::UNAVAILABLE,
+            "the leader is unreachable, or its version does not support HTTP consume: retry",
+        ),
+    }
+}

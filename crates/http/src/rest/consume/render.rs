@@ -1,0 +1,130 @@
+//! Writes a record as JSON on one line. A key or value that does not have the requested format
+//! falls back to text or base64, so that no record stops a consumer.
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
+use drave_broker::rest_reads::Record;
+use drave_registry_client::{KEY_HEADER, VALUE_HEADER};
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+
+use crate::rest::error::{Error, Result, code};
+use crate::rest::session::Session;
+use crate::schema_registry::Decoder;
+
+/// Deeper JSON is returned as a string, because it can make a client reject the whole response.
+const DEPTH_MAX: usize = 60;
+
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Format {
+    /// Also decodes records with a schema.
+    Json,
+    String,
+    Binary,
+}
+
+pub(super) struct Renderer<'a> {
+    pub session: &'a Session,
+    pub decoder: Decoder,
+    pub topic: &'a str,
+    /// Of the key and of the value.
+    pub formats: [Format; 2],
+}
+
+impl Renderer<'_> {
+    pub(super) async fn render(&self, partition: i32, record: Record) -> Result<Vec<u8>> {
+        let mut json = Vec::with_capacity(record.weight + 128);
+        put(&mut json, &["{\"topic\":"], self.topic);
+        put(&mut json, &[",\"partition\":"], partition);
+        put(&mut json, &[",\"offset\":"], record.offset);
+        put(&mut json, &[",\"timestamp\":"], record.timestamp);
+        let mut fields = [
+            ("key", record.key, self.formats[0]),
+            ("value", record.value, self.formats[1]),
+        ];
+        for ((name, bytes, format), header) in fields.iter_mut().zip([KEY_HEADER, VALUE_HEADER]) {
+            let Some(bytes) = bytes.as_mut().filter(|_| *format == Format::Json) else {
+                continue;
+            };
+            let header = record.headers.iter().rfind(|(it, _)| it == header);
+            let header = header.and_then(|(_, id)| id.as_deref());
+            let Some(decoded) = self.decoder.decode(header, bytes).await else {
+                continue;
+            };
+            put(&mut json, &[",\"", name, "_schema\":"], decoded.id);
+            match decoded.json {
+                Ok(text) => *bytes = text.into(),
+                Err(it) if it.is_outage => return Err(Error::new(code::UNAVAILABLE, it.message)),
+                Err(it) => {
+                    put(&mut json, &[",\"", name, "_error\":"], it.message);
+                    *format = Format::Binary;
+                }
+            }
+        }
+        let write = move || {
+            for (name, bytes, format) in fields {
+                put_field(&mut json, name, bytes, format);
+            }
+            json.extend(b",\"headers\":[");
+            for (index, (name, value)) in record.headers.into_iter().enumerate() {
+                let start = [if index > 0 { "," } else { "" }, "{\"key\":"];
+                put(&mut json, &start, String::from_utf8_lossy(&name));
+                put(
+                    &mut json,
+                    &[",\"value\":"],
+                    value.map(|it| BASE64_STANDARD.encode(it)),
+                );
+                json.push(b'}');
+            }
+            json.extend(b"]}");
+            Ok(json)
+        };
+        self.session.decode(record.weight, write).await
+    }
+}
+
+fn put(json: &mut Vec<u8>, prefix: &[&str], value: impl Serialize) {
+    prefix.iter().for_each(|it| json.extend(it.as_bytes()));
+    serde_json::to_writer(json, &value).expect("writing to memory does not fail");
+}
+
+fn put_field(json: &mut Vec<u8>, name: &str, bytes: Option<Bytes>, format: Format) {
+    let prefix = [",\"", name, "\":"];
+    let Some(bytes) = bytes else {
+        return put(json, &prefix, ());
+    };
+    let used = match (format, std::str::from_utf8(&bytes)) {
+        (Format::Json, Ok(text)) if is_json(text) => {
+            // In valid JSON, a line break is whitespace. It would end the data of an event.
+            let pieces = prefix.into_iter().chain(text.split(['\r', '\n']));
+            pieces.for_each(|it| json.extend(it.as_bytes()));
+            "json"
+        }
+        (Format::Json | Format::String, Ok(text)) => {
+            put(json, &prefix, text);
+            "string"
+        }
+        _ => {
+            put(json, &prefix, BASE64_STANDARD.encode(&bytes));
+            "binary"
+        }
+    };
+    put(json, &[",\"", name, "_format\":"], used);
+}
+
+fn is_json(text: &str) -> bool {
+    let (mut depth, mut is_in_string, mut is_escaped) = (0, false, false);
+    let is_shallow = |byte| {
+        match byte {
+            _ if is_escaped => is_escaped = false,
+            b'\\' => is_escaped = true,
+            b'"' => is_in_string = !is_in_string,
+            b'[' | b'{' if !is_in_string => depth += 1,
+            b']' | b'}' if !is_in_string => depth -= 1,
+            _ => {}
+        }
+        depth <= DEPTH_MAX
+    };
+    serde_json::from_str::<IgnoredAny>(text).is_ok() && text.bytes().all(is_shallow)
+}

@@ -1,0 +1,162 @@
+//! Cursors and streams while topics and brokers change.
+
+use serde_json::json;
+
+use super::start;
+use crate::cluster::kafka::eventually;
+use crate::cluster::signal;
+use crate::recover::{create, write};
+use crate::rest::{Http, assert_error};
+use crate::security::succeeds;
+
+#[test]
+fn any_broker_continues_a_cursor_and_no_partition_starves() {
+    let mut cluster = start(3, &[]);
+    let kafka = cluster.kafka();
+    create(&kafka, "orders", &[vec![1], vec![1], vec![2], vec![3]]);
+    (0..8).for_each(|it| write(&kafka, "orders", it % 4, &it.to_string()));
+    for broker in 1..=3 {
+        eventually("the broker to know all leaders", || {
+            let (_, page) = Http::to(&cluster, broker).fetch("");
+            (page["records"].as_array()?.len() == 8).then_some(())
+        });
+    }
+    let mut next = String::new();
+    for value in 0..8 {
+        let page = Http::to(&cluster, 1 + value % 3).page(&format!("{next}&max_bytes=1"));
+        assert_eq!(page.0, json!([value]));
+        next = page.1;
+    }
+    let mut http = Http::to(&cluster, 1);
+    assert_error(http.fetch(&format!("{next}&partition=1")), 400, "partition");
+
+    // An offline partition does not block the others, and is not mistaken for an empty one.
+    cluster.node_mut(3).kill();
+    write(&kafka, "orders", 2, "8");
+    let (values, next) = http.page(&next);
+    assert_eq!(values, json!([8]));
+    assert_error(
+        http.get(&format!("/topics/orders/records?{next}")),
+        503,
+        "orders-3",
+    );
+    assert_eq!(http.page("partition=1").0, json!([1, 5]));
+}
+
+#[test]
+fn a_cursor_fails_after_retention_or_the_recreation_of_its_topic() {
+    let cluster = start(1, &[]);
+    let (kafka, mut http) = (cluster.kafka(), Http::to(&cluster, 1));
+    kafka.create("orders", 1, &[]);
+    (0..3).for_each(|it| write(&kafka, "orders", 0, &it.to_string()));
+    let (_, next) = http.page("max_bytes=1");
+    assert_eq!(kafka.delete_before("orders", 1).0, 0);
+    assert_eq!(http.page(&next).0, json!([1, 2]));
+    assert_eq!(kafka.delete_before("orders", 2).0, 0);
+    assert_error(http.fetch(&next), 41001, "starts at 2");
+    let mut refused = Http::to(&cluster, 1).request_events(&next);
+    assert_error(refused.response().unwrap(), 41001, "offset 1 of orders-0");
+
+    let mut stream = Http::to(&cluster, 1).subscribe("");
+    assert_eq!(stream.streamed(), json!([2]));
+    kafka.delete("orders");
+    stream.assert_ends_with(40401);
+    kafka.create("orders", 1, &[]);
+    (0..3).for_each(|_| write(&kafka, "orders", 0, "new"));
+    assert_error(http.fetch(&next), 41002, "recreated");
+}
+
+#[test]
+fn a_cursor_fails_if_other_records_have_taken_the_offsets_that_it_has_read() {
+    let mut cluster = start(1, &[]);
+    let kafka = cluster.kafka();
+    kafka.create("orders", 1, &[]);
+    write(&kafka, "orders", 0, "kept");
+    let (_, before) = Http::to(&cluster, 1).page("");
+    let (data, snapshot) = (cluster.node(1).data(), cluster.dir().join("snapshot"));
+    signal("STOP", cluster.node(1).pid());
+    let mut copy = std::process::Command::new("cp");
+    succeeds(&copy.arg("-a").args([&data, &snapshot]).output().unwrap());
+    signal("CONT", cluster.node(1).pid());
+    write(&kafka, "orders", 0, "lost");
+    let (_, after) = Http::to(&cluster, 1).page("from=end");
+
+    cluster.node_mut(1).kill();
+    std::fs::remove_dir_all(&data).unwrap();
+    std::fs::rename(&snapshot, &data).unwrap();
+    let (flags, report) = (cluster.node(1).flags(), cluster.dir().join("report.json"));
+    let recover = |arguments: &[&str]| {
+        let mut command = std::process::Command::new(crate::cluster::drave());
+        succeeds(
+            &command
+                .arg("recover")
+                .args(arguments)
+                .args(flags)
+                .output()
+                .unwrap(),
+        )
+    };
+    std::fs::write(&report, recover(&["report"])).unwrap();
+    recover(&["restore", "--yes", report.to_str().unwrap()]);
+    cluster = cluster.start_all();
+    (0..2).for_each(|_| write(&kafka, "orders", 0, "new"));
+    let mut http = Http::to(&cluster, 1);
+    assert_error(http.fetch(&after), 41003, "from offset 1");
+    assert_eq!(http.page(&before).0, json!(["new", "new"]));
+}
+
+#[test]
+fn a_stream_has_heartbeats_and_follows_new_partitions() {
+    let cluster = start(1, &[]);
+    cluster.kafka().create("orders", 1, &[]);
+    let mut stream = Http::to(&cluster, 1).subscribe("from=end");
+    assert_eq!(stream.event().unwrap().data, json!([]));
+    assert_eq!(stream.event_text(), ":\n");
+    succeeds(&cluster.cli(1, "topic alter orders --partitions 2"));
+    write(&cluster.kafka(), "orders", 1, "new");
+    assert_eq!(stream.streamed(), json!(["new"]));
+    drop(stream);
+    eventually("the broker to notice that the client has left", || {
+        write(&cluster.kafka(), "orders", 0, "more");
+        (cluster.node(1).metric("drave_rest_consumers") == 0.0).then_some(())
+    });
+}
+
+#[test]
+fn a_stream_from_the_end_resumes_on_another_broker_after_its_leader_is_killed() {
+    let mut cluster = start(3, &[]);
+    let kafka = cluster.kafka();
+    kafka.create("orders", 1, &[]);
+    write(&kafka, "orders", 0, "old");
+    let leader = kafka.wait_leader("orders", 0);
+    let first = Http::to(&cluster, leader)
+        .subscribe("from=end")
+        .event()
+        .unwrap();
+    write(&kafka, "orders", 0, "missed");
+    cluster.node_mut(leader).kill();
+    let mut http = Http::to(&cluster, leader % 3 + 1);
+    http.page("");
+    http.headers += &format!("Last-Event-ID: {}\r\n", first.id);
+    assert_eq!(http.subscribe("from=end").streamed(), json!(["missed"]));
+}
+
+#[test]
+fn a_stopping_broker_ends_its_streams_and_long_polls() {
+    let mut cluster = start(1, &[]);
+    cluster.kafka().create("orders", 1, &[]);
+    let mut poll = Http::to(&cluster, 1);
+    let (_, next) = poll.page("");
+    let mut stream = Http::to(&cluster, 1).subscribe(&next);
+    let request = format!(
+        "GET /topics/orders/records?{next}&wait=50s HTTP/1.1\r\n{}\r\n",
+        poll.headers
+    );
+    poll.write(&request).unwrap();
+    eventually("both consumers", || {
+        (cluster.node(1).metric("drave_rest_consumers") == 2.0).then_some(())
+    });
+    assert!(cluster.node_mut(1).terminate().success());
+    assert_eq!(poll.response().unwrap().1["records"], json!([]));
+    assert!(std::iter::from_fn(|| stream.event()).all(|it| !it.is_error));
+}

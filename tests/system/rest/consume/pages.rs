@@ -1,0 +1,171 @@
+//! The records of a page, and their formats.
+
+use kafka_protocol::records::Compression;
+use serde_json::json;
+
+use super::{all, start};
+use crate::cluster::raw_batch::{RawBatch, RawRecord};
+use crate::cluster::transactions::{Producer, Protocol};
+use crate::recover::write;
+use crate::rest::{Http, assert_error};
+
+#[test]
+fn a_read_starts_anywhere_in_a_batch_of_any_compression() {
+    use Compression::{Gzip, Lz4, Snappy, Zstd};
+    let cluster = start(1, &[]);
+    let (kafka, mut http) = (cluster.kafka(), Http::to(&cluster, 1));
+    kafka.create("orders", 1, &[("retention.ms", "-1")]);
+    for (at, compression) in (0..).zip([Compression::None, Gzip, Snappy, Lz4, Zstd]) {
+        let records = [2 * at, 2 * at + 1].map(|it: i64| RawRecord::of(it.to_string()));
+        let mut batch = RawBatch::of(&records).compressed(compression);
+        batch.timestamp = 1000 * (at + 1);
+        assert_eq!(kafka.produce("orders", 0, batch.encode()).error_code, 0);
+    }
+    let mut next = "from=beginning".to_owned();
+    for value in 0..10 {
+        let page = http.page(&format!("{next}&max_bytes=1"));
+        assert_eq!(page.0, json!([value]));
+        next = page.1;
+    }
+    assert_eq!(http.page(&format!("{next}&wait=50ms")), (json!([]), next));
+    assert_eq!(
+        cluster.node(1).metric("drave_rest_consumed_records_total"),
+        10.0
+    );
+    for (from, first) in [
+        ("7", 7),
+        ("-1", 9),
+        ("end", 10),
+        ("1970-01-01T00:00:03Z", 4),
+    ] {
+        assert_eq!(
+            http.page(&format!("from={from}")).0,
+            json!(Vec::from_iter(first..10))
+        );
+    }
+    for (query, code, text) in [
+        ("from=11", 41001, "ends at 10"),
+        ("from=9223372036854775807", 41001, "ends at 10"),
+        ("from=soon", 400, "from"),
+        ("wait=long", 400, "wait"),
+        ("curser=x", 400, "curser"),
+        ("cursor=", 400, "invalid cursor"),
+        ("format=xml", 400, "xml"),
+        ("partition=-1", 40402, "Partition -1"),
+    ] {
+        assert_error(http.fetch(query), code, text);
+    }
+    assert_error(http.get("/topics/missing/records"), 40401, "missing");
+}
+
+#[test]
+fn a_record_falls_back_to_text_or_base64_and_cannot_forge_an_event() {
+    let cluster = start(1, &[]);
+    let mut http = Http::to(&cluster, 1);
+    cluster.kafka().create("orders", 1, &[]);
+    let deep = "[".repeat(200) + &"]".repeat(200);
+    let values: [&[u8]; 5] = [
+        b"{\"a\":\r\n\n1}",
+        b"x\n\nid: 1",
+        b"\xff",
+        b"",
+        deep.as_bytes(),
+    ];
+    let batch = RawBatch::of(&values.map(RawRecord::of));
+    cluster.kafka().produce("orders", 0, batch.encode());
+    let headers = json!([{ "key": "h", "value": "/w==" }, { "key": "h", "value": null }]);
+    http.written(
+        "orders",
+        "string",
+        &json!({ "records": [{ "key": "7", "headers": headers }] }),
+    );
+
+    let records = http.fetch("key_format=string").1["records"].take();
+    let values = json!([{ "a": 1 }, "x\n\nid: 1", "/w==", "", deep, null]);
+    assert_eq!(all(&records, "value"), values);
+    assert_eq!(
+        all(&records, "value_format"),
+        json!(["json", "string", "binary", "string", "string", null])
+    );
+    assert_eq!(records[0]["timestamp"], batch.timestamp);
+    assert_eq!(
+        (&records[5]["key"], &records[5]["headers"]),
+        (&json!("7"), &headers)
+    );
+    assert_eq!(Http::to(&cluster, 1).subscribe("").streamed(), values);
+}
+
+#[test]
+fn redpandas_route_returns_an_array_in_the_accepted_format() {
+    let cluster = start(1, &[]);
+    cluster.kafka().create("orders", 2, &[]);
+    for (partition, value) in [(0, "0"), (1, "1"), (1, "[2]")] {
+        write(&cluster.kafka(), "orders", partition, value);
+    }
+    for (format, value) in [("json", json!([2])), ("binary", json!("WzJd"))] {
+        let mut http = Http::to(&cluster, 1);
+        http.headers += &format!("Accept: application/vnd.kafka.{format}.v2+json\r\n");
+        let (_, records) =
+            http.get("/topics/orders/partitions/1/records?offset=1&timeout=1000&max_bytes=100000");
+        let fields = ["topic", "partition", "offset", "value"].map(|it| all(&records, it));
+        assert_eq!(json!(fields), json!([["orders"], [1], [1], [value]]));
+    }
+}
+
+#[test]
+fn records_are_decoded_with_their_schemas() {
+    let cluster = start(1, &[]);
+    let mut http = Http::to(&cluster, 1);
+    for (format, schema, value) in [
+        ("avro", r#"["null","int"]"#, json!({ "int": 7 })),
+        (
+            "protobuf",
+            r#"syntax = "proto3"; message M { int32 a = 1; }"#,
+            json!({ "a": 7 }),
+        ),
+        ("jsonschema", r#"{"type":"object"}"#, json!({ "a": 7 })),
+    ] {
+        cluster.kafka().create(format, 1, &[]);
+        let body = json!({ "value_schema": schema, "records": [{ "value": value }] });
+        let id = http.written(format, format, &body)["value_schema_id"].take();
+        let corrupt = RawRecord::of([0, 0, 0, 0, id.as_u64().unwrap() as u8, 0xff]);
+        cluster
+            .kafka()
+            .produce(format, 0, RawBatch::of(&[corrupt]).encode());
+        let records = http.get(&format!("/topics/{format}/records")).1["records"].take();
+        assert_eq!(records[0]["value"], value);
+        assert_eq!(records[0]["value_schema"], json!({ "id": id }));
+        assert_eq!(all(&records, "value_format"), json!(["json", "binary"]));
+        assert!(records[1]["value_error"].is_string());
+    }
+}
+
+#[test]
+fn only_committed_records_are_read_and_the_cursor_passes_markers() {
+    let cluster = start(1, &[]);
+    let (kafka, mut http) = (cluster.kafka(), Http::to(&cluster, 1));
+    kafka.create("orders", 1, &[]);
+    let mut producer = Producer::start(&kafka, Protocol::One, "id", 600_000);
+    // Several reads find only aborted records.
+    for _ in 0..3 {
+        assert_eq!(producer.produce("orders", 0, &"x".repeat(600_000)), 0);
+    }
+    assert_eq!(
+        (producer.end(false), producer.produce("orders", 0, "open")),
+        (0, 0)
+    );
+    write(&kafka, "orders", 0, "later");
+    let cursors = ["from=beginning", "from=end"].map(|it| http.page(it));
+    assert_eq!(producer.end(true), 0);
+    for (values, next) in cursors {
+        assert_eq!(values, json!([]));
+        assert_eq!(
+            http.page(&format!("{next}&wait=50s")).0,
+            json!(["open", "later"])
+        );
+    }
+    let (values, next) = http.page("from=0");
+    assert_eq!(values, json!(["open", "later"]));
+    assert_eq!(kafka.delete_before("orders", 7), (0, 7));
+    assert_eq!(http.page(&next).0, json!([]));
+}
