@@ -20,7 +20,7 @@ use drave_metadata::state::names::kafka_uuid;
 use drave_partition::registry::TopicHandle;
 
 use super::batcher::{Batcher, Pending};
-use super::consume::Readers;
+use super::consume::shared::Readers;
 use super::error::{Error, Result, code};
 use super::record::Record;
 use super::schemas::Schemas;

@@ -95,8 +95,9 @@ impl Leader {
                 sleep(CHECK_INTERVAL).await;
             }
         };
+        let call = peer_calls::call(&broker.raft, *id, &request, CALL_TIMEOUT);
         tokio::select! {
-            it = peer_calls::call(&broker.raft, *id, &request, CALL_TIMEOUT) => it.unwrap_or_default(),
+            response = call => response.unwrap_or_default(),
             () = replaced => Default::default(),
         }
     }

@@ -10,19 +10,16 @@ mod leaders;
 mod reader;
 mod render;
 mod request;
+pub(super) mod shared;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 
 use axum::http::header::{ACCESS_CONTROL_ALLOW_ORIGIN, ORIGIN};
 use axum::http::{HeaderValue, Method};
 use axum::response::Response;
-use drave_broker::broker::Broker;
 use drave_config::listeners::consume_origins;
-use drave_config::memory::Memory;
-use tokio::sync::Semaphore;
 
-use self::budget::Budget;
 use self::leaders::Waits;
 use self::reader::{Reader, is_temporary};
 use self::render::Format;
@@ -46,36 +43,6 @@ const CORS_HEADERS: &[(&str, &str)] = &[
         "authorization, last-event-id",
     ),
 ];
-
-/// The limits and counters of all consumers of a listener.
-pub(super) struct Readers {
-    permits: Arc<Semaphore>,
-    budget: Arc<Budget>,
-    records: AtomicU64,
-    refused: AtomicU64,
-}
-
-impl Readers {
-    /// Half of the connections remain for producers.
-    pub(super) fn new(broker: &Broker, connections_max: usize) -> Arc<Readers> {
-        let readers_max = connections_max / 2;
-        let (total, used) = (Memory::of(&broker.config).rest_read, 0.into());
-        let readers = Arc::new(Readers {
-            permits: Arc::new(Semaphore::new(readers_max)),
-            budget: Arc::new(Budget { total, used }),
-            records: 0.into(),
-            refused: 0.into(),
-        });
-        let counted = readers.clone();
-        broker.collectors.register(move |metrics| {
-            metrics.rest.consumers = readers_max - counted.permits.available_permits();
-            metrics.rest.refused_consumers = counted.refused.load(Relaxed);
-            metrics.rest.consumed = counted.records.load(Relaxed);
-            metrics.rest.unsent_bytes = counted.budget.used.load(Relaxed);
-        });
-        readers
-    }
-}
 
 /// Returns `None` for the requests of other routes.
 pub(super) async fn handle(rest: &Arc<Rest>, exchange: &mut Exchange) -> Option<Response> {
