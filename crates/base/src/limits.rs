@@ -114,6 +114,10 @@ pub const REST_IN_FLIGHT_BYTES_MAX: usize = 16 * MIB;
 pub const REST_STREAM_RECORDS_MAX: usize = 256;
 /// Maximum bytes of those records. A larger record is written alone.
 pub const REST_STREAM_BYTES_MAX: usize = 2 * MIB;
+/// Maximum size of a stream's unsent reports, after their compression.
+pub const REST_UNSENT_BYTES_MAX: usize = 16 * MIB;
+/// Maximum expanded size of a gzip stream. Other bodies have lower limits.
+pub const API_EXPANDED_BYTES_MAX: usize = 1024 * MIB;
 /// Bytes of one read of the schema registry's topic, unless one batch is larger.
 pub const SCHEMAS_READ_BYTES: usize = scaled!(MIB, 2 * KIB);
 /// Maximum size of the records in a response or event of HTTP consume. A larger record is sent alone.

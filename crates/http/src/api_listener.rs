@@ -34,6 +34,8 @@ use crate::http_server::hosts;
 
 /// The time for which the rest of a refused body is discarded, before its connection is closed.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(30);
+/// An upload counts as active each time this much has arrived.
+const PROGRESS_BYTES: usize = 256 << 10;
 
 /// A request whose body is not read yet.
 pub(crate) struct Exchange {
@@ -228,6 +230,9 @@ impl Exchange {
                 }
                 reserve(&mut charge, capacity)?;
                 bytes.reserve_exact(capacity - bytes.len());
+            }
+            if received / PROGRESS_BYTES > bytes.len() / PROGRESS_BYTES {
+                self.slot.note_activity();
             }
             bytes.extend_from_slice(&chunk);
         }

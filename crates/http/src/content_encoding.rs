@@ -6,12 +6,10 @@ use axum::body::Body;
 use axum::http::HeaderMap;
 use axum::http::header::CONTENT_ENCODING;
 use bytes::{Buf, Bytes};
+use drave_base::limits::API_EXPANDED_BYTES_MAX;
 use flate2::write::MultiGzDecoder;
 
 use crate::api_listener::{BodyError, next_chunk};
-
-/// The maximum expanded size of a stream. Other bodies have lower limits.
-const EXPANDED_BYTES_MAX: usize = 1 << 30;
 
 pub(crate) struct Decoder {
     gzip: Option<Box<MultiGzDecoder<Vec<u8>>>>,
@@ -68,8 +66,8 @@ impl Decoder {
         }
         self.input.advance(consumed);
         self.expanded_bytes += expanded.len();
-        if self.expanded_bytes > EXPANDED_BYTES_MAX {
-            return Err(BodyError::TooLarge(EXPANDED_BYTES_MAX));
+        if self.expanded_bytes > API_EXPANDED_BYTES_MAX {
+            return Err(BodyError::TooLarge(API_EXPANDED_BYTES_MAX));
         }
         Ok(Some(expanded.into()))
     }

@@ -96,7 +96,7 @@ fn a_client_can_send_a_long_stream_before_it_reads() {
 }
 
 #[test]
-fn a_stream_without_a_written_record_has_an_error_status() {
+fn a_stream_that_writes_nothing_or_ends_early_has_an_error_status() {
     let cluster = start(1, &[]);
     (cluster.kafka()).create("table", 1, &[("cleanup.policy", "compact")]);
     let mut http = Http::to(&cluster, 1);
@@ -104,4 +104,8 @@ fn a_stream_without_a_written_record_has_an_error_status() {
     (http.send(&path, JSON, v3_string("no key").as_bytes())).unwrap();
     assert_eq!(http.head().unwrap().0, 422);
     assert_eq!(http.report().unwrap()["error_code"], 50002);
+    assert_eq!(http.report(), None);
+    let keyed = r#"{"key": {"type": "JSON", "data": 1}}"#;
+    (http.send(&path, JSON, format!("{keyed},{keyed}").as_bytes())).unwrap();
+    assert_eq!(http.head().unwrap().0, 500);
 }

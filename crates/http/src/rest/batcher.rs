@@ -197,7 +197,7 @@ impl Batcher {
         reserve(&mut charge, weight - share)?;
         let (now, is_conditional) = (Instant::now(), topic.settings.has_conditional_append);
         let ticket = Arc::new(Ticket {
-            deadline: now + DELIVERY_TIMEOUT,
+            deadline: begun + DELIVERY_TIMEOUT,
             batch_bytes_max: if is_conditional {
                 // The second half of a split batch would be appended without the condition.
                 usize::MAX
@@ -267,7 +267,8 @@ impl Batcher {
         let (mut pause, mut obstacle) = (RETRY_MIN, None);
         while let Some(batch) = self.take(to, obstacle.as_deref()) {
             let records: Vec<&Record> = batch.iter().map(|it| &it.record).collect();
-            let deadline = batch[batch.len() - 1].ticket.deadline;
+            // The batch can have much younger records than its first.
+            let deadline = batch[0].ticket.deadline.max(Instant::now() + STALLED_AFTER);
             match self.delivery.send(to, &records, deadline).await {
                 Verdict::Appended {
                     base_offset,

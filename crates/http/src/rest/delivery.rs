@@ -101,7 +101,11 @@ impl Delivery {
                 }
                 // A recovery has removed the producer's earlier batches.
                 verdict if verdict.is_out_of_sequence() => {
-                    return Verdict::Unavailable("the partition's log was truncated".to_owned());
+                    let reason = "the partition's log was truncated".to_owned();
+                    if !is_in_doubt {
+                        return Verdict::Unavailable(reason);
+                    }
+                    (reason, true)
                 }
                 Verdict::Unknown(reason) => (reason, false),
                 verdict if !is_in_doubt => break verdict,

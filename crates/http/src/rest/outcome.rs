@@ -7,6 +7,8 @@ use super::error::{Error, Result, code};
 pub(super) struct Outcome {
     pub written: u64,
     may_be_written: bool,
+    /// Whether a stream has ended before its body.
+    pub is_truncated: bool,
     /// The first retriable error, or else the first error.
     error: Option<Error>,
 }
@@ -29,8 +31,8 @@ impl Outcome {
         let error = self.error.as_ref()?;
         let has_effect = self.written > 0 || self.may_be_written;
         Some(match (has_effect, error.is_retriable()) {
-            (true, false) => return None,
-            (true, true) => Error::new(code::RECORD_RETRIABLE, &error.message)
+            (true, false) if !self.is_truncated => return None,
+            (true, _) => Error::new(code::RECORD_RETRIABLE, &error.message)
                 .within("the request is incomplete, and a retry can duplicate records"),
             (false, true) => Error::new(code::UNAVAILABLE, &error.message),
             (false, false) if error.code == code::RECORD_REFUSED => {

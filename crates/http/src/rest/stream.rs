@@ -14,8 +14,8 @@ use axum::http::HeaderMap;
 use axum::response::Response;
 use bytes::Bytes;
 use drave_base::limits::{
-    API_BODIES_BYTES_MAX, API_SMALL_BODY_BYTES_MAX, REST_REQUEST_BYTES_MAX, REST_STREAM_BYTES_MAX,
-    REST_STREAM_RECORDS_MAX,
+    API_SMALL_BODY_BYTES_MAX, REST_REQUEST_BYTES_MAX, REST_STREAM_BYTES_MAX,
+    REST_STREAM_RECORDS_MAX, REST_UNSENT_BYTES_MAX,
 };
 use drave_storage::Unpoisoned;
 use futures_util::stream::unfold;
@@ -37,9 +37,7 @@ use crate::http_server::connection::Client;
 
 /// How long a stream relies on the verification of a token, which is expensive.
 const PROVEN_FOR: Duration = Duration::from_secs(1);
-/// The maximum size of a stream's unsent reports, after their compression.
-const UNSENT_BYTES_MAX: usize = API_BODIES_BYTES_MAX / 4;
-/// How long a stream waits at that limit for its client to read.
+/// How long a stream waits at the limit of unsent reports for its client to read.
 const UNSENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A client that sends nothing for this long may be waiting for reports.
 const PAUSE: Duration = Duration::from_secs(3);
@@ -80,7 +78,7 @@ impl Progress {
     fn has_room(&self) -> bool {
         let mut state = self.lock();
         let bytes = state.unsent.bytes();
-        bytes <= UNSENT_BYTES_MAX && state.charge.resize(bytes)
+        bytes <= REST_UNSENT_BYTES_MAX && state.charge.resize(bytes)
     }
 
     /// Waits until the response can begin, and returns the failure of a finished stream. nginx stops
@@ -270,7 +268,8 @@ impl Source {
         };
         let ended = all.await;
         self.slot.begin_wait();
-        self.progress.update(|it| it.is_reading = false);
+        self.progress
+            .update(|it| (it.is_reading, it.outcome.is_truncated) = (false, ended.is_err()));
         if let Err(error) = ended {
             discard(self.body);
             let error = error.within(format_args!("the stream ends after record {count}"));
@@ -286,7 +285,7 @@ async fn collect(mut items: mpsc::Receiver<Item>, to: &Progress, cluster: &str, 
         to.update(|state| {
             state.outcome.add(&result);
             state.unsent.push(&json);
-            state.needs_reader |= state.unsent.bytes() > UNSENT_BYTES_MAX;
+            state.needs_reader |= state.unsent.bytes() > REST_UNSENT_BYTES_MAX;
         });
     }
     to.slot.touch();
