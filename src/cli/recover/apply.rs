@@ -151,6 +151,9 @@ fn adapt(store: &SharedStore, broker: u32, plan: &GroupPlan) -> Result<Option<Ad
     {
         quorum_loss::replace_voters(store, group, plan.keeper, voters, plan.next_term)?;
     }
+    if let Some(term) = plan.vote_term {
+        quorum_loss::vote_in(store, group, plan.keeper, term)?;
+    }
     Ok(Some(adapted))
 }
 

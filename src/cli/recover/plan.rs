@@ -69,6 +69,9 @@ pub(super) struct GroupPlan {
     pub(super) new_voters: Option<BTreeSet<ReplicaId>>,
     /// The lowest term of the entries that are written after the recovery.
     pub(super) next_term: u64,
+    /// A term above those of all copies, if a discarded copy has a later term than the kept one.
+    /// Its last leader would otherwise depose the keeper, and clients would ignore the new epochs.
+    pub(super) vote_term: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -397,6 +400,8 @@ impl<'a> Planner<'a> {
             .then(|| undescribed.into_iter().chain([keeper]).collect());
         let last_term = kept.reach().map_or(self.term_max, |(term, _)| term);
         let next_term = last_term + if new_voters.is_some() { TERMS_AHEAD } else { 1 };
+        let latest_term = all.values().filter_map(|it| Some(it.reach()?.0)).max();
+        let latest_term = latest_term.filter(|term| *term > last_term);
         let is_only_voter = new_voters.as_ref().is_some_and(|all| all.len() == 1);
         let before = group.holders.iter().filter(|it| it.broker < keeper.broker);
         let position = if is_only_voter { before.count() } else { 0 };
@@ -416,6 +421,7 @@ impl<'a> Planner<'a> {
             },
             new_voters,
             next_term: next_term + position as u64 * TERMS_PER_KEEPER,
+            vote_term: latest_term.map(|term| term + TERMS_PER_KEEPER),
         });
     }
 

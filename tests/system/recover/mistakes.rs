@@ -46,10 +46,10 @@ impl Run {
             .take(script.survivors.len() + script.lost.len())
             .collect();
         let cluster = Cluster::start_with(all.len() as u16, &["--coordinator-groups=1"]);
-        let mut placements = vec![all.clone()];
-        if all.len() == 5 {
-            placements.extend([vec![1, 2, 4], vec![1, 2, 5], vec![3, 4, 5]]);
-        }
+        let placements = match all.len() {
+            3 => vec![all.clone()],
+            _ => vec![vec![1, 2, 4], vec![1, 2, 5], vec![3, 4, 5]],
+        };
         let (kafka, mut oracle) = (cluster.kafka(), Oracle::default());
         create(&kafka, TOPIC, &placements);
         for (partition, _) in (0..).zip(&placements) {

@@ -41,8 +41,13 @@ impl Script {
             0 => (vec![2, 3], vec![1]),
             _ => (vec![1, 2, 3], vec![4, 5]),
         };
-        let mut steps = procedure(&mut random, &survivors, &lost, seed % 3 == 1);
-        for _ in 0..random.random_range(0..4) {
+        // Seeds 0 and 1 have one mistake each: lost brokers that boot, and a recovery by machine.
+        let disorder = if seed < 2 { 0.0 } else { 1.0 };
+        let mut steps = procedure(&mut random, disorder, &survivors, &lost, seed % 3 == 1);
+        for _ in 0..4 {
+            if !random.random_bool(0.5 * disorder) {
+                continue;
+            }
             let [at, other] = [(); 2].map(|()| random.random_range(0..steps.len()));
             let survivor = survivors[random.random_range(0..survivors.len())];
             let form = [Form::WithReports, Form::WithoutReports][random.random_range(0..2)];
@@ -58,36 +63,44 @@ impl Script {
         }
         // The power returns. In a later restart, the lost brokers are the first to start.
         steps.push(Step::Start(lost.clone()));
-        let replaced = lost.iter().filter(|_| random.random_bool(0.5));
+        let replaced = lost.iter().filter(|_| random.random_bool(0.5 * disorder));
         steps.extend(replaced.map(|id| Step::ReplaceDisk(*id)));
         steps.push(Step::Start(lost.clone()));
         steps.push(Step::Stop([&survivors[..], &lost].concat()));
-        let repeated = survivors.iter().filter(|_| random.random_bool(0.3));
+        let repeated = survivors
+            .iter()
+            .filter(|_| random.random_bool(0.3 * disorder));
         steps.extend(repeated.map(|id| Step::Recover(*id, Form::WithReports)));
         steps.extend([Step::Start(lost.clone()), Step::Start(survivors.clone())]);
         Script {
             survivors,
             lost,
-            has_drill: random.random_bool(0.25),
-            hangs: random.random_bool(0.25),
+            has_drill: random.random_bool(0.25 * disorder),
+            hangs: random.random_bool(0.25 * disorder),
             steps,
         }
     }
 }
 
 /// The steps of the runbook, either in their order or machine by machine.
-fn procedure(random: &mut StdRng, survivors: &[i32], lost: &[i32], by_machine: bool) -> Vec<Step> {
+fn procedure(
+    random: &mut StdRng,
+    disorder: f64,
+    survivors: &[i32],
+    lost: &[i32],
+    by_machine: bool,
+) -> Vec<Step> {
     let mut steps = Vec::new();
     let mut brokers = survivors.to_vec();
-    if !by_machine && random.random_bool(0.3) {
+    if !by_machine && random.random_bool(0.3 * disorder) {
         steps.push(Step::ReplaceDisk(lost[0]));
         brokers.push(lost[0]);
     }
     for some in brokers.chunks(if by_machine { 1 } else { brokers.len() }) {
-        let form = if random.random_bool(0.6) {
-            Form::WithReports
-        } else {
+        let form = if random.random_bool(0.4 * disorder) {
             Form::WithoutReports
+        } else {
+            Form::WithReports
         };
         steps.push(Step::Stop(some.to_vec()));
         steps.extend(some.iter().map(|id| Step::Report(*id)));
