@@ -4,15 +4,20 @@
 //! the records (`v2`, `v3`), encodes them with their `schemas`, and queues them by partition
 //! (`batcher`). Each batch goes to the partition's leader, which may be another broker.
 //!
-//! A response with an error status means that no record of the request was written.
+//! The status of a response follows from the results of all its records (`outcome`).
 
 mod batcher;
+mod consume;
+mod delivery;
 mod error;
 mod json_text;
 mod metadata;
+mod outcome;
 mod record;
 mod schemas;
 mod session;
+mod stream;
+mod unsent_reports;
 mod v2;
 mod v3;
 
@@ -23,21 +28,21 @@ use axum::response::Response;
 use drave_broker::broker::Broker;
 use futures_util::future::BoxFuture;
 use tokio::net::TcpListener;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 
 use self::error::{Error, Result, code};
 use self::session::{Rest, Session};
 use crate::api_listener::{Api, Exchange, Listener};
 use crate::http_server::access::Access;
 
-/// Serves HTTP produce until the task is aborted.
+/// Serves HTTP produce until [`Broker::http_stopping`], and then finishes its requests.
 pub fn serve(
     broker: &Arc<Broker>,
     socket: TcpListener,
     connections_max: usize,
     access: Access,
 ) -> JoinHandle<()> {
-    let rest = Arc::new(Rest::new(broker, access.with_tokens()));
+    let rest = Arc::new(Rest::new(broker, access.with_tokens(), connections_max));
     let listener = Listener::new(connections_max);
     let (counted, batcher) = (listener.clone(), Arc::downgrade(&rest.batcher));
     broker.collectors.register(move |metrics| {
@@ -46,12 +51,20 @@ pub fn serve(
             batcher.measure(&mut metrics.rest);
         }
     });
-    listener.serve(socket, rest.access.tls.clone(), rest)
+    let served = listener.serve(broker, socket, rest.access.tls.clone(), rest.clone());
+    tokio::spawn(async move {
+        let mut beside = JoinSet::new();
+        beside.spawn(async move { rest.batcher.delivery.prepare().await });
+        served.await;
+    })
 }
 
 impl Api for Rest {
     fn handle(self: Arc<Self>, exchange: &mut Exchange) -> BoxFuture<'_, Response> {
         Box::pin(async move {
+            if let Some(response) = consume::handle(&self, exchange).await {
+                return response;
+            }
             let session = match Session::open(self, &exchange.head.headers, &exchange.client).await
             {
                 Ok(session) => session,
@@ -81,11 +94,12 @@ async fn route(session: &Session, exchange: &mut Exchange) -> Result<Response> {
         {
             let cluster = session.cluster(Some(cluster))?;
             if *records == "records" {
-                v3::stream(session, exchange, cluster, topic).await
+                stream::produce(session, exchange, cluster, topic).await
             } else {
                 v3::batch(session, exchange, &cluster, topic).await
             }
         }
+        ("GET", []) => Ok(error::respond(error::V2_JSON, "{}")),
         ("GET", ["topics"]) => metadata::topics(session, &exchange.slot).await,
         ("GET", ["topics", topic]) => metadata::topic(session, &exchange.slot, topic).await,
         ("GET", ["topics", topic, "partitions"]) => {
@@ -102,7 +116,8 @@ async fn route(session: &Session, exchange: &mut Exchange) -> Result<Response> {
         ("GET", ["v3", "clusters", id]) => metadata::clusters(session, &exchange.head, Some(id)),
         (_, ["consumers", ..]) => Err(Error::new(
             code::NOT_FOUND,
-            "drave has no consumer API over HTTP: use a Kafka client, or Strimzi's Kafka Bridge",
+            "drave has no consumer groups over HTTP: use GET /topics/T/records, a Kafka client, \
+             or Strimzi's Kafka Bridge",
         )),
         _ => Err(Error::new(
             code::NOT_FOUND,
