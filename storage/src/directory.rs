@@ -377,7 +377,11 @@ impl DataDirectory {
 
     /// Durably fences the directory, also for releases that do not support generations.
     pub fn set_fence(&self, fence: Fence) -> Result<(), StorageError> {
-        self.change_generation(|state| state.fence = Some(fence))?;
+        self.change_generation(|state| {
+            if state.fence != Some(Fence::Lost) {
+                state.fence = Some(fence);
+            }
+        })?;
         self.require_decision(&fence.to_string())
     }
 

@@ -405,6 +405,8 @@ async fn read_response(channel: &mut Channel, local: &Hello) -> Result<Hello, Ha
         HandshakeRefusal::UnknownVersion
     } else if !response.is_permitted(channel, local.cluster_id) {
         HandshakeRefusal::Certificate
+    } else if response.subject == HandshakeRefusal::Certificate as u32 {
+        return Err(HandshakeError::RefusedByPeer(HandshakeRefusal::Certificate));
     } else if response.clashes_with(local) {
         response.check_accepted()?;
         HandshakeRefusal::OtherCluster

@@ -8,7 +8,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use drave_metadata::state::image::PARTITION_GROUP_MIN;
+use drave_metadata::state::image::{METADATA_GROUP, PARTITION_GROUP_MIN};
 
 use super::report::ReplicaReport;
 
@@ -18,7 +18,8 @@ pub(super) type Copies<'a> = BTreeMap<u32, &'a ReplicaReport>;
 /// Data that is lost when copies are discarded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Loss {
-    pub(super) group: u64,
+    /// Whether the entries may include records, committed offsets or outcomes of transactions.
+    pub(super) has_client_data: bool,
     /// Brokers that hold all of the data or a prefix of it. The first broker holds all of it.
     pub(super) brokers: Vec<u32>,
     /// Number of lost committed entries.
@@ -58,13 +59,24 @@ fn surplus(copy: &ReplicaReport, other: &ReplicaReport) -> u64 {
     (copy.committed_end).saturating_sub(fork.unwrap_or(other.term_history.end()))
 }
 
-/// Whether only `other` has records after the point at which the two copies diverge. Elections add
+/// Whether `copy` may have writes of clients that `other` lacks. The metadata does not count,
+/// because each start of a broker changes it.
+fn has_client_data_beyond(copy: &ReplicaReport, other: &ReplicaReport) -> bool {
+    let fork = fork_of(copy, other).unwrap_or(0);
+    if copy.group >= PARTITION_GROUP_MIN {
+        return records_after(copy, other, fork) != Some(0);
+    }
+    let mut later = copy.term_history.terms().iter().filter(|it| it.1 >= fork);
+    copy.group != METADATA_GROUP.0
+        && (copy.last_ms > other.last_ms || later.any(|it| copy.first_commands.contains_key(&it.0)))
+}
+
+/// Whether two copies have diverged, and clients have since written only to `other`. Elections add
 /// entries too, so `copy` may still be the longer log.
-fn adds_no_records(copy: &ReplicaReport, other: &ReplicaReport) -> bool {
-    let fork = fork_of(copy, other).filter(|_| surplus(other, copy) > 0);
-    fork.is_some_and(|fork| {
-        records_after(copy, other, fork) == Some(0) && records_after(other, copy, fork) > Some(0)
-    })
+fn has_only_elections(copy: &ReplicaReport, other: &ReplicaReport) -> bool {
+    surplus(other, copy) > 0
+        && has_client_data_beyond(other, copy)
+        && !has_client_data_beyond(copy, other)
 }
 
 /// Returns the broker whose copy is kept; `None` if there is no copy.
@@ -80,10 +92,10 @@ pub(super) fn furthest<R: Ord>(
     let reach = |id: &u32| copies[id].reach();
     let mut candidates: Vec<u32> = copies.keys().copied().collect();
     let mut by_priority = candidates.clone();
-    let has_only_elections = |id: &u32| copies.values().any(|it| adds_no_records(copies[id], it));
+    let is_idle = |id: &u32| copies.values().any(|it| has_only_elections(copies[id], it));
     by_priority.sort_by_key(|id| {
         let extent = (copies[id].committed_end, reach(id));
-        Reverse((prefer == Some(*id), !has_only_elections(id), extent))
+        Reverse((prefer == Some(*id), !is_idle(id), extent))
     });
     for id in &by_priority {
         let can_replace =
@@ -109,7 +121,7 @@ pub(super) fn losses(copies: &Copies<'_>, best: &ReplicaReport) -> Vec<Loss> {
         match losses.iter_mut().find(has_all) {
             Some(loss) => loss.brokers.push(broker),
             None => losses.push(Loss {
-                group: copy.group,
+                has_client_data: has_client_data_beyond(copy, best),
                 brokers: vec![broker],
                 entries,
                 records: records_after(copy, best, fork_of(copy, best).unwrap_or(0))

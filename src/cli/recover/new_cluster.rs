@@ -61,7 +61,7 @@ pub(super) fn run(args: &NewClusterArgs) -> anyhow::Result<()> {
     // This step follows the metadata, so that an interrupted command can be repeated.
     directory.change_cluster(new.as_u128(), left.into_iter().collect())?;
     let state = directory.generation();
-    if state.fence.is_some() && new != old {
+    if state.fence.is_some() {
         directory.decide(&[])?;
         directory.set_generation(state.generation)?;
     }

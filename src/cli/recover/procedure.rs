@@ -9,10 +9,8 @@ use anyhow::{Context, bail, ensure};
 use clap::Args;
 use drave_cli::output::print_line;
 use drave_metadata::name_brokers;
-use drave_metadata::state::image::PARTITION_GROUP_MIN;
 
 use super::apply::{self, INTERRUPTED};
-use super::copies::Loss;
 use super::plan::{self, Input, Plan, Scope};
 use super::report::{self, Report};
 use super::running::{Peers, Running};
@@ -195,15 +193,14 @@ fn check_stopped(reports: &[Report], running: &BTreeMap<u32, Running>) -> anyhow
     Ok(())
 }
 
-/// Prints a plan for brokers that follow different plans. Fails if it would discard any records.
+/// Prints a plan for brokers that follow different plans. Fails if it would discard clients' data.
 fn explain_reconciliation(plan: &Plan) -> anyhow::Result<()> {
     print_line("The brokers have not all applied the same plan. This plan covers every group.\n")?;
     explain::restore(plan)?;
-    let is_harmless = |loss: &Loss| loss.group < PARTITION_GROUP_MIN || loss.records == Some(0);
     ensure!(
-        plan.unknown.is_empty() && plan.losses.iter().all(|(_, loss)| is_harmless(loss)),
-        "nothing was changed: the copies have different records. Copy the data directories, and \
-         then choose which records to keep with `drave recover restore --prefer ID`"
+        plan.unknown.is_empty() && plan.losses.iter().all(|(_, loss)| !loss.has_client_data),
+        "nothing was changed: clients have written to both sides. Copy the data directories, and \
+         then choose which side to keep with `drave recover restore --prefer ID`"
     );
     Ok(())
 }

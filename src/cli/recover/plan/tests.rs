@@ -163,7 +163,7 @@ fn the_diverged_history_with_more_data_is_kept_unless_another_is_preferred() {
     let plan = decide(copies(), None);
     assert_eq!(plan.leader, 3);
     let loss = |brokers: &[u32], entries, records| Loss {
-        group: PARTITION,
+        has_client_data: true,
         brokers: brokers.to_vec(),
         entries,
         records: Some(records),
@@ -411,4 +411,16 @@ fn a_group_with_an_unreadable_copy_is_neither_emptied_nor_deleted() {
     let planned = Vec::from_iter(plan.groups.iter().map(|it| it.group));
     assert_eq!(planned, [METADATA_GROUP.0]);
     assert!(plan.unknown.is_empty());
+}
+
+#[test]
+fn a_diverged_copy_with_records_outranks_a_longer_one_with_only_elections() {
+    let written = copy(PARTITION, &[(1, 0), (2, 5)], 7, 7);
+    let mut idle = copy(PARTITION, &[(1, 0), (3, 5)], 9, 9);
+    idle.offsets = vec![(0, 0), (5, 50), (9, 50)];
+    let plan = restore(&[report(1, written), report(2, idle)], &[3], None).expect("a plan");
+    let group = plan.groups.last().expect("the partition");
+    assert_eq!(group.keeper.broker, 1);
+    assert!(group.vote_term > Some(3));
+    assert!(plan.losses.iter().all(|it| !it.1.has_client_data));
 }
