@@ -51,8 +51,8 @@ impl Coordinator {
         Ok(read(&self.state().transactions))
     }
 
-    /// Submits a record, which is appended in `term` or not at all. `bytes_max` is the budget of all
-    /// transactional ids. A call that fails or is cancelled has submitted nothing.
+    /// Submits a record, which is appended in `term` or not at all. `bytes_max` is the budget of
+    /// all transactional ids. A call that fails or is cancelled has submitted nothing.
     pub async fn submit_transaction(
         self: &Arc<Self>,
         term: u64,
