@@ -2,6 +2,9 @@
 //! lost.
 
 mod afterwards;
+mod copies;
+mod fencing;
+mod mistakes;
 mod runbook;
 mod without_reports;
 
@@ -43,7 +46,12 @@ fn report(node: &Node, more: &[&str]) -> String {
 }
 
 /// Recovers a stopped cluster in which the `lost` brokers have new disks. Returns the printed plan.
-fn follow_runbook(cluster: &mut Cluster, lost: &[i32]) -> String {
+pub(crate) fn follow_runbook(cluster: &mut Cluster, lost: &[i32]) -> String {
+    follow_runbook_with(cluster, lost, &[])
+}
+
+/// Like [`follow_runbook`], with more arguments for `drave recover`.
+pub(crate) fn follow_runbook_with(cluster: &mut Cluster, lost: &[i32], more: &[&str]) -> String {
     let (dir, mut arguments) = (cluster.dir().to_owned(), vec!["--yes".to_owned()]);
     for node in cluster.nodes_mut() {
         let path = dir.join(format!("broker-{}.json", node.id));
@@ -51,10 +59,18 @@ fn follow_runbook(cluster: &mut Cluster, lost: &[i32]) -> String {
         fs::write(&path, report(node, &new_disk)).expect("written");
         arguments.push(path.display().to_string());
     }
+    arguments.extend(more.iter().map(ToString::to_string));
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     // The second run stands for the repetition of an interrupted command.
     let nodes = cluster.nodes_mut().iter().flat_map(|node| [node; 2]);
     let mut plans: Vec<String> = nodes.map(|it| succeeds(&recover(it, &arguments))).collect();
+    for plan in &mut plans {
+        // This line is about one broker's own copies.
+        let common = plan
+            .split_inclusive('\n')
+            .filter(|it| !it.contains("will be copied"));
+        *plan = common.collect();
+    }
     plans.dedup();
     assert_eq!(plans.len(), 1, "{plans:#?}");
     cluster.nodes_mut().iter_mut().for_each(Node::start);
@@ -62,7 +78,7 @@ fn follow_runbook(cluster: &mut Cluster, lost: &[i32]) -> String {
 }
 
 /// Kills brokers and deletes their data directories.
-fn destroy(cluster: &mut Cluster, brokers: &[i32]) {
+pub(crate) fn destroy(cluster: &mut Cluster, brokers: &[i32]) {
     brokers.iter().for_each(|id| cluster.node_mut(*id).kill());
     for id in brokers {
         fs::remove_dir_all(cluster.node(*id).data()).expect("removed");
@@ -116,7 +132,13 @@ fn held_records(cluster: &Cluster, broker: i32, topic: &str, partition: i32) -> 
 }
 
 /// The majority that has acknowledged a record need not include a given broker.
-fn wait_held(cluster: &Cluster, broker: i32, topic: &str, partition: i32, records: usize) {
+pub(crate) fn wait_held(
+    cluster: &Cluster,
+    broker: i32,
+    topic: &str,
+    partition: i32,
+    records: usize,
+) {
     eventually("a replica to have the records", || {
         (held_records(cluster, broker, topic, partition) >= records).then_some(())
     });

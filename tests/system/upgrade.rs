@@ -4,6 +4,7 @@
 mod before_levels;
 mod groups;
 mod mixed;
+mod stored_level;
 
 use std::ffi::OsStr;
 use std::fs;
@@ -383,6 +384,23 @@ fn roll(cluster: &mut Cluster, program: &Path, topics: &[&str]) {
 }
 
 #[test]
+fn finalize_names_the_broker_with_an_older_version() {
+    let Some(earlier) = earlier() else {
+        return skipped(
+            "an upgrade",
+            "TEST_EARLIER names no program: see scripts/earlier",
+        );
+    };
+    let mut cluster = Cluster::start_binary(&earlier, 2);
+    assert!(cluster.node_mut(1).terminate().success());
+    cluster.node_mut(1).set_binary(drave());
+    cluster.start_and_wait([1]);
+    let is_older = upgrade(&cluster, "status")["highest"] != newest_level();
+    let outdated = Value::from_iter(is_older.then_some(2));
+    assert_eq!(upgrade(&cluster, "finalize")["outdated_brokers"], outdated);
+}
+
+#[test]
 fn a_cluster_is_upgraded_rolled_back_and_upgraded_again_under_load() {
     let Some(earlier) = earlier() else {
         return skipped(
@@ -416,15 +434,13 @@ fn a_cluster_is_upgraded_rolled_back_and_upgraded_again_under_load() {
     assert_eq!(finalized["level"], level(&cluster));
     assert_intact(&kafka);
     check(&kafka, "written", &writers.stop());
-    // The earlier binary can't read the new formats, so its peers refuse it until it is upgraded.
+    // The earlier binary can't read the new formats, so it refuses the data directory.
     cluster.node_mut(3).kill();
     cluster.node_mut(3).set_binary(&earlier);
     cluster.node_mut(3).start();
-    let log = cluster.node(3).log();
-    eventually("the earlier program to be refused", || {
-        let log = fs::read_to_string(&log).expect("a log");
-        log.contains("refused by the peer").then_some(())
-    });
+    assert_eq!(cluster.node_mut(3).wait().code(), Some(1));
+    let log = fs::read_to_string(cluster.node(3).log()).expect("a log");
+    assert!(log.ends_with("run a newer version of drave\n"), "{log}");
     assert_intact(&Kafka::new(&cluster.bootstrap_without(3)));
     cluster.node_mut(3).kill();
     cluster.node_mut(3).set_binary(drave());

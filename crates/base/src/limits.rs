@@ -99,7 +99,7 @@ pub const API_SMALL_BODY_BYTES_MAX: usize = 64 * KIB;
 pub const API_BODIES_BYTES_MAX: usize = 64 * MIB;
 /// Maximum size of the body of an HTTP produce request, and of one record of a stream.
 pub const REST_REQUEST_BYTES_MAX: usize = 8 * MIB;
-/// Maximum number of records in an HTTP produce request that is not a stream.
+/// Maximum number of records in a v3 batch of HTTP produce.
 pub const REST_REQUEST_RECORDS_MAX: usize = 10_000;
 /// The memory that a record of HTTP produce is charged besides its content, for its place in a
 /// queue and for its result.
@@ -110,12 +110,18 @@ pub const REST_QUEUED_BYTES_MIN: usize = 32 * MIB;
 pub const REST_BATCH_BYTES_MAX: usize = MIB;
 /// Maximum bytes of HTTP produce in flight to one leader. Replication shares the connection.
 pub const REST_IN_FLIGHT_BYTES_MAX: usize = 16 * MIB;
-/// Maximum number of a stream's records whose results are not sent yet.
+/// Maximum number of a stream's records that wait for their results.
 pub const REST_STREAM_RECORDS_MAX: usize = 256;
 /// Maximum bytes of those records. A larger record is written alone.
 pub const REST_STREAM_BYTES_MAX: usize = 2 * MIB;
 /// Bytes of one read of the schema registry's topic, unless one batch is larger.
 pub const SCHEMAS_READ_BYTES: usize = scaled!(MIB, 2 * KIB);
+/// Maximum size of the records in a response or event of HTTP consume. A larger record is sent alone.
+pub const REST_PAGE_BYTES_MAX: usize = MIB;
+/// Maximum size of a decompressed record of HTTP consume. It must fit an inter-broker message.
+pub const REST_READ_RECORD_BYTES_MAX: usize = 56 * MIB;
+/// Maximum number of partitions in a new cursor of HTTP consume, which must fit the request head.
+pub const REST_READ_PARTITIONS_MAX: usize = 2_000;
 /// Maximum size of a request that the console forwards to another broker.
 pub const ENVELOPE_BYTES_MAX: usize = MIB;
 /// Buffer size of the pipe between the console's client and the inter-broker connections.
@@ -391,6 +397,8 @@ pub const SHARE_ID_LENGTH_MAX: usize = KIB;
 /// Maximum record bytes of one partition in a ShareFetch response, unless one batch alone is
 /// larger.
 pub const SHARE_READ_BYTES_MAX: usize = MIB;
+/// Smallest read of one partition for a ShareFetch response.
+pub const SHARE_READ_BYTES_MIN: usize = scaled!(4 * KIB, 256);
 /// Maximum number of dead letters that are written as one batch.
 pub const DEAD_LETTERS_AT_ONCE_MAX: usize = 500;
 /// Maximum size of a batch of dead letters, unless its first record alone is larger.

@@ -26,6 +26,7 @@ mod group_coordinator;
 mod group_member;
 mod kerberos;
 mod offsets;
+mod pinned_id;
 mod producer;
 mod response_guard;
 mod restrictions;
@@ -54,8 +55,9 @@ pub use group_member::GroupMember;
 pub use kerberos::Kerberos;
 pub use offsets::{
     Committer, EARLIEST, LATEST, available_offsets, commit_offsets, last_stable_offsets,
-    leader_epochs, list_offsets, list_offsets_of, stable_offsets,
+    leader_epochs, list_offsets, list_offsets_of, list_readable_offsets, stable_offsets,
 };
+pub use pinned_id::PinnedId;
 pub use producer::{BatchReport, NewRecord, Producer, ProducerConfig, partition_of};
 pub use restrictions::Restrictions;
 pub use scram::{ScramHash, random_text};

@@ -47,6 +47,10 @@ pub enum Service {
     InSyncAdding = 95,
     /// Forwards a Kafka request on behalf of a principal.
     Envelope = 13,
+    /// Reads records for HTTP consume.
+    RestReads = 120,
+    /// Waits for records for HTTP consume.
+    RestWaits = 121,
     /// Fetches a broker's recent metrics for the console.
     History = 14,
     /// Queries a partition leader for consumer lag.
@@ -91,6 +95,8 @@ pub enum Service {
     RemoteFlushPartition = 52,
     /// Queries whether a broker has an unreadable table.
     UnreadableTables = 35,
+    /// Queries whether a broker's replica of an internal topic is empty or corrupt.
+    IsCopyLost = 110,
     /// Fetches the controller's latest readiness check of a mirror.
     MirrorReadiness = 36,
     /// Lists a coordinator's offsets in mirrored topics.

@@ -12,4 +12,5 @@ pub(crate) mod proposal;
 mod salvage;
 mod server_changes;
 pub(crate) mod synced;
+pub(crate) mod voter_shortage;
 pub(crate) mod votes;

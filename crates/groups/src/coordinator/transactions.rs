@@ -60,6 +60,7 @@ impl Coordinator {
         record: TransactionRecord,
         bytes_max: usize,
     ) -> Result<SubmittedRecord, ResponseError> {
+        self.check_voters()?;
         if !self.has_capacity_for(id, &record, bytes_max) {
             return Err(self.refuse_full(id, ResponseError::PolicyViolation));
         }
