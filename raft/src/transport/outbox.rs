@@ -201,7 +201,7 @@ impl Outbox {
             self.wait_for_frames().await;
             let bytes = self.take_batch(&mut batch);
             // No piece refers to the buffer now, so this reuses it.
-            heads.reserve(bytes.min(batch.len() * WRITE_COPY_BYTES_MAX));
+            heads.reserve(batch.iter().map(copied_bytes).sum());
             for frame in batch.drain(..) {
                 gather(frame, &mut heads, &mut pieces);
             }
@@ -222,6 +222,13 @@ fn unlock_and_wake_writer(mut queues: MutexGuard<'_, Queues>) {
     if let Some(writer) = writer {
         writer.wake();
     }
+}
+
+/// The bytes of a frame that [`gather`] copies.
+fn copied_bytes(frame: &Frame) -> usize {
+    let pieces = std::iter::once(&frame.message.header).chain(&frame.message.payload);
+    let large = pieces.filter(|piece| piece.len() > WRITE_COPY_BYTES_MAX);
+    frame.wire_bytes() - large.map(Bytes::len).sum::<usize>()
 }
 
 /// Appends a frame to the pieces to write. Small pieces are copied into `heads`, and large pieces
