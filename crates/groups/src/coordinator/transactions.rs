@@ -60,7 +60,12 @@ impl Coordinator {
         record: TransactionRecord,
         bytes_max: usize,
     ) -> Result<SubmittedRecord, ResponseError> {
-        self.check_voters()?;
+        // A completion acknowledges nothing, and each refusal would repeat the markers.
+        let completes = (self.state().transactions.get(id)).is_some_and(|it| it.is_prepared())
+            && record.participants.is_empty();
+        if !completes {
+            self.check_voters()?;
+        }
         if !self.has_capacity_for(id, &record, bytes_max) {
             return Err(self.refuse_full(id, ResponseError::PolicyViolation));
         }
