@@ -51,8 +51,8 @@ impl Coordinator {
         Ok(read(&self.state().transactions))
     }
 
-    /// Submits a record, which is appended in `term` or not at all. `bytes_max` is the budget of all
-    /// transactional ids. A call that fails or is cancelled has submitted nothing.
+    /// Submits a record, which is appended in `term` or not at all. `bytes_max` is the budget of
+    /// all transactional ids. A call that fails or is cancelled has submitted nothing.
     pub async fn submit_transaction(
         self: &Arc<Self>,
         term: u64,
@@ -60,7 +60,12 @@ impl Coordinator {
         record: TransactionRecord,
         bytes_max: usize,
     ) -> Result<SubmittedRecord, ResponseError> {
-        self.check_voters()?;
+        // A completion acknowledges nothing, and each refusal would repeat the markers.
+        let completes = (self.state().transactions.get(id)).is_some_and(|it| it.is_prepared())
+            && record.participants.is_empty();
+        if !completes {
+            self.check_voters()?;
+        }
         if !self.has_capacity_for(id, &record, bytes_max) {
             return Err(self.refuse_full(id, ResponseError::PolicyViolation));
         }
