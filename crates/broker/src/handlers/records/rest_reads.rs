@@ -87,6 +87,8 @@ pub enum Outcome {
     Truncated(i64),
     /// A retry may succeed.
     Unavailable(String),
+    /// The next batch cannot be decoded.
+    Invalid(String),
 }
 
 impl PeerRequest for Read {
@@ -162,7 +164,7 @@ async fn read(broker: Arc<Broker>, Read(from, weight_max): Read) -> BTreeMap<i32
             let is_empty = response.records.is_empty();
             let work = move || {
                 let decoded = decode(&view, response, position.offset, weight_left);
-                decoded.unwrap_or_else(|it| Outcome::Unavailable(format!("invalid batch: {it}")))
+                decoded.unwrap_or_else(|it| Outcome::Invalid(it.to_string()))
             };
             if is_empty {
                 Some(work())

@@ -14,6 +14,7 @@ pub(super) mod shared;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use axum::http::header::{ACCESS_CONTROL_ALLOW_ORIGIN, ORIGIN};
 use axum::http::{HeaderValue, Method};
@@ -120,7 +121,14 @@ async fn serve(
     if is_stream {
         return events::stream(reader, slot.clone()).await;
     }
-    let page = reader.next(reader.request.wait).await?;
+    let mut page = reader.next(reader.request.wait).await?;
+    // Without a cursor, the client could not skip the aborted records that this request has read.
+    while from.1.is_some() && page.records.is_empty() && page.has_more {
+        if *rest.broker.http_stopping.borrow() {
+            return Err(Error::stopping());
+        }
+        page = reader.next(Duration::ZERO).await?;
+    }
     let (media_type, start, end) = match (from.1, reader.request.formats[1]) {
         (None, _) => (
             JSON,

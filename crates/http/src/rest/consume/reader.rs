@@ -47,7 +47,7 @@ pub(super) struct Page {
     pub records: Vec<u8>,
     pub charge: Charge,
     /// Whether a partition has advanced, and has more to read.
-    has_more: bool,
+    pub has_more: bool,
 }
 
 pub(super) fn is_temporary(code: u32) -> bool {
@@ -55,7 +55,8 @@ pub(super) fn is_temporary(code: u32) -> bool {
 }
 
 impl Reader {
-    /// Waits for records. The page is empty only at the end of all partitions.
+    /// Waits for records. The page is empty at the end of all partitions, or if it
+    /// [`Page::has_more`] after a long run of aborted records.
     pub(super) async fn next(&mut self, wait: Duration) -> Result<Page> {
         let (begun, broker) = (Instant::now(), self.rest.broker.clone());
         let (mut stopping, mut failing_since) = (broker.http_stopping.subscribe(), None);
@@ -70,7 +71,11 @@ impl Reader {
                 is_stopping || failing_since.is_some_and(|it| it.elapsed() >= RETRY_TIME);
             match read {
                 Ok((page, _)) if !page.records.is_empty() => return Ok(page),
-                Ok((page, _)) if page.has_more => {}
+                Ok((page, _)) if page.has_more => {
+                    if is_stopping || begun.elapsed() >= wait.max(RETRY_TIME) {
+                        return Ok(page);
+                    }
+                }
                 Ok((page, _)) if is_due => return Ok(page),
                 Ok((_, topic)) => {
                     let leaders = leaders::of(&broker, &topic, &self.cursor);
@@ -254,6 +259,9 @@ fn error_of(outcome: Option<Outcome>) -> Error {
             format_args!("the next record expands to {weight} bytes: use a Kafka client"),
         ),
         Some(Outcome::TooLarge(_)) => out_of_memory(),
+        Some(Outcome::Invalid(reason)) => {
+            Error::new(code::UNPROCESSABLE, reason).within("the next batch is invalid")
+        }
         Some(Outcome::Unavailable(reason)) => Error::new(code::UNAVAILABLE, reason),
         Some(Outcome::Records { .. }) => {
             Error::new(code::UNAVAILABLE, "the records are still loading: retry")

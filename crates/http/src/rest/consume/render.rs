@@ -62,6 +62,8 @@ impl Renderer<'_> {
                 }
             }
         }
+        let lengths = fields.iter().map(|it| it.1.as_ref().map_or(0, Bytes::len));
+        let weight = record.weight.max(lengths.sum());
         let write = move || {
             for (name, bytes, format) in fields {
                 put_field(&mut json, name, bytes, format);
@@ -80,7 +82,7 @@ impl Renderer<'_> {
             json.extend(b"]}");
             Ok(json)
         };
-        self.session.decode(record.weight, write).await
+        self.session.decode(weight, write).await
     }
 }
 
