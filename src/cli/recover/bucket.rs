@@ -55,7 +55,9 @@ fn read(config: &Config, reports: &[Report]) -> anyhow::Result<Catalog> {
 fn compare(catalog: &Catalog, plan: &Plan, reports: &[Report]) -> Vec<String> {
     let metadata = plan.groups.iter().find(|it| it.group == METADATA_GROUP.0);
     let kept = metadata.and_then(|kept| reports.iter().find(|it| it.broker == kept.keeper.broker));
-    let is_ahead = kept.is_some_and(|it| it.catalog < Some(catalog.id.sequence));
+    let is_ahead = kept
+        .and_then(|it| it.catalog)
+        .is_some_and(|it| it < catalog.id.sequence);
     let rows = newer_partitions(
         catalog,
         plan,
@@ -126,7 +128,7 @@ fn newer_partitions(
             let kept_end = match groups.get(&(Some(*id), name.clone())) {
                 Some(group) if kept.contains_key(group) => kept[group].end_offset(),
                 Some(group) if plan.without_copy.contains_key(group) => None,
-                Some(group) if reports.iter().any(|it| it.is_unreadable(*group)) => None,
+                Some(group) if plan.unreadable.contains_key(group) => None,
                 None if is_ahead => None,
                 _ => continue,
             };

@@ -12,7 +12,7 @@ pub(super) enum Corruption {
     /// The command at this index is corrupt. The plan treats the copy like any other, because the
     /// broker can repair the entry from another survivor.
     Entry(u64),
-    /// The replica's voters are unknown, for this reason. The plan leaves the group unchanged,
+    /// The replica's voters are unknown, for this reason. A recovery leaves the group unchanged,
     /// because this copy may be the best one.
     Unreadable(String),
 }
@@ -48,7 +48,7 @@ impl Corruption {
             Corruption::Entry(index) => {
                 format!("that copy cannot lead unless another broker has entry {index}")
             }
-            Corruption::Unreadable(reason) => format!("the group is not recovered ({reason})"),
+            Corruption::Unreadable(reason) => format!("that copy cannot be used ({reason})"),
         };
         let warning = format!(
             "{name} is corrupt on broker {broker}: {consequence}. See \"Corrupt records\" in \

@@ -156,6 +156,14 @@ pub(super) fn remaining(plan: &Plan) -> Vec<String> {
             name_brokers(&Vec::from_iter(plan.missing.iter().copied())),
         ));
     }
+    if !plan.unreadable.is_empty() {
+        let names: Vec<&str> = plan.unreadable.values().map(String::as_str).collect();
+        lines.push(format!(
+            "Not recovered, because a copy is unreadable: {}. If another broker has a copy, \
+             `drave recover restore` continues from it. Otherwise restore a backup.",
+            names.join(", "),
+        ));
+    }
     if !plan.without_copy.is_empty() {
         let names: Vec<&str> = plan.without_copy.values().map(String::as_str).collect();
         lines.push(format!(

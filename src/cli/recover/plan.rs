@@ -83,6 +83,8 @@ pub(super) struct Plan {
     pub(super) unknown: BTreeMap<u64, String>,
     /// The partitions that have no copy and do not restart empty, by group id.
     pub(super) without_copy: BTreeMap<u64, String>,
+    /// The groups that are left unchanged because a copy is unreadable, by id.
+    pub(super) unreadable: BTreeMap<u64, String>,
     /// The coordinators that restart empty when their brokers return, each with its first term.
     pub(super) deferred: BTreeMap<u64, u64>,
     /// The groups that the command must recover on other brokers, by id.
@@ -141,7 +143,12 @@ pub(super) fn choose(input: Input<'_>) -> anyhow::Result<Plan> {
         let members = copies.values().flat_map(|copy| copy.voters());
         let members = members.chain(known.holders.iter().map(Member::id));
         mentioned.extend(members.map(|member| member.broker));
-        if input.reports.iter().any(|it| it.is_unreadable(group)) {
+        let holders = known.holders.iter();
+        let mut reports = holders.filter_map(|it| planner.stopped.get(&it.id().broker));
+        // A restore replaces an unreadable copy with the best readable one.
+        let is_replaced = input.scope == Scope::Restore && !copies.is_empty();
+        if !is_replaced && reports.any(|it| it.is_unreadable(group)) {
+            plan.unreadable.insert(group, known.name.clone());
             continue;
         }
         let foreign = planner.take_foreign(group, known, &mut copies)?;
@@ -152,6 +159,12 @@ pub(super) fn choose(input: Input<'_>) -> anyhow::Result<Plan> {
         Some((group, copy.name.clone()))
     });
     plan.unknown.extend(names);
+    let corrupt = input.reports.iter().flat_map(|it| it.corrupt.keys());
+    for &group in corrupt.filter(|it| !planner.metadata.groups.contains_key(*it)) {
+        plan.unknown
+            .entry(group)
+            .or_insert_with(|| format!("group {group}"));
+    }
     // Without a change of the metadata, each broker deletes such logs when it has caught up.
     let metadata = plan
         .groups

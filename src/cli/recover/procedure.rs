@@ -238,7 +238,7 @@ fn nothing_to_change(plan: &Plan, listed: Option<u32>) -> anyhow::Result<()> {
     }
     let remaining = explain::remaining(plan).join("\n");
     ensure!(
-        plan.waiting.is_empty() && plan.without_copy.is_empty(),
+        plan.waiting.is_empty() && plan.without_copy.is_empty() && plan.unreadable.is_empty(),
         "nothing was changed, and some groups cannot elect a leader.\n{remaining}"
     );
     print_line(&match remaining.as_str() {

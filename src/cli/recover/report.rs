@@ -92,7 +92,8 @@ pub(super) struct Report {
     pub(super) last_seen: BTreeMap<u32, Uuid>,
     /// Whether the cluster stores records in a bucket.
     pub(super) has_bucket: bool,
-    /// The sequence number of the last backup catalog in the broker's metadata.
+    /// The sequence number of the last backup catalog in the broker's metadata, or 0. `None` in the
+    /// report of an earlier version.
     pub(super) catalog: Option<u64>,
     /// The corrupt replicas, by group id.
     #[serde(default)]
@@ -246,7 +247,7 @@ pub(super) fn read(directory: &DataDirectory, store: &SharedStore) -> anyhow::Re
         incarnation: directory.incarnations().current(),
         last_seen: met.map(|(id, on, _)| (id, Uuid::from_u128(on))).collect(),
         has_bucket: image.remote.is_claimed,
-        catalog: image.remote.catalog_id().map(|it| it.sequence),
+        catalog: Some(image.remote.catalog_id().map_or(0, |it| it.sequence)),
         corrupt,
         groups,
         replicas,

@@ -88,7 +88,10 @@ fn a_recovered_group_acknowledges_fewer_copies_only_if_the_operator_accepts_them
     }
     assert!(!is_commit_acknowledged(&kafka));
     let health = text(&cluster.cli(1, "cluster health"));
-    assert!(health.contains("too few replicas are rebuilt"), "{health}");
+    assert!(
+        health.contains("too few replicas have been rebuilt"),
+        "{health}"
+    );
 
     succeeds(&cluster.cli(1, "topic reassign accepted --replicas 1"));
     write(&kafka, "accepted", 0, "one copy");

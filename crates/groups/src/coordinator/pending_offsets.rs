@@ -112,6 +112,7 @@ impl Coordinator {
         if CHECK_COMMITTER_EARLY.is_planted() {
             self.lock(group)?.check_commit(committer, &commit.topics)?;
         }
+        self.check_voters()?;
         let term = self.serving()?.number;
         let bytes_max = self.limits.coordinator_bytes_max;
         if !self.state().can_store_pending(commit, bytes_max) {

@@ -2,7 +2,8 @@
 //! the brokers can create it again or restore it.
 //!
 //! A missing leader proves nothing, and must not let a client erase the audit log. Every assigned
-//! broker has to respond that its own copy is empty or corrupt.
+//! broker has to respond that its own copy is empty or corrupt. Copies that are corrupt at
+//! different entries can still repair each other.
 
 use std::sync::Arc;
 
@@ -23,12 +24,20 @@ use crate::{Metadata, SUBMIT_TIMEOUT, done_or_refusal};
 #[derive(Serialize, Deserialize)]
 struct IsCopyLost(Place);
 
+/// Why a copy is unusable. Sent between brokers: never reorder the variants.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+enum Loss {
+    Empty,
+    /// The entry at this index is corrupt.
+    Corrupt(u64),
+}
+
 impl PeerRequest for IsCopyLost {
-    type Response = bool;
+    type Response = Option<Loss>;
     const SERVICE: Service = Service::IsCopyLost;
 
-    fn refuse(_: Option<FormatError>) -> bool {
-        false
+    fn refuse(_: Option<FormatError>) -> Option<Loss> {
+        None
     }
 }
 
@@ -37,30 +46,35 @@ pub(crate) fn serve(metadata: &Arc<Metadata>, store: &SharedStore) {
     let store = Arc::downgrade(store);
     let check = move |metadata: Arc<Metadata>, _, IsCopyLost(place)| {
         let store = store.upgrade();
-        async move { is_copy_lost(&metadata, store, place).await == Some(true) }
+        async move { local_loss(&metadata, store, place).await }
     };
     peer_calls::serve(&metadata.raft, metadata, check);
 }
 
-/// Returns `None` if this broker has no such replica, or cannot check it.
-async fn is_copy_lost(
-    metadata: &Metadata,
-    store: Option<SharedStore>,
-    place: Place,
-) -> Option<bool> {
+/// Returns `None` if the replica is usable, is not on this broker, or cannot be checked.
+async fn local_loss(metadata: &Metadata, store: Option<SharedStore>, place: Place) -> Option<Loss> {
     let (store, image) = (store?, metadata.image());
     let placement = image.placement(place)?;
     placement.replica_on(metadata.raft.replica())?;
     let group = GroupId(placement.group);
     let checked = blocking::run(store.never_blocks(), move || {
         let log = store.log(group).ok()?;
-        Some(log.state().last.is_none() || quorum_loss::first_corrupt_entry(&log).ok()?.is_some())
+        if log.state().last.is_none() {
+            return Some(Loss::Empty);
+        }
+        quorum_loss::first_corrupt_entry(&log)
+            .ok()?
+            .map(Loss::Corrupt)
     });
     checked.await.ok()?
 }
 
 /// A topic that [`Metadata::confirm_loss`] has found to be lost.
-pub struct LostTopic(Arc<Topic>);
+pub struct LostTopic {
+    topic: Arc<Topic>,
+    /// Whether all replicas are empty. A corrupt replica can still have intact records.
+    pub is_empty: bool,
+}
 
 impl Metadata {
     /// Returns the topic if no partition has a leader, and all replicas are empty or corrupt.
@@ -72,20 +86,26 @@ impl Metadata {
         // An old image can name brokers from which the replicas have moved away.
         self.catch_up(SUBMIT_TIMEOUT).await.ok()?;
         let topic = self.image().topic_by_id(&topic.id)?.clone();
+        let mut is_empty = true;
         for (index, placement) in (0..).zip(&topic.partitions) {
             let request = IsCopyLost(topic.place(index));
             let call = |broker| peer_calls::call(&self.raft, broker, &request, SUBMIT_TIMEOUT);
             let calls = Vec::from_iter(placement.holders().map(|it| call(it.broker)));
-            let responses = join_all(calls).await;
-            if !responses.iter().all(|it| matches!(it, Ok(true))) {
-                return None;
+            let mut corrupt = None;
+            for response in join_all(calls).await {
+                if let Loss::Corrupt(entry) = response.ok()??
+                    && *corrupt.get_or_insert(entry) != entry
+                {
+                    return None;
+                }
             }
+            is_empty &= corrupt.is_none();
         }
-        (!has_leader(&topic)).then_some(LostTopic(topic))
+        (!has_leader(&topic)).then_some(LostTopic { topic, is_empty })
     }
 
     /// Deletes a lost topic.
-    pub async fn delete_lost(&self, LostTopic(topic): LostTopic) -> Result<(), Refusal> {
+    pub async fn delete_lost(&self, LostTopic { topic, .. }: LostTopic) -> Result<(), Refusal> {
         if is_registry(&topic.name, &topic.configs) {
             self.skip_schema_ids().await?;
         }

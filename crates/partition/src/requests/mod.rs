@@ -262,7 +262,10 @@ impl Partitions {
             }
         }
         let reasons = [
-            ("too few replicas are rebuilt after a recovery", rebuilding),
+            (
+                "too few replicas have been rebuilt after a recovery",
+                rebuilding,
+            ),
             ("fewer in-sync replicas than min.insync.replicas", lacking),
         ];
         let reasons = reasons.into_iter().filter_map(|(reason, partitions)| {

@@ -18,6 +18,15 @@ pub(super) fn is_selected(restore: &Restore, backup: &TopicBackup, name: &str) -
         && (restore.source.is_own || restore.request.topic_id.is_some())
 }
 
+/// Whether the registry that a completed restore has created is without a leader again. The same
+/// request is then a new restore, and not a repetition.
+pub(super) fn is_offline_again(remote: &Remote, image: &Image, last: &Restore) -> bool {
+    let placement = schemas_topic::find(image).and_then(|it| it.partitions.first());
+    last.request.topic.is_some()
+        && last.topics.contains_key(SCHEMAS_TOPIC)
+        && placement.is_some_and(|it| !remote.metadata.has_leader(it))
+}
+
 /// Deletes the lost registry that the restore replaces, and skips the ids that the backup may lack.
 /// Runs just before the restore reserves the name, because a registration in between would create
 /// an empty registry.
@@ -43,5 +52,11 @@ pub(super) async fn prepare(
              copy: see \"Internal topics\" in docs/BACKUP.md"
         )));
     };
+    if !lost.is_empty {
+        return Err(refused(format!(
+            "{SCHEMAS_TOPIC} is corrupt, but may have schemas that the backup lacks: check the \
+             backup with `drave remote check`, and then run `drave topic delete {SCHEMAS_TOPIC}`"
+        )));
+    }
     Ok(remote.metadata.delete_lost(lost).await?)
 }

@@ -123,6 +123,7 @@ async fn attempt(
     if let Some(last) = &state.restore
         && is_repeated(last)
         && !image.restored_topics(last).is_empty()
+        && !lost_registry::is_offline_again(remote, image, last)
     {
         return Ok(());
     }

@@ -410,7 +410,7 @@ fn a_group_with_an_unreadable_copy_is_neither_emptied_nor_deleted() {
     let plan = recover(&[survivor], &[2, 3], &[]);
     let planned = Vec::from_iter(plan.groups.iter().map(|it| it.group));
     assert_eq!(planned, [METADATA_GROUP.0]);
-    assert!(plan.unknown.is_empty());
+    assert!(plan.unknown.is_empty() && plan.unreadable.contains_key(&PARTITION));
 }
 
 #[test]
