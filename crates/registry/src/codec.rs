@@ -2,7 +2,7 @@
 //!
 //! A record is first tried on the caller's thread, if its schema is cached. If that takes more than
 //! a brief effort, the record waits for a job of the [parser](crate::parser), which bounds the
-//! memory of all such records together. No permanent error depends on time or on other requests.
+//! memory of all such records together. No permanent error depends on time or on load.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -203,8 +203,9 @@ async fn run_job(
 ) -> Result<(), CodecError> {
     let (batch, cache) = (shared.clone(), parser.cache.clone());
     let job = move || {
+        let started = Instant::now();
         let (held, limit) = (cache.load(&source)?, cache.bytes_max);
-        let (mut batch, started) = (batch.lock().unpoisoned(), Instant::now());
+        let mut batch = batch.lock().unpoisoned();
         // Records are decoded one by one, so each of them would parse such a schema again.
         if matches!(batch.conversion, Conversion::Decode(_)) && held.parsed.retained_bytes() > limit
         {
