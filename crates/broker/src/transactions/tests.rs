@@ -9,15 +9,16 @@ use drave_groups::transactions::{
 use drave_metadata::Settings;
 use drave_metadata::controller::planning::{Assignment, NewTopic};
 use drave_metadata::state::feature_level::KNOWN;
-use drave_metadata::state::image::Endpoint;
+use drave_metadata::state::image::{COORDINATOR_GROUP_MIN, Endpoint, Image, Placement};
 use drave_partition::disk::Disk;
-use drave_raft::{HostPort, NodeConfig, ReplicaId};
+use drave_raft::quorum_loss::TERMS_AHEAD;
+use drave_raft::{GroupId, HostPort, NodeConfig, ReplicaId};
 use drave_storage::memory::Sync;
 use drave_storage::{MemoryDisk, SharedStore};
 use futures_util::FutureExt;
 use futures_util::future::{join_all, select_all};
 use tokio::net::TcpListener;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
@@ -382,5 +383,49 @@ async fn a_record_from_another_term_is_not_stored() {
         let submitted = coordinator.submit_transaction(term, ID, record.clone(), usize::MAX);
         let submitted = submitted.await.unwrap();
         submitted.settle(|it| assert_eq!(it, expected)).await;
+    }
+}
+
+#[tokio::test]
+async fn a_recovered_coordinator_that_lacks_voters_only_completes_transactions() {
+    let broker = Broker::start().await;
+    let (raft, group) = (
+        &broker.transactions.raft,
+        GroupId(COORDINATOR_GROUP_MIN + 1),
+    );
+    // A second coordinator, whose placement the test controls.
+    let placed_on = |brokers: u32| {
+        let replicas = (1..=brokers).map(|broker| ReplicaId {
+            broker,
+            ..raft.replica()
+        });
+        let mut image = Image::clone(&broker.metadata.image());
+        image.coordinators = Arc::new(vec![
+            Placement::new(COORDINATOR_GROUP_MIN, Vec::new()),
+            Placement::new(group.0, replicas.collect()),
+        ]);
+        Arc::new(image)
+    };
+    let (images, image) = watch::channel(placed_on(1));
+    let (groups, opener) = Groups::start(raft.clone(), image, GroupsConfig::default());
+    opener.abort();
+    assert!(groups.restart_empty(group, TERMS_AHEAD).await);
+    let coordinator = groups.with_raft_group(group).unwrap();
+    eventually("a leader", async || coordinator.epoch().ok()).await;
+    let lock = broker.transactions.locks.lock(ID).await;
+    let mut turn = LockedId::new(&broker.transactions, &coordinator, lock).unwrap();
+    let refused = Err(ResponseError::CoordinatorNotAvailable);
+    for (revision, state, brokers, expected) in [
+        (1, TransactionState::PrepareCommit, 1, Ok(())),
+        (2, TransactionState::CompleteCommit, 3, Ok(())),
+        (3, TransactionState::Empty, 3, refused),
+    ] {
+        images.send_replace(placed_on(brokers));
+        let record = TransactionRecord {
+            revision,
+            state,
+            ..TransactionRecord::default()
+        };
+        assert_eq!(turn.store(&record).await, expected, "{state:?}");
     }
 }
