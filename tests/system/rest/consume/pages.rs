@@ -4,6 +4,7 @@ use kafka_protocol::records::Compression;
 use serde_json::json;
 
 use super::{all, start};
+use crate::cluster::batch::Batch;
 use crate::cluster::raw_batch::{RawBatch, RawRecord};
 use crate::cluster::transactions::{Producer, Protocol};
 use crate::recover::write;
@@ -168,4 +169,19 @@ fn only_committed_records_are_read_and_the_cursor_passes_markers() {
     assert_eq!(values, json!(["open", "later"]));
     assert_eq!(kafka.delete_before("orders", 7), (0, 7));
     assert_eq!(http.page(&next).0, json!([]));
+}
+
+#[test]
+fn a_batch_that_cannot_be_decompressed_is_a_permanent_error() {
+    const GZIP: i16 = 1;
+    let cluster = start(1, &["--record-validation-enable=false"]);
+    let (kafka, mut http) = (cluster.kafka(), Http::to(&cluster, 1));
+    kafka.create("orders", 1, &[]);
+    write(&kafka, "orders", 0, "valid");
+    let mut batch = Batch::of(&[("k", "not gzip")]);
+    batch.attributes = GZIP;
+    assert_eq!(kafka.produce("orders", 0, batch.encode()).error_code, 0);
+    let (values, next) = http.page("");
+    assert_eq!(values, json!(["valid"]));
+    assert_error(http.fetch(&next), 422, "offset 1 of orders-0");
 }
