@@ -9,6 +9,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use drave_metadata::state::image::{METADATA_GROUP, PARTITION_GROUP_MIN};
+use drave_raft::quorum_loss::TERMS_AHEAD;
 
 use super::report::ReplicaReport;
 
@@ -55,8 +56,14 @@ pub(super) fn fork_of(copy: &ReplicaReport, other: &ReplicaReport) -> Option<u64
 /// Returns the number of committed entries in `copy` that `other` lacks.
 fn surplus(copy: &ReplicaReport, other: &ReplicaReport) -> u64 {
     // If the logs do not overlap, `other` lacks at least the entries after its end.
-    let fork = fork_of(copy, other);
-    (copy.committed_end).saturating_sub(fork.unwrap_or(other.term_history.end()))
+    let fork = fork_of(copy, other).unwrap_or(other.term_history.end());
+    // An election proves that the entries which it replaces were not committed. A recovery does
+    // not, and a replica that was killed may not know its last commits.
+    let mut terms = other.term_history.terms().windows(2);
+    if terms.any(|it| it[1].1 == fork && it[1].0.saturating_sub(it[0].0) >= TERMS_AHEAD) {
+        return copy.term_history.end().saturating_sub(fork);
+    }
+    copy.committed_end.saturating_sub(fork)
 }
 
 /// Whether `copy` may have writes of clients that `other` lacks. The metadata does not count,

@@ -424,3 +424,16 @@ fn a_diverged_copy_with_records_outranks_a_longer_one_with_only_elections() {
     assert!(group.vote_term > Some(3));
     assert!(plan.losses.iter().all(|it| !it.1.has_client_data));
 }
+
+#[test]
+fn entries_that_a_recovery_has_replaced_count_as_committed() {
+    let recovered = copy(PARTITION, &[(1, 0), (1 + TERMS_AHEAD, 5)], 7, 7);
+    let killed = copy(PARTITION, &[(1, 0)], 6, 5);
+    let reports = [report(1, recovered), report(2, killed)];
+    for (prefer, records) in [(1, 10), (2, 20)] {
+        let plan = restore(&reports, &[3], Some(prefer)).expect("a plan");
+        let decision = decision(&plan).expect("the partition");
+        assert_eq!(decision.leader, prefer);
+        assert_eq!(decision.losses[0].records, Some(records));
+    }
+}
