@@ -153,7 +153,9 @@ pub(super) fn recover(args: &QuorumLossArgs) -> anyhow::Result<()> {
     bucket::print(&config, &plan, &reports)?;
     confirm(args.yes)?;
     apply::run(&directory, &store, scope, &plan, &reports, next)?;
-    print_line(if args.reports.is_empty() && plan.elsewhere.is_empty() {
+    print_line(if !args.reports.is_empty() {
+        "done: start the broker after this command has completed on every broker with a report"
+    } else if plan.elsewhere.is_empty() {
         "done: start the broker"
     } else {
         "done: start the broker after this command has completed on every surviving broker"

@@ -28,8 +28,9 @@ pub(super) fn run(args: &QuarantineArgs) -> anyhow::Result<()> {
     let held = UnusableDirectory::lock(&config.data, broker)?;
     print_line(&format!(
         "Broker {broker} will start with an empty data directory and copy its replicas from the \
-         other brokers. The cluster loses any data that exists only in {path}. Continue only if a \
-         majority of the brokers is up, and never run this command on several brokers at once."
+         other brokers. The cluster loses any data that exists only in {path}. Continue only if \
+         `drave cluster health` shows that the cluster has a controller, and every partition a \
+         leader, without this broker."
     ))?;
     confirm(args.yes)?;
     #[expect(clippy::disallowed_methods, reason = "names a folder")]
@@ -37,7 +38,7 @@ pub(super) fn run(args: &QuarantineArgs) -> anyhow::Result<()> {
     let aside = held.quarantine(time)?;
     DataDirectory::mark_recovered(&config.data)?;
     print_line(&format!(
-        "done: start the broker, and delete {} when you no longer need the data",
+        "done: start the broker, and keep {} until you have checked that no records are missing",
         aside.display()
     ))
 }

@@ -26,6 +26,8 @@ use crate::steps::StartBrokers;
 const SEEDS: [u64; 3] = [0, 1, 2];
 /// How long clients try after each start. No check depends on their success.
 const TRAFFIC: Duration = Duration::from_secs(3);
+/// The same, while most brokers are up and none has acknowledged a record yet.
+const FIRST_TRAFFIC: Duration = Duration::from_secs(15);
 
 struct Run {
     cluster: Cluster,
@@ -158,10 +160,10 @@ impl Run {
     }
 
     fn send_traffic(&mut self) {
-        let deadline = Instant::now() + TRAFFIC;
+        let (began, mut limit) = (Instant::now(), TRAFFIC);
         let mut left: Vec<i32> = (0..self.partitions).collect();
         let mut brokers = self.informed.clone();
-        while !left.is_empty() && !brokers.is_empty() && Instant::now() < deadline {
+        while !left.is_empty() && !brokers.is_empty() && began.elapsed() < limit {
             sleep(Duration::from_millis(200));
             brokers.retain(|id| self.is_up(*id));
             left.retain(|partition| {
@@ -169,6 +171,9 @@ impl Run {
                 let outcomes = addresses.map(|it| self.oracle.probe(&it, *partition));
                 outcomes.filter(|it| matches!(it, Ok(true))).count() == 0
             });
+            let is_starting =
+                brokers.len() * 2 > self.all.len() && left.len() == self.partitions as usize;
+            limit = if is_starting { FIRST_TRAFFIC } else { TRAFFIC };
         }
     }
 
