@@ -61,6 +61,9 @@ impl Script {
                 _ => steps.insert(at, Step::Recover(survivor, form)),
             }
         }
+        if seed % 4 == 1 {
+            steps.extend(lost.iter().map(|id| Step::ReplaceDisk(*id)));
+        }
         // The power returns. In a later restart, the lost brokers are the first to start.
         steps.push(Step::Start(lost.clone()));
         let replaced = lost.iter().filter(|_| random.random_bool(0.5 * disorder));
