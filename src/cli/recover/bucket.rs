@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use drave_admin::inspect::times;
-use drave_cli::output::{causes, print_line, print_message, table};
+use drave_cli::output::{causes, count, print_line, print_message, table};
 use drave_config::Config;
 use drave_metadata::state::image::{METADATA_GROUP, PARTITION_GROUP_MIN};
 use drave_partition::tiers::manifest::ChainKind;
@@ -98,6 +98,12 @@ fn compare(catalog: &Catalog, plan: &Plan, reports: &[Report]) -> Vec<String> {
         paragraphs.push(String::from(
             "The backup has the offsets of the coordinators that restart empty. Copy the bucket \
              before you start the brokers, because the next backup replaces those offsets.",
+        ));
+    }
+    if !plan.elsewhere.is_empty() {
+        let groups = count(plan.elsewhere.len(), "group");
+        paragraphs.push(format!(
+            "This comparison omits the copies of {groups} on other brokers."
         ));
     }
     if paragraphs.len() > 1 {

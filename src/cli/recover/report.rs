@@ -21,6 +21,8 @@ use super::corruption::Corruption;
 use super::{BrokerArgs, open, open_any};
 
 const FORMAT: u32 = 2;
+/// Earlier versions must refuse such a report, because they would take the replica for absent.
+const FORMAT_WITH_UNREADABLE: u32 = 3;
 /// A report includes the offsets of this many of a log's latest terms.
 const OFFSETS: usize = 16;
 /// Entries searched for a command at the start of a term.
@@ -187,7 +189,7 @@ impl Report {
         let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
         let wrong = |error| anyhow!("not valid output of `drave recover report`: {error}");
         let Version { format } = serde_json::from_slice(text).map_err(wrong)?;
-        if format != FORMAT {
+        if ![FORMAT, FORMAT_WITH_UNREADABLE].contains(&format) {
             return Err(anyhow!(
                 "the report has format {format}, but this version of drave supports format \
                  {FORMAT}: use the same version on all brokers"
@@ -235,7 +237,11 @@ pub(super) fn read(directory: &DataDirectory, store: &SharedStore) -> anyhow::Re
     let met = directory.peer_directories().into_iter();
     let met = met.filter(|(_, directory, _)| *directory != 0);
     Ok(Report {
-        format: FORMAT,
+        format: if corrupt.values().any(Corruption::is_unreadable) {
+            FORMAT_WITH_UNREADABLE
+        } else {
+            FORMAT
+        },
         broker: directory.broker_id(),
         directory: Uuid::from_u128(directory.directory_id()),
         cluster: directory.cluster_id().map(Uuid::from_u128),

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::fixture::{ACLS, NO_COLLECTOR, Site};
 use super::restore::assert_contains;
-use crate::cluster::corruption::copy;
+use crate::cluster::corruption::{copy, flip_payload, noise};
 use crate::cluster::groups::{commit, committed};
 use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::registry::avro_record;
@@ -212,4 +212,37 @@ fn records_schemas_and_offsets_are_restored_after_their_groups_have_restarted_em
         file.display()
     ));
     assert_eq!(committed(&site.kafka, "kept", "readers").0, 3);
+}
+
+#[test]
+fn a_registry_is_restored_after_each_loss_but_a_corrupt_one_must_be_deleted_first() {
+    let mut site = start(3, &["--pack-interval-ms=0"]);
+    let path = format!("/schemas/ids/{}", register(&site, "original"));
+    isolate(&site, &["__schemas"]);
+    let restore = "remote restore --topic __schemas";
+    for _ in 0..2 {
+        destroy(&mut site.cluster, &[3]);
+        site.cluster.node_mut(3).start();
+        site.cluster.wait_ready();
+        site.run(restore);
+        site.kafka.wait_leader("__schemas", 0);
+        (0..2).for_each(|_| site.wait_backup());
+    }
+
+    let doc = format!("to be corrupted {}", noise(1, 40_000));
+    let schema = serde_json::json!({"type": "record", "name": "large", "doc": doc, "fields": []});
+    site.cluster
+        .registry(1)
+        .register("large", &schema.to_string());
+    // A later write keeps the corruption from looking like a torn write.
+    register(&site, "last");
+    site.wait_backup();
+    site.cluster.node_mut(3).kill();
+    flip_payload(&site.cluster.node(3).data(), "to be corrupted");
+    site.cluster.node_mut(3).start();
+    site.cluster.wait_ready();
+    eventually("the refusal", || site.fails(restore).find("is corrupt"));
+    site.run("topic delete __schemas --yes");
+    site.run(restore);
+    assert_eq!(site.cluster.registry(1).get(&path).0, 200);
 }

@@ -112,6 +112,7 @@ impl Coordinator {
         if is_share.await? || topic.partitions.is_empty() {
             return Ok(());
         }
+        self.check_voters()?;
         // A member may have committed since the read.
         let options = CommitOptions {
             retention_ms: None,

@@ -186,6 +186,10 @@ async fn attempt(
     };
     add_topics(&mut restore, image, &catalog, selected);
     warnings::add(remote, &mut restore, options, &catalog);
+    if restore.source.is_own && unknown_catalog(remote, url).await?.is_some() {
+        let warning = "the bucket has a newer backup, which only another cluster can restore";
+        restore.warnings.push(warning.to_owned());
+    }
     lost_registry::prepare(remote, image, &restore).await?;
     let (previous, restore) = (state.restore_id(), restore.into());
     let change = if has_options {
@@ -340,15 +344,9 @@ pub(super) async fn locate(
     // After a rollback of the metadata, the collector may already have deleted its last catalog.
     if is_own
         && catalog.as_ref().is_err_and(RemoteError::is_corruption)
-        && let Some(latest) = read_latest(&store).await?
-        && Some(latest.sequence)
-            > current_image(remote)
-                .await?
-                .remote
-                .catalog_id()
-                .map(|it| it.sequence)
+        && let Some(sequence) = unknown_catalog(remote, url).await?
     {
-        return Err(RemoteError::UnknownCatalog(latest.sequence));
+        return Err(RemoteError::UnknownCatalog(sequence));
     }
     let catalog = catalog.map_err(|error| {
         if choice.catalog == Some(id) && error.is_corruption() {
@@ -376,6 +374,14 @@ pub(super) async fn locate(
         silent_at_ms: written_by_ms.saturating_add_unsigned(silence_ms),
     };
     Ok((source, catalog))
+}
+
+/// Returns the newest catalog of the cluster's own bucket, if it is ahead of the metadata.
+async fn unknown_catalog(remote: &Remote, url: &str) -> Result<Option<u64>, RemoteError> {
+    let latest = read_latest(&remote.bucket.open(url).await?).await?;
+    let known = current_image(remote).await?.remote.catalog_id();
+    let known = known.map_or(0, |it| it.sequence);
+    Ok(latest.map(|it| it.sequence).filter(|it| *it > known))
 }
 
 /// Records the bucket URL of each origin. A URL that existing topics may use is never changed.
