@@ -38,6 +38,7 @@ fn a_read_starts_anywhere_in_a_batch_of_any_compression() {
         ("-1", 9),
         ("end", 10),
         ("1970-01-01T00:00:03Z", 4),
+        ("1970-01-01T02:00:03+02:00", 4),
     ] {
         assert_eq!(
             http.page(&format!("from={from}")).0,
@@ -139,6 +140,17 @@ fn records_are_decoded_with_their_schemas() {
         assert_eq!(all(&records, "value_format"), json!(["json", "binary"]));
         assert!(records[1]["value_error"].is_string());
     }
+}
+
+#[test]
+fn the_plain_notation_returns_a_decimal_as_a_number() {
+    let cluster = start(1, &[]);
+    let mut http = Http::to(&cluster, 1);
+    cluster.kafka().create("orders", 1, &[]);
+    let schema = r#"{"type":"bytes","logicalType":"decimal","precision":9,"scale":2}"#;
+    let body = json!({ "value_schema": schema, "records": [{ "value": 123.45 }] });
+    http.written("orders", "avro", &body);
+    assert_eq!(http.page("notation=plain").0, json!([123.45]));
 }
 
 #[test]

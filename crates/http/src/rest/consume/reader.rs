@@ -12,7 +12,6 @@ use drave_base::limits::REST_READ_RECORD_BYTES_MAX;
 use drave_broker::rest_reads::{Outcome, Position};
 use drave_metadata::state::acls::Operation;
 use drave_partition::registry::TopicHandle;
-use drave_schema::Notation;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 
@@ -168,7 +167,7 @@ async fn read_page(
     let (mut outcomes, charges) = leaders::read(&leaders, &readers.budget, weight_max).await;
     let renderer = Renderer {
         session,
-        decoder: Decoder::new(broker, &session.caller, Notation::Standard),
+        decoder: Decoder::new(broker, &session.caller, request.notation),
         topic: &request.topic,
         formats: request.formats,
     };

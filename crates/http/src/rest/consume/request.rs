@@ -12,6 +12,7 @@ use drave_base::units::Unit;
 use drave_broker::rest_reads::Position;
 use drave_client::list_readable_offsets;
 use drave_metadata::state::acls::Operation;
+use drave_schema::Notation;
 use serde::Deserialize;
 
 use super::cursor::Cursor;
@@ -37,6 +38,7 @@ struct Parameters {
     max_bytes: Option<usize>,
     format: Option<Format>,
     key_format: Option<Format>,
+    notation: Option<String>,
 }
 
 pub(super) struct Request {
@@ -45,6 +47,7 @@ pub(super) struct Request {
     pub weight_max: usize,
     /// Of the key and of the value.
     pub formats: [Format; 2],
+    pub notation: Notation,
 }
 
 pub(super) fn accepts(headers: &HeaderMap, media_type: &str) -> bool {
@@ -75,6 +78,11 @@ pub(super) async fn parse(
         wait: Duration::from_millis(wait_ms).min(WAIT_MAX),
         weight_max: REST_PAGE_BYTES_MAX.min(given.max_bytes.unwrap_or(usize::MAX)),
         formats: [given.key_format.unwrap_or(format), format],
+        notation: match given.notation.as_deref() {
+            None | Some("standard") => Notation::Standard,
+            Some("plain") => Notation::Plain,
+            Some(_) => return Err(invalid("notation: expected standard or plain")),
+        },
     };
     let partition = partition.or(given.partition);
     // An EventSource reconnects to its first URL.
@@ -100,7 +108,11 @@ async fn start(
     partition: Option<i32>,
     from: Option<&str>,
 ) -> Result<Cursor> {
-    let from = from.map_or(Ok(StartPosition::Beginning), str::parse);
+    let text = from.unwrap_or("beginning");
+    // In a query, the unescaped plus sign of a time zone stands for a space.
+    let from = text
+        .parse::<StartPosition>()
+        .or_else(|_| text.replace(' ', "+").parse::<StartPosition>());
     let from = from.map_err(|error| invalid(error).within("from"))?;
     let topic = session.topic(Operation::Read, name)?;
     let partitions = match partition {
