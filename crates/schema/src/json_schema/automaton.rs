@@ -14,6 +14,7 @@ use crate::limits::charge;
 /// `.{0,n}` has 2n states.
 const STATES_MAX: usize = 250_000;
 const VISITS_PER_STEP: usize = 8;
+const GREEDY_VISITS_PER_BYTE: usize = 4;
 /// The number of visits after which a match pays its budget.
 const UNPAID_VISITS_MAX: usize = 4096;
 
@@ -165,8 +166,59 @@ impl Automaton {
         Ok(())
     }
 
-    /// Whether the pattern matches anywhere in `text`. Visits a state at most once per character.
+    /// Whether the pattern matches anywhere in `text`.
     pub(super) fn matches(&self, text: &str, budget: &Budget) -> Result<bool, Error> {
+        let (is_match, visits) = self.follow_greedy_path(text);
+        budget.spend(1 + visits / VISITS_PER_STEP)?;
+        Ok(is_match || self.follow_all_paths(text, budget)?)
+    }
+
+    /// Whether a state needs another character than `next`.
+    fn rejects(&self, state: State, next: Option<char>) -> bool {
+        match state {
+            State::Literal(it) => next != Some(it),
+            State::Class(class) => {
+                !next.is_some_and(|it| self.classes[class as usize].contains(it))
+            }
+            State::Assert(_) | State::Fork(_) | State::Jump(_) => false,
+        }
+    }
+
+    /// Most valid texts match on one path that repeats whenever it can, which needs no memory.
+    /// Returns whether that path is a match, and the number of visits.
+    fn follow_greedy_path(&self, text: &str) -> (bool, usize) {
+        let (mut characters, mut index) = (text.chars(), 0_usize);
+        let (mut previous, mut next) = (None, characters.next());
+        // A loop can be empty.
+        let visits_max = GREEDY_VISITS_PER_BYTE * (text.len() + 2);
+        for visits in 0..visits_max {
+            let Some(&state) = self.states.get(index) else {
+                return (true, visits);
+            };
+            let at = move |distance: i32| index.wrapping_add_signed(distance as isize);
+            index = match state {
+                State::Literal(_) | State::Class(_) if !self.rejects(state, next) => {
+                    (previous, next) = (next, characters.next());
+                    at(1)
+                }
+                State::Assert(look) if holds(look, previous, next) => at(1),
+                State::Fork(distance) => {
+                    let (body, exit) = (at(distance.min(1)), at(distance.max(1)));
+                    let fails = self
+                        .states
+                        .get(body)
+                        .is_some_and(|it| self.rejects(*it, next));
+                    if fails { exit } else { body }
+                }
+                State::Jump(distance) => at(distance),
+                State::Literal(_) | State::Class(_) | State::Assert(_) => return (false, visits),
+            };
+        }
+        (false, visits_max)
+    }
+
+    /// Visits a state at most once per character.
+    fn follow_all_paths(&self, text: &str, budget: &Budget) -> Result<bool, Error> {
         // For each 32 states, the position of the last visit, and the states visited there.
         let mut visited = vec![[0_u32; 2]; self.states.len().div_ceil(32)];
         let (mut pending, mut advanced) = (vec![0], Vec::new());
@@ -187,11 +239,10 @@ impl Automaton {
                 *bits |= bit;
                 visits += 1;
                 let at = |distance: i32| index.wrapping_add_signed(distance as isize);
-                let is_in =
-                    |class| next.is_some_and(|it| self.classes[class as usize].contains(it));
                 match state {
-                    State::Literal(it) if next == Some(it) => advanced.push(at(1)),
-                    State::Class(class) if is_in(class) => advanced.push(at(1)),
+                    State::Literal(_) | State::Class(_) if !self.rejects(state, next) => {
+                        advanced.push(at(1))
+                    }
                     State::Assert(look) if holds(look, previous, next) => pending.push(at(1)),
                     State::Fork(distance) => pending.extend_from_slice(&[at(distance), at(1)]),
                     State::Jump(distance) => pending.push(at(distance)),

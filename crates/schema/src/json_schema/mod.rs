@@ -18,6 +18,8 @@ mod tests;
 mod text;
 mod validate;
 
+use std::fmt::Write;
+
 use serde::de::IgnoredAny;
 
 use self::graph::Graph;
@@ -113,6 +115,8 @@ impl JsonSchema {
         let value = Json::parse_record(json, Comments::Refused)?;
         let budget = Budget::validation(VALIDATION_STEPS_PER_BYTE * json.len());
         validate::validate(&self.graph, &value, &budget)?;
-        Ok(value.to_string().into_bytes())
+        let mut text = String::with_capacity(json.len());
+        write!(text, "{value}").expect("writing to a string does not fail");
+        Ok(text.into_bytes())
     }
 }
