@@ -39,7 +39,10 @@ pub(super) fn fork_of(copy: &ReplicaReport, other: &ReplicaReport) -> Option<u64
         let terms = (copy.term_history.term_at(*index)).zip(other.term_history.term_at(*index));
         terms.is_some_and(|(term, other_term)| {
             let commands = (copy.first_commands.get(&term)).zip(other.first_commands.get(&term));
-            term != other_term || commands.is_some_and(|(one, another)| one != another)
+            term != other_term
+                || commands.is_some_and(|(one, another)| one != another)
+                || copy.has_earlier_command(other, term)
+                || other.has_earlier_command(copy, term)
         })
     };
     let terms = copy

@@ -437,3 +437,16 @@ fn entries_that_a_recovery_has_replaced_count_as_committed() {
         assert_eq!(decision.losses[0].records, Some(records));
     }
 }
+
+#[test]
+fn blank_entries_of_a_reused_term_do_not_pass_for_the_commands_of_another_copy() {
+    use crate::cli::recover::report::LEADING_ENTRIES;
+    let mut written = copy(PARTITION, &[(1, 0), (2, 5)], 20, 20);
+    written.first_commands = [(2, (70, 9)), (2 | LEADING_ENTRIES, (1, 0))].into();
+    for (blanks, fork) in [(1_u64, 6_u64), (2, 5)] {
+        let mut idle = copy(PARTITION, &[(1, 0), (2, 5)], 5 + blanks, 5 + blanks);
+        idle.first_commands = [(2 | LEADING_ENTRIES, (blanks as i64, 0))].into();
+        assert_eq!(fork_of(&idle, &written), Some(fork));
+        assert_eq!(fork_of(&written, &idle), Some(fork));
+    }
+}
