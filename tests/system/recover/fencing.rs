@@ -93,6 +93,10 @@ fn lost_brokers_stay_fenced_and_keep_their_records() {
     let alone = recover(cluster.node(2), &["--lost=1,3", "--yes"]);
     assert_refused(&alone, "directory of broker 2 lost");
 
+    let mut survivor = Command::new(drave());
+    survivor.args(["recover", "quarantine", "--yes"]);
+    survivor.args(cluster.node(1).flags());
+    assert_refused(&survivor.output().unwrap(), "the only voter");
     subcommand(cluster.node(2), "quarantine", &[]);
     cluster.start_brokers([1, 2]);
     write(&cluster.kafka(), TOPIC, 0, "after");
