@@ -143,10 +143,15 @@ container: packages
 fresh: build
 	scripts/fresh
 
-# The release files for x86-64 and ARM, in the folder DIST=. Run it on Debian 12 for x86-64.
-dist: build
+# The release files for x86-64 and ARM, in the folder DIST=. Run it as root on Debian 12 for x86-64.
+# No file is written unless both binaries pass their tests.
+dist:
 	@scripts/install-tools --packages
-	@arm=$$(scripts/cross-build aarch64) && packages/dist $(DIST) $(DRAVE) "$$arm"
+	@scripts/install-tools --tests
+	@x86=$$(packages/pgo/build) && arm=$$(scripts/cross-build aarch64) && \
+	  scripts/release-check --drave "$$x86" scenarios ageing/1 && \
+	  DRAVE=$$x86 DRAVE_ARM=$$arm tests/platform/run aarch64 && \
+	  packages/dist $(DIST) "$$x86" "$$arm"
 
 # Pushes the images as IMAGE=, and drafts the GitHub release TAG= with the files in DIST=.
 publish:

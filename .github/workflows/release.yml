@@ -9,11 +9,20 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 180
     # A newer distribution would raise the required version of glibc.
-    container: rust:bookworm
+    container:
+      image: rust:bookworm
+      # The training and the tests create network namespaces and mount file systems.
+      options: --privileged --init
     steps:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/setup
       - run: make dist
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: test-logs
+          path: ~/.cache/drave/release-check
+          include-hidden-files: true
       - uses: actions/upload-artifact@v4
         with:
           name: dist

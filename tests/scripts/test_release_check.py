@@ -27,6 +27,7 @@ editing = { minutes = 0.01, run = 'echo edit >>source' }
 own = { minutes = 0.01, files = ['own'], run = 'echo own >>../ran; echo "measured: p99: 3 ms"' }
 seeded = { minutes = 0.01, run = 'echo $SEED >>../ran; test ! -e ../unlucky' }
 pair = { minutes = 0.01, cores = 0.5, steps = ['x', 'y'], run = 'touch ../$STEP; until [ -e ../x -a -e ../y ]; do sleep 0.01; done; sleep 0.2; echo $STEP >>../ran' }
+binary = { minutes = 0.01, run = 'cat "$DRAVE" >>../ran' }
 alone = { minutes = 0.01, run = 'echo alone >>../ran' }
 waiting = { minutes = 0.001, run = 'test -e ../go || { sleep 600 & echo $! >../new; mv ../new ../pid; wait; }' }
 """
@@ -46,7 +47,7 @@ class ReleaseCheck(unittest.TestCase):
 
     def start(self, *arguments: str) -> subprocess.Popen[str]:
         command = [str(RUNNER), "--suites", str(self.tree / "suites.toml"), *arguments]
-        variables = os.environ | {"XDG_CACHE_HOME": str(self.home / "cache")}
+        variables = os.environ | {"XDG_CACHE_HOME": str(self.home / "cache"), "CARGO_TARGET_DIR": str(self.home)}
         runner = subprocess.Popen(command, env=variables, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
         self.enterContext(runner)
         self.addCleanup(runner.terminate)
@@ -85,6 +86,21 @@ class ReleaseCheck(unittest.TestCase):
         (self.tree / "suites.toml").write_text(SUITES.replace("echo own", "echo changed"))
         self.check(0, "good/a", "own")
         self.assertEqual(self.ran(), ["a", "own", "own", "changed"])
+
+    def test_another_binary_has_its_own_results_and_needs_no_build(self) -> None:
+        (self.home / "release").mkdir()
+        (self.home / "release/drave").write_text("built\n")
+        self.check(0, "binary")
+        (self.home / "broken").touch()
+        for content in ["first\n", "first\n", "second\n"]:
+            (self.home / "other").write_text(content)
+            self.check(0, "binary", "--drave", os.path.relpath(self.home / "other"))
+        self.check(0, "binary")
+        self.assertEqual(self.ran(), ["built", "first", "second"])
+
+    def test_another_binary_is_refused_if_it_is_missing_or_a_step_ignores_it(self) -> None:
+        self.assertIn("cannot read", self.check(2, "binary", "--drave", str(self.home / "missing")))
+        self.assertIn("does not apply to good/a", self.check(2, "binary", "good", "--drave", "/bin/true"))
 
     def test_each_commit_has_its_own_seed(self) -> None:
         self.check(0, "seeded")
