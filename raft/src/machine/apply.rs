@@ -69,15 +69,18 @@ impl Progress {
         self.is_waking.store(is_waking, Ordering::Release);
     }
 
-    fn set(&self, id: &EntryId) {
-        self.applied_term
-            .store(id.committed_leader_id().term, Ordering::Release);
+    /// Readers that `publish` wakes see the new index. The term follows, because a leader serves as
+    /// soon as its term is applied.
+    fn set(&self, id: &EntryId, publish: impl FnOnce()) {
         let next = id.index() + 1;
         let before = self.applied_next.swap(next, Ordering::Release);
         assert!(
             before <= next,
             "the applied index decreased from {before} to {next}"
         );
+        publish();
+        self.applied_term
+            .store(id.committed_leader_id().term, Ordering::Release);
     }
 }
 
@@ -162,7 +165,7 @@ impl Driver {
         }
         let progress = Arc::new(Progress::default());
         if let Some(id) = &applied {
-            progress.set(id);
+            progress.set(id, || ());
         }
         let purged = state.purged.map(|(index, _)| index);
         progress.checkpoints.open(&state.checkpoints, purged);
@@ -180,6 +183,13 @@ impl Driver {
             bytes_since_checkpoint: 0,
             checkpoint_bytes: 0,
         })
+    }
+
+    /// Makes the applied entries visible.
+    fn publish(&mut self) {
+        if let Some(id) = &self.applied {
+            self.progress.set(id, || self.machine.applied_batch());
+        }
     }
 
     /// Reports an entry that only a newer version can decode. Skipping it would make this replica
@@ -389,10 +399,7 @@ impl RaftStateMachine<Types> for OwnedMutexGuard<Driver> {
             );
             blocking::submit(&self.log, Write::Keys(keys), None).await?;
         }
-        if let Some(id) = &self.applied {
-            self.progress.set(id);
-        }
-        self.machine.applied_batch();
+        self.publish();
         if raft_entry {
             self.progress.raft_entry.notify_one();
         }
@@ -441,8 +448,7 @@ impl RaftStateMachine<Types> for OwnedMutexGuard<Driver> {
         restored.map_err(io::Error::other)?;
         self.membership = record.membership;
         self.applied = Some(last);
-        self.progress.set(&last);
-        self.machine.applied_batch();
+        self.publish();
         let parts = self.take_parts();
         let bytes = match &parts {
             Some(_) => checkpoint::encode(&self.membership, None),

@@ -38,6 +38,19 @@ pub(crate) struct Recorder {
     applied: Arc<Mutex<Vec<Bytes>>>,
     /// Number of payloads stored as parts; `None` if the state is stored as a whole.
     parts: Option<usize>,
+    /// The term of the last internal entry.
+    term: u64,
+    /// Receives that term after each batch.
+    on_batch: Option<Box<dyn Fn(u64) + Send + Sync>>,
+}
+
+impl Recorder {
+    pub(crate) fn observed_by(on_batch: impl Fn(u64) + Send + Sync + 'static) -> Recorder {
+        Recorder {
+            on_batch: Some(Box::new(on_batch)),
+            ..Recorder::default()
+        }
+    }
 }
 
 impl StateMachine for Recorder {
@@ -48,7 +61,15 @@ impl StateMachine for Recorder {
         self.applied.lock().unwrap().push(command.0);
     }
 
-    fn pass(&mut self, _: Applied) {}
+    fn pass(&mut self, entry: Applied) {
+        self.term = entry.term;
+    }
+
+    fn applied_batch(&mut self) {
+        if let Some(on_batch) = &self.on_batch {
+            on_batch(self.term);
+        }
+    }
 
     fn checkpoint(&self) -> Bytes {
         let mut bytes = Vec::new();
@@ -281,6 +302,7 @@ impl Cluster {
         let machine = Recorder {
             applied: node.applied.clone(),
             parts: (group == IN_PARTS).then_some(0),
+            ..Recorder::default()
         };
         node.raft.open_group(spec, machine).await.unwrap()
     }

@@ -10,9 +10,10 @@ mod parking;
 mod purges;
 mod transfers;
 
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use drave_raft::{GroupId, GroupSpec};
+use drave_raft::{Group, GroupId, GroupSpec};
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::{Cluster, IN_PARTS, LONG, Recorder};
@@ -389,4 +390,41 @@ async fn a_restarted_leader_does_not_report_itself_as_leader() {
         }
         sleep(Duration::from_millis(10)).await;
     }
+}
+
+/// A leader serves as soon as its term counts as applied.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_term_counts_as_applied_only_after_the_machine_has_published_its_state() {
+    let cluster = Cluster::start(3).await;
+    let spec = GroupSpec {
+        group: GroupId(7),
+        replica: cluster.replica(0),
+        voters: (0..3).map(|at| cluster.replica(at)).collect(),
+        first_term: 0,
+        checkpoint_bytes: 1 << 20,
+        purge_behind_checkpoints: None,
+        commit_notice_wait: Duration::ZERO,
+    };
+    let group = Arc::new(OnceLock::<Group<Recorder>>::new());
+    let (observed, (sender, mut terms)) = (
+        Arc::downgrade(&group),
+        tokio::sync::mpsc::unbounded_channel(),
+    );
+    let machine = Recorder::observed_by(move |term| {
+        if let Some(group) = observed.upgrade().filter(|_| term > 0) {
+            sender
+                .send((group.get().unwrap().applied_term(), term))
+                .ok();
+        }
+    });
+    let raft = &cluster.nodes[0].as_ref().unwrap().raft;
+    assert!(
+        group
+            .set(raft.open_group(spec, machine).await.unwrap())
+            .is_ok()
+    );
+    cluster.open_on(1..3, 7, None).await;
+    let first = tokio::time::timeout(LONG, terms.recv()).await;
+    let (visible, term) = first.unwrap().unwrap();
+    assert!(visible < term, "term {term} was visible too early");
 }
