@@ -3,6 +3,8 @@
 //! A request is authenticated before its body is read. Connections are kept alive, within the
 //! limits of [`Connections`].
 
+mod content_encoding;
+
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -25,7 +27,7 @@ use hyper::body::{Body as _, Incoming};
 use hyper::server::conn::http1;
 use tokio::net::TcpListener;
 
-use crate::content_encoding::Decoder;
+pub(crate) use self::content_encoding::Decoder;
 use crate::http_server::access::{Access, Caller};
 use crate::http_server::connection::{self, Client, Handler, Responding};
 use crate::http_server::connection_limits::Connections;

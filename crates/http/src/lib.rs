@@ -3,7 +3,6 @@
 //! [`http_server`] serves operators. [`rest`] and [`schema_registry`] serve applications.
 
 mod api_listener;
-mod content_encoding;
 pub mod http_server;
 pub mod rest;
 pub mod schema_registry;

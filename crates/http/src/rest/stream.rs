@@ -31,8 +31,7 @@ use super::outcome::Outcome;
 use super::session::{Rest, Session};
 use super::unsent_reports::UnsentReports;
 use super::v3::{Submitted, admit, prepare, report};
-use crate::api_listener::{BodyError, Charge, Exchange, Slot, discard};
-use crate::content_encoding::Decoder;
+use crate::api_listener::{BodyError, Charge, Decoder, Exchange, Slot, discard};
 use crate::http_server::connection::Client;
 
 /// How long a stream relies on the verification of a token, which is expensive.

@@ -9,7 +9,7 @@ use bytes::{Buf, Bytes};
 use drave_base::limits::API_EXPANDED_BYTES_MAX;
 use flate2::write::MultiGzDecoder;
 
-use crate::api_listener::{BodyError, next_chunk};
+use super::{BodyError, next_chunk};
 
 pub(crate) struct Decoder {
     gzip: Option<Box<MultiGzDecoder<Vec<u8>>>>,
