@@ -14,7 +14,7 @@ use super::clock::Clock;
 use super::operation_client::OperationClient;
 use super::producers::{self, Counters, ProducerHistory, ProducerTask};
 use super::share_consumers::{self, ShareConsumerTask, ShareGroup};
-use super::{admins, committers, consumers, http_producers, transactions, transformers};
+use super::{admins, committers, consumers, transactions, transformers};
 use drave_client::{Cluster, delete_group};
 
 /// Clients that create and delete topics.
@@ -288,7 +288,7 @@ impl Clients {
             let task = load.producer_task(self.admin.clone(), &self.topic, clock, &self.counters);
             let addresses = [&addresses[first..], &addresses[..first]].concat();
             let stop = self.stop_producers.subscribe();
-            (self.producers).spawn(http_producers::produce(task, addresses, stop));
+            (self.producers).spawn(producers::http::produce(task, addresses, stop));
         }
     }
 

@@ -5,7 +5,7 @@
 //! simulated networks, disks and clocks where the scenario needs them. [`ExistingCluster`] tests a
 //! running cluster into which the user injects faults. [`Ageing`] has its own load and checker.
 //!
-//! The clients record what they write and read: `producers`, `http_producers`, `transactions`,
+//! The clients record what they write and read: `producers`, `transactions`,
 //! `transformers` (consume-transform-produce), `share_consumers` and `consumers`. `admins` contend
 //! for topics, and `committers` for committed offsets.
 
@@ -19,7 +19,6 @@ mod clock;
 mod committers;
 mod consumers;
 mod existing_cluster;
-mod http_producers;
 mod implementation;
 pub mod memory;
 mod operation_client;

@@ -1,5 +1,7 @@
 //! Producers that log the outcome of every record in the history.
 
+pub(super) mod http;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -11,8 +13,8 @@ use crate::record::{self, RecordId};
 use tokio::sync::watch;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout};
 
+use self::http::Requests;
 use super::clock::Clock;
-use super::http_producers::Requests;
 use drave_client::{BatchReport, Cluster, Producer, ProducerConfig};
 
 /// Time between bursts of records.

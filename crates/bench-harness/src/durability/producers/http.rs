@@ -17,7 +17,7 @@ use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::producers::{ProducerHistory, ProducerTask};
+use super::{ProducerHistory, ProducerTask};
 use crate::history::{Outcome, Write};
 use crate::poison::Unpoisoned;
 use crate::record::{self, RecordId};
@@ -30,7 +30,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The results of the requests of all HTTP producers.
 #[derive(Debug, Default)]
-pub(super) struct Requests {
+pub(crate) struct Requests {
     succeeded: u64,
     /// Error statuses and timeouts.
     failed: Vec<String>,
@@ -40,7 +40,7 @@ pub(super) struct Requests {
 
 impl Requests {
     /// Fails if a request has failed. Only a killed broker may leave a request without a response.
-    pub(super) fn check(&self, has_kills: bool, notes: &mut Vec<String>) -> anyhow::Result<()> {
+    pub(crate) fn check(&self, has_kills: bool, notes: &mut Vec<String>) -> anyhow::Result<()> {
         notes.push(format!(
             "HTTP requests: {} succeeded, {} failed, {} got no response",
             self.succeeded,
@@ -57,7 +57,7 @@ impl Requests {
 }
 
 /// Writes until the scenario stops, first to the first of `addresses`.
-pub(super) async fn produce(
+pub(in crate::durability) async fn produce(
     task: ProducerTask,
     mut addresses: Vec<String>,
     stop: watch::Receiver<bool>,
