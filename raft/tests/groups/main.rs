@@ -406,14 +406,11 @@ async fn a_term_counts_as_applied_only_after_the_machine_has_published_its_state
         commit_notice_wait: Duration::ZERO,
     };
     let group = Arc::new(OnceLock::<Group<Recorder>>::new());
-    let (observed, (sender, mut terms)) = (
-        Arc::downgrade(&group),
-        tokio::sync::mpsc::unbounded_channel(),
-    );
+    let (observed, (sender, mut terms)) = (Arc::downgrade(&group), tokio::sync::mpsc::channel(1));
     let machine = Recorder::observed_by(move |term| {
         if let Some(group) = observed.upgrade().filter(|_| term > 0) {
             sender
-                .send((group.get().unwrap().applied_term(), term))
+                .try_send((group.get().unwrap().applied_term(), term))
                 .ok();
         }
     });
