@@ -133,6 +133,7 @@ fn a_lost_registry_and_a_lost_audit_log_are_restored() {
     site.cluster.node_mut(3).start();
     site.cluster.wait_ready();
 
+    site.run("topic delete __schemas --yes");
     site.run("remote restore --topic __schemas");
     assert_eq!(
         site.cluster
@@ -215,7 +216,7 @@ fn records_schemas_and_offsets_are_restored_after_their_groups_have_restarted_em
 }
 
 #[test]
-fn a_registry_is_restored_after_each_loss_but_a_corrupt_one_must_be_deleted_first() {
+fn a_registry_is_restored_after_each_loss_but_must_be_deleted_first() {
     let mut site = start(3, &["--pack-interval-ms=0"]);
     let path = format!("/schemas/ids/{}", register(&site, "original"));
     isolate(&site, &["__schemas"]);
@@ -224,6 +225,8 @@ fn a_registry_is_restored_after_each_loss_but_a_corrupt_one_must_be_deleted_firs
         destroy(&mut site.cluster, &[3]);
         site.cluster.node_mut(3).start();
         site.cluster.wait_ready();
+        eventually("the refusal", || site.fails(restore).find("an absent disk"));
+        site.run("topic delete __schemas --yes");
         site.run(restore);
         site.kafka.wait_leader("__schemas", 0);
         (0..2).for_each(|_| site.wait_backup());

@@ -27,9 +27,8 @@ pub(super) fn is_offline_again(remote: &Remote, image: &Image, last: &Restore) -
         && placement.is_some_and(|it| !remote.metadata.has_leader(it))
 }
 
-/// Deletes the lost registry that the restore replaces, and skips the ids that the backup may lack.
-/// Runs just before the restore reserves the name, because a registration in between would create
-/// an empty registry.
+/// Skips the ids that the backup may lack. A restore never deletes an existing registry, because
+/// only the operator knows whether a disk can return.
 pub(super) async fn prepare(
     remote: &Remote,
     image: &Image,
@@ -52,11 +51,14 @@ pub(super) async fn prepare(
              copy: see \"Internal topics\" in docs/BACKUP.md"
         )));
     };
-    if !lost.is_empty {
-        return Err(refused(format!(
-            "{SCHEMAS_TOPIC} is corrupt, but may have schemas that the backup lacks: check the \
-             backup with `drave remote check`, and then run `drave topic delete {SCHEMAS_TOPIC}`"
-        )));
-    }
-    Ok(remote.metadata.delete_lost(lost).await?)
+    let risk = if lost.is_empty {
+        "is empty, but an absent disk may have schemas that the backup lacks: check that all disks \
+         are mounted"
+    } else {
+        "is corrupt, but may have schemas that the backup lacks: check the backup with \
+         `drave remote check`"
+    };
+    Err(refused(format!(
+        "{SCHEMAS_TOPIC} {risk}, and then run `drave topic delete {SCHEMAS_TOPIC}`"
+    )))
 }
