@@ -52,9 +52,16 @@ fn lose_with_old_point() -> Site {
         if end > 1 {
             assert_eq!(producer.commit_offset("late", "orders", end), code::NONE);
         }
+        let ending_at = now_ms();
         assert_eq!(producer.end(true), code::NONE);
         if end == 1 {
             source.wait_backup();
+            // A backup can be complete before it has a consistent point.
+            wait_catalog(
+                &source,
+                "a consistent point",
+                |it| matches!(it.transactions, Transactions::ConsistentAt(ms) if ms >= ending_at),
+            );
             source.cluster.node_mut(3).kill();
         }
         wait_catalog(&source, "the order", |it| {
