@@ -27,6 +27,7 @@ pub mod kerberos;
 pub mod oauth;
 pub mod peers;
 pub mod quotas;
+pub mod read_ahead;
 pub mod sasl;
 pub mod scram;
 pub mod tls;

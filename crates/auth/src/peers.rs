@@ -29,6 +29,7 @@ use tracing::{info, warn};
 
 use super::expiry::Expiry;
 use super::files::{self, Watched};
+use super::read_ahead::ReadAhead;
 use crate::audit::recorder::Recorder;
 
 /// The URI that a broker's certificate must contain. `cluster` is the id as clients see it.
@@ -237,7 +238,7 @@ impl PeerTls {
     }
 }
 
-fn secured(stream: TlsStream<PeerStream>) -> Secured {
+fn secured(stream: TlsStream<ReadAhead<PeerStream>>) -> Secured {
     let certificates = stream.get_ref().1.peer_certificates();
     Secured {
         identities: identities_in(certificates.unwrap_or_default()),
@@ -250,7 +251,7 @@ impl Security for PeerTls {
         Box::pin(async {
             let connector = self.keys.load().client.clone();
             // The server name is neither sent nor verified.
-            let stream = connector.connect("drave", stream).await?;
+            let stream = connector.connect("drave", ReadAhead::new(stream)).await?;
             Ok(secured(TlsStream::Client(stream)))
         })
     }
@@ -258,7 +259,11 @@ impl Security for PeerTls {
     fn accept(&self, stream: PeerStream) -> BoxFuture<'_, io::Result<Secured>> {
         Box::pin(explained(async {
             let acceptor = TlsAcceptor::from(Arc::clone(&self.keys.load().server));
-            match acceptor.accept(stream).into_fallible().await {
+            match acceptor
+                .accept(ReadAhead::new(stream))
+                .into_fallible()
+                .await
+            {
                 Ok(stream) => Ok(secured(TlsStream::Server(stream))),
                 Err((error, mut stream)) => {
                     // Lets the peer read the alert.

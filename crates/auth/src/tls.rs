@@ -27,6 +27,10 @@ use tracing::{info, warn};
 
 use super::expiry::Expiry;
 use super::files::{self, Watched};
+use super::read_ahead::ReadAhead;
+
+/// A client's connection after the handshake.
+pub type Stream = TlsStream<ReadAhead<TcpStream>>;
 
 /// Time for a client to complete the handshake.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
@@ -161,12 +165,12 @@ impl Tls {
     }
 
     /// Completes the handshake with a Kafka client.
-    pub async fn accept(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+    pub async fn accept(&self, stream: TcpStream) -> io::Result<Stream> {
         self.accept_with(stream, |served| &served.kafka).await
     }
 
     /// Completes the handshake with an HTTP client, which may have no certificate.
-    pub async fn accept_http(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+    pub async fn accept_http(&self, stream: TcpStream) -> io::Result<Stream> {
         self.accept_with(stream, |served| &served.http).await
     }
 
@@ -174,7 +178,7 @@ impl Tls {
         &self,
         stream: TcpStream,
         config: fn(&Served) -> &Arc<ServerConfig>,
-    ) -> io::Result<TlsStream<TcpStream>> {
+    ) -> io::Result<Stream> {
         let handshake = explained(self.perform_handshake(stream, config));
         let accepted = tokio::time::timeout(HANDSHAKE_MAX, handshake).await;
         accepted.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
@@ -186,8 +190,8 @@ impl Tls {
         &self,
         stream: TcpStream,
         config: fn(&Served) -> &Arc<ServerConfig>,
-    ) -> io::Result<TlsStream<TcpStream>> {
-        let hello = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+    ) -> io::Result<Stream> {
+        let hello = LazyConfigAcceptor::new(Acceptor::default(), ReadAhead::new(stream)).await?;
         let turn = self.turns.acquire().await;
         let config = Arc::clone(config(&self.served.load()));
         let handshake = tokio::task::spawn_blocking(move || hello.into_stream(config)).await?;
@@ -210,7 +214,7 @@ impl Tls {
 
     /// The principal of the client's certificate, such as `User:CN=alice`. `None` if the client has
     /// no certificate, or if SASL determines the principal.
-    pub fn principal(&self, stream: &TlsStream<TcpStream>) -> io::Result<Option<Arc<str>>> {
+    pub fn principal(&self, stream: &Stream) -> io::Result<Option<Arc<str>>> {
         let clients = self.settings.clients.as_ref();
         let rules = clients.and_then(|it| it.principal_rules.as_ref());
         let presented = stream.get_ref().1.peer_certificates();

@@ -36,6 +36,8 @@ pub const UNAUTHENTICATED_CONNECTIONS_MAX: usize = 2_048;
 pub const UNAUTHENTICATED_PER_ADDRESS_MAX: usize = 256;
 /// Maximum concurrent TLS handshake computations per CPU core.
 pub const HANDSHAKES_PER_CORE_MAX: usize = 2;
+/// The read buffer of a TLS connection while data arrives.
+pub const TLS_READ_AHEAD_BYTES: usize = 64 * KIB;
 /// Slots in the hash table of addresses with failed authentications.
 pub const LOGIN_FAILURES_TRACKED: usize = 4_096;
 /// Initial capacity of the buffer of a large request; it doubles as bytes arrive.
