@@ -53,10 +53,3 @@ pub use scrub::cursor::{ScrubCursor, ScrubStep};
 pub use space::disk_space::DiskSpace;
 pub use space::ledger::{Ledger, Priority, Reservation};
 pub use store::{LogStore, SharedStore, StoreActivity};
-
-/// Whether the environment variable `SPEED_VARIANTS` has this letter.
-pub fn is_variant(letter: char) -> bool {
-    static LETTERS: std::sync::OnceLock<String> = std::sync::OnceLock::new();
-    let read = || std::env::var("SPEED_VARIANTS").unwrap_or_default();
-    LETTERS.get_or_init(read).contains(letter)
-}

@@ -49,7 +49,6 @@ impl Slabs {
         let mut pool = self.0.lock().unpoisoned();
         let available = pool.available.checked_sub(1)?;
         let (memory, uses) = match pool.free.pop() {
-            None if crate::is_variant('h') => (map_huge_page()?, SMALL_PAGE_USES),
             None => (MmapMut::map_anon(SLAB_BYTES).ok()?, 0),
             Some((_, SMALL_PAGE_USES)) => (map_huge_page()?, SMALL_PAGE_USES),
             Some(free) => free,

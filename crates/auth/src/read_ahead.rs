@@ -39,7 +39,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for ReadAhead<S> {
         let this = self.get_mut();
         if !this.is_busy {
             ready!(Pin::new(&mut this.stream).poll_read(context, buffer))?;
-            this.is_busy = buffer.remaining() == 0 && !drave_storage::is_variant('t');
+            this.is_busy = buffer.remaining() == 0;
             return Poll::Ready(Ok(()));
         }
         if this.unread.is_empty() {

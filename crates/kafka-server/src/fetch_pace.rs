@@ -31,9 +31,6 @@ fn hash_of(partition: impl Hash) -> u64 {
 impl FetchPace {
     /// Returns the disk read limit in bytes for a request that arrives at `now`.
     pub fn disk_bytes(&self, now: Instant) -> usize {
-        if drave_storage::is_variant('f') {
-            return FETCH_DISK_BYTES_MIN / 2;
-        }
         let since = now - self.0.lock().unpoisoned().at.unwrap_or(now);
         let ms = usize::try_from(since.as_millis()).unwrap_or(usize::MAX);
         (ms.saturating_mul(FETCH_DISK_BYTES_PER_MS)).max(FETCH_DISK_BYTES_MIN)

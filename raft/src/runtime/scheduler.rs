@@ -252,7 +252,7 @@ impl Scheduler {
             .await;
             // A burst yields before its first slice too, so that ready connections add their jobs.
             // A single job starts at once, because a yield can wake another worker thread.
-            let mut yields = !has_slept || self.lock().jobs.len() > 1 && !drave_storage::is_variant('y');
+            let mut yields = !has_slept || self.lock().jobs.len() > 1;
             let mut drives = true;
             while drives {
                 if std::mem::replace(&mut yields, true) {

@@ -62,7 +62,6 @@ impl ReadDepth {
 
     /// Notes a read that completed while `bytes` were being read in total.
     pub(super) fn read(&mut self, bytes: usize, took: Duration) {
-        let took = took / if crate::is_variant('d') { 4 } else { 1 };
         if took > 2 * READ_TIME {
             self.depth = (self.depth / 2).max(DISK_DEPTH_BYTES_MIN);
         } else if took < READ_TIME && 2 * bytes > self.depth {

@@ -147,9 +147,6 @@ impl Prefetcher {
 
     /// Starts the reads of one response on one thread, as far as the budget allows.
     pub fn start(&self, reads: Vec<(&Arc<Partition>, ReadRange)>) {
-        if reads.len() > 1 && drave_storage::is_variant('p') {
-            return reads.into_iter().for_each(|it| self.start(vec![it]));
-        }
         let prepare = |(replica, range)| self.prepare(replica, range);
         let reads: Vec<Read> = reads.into_iter().filter_map(prepare).collect();
         if reads.is_empty() {
