@@ -12,7 +12,9 @@ use kafka_protocol::ResponseError;
 pub use self::bounds::Bounds;
 pub use self::offset_reset::OffsetReset;
 use crate::state::command::Refusal;
-use crate::state::feature_level::{DEAD_LETTERS, FeatureLevel, RECOVERY_LAG, SHARE_RENEWAL_SWITCH};
+use crate::state::feature_level::{
+    DEAD_LETTERS, FeatureLevel, PAUSED_GROUPS, RECOVERY_LAG, SHARE_RENEWAL_SWITCH,
+};
 use crate::state::image::Image;
 
 /// `consumer.session.timeout.ms`
@@ -23,6 +25,8 @@ pub const ASSIGNMENT_INTERVAL_MS: &str = "consumer.assignment.interval.ms";
 pub const ASSIGNOR_OFFLOAD: &str = "consumer.assignor.offload.enable";
 /// `consumer.heartbeat.interval.ms`
 pub const HEARTBEAT_INTERVAL_MS: &str = "consumer.heartbeat.interval.ms";
+/// `consumer.paused`
+pub const PAUSED: &str = "consumer.paused";
 /// `errors.deadletterqueue.topic.name`
 pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 /// `errors.deadletterqueue.copy.record.enable`
@@ -118,6 +122,12 @@ pub const GROUP_CONFIGS: &[GroupConfig] = &[
         name: HEARTBEAT_INTERVAL_MS,
         default: GroupDefault::Setting("group.consumer.heartbeat.interval.ms"),
         doc: "Heartbeat interval for the members of the consumer group.",
+    },
+    GroupConfig {
+        name: PAUSED,
+        default: GroupDefault::Switch(false),
+        doc: "Whether the consumer group or share group is paused. Its members stay in the group, \
+            but receive no records.",
     },
     GroupConfig {
         name: SESSION_TIMEOUT_MS,
@@ -280,6 +290,7 @@ pub fn acceptable_recovery_lag(image: &Image, group: &str) -> i64 {
 /// Rejects a config that the cluster's feature level does not support.
 pub fn check_level(name: &str, level: FeatureLevel) -> Result<(), Refusal> {
     let needed = match name {
+        PAUSED => PAUSED_GROUPS,
         DEAD_LETTER_TOPIC | DEAD_LETTER_COPIES => DEAD_LETTERS,
         STREAMS_RECOVERY_LAG => RECOVERY_LAG,
         SHARE_RENEWAL => SHARE_RENEWAL_SWITCH,
@@ -332,6 +343,7 @@ pub fn check(name: &str, value: &str) -> Result<(), Refusal> {
             "the topic name must not start with __",
         ),
         DEAD_LETTER_COPIES
+        | PAUSED
         | SHARE_RENEWAL
         | ASSIGNOR_OFFLOAD
         | SHARE_ASSIGNOR_OFFLOAD

@@ -251,6 +251,7 @@ fn compaction_and_dead_letter_configs_require_their_feature_levels() {
     assert!(!check(DEAD_LETTERS_ENABLE, "true", 5) && check(DEAD_LETTERS_ENABLE, "true", 6));
     let check = |name, level| group_configs::check_level(name, FeatureLevel(level)).is_ok();
     assert!(!check(group_configs::DEAD_LETTER_TOPIC, 5));
+    assert!(!check(group_configs::PAUSED, 13) && check(group_configs::PAUSED, 14));
     assert!(check(group_configs::DEAD_LETTER_TOPIC, 6) && check("share.auto.offset.reset", 5));
 }
 
