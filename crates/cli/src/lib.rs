@@ -2,6 +2,7 @@
 //!
 //! The binary lists the commands and dispatches them.
 
+mod account;
 pub mod acl;
 mod assignment;
 mod balance;

@@ -237,3 +237,18 @@ export function Plot({ title, times, lines, show }) {
     <div ref=${place} role="img" aria-label=${`${title}: ${last}`}></div>
   </figure>`;
 }
+
+const accountColumns = [
+  { title: 'Topic', cell: (it) => it.topic ?? '*' },
+  { title: 'Group', cell: (it) => it.group ?? '–' },
+  { title: 'Lost', kind: 'number', cell: (it) => number(it.lost) },
+  { title: 'Repeated', kind: 'number', cell: (it) => number(it.repeated) },
+  { title: 'Unknown', cell: (it) => (it.unknown ? 'yes' : 'no') },
+  { title: 'Cause', cell: (it) => it.cause },
+];
+
+// The records that a restore or a cutover loses or repeats.
+export function Account({ label, rows }) {
+  return html`<h2>${label}</h2>
+    <${Table} label=${label} columns=${accountColumns} rows=${rows} empty="No records are lost or repeated." />`;
+}

@@ -1,6 +1,7 @@
 //! The replicated metadata: the state machine of the metadata group, the image that it publishes,
 //! and the types in both.
 
+pub mod account;
 pub mod acls;
 pub mod changes;
 pub(crate) mod checkpoint;
