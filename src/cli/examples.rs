@@ -148,10 +148,13 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ]),
     ("group list", &["drave group list"]),
     ("group describe", &["drave group describe billing"]),
+    ("group pause", &["drave group pause billing"]),
+    ("group resume", &["drave group resume billing"]),
     ("group reset-offsets", &[
         "drave group reset-offsets billing --topic orders --to-earliest --dry-run",
         "drave group reset-offsets billing --topic orders --to-datetime 2026-12-17T18:00:00Z",
         "drave group reset-offsets billing --shift-by -100",
+        "drave group reset-offsets billing --to-datetime 15m --live",
         "drave group reset-offsets billing --from-file offsets.csv",
     ]),
     ("group delete", &["drave group delete billing"]),

@@ -37,6 +37,9 @@ pub const ACCEPT_ZOMBIES: PlantedBug = PlantedBug::named("accept-zombies");
 /// A transactional offset commit checks its member before the transaction is verified, not after.
 pub const CHECK_COMMITTER_EARLY: PlantedBug = PlantedBug::named("check-committer-early");
 
+/// A paused classic group counts as drained after its first empty assignment.
+pub const DRAIN_EARLY: PlantedBug = PlantedBug::named("drain-early");
+
 /// The first compaction round removes a tombstone, before slow consumers have read it.
 pub const FORGET_DELETIONS: PlantedBug = PlantedBug::named("forget-deletions");
 
@@ -147,6 +150,7 @@ pub fn check(others: &[PlantedBug]) -> anyhow::Result<()> {
         SHOW_PENDING_OFFSETS,
         ACCEPT_ZOMBIES,
         CHECK_COMMITTER_EARLY,
+        DRAIN_EARLY,
         FORGET_DELETIONS,
         MIX_ROUNDS,
         ACKNOWLEDGE_SHARES_EARLY,

@@ -13,9 +13,9 @@ use drave_admin::inspect::configs::Owner;
 use drave_admin::inspect::json_fields::JsonFields;
 use drave_admin::inspect::reassignment_progress;
 use drave_admin::inspect::start_position::StartPosition;
-use drave_admin::operate::group_offsets::{IdleGroup, Offsets, To};
+use drave_admin::operate::group_offsets::{GroupOffsets, Offsets, To};
 use drave_admin::operate::reassignments::Placements;
-use drave_admin::operate::{configs, reassignments, records, topics};
+use drave_admin::operate::{configs, group_pause, reassignments, records, topics};
 use drave_base::limits::{CONSOLE_CHANGE_BYTES_MAX, ENVELOPE_BYTES_MAX};
 use drave_config::ConsoleChange;
 use drave_http::http_server::Caller;
@@ -39,6 +39,7 @@ pub(crate) fn routes() -> Router<Console> {
             "/api/v1/topics/{topic}/moves",
             post(begin_moves).delete(cancel_moves),
         )
+        .route("/api/v1/groups/{group}", patch(alter_group))
         .route("/api/v1/groups/{group}/offsets", post(reset_offsets))
         .route("/api/v1/brokers", patch(alter_brokers))
         .route("/api/v1/brokers/{broker}", patch(alter_broker))
@@ -248,9 +249,8 @@ async fn reset_offsets(
     console.check(ConsoleChange::Offsets)?;
     let start: StartPosition = wanted.to.parse().map_err(ApiError::bad)?;
     let cluster = console.cluster(&caller);
-    let group = IdleGroup::find(&cluster, &name)
-        .await
-        .map_err(ApiError::conflict)?;
+    let group = GroupOffsets::find(&cluster, &name).await?;
+    group.check_idle().map_err(ApiError::conflict)?;
     let topics: Vec<String> = match wanted.topic {
         Some(topic) => vec![topic],
         None => group.before.keys().cloned().collect(),
@@ -273,6 +273,31 @@ async fn reset_offsets(
     }
     let lines = group.lines(&after);
     Ok(UncachedJson(json!({ "group": name, "offsets": lines })))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct GroupChange {
+    paused: bool,
+}
+
+async fn alter_group(
+    State(console): State<Console>,
+    Extension(caller): Extension<Caller>,
+    PathParams(name): PathParams<String>,
+    Body(change): Body<GroupChange>,
+) -> ApiResult<Value> {
+    console.check(ConsoleChange::Configs)?;
+    let cluster = console.cluster(&caller);
+    if change.paused {
+        group_pause::status(&cluster, &name)
+            .await
+            .map_err(ApiError::conflict)?;
+    }
+    group_pause::set_paused(&cluster, &name, change.paused).await?;
+    Ok(UncachedJson(
+        json!({ "group": name, "paused": change.paused }),
+    ))
 }
 
 /// Brokers of each partition, the preferred leader first.

@@ -51,6 +51,11 @@ impl Group {
         }
     }
 
+    /// The id of a member that has not released its partitions for a pause.
+    pub(crate) fn first_owner(&self) -> Option<&String> {
+        either!(self, group => group.first_owner())
+    }
+
     /// Whether the broker can read the subscriptions of all members.
     pub(crate) fn can_read_subscriptions(&self) -> bool {
         match self {

@@ -55,11 +55,12 @@ use drave_config::{Config, ConsumerAssignors, MigrationPolicy};
 use drave_metadata::broker::freshness::has_caught_up;
 use drave_metadata::state::feature_level::TRANSACTIONS;
 use drave_metadata::state::group_configs::{
-    Bounds, HEARTBEAT_INTERVAL_MS, SHARE_HEARTBEAT_INTERVAL_MS, STREAMS_HEARTBEAT_INTERVAL_MS,
-    STREAMS_OFFSET_INTERVAL_MS,
+    self, Bounds, HEARTBEAT_INTERVAL_MS, PAUSED, SHARE_HEARTBEAT_INTERVAL_MS,
+    STREAMS_HEARTBEAT_INTERVAL_MS, STREAMS_OFFSET_INTERVAL_MS,
 };
 use drave_metadata::state::image::{COORDINATOR_GROUP_MIN, Image};
 use drave_metadata::state::names::kafka_uuid;
+use drave_protocol::extensions::group_pause::PauseStatus;
 use drave_raft::{GroupId, RaftNode};
 use drave_storage::Unpoisoned;
 use kafka_protocol::ResponseError;
@@ -195,6 +196,17 @@ impl Groups {
     /// The numbers of rebalances and evictions since the broker started.
     pub fn rebalance_counts(&self) -> &rebalances::Counts {
         &self.rebalance_counts
+    }
+
+    /// The groups with `consumer.paused` that this broker coordinates.
+    pub fn paused(&self) -> BTreeMap<String, PauseStatus> {
+        let image = self.image();
+        let ids = image.group_configs.keys();
+        let paused = ids.filter(|id| group_configs::is_on(&image, id, PAUSED));
+        let status = |id: &String| self.coordinator(id).ok()?.pause_status(id).ok();
+        paused
+            .filter_map(|id| Some((id.clone(), status(id)?)))
+            .collect()
     }
 
     /// The newest metadata image on this broker.

@@ -60,6 +60,8 @@ pub(crate) struct Snapshot {
     pub lags: Vec<GroupLag>,
     pub rebalances: Vec<Count>,
     pub evictions: Vec<Count>,
+    /// The paused groups that this broker coordinates.
+    pub paused_groups: Vec<String>,
     /// Numbers of records that this broker has written to dead-letter queues, and has dropped.
     pub dead_letters: [(&'static str, u64); 2],
     pub mirrors: Vec<MirrorMetrics>,
@@ -206,6 +208,7 @@ impl Snapshot {
             lags: named(&broker.metadata.image(), lags),
             rebalances: broker.groups.rebalance_counts().rebalances(),
             evictions: broker.groups.rebalance_counts().evictions(),
+            paused_groups: broker.groups.paused().into_keys().collect(),
             dead_letters: {
                 let counts = &broker.partitions.dead_letters;
                 [("written", &counts.written), ("dropped", &counts.dropped)]

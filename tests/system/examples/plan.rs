@@ -74,6 +74,8 @@ const PLAN: &[(&str, Expect)] = &[
     ("drave topic elect", Prints("preferred leader")),
     ("drave group list", Prints("billing")),
     ("drave group describe", Prints("group billing: Empty")),
+    ("drave group pause", Then("drave group list | grep 'billing.*paused'")),
+    ("drave group resume", Then("! drave group list | grep paused")),
     ("drave group reset-offsets", Prints("orders")),
     ("drave group delete-offsets", Prints("offsets of group billing")),
     ("drave group delete", Then("! drave group list | grep billing")),

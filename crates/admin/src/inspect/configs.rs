@@ -21,6 +21,8 @@ pub enum Owner<'a> {
     Brokers,
     /// A role, by name.
     Role(&'a str),
+    /// A group, by id.
+    Group(&'a str),
 }
 
 impl<'a> Owner<'a> {
@@ -39,6 +41,7 @@ impl<'a> Owner<'a> {
             Owner::Broker(id) => (4, id.to_string()),
             Owner::Brokers => (4, String::new()),
             Owner::Role(name) => (ROLE, name.to_owned()),
+            Owner::Group(name) => (32, name.to_owned()),
         }
     }
 }
@@ -50,6 +53,7 @@ impl fmt::Display for Owner<'_> {
             Owner::Broker(id) => write!(f, "broker {id}"),
             Owner::Brokers => f.write_str("all brokers"),
             Owner::Role(name) => write!(f, "role {name}"),
+            Owner::Group(name) => write!(f, "group {name}"),
         }
     }
 }

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use drave_client::{ByTopic, ClientError, Cluster, commit_offsets};
+use drave_protocol::extensions::group_pause::PauseStatus;
 use serde::Serialize;
 
+use super::group_pause;
 use crate::inspect::groups::{GROUP_ID_NOT_FOUND, fetch_offsets, members, share};
 use crate::inspect::plural::count;
 use crate::inspect::start_position::StartPosition;
@@ -26,10 +28,12 @@ pub struct ResetLine {
     pub after: i64,
 }
 
-/// A group without members.
-pub struct IdleGroup {
+/// A group whose offsets are to be reset.
+pub struct GroupOffsets {
     name: String,
     is_share: bool,
+    members: usize,
+    pause: PauseStatus,
     /// Whether the coordinator knows the group.
     pub exists: bool,
     /// The committed offsets.
@@ -44,28 +48,41 @@ pub enum To {
     Shifted(i64),
 }
 
-impl IdleGroup {
-    /// Looks up a group. Fails if it has members, which would overwrite the new offsets.
-    pub async fn find(cluster: &Cluster, name: &str) -> anyhow::Result<IdleGroup> {
-        let (exists, is_share) = match members::describe(cluster, name).await {
-            Err(error) if error.code() == Some(GROUP_ID_NOT_FOUND) => (false, false),
-            group => {
-                let group = group?;
-                let members = group.members.len();
-                ensure!(
-                    members == 0,
-                    "group {name} has {}: stop its consumers first",
-                    count(members, "member")
-                );
-                (true, group.protocol == share::PROTOCOL)
-            }
+impl GroupOffsets {
+    /// Looks up a group and its offsets.
+    pub async fn find(cluster: &Cluster, name: &str) -> anyhow::Result<GroupOffsets> {
+        let group = match members::describe(cluster, name).await {
+            Err(error) if error.code() == Some(GROUP_ID_NOT_FOUND) => None,
+            group => Some(group?),
         };
-        Ok(IdleGroup {
+        let is_share = group
+            .as_ref()
+            .is_some_and(|it| it.protocol == share::PROTOCOL);
+        Ok(GroupOffsets {
             name: name.to_owned(),
             is_share,
-            exists,
+            exists: group.is_some(),
+            members: group.as_ref().map_or(0, |it| it.members.len()),
+            pause: group.and_then(|it| it.pause).unwrap_or_default(),
             before: committed(cluster, name, is_share).await?,
         })
+    }
+
+    /// Fails if the group has members that could overwrite the new offsets.
+    pub fn check_idle(&self) -> anyhow::Result<()> {
+        let name = &self.name;
+        if self.members == 0 {
+            return Ok(());
+        }
+        if let Some(reason) = &self.pause.draining {
+            bail!("group {name} is paused, but not drained yet: {reason}");
+        }
+        ensure!(
+            self.pause.is_drained(),
+            "group {name} has {}: stop its consumers first, or pause the group",
+            count(self.members, "member")
+        );
+        group_pause::check_reset(name, &self.pause)
     }
 
     /// Computes the new offsets for a topic.

@@ -3,6 +3,7 @@
 pub mod balance;
 pub mod configs;
 pub mod group_offsets;
+pub mod group_pause;
 pub mod mirrors;
 pub mod reassignments;
 pub mod records;

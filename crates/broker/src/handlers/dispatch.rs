@@ -217,6 +217,7 @@ fn dispatch(
         ApiKey::ListTransactions => call.on(broker, transaction_admin::list_transactions),
 
         ApiKey::DeleteGroups => call.change(operator(), broker, share_offsets::delete_groups),
+        ApiKey::ShareGroupDescribe => call.on(broker, share_groups::describe),
         ApiKey::DescribeShareGroupOffsets => call.on(broker, share_offsets::describe),
         ApiKey::AlterShareGroupOffsets => call.change(operator(), broker, share_offsets::alter),
         ApiKey::DeleteShareGroupOffsets => call.change(operator(), broker, share_offsets::delete),
@@ -322,7 +323,6 @@ pub(crate) fn dispatch_to_groups(groups: &Arc<Groups>, key: ApiKey, call: Call) 
         ApiKey::ConsumerGroupHeartbeat => call.on(groups, consumer_groups::heartbeat),
         ApiKey::ConsumerGroupDescribe => call.on(groups, consumer_groups::describe),
         ApiKey::ShareGroupHeartbeat => call.on(groups, share_groups::heartbeat),
-        ApiKey::ShareGroupDescribe => call.on(groups, share_groups::describe),
         ApiKey::StreamsGroupDescribe => call.on(groups, streams_groups::describe),
         _ => call.without_handler(),
     }

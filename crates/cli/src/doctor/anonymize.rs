@@ -79,6 +79,7 @@ pub(super) struct KnownNames {
     /// The user that the client authenticated as.
     pub(super) user: Option<String>,
     pub(super) mirrors: Vec<String>,
+    pub(super) groups: Vec<String>,
 }
 
 pub(super) fn anonymize(files: &mut Files, known: &KnownNames) {
@@ -130,7 +131,8 @@ fn names(files: &Files, known: &KnownNames) -> HashMap<String, String> {
     let hosts = known.hosts.iter().map(|host| (host, "host"));
     let user = known.user.iter().map(|user| (user, "user"));
     let mirrors = known.mirrors.iter().map(|mirror| (mirror, "mirror"));
-    for (value, kind) in hosts.chain(user).chain(mirrors) {
+    let groups = known.groups.iter().map(|group| (group, "group"));
+    for (value, kind) in hosts.chain(user).chain(mirrors).chain(groups) {
         if let Some(name) = name_in(value, true) {
             // JSON files contain the escaped form.
             found.insert((name.replace('\\', "\\\\").replace('"', "\\\""), kind));

@@ -21,10 +21,10 @@ use std::time::Duration;
 use clap::Args;
 use drave_admin::inspect::controller::REQUEST_TIMEOUT;
 use drave_admin::inspect::health::health_of;
-use drave_admin::inspect::next_steps;
 use drave_admin::inspect::overview::{
     BrokerLine, Overview, State, load_free_disk_space, visible_overview,
 };
+use drave_admin::inspect::{groups, next_steps};
 use drave_auth::sasl::ANY_MECHANISM;
 use drave_client::{ClientError, Cluster, Connection, metadata_request, str_bytes};
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -108,6 +108,7 @@ pub async fn run(args: DoctorArgs) -> anyhow::Result<ExitCode> {
         for (name, advice) in exposure::check(&cluster, &brokers).await {
             found.note(name, "readable by other users", Some(advice));
         }
+        examine_groups(&cluster, &mut found).await;
     }
     let code = ExitCode::from(u8::from(found.advice.is_some()));
     let summary = json!({ "checks": found.checks, "advice": found.advice });
@@ -331,6 +332,24 @@ async fn connected_broker_id(connection: &Connection, ids: &[u32]) -> Option<u32
         }
     }
     None
+}
+
+/// Reports paused groups, because an interrupted reset leaves its group paused.
+async fn examine_groups(cluster: &Cluster, found: &mut Examination) {
+    let Ok(Ok(listed)) = tokio::time::timeout(HINT_TIMEOUT, groups::list(cluster)).await else {
+        return;
+    };
+    for line in listed.lines.into_iter().filter(|it| it.paused) {
+        let name = line.group;
+        let (finding, problem) = if line.pause_ignored {
+            ("pause ignored", "has consumer.paused, but cannot be paused")
+        } else {
+            ("paused", "is paused")
+        };
+        let advice = format!("group {name} {problem}: `drave group resume {name}` ends the pause");
+        found.note(format!("group {name}"), finding, Some(advice));
+        found.names.groups.push(name);
+    }
 }
 
 async fn examine_mirrors(cluster: &Cluster, found: &mut Examination) {

@@ -20,6 +20,13 @@ pub(super) async fn run(cluster: &Cluster, name: &str, output: OutputArgs) -> an
     }
     let members = count(reading.members, "member");
     print_line(&format!("group {name}: {}, {members}", reading.state))?;
+    if let Some(pause) = &reading.pause {
+        print_line(&match (&pause.cannot_pause, &pause.draining) {
+            (Some(reason), _) => format!("the group ignores consumer.paused, because {reason}"),
+            (_, Some(reason)) => format!("the group is paused, but not drained: {reason}"),
+            (None, None) => "the group is paused and drained".to_owned(),
+        })?;
+    }
     let header = [
         "TOPIC",
         "PARTITION",

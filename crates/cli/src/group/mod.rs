@@ -3,6 +3,7 @@
 
 mod delete_offsets;
 mod describe;
+mod pause;
 mod reset;
 
 use clap::Subcommand;
@@ -14,6 +15,7 @@ use kafka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, GroupI
 use serde_json::json;
 
 use self::delete_offsets::DeleteOffsetsArgs;
+use self::pause::{PauseArgs, ResumeArgs};
 use self::reset::ResetArgs;
 use super::Connect;
 use super::output::{OutputArgs, print_done, print_list};
@@ -45,6 +47,10 @@ pub enum GroupCommand {
         #[command(flatten)]
         output: OutputArgs,
     },
+    /// Stop a group from consuming, without stopping its applications
+    Pause(PauseArgs),
+    /// Let a paused group consume again
+    Resume(ResumeArgs),
     /// Change a group's committed offsets
     ResetOffsets(ResetArgs),
     /// Delete a group's committed offsets of a topic
@@ -80,12 +86,9 @@ pub async fn run(command: GroupCommand) -> anyhow::Result<()> {
                 .run(async |cluster| describe::run(cluster, &name, output).await)
                 .await
         }
-        GroupCommand::ResetOffsets(args) => {
-            let connect = args.connect.clone();
-            connect
-                .run(async |cluster| reset::run(cluster, args).await)
-                .await
-        }
+        GroupCommand::Pause(args) => pause::pause(args).await,
+        GroupCommand::Resume(args) => pause::resume(args).await,
+        GroupCommand::ResetOffsets(args) => Box::pin(reset::run(args)).await,
         GroupCommand::DeleteOffsets(args) => {
             let connect = args.connect.clone();
             connect
@@ -139,9 +142,14 @@ async fn list(cluster: &Cluster, output: OutputArgs) -> anyhow::Result<()> {
     let listed = groups::list(cluster).await?;
     let header = ["GROUP", "STATE", "PROTOCOL", "COORDINATOR"];
     print_list(output, &listed.lines, &header, |line| {
+        let pause = match (line.paused, line.pause_ignored) {
+            (false, _) => "",
+            (true, false) => " (paused)",
+            (true, true) => " (pause ignored)",
+        };
         vec![
             line.group.clone(),
-            line.state.clone(),
+            format!("{}{pause}", line.state),
             line.protocol.clone(),
             line.coordinator.to_string(),
         ]

@@ -7,9 +7,11 @@ import { GroupLag } from './lag.js';
 import { Finder, List, Pages, Problem, Table, address, counted, figure, number, paged, seconds } from './parts.js';
 import { html } from './vendor/preact.js';
 
+const state = (it) => (it.paused ? `${it.state} (${it.pause_ignored ? 'pause ignored' : 'paused'})` : it.state);
+
 const groups = [
   { title: 'Group', sort: 'group', cell: (it) => html`<a href=${address(['groups', it.group])}>${it.group}</a>` },
-  { title: 'State', sort: 'state', cell: (it) => it.state },
+  { title: 'State', sort: 'state', cell: state },
   { title: 'Members', kind: 'number', cell: (it) => figure(it.members) },
   { title: 'Lag (records)', sort: 'lag', kind: 'number', cell: (it) => number(it.lag) },
   { title: 'Lag (time)', sort: 'lag_seconds', kind: 'number', cell: (it) => seconds(it.lag_seconds) },
@@ -68,6 +70,21 @@ function Reset({ name, again }) {
   <//>`;
 }
 
+function pauseFact({ cannot_pause, draining }) {
+  if (cannot_pause) return html`<li><b>Pause ignored</b> because ${cannot_pause}</li>`;
+  return html`<li><b>Paused</b> ${draining ? `but not drained: ${draining}` : 'and drained'}</li>`;
+}
+
+function Pause({ name, paused, again }) {
+  const send = async () => {
+    await change('PATCH', `groups/${encodeURIComponent(name)}`, { paused: !paused });
+    again();
+    return paused ? 'Resumed the group.' : 'Paused the group. Its members finish their current records.';
+  };
+  const verb = paused ? 'Resume' : 'Pause';
+  return html`<${Change} title="${verb} the group" button=${verb} danger=${!paused} send=${send} />`;
+}
+
 export function Group({ route, known }) {
   const name = route.path[1];
   const { answer, error, again } = useAnswer(`groups/${encodeURIComponent(name)}`, paged(route));
@@ -78,6 +95,7 @@ export function Group({ route, known }) {
     html`
       <ul class="facts">
         <li><b>${answer.state}</b> ${answer.protocol} group</li>
+        ${answer.pause && pauseFact(answer.pause)}
         <li><b>${number(answer.members)}</b> ${answer.members === 1 ? 'member' : 'members'}</li>
         <li><b>${counted(answer.lag, 'record')}</b> lag</li>
         <li><b>${seconds(answer.lag_seconds)}</b> time lag</li>
@@ -93,6 +111,7 @@ export function Group({ route, known }) {
       ${answer.rebalances &&
       html`<h2>Latest rebalances</h2>
         <${Table} label="Latest rebalances" columns=${rebalances} rows=${answer.rebalances} empty="The current coordinator has no record of a rebalance." />`}
+      ${allows(known, 'configs') && html`<${Pause} name=${name} paused=${Boolean(answer.pause)} again=${again} />`}
       ${allows(known, 'offsets') && html`<${Reset} name=${name} again=${again} />`}
     `}
   `;

@@ -37,7 +37,7 @@ impl Membership for AssignedGroup {
         let (is_classic, epoch) = (member.classic.is_some(), committer.epoch);
         if !is_classic && !committer.supports_epochs && !committer.is_transactional {
             Err(ResponseError::UnsupportedVersion)
-        } else if epoch == member.epoch
+        } else if epoch == member.epoch && (topics.is_empty() || !self.has_released(member))
             || epoch < member.epoch && self.has_kept(member, epoch, topics)
         {
             Ok(())

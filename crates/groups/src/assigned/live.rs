@@ -123,7 +123,7 @@ impl AssignedGroup {
         self.is_storing || self.retry_at.is_some()
     }
 
-    pub(super) fn is_saved(&self) -> bool {
+    pub(crate) fn is_saved(&self) -> bool {
         !self.is_storing && !self.needs_full_write && self.unsaved.is_empty()
     }
 

@@ -20,7 +20,7 @@ pub mod assignors;
 pub(crate) mod classic_members;
 mod commits;
 pub(crate) mod conversion;
-mod embedded;
+pub(crate) mod embedded;
 mod epochs;
 mod index;
 pub mod kind;
@@ -28,6 +28,7 @@ mod live;
 mod members;
 pub mod partitions;
 pub(crate) mod patterns;
+mod pause;
 mod reconcile;
 mod requests;
 pub mod stored;
@@ -319,7 +320,12 @@ impl AssignedGroup {
                 are_others && self.permissions.values().any(|it| !it.is_unrestricted());
             self.needs_target |= sees_others;
         }
+        let was_paused = self.is_paused();
         let before = std::mem::replace(&mut self.image, image.clone());
+        if self.is_paused() != was_paused {
+            self.needs_target = true;
+            self.target_cause = Some(Reason::of_pause(!was_paused).into());
+        }
         self.follow_image(&before);
     }
 

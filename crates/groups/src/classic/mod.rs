@@ -15,6 +15,7 @@
 mod join;
 mod live;
 mod members;
+mod pause;
 mod rebalance;
 mod requests;
 mod sessions;
@@ -29,7 +30,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
 
-use self::members::{Member, Members};
+use self::members::{Member, Members, Ownership};
 pub use self::requests::{Join, JoinRefused, Joined, JoinedMember, Leave, Response, Sync, Synced};
 use super::command::{GroupCommand, GroupRecord, MemberRecord, StoreGroup, TopicCommit};
 use super::live_group::{Millis, Token};
@@ -123,6 +124,8 @@ pub(crate) struct ClassicGroup {
     stores_in_flight: u32,
     /// The stored state may still be that of a consumer group with members.
     is_downgraded: bool,
+    /// The metadata index at which the group has seen `consumer.paused`, while that is set.
+    paused_at: Option<u64>,
     effects: Vec<Effect>,
     events: Vec<Event>,
 }
@@ -169,9 +172,11 @@ impl ClassicGroup {
             sync_deadline: None,
             stores_in_flight: 0,
             is_downgraded: false,
+            paused_at: None,
             effects: Vec::new(),
             events: Vec::new(),
         };
+        group.restore_pause(now);
         // After a downgrade, a rebalance elects the member that assigns partitions.
         if group.has_members() && group.leader.is_none() {
             group.prepare_rebalance(Reason::ProtocolChanged.into(), now);
@@ -282,6 +287,9 @@ impl ClassicGroup {
             if let Some(assignments) = assignments {
                 record.assignment = assignments.get(&record.id).cloned().unwrap_or_default();
             }
+            if let Some(paused) = self.stored_pause(member.ownership) {
+                record.assignment = paused;
+            }
             record
         });
         let record = GroupRecord {
@@ -321,15 +329,19 @@ impl Membership for ClassicGroup {
     fn check_member_commit(
         &self,
         committer: Committer<'_>,
-        _topics: &[TopicCommit],
+        topics: &[TopicCommit],
     ) -> Result<(), ResponseError> {
         self.check_member(committer.identity)?;
         self.check_generation(committer.epoch)?;
-        match self.phase {
-            Phase::Completing { .. } if !committer.is_transactional => {
-                Err(ResponseError::RebalanceInProgress)
-            }
-            _ => Ok(()),
+        let member = &self.members[&committer.identity.member_id];
+        let is_fenced = member.ownership == Ownership::Released && !topics.is_empty();
+        let is_completing = matches!(self.phase, Phase::Completing { .. });
+        if (is_fenced || is_completing) && !committer.is_transactional {
+            Err(ResponseError::RebalanceInProgress)
+        } else if is_fenced {
+            Err(ResponseError::IllegalGeneration)
+        } else {
+            Ok(())
         }
     }
 }

@@ -72,7 +72,10 @@ impl Coordinator {
         let entry = locked.entry();
         let (token, response) = entry.wait();
         match &mut entry.group {
-            Group::Classic(classic) => classic.join(join, token, self.now()),
+            Group::Classic(classic) => {
+                classic.observe(&self.image.borrow(), self.now());
+                classic.join(join, token, self.now());
+            }
             Group::Assigned(consumer) => {
                 consumer.observe(&self.image.borrow());
                 match consumer.as_heartbeat(join) {
@@ -115,7 +118,10 @@ impl Coordinator {
             let entry = locked.entry();
             let (token, response) = entry.wait();
             match &mut entry.group {
-                Group::Classic(classic) => classic.sync(sync, token, self.now()),
+                Group::Classic(classic) => {
+                    classic.observe(&self.image.borrow(), self.now());
+                    classic.sync(sync, token, self.now());
+                }
                 Group::Assigned(consumer) => {
                     consumer.observe(&self.image.borrow());
                     let synced = consumer.classic_sync(sync, self.now());
@@ -140,8 +146,15 @@ impl Coordinator {
     ) -> Result<(), ResponseError> {
         let mut locked = self.lock(group)?;
         match locked.group() {
-            // The heartbeat only postpones a deadline, so the timer needs no update.
-            Group::Classic(classic) => classic.heartbeat(identity, generation, self.now()),
+            Group::Classic(classic) => {
+                let is_changed = classic.observe(&self.image.borrow(), self.now());
+                let response = classic.heartbeat(identity, generation, self.now());
+                // The heartbeat itself only postpones a deadline, so the timer needs no update.
+                if is_changed {
+                    self.flush(&mut locked);
+                }
+                response
+            }
             Group::Assigned(consumer) => {
                 consumer.observe(&self.image.borrow());
                 let response = consumer.classic_heartbeat(identity, generation, self.now());

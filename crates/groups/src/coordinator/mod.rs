@@ -23,6 +23,7 @@ mod locked;
 mod offset_cleanup;
 mod offsets;
 mod pattern_threads;
+mod pause;
 mod pending_offsets;
 mod recovery;
 mod term;

@@ -56,12 +56,25 @@ impl Coordinator {
         supports_epochs: bool,
         topics: Vec<TopicCommit>,
     ) -> Result<(), ResponseError> {
-        self.commit_with_retention(group, identity, generation, supports_epochs, topics, None)
-            .await
+        self.check_voters()?;
+        let committer = Committer {
+            supports_epochs,
+            ..Committer::new(identity, generation)
+        };
+        let write = {
+            let mut locked = self.lock(group)?;
+            locked.check_commit(committer, &topics)?;
+            if topics.is_empty() {
+                return Ok(());
+            }
+            self.write_offsets(&mut locked, topics, CommitOptions::default())?
+        };
+        self.outcome(write).await.map(drop)
     }
 
-    /// As [`Coordinator::commit`]. From feature level 11 on, `retention_ms` replaces
-    /// `offsets.retention.minutes` for these offsets.
+    /// As [`Coordinator::commit`], for a client's request, which may also reset a drained group.
+    /// From feature level 11 on, `retention_ms` replaces `offsets.retention.minutes` for these
+    /// offsets.
     pub async fn commit_with_retention(
         &self,
         group: &str,
@@ -78,7 +91,10 @@ impl Coordinator {
         };
         let write = {
             let mut locked = self.lock(group)?;
-            locked.check_commit(committer, &topics)?;
+            let is_admin = generation < 0 && *identity == Identity::default();
+            if !(is_admin && self.allows_reset(&mut locked)) {
+                locked.check_commit(committer, &topics)?;
+            }
             if let Group::Classic(classic) = locked.group() {
                 classic.extend_session(&identity.member_id, self.now());
             }

@@ -133,6 +133,10 @@ impl Coordinator {
             if !CHECK_COMMITTER_EARLY.is_planted() {
                 locked.check_commit(committer, &pending.commit.topics)?;
             }
+            // A producer that names no member would otherwise overwrite a reset.
+            if epoch < 0 && self.is_released(&mut locked) {
+                return Err(ResponseError::UnknownMemberId);
+            }
             locked.write(GroupCommand::CommitPendingOffsets(pending))
         };
         self.outcome(write).await.map(drop)

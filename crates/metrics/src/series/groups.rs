@@ -3,7 +3,8 @@
 use prometheus_client::metrics::MetricType;
 
 use crate::samples::{counters, per_lag, per_reason};
-use crate::types::{Series, Value};
+use crate::snapshot::Snapshot;
+use crate::types::{Sample, Series, Value};
 
 pub(super) const SERIES: &[Series] = &[
     Series {
@@ -46,6 +47,13 @@ pub(super) const SERIES: &[Series] = &[
         samples: |now| per_reason(&now.evictions),
     },
     Series {
+        name: "group_paused",
+        kind: MetricType::Gauge,
+        labels: &["group"],
+        help: "1 for each group that has consumer.paused=true, reported by its coordinator.",
+        samples: paused,
+    },
+    Series {
         name: "dead_letters",
         kind: MetricType::Counter,
         labels: &["outcome"],
@@ -55,3 +63,11 @@ pub(super) const SERIES: &[Series] = &[
         samples: |now| counters(now.dead_letters),
     },
 ];
+
+fn paused(now: &Snapshot) -> Vec<Sample<'_>> {
+    let samples = now.paused_groups.iter().map(|group| Sample {
+        labels: vec![group.as_str().into()],
+        value: Value::Gauge(1),
+    });
+    samples.collect()
+}

@@ -4,6 +4,7 @@
 //! that Kafka may add, and other clients ignore them. Each submodule encodes one field.
 
 pub mod cleaning_status;
+pub mod group_pause;
 pub mod hidden_topics;
 pub mod internal_groups;
 pub mod machine;
@@ -60,6 +61,8 @@ pub const REASSIGNMENT_OPTIONS: i32 = 7_286;
 pub const VERIFY: i32 = 7_289;
 /// [`rebalances`], in the requests that describe groups, and in the groups of their responses.
 pub const REBALANCES: i32 = 7_290;
+/// [`group_pause`], in the requests that list or describe groups, and in their responses' groups.
+pub const GROUP_PAUSE: i32 = 7_291;
 
 /// The config resource type of roles and tenants. Kafka's own types are powers of two.
 pub const ROLE: i8 = 100;

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use drave_protocol::extensions::rebalances::Rebalance;
+use bytes::Bytes;
+use drave_protocol::extensions::group_pause::{self, PauseStatus};
+use drave_protocol::extensions::rebalances::{self, Rebalance};
 use serde::Serialize;
 
 /// A group of any protocol.
@@ -11,6 +13,7 @@ pub struct Description {
     pub protocol: &'static str,
     pub members: Vec<Member>,
     pub rebalances: Option<Vec<Rebalance>>,
+    pub pause: Option<PauseStatus>,
 }
 
 /// A member of a group.
@@ -44,4 +47,11 @@ impl Description {
 /// Removes the leading slash that brokers add to a host, as in Java's address format.
 pub(crate) fn address(host: &str) -> String {
     host.trim_start_matches('/').to_owned()
+}
+
+/// The tagged fields of a request that describes a group.
+pub(crate) fn tagged_fields() -> BTreeMap<i32, Bytes> {
+    let mut fields = rebalances::request();
+    fields.extend(group_pause::request());
+    fields
 }

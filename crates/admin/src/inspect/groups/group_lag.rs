@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use drave_client::{Cluster, EARLIEST, LATEST, available_offsets, topic_name};
+use drave_protocol::extensions::group_pause::PauseStatus;
 use drave_protocol::extensions::rebalances::Rebalance;
 use drave_protocol::lag::unread_offsets;
 use drave_protocol::readers::{self, Reader};
@@ -34,6 +35,9 @@ pub struct GroupLag {
     pub offsets: Vec<Line>,
     /// The latest rebalances, newest first; `None` if the coordinator does not report them.
     pub rebalances: Option<Vec<Rebalance>>,
+    /// The status of the pause; `None` unless the group has `consumer.paused`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pause: Option<PauseStatus>,
 }
 
 /// One partition that the group reads.
@@ -131,6 +135,7 @@ pub async fn without_ages(cluster: &Cluster, name: &str) -> anyhow::Result<Group
         protocol: group.protocol,
         members: group.members.len(),
         rebalances: group.rebalances.clone(),
+        pause: group.pause.clone().filter(|it| it.paused),
     })
 }
 

@@ -2,6 +2,7 @@
 
 use bytes::{Buf, Bytes};
 use drave_client::{ClientError, Cluster, check, str_bytes};
+use drave_protocol::extensions::group_pause::PauseStatus;
 use drave_protocol::extensions::rebalances;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{
@@ -9,7 +10,7 @@ use kafka_protocol::messages::{
     DescribeGroupsResponse, GroupId,
 };
 
-use super::description::{Description, Member, address};
+use super::description::{Description, Member, address, tagged_fields};
 use super::{GROUP_ID_NOT_FOUND, NO_SUCH_GROUP, call_coordinator, share, streams};
 
 /// Describes the group.
@@ -50,7 +51,7 @@ async fn describe_once(cluster: &Cluster, name: &str) -> Result<Description, Cli
     }
     let request = DescribeGroupsRequest::default()
         .with_groups(vec![GroupId(str_bytes(name))])
-        .with_unknown_tagged_fields(rebalances::request());
+        .with_unknown_tagged_fields(tagged_fields());
     let check = |response: &DescribeGroupsResponse| {
         let mut groups = response.groups.iter();
         groups.try_for_each(|group| {
@@ -76,6 +77,7 @@ async fn describe_once(cluster: &Cluster, name: &str) -> Result<Description, Cli
         protocol: "classic",
         members: members.collect(),
         rebalances: rebalances::decode(&group.unknown_tagged_fields),
+        pause: PauseStatus::decode(&group.unknown_tagged_fields),
     })
 }
 
@@ -87,7 +89,7 @@ async fn describe_consumer_group(
     let ids = vec![GroupId(str_bytes(name))];
     let request = ConsumerGroupDescribeRequest::default()
         .with_group_ids(ids)
-        .with_unknown_tagged_fields(rebalances::request());
+        .with_unknown_tagged_fields(tagged_fields());
     let check = |response: &ConsumerGroupDescribeResponse| {
         let mut groups = response.groups.iter();
         groups.try_for_each(|group| check(group.error_code, || format!("group {name}"), None))
@@ -114,6 +116,7 @@ async fn describe_consumer_group(
         protocol: "consumer",
         members: members.collect(),
         rebalances: rebalances::decode(&group.unknown_tagged_fields),
+        pause: PauseStatus::decode(&group.unknown_tagged_fields),
     })
 }
 

@@ -9,6 +9,7 @@ pub mod share;
 pub mod streams;
 
 use drave_client::{ClientError, Cluster, check, str_bytes};
+use drave_protocol::extensions::group_pause::{self, PauseStatus};
 use kafka_protocol::messages::{
     GroupId, ListGroupsRequest, ListGroupsResponse, OffsetFetchRequest, OffsetFetchResponse,
     TopicName,
@@ -35,6 +36,10 @@ pub struct GroupLine {
     pub protocol: String,
     /// Id of the broker that coordinates the group.
     pub coordinator: i32,
+    /// Whether the group has `consumer.paused`.
+    pub paused: bool,
+    /// Whether the group keeps consuming despite `consumer.paused`.
+    pub pause_ignored: bool,
 }
 
 /// Sends a request to the group's coordinator. Retries if the coordinator changes.
@@ -88,15 +93,20 @@ pub async fn list(cluster: &Cluster) -> anyhow::Result<Listed<GroupLine>> {
             || format!("groups of broker {id}"),
             None,
         )?;
-        let lines = response.groups.iter().map(|group| GroupLine {
-            group: group.group_id.to_string(),
-            state: group.group_state.to_string(),
-            protocol: group.group_type.to_string(),
-            coordinator: id,
+        let lines = response.groups.iter().map(|group| {
+            let pause = PauseStatus::decode(&group.unknown_tagged_fields).unwrap_or_default();
+            GroupLine {
+                group: group.group_id.to_string(),
+                state: group.group_state.to_string(),
+                protocol: group.group_type.to_string(),
+                coordinator: id,
+                paused: pause.paused,
+                pause_ignored: pause.cannot_pause.is_some(),
+            }
         });
         Ok(lines.collect())
     };
-    let request = ListGroupsRequest::default();
+    let request = ListGroupsRequest::default().with_unknown_tagged_fields(group_pause::request());
     let mut listed = all_brokers::list(cluster, "groups", &request, read).await?;
     listed.lines.sort_by(|a, b| a.group.cmp(&b.group));
     Ok(listed)

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use drave_client::{ByTopic, ClientError, Cluster, check, str_bytes};
+use drave_protocol::extensions::group_pause::PauseStatus;
 use drave_protocol::extensions::rebalances;
 use drave_protocol::newer_versions;
 use kafka_protocol::messages::alter_share_group_offsets_request::{
@@ -17,7 +18,7 @@ use kafka_protocol::messages::{
     ShareGroupDescribeResponse, TopicName,
 };
 
-use super::description::{Description, Member, address};
+use super::description::{Description, Member, address, tagged_fields};
 use super::{TopicOffsets, call_coordinator};
 
 /// Name of the protocol in the output.
@@ -32,7 +33,7 @@ pub(crate) async fn describe_group(
     let ids = vec![GroupId(str_bytes(name))];
     let request = ShareGroupDescribeRequest::default()
         .with_group_ids(ids)
-        .with_unknown_tagged_fields(rebalances::request());
+        .with_unknown_tagged_fields(tagged_fields());
     let check = |response: &ShareGroupDescribeResponse| {
         let mut groups = response.groups.iter();
         groups.try_for_each(|group| check(group.error_code, || format!("group {name}"), None))
@@ -59,6 +60,7 @@ pub(crate) async fn describe_group(
         protocol: PROTOCOL,
         members: members.collect(),
         rebalances: rebalances::decode(&group.unknown_tagged_fields),
+        pause: PauseStatus::decode(&group.unknown_tagged_fields),
     })
 }
 

@@ -1,6 +1,7 @@
 //! The streams group requests of `drave group`.
 
 use drave_client::{ClientError, Cluster, check, str_bytes};
+use drave_protocol::extensions::group_pause::PauseStatus;
 use drave_protocol::extensions::rebalances;
 use drave_protocol::streams_groups::{
     DescribedGroup, DescribedSubtopology, StreamsGroupDescribeRequest,
@@ -8,13 +9,13 @@ use drave_protocol::streams_groups::{
 };
 
 use super::call_coordinator;
-use super::description::{Description, Member, address};
+use super::description::{Description, Member, address, tagged_fields};
 
 /// Fails with [`GROUP_ID_NOT_FOUND`](super::GROUP_ID_NOT_FOUND) for a group of another protocol.
 async fn describe(cluster: &Cluster, name: &str) -> Result<DescribedGroup, ClientError> {
     let request = StreamsGroupDescribeRequest {
         group_ids: vec![str_bytes(name)],
-        unknown_tagged_fields: rebalances::request(),
+        unknown_tagged_fields: tagged_fields(),
         ..StreamsGroupDescribeRequest::default()
     };
     let check = |response: &StreamsGroupDescribeResponse| {
@@ -73,6 +74,7 @@ pub(crate) async fn describe_group(
         protocol: "streams",
         members: members.collect(),
         rebalances: rebalances::decode(&group.unknown_tagged_fields),
+        pause: PauseStatus::decode(&group.unknown_tagged_fields),
     })
 }
 

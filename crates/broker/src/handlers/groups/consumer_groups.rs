@@ -27,7 +27,7 @@ use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
 use super::assigned_groups::{self, check_level, message};
-use super::group_admin::rebalance_field;
+use super::group_admin::tagged_fields;
 use super::group_members::text;
 use crate::handlers::admin::topics::GROUP_OPERATIONS;
 use crate::handlers::context::Context;
@@ -175,7 +175,7 @@ pub(crate) async fn describe(
         match described {
             Ok(description) => {
                 let fields =
-                    rebalance_field(&groups, &response.group_id, &request.unknown_tagged_fields);
+                    tagged_fields(&groups, &response.group_id, &request.unknown_tagged_fields);
                 let response = describe_group(response, description, &image)
                     .with_unknown_tagged_fields(fields);
                 if request.include_authorized_operations {

@@ -10,6 +10,7 @@ use drave_base::log_message_rate;
 use drave_groups::coordinator::Description;
 use drave_groups::group_type::GroupType;
 use drave_groups::{CoordinatorAddress, Groups};
+use drave_protocol::extensions::group_pause::{self, PauseStatus};
 use drave_protocol::extensions::rebalances;
 use drave_protocol::newer_versions::with_message;
 use kafka_protocol::ResponseError;
@@ -121,18 +122,23 @@ pub(crate) fn not_described(groups: &Groups, id: &str, requested: GroupType) -> 
     })
 }
 
-/// The tagged field with a group's latest rebalances, if the request has the same tag.
-pub(crate) fn rebalance_field(
+/// A group's latest rebalances and the status of its pause, if the request has their tags.
+pub(crate) fn tagged_fields(
     groups: &Groups,
     id: &str,
     requested: &BTreeMap<i32, Bytes>,
 ) -> BTreeMap<i32, Bytes> {
-    if requested.contains_key(&rebalances::TAG)
-        && let Ok(coordinator) = groups.coordinator(id)
-    {
-        return rebalances::encode(&coordinator.rebalances(id));
+    let mut fields = BTreeMap::new();
+    let Ok(coordinator) = groups.coordinator(id) else {
+        return fields;
+    };
+    if requested.contains_key(&rebalances::TAG) {
+        fields.extend(rebalances::encode(&coordinator.rebalances(id)));
     }
-    BTreeMap::new()
+    if requested.contains_key(&group_pause::TAG) {
+        fields.extend(coordinator.pause_status(id).ok().map(|it| it.encode()));
+    }
+    fields
 }
 
 pub(crate) async fn describe_groups(
@@ -148,7 +154,7 @@ pub(crate) async fn describe_groups(
         match described {
             Ok(Some(description)) if description.group_type == GroupType::Classic => {
                 let fields =
-                    rebalance_field(&groups, &response.group_id, &request.unknown_tagged_fields);
+                    tagged_fields(&groups, &response.group_id, &request.unknown_tagged_fields);
                 let response =
                     describe_group(response, description).with_unknown_tagged_fields(fields);
                 if request.include_authorized_operations {
@@ -239,6 +245,25 @@ pub(crate) async fn list_groups(
                         .with_group_type(StrBytes::from_static_str(group_type)),
                 );
             }
+        }
+    }
+    if request
+        .unknown_tagged_fields
+        .contains_key(&group_pause::TAG)
+    {
+        let mut paused = groups.paused();
+        for group in &mut listed {
+            // The omitted details need Describe on the group.
+            let status = paused
+                .remove(group.group_id.as_str())
+                .map(|it| PauseStatus {
+                    cannot_reset: None,
+                    draining: None,
+                    ..it
+                });
+            group
+                .unknown_tagged_fields
+                .extend(status.map(|it| it.encode()));
         }
     }
     ListGroupsResponse::default().with_groups(listed)

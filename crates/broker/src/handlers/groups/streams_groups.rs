@@ -36,7 +36,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 
 use super::assigned_groups::{self, check_level, message};
-use super::group_admin::rebalance_field;
+use super::group_admin::tagged_fields;
 use super::group_members::text;
 use crate::broker::Broker;
 use crate::handlers::admin::topics::GROUP_OPERATIONS;
@@ -303,7 +303,7 @@ pub(crate) async fn describe(
         };
         match described {
             Ok(description) => DescribedGroup {
-                unknown_tagged_fields: rebalance_field(
+                unknown_tagged_fields: tagged_fields(
                     &groups,
                     &response.group_id,
                     &request.unknown_tagged_fields,

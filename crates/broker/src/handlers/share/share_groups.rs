@@ -11,6 +11,7 @@ use drave_groups::assigned::{Heartbeat, LEAVE, MemberKind, Refused};
 use drave_groups::coordinator::AssignedDescription;
 use drave_groups::group_type::GroupType;
 use drave_metadata::state::image::Image;
+use drave_protocol::extensions::group_pause;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::share_group_describe_response::{
     Assignment, DescribedGroup, Member as DescribedMember, TopicPartitions as DescribedPartitions,
@@ -24,11 +25,13 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
+use super::share_pause;
+use crate::broker::Broker;
 use crate::handlers::admin::topics::GROUP_OPERATIONS;
 use crate::handlers::context::Context;
 use crate::handlers::duplicates::distinct_by;
 use crate::handlers::groups::assigned_groups::{self, check_level, message};
-use crate::handlers::groups::group_admin::rebalance_field;
+use crate::handlers::groups::group_admin::tagged_fields;
 use crate::handlers::groups::group_members::text;
 
 /// Responds when the coordinator has stored the heartbeat's changes.
@@ -105,10 +108,11 @@ fn new_assignment(partitions: &Partitions) -> NewAssignment {
 }
 
 pub(crate) async fn describe(
-    groups: Arc<Groups>,
+    broker: Arc<Broker>,
     _context: Context,
     request: ShareGroupDescribeRequest,
 ) -> ShareGroupDescribeResponse {
+    let groups = broker.groups.clone();
     let image = groups.image();
     let describe = |id: GroupId| {
         let described = assigned_groups::describe(&groups, &id, GroupType::Share);
@@ -116,7 +120,7 @@ pub(crate) async fn describe(
         match described {
             Ok(description) => {
                 let fields =
-                    rebalance_field(&groups, &response.group_id, &request.unknown_tagged_fields);
+                    tagged_fields(&groups, &response.group_id, &request.unknown_tagged_fields);
                 let response = describe_group(response, description, &image)
                     .with_unknown_tagged_fields(fields);
                 if request.include_authorized_operations {
@@ -129,7 +133,21 @@ pub(crate) async fn describe(
         }
     };
     let ids = distinct_by(request.group_ids, GroupId::clone);
-    ShareGroupDescribeResponse::default().with_groups(ids.into_iter().map(describe).collect())
+    let mut described: Vec<DescribedGroup> = ids.into_iter().map(describe).collect();
+    for group in &mut described {
+        // The coordinator's own status lacks the drain.
+        if group
+            .unknown_tagged_fields
+            .remove(&group_pause::TAG)
+            .is_some()
+        {
+            let status = share_pause::status(&broker, &group.group_id).await;
+            group
+                .unknown_tagged_fields
+                .extend(status.ok().map(|it| it.encode()));
+        }
+    }
+    ShareGroupDescribeResponse::default().with_groups(described)
 }
 
 fn describe_group(

@@ -30,6 +30,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use tokio::time::{Instant, sleep};
 
+use super::share_pause;
 use crate::broker::Broker;
 use crate::handlers::context::Context;
 use crate::handlers::duplicates::distinct_by;
@@ -56,13 +57,17 @@ fn keep_empty(broker: &Broker, group: &str) -> Result<JoinPause, ResponseError> 
     check_group(broker, group).map(|()| pause)
 }
 
-/// Like [`check_group`], but also fails if another broker has become the coordinator.
-async fn confirm_empty(broker: &Broker, group: &str) -> Result<(), ResponseError> {
+/// Like [`check_group`], but also fails if another broker has become the coordinator. For a live
+/// reset, the group must be drained instead of empty.
+async fn confirm_idle(broker: &Broker, group: &str, is_live: bool) -> Result<(), ResponseError> {
     broker
         .groups
         .coordinator(group)?
         .confirm_leadership()
         .await?;
+    if is_live && share_pause::status(broker, group).await?.allows_reset() {
+        return Ok(());
+    }
     check_group(broker, group)
 }
 
@@ -153,6 +158,7 @@ async fn ensure_group(broker: &Broker, group: &str) -> Result<(), ResponseError>
             let coordinator = broker.groups.coordinator(group)?;
             coordinator.create_share_group(group).await
         }
+        Err(ResponseError::NonEmptyGroup) if broker.partitions.is_group_paused(group) => Ok(()),
         checked => checked,
     }
 }
@@ -216,7 +222,7 @@ enum Scope {
 
 /// Changes the offsets of an empty group; see [`drave_partition::share::tickets`]. A partition is
 /// not ready while it has pending dead letters, because the change would discard them. An error
-/// means that no partition has changed.
+/// means that no partition has changed. A paused group can be reset once it is drained.
 async fn change(
     broker: &Broker,
     group: &str,
@@ -224,11 +230,19 @@ async fn change(
     scope: Scope,
 ) -> Result<Outcomes, ResponseError> {
     let (partitions, mut outcomes) = (&broker.partitions, Outcomes::new());
-    let _pause = keep_empty(broker, group)?;
+    let is_live = partitions.is_group_paused(group)
+        && changes
+            .values()
+            .all(|it| matches!(it, ShareChange::Reset { .. }));
+    let _pause = if is_live {
+        None
+    } else {
+        Some(keep_empty(broker, group)?)
+    };
     for attempt in 0..CHANGE_ATTEMPTS {
         let wanted = changes.keys().copied().collect();
         let prepared = partitions.prepare_share_change(group, wanted).await;
-        match confirm_empty(broker, group).await {
+        match confirm_idle(broker, group, is_live).await {
             Ok(()) => {}
             Err(error) if attempt == 0 => return Err(error),
             Err(_) => break,

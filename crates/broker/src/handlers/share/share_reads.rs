@@ -32,6 +32,8 @@ use crate::handlers::records::record_reads::{self, RemoteReads};
 
 /// The timeout for a quorum to confirm the leader. After it, the quorum is considered lost.
 const CONFIRMATION_WAIT: Duration = Duration::from_secs(3);
+/// How often a waiting fetch checks whether its paused group was resumed.
+const RESUME_POLL: Duration = Duration::from_secs(1);
 
 /// Records that a member has acquired.
 pub(crate) struct Delivered {
@@ -102,6 +104,15 @@ pub(crate) async fn deliver(
     let mut reading = sharing.reading.lock().await;
     let releases = sharing.releases();
     shares.expire(&sharing, settings.rules).await?;
+    if partitions.is_group_paused(&member.group) {
+        return Ok(Delivery::Nothing(Seen {
+            end_offset: replica.view.end_offset(settings.isolation),
+            releases,
+            next_deadline: Some(Instant::now() + RESUME_POLL),
+            view: Arc::clone(&replica.view),
+            sharing: Arc::clone(&sharing),
+        }));
+    }
     let wanted = AcquisitionLimits {
         records_max: records_left,
         is_strict: member.is_strict,

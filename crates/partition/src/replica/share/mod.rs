@@ -22,6 +22,7 @@
 
 pub mod acquisitions;
 mod commits;
+mod drain;
 pub mod settings;
 #[cfg(test)]
 mod tests;

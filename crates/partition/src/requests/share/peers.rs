@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use drave_metadata::peer_calls::{self, PeerRequest, Service};
 use drave_metadata::state::feature_level::SHARE_TICKETS;
+use drave_metadata::state::group_configs::{self, PAUSED};
 use drave_raft::FormatError;
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
@@ -66,6 +67,11 @@ enum Request {
     IsAdded {
         group: String,
         partition: TopicPartition,
+    },
+    /// Checks that the group is paused, and has no acquired records. From feature level 14 on.
+    IsDrained {
+        group: String,
+        partitions: Vec<TopicPartition>,
     },
 }
 
@@ -142,6 +148,15 @@ async fn handle_request(partitions: &Arc<Partitions>, request: Request) -> Respo
             let tickets = wanted.into_iter().map(|at| partitions.prepare(&group, at));
             let tickets = join_all(tickets).await.into_iter();
             Response::Prepared(tickets.map(|it| it.map_err(|error| error.code())).collect())
+        }
+        Request::IsDrained {
+            group,
+            partitions: wanted,
+        } => {
+            let checks = wanted
+                .into_iter()
+                .map(|at| partitions.check_drained(&group, at));
+            codes(join_all(checks).await)
         }
         Request::IsAdded { group, partition } => {
             Response::IsAdded(partitions.read_is_added(&group, partition).await)
@@ -259,6 +274,38 @@ impl Partitions {
             }
             sleep(DEAD_LETTERS_PAUSE).await;
         }
+    }
+
+    /// Whether the group has `consumer.paused`, and therefore must not acquire records.
+    pub fn is_group_paused(&self, group: &str) -> bool {
+        group_configs::is_on(&self.image(), group, PAUSED)
+    }
+
+    async fn check_drained(&self, group: &str, at: TopicPartition) -> Result<(), ResponseError> {
+        let replica = self.replica(at)?;
+        let epoch = replica.serving_epoch().ok_or(ShareError::NotLeader)?;
+        let rules = self.share_settings(group).rules;
+        if self.is_group_paused(group) && replica.shares.is_drained(group, epoch, rules).await? {
+            Ok(())
+        } else {
+            Err(ResponseError::NonEmptyGroup)
+        }
+    }
+
+    /// Returns a partition whose leader does not confirm that the paused group is drained. The
+    /// error is [`ResponseError::NonEmptyGroup`] if members may hold records.
+    pub async fn first_undrained(
+        &self,
+        group: &str,
+        partitions: BTreeSet<TopicPartition>,
+    ) -> Option<(TopicPartition, ResponseError)> {
+        let request = |partitions: Vec<(TopicPartition, ())>| Request::IsDrained {
+            group: group.to_owned(),
+            partitions: partitions.into_iter().map(|(at, ())| at).collect(),
+        };
+        let wanted = Vec::from_iter(partitions.into_iter().map(|at| (at, ())));
+        let mut outcomes = self.call_leaders(wanted, request).await.into_iter();
+        outcomes.find_map(|(at, outcome)| Some((at, outcome.err()?)))
     }
 
     async fn read_is_added(&self, group: &str, (topic, index): TopicPartition) -> Option<bool> {

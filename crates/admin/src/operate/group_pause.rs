@@ -1,0 +1,76 @@
+//! Pauses and resumes a group through its config `consumer.paused`, and waits for its drain.
+
+use std::time::Duration;
+
+use anyhow::{bail, ensure};
+use drave_client::{ClientError, Cluster};
+use drave_metadata::state::group_configs::PAUSED;
+use drave_protocol::extensions::group_pause::PauseStatus;
+use tokio::time::{Instant, sleep};
+
+use super::configs;
+use crate::inspect::configs::Owner;
+use crate::inspect::groups::members;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Returns the status of a group. Fails if the group does not exist, or cannot be paused.
+pub async fn status(cluster: &Cluster, name: &str) -> anyhow::Result<PauseStatus> {
+    let status = members::describe(cluster, name)
+        .await?
+        .pause
+        .unwrap_or_default();
+    if let Some(reason) = &status.cannot_pause {
+        bail!("group {name} cannot be paused, because {reason}: stop its application instead");
+    }
+    Ok(status)
+}
+
+/// Fails if a reset of the group is unsafe even after its drain.
+pub fn check_reset(name: &str, status: &PauseStatus) -> anyhow::Result<()> {
+    if let Some(reason) = &status.cannot_reset {
+        bail!(
+            "group {name} cannot be reset while it runs, because {reason}: promote the group's \
+             topics first, or stop its consumers"
+        );
+    }
+    Ok(())
+}
+
+/// Sets or deletes `consumer.paused`. Retries if a broker fails, because the change is idempotent.
+pub async fn set_paused(cluster: &Cluster, name: &str, is_paused: bool) -> anyhow::Result<()> {
+    let (set, delete) = if is_paused {
+        (vec![(PAUSED.to_owned(), "true".to_owned())], Vec::new())
+    } else {
+        (Vec::new(), vec![PAUSED.to_owned()])
+    };
+    let deadline = Instant::now() + cluster.retry_timeout();
+    while let Err(error) = configs::alter(cluster, Owner::Group(name), &set, &delete).await {
+        let is_retriable = error
+            .downcast_ref::<ClientError>()
+            .is_some_and(ClientError::is_retriable);
+        if !is_retriable || Instant::now() >= deadline {
+            return Err(error);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
+/// Waits until a paused group is drained.
+pub async fn wait_drained(cluster: &Cluster, name: &str, timeout: Duration) -> anyhow::Result<()> {
+    let began = Instant::now();
+    loop {
+        let status = status(cluster, name).await?;
+        if status.is_drained() {
+            return Ok(());
+        }
+        let (seconds, reason) = (timeout.as_secs_f64(), status.draining.as_deref());
+        let reason = reason.unwrap_or("its coordinator does not report a pause");
+        ensure!(
+            began.elapsed() < timeout,
+            "group {name} is not drained after {seconds} s: {reason}"
+        );
+        sleep(POLL_INTERVAL).await;
+    }
+}

@@ -1,0 +1,36 @@
+//! The status of a paused share group, from its coordinator and its partition leaders.
+
+use std::collections::BTreeSet;
+
+use drave_groups::group_type::GroupType;
+use drave_protocol::extensions::group_pause::PauseStatus;
+use kafka_protocol::ResponseError;
+
+use crate::broker::Broker;
+
+/// The group is drained once the leaders of its assigned partitions have seen the pause, and all
+/// acquired records are acknowledged or released.
+pub(super) async fn status(broker: &Broker, group: &str) -> Result<PauseStatus, ResponseError> {
+    let coordinator = broker.groups.coordinator(group)?;
+    let mut status = coordinator.pause_status(group)?;
+    if !status.paused {
+        return Ok(status);
+    }
+    let described = coordinator.describe_assigned(group, GroupType::Share)?;
+    let described = described.ok_or(ResponseError::GroupIdNotFound)?;
+    let mut assigned = BTreeSet::new();
+    for member in described.group.members.values() {
+        assigned.extend(member.assigned.iter().chain(member.target.iter()));
+    }
+    let undrained = broker.partitions.first_undrained(group, assigned).await;
+    status.draining = undrained.map(|((id, index), error)| {
+        let name = broker.metadata.image().topic_names.get(&id).cloned();
+        let topic = name.unwrap_or_else(|| id.to_string());
+        if error == ResponseError::NonEmptyGroup {
+            format!("records of {topic}-{index} are not acknowledged")
+        } else {
+            format!("the leader of {topic}-{index} is unavailable")
+        }
+    });
+    Ok(status)
+}

@@ -1,0 +1,99 @@
+//! The status of a paused group, and the offset commits that the pause admits or refuses.
+//!
+//! A reset is checked and queued under the group's lock while no member owns a partition. Every
+//! later assignment follows it in the log, so the member then fetches the new offsets. That holds
+//! even if the coordinator's metadata is stale.
+
+use drave_base::pattern::Pattern;
+use drave_metadata::state::group_configs::{PAUSED, is_on};
+use drave_metadata::state::image::Image;
+use drave_protocol::extensions::group_pause::PauseStatus;
+use kafka_protocol::ResponseError;
+
+use super::Coordinator;
+use super::locked::Locked;
+use crate::group::Group;
+use crate::group_type::GroupType;
+
+impl Coordinator {
+    /// The status of a group. Only the partition leaders know whether a share group is drained.
+    pub fn pause_status(&self, group: &str) -> Result<PauseStatus, ResponseError> {
+        let mut locked = self.lock(group)?;
+        if !locked.exists() {
+            return Err(ResponseError::GroupIdNotFound);
+        }
+        Ok(self.status_of(&mut locked))
+    }
+
+    /// Whether a client outside the group may commit although the group has members.
+    pub(super) fn allows_reset(&self, locked: &mut Locked<'_>) -> bool {
+        let is_paused = is_on(&self.image.borrow(), locked.id, PAUSED);
+        is_paused
+            && locked.group().group_type() != GroupType::Share
+            && self.status_of(locked).allows_reset()
+    }
+
+    /// Whether the group is paused, and its members have released all partitions.
+    pub(super) fn is_released(&self, locked: &mut Locked<'_>) -> bool {
+        let is_paused = is_on(&self.image.borrow(), locked.id, PAUSED);
+        let group = locked.group();
+        is_paused && group.membership().has_members() && group.first_owner().is_none()
+    }
+
+    fn status_of(&self, locked: &mut Locked<'_>) -> PauseStatus {
+        let (id, image) = (locked.id, self.image.borrow().clone());
+        let group = &*locked.group();
+        let paused = is_on(&image, id, PAUSED);
+        let cannot_pause = match group {
+            Group::Classic(classic) => classic.cannot_pause(),
+            Group::Assigned(_) => (group.group_type() == GroupType::Streams)
+                .then(|| "it is a streams group, whose state depends on its offsets".to_owned()),
+        };
+        let drains = paused && cannot_pause.is_none() && group.group_type() != GroupType::Share;
+        PauseStatus {
+            paused,
+            cannot_pause,
+            cannot_reset: following_mirror(&image, id, group).map(|name| {
+                format!("mirror {name} selects the group, and can overwrite its offsets")
+            }),
+            draining: if drains {
+                self.draining(id, group)
+            } else {
+                None
+            },
+        }
+    }
+
+    /// Why a paused consumer group is not drained.
+    fn draining(&self, id: &str, group: &Group) -> Option<String> {
+        if let Some(member) = group.first_owner() {
+            return Some(format!("member {member} has not released its partitions"));
+        }
+        // Once the last release is stored, all earlier commits are applied too.
+        let is_settled = match group {
+            Group::Classic(classic) => classic.is_settled(),
+            Group::Assigned(assigned) => assigned.is_saved(),
+        };
+        if !is_settled {
+            return Some("a rebalance is in progress".to_owned());
+        }
+        let has_pending = self
+            .state()
+            .groups
+            .get(id)
+            .is_some_and(|it| !it.pending.is_empty());
+        has_pending.then(|| "an open transaction has pending offsets of the group".to_owned())
+    }
+}
+
+/// The name of a mirror that copies the group's offsets in a subscribed topic.
+fn following_mirror<'a>(image: &'a Image, id: &str, group: &Group) -> Option<&'a String> {
+    let mirrors = &image.mirrors;
+    mirrors.by_name.iter().find_map(|(name, mirror)| {
+        let mut topics = mirrors.topics_of(name);
+        let follows = topics
+            .any(|(topic, it)| it.phase.follows_source() && group.is_subscribed(topic))
+            && Pattern::parse_mirror(&mirror.settings.groups).is_ok_and(|it| it.matches(id));
+        follows.then_some(name)
+    })
+}

@@ -1,0 +1,22 @@
+//! Whether the members of a paused share group still hold records of a partition.
+
+use super::undeliverable::DeliveryRules;
+use super::{ShareError, Shares};
+
+impl Shares {
+    /// Releases the expired locks, and returns whether no record is acquired.
+    pub(crate) async fn is_drained(
+        &self,
+        group: &str,
+        leader_epoch: i32,
+        rules: DeliveryRules,
+    ) -> Result<bool, ShareError> {
+        let Some(sharing) = self.get(group, leader_epoch) else {
+            return Ok(true);
+        };
+        // A read that began before the pause can still acquire records.
+        let _reading = sharing.reading.lock().await;
+        self.expire(&sharing, rules).await?;
+        self.with(&sharing, |acquisitions, _| acquisitions.count() == 0)
+    }
+}

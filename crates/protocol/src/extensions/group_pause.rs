@@ -1,0 +1,87 @@
+//! Whether a group is paused and drained, for `drave group` and the console.
+//!
+//! A client adds this tagged field to ListGroups, or to the describe request of any group protocol.
+//! The coordinator then adds a field with the same tag to each described group, and to each listed
+//! group that is paused. Format: one byte [`FORMAT`], then the fields in declaration order. Strings
+//! have a big-endian u16 length prefix, and `None` is an empty string.
+
+use std::collections::BTreeMap;
+
+use bytes::{Buf, Bytes};
+use serde::Serialize;
+
+use super::readers::{put_text, text};
+
+/// The tag of this field.
+pub const TAG: i32 = super::GROUP_PAUSE;
+const FORMAT: u8 = 1;
+
+/// A group's pause, according to its coordinator. ListGroups has only the first two fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct PauseStatus {
+    /// The group's `consumer.paused`.
+    pub paused: bool,
+    /// Why the group ignores `consumer.paused`.
+    pub cannot_pause: Option<String>,
+    /// Why the group's offsets cannot be reset while it has members.
+    pub cannot_reset: Option<String>,
+    /// Why a paused group is not drained yet.
+    pub draining: Option<String>,
+}
+
+impl PauseStatus {
+    /// Whether the group is paused, and no member can process a record or commit an offset.
+    pub fn is_drained(&self) -> bool {
+        self.paused && self.cannot_pause.is_none() && self.draining.is_none()
+    }
+
+    /// Whether the group's offsets may be reset although it has members.
+    pub fn allows_reset(&self) -> bool {
+        self.is_drained() && self.cannot_reset.is_none()
+    }
+
+    /// Encodes the tag and the content of the field.
+    pub fn encode(&self) -> (i32, Bytes) {
+        let mut bytes = vec![FORMAT, u8::from(self.paused)];
+        for reason in [&self.cannot_pause, &self.cannot_reset, &self.draining] {
+            put_text(&mut bytes, reason.as_deref().unwrap_or_default());
+        }
+        (TAG, bytes.into())
+    }
+
+    /// Decodes the tagged fields of a group; `None` without the field, or for an unknown format.
+    pub fn decode(fields: &BTreeMap<i32, Bytes>) -> Option<PauseStatus> {
+        let mut bytes = fields.get(&TAG)?.strip_prefix(&[FORMAT])?;
+        let optional = |bytes: &mut &[u8]| text(bytes).map(|it| (!it.is_empty()).then_some(it));
+        Some(PauseStatus {
+            paused: bytes.try_get_u8().ok()? != 0,
+            cannot_pause: optional(&mut bytes)?,
+            cannot_reset: optional(&mut bytes)?,
+            draining: optional(&mut bytes)?,
+        })
+    }
+}
+
+/// The tagged fields of a request for the status.
+pub fn request() -> BTreeMap<i32, Bytes> {
+    BTreeMap::from([(TAG, Bytes::from_static(&[FORMAT]))])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_encoding_is_stable() {
+        let status = PauseStatus {
+            paused: true,
+            draining: Some("d".into()),
+            ..PauseStatus::default()
+        };
+        let bytes = Bytes::from_static(b"\x01\x01\0\0\0\0\0\x01d");
+        assert_eq!(status.encode(), (TAG, bytes.clone()));
+        let decode = |end: usize| PauseStatus::decode(&BTreeMap::from([(TAG, bytes.slice(..end))]));
+        assert_eq!(decode(bytes.len()), Some(status));
+        assert!((0..bytes.len()).all(|end| decode(end).is_none()));
+    }
+}
