@@ -195,6 +195,10 @@ pub const CONSOLE_LAG_SAMPLES_MAX: usize = 180_000;
 /// Maximum number of committed offsets that a broker samples per interval. Beyond this, sampling is
 /// less frequent.
 pub const CONSOLE_LAG_OFFSETS_MAX: usize = 50_000;
+/// Maximum number of groups in a topic's `retention.groups`.
+pub const RETENTION_GROUPS_MAX: usize = 32;
+/// Maximum length of a group id in `retention.groups`.
+pub const RETENTION_GROUP_BYTES_MAX: usize = 255;
 /// Maximum number of offsets in one consumer lag request to a partition leader.
 pub const LAG_POSITIONS_MAX: usize = 20_000;
 /// Maximum number of records that the leader reads from disk per lag request to determine their

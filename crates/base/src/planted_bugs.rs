@@ -90,6 +90,8 @@ pub const EXPIRE_PINNED: PlantedBug = PlantedBug::named("expire-pinned");
 pub const SKIP_COMMIT_PAUSE: PlantedBug = PlantedBug::named("skip-commit-pause");
 /// A restore leaves the input that groups have yet to read to the topic's usual retention.
 pub const EXPIRE_RESTORED_INPUT: PlantedBug = PlantedBug::named("expire-restored-input");
+/// Retention ignores a group of `retention.groups` while its coordinator does not respond.
+pub const IGNORE_SILENT_GROUPS: PlantedBug = PlantedBug::named("ignore-silent-groups");
 /// The newest catalog is selected from the bucket listing alone.
 pub const TRUST_LISTING: PlantedBug = PlantedBug::named("trust-listing");
 
@@ -173,6 +175,7 @@ pub fn check(others: &[PlantedBug]) -> anyhow::Result<()> {
         EXPIRE_PINNED,
         SKIP_COMMIT_PAUSE,
         EXPIRE_RESTORED_INPUT,
+        IGNORE_SILENT_GROUPS,
         TRUST_LISTING,
     ];
     let all = [others, &bugs[..], &last_step::ALL[..]].concat();

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use drave_base::limits::{LAG_DISK_READS_MAX, LAG_POSITIONS_MAX};
 use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::state::feature_level::RETENTION_HOLDS;
 use drave_partition::Partitions;
 use drave_partition::lag::Unread;
 use drave_raft::{FormatError, GroupId, RaftNode};
@@ -42,6 +43,8 @@ pub struct Lag {
     pub position: Position,
     /// The lag; `None` if no replica reported it.
     pub unread: Option<Unread>,
+    /// The number of records that were deleted before the group consumed them.
+    pub expired: Option<i64>,
 }
 
 /// Returns the lag of the consumer groups that this broker coordinates, and of the share groups in
@@ -64,10 +67,15 @@ pub async fn of_groups(broker: &Broker) -> Vec<Lag> {
         };
         committed.chain(shared).map(place).unzip()
     });
-    let (groups, positions): (Vec<_>, Vec<Position>) = listed.await.unwrap_or_default();
+    let (groups, positions): (Vec<(Arc<str>, _)>, Vec<Position>) = listed.await.unwrap_or_default();
     let unread = unread_at(broker, &positions).await;
     let all = groups.into_iter().zip(positions).zip(unread);
     all.map(|(((group, unsettled), position), unread)| Lag {
+        expired: match unsettled {
+            Some(_) => (broker.partitions)
+                .expired_of_share_group(&group, (position.topic, position.partition)),
+            None => unread.and_then(|it| it.expired),
+        },
         group,
         position,
         unread: unread.map(|it| unsettled.map_or(it, |records| it.at_most(records))),
@@ -94,9 +102,7 @@ pub async fn unread_at(broker: &Broker, positions: &[Position]) -> Vec<Option<Un
         for some in led.chunks(LAG_POSITIONS_MAX) {
             let request = LagRequest(some.iter().map(|at| positions[*at]).collect());
             let response = match leader {
-                Some(leader) => {
-                    (peer_calls::call(&broker.raft, leader, &request, TIMEOUT).await).ok()
-                }
+                Some(leader) => call(broker, leader, &request).await,
                 None => None,
             };
             let unread = match response {
@@ -122,6 +128,19 @@ pub async fn unread_at(broker: &Broker, positions: &[Position]) -> Vec<Option<Un
     all
 }
 
+async fn call(broker: &Broker, leader: u32, request: &LagRequest) -> Option<Vec<Option<Unread>>> {
+    let raft = &broker.raft;
+    if broker.metadata.image().feature_level < RETENTION_HOLDS {
+        return peer_calls::call(raft, leader, request, TIMEOUT).await.ok();
+    }
+    let request = WithExpired(request.0.clone());
+    let found = peer_calls::call(raft, leader, &request, TIMEOUT)
+        .await
+        .ok()?;
+    let join = |(unread, expired): (Unread, Option<i64>)| Unread { expired, ..unread };
+    Some(found.into_iter().map(|it| it.map(join)).collect())
+}
+
 /// The group's leader, or this broker if no leader is known.
 fn leader_of(raft: &RaftNode, group: GroupId) -> u32 {
     let known = raft.leadership(group);
@@ -141,13 +160,38 @@ impl PeerRequest for LagRequest {
     }
 }
 
-/// Registers the service that other brokers call.
+/// Replaces [`LagRequest`] from feature level 14 on.
+#[derive(Serialize, Deserialize)]
+struct WithExpired(Vec<Position>);
+
+impl PeerRequest for WithExpired {
+    type Response = Vec<Option<(Unread, Option<i64>)>>;
+    const SERVICE: Service = Service::UnreadAndExpired;
+
+    fn refuse(_: Option<FormatError>) -> Self::Response {
+        Vec::new()
+    }
+}
+
+/// Registers the services that other brokers call.
 pub fn serve(broker: &Broker) {
     let remote = Arc::downgrade(&broker.remote);
     peer_calls::serve(
         &broker.raft,
         &broker.partitions,
         move |partitions, _, request| local_lag(partitions, remote.upgrade(), request),
+    );
+    let remote = Arc::downgrade(&broker.remote);
+    peer_calls::serve(
+        &broker.raft,
+        &broker.partitions,
+        move |partitions, _, request: WithExpired| {
+            let found = local_lag(partitions, remote.upgrade(), LagRequest(request.0));
+            async move {
+                let found = found.await.into_iter();
+                Vec::from_iter(found.map(|it| it.map(|unread| (unread, unread.expired))))
+            }
+        },
     );
 }
 

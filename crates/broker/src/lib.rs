@@ -18,6 +18,7 @@ mod exposure;
 mod faults;
 pub mod handlers;
 pub mod health;
+mod holding_offsets;
 pub mod lag;
 mod new_partitions;
 pub mod recovery;

@@ -189,6 +189,7 @@ pub(crate) async fn assemble(
     });
     schemas.attach(&broker);
     broker_records::serve(&broker);
+    crate::holding_offsets::serve(&broker);
     crate::rest_records::serve(&broker);
     crate::handlers::records::rest_reads::serve(&broker);
     let parts = broker.clone();

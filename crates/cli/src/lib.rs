@@ -22,6 +22,7 @@ mod explained;
 mod features;
 pub mod group;
 mod hints;
+mod holds;
 mod local_bucket;
 mod local_cluster;
 mod members;

@@ -22,7 +22,7 @@ use super::output::{
 };
 use super::topic_names::{change_each, confirm_patterns, matching};
 use super::waiting::warn_if_outdated;
-use super::{reassign, sizes, trim};
+use super::{holds, reassign, sizes, trim};
 
 const TOPIC_ALREADY_EXISTS: i16 = 36;
 
@@ -70,6 +70,10 @@ pub enum TopicCommand {
     },
     /// Show the sizes of partitions on the live brokers, the largest first
     Sizes(sizes::SizesArgs),
+    /// Show the groups, restores and mirrors that keep records from retention
+    Holds(holds::HoldsArgs),
+    /// End the hold on retention that follows a restore
+    EndHold(holds::EndHoldArgs),
     /// Change topics' configs or add partitions
     Alter(AlterArgs),
     /// Reassign partitions to other brokers, or show or cancel reassignments
@@ -190,6 +194,8 @@ pub async fn run(command: TopicCommand) -> anyhow::Result<()> {
                 .await
         }
         TopicCommand::Sizes(args) => sizes::run(args).await,
+        TopicCommand::Holds(args) => holds::show(args).await,
+        TopicCommand::EndHold(args) => holds::end(args).await,
         TopicCommand::Alter(args) => alter(args).await,
         TopicCommand::Reassign(args) => reassign::reassign(args).await,
         TopicCommand::Elect(args) => reassign::elect(args).await,

@@ -124,6 +124,8 @@ pub struct TopicConfig {
 /// The topic config that enables tiered storage.
 pub const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
 
+/// The topic config that keeps records until the listed groups have consumed them.
+pub const RETENTION_GROUPS: &str = "retention.groups";
 /// The topic config that enables conditional append.
 const CONDITIONAL_APPEND_ENABLE: &str = "conditional.append.enable";
 /// The topic config that enables schema validation for keys.
@@ -157,6 +159,7 @@ pub fn sets_topic_switch(name: &str, value: &str) -> bool {
         VALUE_SCHEMA_VALIDATION,
     ];
     sets_tiering_switch(name, value)
+        || (name == RETENTION_GROUPS && !value.trim().is_empty())
         || (switches.contains(&name) && value.trim().eq_ignore_ascii_case("true"))
 }
 
@@ -316,6 +319,9 @@ pub const TOPIC_CONFIGS: &[TopicConfig] = {
             Acts, "Whether old records are moved to remote storage."),
         row("retention.bytes", "log.retention.bytes", Long(-1, i64::MAX), "-1", Acts,
             "Maximum size of a partition before old records are deleted. -1 means no limit."),
+        row(RETENTION_GROUPS, RETENTION_GROUPS, List, "", Acts,
+            "Consumer groups and share groups that must consume a record before retention.ms \
+             deletes it. retention.bytes still applies."),
         row("retention.ms", "log.retention.ms", Long(-1, i64::MAX), "604800000", Acts,
             "How long records are retained. -1 means no limit."),
         row("segment.bytes", "log.segment.bytes", Int(14, i64::MAX), "1073741824", Acts,

@@ -169,7 +169,7 @@ mod tests {
     fn round(samples: &mut Samples, number: i64, groups: impl IntoIterator<Item = String>) {
         let unread = Unread {
             records: number,
-            seconds: None,
+            ..Unread::default()
         };
         let groups = groups.into_iter().map(|group| (group.into(), unread));
         samples.add(number * INTERVAL_MS, groups.collect());

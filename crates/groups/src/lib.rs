@@ -59,6 +59,7 @@ use drave_metadata::state::group_configs::{
     STREAMS_HEARTBEAT_INTERVAL_MS, STREAMS_OFFSET_INTERVAL_MS,
 };
 use drave_metadata::state::image::{COORDINATOR_GROUP_MIN, Image};
+pub use drave_metadata::state::internal_topic::coordinator_position as position;
 use drave_metadata::state::names::kafka_uuid;
 use drave_protocol::extensions::group_pause::PauseStatus;
 use drave_raft::{GroupId, RaftNode};
@@ -357,13 +358,6 @@ impl Groups {
             port,
         })
     }
-}
-
-/// Position of the coordinator of a group or transactional id. The mapping must never change.
-pub fn position(id: &str, count: usize) -> Option<usize> {
-    usize::try_from(crc_fast::crc32_iscsi(id.as_bytes()))
-        .ok()?
-        .checked_rem(count)
 }
 
 fn raft_group(position: usize) -> GroupId {

@@ -48,6 +48,12 @@ impl PendingOffsets {
         topic.is_some_and(|topic| topic.partitions.contains_key(&partition))
     }
 
+    /// The lowest pending offset of a partition.
+    pub(crate) fn lowest(&self, topic: &Uuid, partition: i32) -> Option<i64> {
+        let pending = self.topics.get(topic)?.partitions.get(&partition)?;
+        pending.iter().map(|it| it.commit.offset).min()
+    }
+
     pub(crate) fn has_offsets_of(&self, topic: &Uuid) -> bool {
         self.topics.contains_key(topic)
     }

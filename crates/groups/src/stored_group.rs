@@ -94,6 +94,14 @@ impl GroupState {
             && self.offsets.retentions().next().is_none()
     }
 
+    /// The lowest offset at which the group can resume, however its open transactions end. `None`
+    /// without a committed offset.
+    pub(crate) fn lowest_offset(&self, topic: &Uuid, partition: i32) -> Option<i64> {
+        let committed = self.offsets.topics.get(topic)?.partitions.get(&partition)?;
+        let pending = self.pending.lowest(topic, partition);
+        Some(committed.offset.min(pending.unwrap_or(i64::MAX)))
+    }
+
     pub(crate) fn has_offsets_of(&self, topic: &Uuid) -> bool {
         self.offsets.topics.contains_key(topic) || self.pending.has_offsets_of(topic)
     }

@@ -55,6 +55,10 @@ pub enum Service {
     History = 14,
     /// Queries a partition leader for consumer lag.
     Unread = 15,
+    /// Like `Unread`, but with the number of records that have expired unread.
+    UnreadAndExpired = 126,
+    /// Queries a coordinator for the offsets that hold retention.
+    HoldingOffsets = 125,
     /// Fetches a broker's recent consumer lag samples for the console.
     LagHistory = 16,
     /// Counts the records in the partitions that a broker leads, for the console.

@@ -13,6 +13,7 @@ use crate::schemas_topic::{SCHEMAS_TOPIC, is_registry};
 use crate::state::command::Refusal;
 use crate::state::image::Topic;
 use crate::state::names::collision_key;
+use crate::state::retention_holds::RESTORE_HOLD;
 
 /// Tools set these configs while they move replicas.
 const THROTTLES: [&str; 2] = [
@@ -63,6 +64,7 @@ impl Protected {
     fn check_config(self, name: &str, value: Option<&str>) -> Result<(), Refusal> {
         let least = match (self, name) {
             _ if THROTTLES.contains(&name) => return Ok(()),
+            (_, RESTORE_HOLD) => return Ok(()),
             (Protected::Audit, "retention.ms") => RETENTION_MS_MIN,
             (Protected::Audit, "retention.bytes") => RETENTION_BYTES_MIN,
             _ => return Err(self.fixed_configs()),

@@ -7,6 +7,8 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use drave_protocol::extensions::holds;
+
 use crate::snapshot::{GroupLag, PartitionMetrics, Snapshot};
 
 /// The label value of an aggregate.
@@ -47,6 +49,10 @@ impl Detail {
 impl Snapshot {
     /// Aggregates the series to the given level.
     pub(crate) fn summed(mut self, by: Detail) -> Snapshot {
+        for hold in &mut self.holds {
+            hold.topic = by.name(&hold.topic).to_string();
+        }
+        holds::merge(&mut self.holds);
         if by == Detail::Partition {
             return self;
         }
@@ -95,6 +101,11 @@ impl Snapshot {
             let place = (it.group.clone(), by.name(&it.topic).to_owned());
             let sum = lags.entry(place).or_default();
             sum.committed += it.committed;
+            sum.expired = sum
+                .expired
+                .into_iter()
+                .chain(it.expired)
+                .reduce(i64::saturating_add);
             sum.records = match (sum.records, it.records) {
                 (Some(a), Some(b)) => Some(a + b),
                 (a, b) => a.or(b),
@@ -140,6 +151,7 @@ mod tests {
             topic: topic.to_owned(),
             partition: Some(0),
             committed: 1,
+            expired: None,
             records,
             seconds,
         };

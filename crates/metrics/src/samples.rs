@@ -69,6 +69,18 @@ pub(crate) fn per_lag(
     now.lags.iter().filter_map(sample).collect()
 }
 
+pub(crate) fn held_bytes(now: &Snapshot) -> Vec<Sample<'_>> {
+    let samples = now.holds.iter().map(|hold| {
+        let group = hold.group.as_deref().unwrap_or_default();
+        let labels = [hold.topic.as_str(), hold.holder.name(), group];
+        Sample {
+            labels: labels.map(Cow::Borrowed).into(),
+            value: Value::Gauge(i64::try_from(hold.bytes).unwrap_or(i64::MAX)),
+        }
+    });
+    samples.collect()
+}
+
 pub(crate) fn per_mirror(
     now: &Snapshot,
     value: fn(&MirrorMetrics) -> Option<Value<'static>>,

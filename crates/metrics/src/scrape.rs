@@ -13,10 +13,12 @@ use crate::text_format::TextFormat;
 pub async fn scrape(broker: Arc<Broker>, format: TextFormat, detail: Detail) -> Option<String> {
     let store = broker.store.clone();
     let store = broker.collectors.store.sample(move || store.activity());
-    let (lags, store) = tokio::join!(lag::of_groups(&broker), store);
+    let holds = broker.partitions.holds(|_: &str| true);
+    let (lags, store, holds) = tokio::join!(lag::of_groups(&broker), store, holds);
     // Encoding takes time proportional to the number of partitions.
     let write = move || {
-        let snapshot = Snapshot::of(&broker, lags, store);
+        let mut snapshot = Snapshot::of(&broker, lags, store);
+        snapshot.holds = holds.unwrap_or_default();
         snapshot.summed(detail).into_text(format)
     };
     tokio::task::spawn_blocking(write).await.ok()

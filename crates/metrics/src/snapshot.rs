@@ -17,6 +17,7 @@ use drave_metadata::state::image::{Image, METADATA_GROUP, PARTITION_GROUP_MIN};
 use drave_partition::compaction::throttle::CompactionTotals;
 use drave_partition::traffic::{self, Totals};
 use drave_protocol::cleaning_status::CleaningStatus;
+use drave_protocol::extensions::holds::Hold;
 use drave_storage::{DiskSpace, StoreActivity, Unpoisoned};
 
 use crate::mirrors::MirrorMetrics;
@@ -58,6 +59,8 @@ pub(crate) struct Snapshot {
     pub throttled: Vec<ThrottledUser>,
     /// Lag of the groups that this broker coordinates.
     pub lags: Vec<GroupLag>,
+    /// The holds on retention in the partitions that this broker leads.
+    pub holds: Vec<Hold>,
     pub rebalances: Vec<Count>,
     pub evictions: Vec<Count>,
     /// The paused groups that this broker coordinates.
@@ -141,6 +144,8 @@ pub(crate) struct GroupLag {
     pub records: Option<i64>,
     /// Age of the oldest unread record; 0 if there is no lag, `None` if it is not known yet.
     pub seconds: Option<f64>,
+    /// Records that were deleted before the group consumed them.
+    pub expired: Option<i64>,
 }
 
 /// Values of one replica on this broker.
@@ -278,6 +283,7 @@ fn named(image: &Image, lags: Vec<Lag>) -> Vec<GroupLag> {
             group: lag.group.to_string(),
             partition: usize::try_from(lag.position.partition).ok(),
             committed: lag.position.offset,
+            expired: lag.expired,
             records: lag.unread.map(|it| it.records),
             seconds: lag.unread.and_then(|it| it.seconds),
         })

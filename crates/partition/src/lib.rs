@@ -49,7 +49,7 @@ use self::requests::share::sessions::ShareSessions;
 pub use self::replica::{Partition, append, backup_pin, disk, lag, traffic, verifications};
 pub use self::requests::{
     Partitions, batch_error, delayed_fetch, fetch_budget, fetch_context, fetch_sessions,
-    follower_fetch, incoming, irreversible, prefetch, registry,
+    follower_fetch, holds, incoming, irreversible, prefetch, registry,
 };
 pub use self::state::{isolation, log, producers, view};
 
@@ -105,6 +105,7 @@ impl Partitions {
             fetch_budget: FetchBudget::new(memory.fetched),
             prefetcher: prefetch::Prefetcher::new(memory.read_ahead, store.never_blocks()),
             registry: ArcSwap::default(),
+            holding_offsets: holds::offsets::SharedRead::default(),
             lease_renewers: follower_fetch::Renewers::default(),
             lease_requests: follower_fetch::UnsentRequests::default(),
             declines_leases: AtomicBool::new(false),

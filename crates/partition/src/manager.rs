@@ -12,7 +12,7 @@ use std::time::Duration;
 use drave_base::limits::{REPLICAS_CHANGING_MAX, scaled};
 use drave_metadata::broker::confirmation::{Confirmed, Decision, Premise};
 use drave_metadata::broker::freshness::has_caught_up;
-use drave_metadata::state::feature_level::HELD_RECORD_ENTRIES;
+use drave_metadata::state::feature_level::{HELD_RECORD_ENTRIES, RETENTION_HOLDS};
 use drave_metadata::state::image::{Image, PARTITION_GROUP_MIN, Placement, Topic};
 use drave_raft::{
     COMMIT_NOTICE_WAIT, DataAfterClose, GroupId, GroupSpec, RaftNode, ReplicaId, blocking,
@@ -220,6 +220,8 @@ impl Manager {
         self.partitions.metadata.note_served(image.applied_index);
         let may_note = image.feature_level >= HELD_RECORD_ENTRIES;
         (self.appenders.supports_holds).store(may_note, Ordering::Relaxed);
+        let may_count = image.feature_level >= RETENTION_HOLDS;
+        (self.appenders.counts_expired).store(may_count, Ordering::Relaxed);
         if !closing.is_empty() {
             let topics: BTreeSet<&str> = closing
                 .iter()

@@ -21,6 +21,15 @@ pub fn unread_offsets(committed: i64, log: Range<i64>) -> Range<i64> {
     committed.max(log.start)..log.end
 }
 
+/// The number of offsets that were deleted before a consumer at `committed` had read them.
+pub fn expired_offsets(committed: i64, log_start_offset: i64) -> i64 {
+    if (0..log_start_offset).contains(&committed) {
+        log_start_offset - committed
+    } else {
+        0
+    }
+}
+
 /// A read that a [`Search`] needs. It must return at least one batch, as a Fetch does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Read {

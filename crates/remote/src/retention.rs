@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drave_base::limits::LOCAL_HEADROOM_BYTES_MAX;
-use drave_metadata::broker::confirmation::Premise;
 use drave_metadata::state::image::Image;
 use drave_metadata::state::topic_configs::{RemoteStorage, Tiering};
 use drave_partition::Partition;
+use drave_partition::holds::Due;
 use drave_partition::irreversible::{DropCopies, Evict, Trim};
 use drave_partition::registry::TopicHandle;
 use drave_partition::tiers::chain::Node;
@@ -244,29 +244,29 @@ impl Check {
     async fn expire(&self) -> Result<(), RemoteError> {
         let (settings, (manifest, local_start)) =
             (&self.topic.settings, remote_tier(&self.replica));
-        let mut offset = manifest.start_offset;
-        if settings.remote == RemoteStorage::Deleted {
-            offset = local_start;
+        let (partitions, replica) = (&self.remote.partitions, &self.replica);
+        let decision = if settings.remote == RemoteStorage::Deleted {
+            let offset = local_start;
+            (offset > manifest.start_offset).then(|| replica.decide(Trim { offset }, &self.image))
+        } else if partitions.is_retention_suspended(&self.topic, replica) {
+            None
         } else {
+            let mut due = Due::nothing(self.now_ms);
             if let Some((now_ms, ms)) = self.now_ms.zip(settings.retention_ms) {
-                offset = self
-                    .end_of_expired(&manifest, now_ms.saturating_sub(ms))
-                    .await;
+                let cutoff = now_ms.saturating_sub(ms);
+                due.by_time = self.end_of_expired(&manifest, cutoff).await;
             }
             if let Some(bytes) = settings.retention_bytes {
-                offset = offset.max(self.end_of_excess(&manifest, bytes.cast_unsigned()).await?);
+                due.by_size = self.end_of_excess(&manifest, bytes.cast_unsigned()).await?;
             }
-        }
-        if offset > manifest.start_offset {
-            let pin = &self.replica.backup_pin;
+            let decision = partitions.decide_expiry(&self.topic, replica, &self.image, due);
+            decision.await
+        };
+        if let Some(decision) = decision {
+            let (pin, offset) = (&replica.backup_pin, decision.action().offset);
             let _expiry = pin.wait_to_expire(offset, || self.is_disk_low).await;
-            let decision = self.replica.decide(Trim { offset }, &self.image);
-            let trim = self
-                .remote
-                .partitions
-                .confirm(decision.with_premises(self.now_ms.map(Premise::Time)))
-                .await?;
-            drop(self.replica.delete_before(trim, TRIM_TIMEOUT).await);
+            let trim = partitions.confirm(decision).await?;
+            drop(replica.delete_before(trim, TRIM_TIMEOUT).await);
         }
         Ok(())
     }

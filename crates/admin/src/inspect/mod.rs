@@ -7,6 +7,7 @@ pub mod configs;
 pub mod controller;
 pub mod groups;
 pub mod health;
+pub mod holds;
 pub mod json_fields;
 pub mod json_record;
 pub mod mirrors;

@@ -58,7 +58,7 @@ pub fn of(overview: &Overview) -> Vec<String> {
     if let Some(full) = brokers(&is_nearly_full) {
         steps.push(format!(
             "Free disk space on {full}: lower `retention.ms` or `retention.bytes` of the largest \
-             topics, expand the disk, or add a broker."
+             topics, check `drave topic holds`, expand the disk, or add a broker."
         ));
     }
     // The remaining actions are not urgent, and would reassign replicas.

@@ -375,7 +375,8 @@ async fn examine_health(cluster: &Cluster, found: &mut Examination) -> Vec<Broke
         };
         let advice = (free < DISK_FREE_BYTES_MIN).then(|| {
             format!(
-                "the disk of broker {} is nearly full: reduce topic retention, or expand the disk",
+                "the disk of broker {} is nearly full: reduce topic retention, check `drave topic \
+                 holds`, or expand the disk",
                 broker.id
             )
         });

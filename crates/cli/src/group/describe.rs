@@ -38,6 +38,9 @@ pub(super) async fn run(cluster: &Cluster, name: &str, output: OutputArgs) -> an
         "FETCHED",
     ];
     print_line(&table(&header, reading.offsets.iter().map(row)).trim_fmt())?;
+    for sentence in reading.offsets.iter().filter_map(expiry_of) {
+        print_line(&sentence)?;
+    }
     let mut silent = reading.offsets.iter().filter_map(silence_of);
     silent.try_for_each(|sentence| print_line(&sentence))?;
     let Some(rebalances) = reading.rebalances.filter(|it| !it.is_empty()) else {
@@ -86,6 +89,13 @@ fn row(line: &Line) -> Vec<String> {
     ]
 }
 
+/// Returns a warning if the group has lost records of the partition.
+fn expiry_of(line: &Line) -> Option<String> {
+    let expired = usize::try_from(line.expired?).ok().filter(|it| *it > 0)?;
+    let (records, topic, partition) = (count(expired, "record"), &line.topic, line.partition);
+    Some(format!("{records} of {topic}-{partition} expired unread"))
+}
+
 /// Returns a warning if the partition's owner is known not to be fetching.
 fn silence_of(line: &Line) -> Option<String> {
     let owner = line.owner.as_ref().filter(|_| line.is_watched)?;
@@ -126,6 +136,7 @@ mod tests {
                 leader: None,
                 lag_seconds: None,
                 unread: None,
+                expired: None,
                 owner: owner.cloned(),
                 fetched_seconds_ago,
                 is_watched,

@@ -158,6 +158,7 @@ pub(super) async fn describe(
         let lines = || read.offsets.iter();
         let mut response = json!(read);
         response["lag"] = json!(lines().filter_map(|it| it.lag).fold(0, add_lag));
+        response["expired"] = json!(lines().filter_map(|it| it.expired).fold(0, add_lag));
         response["lag_seconds"] = json!(lines().filter_map(|it| it.lag_seconds).reduce(f64::max));
         Ok(response)
     };

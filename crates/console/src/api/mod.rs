@@ -34,6 +34,7 @@ pub(crate) fn routes() -> Router<Console> {
         .route("/api/v1/topics", get(topics::list))
         .route("/api/v1/topics/{topic}", get(topics::describe))
         .route("/api/v1/topics/{topic}/configs", get(topics::configs))
+        .route("/api/v1/topics/{topic}/holds", get(topics::holds))
         .route("/api/v1/topics/{topic}/records", get(topics::find_records))
         .route("/api/v1/topics/{topic}/groups", get(groups::of_topic))
         .route(RECORD, get(topics::one_record))

@@ -2,8 +2,8 @@
 
 use axum::extract::{Extension, State};
 use drave_admin::inspect::configs::{self, Owner, Source};
-use drave_admin::inspect::sizes;
 use drave_admin::inspect::topics::{self, PartitionLine, TopicLine};
+use drave_admin::inspect::{holds, sizes};
 use drave_http::http_server::Caller;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -123,6 +123,18 @@ pub(super) async fn configs(
         (all.into_iter()).partition(|config| config.source == Source::Default);
     Ok(UncachedJson(
         json!({ "topic": topic, "configs": set, "defaults": defaults }),
+    ))
+}
+
+pub(super) async fn holds(
+    State(console): State<Console>,
+    Extension(caller): Extension<Caller>,
+    PathParams(topic): PathParams<String>,
+) -> ApiResult<Value> {
+    let listed = holds::list(&console.cluster(&caller), Some(&[&topic])).await?;
+    let lacks = listed.check_complete().err().map(|it| it.to_string());
+    Ok(UncachedJson(
+        json!({ "holds": listed.lines, "lacks": lacks }),
     ))
 }
 

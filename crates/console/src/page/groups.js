@@ -44,6 +44,7 @@ const offsets = [
   { title: 'End offset', sort: 'end', kind: 'number', cell: (it) => number(it.end) },
   { title: 'Lag (records)', sort: 'lag', kind: 'number', cell: (it) => number(it.lag) },
   { title: 'Lag (time)', sort: 'lag_seconds', kind: 'number', cell: (it) => seconds(it.lag_seconds) },
+  { title: 'Expired unread', sort: 'expired', kind: 'number', cell: (it) => number(it.expired) },
   { title: 'Consumer', cell: (it) => (it.owner ? `${it.owner.client_id} at ${it.owner.host}` : 'none') },
   { title: 'Last fetch', sort: 'fetched_seconds_ago', kind: 'number', cell: (it) => (it.fetched_seconds_ago === null ? '–' : `${seconds(it.fetched_seconds_ago)} ago`) },
 ];
@@ -99,6 +100,7 @@ export function Group({ route, known }) {
         <li><b>${number(answer.members)}</b> ${answer.members === 1 ? 'member' : 'members'}</li>
         <li><b>${counted(answer.lag, 'record')}</b> lag</li>
         <li><b>${seconds(answer.lag_seconds)}</b> time lag</li>
+        ${answer.expired > 0 && html`<li><b class="bad">${counted(answer.expired, 'record')}</b> expired unread</li>`}
       </ul>
       <${GroupLag} name=${name} />
       <div class="head">

@@ -90,6 +90,36 @@ function TopicChanges({ name, known, again }) {
   `;
 }
 
+function holdStatus(it) {
+  if (it.holder === 'mirror') return 'until the promotion';
+  if (it.holder === 'restore') return it.until_ms ? `until ${new Date(it.until_ms).toISOString()}` : 'the restore is running';
+  if (it.unavailable > 0) return html`<b class="bad">the coordinator is unavailable</b>`;
+  if (it.without_offset > 0) return html`<b class="bad">no offset in ${it.without_offset} of ${counted(it.partitions, 'partition')}</b>`;
+  return 'until consumed';
+}
+
+const holds = [
+  { title: 'Held by', cell: (it) => (it.group ? html`group <a href=${address(['groups', it.group])}>${it.group}</a>` : it.holder) },
+  { title: 'Size', kind: 'number', cell: (it) => bytes(it.bytes) },
+  { title: 'Status', cell: holdStatus },
+];
+
+function RetentionHolds({ path, alter }) {
+  const { answer, error, again } = useAnswer(`${path}/holds`, {}, 10);
+  if (!answer?.holds.length) return null;
+  const end = async () => {
+    await alter({ 'drave.retention.hold': null });
+    again();
+    return 'The hold has ended.';
+  };
+  return html`<h2>Retention holds</h2>
+    <${Problem} text=${error || answer.lacks} />
+    <${Table} label="Retention holds" columns=${holds} rows=${answer.holds} />
+    ${alter &&
+    answer.holds.some((it) => it.until_ms) &&
+    html`<${Change} title="End the hold of the restore" button="Delete expired records" danger send=${end} />`}`;
+}
+
 const RATE_WINDOW_MS = 60_000;
 
 /** Records per second, from the responses of the last minute; null until there are two. */
@@ -149,6 +179,7 @@ export function Topic({ route, known }) {
       </ul>
       ${!answer.internal && html`<${TopicSubjects} path=${path} />`}
       ${!answer.internal && html`<${TopicGroups} path=${path} />`}
+      ${!answer.internal && html`<${RetentionHolds} path=${path} alter=${alter} />`}
       <h2>Partitions</h2>
       <${Table} label="Partitions" columns=${partitions} rows=${answer.partitions} route=${route} />
       <${Pages} route=${route} found=${answer.found} />

@@ -69,9 +69,25 @@ impl Coordinator {
             let decision = Decision::new(expiry, metadata.image())
                 .with_premises([Premise::leader(&self.group), Premise::Time(now)]);
             match metadata.confirm(decision).await {
+                // The metadata of the decision may have lacked a new `retention.groups`.
+                Ok(expiry) if self.is_any_retained(expiry.action(), &metadata.image()) => {}
                 Ok(expiry) => self.expire(expiry).await,
                 Err(error) => debug!(%coordinator, %error, "postponed offset expiration"),
             }
+        }
+    }
+
+    fn is_any_retained(&self, expiry: &Expiry, image: &Image) -> bool {
+        let state = self.state();
+        match expiry {
+            Expiry::Groups(it) => it.groups.iter().any(|id| {
+                let group = state.groups.get(id);
+                group.is_some_and(|group| holds_retention(image, id, group))
+            }),
+            Expiry::Topics(it) => it.groups.iter().any(|it| {
+                let mut topics = it.topics.iter();
+                topics.any(|topic| image.is_retained_for(topic, &it.group))
+            }),
         }
     }
 
@@ -112,8 +128,10 @@ impl Coordinator {
         let state = self.state();
         let groups = state.groups.iter().filter_map(|(id, group)| {
             let old = group.topics_with_old_offsets(now, retention_ms);
-            let unused = old.filter(|(_, topic)| {
-                is_unsubscribed(&term, id, topic) && !is_mirrored(&image, topic, now, retention_ms)
+            let unused = old.filter(|(topic_id, topic)| {
+                is_unsubscribed(&term, id, topic)
+                    && !is_mirrored(&image, topic, now, retention_ms)
+                    && !image.is_retained_for(topic_id, id)
             });
             let topics: Vec<Uuid> = unused.map(|(topic, _)| *topic).collect();
             (!topics.is_empty()).then(|| Unsubscribed {
@@ -174,9 +192,17 @@ fn due_groups(
         let mut topics = group.offsets.topics.values();
         group.needs_expiry(now, retention_ms)
             && !is_live
+            && !holds_retention(image, id, group)
             && !topics.any(|it| is_mirrored(image, &it.name, now, retention_ms))
     });
     one_command(expired.map(|(id, _)| id.clone()), String::len)
+}
+
+/// Whether the group has offsets in a topic that lists it in `retention.groups`. If those offsets
+/// expired, the group would skip the records that were kept for it.
+fn holds_retention(image: &Image, id: &str, group: &GroupState) -> bool {
+    let mut topics = group.offsets.topics.keys();
+    topics.any(|topic| image.is_retained_for(topic, id))
 }
 
 /// Whether the topic is mirrored, or was promoted less than `retention_ms` ago. The committed

@@ -43,6 +43,16 @@ impl ConfirmedCoordinator {
     pub fn read<T>(&self, group: &str, read: impl FnOnce(Option<&GroupState>) -> T) -> T {
         read(self.0.state().groups.get(group))
     }
+
+    /// The lowest offset at which `group` can resume in a partition. `None` stands for any group.
+    pub fn lowest_offset(&self, group: Option<&str>, topic: &Uuid, partition: i32) -> Option<i64> {
+        let state = self.0.state();
+        let lowest = |group: &GroupState| group.lowest_offset(topic, partition);
+        match group {
+            Some(group) => state.groups.get(group).and_then(lowest),
+            None => state.groups.values().filter_map(lowest).min(),
+        }
+    }
 }
 
 impl Coordinator {

@@ -21,6 +21,13 @@ pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// this small.
 pub(crate) const OFFSETS_TOPIC_ID: Uuid = Uuid::from_u128(2);
 
+/// Position of the coordinator of a group or transactional id. The mapping must never change.
+pub fn coordinator_position(id: &str, count: usize) -> Option<usize> {
+    usize::try_from(crc_fast::crc32_iscsi(id.as_bytes()))
+        .ok()?
+        .checked_rem(count)
+}
+
 /// Derives the topic for the image that follows `before`; `None` while there are no coordinators.
 pub(crate) fn derive(image: &Image, before: &Image) -> Option<Arc<Topic>> {
     let own = image.broker_configs.get(OFFSETS_TOPIC);

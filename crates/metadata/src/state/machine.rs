@@ -28,6 +28,7 @@ use crate::state::internal_topic;
 use crate::state::names;
 use crate::state::remote::{RemoteChange, RemoteRefusal, Step};
 use crate::state::reply_cache::ReplyCache;
+use crate::state::retention_holds::RESTORE_HOLD;
 
 /// Receives the previous and the new image.
 type Observer = Box<dyn Fn(&Image, &Image) + Send + Sync>;
@@ -478,7 +479,7 @@ impl MetadataMachine {
     ) -> Result<(), Refusal> {
         let alter = |configs: &mut BTreeMap<String, String>| {
             if replace_all {
-                configs.clear();
+                configs.retain(|name, _| name == RESTORE_HOLD);
             }
             for (key, value) in changes {
                 match value {
@@ -601,7 +602,11 @@ impl StateMachine for MetadataMachine {
     type Reply = Reply;
 
     fn apply(&mut self, entry: Applied, command: Command) -> Reply {
+        let was_restoring = self.state.image.remote.active_restore().is_some();
         let reply = self.execute(entry.index, command);
+        if was_restoring && self.state.image.remote.active_restore().is_none() {
+            self.image().hold_restored_topics(entry.stamp);
+        }
         self.pass(entry);
         reply
     }

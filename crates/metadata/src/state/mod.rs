@@ -30,6 +30,7 @@ pub(crate) mod reassignments;
 pub mod remote;
 pub(crate) mod reply_cache;
 pub mod restore_gaps;
+pub mod retention_holds;
 pub mod roles;
 pub(crate) mod shared_map;
 pub mod stored_image;

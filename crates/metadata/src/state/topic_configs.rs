@@ -21,8 +21,8 @@ pub use drave_config::dynamic::{
     TOPIC_CONFIGS, TopicConfig, by_broker_name,
 };
 use drave_config::dynamic::{
-    KEY_SCHEMA_VALIDATION, KEY_SUBJECT_STRATEGY, VALUE_SCHEMA_VALIDATION, VALUE_SUBJECT_STRATEGY,
-    sets_tiering_switch, sets_topic_switch, split,
+    KEY_SCHEMA_VALIDATION, KEY_SUBJECT_STRATEGY, RETENTION_GROUPS, VALUE_SCHEMA_VALIDATION,
+    VALUE_SUBJECT_STRATEGY, sets_tiering_switch, sets_topic_switch, split,
 };
 use drave_config::{Config, SETTINGS, Setting};
 use drave_protocol::conditional_append;
@@ -34,9 +34,11 @@ pub use self::settings::{
 use crate::schemas_topic::is_registry;
 use crate::state::command::Refusal;
 use crate::state::feature_level::{
-    COMPACTION, CONDITIONAL_APPEND, DEAD_LETTERS, FeatureLevel, REMOTE_STORAGE, SCHEMA_REGISTRY,
+    COMPACTION, CONDITIONAL_APPEND, DEAD_LETTERS, FeatureLevel, REMOTE_STORAGE, RETENTION_HOLDS,
+    SCHEMA_REGISTRY,
 };
 use crate::state::image::{Image, Topic};
+use crate::state::retention_holds::Holds;
 
 /// The `cleanup.policy` value that enables compaction.
 const COMPACT: &str = "compact";
@@ -111,6 +113,10 @@ pub fn check_together(
     config: &Config,
 ) -> Result<(), Refusal> {
     tiering::check(own, image, config)?;
+    let policy = effective("cleanup.policy", own, image, config).unwrap_or_default();
+    if let Some(fault) = Holds::of(own).fault(split(&policy).any(|it| it == COMPACT)) {
+        return Err(invalid(fault));
+    }
     let lags = ["min.compaction.lag.ms", "max.compaction.lag.ms"];
     if !lags.iter().any(|name| own.contains_key(*name)) {
         return Ok(());
@@ -149,6 +155,7 @@ pub fn check_level(name: &str, value: &str, level: FeatureLevel) -> Result<(), R
     let compacts = ["cleanup.policy", "log.cleanup.policy"].contains(&name)
         && split(value).any(|word| word == COMPACT);
     let is_too_new = (compacts && level < COMPACTION)
+        || (name == RETENTION_GROUPS && level < RETENTION_HOLDS)
         || (name == DEAD_LETTERS_ENABLE && level < DEAD_LETTERS)
         || (sets_tiering_switch(name, value) && level < REMOTE_STORAGE)
         || (name == conditional_append::TOPIC_CONFIG && level < CONDITIONAL_APPEND)

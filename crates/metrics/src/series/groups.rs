@@ -2,7 +2,7 @@
 
 use prometheus_client::metrics::MetricType;
 
-use crate::samples::{counters, per_lag, per_reason};
+use crate::samples::{counters, held_bytes, per_lag, per_reason};
 use crate::snapshot::Snapshot;
 use crate::types::{Sample, Series, Value};
 
@@ -29,6 +29,22 @@ pub(super) const SERIES: &[Series] = &[
         help: "Age of the group's oldest unread record by its timestamp; 0 if there is none. Can \
                be absent at first if many timestamps must be read from disk.",
         samples: |now| per_lag(now, |lag| lag.seconds.map(Value::Real)),
+    },
+    Series {
+        name: "group_expired_records",
+        kind: MetricType::Gauge,
+        labels: &["group", "topic", "partition"],
+        help: "Records that were deleted before the group consumed them. Returns to 0 when a \
+               consumer group commits a later offset, or a share group's offsets are reset.",
+        samples: |now| per_lag(now, |lag| lag.expired.map(Value::Gauge)),
+    },
+    Series {
+        name: "retention_held_bytes",
+        kind: MetricType::Gauge,
+        labels: &["topic", "holder", "group"],
+        help: "Size of the records that a group, a restore or a mirror keeps from retention, in \
+               the partitions that this broker leads. Includes records in remote storage.",
+        samples: held_bytes,
     },
     Series {
         name: "group_rebalances",

@@ -7,9 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use drave_metadata::broker::confirmation::{Decision, Premise};
+use drave_metadata::broker::confirmation::Decision;
 use drave_metadata::state::image::Image;
-use drave_metadata::state::topic_configs::TopicSettings;
 use drave_raft::Selection;
 use drave_storage::Unpoisoned;
 use tokio::task::JoinSet;
@@ -20,7 +19,9 @@ use super::purge::Purger;
 use crate::replica::Partition;
 use crate::replica::retention::SizeCheck;
 use crate::requests::Partitions;
+use crate::requests::holds::Due;
 use crate::requests::irreversible::Trim;
+use crate::requests::registry::{Led, TopicHandle};
 use crate::state::log::ReadError;
 
 const PURGE: &str = "the purge of deleted records";
@@ -112,17 +113,10 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
             if let Err(error) = purged {
                 warn!(topic = name, partition, %error, "can't purge deleted records");
             }
-            match check(
-                &partitions,
-                &replica,
-                registry.image(),
-                &topic.settings,
-                round,
-            )
-            .await
-            {
-                Ok(Some(decision)) => {
-                    trims.spawn(trim(Arc::clone(&partitions), replica, decision));
+            match check(&partitions, topic, &replica, round).await {
+                Ok(Some(due)) => {
+                    let (topic, image) = (Arc::clone(topic), Arc::clone(registry.image()));
+                    trims.spawn(trim(Arc::clone(&partitions), (topic, replica), image, due));
                 }
                 Ok(None) => {}
                 Err(error) => {
@@ -135,15 +129,14 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
     }
 }
 
-/// Returns a [`trim`], if retention is due. `settings` are from `image`.
+/// Finds the local records that exceed the topic's limits, if a check is due.
 async fn check(
     partitions: &Partitions,
+    topic: &TopicHandle,
     replica: &Arc<Partition>,
-    image: &Arc<Image>,
-    settings: &TopicSettings,
     round: Round,
-) -> Result<Option<Decision<Trim>>, ReadError> {
-    let progress = &replica.retention;
+) -> Result<Option<Due>, ReadError> {
+    let (progress, settings) = (&replica.retention, &topic.settings);
     let (start, end) = (
         replica.view.local_start_offset(),
         replica.view.high_watermark(),
@@ -167,29 +160,35 @@ async fn check(
     // Remote records can have later timestamps than local ones, and must expire first.
     let is_local = replica.view.log_start_offset() >= start;
     let ms = settings.retention_ms.filter(|_| by_time && is_local);
-    if size.is_none() && ms.is_none() {
+    if (size.is_none() && ms.is_none()) || partitions.is_retention_suspended(topic, replica) {
         return Ok(None);
     }
-    let now_ms = replica.clock.now_ms();
-    let cutoff = ms.map(|ms| now_ms.saturating_sub(ms));
     let checked = Arc::clone(replica);
-    let offset = partitions
-        .run_blocking(move || new_start_offset(&checked, start, size, cutoff))
+    let due = partitions
+        .run_blocking(move || find_due(&checked, start, size, ms))
         .await;
     // A successful check by size does not show that a check by time would succeed.
-    if offset.is_err() || by_time {
-        retries.report(CHECK, group, &offset);
+    if due.is_err() || by_time {
+        retries.report(CHECK, group, &due);
     }
     // Discard the result after a concurrent eviction, which makes the search skip retained records.
-    let offset = offset?.filter(|_| replica.view.local_start_offset() == start);
-    progress.trimming.store(offset.is_some(), Ordering::Relaxed);
-    let time = cutoff.map(|_| Premise::Time(now_ms));
-    Ok(offset.map(|offset| replica.decide(Trim { offset }, image).with_premises(time)))
+    let due = due?.filter(|_| replica.view.local_start_offset() == start);
+    progress.trimming.store(due.is_some(), Ordering::Relaxed);
+    Ok(due)
 }
 
-/// Confirms and commits the new log start offset. Runs in a task of its own, since it may wait for
-/// the controller and for a quorum.
-async fn trim(partitions: Arc<Partitions>, replica: Arc<Partition>, decision: Decision<Trim>) {
+/// Deletes the `due` records that no hold keeps. Runs in a task of its own, since it may wait for
+/// coordinators, the controller and a quorum. The topic's settings are from `image`.
+async fn trim(partitions: Arc<Partitions>, (topic, replica): Led, image: Arc<Image>, due: Due) {
+    let decision = partitions.decide_expiry(&topic, &replica, &image, due);
+    if let Some(decision) = decision.await {
+        commit(&partitions, &replica, decision).await;
+    }
+    replica.retention.trimming.store(false, Ordering::Relaxed);
+}
+
+/// Confirms and commits the new log start offset.
+async fn commit(partitions: &Partitions, replica: &Partition, decision: Decision<Trim>) {
     let group = replica.group();
     replica.group.background_turn().await;
     let (offset, is_disk_low) = (decision.action().offset, || {
@@ -207,33 +206,32 @@ async fn trim(partitions: Arc<Partitions>, replica: Arc<Partition>, decision: De
             replica.retention.is_expiring.store(true, Ordering::Relaxed);
         }
     }
-    replica.retention.trimming.store(false, Ordering::Relaxed);
 }
 
-/// Returns the new log start offset, if records from `start` on exceed `size` or are older than
-/// `cutoff`. Blocks.
-fn new_start_offset(
+/// Finds the records from `start` on that exceed `size` or `retention_ms`. Blocks.
+fn find_due(
     replica: &Partition,
     start: i64,
     size: Option<SizeCheck>,
-    cutoff: Option<i64>,
-) -> Result<Option<i64>, ReadError> {
+    retention_ms: Option<i64>,
+) -> Result<Option<Due>, ReadError> {
     let (log, progress) = (&replica.log, &replica.retention);
-    let mut offset = start;
-    if let Some(cutoff) = cutoff {
-        let expired = log.end_of_expired(cutoff)?;
+    let now_ms = replica.clock.now_ms();
+    let mut due = Due::nothing(retention_ms.map(|_| now_ms));
+    if let Some(ms) = retention_ms {
+        let expired = log.end_of_expired(now_ms.saturating_sub(ms))?;
         (progress.is_expiring).store(!expired.is_complete, Ordering::Relaxed);
-        offset = offset.max(expired.end);
+        due.by_time = expired.end;
     }
     if let Some(size) = size {
         if log.bytes_from(start)? > size.bytes + size.excess_max {
-            offset = offset.max(log.start_of_newest(size.bytes, size.excess_max)?);
+            due.by_size = log.start_of_newest(size.bytes, size.excess_max)?;
         }
-        if offset == start {
+        if due.by_size <= start {
             *progress.size_checked.lock().unpoisoned() = Some(size);
         }
     }
-    Ok(Some(offset).filter(|offset| *offset > start))
+    Ok((due.by_time.max(due.by_size) > start).then_some(due))
 }
 
 #[cfg(test)]

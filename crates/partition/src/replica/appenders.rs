@@ -10,6 +10,8 @@ pub(crate) struct Appenders {
     pub(crate) budget: QueueBudget,
     /// Whether every broker supports [`crate::state::command::Command::Withhold`].
     pub supports_holds: AtomicBool,
+    /// Whether every broker supports [`crate::state::command::Command::TrimAndCount`].
+    pub counts_expired: AtomicBool,
     /// Partitions with a running task.
     pub(crate) busy_partitions: AtomicUsize,
     /// Bytes in the queues of all partitions. The space ledger counts them as written.
@@ -21,6 +23,7 @@ impl Appenders {
         Appenders {
             budget: QueueBudget::new(queued_bytes_max),
             supports_holds: AtomicBool::new(false),
+            counts_expired: AtomicBool::new(false),
             busy_partitions: AtomicUsize::new(0),
             queued_bytes,
         }

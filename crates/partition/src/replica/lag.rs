@@ -26,6 +26,9 @@ pub struct Unread {
     pub records: i64,
     /// Age of the oldest unread record by its timestamp; 0 if there is none, `None` if unknown.
     pub seconds: Option<f64>,
+    /// Number of unread records that were deleted; `None` if unknown. Sent separately.
+    #[serde(skip)]
+    pub expired: Option<i64>,
 }
 
 impl Unread {
@@ -38,6 +41,7 @@ impl Unread {
             } else {
                 self.seconds
             },
+            expired: self.expired,
         }
     }
 
@@ -47,6 +51,11 @@ impl Unread {
         Unread {
             records: self.records.saturating_add(other.records),
             seconds: known.reduce(f64::max),
+            expired: self
+                .expired
+                .into_iter()
+                .chain(other.expired)
+                .reduce(i64::saturating_add),
         }
     }
 }
@@ -129,7 +138,15 @@ impl Partition {
                 .and_then(|timestamp| lag::age_seconds(timestamp, now_ms)),
         };
         let records = end.saturating_sub(first).max(0);
-        Unread { records, seconds }
+        let expired = Some(lag::expired_offsets(
+            committed,
+            lag.offsets.log_start_offset,
+        ));
+        Unread {
+            records,
+            seconds,
+            expired,
+        }
     }
 
     /// Starts or resumes the search for the oldest record that is unread at `committed`.

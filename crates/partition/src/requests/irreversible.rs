@@ -2,6 +2,7 @@
 //! with a [`Confirmed`] decision: see [`drave_metadata::broker::confirmation`].
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use drave_metadata::broker::confirmation::{Confirmed, Decision, Premise, Unconfirmed};
@@ -69,7 +70,11 @@ impl Partition {
         timeout: Duration,
     ) -> Result<i64, ProposeError> {
         let Trim { offset } = trim.into_action();
-        let trim = Command::TrimPrefix { offset };
+        let trim = if self.appender.shared.counts_expired.load(Ordering::Relaxed) {
+            Command::TrimAndCount { offset }
+        } else {
+            Command::TrimPrefix { offset }
+        };
         match self.group.propose(trim, timeout).await?.reply {
             Reply::LogStart(start) => Ok(start),
             _ => unreachable!("the reply to a trim is the log start offset"),

@@ -9,6 +9,7 @@ pub mod fetch_budget;
 pub mod fetch_context;
 pub mod fetch_sessions;
 pub mod follower_fetch;
+pub mod holds;
 pub(crate) mod import;
 pub mod incoming;
 pub mod irreversible;
@@ -73,6 +74,7 @@ pub struct Partitions {
     pub prefetcher: prefetch::Prefetcher,
     pub(crate) peers: watch::Receiver<Vec<PeerStatus>>,
     pub(crate) registry: ArcSwap<Registry>,
+    pub(crate) holding_offsets: holds::offsets::SharedRead,
     pub(crate) lease_renewers: follower_fetch::Renewers,
     pub(crate) lease_requests: follower_fetch::UnsentRequests,
     /// Whether this broker declines read leases. Set at shutdown.

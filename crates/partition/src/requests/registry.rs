@@ -30,7 +30,7 @@ pub struct TopicHandle {
     pub mirror_phase: Option<Phase>,
     /// Whether the topic is being restored. Only the restore may then write to it.
     pub is_restoring: bool,
-    /// Effective configs. A mirrored topic has no retention: only its source trims it.
+    /// Effective configs. A topic has no retention while it is mirrored or being restored.
     pub settings: TopicSettings,
     /// The topic's partitions, by index.
     pub partitions: Vec<Arc<PartitionSlot>>,
@@ -286,7 +286,8 @@ impl Registry {
 fn effective_settings(topic: &Topic, image: &Image, config: &Config) -> TopicSettings {
     let mut settings = TopicSettings::of(topic, image, config);
     let phase = image.mirrors.phase(&topic.name, topic.id);
-    if phase.is_some_and(|it| it != Phase::Promoted) {
+    let is_mirrored = phase.is_some_and(|it| it != Phase::Promoted);
+    if is_mirrored || image.remote.is_restoring(&topic.name, topic.id) {
         (settings.retention_ms, settings.retention_bytes) = (None, None);
     }
     settings

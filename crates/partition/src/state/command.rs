@@ -23,6 +23,7 @@ const IMPORT_TAG: u8 = 25;
 const END_IMPORT_TAG: u8 = 26;
 const TIERS_TAG: u8 = 27;
 const APPEND_CONDITIONALLY_TAG: u8 = 28;
+const TRIM_AND_COUNT_TAG: u8 = 29;
 
 /// Whether the payload of an entry begins with record batches.
 pub(crate) fn has_batches(entry: &Entry) -> bool {
@@ -51,6 +52,9 @@ pub(crate) enum Command {
         /// The offset, which never exceeds the high watermark.
         offset: i64,
     },
+    /// Like [`Command::TrimPrefix`], and counts the deleted records that each share group has not
+    /// settled. Requires feature level 14.
+    TrimAndCount { offset: i64 },
     /// Sets the maximum number of idempotent producers whose state is kept.
     BoundProducers { producers_max: u32 },
     /// Begins a compaction round. Requires feature level 3, or 8 for a partial round.
@@ -120,6 +124,7 @@ impl drave_raft::Command for Command {
             Command::Import(batches) => (IMPORT_TAG, batches),
             Command::EndImport(markers) => (END_IMPORT_TAG, markers),
             Command::TrimPrefix { offset } => (TRIM_PREFIX_TAG, number(offset)),
+            Command::TrimAndCount { offset } => (TRIM_AND_COUNT_TAG, number(offset)),
             Command::BoundProducers { producers_max } => {
                 (BOUND_PRODUCERS_TAG, number(producers_max.into()))
             }
@@ -160,6 +165,7 @@ impl drave_raft::Command for Command {
             IMPORT_TAG => Command::Import(payload.clone()),
             END_IMPORT_TAG => Command::EndImport(payload.clone()),
             TRIM_PREFIX_TAG => Command::TrimPrefix { offset: number()? },
+            TRIM_AND_COUNT_TAG => Command::TrimAndCount { offset: number()? },
             BOUND_PRODUCERS_TAG => Command::BoundProducers {
                 producers_max: (number()?.try_into()).map_err(|_| {
                     FormatError::Malformed("the producer limit is not a u32".to_owned())
@@ -250,6 +256,11 @@ mod tests {
             (
                 Command::TrimPrefix { offset: 258 },
                 17,
+                &[1, 0, 0, 0, 0, 0, 0, 1, 2],
+            ),
+            (
+                Command::TrimAndCount { offset: 258 },
+                29,
                 &[1, 0, 0, 0, 0, 0, 0, 1, 2],
             ),
             (

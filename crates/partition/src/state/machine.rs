@@ -48,6 +48,8 @@ mod version {
     pub(super) const SHARE_TOPICS: u8 = 10;
     /// The remembered refusals of conditional appends.
     pub(super) const CONDITIONS: u8 = 11;
+    /// The numbers of records that have expired before their share groups settled them.
+    pub(super) const EXPIRED: u8 = 12;
 }
 /// Encodes that the log has set no bound on producers.
 const NO_BOUND: i64 = -1;
@@ -110,7 +112,9 @@ impl StatePart {
     pub(crate) fn changed_by(command: Command) -> Option<StatePart> {
         Some(match command {
             Command::Append(_) | Command::AppendConditionally { .. } => return None,
-            Command::TrimPrefix { .. } | Command::Tiers(_) => StatePart::Start,
+            Command::TrimPrefix { .. } | Command::TrimAndCount { .. } | Command::Tiers(_) => {
+                StatePart::Start
+            }
             Command::BeginImport { .. } | Command::Import(_) | Command::EndImport(_) => {
                 StatePart::Import
             }
@@ -275,6 +279,7 @@ pub(crate) fn encode(shared: &Shared) -> Bytes {
     let bound = producers.bound.map_or(NO_BOUND, i64::from);
     let revisions = producers.revisions();
     let used = [
+        (version::EXPIRED, !shared.shares.expired.is_empty()),
         (version::CONDITIONS, !shared.conditions.is_empty()),
         (
             version::SHARE_TOPICS,
@@ -310,12 +315,13 @@ pub(crate) fn encode(shared: &Shared) -> Bytes {
         .field(version::REVISIONS, &revisions)
         .field(version::SHARE_TOPICS, &shared.shares.initial_partitions)
         .field(version::CONDITIONS, &shared.conditions)
+        .field(version::EXPIRED, &shared.shares.expired)
         .finish()
 }
 
 /// Decodes a checkpoint of any version.
 pub(crate) fn decode(index: u64, bytes: &[u8], found: &mut Keys) -> Result<Shared, FormatError> {
-    let mut fields = FieldsReader::fixed(version::FIRST..=version::CONDITIONS, bytes)?;
+    let mut fields = FieldsReader::fixed(version::FIRST..=version::EXPIRED, bytes)?;
     let (clock, mut log, mut producers): (i64, LogCheckpoint, Producers) = fields.first()?;
     let bound = fields.field(version::BOUND)?.unwrap_or(NO_BOUND);
     if bound != NO_BOUND {
@@ -336,6 +342,7 @@ pub(crate) fn decode(index: u64, bytes: &[u8], found: &mut Keys) -> Result<Share
     producers.restore_revisions(fields.field(version::REVISIONS)?.unwrap_or_default());
     shares.initial_partitions = fields.field(version::SHARE_TOPICS)?.unwrap_or_default();
     let conditions = fields.field(version::CONDITIONS)?.unwrap_or_default();
+    shares.expired = fields.field(version::EXPIRED)?.unwrap_or_default();
     fields.finish()?;
     found.clear();
     Ok(Shared {
@@ -381,6 +388,11 @@ impl StateMachine for PartitionMachine {
                 Reply::Imported(self.end_import(&mut shared, entry, &markers))
             }
             Command::TrimPrefix { offset } => Reply::LogStart(shared.trim(offset)),
+            Command::TrimAndCount { offset } => {
+                let end = offset.min(shared.log.next_offset());
+                shared.shares.count_expired(end);
+                Reply::LogStart(shared.trim(offset))
+            }
             Command::Tiers(change) => Reply::Tiered(shared.change_tiers(*change, &mut self.keys)),
             Command::BoundProducers { producers_max } => {
                 shared.producers.set_bound(producers_max);

@@ -6,6 +6,7 @@
 pub mod cleaning_status;
 pub mod group_pause;
 pub mod hidden_topics;
+pub mod holds;
 pub mod internal_groups;
 pub mod machine;
 pub mod metadata_state;
@@ -55,6 +56,11 @@ pub const FAULTS: i32 = 7_299;
 pub const CLEANING_STATUS: i32 = 7_284;
 /// [`readers`], in the partitions of the DescribeLogDirs response.
 pub const READERS: i32 = 7_285;
+/// [`holds`], in the DescribeLogDirs request and response.
+pub const HOLDS: i32 = 7_291;
+/// The number of records that have expired unread, as a big-endian i64. In the partitions of the
+/// DescribeShareGroupOffsets response, unless it is 0.
+pub const EXPIRED_RECORDS: i32 = 7_292;
 /// [`reassignment_options`], in the AlterPartitionReassignments request.
 pub const REASSIGNMENT_OPTIONS: i32 = 7_286;
 /// The digests of `drave cluster verify`, in the DescribeLogDirs request and response.

@@ -6,14 +6,14 @@ use drave_base::scaled;
 use drave_config::Config;
 use drave_metadata::state::acls::Permission;
 use drave_metadata::state::command::{Command, ConfigResource};
+use drave_metadata::state::feature_level::{FeatureLevel, RETENTION_HOLDS};
 use drave_metadata::state::image::Image;
+use drave_metadata::state::retention_holds::RESTORE_HOLD;
 use drave_metadata::state::topic_configs::{CORDONED, FILL, broker_values, topic_config};
 
 use crate::catalog::{ClusterBackup, Configs, TopicBackup};
 
 const ACLS_PER_COMMAND: usize = scaled!(256, 4);
-/// The minimum age of a backup whose restore extends `retention.ms`.
-const OLD_BACKUP_MS: i64 = 3_600_000;
 /// The topic configs that decide which records are kept, and where.
 const PINNED: [&str; 8] = [
     "cleanup.policy",
@@ -56,33 +56,18 @@ pub(crate) fn topic_configs(
     topic: &TopicBackup,
     defaults: &Configs,
     until_ms: Option<i64>,
-    now_ms: i64,
+    level: FeatureLevel,
 ) -> Vec<(String, String)> {
     let mut configs = Configs::clone(&topic.defaults);
     configs.retain(|name, value| defaults.get(name) != Some(value));
     configs.extend(topic.configs.clone());
     configs.retain(|name, _| !name.ends_with(".throttled.replicas"));
-    configs.extend(
-        extended_retention_ms(topic, now_ms).map(|it| ("retention.ms".to_owned(), it.to_string())),
-    );
-    if topic.has_history_since(until_ms) {
+    configs.remove(RESTORE_HOLD);
+    if topic.has_history_since(until_ms) || level < RETENTION_HOLDS {
         configs
             .extend(["retention.bytes", "retention.ms"].map(|it| (it.to_owned(), "-1".to_owned())));
     }
     configs.into_iter().collect()
-}
-
-/// Adds the age of an old backup to a topic's `retention.ms`, if more than 10% of the retention
-/// time has passed. The restored records would otherwise expire at once, and with them the only
-/// copy.
-pub(crate) fn extended_retention_ms(topic: &TopicBackup, now_ms: i64) -> Option<i64> {
-    let config = |name| topic.configs.get(name).or(topic.defaults.get(name));
-    let retention_ms: i64 = config("retention.ms")?.parse().ok()?;
-    let times = topic.partitions.iter().map(|it| it.complete_at_ms);
-    let age_ms = now_ms.saturating_sub(times.max().filter(|it| *it > 0)?);
-    let expires = retention_ms >= 0 && config("cleanup.policy")?.contains("delete");
-    (expires && age_ms > OLD_BACKUP_MS.max(retention_ms / 10))
-        .then(|| retention_ms.saturating_add(age_ms))
 }
 
 /// Returns the commands that add the state missing from the image, in stages. No stage grants a
@@ -146,26 +131,18 @@ fn missing(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalog::samples::{NOW_MS, catalog};
+    use crate::catalog::samples::catalog;
 
     #[test]
-    fn the_records_of_an_old_backup_keep_their_remaining_retention() {
+    fn retention_is_unlimited_only_if_the_cluster_cannot_hold_it() {
         let mut topic = catalog(1, 0..10).topics.pop_first().unwrap().1;
-        let ms = |hours: i64| (hours * OLD_BACKUP_MS).max(-1).to_string();
-        for (policy, hours, age, expected) in [
-            ("delete", 1, 1, 1),
-            ("delete", 20, 2, 20),
-            ("delete", 20, 3, 23),
-            ("delete", -1, 99, -1),
-            ("compact", 1, 99, 1),
-        ] {
-            topic.configs.insert("cleanup.policy".into(), policy.into());
-            topic.configs.insert("retention.ms".into(), ms(hours));
-            let now_ms = NOW_MS + age * OLD_BACKUP_MS;
-            assert_eq!(
-                topic_configs(&topic, &Configs::new(), None, now_ms)[1].1,
-                ms(expected)
-            );
+        topic.configs.insert("retention.ms".into(), "5".into());
+        topic.configs.insert(RESTORE_HOLD.into(), "7".into());
+        for (level, expected) in [(13, "-1"), (14, "5")] {
+            let configs = topic_configs(&topic, &Configs::new(), None, FeatureLevel(level));
+            let configs = BTreeMap::from_iter(configs);
+            assert_eq!(configs["retention.ms"], expected);
+            assert!(!configs.contains_key(RESTORE_HOLD));
         }
     }
 }

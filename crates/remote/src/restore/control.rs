@@ -163,7 +163,7 @@ async fn create_topics(
                 &catalog.topics[&it.source_id],
                 &defaults,
                 restore.request.until_ms,
-                remote.partitions.now_ms(),
+                image.feature_level,
             ),
         })
         .collect();

@@ -21,7 +21,6 @@ mod plan;
 mod preview;
 pub(crate) mod progress;
 mod records;
-mod retention;
 mod schemas;
 mod survey;
 mod tally;
@@ -156,17 +155,8 @@ pub(crate) async fn run(remote: Arc<Remote>) {
 ///
 /// A single-topic restore does not use the consistent point, because the topic must match the live
 /// topics.
-fn select_state(
-    remote: &Remote,
-    catalog: &mut Catalog,
-    request: &Request,
-    options: Options,
-) -> Vec<String> {
+fn select_state(catalog: &mut Catalog, request: &Request, options: Options) -> Vec<String> {
     let (to_point, mut warnings) = (request.topic.is_none() && !options.latest, Vec::new());
-    if request.topic.is_none() {
-        let raised = retention::protect_input(catalog, to_point, remote.partitions.now_ms());
-        warnings.extend(warnings::raised_retention(raised));
-    }
     if to_point {
         let ids = BTreeSet::from_iter(restored_ids(catalog));
         let topics = catalog.topics.iter_mut().filter(|it| ids.contains(it.0));
@@ -215,7 +205,7 @@ async fn catalog_of(remote: &Remote, restore: &Restore) -> Result<Arc<Catalog>, 
     let store = remote.bucket.open(&source.url).await?;
     let mut catalog = read_catalog(&store, source.catalog.id).await?;
     let options = remote.metadata.image().remote.losses.options;
-    select_state(remote, &mut catalog, &restore.request, options);
+    select_state(&mut catalog, &restore.request, options);
     Ok(known.insert((restore.id, Arc::new(catalog))).1.clone())
 }
 

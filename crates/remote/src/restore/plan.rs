@@ -177,7 +177,7 @@ async fn attempt(
             .warnings
             .extend(history::warning(remote, image, &catalog));
     }
-    let changes = select_state(remote, &mut catalog, request, options);
+    let changes = select_state(&mut catalog, request, options);
     restore.warnings.extend(changes);
     add_sources(&mut restore, image, &catalog)?;
     let selected = match &request.topic {

@@ -5,13 +5,12 @@ use std::collections::BTreeSet;
 use drave_config::AuthorizerMode;
 use drave_config::authorization::mode_of;
 use drave_metadata::restore_api::Options;
-use drave_metadata::state::feature_level::CONSISTENT_BACKUPS;
+use drave_metadata::state::feature_level::{CONSISTENT_BACKUPS, RETENTION_HOLDS};
 use drave_metadata::state::names::{kafka_uuid, summarize};
 use drave_metadata::state::remote::Restore;
 use uuid::Uuid;
 
 use crate::Remote;
-use crate::backup::state::extended_retention_ms;
 use crate::catalog::{Catalog, Transactions};
 
 /// Maximum number of topics that a warning lists by name.
@@ -21,7 +20,12 @@ pub(super) fn add(remote: &Remote, restore: &mut Restore, options: Options, cata
     restore
         .warnings
         .extend(exposure(remote, restore, catalog).map(str::to_owned));
-    add_for_topics(restore, catalog, remote.partitions.now_ms());
+    add_for_topics(restore, catalog);
+    if remote.metadata.image().feature_level < RETENTION_HOLDS {
+        let warning = "a hold on retention needs a finalized upgrade, so the restored topics have \
+                       unlimited retention: set retention.ms and retention.bytes again";
+        restore.warnings.push(warning.to_owned());
+    }
     if restore.request.topic.is_none() {
         restore.warnings.extend(transactions(options, catalog));
         restore
@@ -69,22 +73,6 @@ fn other_choice(
             "another new cluster can still be restored with {other}; after an adoption, add \
          --before-adoption, within {} s (remote.deleted.topic.retention.ms)",
             deleted_retention_ms(remote, catalog) / 1_000
-        )
-    })
-}
-
-/// Lists the topics whose retention is raised, with their original configs.
-pub(super) fn raised_retention(mut topics: Vec<String>) -> Option<String> {
-    topics.sort();
-    if topics.len() > NAMES_MAX {
-        let more = topics.drain(NAMES_MAX..).count();
-        topics.push(format!("and {more} more"));
-    }
-    (!topics.is_empty()).then(|| {
-        format!(
-            "retention is raised, so that groups can read their remaining input; set these configs \
-         again when the groups have caught up: {}",
-            topics.join(", ")
         )
     })
 }
@@ -144,7 +132,7 @@ fn exposure(remote: &Remote, restore: &Restore, catalog: &Catalog) -> Option<&'s
     }
 }
 
-fn add_for_topics(restore: &mut Restore, catalog: &Catalog, now_ms: i64) {
+fn add_for_topics(restore: &mut Restore, catalog: &Catalog) {
     if catalog.cluster.is_none() {
         let warning = "remote.backup.enable was false: the bucket has only the uploaded records of \
                        tiered topics, and no ACLs, users or current group offsets";
@@ -191,14 +179,6 @@ fn add_for_topics(restore: &mut Restore, catalog: &Catalog, now_ms: i64) {
         let warning =
             "deleted records are restored from the history, so the topic's retention is unlimited";
         restore.warnings.push(warning.to_owned());
-    }
-    let extended = topics
-        .clone()
-        .filter(|it| extended_retention_ms(it, now_ms).is_some());
-    if let (1.., names) = summarize(extended.map(|it| it.name.clone())) {
-        restore.warnings.push(format!(
-            "the backup's age is added to retention.ms, so that the records do not expire at once: {names}"
-        ));
     }
     let urls: BTreeSet<String> = catalog.sources.values().cloned().collect();
     if let (1.., urls) = summarize(urls)

@@ -6,7 +6,7 @@ use std::ops::Range;
 use drave_client::{Cluster, EARLIEST, LATEST, available_offsets, topic_name};
 use drave_protocol::extensions::group_pause::PauseStatus;
 use drave_protocol::extensions::rebalances::Rebalance;
-use drave_protocol::lag::unread_offsets;
+use drave_protocol::lag::{expired_offsets, unread_offsets};
 use drave_protocol::readers::{self, Reader};
 use futures_util::future::join_all;
 use kafka_protocol::messages::DescribeLogDirsRequest;
@@ -56,6 +56,8 @@ pub struct Line {
     pub lag: Option<i64>,
     /// Age of the oldest unread record; 0 if there is none.
     pub lag_seconds: Option<f64>,
+    /// The number of records that were deleted before the group consumed them.
+    pub expired: Option<i64>,
     /// The offsets that the group has not read; `None` if they are unknown.
     #[serde(skip)]
     pub unread: Option<Range<i64>>,
@@ -103,12 +105,17 @@ pub async fn without_ages(cluster: &Cluster, name: &str) -> anyhow::Result<Group
     let mut committed: BTreeMap<(String, i32), Option<i64>> =
         owners.keys().map(|owned| (owned.clone(), None)).collect();
     let is_share = group.protocol == share::PROTOCOL;
-    let Progress { offsets, lags } = if is_share {
+    let Progress {
+        expired,
+        offsets,
+        lags,
+    } = if is_share {
         share::fetch_progress(cluster, name).await?
     } else {
         Progress {
             offsets: fetch_offsets(cluster, name).await?,
             lags: BTreeMap::new(),
+            expired: BTreeMap::new(),
         }
     };
     for (topic, partitions) in offsets {
@@ -126,7 +133,10 @@ pub async fn without_ages(cluster: &Cluster, name: &str) -> anyhow::Result<Group
     }
     let lines = committed.into_iter().map(|(at, offset)| {
         let (owner, reported_lag) = (owners.get(&at).copied(), lags.get(&at).copied());
-        topics[&at.0].line(at, offset, reported_lag, owner)
+        let reported_expired = expired.get(&at).copied();
+        let mut line = topics[&at.0].line(at, offset, reported_lag, owner);
+        line.expired = reported_expired.or(line.expired);
+        line
     });
     Ok(GroupLag {
         group: name.to_owned(),
@@ -209,6 +219,8 @@ impl Topic {
             end,
             lag,
             lag_seconds: lag.is_some_and(|it| it <= 0).then_some(0.0),
+            expired: (committed.zip(self.starts.get(&partition)))
+                .map(|(at, start)| expired_offsets(at, *start)),
             unread,
             leader: self.leaders.get(partition as usize).copied(),
             owner: owner.cloned(),

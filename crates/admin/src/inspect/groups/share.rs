@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use drave_client::{ByTopic, ClientError, Cluster, check, str_bytes};
 use drave_protocol::extensions::group_pause::PauseStatus;
-use drave_protocol::extensions::rebalances;
+use drave_protocol::extensions::{EXPIRED_RECORDS, rebalances};
 use drave_protocol::newer_versions;
 use kafka_protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
@@ -71,6 +71,8 @@ pub struct Progress {
     /// The lag of each partition, if the broker reports it. The lag excludes processed records
     /// beyond the start offset.
     pub(crate) lags: BTreeMap<(String, i32), i64>,
+    /// The number of expired unread records of each partition that has any.
+    pub(crate) expired: BTreeMap<(String, i32), i64>,
 }
 
 /// Requests a share group's start offsets and lag from its coordinator.
@@ -86,16 +88,24 @@ pub async fn fetch_progress(cluster: &Cluster, name: &str) -> Result<Progress, C
     };
     let response = call_coordinator(cluster, name, &request, check).await?;
     let (mut offsets, mut lags) = (Vec::new(), BTreeMap::new());
+    let mut expired = BTreeMap::new();
     for topic in response.groups.into_iter().flat_map(|group| group.topics) {
         for partition in &topic.partitions {
             let at = (topic.topic_name.to_string(), partition.partition_index);
+            let field = partition.unknown_tagged_fields.get(&EXPIRED_RECORDS);
+            let field = field.and_then(|it| <[u8; 8]>::try_from(&it[..]).ok());
+            expired.extend(field.map(|it| (at.clone(), i64::from_be_bytes(it))));
             lags.extend(newer_versions::lag(partition).map(|lag| (at, lag)));
         }
         let partitions = topic.partitions.iter();
         let started = partitions.map(|it| (it.partition_index, it.start_offset));
         offsets.push((topic.topic_name, started.collect()));
     }
-    Ok(Progress { offsets, lags })
+    Ok(Progress {
+        expired,
+        offsets,
+        lags,
+    })
 }
 
 /// Deletes the share group's offsets in these topics.

@@ -9,7 +9,7 @@ use drave_metadata::broker::progress;
 use drave_metadata::state::acls::Operation;
 use drave_metadata::state::names::kafka_uuid;
 use drave_metadata::verify_message;
-use drave_protocol::extensions::{EXPOSED_DIRECTORIES, registry_status};
+use drave_protocol::extensions::{EXPOSED_DIRECTORIES, HOLDS, registry_status};
 use drave_protocol::stalled_replicas;
 use drave_protocol::{
     cleaning_status, hidden_topics, internal_groups, machine, metadata_state, placement_state,
@@ -174,6 +174,9 @@ pub(crate) async fn describe_log_dirs(
 ) -> DescribeLogDirsResponse {
     if let Some(field) = request.unknown_tagged_fields.get(&verify_message::TAG) {
         return super::verify::digests(&broker, &context, field).await;
+    }
+    if request.unknown_tagged_fields.contains_key(&HOLDS) {
+        return super::holds::describe(&broker, &context, request).await;
     }
     let image = broker.metadata.image();
     let requested: Option<BTreeMap<String, BTreeSet<i32>>> = request.topics.map(|topics| {

@@ -4,6 +4,7 @@ pub(crate) mod api_versions;
 pub(crate) mod cluster;
 pub(crate) mod elect_leaders;
 pub(crate) mod features;
+mod holds;
 pub(crate) mod metadata;
 pub(crate) mod quorum;
 pub mod reassignments;

@@ -11,6 +11,7 @@ use drave_metadata::state::image::Image;
 use drave_partition::share::peers::Outcomes;
 use drave_partition::share::sessions::TopicPartition;
 use drave_partition::share::stored::ShareChange;
+use drave_protocol::extensions::EXPIRED_RECORDS;
 use drave_protocol::newer_versions::with_lag;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_share_group_offsets_response::{
@@ -113,11 +114,15 @@ async fn describe_group(
     let image = broker.metadata.image();
     let describe = |index: i32, at: TopicPartition| {
         let offset = known.by_partition.get(&at);
-        let described = DescribeShareGroupOffsetsResponsePartition::default()
+        let mut described = DescribeShareGroupOffsetsResponsePartition::default()
             .with_partition_index(index)
             .with_start_offset(offset.map_or(-1, |offset| offset.start_offset))
             .with_leader_epoch(offset.map_or(0, |offset| offset.leader_epoch))
             .with_error_message(None);
+        if let Some(offset) = offset.filter(|it| it.expired > 0) {
+            let field = offset.expired.to_be_bytes().to_vec();
+            (described.unknown_tagged_fields).insert(EXPIRED_RECORDS, field.into());
+        }
         with_lag(described, offset.map_or(-1, |offset| offset.lag))
     };
     let Some(topics) = requested.topics else {

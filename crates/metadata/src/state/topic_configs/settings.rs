@@ -10,6 +10,7 @@ use drave_protocol::conditional_append;
 
 use super::{COMPACT, split, topic_config, topic_values};
 use crate::state::image::{Image, Topic};
+use crate::state::retention_holds::Holds;
 
 /// `message.timestamp.type`
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -142,6 +143,8 @@ pub struct TopicSettings {
     pub retention_ms: Option<i64>,
     /// Size of a partition above which records are deleted; `None` for no limit.
     pub retention_bytes: Option<i64>,
+    /// The holds that delay retention.
+    pub holds: Holds,
     /// `min.insync.replicas`
     pub min_insync_replicas: usize,
     /// The use of tiered storage.
@@ -240,6 +243,7 @@ impl TopicSettings {
             deletes: has("delete"),
             retention_ms: limit("retention.ms"),
             retention_bytes: limit("retention.bytes"),
+            holds: Holds::of(&topic.configs),
             min_insync_replicas: number("min.insync.replicas") as usize,
         }
     }

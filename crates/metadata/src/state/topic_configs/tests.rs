@@ -167,6 +167,7 @@ fn config_precedence_is_topic_then_broker_then_cluster_then_file() {
             deletes: true,
             retention_ms: Some(604_800_000),
             retention_bytes: None,
+            holds: Holds::default(),
             min_insync_replicas: 1,
         }
     );
@@ -292,4 +293,28 @@ fn the_internal_topic_accepts_only_configs_that_do_not_affect_records() {
     assert!(is_taken("index.interval.bytes", "5"), "has no meaning");
     assert!(!is_taken("cleanup.policy", "delete"));
     assert!(!is_taken("retention.ms", "5"));
+}
+
+#[test]
+fn retention_groups_need_level_14_and_an_uncompacted_topic_and_are_limited() {
+    assert!(check_level(RETENTION_GROUPS, "a", FeatureLevel(13)).is_err());
+    assert!(check_level(RETENTION_GROUPS, "a", FeatureLevel(14)).is_ok());
+    assert!(check_broker_config(RETENTION_GROUPS, "a").is_err());
+    let list = |count: usize| Vec::from_iter((0..count).map(|it| it.to_string())).join(",");
+    for (groups, policy, is_valid) in [
+        (list(32), "delete", true),
+        (list(33), "delete", false),
+        ("g".repeat(255), "delete", true),
+        ("g".repeat(256), "delete", false),
+        (list(1), "compact,delete", false),
+        (list(0), "compact", true),
+    ] {
+        let own = topic(&[
+            (RETENTION_GROUPS, groups.as_str()),
+            ("cleanup.policy", policy),
+        ])
+        .configs;
+        let checked = check_together(&own, &Image::default(), &Config::default());
+        assert_eq!(checked.is_ok(), is_valid, "{groups} {policy}");
+    }
 }

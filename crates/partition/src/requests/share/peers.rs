@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drave_metadata::peer_calls::{self, PeerRequest, Service};
-use drave_metadata::state::feature_level::SHARE_TICKETS;
+use drave_metadata::state::feature_level::{RETENTION_HOLDS, SHARE_TICKETS};
 use drave_metadata::state::group_configs::{self, PAUSED};
 use drave_raft::FormatError;
 use futures_util::future::join_all;
@@ -73,6 +73,8 @@ enum Request {
         group: String,
         partitions: Vec<TopicPartition>,
     },
+    /// Replaces `Describe` from feature level 14 on.
+    DescribeExpired { group: String },
 }
 
 /// Sent between brokers: never reorder the variants.
@@ -85,6 +87,8 @@ enum Response {
     Prepared(Vec<Result<Ticket, i16>>),
     /// `None` if the broker does not lead partition 0.
     IsAdded(Option<bool>),
+    /// Like `Described`, with each [`SharedOffset::expired`].
+    WithExpired(Vec<(TopicPartition, SharedOffset, i64)>),
 }
 
 /// A share group's progress in a partition.
@@ -96,6 +100,9 @@ pub struct SharedOffset {
     pub start_offset: i64,
     /// Records that are not settled.
     pub lag: i64,
+    /// Records that were deleted before they were settled. Sent separately.
+    #[serde(skip)]
+    pub expired: i64,
 }
 
 /// A share group's offsets in all partitions.
@@ -126,6 +133,10 @@ pub(crate) fn serve(partitions: &Arc<Partitions>) {
 async fn handle_request(partitions: &Arc<Partitions>, request: Request) -> Response {
     match request {
         Request::Describe { group } => Response::Described(partitions.describe_shared(&group)),
+        Request::DescribeExpired { group } => {
+            let known = partitions.describe_shared(&group).into_iter();
+            Response::WithExpired(known.map(|(at, it)| (at, it, it.expired)).collect())
+        }
         Request::Change { group, changes } => {
             let changes = changes.into_iter();
             let made =
@@ -201,6 +212,7 @@ impl Partitions {
                 leader_epoch: replica.serving_epoch().unwrap_or(-1),
                 start_offset,
                 lag,
+                expired: replica.view.read().shares.expired(group),
             };
             Some((at, offset))
         });
@@ -231,6 +243,11 @@ impl Partitions {
             }
         }
         led
+    }
+
+    /// A share group's [`SharedOffset::expired`], according to the local replica.
+    pub fn expired_of_share_group(&self, group: &str, at: TopicPartition) -> Option<i64> {
+        Some(self.replica(at).ok()?.view.read().shares.expired(group))
     }
 
     fn replica(&self, (topic, index): TopicPartition) -> Result<Arc<Partition>, ResponseError> {
@@ -332,8 +349,11 @@ impl Partitions {
     /// Requests a share group's offsets from all brokers.
     pub async fn shared_offsets(&self, group: &str) -> SharedOffsets {
         let image = self.image();
-        let request = Request::Describe {
-            group: group.to_owned(),
+        let group = group.to_owned();
+        let request = if image.feature_level >= RETENTION_HOLDS {
+            Request::DescribeExpired { group }
+        } else {
+            Request::Describe { group }
         };
         let requested = image.brokers.keys().map(|broker| async {
             let called = peer_calls::call(&self.raft, *broker, &request, TIMEOUT);
@@ -341,9 +361,15 @@ impl Partitions {
         });
         let (mut by_partition, mut silent) = (BTreeMap::new(), BTreeSet::new());
         for (broker, response) in join_all(requested).await {
-            let Ok(Response::Described(known)) = response else {
-                silent.insert(broker);
-                continue;
+            let known = match response {
+                Ok(Response::Described(known)) => known,
+                Ok(Response::WithExpired(known)) => (known.into_iter())
+                    .map(|(at, it, expired)| (at, SharedOffset { expired, ..it }))
+                    .collect(),
+                _ => {
+                    silent.insert(broker);
+                    continue;
+                }
             };
             for (at, offset) in known {
                 let newest = by_partition.entry(at).or_insert(offset);

@@ -50,6 +50,9 @@ pub struct SharePartitions {
     /// Each group's partition count from [`ShareChange::BeginTopic`]. A separate checkpoint field.
     #[serde(skip)]
     pub(crate) initial_partitions: BTreeMap<String, u32>,
+    /// See [`SharePartitions::expired`]. A separate checkpoint field, without zeros.
+    #[serde(skip)]
+    pub(crate) expired: BTreeMap<String, i64>,
 }
 
 /// A change for one group. Persisted.
@@ -141,6 +144,7 @@ impl SharePartitions {
             ShareChange::Delete => {
                 self.by_group.remove(&group);
                 self.initial_partitions.remove(&group);
+                self.expired.remove(&group);
                 return true;
             }
         };
@@ -151,6 +155,7 @@ impl SharePartitions {
         if let Some(partitions) = partitions {
             self.initial_partitions.insert(group.clone(), partitions);
         }
+        self.expired.remove(&group);
         self.last_revision += 1;
         let begun = SharePartition {
             revision: self.last_revision,
@@ -174,6 +179,21 @@ impl SharePartitions {
                 letters_before(&known.records, i64::MAX)
             }
             _ => 0,
+        }
+    }
+
+    /// The number of records that were deleted before the group settled them, since its start
+    /// offset was last set.
+    pub(crate) fn expired(&self, group: &str) -> i64 {
+        self.expired.get(group).copied().unwrap_or(0)
+    }
+
+    /// Called before the records up to `end_offset` are deleted.
+    pub(crate) fn count_expired(&mut self, end_offset: i64) {
+        for (name, group) in &self.by_group {
+            if end_offset > group.start_offset {
+                *self.expired.entry(name.clone()).or_default() += group.lag(end_offset);
+            }
         }
     }
 

@@ -1,0 +1,175 @@
+//! Limits retention, in both tiers, to the records that no hold keeps.
+//!
+//! | hold | keeps | against |
+//! | --- | --- | --- |
+//! | a mirror, or a running restore | everything: the topic's settings have no limits | both limits |
+//! | a restore of the last day | everything; if a disk is low, the unread records | both limits |
+//! | `retention.groups` | the records that those groups have not consumed | `retention.ms` |
+//!
+//! A group whose position is unknown keeps everything. Positions are read for each deletion, so
+//! only a rewind that is concurrent with a deletion can lose records.
+
+pub mod offsets;
+mod report;
+
+use std::sync::Arc;
+
+use drave_base::planted_bugs::IGNORE_SILENT_GROUPS;
+use drave_metadata::broker::confirmation::{Decision, Premise};
+use drave_metadata::state::image::Image;
+use drave_raft::Selection;
+
+use self::offsets::{Offsets, Query};
+use super::Partitions;
+use super::irreversible::Trim;
+use super::registry::TopicHandle;
+use crate::replica::Partition;
+
+/// The records that exceed a topic's limits.
+#[derive(Clone, Copy, Debug)]
+pub struct Due {
+    /// The end offset of the records that exceed `retention.ms`.
+    pub by_time: i64,
+    /// The end offset of the records that exceed `retention.bytes`.
+    pub by_size: i64,
+    now_ms: Option<i64>,
+}
+
+impl Due {
+    /// Begins a check. `now_ms` is the time from which `by_time` is computed, if it is.
+    pub fn nothing(now_ms: Option<i64>) -> Due {
+        Due {
+            by_time: 0,
+            by_size: 0,
+            now_ms,
+        }
+    }
+}
+
+/// How far a group has consumed a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Position {
+    At(i64),
+    /// The group has no offset, or one that is negative or beyond the log.
+    NoOffset,
+    /// The group's coordinator has not responded.
+    Unavailable,
+}
+
+impl Position {
+    /// The position of a consumer group or share group, or the lowest position of all groups.
+    fn of(query: &Query, replica: &Partition, offsets: &Offsets) -> Position {
+        let Some(committed) = offsets.get(query) else {
+            return Position::Unavailable;
+        };
+        let shared = replica.view.read();
+        let share_start = match &query.group {
+            Some(group) => shared.shares.get(group).map(|it| it.start_offset),
+            None => shared.shares.iter().map(|it| it.1.start_offset).min(),
+        };
+        let lowest = committed.iter().copied().chain(share_start).min();
+        let valid = lowest.filter(|it| (0..=shared.log.next_offset()).contains(it));
+        valid.map_or(Position::NoOffset, Position::At)
+    }
+
+    /// The first offset that the group may still need.
+    fn first_needed(self) -> i64 {
+        match self {
+            Position::At(offset) => offset,
+            Position::Unavailable if IGNORE_SILENT_GROUPS.is_planted() => i64::MAX,
+            Position::NoOffset | Position::Unavailable => 0,
+        }
+    }
+}
+
+fn query(topic: &TopicHandle, replica: &Partition, group: Option<&Arc<str>>) -> Query {
+    Query {
+        group: group.cloned(),
+        topic: topic.topic.id,
+        partition: replica.index,
+    }
+}
+
+impl Partitions {
+    /// Whether the hold of a restore keeps all records, so that a check would be wasted.
+    pub fn is_retention_suspended(&self, topic: &TopicHandle, replica: &Partition) -> bool {
+        self.has_restore_hold(topic) && !self.has_low_disk(topic, replica)
+    }
+
+    fn has_restore_hold(&self, topic: &TopicHandle) -> bool {
+        let until_ms = topic.settings.holds.until_ms;
+        until_ms.is_some_and(|it| self.now_ms() < it)
+    }
+
+    fn has_low_disk(&self, topic: &TopicHandle, replica: &Partition) -> bool {
+        let placement = &topic.topic.partitions[replica.index as usize];
+        let mut brokers = self.brokers_under_pressure().into_iter();
+        brokers.any(|broker| placement.is_on(broker))
+    }
+
+    /// Decides to delete the `due` records that no hold keeps, if there are any. The topic's
+    /// settings must be from `image`.
+    pub async fn decide_expiry(
+        &self,
+        topic: &TopicHandle,
+        replica: &Partition,
+        image: &Arc<Image>,
+        due: Due,
+    ) -> Option<Decision<Trim>> {
+        let (holds, start) = (&topic.settings.holds, replica.view.log_start_offset());
+        let is_restored = self.has_restore_hold(topic);
+        let mut offset = due.by_time.max(due.by_size);
+        if offset <= start || self.is_retention_suspended(topic, replica) {
+            return None;
+        }
+        if is_restored || (!holds.groups.is_empty() && due.by_time > due.by_size) {
+            let offsets = self.read_holding_offsets().await;
+            let first_needed = |group: Option<&Arc<str>>| {
+                Position::of(&query(topic, replica, group), replica, &offsets).first_needed()
+            };
+            let named = holds.groups.iter().map(|it| first_needed(Some(it)));
+            offset = named.fold(due.by_time, i64::min).max(due.by_size);
+            if is_restored {
+                offset = offset.min(first_needed(None));
+            }
+        }
+        // A wrong clock must not end a hold.
+        let time = due.now_ms.max(holds.until_ms.filter(|_| !is_restored));
+        let decision = replica.decide(Trim { offset }, image);
+        (offset > start).then(|| decision.with_premises(time.map(Premise::Time)))
+    }
+
+    /// Reads the committed offsets on which the holds of this broker's leaders depend.
+    async fn read_holding_offsets(&self) -> Arc<Offsets> {
+        let read = async {
+            let queries = self.holding_queries();
+            offsets::read(&self.raft, &self.image(), queries).await
+        };
+        self.holding_offsets.join(read).await
+    }
+
+    fn holding_queries(&self) -> Vec<Query> {
+        let (registry, mut queries) = (self.registry(), Vec::new());
+        for topic in registry.topics() {
+            let (groups, is_restored) =
+                (&topic.settings.holds.groups, self.has_restore_hold(topic));
+            if groups.is_empty() && !is_restored {
+                continue;
+            }
+            for replica in led_replicas(topic) {
+                queries.extend(groups.iter().map(|it| query(topic, &replica, Some(it))));
+                if is_restored && self.has_low_disk(topic, &replica) {
+                    queries.push(query(topic, &replica, None));
+                }
+            }
+        }
+        queries.sort();
+        queries
+    }
+}
+
+fn led_replicas(topic: &TopicHandle) -> Vec<Arc<Partition>> {
+    let all = Selection::All;
+    let replicas = topic.replicas_among(&all);
+    replicas.filter(|it| it.serving_epoch().is_some()).collect()
+}

@@ -1,0 +1,164 @@
+//! Reads the committed offsets that hold retention, in one batch for each coordinator. The broker
+//! crate serves the request.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::state::image::Image;
+use drave_metadata::state::internal_topic::coordinator_position;
+use drave_raft::{FormatError, GroupId, RaftNode};
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+/// Maximum number of queries in one message.
+const QUERIES_MAX: usize = drave_base::scaled!(1_024, 2);
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Sent between brokers: never reorder the fields.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Query {
+    /// The group id, or `None` for the lowest offset of all groups.
+    pub group: Option<Arc<str>>,
+    /// The topic id.
+    pub topic: Uuid,
+    /// The partition index.
+    pub partition: i32,
+}
+
+/// Sent between brokers from feature level 14 on: never reorder the fields.
+#[derive(Serialize, Deserialize)]
+pub struct Request {
+    /// The coordinator's Raft group.
+    pub coordinator: u64,
+    /// The offsets to read.
+    pub queries: Vec<Query>,
+}
+
+impl PeerRequest for Request {
+    /// The offset of each query. Empty unless a quorum has confirmed the coordinator's leader.
+    type Response = Vec<Option<i64>>;
+    const SERVICE: Service = Service::HoldingOffsets;
+
+    fn refuse(_: Option<FormatError>) -> Self::Response {
+        Vec::new()
+    }
+}
+
+/// A query is missing if a coordinator has not responded to it.
+pub(super) type Offsets = BTreeMap<Query, Option<i64>>;
+
+/// Lets concurrent callers share one read, which begins after their calls.
+#[derive(Default)]
+pub(crate) struct SharedRead {
+    begun: AtomicU64,
+    /// The number and the result of the last complete read.
+    last: tokio::sync::Mutex<(u64, Arc<Offsets>)>,
+}
+
+impl SharedRead {
+    pub(super) async fn join(&self, read: impl Future<Output = Offsets>) -> Arc<Offsets> {
+        let outdated = self.begun.load(Ordering::SeqCst);
+        let mut last = self.last.lock().await;
+        if last.0 <= outdated {
+            let number = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
+            *last = (number, Arc::new(read.await));
+        }
+        Arc::clone(&last.1)
+    }
+}
+
+pub(super) async fn read(raft: &RaftNode, image: &Image, queries: Vec<Query>) -> Offsets {
+    let count = image.coordinators.len();
+    let mut batches: Vec<Vec<Query>> = vec![Vec::new(); count];
+    for query in queries {
+        match query
+            .group
+            .as_deref()
+            .and_then(|it| coordinator_position(it, count))
+        {
+            Some(position) => batches[position].push(query),
+            None => batches.iter_mut().for_each(|it| it.push(query.clone())),
+        }
+    }
+    let mut calls = Vec::new();
+    for (coordinator, batch) in image.coordinators.iter().zip(&batches) {
+        calls.push(call(raft, coordinator.group, batch));
+    }
+    let responses = join_all(calls).await;
+    merge(&batches, &responses)
+}
+
+/// Returns the offsets of the queries before the first failure.
+async fn call(raft: &RaftNode, coordinator: u64, queries: &[Query]) -> Vec<Option<i64>> {
+    let mut offsets = Vec::new();
+    for page in queries.chunks(QUERIES_MAX) {
+        let Some(leadership) = raft.need_leader(GroupId(coordinator)) else {
+            break;
+        };
+        let request = Request {
+            coordinator,
+            queries: page.to_vec(),
+        };
+        match peer_calls::call(raft, leadership.leader.broker, &request, TIMEOUT).await {
+            Ok(found) if found.len() == page.len() => offsets.extend(found),
+            _ => break,
+        }
+    }
+    offsets
+}
+
+fn merge(batches: &[Vec<Query>], responses: &[Vec<Option<i64>>]) -> Offsets {
+    let mut offsets = Offsets::new();
+    for (batch, response) in batches.iter().zip(responses) {
+        for (query, offset) in batch.iter().zip(response) {
+            let lowest = offsets.entry(query.clone()).or_default();
+            *lowest = lowest.iter().chain(offset).min().copied();
+        }
+    }
+    for (batch, response) in batches.iter().zip(responses) {
+        for query in &batch[response.len()..] {
+            offsets.remove(query);
+        }
+    }
+    offsets
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn all_groups() -> Query {
+        Query {
+            group: None,
+            topic: Uuid::nil(),
+            partition: 0,
+        }
+    }
+
+    #[test]
+    fn the_lowest_offset_of_all_groups_needs_every_coordinator() {
+        let batches = [(); 3].map(|()| vec![all_groups()]);
+        let lowest = |first: Vec<Option<i64>>| {
+            merge(&batches, &[first, vec![Some(7)], vec![None]]).remove(&all_groups())
+        };
+        assert_eq!(lowest(vec![Some(5)]), Some(Some(5)));
+        assert_eq!(lowest(vec![None]), Some(Some(7)));
+        assert_eq!(lowest(Vec::new()), None);
+    }
+
+    #[tokio::test]
+    async fn a_caller_shares_only_a_read_that_began_after_its_call() {
+        let shared = SharedRead::default();
+        let read = |offset: i64| async move {
+            tokio::task::yield_now().await;
+            Offsets::from([(all_groups(), Some(offset))])
+        };
+        let results = join_all([1, 2, 3].map(|it| shared.join(read(it)))).await;
+        let offsets = Vec::from_iter(results.iter().map(|it| it[&all_groups()]));
+        assert_eq!(offsets, [Some(1), Some(2), Some(2)]);
+    }
+}
