@@ -175,6 +175,9 @@ pub enum ProposeError {
     /// The command does not fit into a message to another replica; nothing was appended.
     #[error("the command is too large to replicate")]
     TooLarge,
+    /// The group has a [`crate::VoterShortage`]; nothing was appended.
+    #[error("too few replicas have been rebuilt after a recovery")]
+    LacksVoters,
 }
 
 #[cfg(test)]

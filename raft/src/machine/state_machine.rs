@@ -19,6 +19,11 @@ pub trait Command: Sized + Send {
     /// Decodes the output of [`Command::encode`]. An error stops every replica that runs this
     /// version, before it applies the entry.
     fn decode(tag: u8, payload: &Bytes) -> Result<Self, FormatError>;
+
+    /// Whether a command with this tag may be committed despite a [`crate::VoterShortage`].
+    fn is_maintenance(_tag: u8) -> bool {
+        false
+    }
 }
 
 /// Position and time of the entry that is being applied.

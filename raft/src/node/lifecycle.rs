@@ -216,6 +216,7 @@ async fn open(
         tasks,
         leadership: LeadershipCell::new(record, Arc::clone(&inner.leaders.lost)),
         is_sole_voter_here: false.into(),
+        promised_replicas: 0_usize.into(),
         refused: None.into(),
         lacks_space: false.into(),
         floor,

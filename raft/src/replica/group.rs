@@ -167,6 +167,9 @@ impl<M: StateMachine> Group<M> {
             // An unsendable entry would block all later commits.
             return Err(ProposeError::TooLarge);
         }
+        if self.lacks_voters() && !<M::Command as Command>::is_maintenance(tag) {
+            return Err(ProposeError::LacksVoters);
+        }
         let instance = (inner.raft.instance.wake().await).ok_or(ProposeError::Closed)?;
         instance.note_command();
         let command = RawCommand {

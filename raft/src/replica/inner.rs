@@ -5,7 +5,7 @@
 
 use std::any::TypeId;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use drave_storage::{GroupId, SharedLog, abort};
@@ -51,6 +51,8 @@ pub(crate) struct ReplicaInner {
     pub(crate) refused: std::sync::Mutex<Option<(u64, tokio::time::Instant)>>,
     /// Whether the last append with entries was refused for lack of disk space.
     pub(crate) lacks_space: AtomicBool,
+    /// See [`crate::Replica::promise_replicas`].
+    pub(crate) promised_replicas: AtomicUsize,
     /// Entry that a leader must have; see `crate::recovery::restoration`.
     pub(crate) floor: Option<EntryId>,
     pub(crate) network: Arc<Network>,

@@ -4,6 +4,8 @@
 //! [recovery](crate::quorum_loss) removes voters that the placement still has. From then on the
 //! voters only grow towards the placement, so a check before a proposal holds until its commit.
 
+use std::sync::atomic::Ordering;
+
 use crate::recovery::quorum_loss::TERMS_AHEAD;
 use crate::replica::handle::Replica;
 
@@ -20,6 +22,19 @@ pub struct VoterShortage {
 }
 
 impl Replica {
+    /// Sets the number of assigned replicas. While the group has too few voters for that number, it
+    /// refuses every proposal except [maintenance](crate::Command::is_maintenance).
+    pub fn promise_replicas(&self, replicas: usize) {
+        self.inner
+            .promised_replicas
+            .store(replicas, Ordering::Relaxed);
+    }
+
+    pub(crate) fn lacks_voters(&self) -> bool {
+        let replicas = self.inner.promised_replicas.load(Ordering::Relaxed);
+        self.voter_shortage(replicas, 1).is_some()
+    }
+
     /// Checks that a majority of this leader's voters is as large as a majority of the assigned
     /// `replicas`, and that there are `synced_min` voters to wait for. Takes no lock.
     pub fn voter_shortage(&self, replicas: usize, synced_min: usize) -> Option<VoterShortage> {

@@ -11,13 +11,17 @@ use kafka_protocol::messages::{GroupId, OffsetCommitRequest};
 use super::{create, destroy, recover, report, text, wait_healthy, wait_held, write};
 use crate::cluster::batch::Batch;
 use crate::cluster::corruption::{flip_payload, noise};
-use crate::cluster::groups::commit;
+use crate::cluster::groups::{commit, wait_for_feature};
 use crate::cluster::kafka::{self, Kafka, code, eventually, topic_name};
+use crate::cluster::transactions::{Producer, Protocol};
 use crate::cluster::{Cluster, drave};
 use crate::security::succeeds;
+use crate::share_groups::requests::{Caller, alter, start_offset};
 use crate::steps::StartBrokers;
 
 const NOT_ENOUGH_REPLICAS: i16 = 19;
+const REQUEST_TIMED_OUT: i16 = 7;
+const ACCEPT: i8 = 1;
 const COORDINATOR_NOT_AVAILABLE: i16 = 15;
 
 /// Starts three brokers. Broker 1 has one record of each topic.
@@ -121,6 +125,37 @@ fn a_record_that_is_acknowledged_during_the_rebuild_is_on_a_second_broker() {
     let copy = replicas.find(|it| it["name"] == "orders-0");
     let end = copy.and_then(|it| it["offsets"][0][1].as_i64());
     assert!(end >= Some(2), "{report}");
+}
+
+#[test]
+fn share_acknowledgements_and_transaction_markers_wait_for_the_rebuild() {
+    let mut cluster = start(&["orders"]);
+    let kafka = cluster.kafka();
+    wait_for_feature(&kafka, "transaction.version");
+    assert_eq!(alter(&kafka, "workers", "orders", 0), code::NONE);
+    let mut producer = Producer::start(&kafka, Protocol::Two, "payments", 5_000);
+    assert_eq!(producer.produce("orders", 0, "open"), code::NONE);
+    let end = kafka.end("orders", 0);
+    wait_held(&cluster, 1, "orders", 0, end as usize);
+    destroy(&mut cluster, &[2, 3]);
+    cluster.node_mut(1).kill();
+    succeeds(&recover(cluster.node(1), &["--lost=2,3", "--yes"]));
+    cluster.node_mut(1).start();
+    let kafka = Kafka::new(&cluster.address(1));
+    assert!(!is_acknowledged(&kafka, "orders"));
+    assert!(!is_commit_acknowledged(&kafka));
+    // The coordinator can now abort the transaction, which times out during the acknowledgement.
+    succeeds(&cluster.cli(1, "topic reassign __consumer_offsets --replicas 1"));
+    let mut worker = Caller::new(&kafka, "workers", "member", "orders");
+    eventually("a delivery", || worker.acquire(500).pop());
+    assert_eq!(worker.acknowledge(&[(0, 0, &[ACCEPT])]), REQUEST_TIMED_OUT);
+    assert_eq!(kafka.end("orders", 0), end, "a marker has only one copy");
+
+    cluster.node_mut(2).start();
+    eventually("the marker and the acknowledgement", || {
+        let start = start_offset(&kafka, "workers", "orders");
+        (kafka.end("orders", 0) > end && start > 0).then_some(())
+    });
 }
 
 #[test]

@@ -183,7 +183,9 @@ impl Coordinator {
             ProposeError::Unknown if self.group.ready_term().is_none() => {
                 ResponseError::NotCoordinator
             }
-            ProposeError::Unknown => ResponseError::CoordinatorNotAvailable,
+            ProposeError::Unknown | ProposeError::LacksVoters => {
+                ResponseError::CoordinatorNotAvailable
+            }
             ProposeError::TooLarge => ResponseError::InvalidCommitOffsetSize,
         }
     }

@@ -38,7 +38,10 @@ impl From<ProposeError> for Fault {
     fn from(error: ProposeError) -> Self {
         match error {
             ProposeError::NotLeader { .. } => Fault::NotLeader,
-            ProposeError::Unknown | ProposeError::Closed | ProposeError::TooLarge => Fault::Unknown,
+            ProposeError::Unknown
+            | ProposeError::Closed
+            | ProposeError::TooLarge
+            | ProposeError::LacksVoters => Fault::Unknown,
         }
     }
 }

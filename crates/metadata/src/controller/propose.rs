@@ -51,8 +51,11 @@ pub(crate) async fn propose(
         },
         Err(ProposeError::NotLeader { .. }) => Response::NotLeader,
         // If this replica is closing, the next leader may still commit the proposed entry.
-        Err(ProposeError::Unknown | ProposeError::Closed | ProposeError::TooLarge) => {
-            Response::Unknown
-        }
+        Err(
+            ProposeError::Unknown
+            | ProposeError::Closed
+            | ProposeError::TooLarge
+            | ProposeError::LacksVoters,
+        ) => Response::Unknown,
     }
 }

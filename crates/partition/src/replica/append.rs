@@ -72,6 +72,9 @@ pub enum AppendError {
     /// The partition is stalled while memory is scarce.
     #[error("the partition is not committing, and the broker cannot queue more records for it")]
     Overloaded,
+    /// See [`ProposeError::LacksVoters`].
+    #[error("too few replicas have been rebuilt after a recovery")]
+    LacksVoters,
     /// An earlier batch of the producer may be missing.
     #[error("an earlier batch of the producer may have failed")]
     Resend,
@@ -538,6 +541,7 @@ impl Appender {
             ProposeError::Unknown if self.group.ready_term().is_none() => AppendError::NotLeader,
             ProposeError::Unknown => AppendError::TimedOut,
             ProposeError::TooLarge => AppendError::Overloaded,
+            ProposeError::LacksVoters => AppendError::LacksVoters,
         };
         for batch in batches {
             batch.fail(error);

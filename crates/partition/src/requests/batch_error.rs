@@ -98,6 +98,7 @@ impl From<AppendError> for Refused {
             AppendError::NotLeader | AppendError::Refused(BatchRefusal::Importing) => {
                 ResponseError::NotLeaderOrFollower
             }
+            AppendError::LacksVoters => ResponseError::NotEnoughReplicas,
             AppendError::TimedOut
             | AppendError::Overloaded
             | AppendError::Resend

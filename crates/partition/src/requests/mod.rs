@@ -294,6 +294,7 @@ impl Partitions {
         let Some(topic) = topic else { return };
         let slot = topic.partition(partition.index);
         if let Some(slot) = slot.filter(|slot| slot.group == partition.group()) {
+            partition.group.promise_replicas(slot.promised_replicas());
             slot.replica.store(Some(Arc::clone(partition)));
             topic.configure_replica(slot);
             self.published.send_replace(());

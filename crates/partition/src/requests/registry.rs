@@ -52,30 +52,31 @@ impl TopicHandle {
         selected.filter_map(|(_, slot)| slot.replica())
     }
 
-    /// Checks that the `leader` of a recovered partition can store the promised copies. With a
-    /// reassignment to fewer replicas, the operator has accepted that number.
+    /// Checks that the `leader` of a recovered partition can store the promised copies.
     pub(crate) fn voter_shortage(
         &self,
         slot: &PartitionSlot,
         leader: &Partition,
         acks_all: bool,
     ) -> Option<VoterShortage> {
-        let [before, after] = slot.replica_counts;
         let synced_min = if acks_all {
             self.settings.min_insync_replicas
         } else {
             1
         };
-        leader.group.voter_shortage(before.min(after), synced_min)
+        leader
+            .group
+            .voter_shortage(slot.promised_replicas(), synced_min)
     }
 
-    /// Applies `min.insync.replicas` to the replica of a partition, if it is open.
+    /// Applies `min.insync.replicas` and the placement to the replica of a partition, if it is open.
     pub(crate) fn configure_replica(&self, slot: &PartitionSlot) {
         if let Some(replica) = slot.replica() {
             let awaited = slot
                 .replica_counts
                 .map(|replicas| self.settings.replicas_awaited(replicas));
             replica.set_min_insync(awaited[0].max(awaited[1]));
+            replica.group.promise_replicas(slot.promised_replicas());
         }
     }
 }
@@ -96,6 +97,11 @@ pub struct PartitionSlot {
 }
 
 impl PartitionSlot {
+    /// With a reassignment to fewer replicas, the operator has accepted that number.
+    pub(crate) fn promised_replicas(&self) -> usize {
+        self.replica_counts[0].min(self.replica_counts[1])
+    }
+
     /// Whether this partition represents a coordinator, and so has no records.
     pub fn is_coordinator(&self) -> bool {
         self.group.0 < PARTITION_GROUP_MIN

@@ -108,6 +108,20 @@ impl Command {
 const NOTHING: i64 = -1;
 
 impl drave_raft::Command for Command {
+    /// A lone survivor must still serve its records, back them up and free its disk.
+    fn is_maintenance(tag: u8) -> bool {
+        matches!(
+            tag,
+            TRIM_PREFIX_TAG
+                | BOUND_PRODUCERS_TAG
+                | CLEAN_TAG
+                | CLEAN_PARTIALLY_TAG
+                | CONFIRM_ROUND_TAG
+                | WITHHOLD_TAG
+                | TIERS_TAG
+        )
+    }
+
     fn encode(self) -> (u8, Bytes) {
         let number = |number: i64| codec::encode(VERSION, &number.to_be_bytes());
         match self {

@@ -97,7 +97,9 @@ async fn delete(
     };
     let deleted = replica.delete_before(trim, timeout).await;
     deleted.map_err(|error| match error {
-        ProposeError::Unknown | ProposeError::TooLarge => ResponseError::RequestTimedOut,
+        ProposeError::Unknown | ProposeError::TooLarge | ProposeError::LacksVoters => {
+            ResponseError::RequestTimedOut
+        }
         ProposeError::NotLeader { .. } | ProposeError::Closed => ResponseError::NotLeaderOrFollower,
     })
 }

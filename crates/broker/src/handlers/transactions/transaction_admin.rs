@@ -224,6 +224,7 @@ async fn write_marker(
     let written = replica.end_transaction(marker, None).await;
     written.map_err(|error| match error {
         AppendError::NotLeader => ResponseError::NotLeaderOrFollower,
+        AppendError::LacksVoters => ResponseError::NotEnoughReplicas,
         AppendError::TimedOut | AppendError::Overloaded | AppendError::Resend => {
             ResponseError::RequestTimedOut
         }

@@ -21,6 +21,8 @@ use crate::state::share::stored::{ShareChange, ShareUpdate};
 
 /// The timeout for one proposal, and for a caller's wait for the commit.
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// The pause between proposals while a recovered partition is being rebuilt.
+const REBUILD_PAUSE: Duration = Duration::from_millis(250);
 
 /// The state on which an update was decided.
 pub(super) enum Basis {
@@ -58,6 +60,13 @@ struct Queue {
 }
 
 impl Queue {
+    /// Drops the changes whose callers have timed out. Changes of acquired records stay, and the
+    /// limit on record locks bounds their number.
+    fn drop_abandoned(&mut self) {
+        self.updates
+            .retain(|it| matches!(it.basis, Basis::Acquisitions(_)) || !it.reply.is_closed());
+    }
+
     fn push(&mut self, queued: Queued) {
         let ShareUpdate { group, change } = &queued.update;
         if let Basis::Ticket(ticket) = queued.basis
@@ -163,6 +172,14 @@ impl Commits {
                     _ => unreachable!("a share command returns an outcome for each change"),
                 },
                 Err(ProposeError::Unknown) if self.group.ready_term() == Some(term) => {}
+                // A failure would release the records, and deliver them again in a loop.
+                Err(ProposeError::LacksVoters) => {
+                    self.queue.lock().unpoisoned().drop_abandoned();
+                    tokio::time::sleep(REBUILD_PAUSE).await;
+                    if self.group.ready_term() != Some(term) {
+                        return Err(ShareError::NotLeader);
+                    }
+                }
                 Err(_) => return Err(ShareError::NotLeader),
             }
         }
