@@ -207,6 +207,12 @@ async fn start(mut config: Config) -> anyhow::Result<Running> {
     )
     .await?;
     raft.set_flow_budget(memory.in_flight);
+    // Lost brokers that boot together could otherwise elect leaders, serve clients and write to the
+    // bucket before they reach a survivor.
+    if let Err(fence) = raft.first_handshakes().await {
+        raft.shutdown().await;
+        return Err(fenced(&directory, fence).into());
+    }
     let persist_cluster_id = {
         let directory = directory.clone();
         Box::new(move |cluster_id: uuid::Uuid| {
@@ -252,11 +258,6 @@ async fn start(mut config: Config) -> anyhow::Result<Running> {
     let is_registry_open = registry.as_ref().is_some_and(|it| it.is_open);
     let is_only_registry_open = is_registry_open && open == 0;
     let open = open + usize::from(is_registry_open);
-    // Lost brokers that boot together could otherwise serve clients before they reach a survivor.
-    if let Err(fence) = broker.raft.first_handshakes().await {
-        stop_parts(&broker, &tasks).await;
-        return Err(fenced(&directory, fence).into());
-    }
     let (clients, quotas) = serve_clients(&broker, sockets, options)?;
     tasks.push(quotas);
     let is_loopback = http.local_addr()?.ip().is_loopback();
@@ -360,13 +361,9 @@ impl Running {
         if self.broker.audit.is_on() && is_member {
             audit_writer::finish(&self.broker).await;
         }
-        stop_parts(&self.broker, &self.tasks).await;
+        self.broker.partitions.stop();
+        self.broker.metadata.stop();
+        self.tasks.iter().for_each(JoinHandle::abort);
+        self.broker.raft.shutdown().await;
     }
-}
-
-async fn stop_parts(broker: &Broker, tasks: &[JoinHandle<()>]) {
-    broker.partitions.stop();
-    broker.metadata.stop();
-    tasks.iter().for_each(JoinHandle::abort);
-    broker.raft.shutdown().await;
 }

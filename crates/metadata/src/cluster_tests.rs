@@ -371,3 +371,17 @@ async fn a_retried_creation_does_not_undo_a_deletion() {
     assert!(!node.metadata.image().topics.contains_key("a"));
     node.stop().await;
 }
+
+#[tokio::test]
+async fn the_cluster_id_is_stored_after_a_failed_attempt() {
+    let (nodes, _) = cluster(1).await;
+    let (attempts, counted) = tokio::sync::watch::channel(0_u32);
+    let persist: super::PersistClusterId = Box::new(move |_| {
+        attempts.send_modify(|count| *count += 1);
+        let count = *attempts.borrow();
+        anyhow::ensure!(count > 1, "the disk is full");
+        Ok(())
+    });
+    super::broker::bootstrap::announce_cluster(nodes[0].metadata.clone(), persist, true).await;
+    assert_eq!(*counted.borrow(), 2);
+}

@@ -82,8 +82,8 @@ pub struct Settings {
     pub partitions_max: usize,
 }
 
-/// Persists the cluster id. Called once, on a blocking thread, when this broker learns the id.
-pub type PersistClusterId = Box<dyn FnOnce(Uuid) -> anyhow::Result<()> + Send>;
+/// Persists the cluster id. Called on a blocking thread, until it succeeds.
+pub type PersistClusterId = Box<dyn Fn(Uuid) -> anyhow::Result<()> + Send + Sync>;
 
 /// Why a change was not confirmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -30,6 +30,8 @@ use crate::state::names::kafka_uuid;
 use crate::{Metadata, PersistClusterId};
 
 const POLL: Duration = Duration::from_millis(50);
+const STORE_TASK: &str = "storing the cluster id";
+const STORE_PAUSE: Duration = Duration::from_secs(1);
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Queries whether a broker has metadata state, and whether it is configured with the same initial
@@ -239,10 +241,18 @@ pub(crate) async fn announce_cluster(
         info!(cluster_id = kafka_uuid(cluster_id), "the cluster is formed");
     }
     metadata.raft.set_cluster_id(cluster_id.as_u128());
-    match blocking::run(never_blocks, move || persist(cluster_id)).await {
-        Ok(Ok(())) => {}
-        Ok(Err(error)) => error!(%error, "cannot store the cluster id"),
-        Err(error) => error!(%error, "the task that stores the cluster id failed"),
+    let (persist, retries) = (Arc::new(persist), metadata.raft.retries());
+    loop {
+        let persist = persist.clone();
+        let stored = blocking::run(never_blocks, move || persist(cluster_id)).await;
+        let Err(error) = stored.unwrap_or_else(|error| Err(error.into())) else {
+            return retries.succeeded(STORE_TASK, None);
+        };
+        if !retries.is_failing(STORE_TASK, None) {
+            error!(%error, "cannot store the cluster id, retrying");
+        }
+        retries.failed(STORE_TASK, None, &error);
+        sleep(STORE_PAUSE).await;
     }
 }
 
