@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, anyhow, ensure};
+use drave_base::utc;
 use drave_broker::recovery::{self, RecoveredPartition};
 use drave_cli::output::{count, print_line};
 use drave_metadata::state::image::{METADATA_GROUP, PARTITION_GROUP_MIN};
@@ -22,6 +23,20 @@ use super::report::{ReplicaReport, Report};
 /// Why a broker refuses to start after an interrupted command.
 pub(super) const INTERRUPTED: &str =
     "`drave recover` was interrupted: run it again on this broker with the same arguments";
+
+/// The origin of [`clock_term`]: 2026-01-01 in seconds since 1970.
+const CLOCK_ORIGIN_SECONDS: i64 = 1_767_225_600;
+/// Half of the range of a leader epoch. A later time (after 2060) counts as a wrong clock.
+const CLOCK_TERM_MAX: u64 = 1 << 30;
+
+/// Returns the term from which a restore continues: one term for each second.
+///
+/// Clients detect lost records by leader epochs, so no term of the lost history may be reused. A
+/// fixed distance from the backup's term would repeat if the same backup is restored twice.
+fn clock_term(now_ms: i64) -> Option<u64> {
+    let seconds = u64::try_from(now_ms / 1_000 - CLOCK_ORIGIN_SECONDS).ok()?;
+    (seconds <= CLOCK_TERM_MAX).then_some(seconds)
+}
 
 /// Checks that the data directory is as its report describes it, apart from what an earlier run of
 /// the same plan has changed. `now` describes the directory as it is.
@@ -106,13 +121,14 @@ pub(super) fn run(
     for group in unknown.into_keys() {
         store.log(GroupId(group))?.submit(Write::Drop, None);
     }
+    let term_min = clock_term(utc::now_ms()).filter(|_| scope == Scope::Restore);
     let mut emptied = 0;
     for group in plan.groups.iter().rev() {
         if group.group == METADATA_GROUP.0 {
             // The metadata changes last: a repeated run needs it to recognize logs of other topics.
             store.flush()?;
         }
-        let adapted = adapt(store, node.broker, group);
+        let adapted = adapt(store, node.broker, group, term_min);
         let adapted = adapted.map_err(|reason| anyhow!("{}: {reason}", group.kept.name))?;
         emptied += usize::from(adapted == Some(Adapted::Emptied));
     }
@@ -139,7 +155,12 @@ pub(super) fn run(
 }
 
 /// Makes this broker's log follow the kept copy. Returns `None` if the group is not on this broker.
-fn adapt(store: &SharedStore, broker: u32, plan: &GroupPlan) -> Result<Option<Adapted>, LogError> {
+fn adapt(
+    store: &SharedStore,
+    broker: u32,
+    plan: &GroupPlan,
+    term_min: Option<u64>,
+) -> Result<Option<Adapted>, LogError> {
     let (group, Some(fork)) = (GroupId(plan.group), plan.forks.get(&broker)) else {
         return Ok(None);
     };
@@ -151,7 +172,7 @@ fn adapt(store: &SharedStore, broker: u32, plan: &GroupPlan) -> Result<Option<Ad
     {
         quorum_loss::replace_voters(store, group, plan.keeper, voters, plan.next_term)?;
     }
-    if let Some(term) = plan.vote_term {
+    if let Some(term) = plan.vote_term.max(term_min) {
         quorum_loss::vote_in(store, group, plan.keeper, term)?;
     }
     Ok(Some(adapted))
@@ -183,6 +204,12 @@ mod tests {
         let log = store.log(PARTITION).unwrap();
         log.submit(Write::Append(vec![blank]), None);
         store
+    }
+
+    #[test]
+    fn a_wrong_clock_does_not_exhaust_the_leader_epochs() {
+        let times = [0, (CLOCK_ORIGIN_SECONDS + 7) * 1_000, i64::MAX];
+        assert_eq!(times.map(clock_term), [None, Some(7), None]);
     }
 
     #[test]

@@ -69,7 +69,7 @@ pub(super) struct GroupPlan {
     pub(super) new_voters: Option<BTreeSet<ReplicaId>>,
     /// The lowest term of the entries that are written after the recovery.
     pub(super) next_term: u64,
-    /// A term above those of all copies, if a discarded copy has a later term than the kept one.
+    /// A term above those of all copies, in a restore or if a discarded copy has the latest term.
     /// Its last leader would otherwise depose the keeper, and clients would ignore the new epochs.
     pub(super) vote_term: Option<u64>,
 }
@@ -414,7 +414,7 @@ impl<'a> Planner<'a> {
         let last_term = kept.reach().map_or(self.term_max, |(term, _)| term);
         let next_term = last_term + if new_voters.is_some() { TERMS_AHEAD } else { 1 };
         let latest_term = all.values().filter_map(|it| Some(it.reach()?.0)).max();
-        let latest_term = latest_term.filter(|term| *term > last_term);
+        let latest_term = latest_term.filter(|term| scope == Scope::Restore || *term > last_term);
         let is_only_voter = new_voters.as_ref().is_some_and(|all| all.len() == 1);
         let before = group.holders.iter().filter(|it| it.broker < keeper.broker);
         let position = if is_only_voter { before.count() } else { 0 };

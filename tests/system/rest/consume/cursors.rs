@@ -3,8 +3,8 @@
 use serde_json::json;
 
 use super::start;
+use crate::cluster::corruption::copy;
 use crate::cluster::kafka::eventually;
-use crate::cluster::signal;
 use crate::recover::{create, write};
 use crate::rest::{Http, assert_error};
 use crate::security::succeeds;
@@ -74,16 +74,11 @@ fn a_cursor_fails_if_other_records_have_taken_the_offsets_that_it_has_read() {
     write(&kafka, "orders", 0, "kept");
     let (_, before) = Http::to(&cluster, 1).page("");
     let (data, snapshot) = (cluster.node(1).data(), cluster.dir().join("snapshot"));
-    signal("STOP", cluster.node(1).pid());
-    let mut copy = std::process::Command::new("cp");
-    succeeds(&copy.arg("-a").args([&data, &snapshot]).output().unwrap());
-    signal("CONT", cluster.node(1).pid());
-    write(&kafka, "orders", 0, "lost");
-    let (_, after) = Http::to(&cluster, 1).page("from=end");
-
     cluster.node_mut(1).kill();
-    std::fs::remove_dir_all(&data).unwrap();
-    std::fs::rename(&snapshot, &data).unwrap();
+    copy(&data, &snapshot);
+    // The lost record has a leader epoch that the snapshot does not know.
+    cluster = cluster.start_all();
+    write(&kafka, "orders", 0, "lost");
     let (flags, report) = (cluster.node(1).flags(), cluster.dir().join("report.json"));
     let recover = |arguments: &[&str]| {
         let mut command = std::process::Command::new(crate::cluster::drave());
@@ -91,18 +86,30 @@ fn a_cursor_fails_if_other_records_have_taken_the_offsets_that_it_has_read() {
             &command
                 .arg("recover")
                 .args(arguments)
-                .args(flags)
+                .args(&flags)
                 .output()
                 .unwrap(),
         )
     };
-    std::fs::write(&report, recover(&["report"])).unwrap();
-    recover(&["restore", "--yes", report.to_str().unwrap()]);
-    cluster = cluster.start_all();
-    (0..2).for_each(|_| write(&kafka, "orders", 0, "new"));
-    let mut http = Http::to(&cluster, 1);
-    assert_error(http.fetch(&after), 41003, "from offset 1");
-    assert_eq!(http.page(&before).0, json!(["new", "new"]));
+    // The second restore also loses the epochs that the first one has started.
+    let mut cursors = Vec::new();
+    for _ in 0..2 {
+        cursors.push(Http::to(&cluster, 1).page("from=end").1);
+        cluster.node_mut(1).kill();
+        std::fs::remove_dir_all(&data).unwrap();
+        copy(&snapshot, &data);
+        std::fs::write(&report, recover(&["report"])).unwrap();
+        // A restore derives its epochs from the clock, in seconds.
+        std::thread::sleep(std::time::Duration::from_secs(1));
+        recover(&["restore", "--yes", report.to_str().unwrap()]);
+        cluster = cluster.start_all();
+        (0..2).for_each(|_| write(&kafka, "orders", 0, "new"));
+        let mut http = Http::to(&cluster, 1);
+        for cursor in &cursors {
+            assert_error(http.fetch(cursor), 41003, "from offset 1");
+        }
+        assert_eq!(http.page(&before).0, json!(["new", "new"]));
+    }
 }
 
 #[test]
