@@ -32,8 +32,8 @@ pub(super) struct Loss {
 /// Returns the index after the last entry that is common to both copies; `None` if their logs do
 /// not overlap.
 ///
-/// A restored cluster reuses the terms that followed its backup, so equal terms at one index do not
-/// prove that the logs are equal up to it.
+/// Brokers that were started from old copies [reuse terms](super::term_openings), so equal terms at
+/// one index do not prove that the logs are equal up to it.
 pub(super) fn fork_of(copy: &ReplicaReport, other: &ReplicaReport) -> Option<u64> {
     let differs = |index: &u64| {
         let terms = (copy.term_history.term_at(*index)).zip(other.term_history.term_at(*index));
@@ -41,8 +41,7 @@ pub(super) fn fork_of(copy: &ReplicaReport, other: &ReplicaReport) -> Option<u64
             let commands = (copy.first_commands.get(&term)).zip(other.first_commands.get(&term));
             term != other_term
                 || commands.is_some_and(|(one, another)| one != another)
-                || copy.has_earlier_command(other, term)
-                || other.has_earlier_command(copy, term)
+                || copy.openings.differ(&other.openings, term)
         })
     };
     let terms = copy

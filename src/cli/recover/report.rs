@@ -11,13 +11,14 @@ use drave_metadata::state::image::{Image, METADATA_GROUP, PARTITION_GROUP_MIN};
 use drave_metadata::state::stored_image;
 use drave_partition::log::stored::offset_before;
 use drave_raft::quorum_loss::TERMS_AHEAD;
-use drave_raft::{COMMAND_TAG_MIN, GroupId, ReplicaId, TermHistory, restoration};
+use drave_raft::{GroupId, ReplicaId, TermHistory, restoration};
 use drave_storage::generation::{Fence, Generation};
-use drave_storage::{DataDirectory, SharedLog, SharedStore};
+use drave_storage::{DataDirectory, SharedStore};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::corruption::Corruption;
+use super::term_openings::Openings;
 use super::{BrokerArgs, open, open_any};
 
 const FORMAT: u32 = 2;
@@ -25,11 +26,6 @@ const FORMAT: u32 = 2;
 const FORMAT_WITH_UNREADABLE: u32 = 3;
 /// A report includes the offsets of this many of a log's latest terms.
 const OFFSETS: usize = 16;
-/// Entries searched for a command at the start of a term.
-const FIRST_ENTRIES: usize = 16;
-/// Marks a key of [`ReplicaReport::first_commands`] whose value counts the term's entries before
-/// any command. A new field would change the format that running brokers send.
-pub(super) const LEADING_ENTRIES: u64 = 1 << 63;
 
 /// Arguments of `drave recover report`.
 #[derive(Args)]
@@ -127,10 +123,12 @@ pub(super) struct ReplicaReport {
     /// For a partition: the offsets at the start of terms and at the end of the log, by index.
     pub(super) offsets: Vec<(u64, i64)>,
     /// Timestamp and checksum of the first command of each term whose start is still in the log.
-    /// See also [`LEADING_ENTRIES`].
+    /// Running brokers and earlier versions report only this part of the `openings`.
     pub(super) first_commands: BTreeMap<u64, (i64, u32)>,
     /// Index and term of the entry that an earlier recovery requires of every leader.
     pub(super) floor: Option<(u64, u64)>,
+    #[serde(default)]
+    pub(super) openings: Openings,
 }
 
 impl ReplicaReport {
@@ -154,14 +152,6 @@ impl ReplicaReport {
             && start + 1 == self.term_history.end()
             && self.committed_end <= start
             && self.voters().count() > 1
-    }
-
-    /// Whether `other` has an entry without a command where this log has its first command of
-    /// `term`. Each wake of a parked leader appends such an entry.
-    pub(super) fn has_earlier_command(&self, other: &ReplicaReport, term: u64) -> bool {
-        let key = term | LEADING_ENTRIES;
-        let leading = (self.first_commands.get(&key)).zip(other.first_commands.get(&key));
-        self.first_commands.contains_key(&term) && leading.is_some_and(|(own, theirs)| own < theirs)
     }
 
     /// For a partition: the offset after its last record.
@@ -306,7 +296,8 @@ pub(super) fn replica(
         return Ok(None);
     };
     let log = store.log(group).map_err(|error| error.to_string())?;
-    let first_commands = first_commands(&log, &stored.term_history);
+    let openings = Openings::read(&log);
+    let first_commands = openings.first_commands(&stored.term_history);
     let mut offsets = Vec::new();
     if group.0 >= PARTITION_GROUP_MIN {
         let starts = stored.term_history.terms().iter().rev();
@@ -332,28 +323,8 @@ pub(super) fn replica(
         offsets,
         first_commands,
         floor: stored.floor,
+        openings,
     }))
-}
-
-/// Reads [`ReplicaReport::first_commands`]. A term is omitted if its first entries are unreadable.
-fn first_commands(log: &SharedLog, term_history: &TermHistory) -> BTreeMap<u64, (i64, u32)> {
-    let first_index = log.state().first_index();
-    let retained = term_history.terms().iter().filter(|it| it.1 >= first_index);
-    let mut commands = BTreeMap::new();
-    for &(term, start) in retained {
-        let indexes = (start..term_history.end()).take(FIRST_ENTRIES);
-        let entries = indexes.map_while(|index| log.read(index, index + 1, 1).ok()?.pop());
-        let mut leading = 0_i64;
-        for entry in entries.take_while(|entry| entry.term == term) {
-            if entry.tag >= COMMAND_TAG_MIN {
-                commands.insert(term, (entry.stamp, entry.checksum));
-                break;
-            }
-            leading += 1;
-        }
-        commands.insert(term | LEADING_ENTRIES, (leading, 0));
-    }
-    commands
 }
 
 /// Returns the data directories and incarnations that this broker has seen or that its metadata

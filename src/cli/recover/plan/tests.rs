@@ -34,8 +34,7 @@ pub(crate) fn copy(
         learners: Vec::new(),
         last_ms: 5,
         offsets: starts.map(|index| (index, index as i64 * 10)).collect(),
-        first_commands: BTreeMap::new(),
-        floor: None,
+        ..ReplicaReport::default()
     }
 }
 
@@ -440,12 +439,15 @@ fn entries_that_a_recovery_has_replaced_count_as_committed() {
 
 #[test]
 fn blank_entries_of_a_reused_term_do_not_pass_for_the_commands_of_another_copy() {
-    use crate::cli::recover::report::LEADING_ENTRIES;
+    let span = |start: u64, end: u64, tag: u8| json!({ "indexes": { "start": start, "end": end }, "entry": [tag, 0, 0] });
+    let openings = |spans: &[serde_json::Value]| {
+        serde_json::from_str(&json!({ "2": spans }).to_string()).expect("openings")
+    };
     let mut written = copy(PARTITION, &[(1, 0), (2, 5)], 20, 20);
-    written.first_commands = [(2, (70, 9)), (2 | LEADING_ENTRIES, (1, 0))].into();
+    written.openings = openings(&[span(5, 6, 0), span(6, 7, 16)]);
     for (blanks, fork) in [(1_u64, 6_u64), (2, 5)] {
         let mut idle = copy(PARTITION, &[(1, 0), (2, 5)], 5 + blanks, 5 + blanks);
-        idle.first_commands = [(2 | LEADING_ENTRIES, (blanks as i64, 0))].into();
+        idle.openings = openings(&[span(5, 5 + blanks, 0)]);
         assert_eq!(fork_of(&idle, &written), Some(fork));
         assert_eq!(fork_of(&written, &idle), Some(fork));
     }
