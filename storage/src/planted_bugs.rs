@@ -110,6 +110,18 @@ pub(crate) const COMPLETE_OUT_OF_ORDER: PlantedBug = PlantedBug::named("complete
 /// The journal continues before the database has the table of an earlier write.
 pub(crate) const WRITE_BEFORE_TABLE: PlantedBug = PlantedBug::named("write-before-table");
 
+/// A recovery does not fence the directories that it has declared lost.
+pub(crate) const ADMIT_LOST_DIRECTORIES: PlantedBug = PlantedBug::named("admit-lost");
+
+/// A recovery does not fence the directories that its survivors have never seen.
+pub(crate) const ADMIT_UNKNOWN_DIRECTORIES: PlantedBug = PlantedBug::named("admit-unknown");
+
+/// A participant adopts a recovery without applying its plan.
+pub(crate) const ADOPT_UNAPPLIED_PLAN: PlantedBug = PlantedBug::named("adopt-unapplied-plan");
+
+/// New directories that have adopted conflicting recoveries merge them.
+pub(crate) const MERGE_ADOPTED_PLANS: PlantedBug = PlantedBug::named("merge-adopted-plans");
+
 /// A record is synced while one of its direct writes is unfinished.
 pub(crate) const SYNC_BEFORE_CHUNKS: PlantedBug = PlantedBug::named("sync-before-chunks");
 

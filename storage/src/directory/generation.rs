@@ -5,10 +5,17 @@
 //! fenced by a recovery that it lacks and that names it. If neither directory is fenced, both adopt
 //! the union. `docs/decisions/0017-a-recovery-starts-a-generation.md` has the reasons.
 
+#[cfg(test)]
+mod simulation_tests;
+
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
+
+use crate::planted_bugs::{
+    ADMIT_LOST_DIRECTORIES, ADMIT_UNKNOWN_DIRECTORIES, ADOPT_UNAPPLIED_PLAN, MERGE_ADOPTED_PLANS,
+};
 
 /// A broker and the lower half of its directory's id, which the ids of all its replicas share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -46,12 +53,14 @@ impl Recovery {
 
     /// The effect on a directory that lacks this recovery.
     fn fence(&self, directory: DirectoryKey, has_joined: bool) -> Option<Fence> {
-        if self.participants.contains(&directory) {
+        if self.participants.contains(&directory) && !ADOPT_UNAPPLIED_PLAN.is_planted() {
             return Some(Fence::PlanNotApplied);
         }
-        let survivors = self.other_survivors.as_ref();
+        let survivors =
+            (self.other_survivors.as_ref()).filter(|_| !ADMIT_UNKNOWN_DIRECTORIES.is_planted());
         let is_unknown = has_joined && survivors.is_some_and(|it| !it.contains(&directory.0));
-        (is_unknown || self.lost.contains(&directory)).then_some(Fence::Lost)
+        let is_lost = self.lost.contains(&directory) && !ADMIT_LOST_DIRECTORIES.is_planted();
+        (is_unknown || is_lost).then_some(Fence::Lost)
     }
 }
 
@@ -141,7 +150,8 @@ impl Side<'_> {
         let mut followed = own.0.difference(&theirs.0).flat_map(|it| &it.participants);
         let is_named = |key: &DirectoryKey| lacked.iter().any(|it| it.fence(*key, true).is_some());
         let latest = lacked.iter().copied().rev().find_map(fence);
-        latest.or_else(|| followed.any(is_named).then_some(Fence::OtherPlan))
+        let conflicts = followed.any(is_named) && !MERGE_ADOPTED_PLANS.is_planted();
+        latest.or(conflicts.then_some(Fence::OtherPlan))
     }
 }
 
