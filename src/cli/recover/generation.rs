@@ -83,7 +83,7 @@ pub(super) fn next(now: &Report, reports: &[Report], plan: &Plan) -> anyhow::Res
             ),
         }
     }
-    if !plan.groups.is_empty() || !plan.deferred.is_empty() {
+    if !plan.groups.is_empty() || !plan.deferred.is_empty() || plan.loses_internal_topic {
         let number = next.number().saturating_add(1);
         next.0.insert(recovery(number, reports, plan)?);
     }

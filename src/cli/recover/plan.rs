@@ -16,7 +16,9 @@ pub(super) mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, ensure};
+use drave_metadata::audit_topic::AUDIT_TOPIC;
 use drave_metadata::name_brokers;
+use drave_metadata::schemas_topic::SCHEMAS_TOPIC;
 use drave_metadata::state::image::{METADATA_GROUP, PARTITION_GROUP_MIN};
 use drave_raft::ReplicaId;
 use drave_raft::quorum_loss::TERMS_AHEAD;
@@ -97,6 +99,9 @@ pub(super) struct Plan {
     pub(super) missing: BTreeSet<u32>,
     /// The replicas and brokers whose data directories the plan declares lost.
     pub(super) lost: BTreeSet<ReplicaId>,
+    /// Whether they include a disk of an internal topic that has no copy. Such a topic can only be
+    /// deleted after a recovery, even one that changes no group.
+    pub(super) loses_internal_topic: bool,
     /// The brokers that have no report and are not lost.
     pub(super) other_survivors: BTreeSet<u32>,
     /// The ids in [`Input::lost`] that the cluster does not know.
@@ -179,7 +184,10 @@ pub(super) fn choose(input: Input<'_>) -> anyhow::Result<Plan> {
     if input.scope == Scope::QuorumLoss {
         (plan.missing).extend(registered.filter(|broker| planner.is_missing(*broker)));
     }
-    plan.lost = planner.lost(&plan);
+    plan.lost = planner.former_disks_of_internal_topics(&plan);
+    plan.loses_internal_topic = !plan.lost.is_empty();
+    let lost = planner.lost(&plan);
+    plan.lost.extend(lost);
     let down = mentioned.iter().filter(|it| planner.is_missing(**it));
     let others = down.chain(input.running.keys()).copied();
     plan.other_survivors = (others.filter(|it| !planner.stopped.contains_key(it))).collect();
@@ -279,6 +287,30 @@ impl<'a> Planner<'a> {
             .chain(members)
             .map(Member::id);
         all.filter(|it| !self.has_directory(*it)).collect()
+    }
+
+    /// The former directories of the stopped brokers of internal topics without a copy. The
+    /// metadata forgets a directory when its replacement registers.
+    fn former_disks_of_internal_topics(&self, plan: &Plan) -> BTreeSet<ReplicaId> {
+        let groups = plan.without_copy.keys().map(|it| &self.metadata.groups[it]);
+        let internal = groups.filter(|it| {
+            matches!(
+                it.name.rsplit_once('-'),
+                Some((SCHEMAS_TOPIC | AUDIT_TOPIC, _))
+            )
+        });
+        let holders = internal.flat_map(|it| &it.holders);
+        let brokers: BTreeSet<u32> = holders.map(|it| it.id().broker).collect();
+        let met = self.stopped.values().flat_map(|it| &it.met);
+        met.filter(|it| {
+            brokers.contains(&it.0) && self.stopped.contains_key(&it.0) && !it.1.is_nil()
+        })
+        .map(|it| ReplicaId {
+            broker: it.0,
+            directory: it.1.as_u128(),
+        })
+        .filter(|it| !self.has_directory(*it))
+        .collect()
     }
 
     /// The id under which a broker with a known directory opens its replica of a group.

@@ -142,7 +142,8 @@ pub(super) fn recover(args: &QuorumLossArgs) -> anyhow::Result<()> {
     let is_interrupted = directory.pending_decision().as_deref() == Some(INTERRUPTED);
     let is_rest_working = plan.waiting.is_empty() && plan.without_copy.is_empty();
     let is_participant = !args.reports.is_empty() || !args.lost.contains(&here);
-    let is_needed = !plan.deferred.is_empty() && is_rest_working && is_participant;
+    let is_needed = is_participant
+        && (plan.loses_internal_topic || (!plan.deferred.is_empty() && is_rest_working));
     if plan.groups.is_empty() && !is_needed && !is_interrupted {
         return nothing_to_change(&plan, args.lost.contains(&here).then_some(here));
     }

@@ -54,6 +54,43 @@ fn isolate(site: &Site, topics: &[&str]) {
     site.wait_backup();
 }
 
+/// Starts broker 3 on a new disk, which proves no loss until the operator has followed the runbook.
+fn replace_disk(site: &mut Site) {
+    site.cluster.node_mut(3).start();
+    site.cluster.wait_ready();
+    eventually("the refusal", || {
+        site.fails("topic delete __schemas --yes")
+            .find("an absent disk of broker 3")
+    });
+    site.kill();
+    let plan = follow_runbook(&mut site.cluster, &[3]);
+    assert_contains(&plan, &["broker 3 will be fenced"]);
+    site.cluster.wait_ready();
+    wait_lost(site);
+}
+
+fn wait_lost(site: &Site) {
+    eventually("a lost registry", || {
+        let printed = site.fails("remote restore --topic __schemas");
+        println!("{printed}");
+        printed.find("has no usable copy")
+    });
+}
+
+/// Registers a schema that [`flip_payload`] can find, and waits for its backup.
+fn register_large(site: &Site) -> i64 {
+    let doc = format!("to be corrupted {}", noise(1, 40_000));
+    let schema = serde_json::json!({"type": "record", "name": "large", "doc": doc, "fields": []});
+    let id = site
+        .cluster
+        .registry(1)
+        .register("large", &schema.to_string());
+    // A later write keeps the corruption from looking like a torn write.
+    register(site, "last");
+    site.wait_backup();
+    id
+}
+
 fn deleted_id(site: &Site, topic: &str) -> String {
     eventually("the former log in the backup", || {
         let mut topics = site.json::<Backup>("remote list").ok()?.topics.into_iter();
@@ -130,8 +167,8 @@ fn a_lost_registry_and_a_lost_audit_log_are_restored() {
     });
     // The broker might still return with its disk.
     assert_protected(&site);
-    site.cluster.node_mut(3).start();
-    site.cluster.wait_ready();
+    assert_contains(&site.fails("topic delete __audit --yes"), &["on broker 3"]);
+    replace_disk(&mut site);
 
     site.run("topic delete __schemas --yes");
     site.run("remote restore --topic __schemas");
@@ -223,29 +260,43 @@ fn a_registry_is_restored_after_each_loss_but_must_be_deleted_first() {
     let restore = "remote restore --topic __schemas";
     for _ in 0..2 {
         destroy(&mut site.cluster, &[3]);
-        site.cluster.node_mut(3).start();
-        site.cluster.wait_ready();
-        eventually("the refusal", || site.fails(restore).find("an absent disk"));
+        replace_disk(&mut site);
         site.run("topic delete __schemas --yes");
         site.run(restore);
         site.kafka.wait_leader("__schemas", 0);
         (0..2).for_each(|_| site.wait_backup());
     }
 
-    let doc = format!("to be corrupted {}", noise(1, 40_000));
-    let schema = serde_json::json!({"type": "record", "name": "large", "doc": doc, "fields": []});
-    site.cluster
-        .registry(1)
-        .register("large", &schema.to_string());
-    // A later write keeps the corruption from looking like a torn write.
-    register(&site, "last");
-    site.wait_backup();
+    register_large(&site);
     site.cluster.node_mut(3).kill();
     flip_payload(&site.cluster.node(3).data(), "to be corrupted");
     site.cluster.node_mut(3).start();
     site.cluster.wait_ready();
-    eventually("the refusal", || site.fails(restore).find("is corrupt"));
+    wait_lost(&site);
     site.run("topic delete __schemas --yes");
     site.run(restore);
+    assert_eq!(site.cluster.registry(1).get(&path).0, 200);
+}
+
+#[test]
+fn a_registry_with_a_leader_is_restored_if_an_entry_is_corrupt_on_all_replicas() {
+    let mut site = start(3, &["--pack-interval-ms=0"]);
+    let path = format!("/schemas/ids/{}", register_large(&site));
+    assert_contains(
+        &site.fails("topic delete __schemas --yes"),
+        &["a usable copy on brokers"],
+    );
+    let end = site.kafka.end("__schemas", 0) as usize;
+    (1..=3).for_each(|id| wait_held(&site.cluster, id, "__schemas", 0, end));
+    // A clean stop writes a checkpoint, so the replicas can lead without the entry.
+    for node in site.cluster.nodes_mut() {
+        assert!(node.terminate().success());
+        flip_payload(&node.data(), "to be corrupted");
+    }
+    site.restart();
+    site.kafka.wait_leader("__schemas", 0);
+    wait_lost(&site);
+    site.run("topic delete __schemas --yes");
+    site.run("remote restore --topic __schemas");
     assert_eq!(site.cluster.registry(1).get(&path).0, 200);
 }

@@ -45,20 +45,16 @@ pub(super) async fn prepare(
     let Some(existing) = schemas_topic::find(image) else {
         return Ok(remote.metadata.skip_schema_ids().await?);
     };
-    let Some(lost) = remote.metadata.confirm_loss(existing).await else {
-        return Err(refused(format!(
-            "{SCHEMAS_TOPIC} is restored only if all of its brokers are up, and none has a usable \
-             copy: see \"Internal topics\" in docs/BACKUP.md"
-        )));
-    };
-    let risk = if lost.is_empty {
-        "is empty, but an absent disk may have schemas that the backup lacks: check that all disks \
-         are mounted"
-    } else {
-        "is corrupt, but may have schemas that the backup lacks: check the backup with \
-         `drave remote check`"
-    };
-    Err(refused(format!(
-        "{SCHEMAS_TOPIC} {risk}, and then run `drave topic delete {SCHEMAS_TOPIC}`"
-    )))
+    Err(refused(
+        match remote.metadata.confirm_loss(existing).await {
+            Ok(_) => format!(
+                "{SCHEMAS_TOPIC} has no usable copy: check the backup with `drave remote check`, run \
+             `drave topic delete {SCHEMAS_TOPIC}`, and restore again"
+            ),
+            Err(reason) => format!(
+                "{SCHEMAS_TOPIC} is restored only if it is lost, but {reason}; see \"Internal topics\" \
+             in docs/BACKUP.md"
+            ),
+        },
+    ))
 }

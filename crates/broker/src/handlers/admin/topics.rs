@@ -367,7 +367,14 @@ async fn delete_by_name_or_id(
         if let Some(topic) = found
             && let Err(refusal) = protected_topics::check_change(&broker.config, topic)
         {
-            lost = Some(broker.metadata.confirm_loss(topic).await.ok_or(refusal)?);
+            let confirmed = broker.metadata.confirm_loss(topic).await;
+            lost = Some(confirmed.map_err(|reason| Refusal {
+                message: format!(
+                    "{} A lost topic can be deleted, but {reason}.",
+                    refusal.message
+                ),
+                ..refusal
+            })?);
         }
         if let Some((found, partitions)) = found.map(|topic| (topic.id, topic.partitions.len())) {
             if !seen.lock().unpoisoned().insert(found) {
