@@ -397,7 +397,10 @@ fn finalize_names_the_broker_with_an_older_version() {
     cluster.start_and_wait([1]);
     let is_older = upgrade(&cluster, "status")["highest"] != newest_level();
     let outdated = Value::from_iter(is_older.then_some(2));
-    assert_eq!(upgrade(&cluster, "finalize")["outdated_brokers"], outdated);
+    let output = cluster.cli(1, "cluster upgrade finalize --output json");
+    let printed: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    assert_eq!(printed["outdated_brokers"], outdated);
+    assert_eq!(output.status.code(), Some(i32::from(is_older)));
 }
 
 #[test]

@@ -56,13 +56,16 @@ pub(crate) async fn run(command: UpgradeCommand) -> anyhow::Result<()> {
             } else if outdated.is_empty() {
                 format!("the cluster is already on feature level {level}")
             } else {
-                format!("the upgrade is not finalized: the cluster stays on feature level {level}")
+                format!("the cluster stays on feature level {level}")
             };
-            print_done(
-                output,
-                &(sentence + &status.advice()),
-                json!({ "before": before, "level": level, "outdated_brokers": outdated }),
-            )
+            let fields = json!({ "before": before, "level": level, "outdated_brokers": outdated });
+            print_done(output, &sentence, fields)?;
+            anyhow::ensure!(
+                outdated.is_empty(),
+                "the upgrade is not finalized{}",
+                status.advice()
+            );
+            Ok(())
         }
     }
 }

@@ -63,7 +63,7 @@ pub enum RemoteError {
     )]
     UnknownCatalog(u64),
     /// The number of partitions whose leaders have not reported their manifests.
-    #[error("{0} partitions have no leader that reports their uploads")]
+    #[error("no leader reports the uploads of {0} of the partitions")]
     Unreported(usize),
     /// Existing topics refer to objects that the bucket has lost.
     #[error("objects are missing or corrupt, see `drave remote check`: {partition}: {cause}")]

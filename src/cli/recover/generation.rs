@@ -58,7 +58,7 @@ pub(super) fn scope(now: &Report, reports: &[Report]) -> anyhow::Result<Scope> {
         );
     }
     if let Some(fence) = now.fence.filter(|_| reports.is_empty()) {
-        bail!("nothing was changed: {fence}");
+        bail!("nothing was changed on broker {}: {fence}", now.broker);
     }
     let is_consistent = |it: &Report| !it.is_undecided && fences(it, reports).is_empty();
     Ok(if reports.iter().all(is_consistent) {

@@ -183,7 +183,9 @@ impl Image {
             names += &format!("{comma}{coordinators} coordinator groups");
         }
         let replicas = partitions + coordinators;
-        (replicas > 0).then(|| format!("broker {broker} still holds {replicas} replicas: {names}"))
+        let plural = if replicas == 1 { "" } else { "s" };
+        (replicas > 0)
+            .then(|| format!("broker {broker} still holds {replicas} replica{plural}: {names}"))
     }
 
     /// Updates all placements to the brokers' current directories. Needed only when a broker
