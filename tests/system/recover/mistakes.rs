@@ -40,6 +40,8 @@ struct Run {
     informed: BTreeSet<i32>,
     /// Those of them that were not refused. The operator never calls their disks lost.
     members: BTreeSet<i32>,
+    /// The lost brokers whose original disks are gone.
+    replaced: BTreeSet<i32>,
 }
 
 impl Run {
@@ -70,6 +72,7 @@ impl Run {
             hung: BTreeSet::new(),
             informed: BTreeSet::new(),
             members: BTreeSet::new(),
+            replaced: BTreeSet::new(),
         }
     }
 
@@ -93,6 +96,8 @@ impl Run {
                 Step::Start(brokers) => self.start(&brokers),
                 Step::ReplaceDisk(id) if self.members.contains(&id) => {}
                 Step::ReplaceDisk(id) => self.replace_disk(id),
+                Step::Resume if self.oracle.acknowledged > 0 => {}
+                Step::Resume => self.resume(),
                 Step::Report(id) => self.report(id),
                 Step::Recover(id, form) => self.recover(id, form),
                 Step::Interrupt(id, form) => self.interrupt(id, form),
@@ -180,9 +185,52 @@ impl Run {
     fn replace_disk(&mut self, id: i32) {
         self.stop(id);
         self.informed.remove(&id);
+        self.replaced.insert(id);
         let data = self.cluster.node(id).data();
         fs::remove_dir_all(&data).unwrap();
         fs::create_dir(data).unwrap();
+    }
+
+    /// Exchanges a broker's disk with its spare, which is empty at first.
+    fn swap_disk(&mut self, id: i32) {
+        self.stop(id);
+        self.informed.remove(&id);
+        let data = self.cluster.node(id).data();
+        let [spare, moved] = ["spare", "moved"].map(|it| data.with_extension(it));
+        fs::create_dir_all(&spare).unwrap();
+        for (from, to) in [(&data, &moved), (&spare, &data), (&moved, &spare)] {
+            fs::rename(from, to).unwrap();
+        }
+    }
+
+    fn resume(&mut self) {
+        let (all, survivors) = (self.all.clone(), self.script.survivors.clone());
+        let mut lost = self.script.lost.clone();
+        lost.retain(|id| !self.members.contains(id) && !self.replaced.contains(id));
+        lost.iter().for_each(|id| self.swap_disk(*id));
+        self.finish_recovery();
+        self.informed.extend(&all);
+        self.members.extend(&all);
+        self.send_traffic();
+        assert!(self.oracle.acknowledged > 0, "no record is at stake");
+
+        lost.iter().for_each(|id| self.swap_disk(*id));
+        self.start(&lost);
+        all.iter().for_each(|id| self.stop(*id));
+        survivors
+            .iter()
+            .for_each(|id| self.recover(*id, Form::WithReports));
+        self.start(&lost);
+        lost.iter().for_each(|id| self.swap_disk(*id));
+        self.informed.extend(&all);
+    }
+
+    fn finish_recovery(&mut self) {
+        // A survivor that has run with the lost brokers may notice its divergence only now.
+        if let Err(line) = self.follow_runbook() {
+            assert!(line.contains("the cluster has lost"), "{line}");
+            self.follow_runbook().expect("the brokers form one cluster");
+        }
     }
 
     fn report_path(&self, id: i32) -> PathBuf {
@@ -298,11 +346,7 @@ fn an_operator_who_makes_mistakes_loses_no_acknowledged_record() {
         println!("RECOVERY_SEEDS={seed}..{end}: drill {drill}, hung brokers {hangs}");
         let mut run = Run::new(script);
         run.play();
-        // A survivor that has run with the lost brokers may notice its divergence only now.
-        if let Err(line) = run.follow_runbook() {
-            assert!(line.contains("the cluster has lost"), "{line}");
-            run.follow_runbook().expect("the brokers form one cluster");
-        }
+        run.finish_recovery();
         let kafka = run.cluster.kafka();
         for partition in 0..run.partitions {
             run.oracle.check(&kafka, partition);

@@ -10,6 +10,9 @@ pub(super) enum Step {
     Start(Vec<i32>),
     /// Gives a lost broker an empty disk, unless it has joined the recovered cluster.
     ReplaceDisk(i32),
+    /// If no record has been acknowledged yet, follows the runbook with spare disks until clients
+    /// can write. The lost disks then boot again.
+    Resume,
     Report(i32),
     Recover(i32, Form),
     /// Like `Recover`, but kills the command once it has changed the directory.
@@ -61,6 +64,9 @@ impl Script {
                 _ => steps.insert(at, Step::Recover(survivor, form)),
             }
         }
+        if seed % 4 == 2 {
+            steps.push(Step::Resume);
+        }
         if seed % 4 == 1 {
             steps.extend(lost.iter().map(|id| Step::ReplaceDisk(*id)));
         }
@@ -75,6 +81,7 @@ impl Script {
             .filter(|_| random.random_bool(0.3 * disorder));
         steps.extend(repeated.map(|id| Step::Recover(*id, Form::WithReports)));
         steps.extend([Step::Start(lost.clone()), Step::Start(survivors.clone())]);
+        steps.push(Step::Resume);
         Script {
             survivors,
             lost,
