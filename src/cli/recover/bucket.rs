@@ -8,6 +8,7 @@ use anyhow::{Context, ensure};
 use drave_admin::inspect::times;
 use drave_cli::output::{causes, count, print_line, print_message, table};
 use drave_config::Config;
+use drave_metadata::schemas_topic::SCHEMAS_TOPIC;
 use drave_metadata::state::image::{METADATA_GROUP, PARTITION_GROUP_MIN};
 use drave_partition::tiers::manifest::ChainKind;
 use drave_remote::bucket::Bucket;
@@ -73,15 +74,29 @@ fn compare(catalog: &Catalog, plan: &Plan, reports: &[Report]) -> Vec<String> {
     } else {
         paragraphs.push(format!("{backup} has newer records than the kept copies:"));
         let header = ["PARTITION", "KEPT END OFFSET", "END OFFSET IN BUCKET"];
+        let registry = format!("{SCHEMAS_TOPIC}-0");
+        let has_registry = rows.iter().any(|row| row[0] == registry);
+        let has_other_topics = rows.len() > usize::from(has_registry);
         paragraphs.push(table(&header, rows).trim_fmt());
-        paragraphs.push(String::from(if is_ahead {
-            "To get these records, restore a new cluster with `drave remote restore`, instead of \
-             this recovery or beside it."
+        if is_ahead {
+            paragraphs.push(String::from(
+                "To get these records, restore a new cluster with `drave remote restore`, instead \
+                 of this recovery or beside it.",
+            ));
         } else {
-            "To get these records, run `drave remote restore --topic NAME --topic-id ID --as NEW` \
-             after the recovery. They expire after remote.deleted.topic.retention.ms (by default \
-             1 day)."
-        }));
+            paragraphs.extend(has_other_topics.then(|| {
+                String::from(
+                    "To get these records, run `drave remote restore --topic NAME --topic-id ID \
+                     --as NEW` after the recovery.",
+                )
+            }));
+            paragraphs.extend(has_registry.then(|| {
+                format!("Restore {SCHEMAS_TOPIC} as in \"Internal topics\", never with --as.")
+            }));
+            paragraphs.push(String::from(
+                "The records expire after remote.deleted.topic.retention.ms (by default 1 day).",
+            ));
+        }
     }
     if is_ahead {
         paragraphs.push(String::from(
@@ -107,7 +122,7 @@ fn compare(catalog: &Catalog, plan: &Plan, reports: &[Report]) -> Vec<String> {
         ));
     }
     if paragraphs.len() > 1 {
-        paragraphs.push("See \"Restore after a recovery\" in docs/BACKUP.md.".to_owned());
+        paragraphs.push("See docs/RESTORE-AFTER-RECOVERY.md.".to_owned());
     }
     paragraphs
 }

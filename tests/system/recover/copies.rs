@@ -16,7 +16,7 @@ use crate::cluster::kafka::{self, Kafka, code, eventually, topic_name};
 use crate::cluster::transactions::{Producer, Protocol};
 use crate::cluster::{Cluster, drave};
 use crate::security::succeeds;
-use crate::share_groups::requests::{Caller, alter, start_offset};
+use crate::share_groups::{Caller, alter, start_offset};
 use crate::steps::StartBrokers;
 
 const NOT_ENOUGH_REPLICAS: i16 = 19;

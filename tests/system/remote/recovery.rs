@@ -1,4 +1,4 @@
-//! Follows "Restore after a recovery" in docs/BACKUP.md.
+//! Follows docs/RESTORE-AFTER-RECOVERY.md.
 
 use std::fs;
 
@@ -209,7 +209,12 @@ fn records_schemas_and_offsets_are_restored_after_their_groups_have_restarted_em
     let plan = follow_runbook_with(&mut site.cluster, &[3], &["--lost=3"]);
     assert_contains(
         &plan,
-        &["has newer records", "--topic-id", "Copy the bucket"],
+        &[
+            "has newer records",
+            "--topic-id",
+            "never with --as",
+            "Copy the bucket",
+        ],
     );
     site.cluster.wait_ready();
 

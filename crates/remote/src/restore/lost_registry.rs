@@ -53,7 +53,7 @@ pub(super) async fn prepare(
             ),
             Err(reason) => format!(
                 "{SCHEMAS_TOPIC} is restored only if it is lost, but {reason}; see \"Internal topics\" \
-             in docs/BACKUP.md"
+             in docs/RESTORE-AFTER-RECOVERY.md"
             ),
         },
     ))

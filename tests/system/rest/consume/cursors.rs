@@ -79,7 +79,10 @@ fn a_cursor_fails_if_other_records_have_taken_the_offsets_that_it_has_read() {
     // The lost record has a leader epoch that the snapshot does not know.
     cluster = cluster.start_all();
     write(&kafka, "orders", 0, "lost");
-    let (flags, report) = (cluster.node(1).flags(), cluster.dir().join("report.json"));
+    let (flags, report) = (
+        cluster.node(1).flags().to_vec(),
+        cluster.dir().join("report.json"),
+    );
     let recover = |arguments: &[&str]| {
         let mut command = std::process::Command::new(crate::cluster::drave());
         succeeds(
