@@ -86,6 +86,8 @@ pub const READ_OFFSETS_IN_PAUSE: PlantedBug = PlantedBug::named("read-offsets-in
 pub const LEAK_INTO_SNAPSHOT: PlantedBug = PlantedBug::named("leak-into-snapshot");
 /// Retention deletes records that a backup has pinned for its consistent point.
 pub const EXPIRE_PINNED: PlantedBug = PlantedBug::named("expire-pinned");
+/// The account of a restore omits the records that groups read again after a rewind.
+pub const IGNORE_REWINDS: PlantedBug = PlantedBug::named("ignore-rewinds");
 /// A backup takes its consistent snapshot of offsets without pausing transaction commits.
 pub const SKIP_COMMIT_PAUSE: PlantedBug = PlantedBug::named("skip-commit-pause");
 /// A restore leaves the input that groups have yet to read to the topic's usual retention.
@@ -173,6 +175,7 @@ pub fn check(others: &[PlantedBug]) -> anyhow::Result<()> {
         READ_OFFSETS_IN_PAUSE,
         LEAK_INTO_SNAPSHOT,
         EXPIRE_PINNED,
+        IGNORE_REWINDS,
         SKIP_COMMIT_PAUSE,
         EXPIRE_RESTORED_INPUT,
         IGNORE_SILENT_GROUPS,

@@ -1,8 +1,10 @@
 //! The requests and responses of `drave remote restore` and `drave remote list`.
 
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use crate::mirror_api::OpenTransaction;
+use crate::state::account::Account;
 pub use crate::state::remote::{CatalogId, Request, Step};
 pub use crate::state::restore_gaps::{Cause, Gap, Options};
 
@@ -15,22 +17,25 @@ pub struct Choice {
     pub before_adoption: bool,
     /// The catalog of the preview, which is restored even if there is a newer one.
     pub catalog: Option<CatalogId>,
+    /// Whether the restore may begin although its account has unknown counts.
+    #[serde(default)]
+    pub accept_unknown: bool,
 }
 
 /// The state of a broker's count of what a restore of the whole cluster would discard.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Preview {
-    /// The backup has no transactions, or the cluster is not empty.
+    /// The cluster is not empty.
     NoChoice,
     /// The next query continues the count.
     Reading,
     /// The count has ended.
-    Ready(Discarded),
+    Ready(Box<Discarded>),
 }
 
-/// What each choice of point discards.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// What each choice of point discards. The totals are for clients that predate the accounts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Discarded {
     /// The catalog that was counted.
     pub catalog: Option<CatalogId>,
@@ -38,6 +43,10 @@ pub struct Discarded {
     pub backup_at_ms: i64,
     /// The time of its consistent point, if it has one.
     pub point_at_ms: Option<i64>,
+    /// The account of a restore to the consistent point; `None` from an earlier release.
+    pub consistent: Option<Account>,
+    /// The account of a restore with `--latest`; `None` from an earlier release.
+    pub latest: Option<Account>,
     /// The committed records that only `--latest` restores.
     pub committed: Count,
     /// The records without a marker in their partition, which both choices abort.
@@ -46,7 +55,7 @@ pub struct Discarded {
     pub deleted_input_at_point: u64,
     /// The same for `--latest`.
     pub deleted_input_at_end: u64,
-    /// The number of offsets that groups without an offset at the point read again.
+    /// The number of offsets that groups read again after a restore to the point.
     pub new_group_input: u64,
     /// Whether some topics are restored from before an adoption, with an earlier point.
     pub has_earlier_point: bool,
@@ -66,6 +75,12 @@ pub struct Count {
 /// The current or last restore.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Progress {
+    /// The id of the restore; `None` from an earlier release.
+    pub id: Option<Uuid>,
+    /// The restored catalog; `None` from an earlier release.
+    pub catalog: Option<CatalogId>,
+    /// The lost and repeated records; `None` if the restore began before feature level 14.
+    pub account: Option<Account>,
     /// The request that started the restore.
     pub request: Request,
     /// The kinds of data loss that the operator has accepted.
@@ -128,6 +143,8 @@ pub struct Restored {
 /// The newest catalog of a bucket.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Backup {
+    /// The id of the catalog; `None` from an earlier release.
+    pub catalog: Option<CatalogId>,
     /// The URL of the bucket.
     pub url: String,
     /// The cluster that wrote the catalog.

@@ -8,6 +8,7 @@ pub mod mirrors;
 pub mod reassignments;
 pub mod records;
 pub mod remote;
+pub mod restore;
 pub mod topics;
 pub mod trim;
 

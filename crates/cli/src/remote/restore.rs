@@ -1,32 +1,31 @@
 //! `drave remote restore` and `drave remote list`.
-//!
-//! The cluster completes a restore without the client, so the command can be interrupted and
-//! repeated.
 
-use std::time::Duration;
-
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, bail};
 use clap::Args;
 use drave_admin::inspect::times;
+use drave_admin::operate::restore::{Command, Event, Terminal, list_gaps};
 use drave_metadata::remote_api::{Action, Query};
 use drave_metadata::restore_api::{
-    Backup, Choice, Options, PartitionProgress, Progress, Request, Restored, Step,
+    Backup, Choice, Discarded, Options, Progress, Request, Restored, Step,
 };
-use indicatif::HumanBytes;
+use indicatif::{HumanBytes, ProgressBar};
+use kafka_protocol::ResponseError;
+use serde::de::DeserializeOwned;
 use serde_json::json;
-use tokio::time::{Instant, sleep};
 
 use super::preview;
-use super::session::{POLL_INTERVAL, RemoteArgs, Session};
+use super::session::{RemoteArgs, Session};
+use crate::account;
 use crate::confirm::confirm;
+use crate::explained::client_error;
 use crate::mirror::session::progress_bar;
 use crate::output::{Output, count, print_done, print_json, print_line, print_message, table};
 use crate::unsafe_change::UnsafeChange;
 
+const WAITING: &str =
+    "waiting for up to one backup interval, to check that the original has stopped";
 const CONTINUES: &str = "the restore continues in the cluster: repeat the command to follow it, or \
                          run `drave remote restore --cancel`";
-/// Delay before a gap is reported, so that the brokers can notice a repaired object.
-const GAPS_WAIT: Duration = Duration::from_secs(2);
 
 /// Arguments of `drave remote list`.
 #[derive(Args)]
@@ -54,7 +53,8 @@ pub struct RestoreArgs {
         long,
         value_name = "ID",
         requires = "topic",
-        allow_hyphen_values = true
+        allow_hyphen_values = true,
+        hide_short_help = true
     )]
     topic_id: Option<String>,
     /// Restore the topic under this name
@@ -70,6 +70,9 @@ pub struct RestoreArgs {
     /// Restore all other records if some are missing, and list the gaps
     #[arg(long)]
     skip_missing: bool,
+    /// Restore even if some lost records cannot be counted; implied by --latest and --skip-missing
+    #[arg(long, conflicts_with = "cancel")]
+    accept_unknown: bool,
     /// Restore the last consistent point even if it is old, and abort all later transactions
     #[arg(long, conflicts_with_all = ["topic", "latest"])]
     consistent: bool,
@@ -81,7 +84,7 @@ pub struct RestoreArgs {
     #[arg(long, conflicts_with = "topic")]
     adopt: bool,
     /// Restore the last backup of the cluster that owned the bucket before its adoption
-    #[arg(long, conflicts_with_all = ["topic", "adopt"])]
+    #[arg(long, conflicts_with_all = ["topic", "adopt"], hide_short_help = true)]
     before_adoption: bool,
     /// Do not ask for confirmation of --adopt on a terminal
     #[arg(long)]
@@ -128,7 +131,8 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<()> {
     let session = args.remote.session();
     if args.cancel {
         session.act(Action::CancelRestore).await?;
-        let is_cancelled = describe(&session).await?.step != Step::Done;
+        let progress: Option<Progress> = session.query(None, Query::Restore).await?;
+        let is_cancelled = progress.context("the cluster has no restore")?.step != Step::Done;
         let sentence = if is_cancelled {
             "Cancelled the restore and deleted its topics."
         } else {
@@ -139,17 +143,6 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<()> {
             sentence,
             json!({ "cancelled": is_cancelled }),
         );
-    }
-    let query = Query::Preview {
-        from: args.from.clone(),
-        before_adoption: args.before_adoption,
-    };
-    let discarded = match args.topic {
-        Some(_) => None,
-        None => preview::show(&session, query).await?,
-    };
-    if args.adopt && !args.yes {
-        confirm("Take the bucket over? The original cluster can then no longer use it.")?;
     }
     let request = Request {
         from: args.from,
@@ -165,136 +158,121 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<()> {
         latest: args.latest,
     };
     let choice = Choice {
-        catalog: discarded.and_then(|it| it.catalog),
+        catalog: None,
+        accept_unknown: args.accept_unknown,
         consistent: args.consistent,
         before_adoption: args.before_adoption,
     };
-    let action = if choice != Choice::default() {
-        Action::RestoreChosen(request.clone(), options, choice)
-    } else if options == Options::default() {
-        Action::Restore(request.clone())
-    } else {
-        Action::RestoreWith(request.clone(), options)
+    let command = Command {
+        request,
+        options,
+        choice,
+        timeout: session.timeout,
     };
-    session.act(action).await?;
-    let mut progress = follow(&session)
-        .await
-        .inspect_err(|_| print_message("note", CONTINUES))?;
-    let problem = progress.problem.clone();
-    let cancel_reason = || problem.unwrap_or_else(|| "the restore was cancelled".to_owned());
-    if (&progress.request.topic, &progress.request.new_name) != (&request.topic, &request.new_name)
-    {
-        ensure!(
-            request.adopt && progress.has_adopted,
-            "a later restore has replaced the report of this one"
-        );
-        return print_done(
+    let mut screen = Screen {
+        session: &session,
+        confirms: args.adopt && !args.yes,
+        preview: None,
+        bar: None,
+        last_note: "",
+    };
+    let outcome = command.run(&mut screen).await;
+    let has_begun = screen.bar.take().is_some();
+    let report = match outcome {
+        Ok(report) => report,
+        Err(error) => {
+            if has_begun {
+                print_message("note", CONTINUES);
+            } else if let Some(it) = screen.preview.filter(|_| error.is::<UnsafeChange>()) {
+                preview::print_accounts(session.output, &it)?;
+            }
+            return Err(error);
+        }
+    };
+    if let Some(progress) = report.progress {
+        print_report(&session, progress, report.was_finished)?;
+    } else if report.refusal.is_none() {
+        print_done(
             session.output,
             "Adopted the bucket.",
             json!({ "has_adopted": true }),
-        );
+        )?;
     }
-    if progress.step == Step::Cancelled {
-        bail!(UnsafeChange(cancel_reason()));
-    }
-    let mut reports = progress.partitions.iter().flat_map(|it| &it.restored);
-    if !progress.owns_source && reports.any(|it| it.attached_end_offset > it.start_offset) {
-        progress.warnings.push(format!(
-            "the attached records depend on the objects in {}, and are lost if its owner deletes them: \
-             use --adopt or --download for a permanent restore",
-            progress.url
-        ));
-    }
-    let losses = discarded.and_then(|it| preview::warning(&it, options.latest));
-    progress.warnings.extend(losses);
-    print_report(&session, &progress)?;
-    if request.adopt && !progress.owns_source {
-        bail!(UnsafeChange(format!(
-            "the topics are restored, but the bucket is not adopted: {}",
-            cancel_reason()
-        )));
+    if let Some(refusal) = report.refusal {
+        bail!(UnsafeChange(refusal));
     }
     Ok(())
 }
 
-async fn describe(session: &Session) -> anyhow::Result<Progress> {
-    let progress: Option<Progress> = session.query(None, Query::Restore).await?;
-    progress.context("the cluster has no restore")
+/// What a running command has shown.
+struct Screen<'a> {
+    session: &'a Session,
+    confirms: bool,
+    preview: Option<Discarded>,
+    /// Exists once the restore has begun.
+    bar: Option<ProgressBar>,
+    last_note: &'static str,
 }
 
-/// Waits until the restore ends. Fails if a problem blocks all progress for the whole timeout.
-async fn follow(session: &Session) -> anyhow::Result<Progress> {
-    let (bar, mut furthest, mut since) = (progress_bar(), (Step::Waiting, 0), Instant::now());
-    let mut note =
-        Some("waiting for up to one backup interval, to check that the original has stopped");
-    loop {
-        let progress = describe(session).await?;
-        if let Some(note) = note.take_if(|_| progress.step == Step::Waiting) {
-            print_message("note", note);
+impl Screen<'_> {
+    fn note(&mut self, text: &'static str) {
+        if std::mem::replace(&mut self.last_note, text) != text {
+            print_message("note", text);
         }
-        let (mut done, mut total, mut reached) = (0, 0, 0);
-        for partition in &progress.partitions {
-            if let Some(it) = &partition.restored {
-                done += i128::from(it.end_offset - it.start_offset);
-                total += i128::from(partition.backup_end_offset - it.start_offset);
-                reached += i128::from(it.end_offset) + 1;
-            }
-        }
-        bar.set_length(total.max(1) as u64);
-        bar.set_position(done as u64);
-        bar.set_message(activity(progress.step));
-        let problem = progress
-            .problem
-            .clone()
-            .filter(|_| progress.step.is_active());
-        let problem = problem.or_else(|| progress.partitions.iter().find_map(problem_of));
-        if problem.is_none() || (progress.step, reached) > furthest {
-            (furthest, since) = ((progress.step, reached), Instant::now());
-        }
-        let is_stalled = since.elapsed() >= session.timeout;
-        if !progress.step.is_active() && (problem.is_none() || is_stalled) {
-            return Ok(progress);
-        }
-        if (is_stalled || (is_blocked(&progress) && since.elapsed() >= GAPS_WAIT))
-            && !progress.options.skip_missing
-            && let Some(gaps) = list_gaps(&progress)
-        {
-            bail!(
-                "the backup lacks these records:{gaps}\nRepair the objects, or repeat the command with --skip-missing."
-            );
-        }
-        if let Some(problem) = problem.filter(|_| is_stalled) {
-            bail!("the restore is stalled: {problem}");
-        }
-        sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Whether every partition is fully copied or blocked by a gap. Always `false` for a point-in-time
-/// restore, which the controller cancels in that state.
-fn is_blocked(progress: &Progress) -> bool {
-    let is_copied = |it: &PartitionProgress| it.restored.as_ref().is_some_and(|it| it.is_copied);
-    progress.request.until_ms.is_none()
-        && progress
-            .partitions
-            .iter()
-            .all(|it| is_copied(it) || !it.gaps.is_empty())
+impl Terminal for Screen<'_> {
+    async fn query<T: DeserializeOwned>(&mut self, query: Query) -> anyhow::Result<T> {
+        self.session.query(None, query).await.map_err(|error| {
+            let code = client_error(&error).and_then(|it| it.code());
+            if code == Some(ResponseError::PolicyViolation.code()) {
+                UnsafeChange(error.to_string()).into()
+            } else {
+                error
+            }
+        })
+    }
+
+    async fn act(&mut self, action: Action) -> anyhow::Result<()> {
+        self.session.act(action).await.map(drop)
+    }
+
+    fn show(&mut self, event: Event<'_>) -> anyhow::Result<()> {
+        match event {
+            Event::Counting => self.note("reading the records after the consistent point"),
+            Event::Beginning(discarded) => {
+                self.preview = discarded.cloned();
+                discarded.into_iter().for_each(preview::print_totals);
+                if self.confirms {
+                    confirm(
+                        "Take the bucket over? The original cluster can then no longer use it.",
+                    )?;
+                }
+            }
+            Event::Begun => self.bar = Some(progress_bar()),
+            Event::Progress(progress) => {
+                if progress.step == Step::Waiting {
+                    self.note(WAITING);
+                }
+                self.bar.iter().for_each(|bar| update(bar, progress));
+            }
+        }
+        Ok(())
+    }
 }
 
-/// Lists the gaps, if any, one per line.
-fn list_gaps(progress: &Progress) -> Option<String> {
-    let lines = progress.partitions.iter().flat_map(|it| {
-        (it.gaps.iter()).map(|gap| format!("\n  {}-{}: {gap}.", it.topic, it.partition))
-    });
-    Some(lines.collect::<String>()).filter(|it| !it.is_empty())
-}
-
-fn problem_of(it: &PartitionProgress) -> Option<String> {
-    let problem = match &it.restored {
-        Some(restored) => restored.problem.as_deref()?,
-        None => "no leader responds",
-    };
-    Some(format!("{}-{}: {problem}", it.topic, it.partition))
+fn update(bar: &ProgressBar, progress: &Progress) {
+    let (mut done, mut total) = (0, 0);
+    for partition in &progress.partitions {
+        if let Some(it) = &partition.restored {
+            done += i128::from(it.end_offset - it.start_offset);
+            total += i128::from(partition.backup_end_offset - it.start_offset);
+        }
+    }
+    bar.set_length(total.max(1) as u64);
+    bar.set_position(done as u64);
+    bar.set_message(activity(progress.step));
 }
 
 fn activity(step: Step) -> &'static str {
@@ -309,9 +287,21 @@ fn activity(step: Step) -> &'static str {
     }
 }
 
-fn print_report(session: &Session, progress: &Progress) -> anyhow::Result<()> {
+fn print_report(
+    session: &Session,
+    mut progress: Progress,
+    was_finished: bool,
+) -> anyhow::Result<()> {
+    let mut reports = progress.partitions.iter().flat_map(|it| &it.restored);
+    if !progress.owns_source && reports.any(|it| it.attached_end_offset > it.start_offset) {
+        progress.warnings.push(format!(
+            "the attached records depend on the objects in {}, and are lost if its owner deletes them: \
+             use --adopt or --download for a permanent restore",
+            progress.url
+        ));
+    }
     if session.output.output == Output::Json {
-        return print_json(progress);
+        return print_json(&progress);
     }
     let rows = progress.partitions.iter().map(|it| {
         let mut row = vec![it.topic.clone(), it.partition.to_string()];
@@ -336,23 +326,33 @@ fn print_report(session: &Session, progress: &Progress) -> anyhow::Result<()> {
         "COMPLETE UP TO",
     ];
     print_line(&table(&header, rows).trim_fmt())?;
+    if let Some(it) = &progress.account {
+        print_line(&format!(
+            "\nCompared with the backup:\n{}\n",
+            account::format(it)
+        ))?;
+    }
     let topics = progress
         .partitions
         .iter()
         .filter(|it| it.partition == 0)
         .count();
     let is_adopted = progress.has_adopted && progress.request.topic.is_none();
-    let adopted = if is_adopted {
-        ", and adopted the bucket"
+    let (verb, adopted) = if was_finished {
+        ("An earlier command has restored", ". The bucket is adopted")
     } else {
-        ""
+        ("Restored", ", and adopted the bucket")
     };
-    print_line(&format!(
-        "Restored {} from {}{adopted}.",
+    let (topics, adopted) = (
         count(topics, "topic"),
-        progress.url
-    ))?;
-    if let Some(gaps) = list_gaps(progress) {
+        if is_adopted { adopted } else { "" },
+    );
+    print_line(&format!("{verb} {topics} from {}{adopted}.", progress.url))?;
+    // Accounts and holds need the same feature level.
+    if progress.account.is_some() && !was_finished {
+        print_line("Retention is on hold for 24 hours: see `drave topic holds`.")?;
+    }
+    if let Some(gaps) = list_gaps(&progress) {
         print_message("warning", &format!("these records are missing:{gaps}"));
     }
     for warning in &progress.warnings {

@@ -7,6 +7,7 @@ use drave_admin::inspect::remote;
 use drave_auth::authorizer::Resource;
 use drave_http::http_server::Caller;
 use drave_metadata::remote_api::TopicStatus;
+use drave_metadata::restore_api::Step;
 use drave_metadata::state::acls::Operation;
 use serde_json::{Value, json};
 
@@ -32,7 +33,21 @@ pub(super) async fn status(
         }))
     };
     let shared = console.shared(&caller, CachedQuery::Remote, load);
-    Ok(UncachedJson(page.of(&*shared.await?, "topics", "name")))
+    let mut body = page.of(&*shared.await?, "topics", "name");
+    body["restore"] = json!(last_restore(&console, &caller));
+    Ok(UncachedJson(body))
+}
+
+/// Returns the last restore with its account, if the caller may run restores.
+fn last_restore(console: &Console, caller: &Caller) -> Option<Value> {
+    let (permissions, image) = (console.permissions(caller), console.broker.metadata.image());
+    let (restore, account) = (
+        image.remote.restore.as_ref()?,
+        image.remote.account.as_deref()?,
+    );
+    let may = |operation| permissions.allows(operation, Resource::Cluster);
+    (may(Operation::Alter) && may(Operation::AlterConfigs) && restore.step != Step::Cancelled)
+        .then(|| json!({ "url": restore.source.url, "step": restore.step, "account": account }))
 }
 
 fn topic_row(topic: &TopicStatus) -> Value {

@@ -2,7 +2,7 @@
 // The bucket with the backup lag and its problems, and each topic's size in both tiers.
 
 import { useAnswer } from './ask.js';
-import { Finder, Pages, Problem, Sentence, Table, address, bytes, number, paged, seconds } from './parts.js';
+import { Account, Finder, Pages, Problem, Sentence, Table, address, bytes, number, paged, seconds } from './parts.js';
 import { html } from './vendor/preact.js';
 
 export const MODES = { tiered: 'tiered', copy_disabled: 'tiered, copying disabled', backup: 'backup only', local: 'local only' };
@@ -31,6 +31,11 @@ export function Remote({ route }) {
     ${answer && html`<p class="quiet">${answer.url ?? disabled}</p>`}
     ${answer?.url && html`<p>${backupText(answer.backup)}</p>`}
     ${answer?.problems.map((text) => html`<p class="problem"><${Sentence} text=${text} /></p>`)}
+    ${answer?.restore &&
+    html`
+      <${Account} label=${answer.restore.step === 'done' ? 'Last restore' : 'Restore in progress'} rows=${answer.restore.account} />
+      <p class="quiet">Compared with the backup in ${answer.restore.url}.</p>
+    `}
     ${answer?.all > 0 &&
     html`
       <div class="head">

@@ -45,11 +45,46 @@ pub enum Cause {
     OffsetsNotCopied,
     /// The records belong to a transaction without a marker, which is aborted.
     OpenTransaction,
+    /// The records were committed after the consistent point of a backup.
+    AfterPoint,
+    /// A group resumes at its offset from the consistent point.
+    Rewound,
+    /// A share group may have acknowledged the records, but only its start offset is kept.
+    ShareAcknowledgements,
+    /// A group's offset is before the start of the restored log.
+    InputDeleted,
+    /// The records were written after the consistent point, and deleted before their backup.
+    DeletedAfterPoint,
+    /// A group's offset is after the end of the restored log.
+    OffsetBeyondEnd,
+    /// The backup was behind or off.
+    NotUploaded,
+    /// The backup has a gap.
+    MissingRecords,
+    /// Transactions can be restored in part.
+    PartialTransactions,
+    /// The topic has only its backup from before an adoption.
+    BeforeAdoption,
 }
 
 impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(f)
+    }
+}
+
+/// For messages, which cannot contain a table.
+impl fmt::Display for Row {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let topic = self.topic.as_deref().unwrap_or("any topic");
+        write!(f, "{} in {topic}", self.cause)?;
+        if let Some(group) = &self.group {
+            write!(f, " for group {group}")?;
+        }
+        if self.unknown {
+            return Ok(());
+        }
+        write!(f, " ({} lost, {} repeated)", self.lost, self.repeated)
     }
 }
 

@@ -208,7 +208,8 @@ impl MetadataMachine {
     fn change_remote(&mut self, change: RemoteChange) -> Result<(), RemoteRefusal> {
         let image = &self.state.image;
         if let RemoteChange::BeginRestore(previous, restore)
-        | RemoteChange::BeginRestoreWith(previous, restore, _) = &change
+        | RemoteChange::BeginRestoreWith(previous, restore, _)
+        | RemoteChange::BeginCountedRestore(previous, restore, ..) = &change
             && image.remote.restore_id() == *previous
         {
             let (count, topics) =

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::state::account::Account;
 use crate::state::names::collision_key;
 use crate::state::restore_gaps::{Gap, Losses, Options};
 
@@ -30,6 +31,10 @@ pub struct RemoteState {
     /// The options and gaps of the restore. A checkpoint stores them in a separate field.
     #[serde(skip)]
     pub losses: Losses,
+    /// The account of the restore, if it began at feature level 14 or later. A checkpoint stores it
+    /// in a separate field.
+    #[serde(skip)]
+    pub account: Option<Arc<Account>>,
 }
 
 /// Identifies a catalog in a bucket.
@@ -192,6 +197,10 @@ pub enum RemoteChange {
         /// The new gaps.
         after: Vec<Gap>,
     },
+    /// Like `BeginRestoreWith`, but with an account. Needs feature level 14.
+    BeginCountedRestore(Option<Uuid>, Arc<Restore>, Options, Account),
+    /// Like `AdvanceRestore`, and adds rows to the account once. Needs feature level 14.
+    AdvanceCountedRestore(Uuid, Step, Account),
 }
 
 /// Why a change is refused.
@@ -282,6 +291,7 @@ impl RemoteState {
         previous: Option<Uuid>,
         mut restore: Arc<Restore>,
         options: Options,
+        account: Option<Account>,
     ) -> Result<(), RemoteRefusal> {
         if self.restore_id() == Some(restore.id) {
             return Ok(());
@@ -301,6 +311,7 @@ impl RemoteState {
             .new_sources
             .retain(|origin, url| self.sources.insert(*origin, url.clone()).is_none());
         self.restore = Some(restore);
+        self.account = account.map(Arc::new);
         self.losses = Losses {
             options,
             ..Losses::default()
@@ -360,10 +371,23 @@ impl RemoteState {
                 self.catalog = Some(next);
             }
             RemoteChange::BeginRestore(previous, restore) => {
-                self.begin(previous, restore, Options::default())?
+                self.begin(previous, restore, Options::default(), None)?
             }
             RemoteChange::BeginRestoreWith(previous, restore, options) => {
-                self.begin(previous, restore, options)?
+                self.begin(previous, restore, options, None)?
+            }
+            RemoteChange::BeginCountedRestore(previous, restore, options, account) => {
+                self.begin(previous, restore, options, Some(account))?
+            }
+            RemoteChange::AdvanceCountedRestore(id, step, found) => {
+                if self
+                    .active_restore()
+                    .is_some_and(|it| it.id == id && it.step < step)
+                    && let Some(account) = &mut self.account
+                {
+                    Arc::make_mut(account).extend(found.rows().iter().cloned());
+                }
+                self.advance(id, step);
             }
             RemoteChange::SkipMissing(id) => self.losses.options.skip_missing |= self.is_active(id),
             RemoteChange::SetGaps {

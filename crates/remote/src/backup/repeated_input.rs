@@ -12,23 +12,14 @@ use drave_partition::tiers::manifest::{ChainKind, Manifest};
 use crate::catalog::{Catalog, GroupOffset, PartitionBackup, Transactions, round_of};
 
 /// Where a consumer group or share group resumes after a restore.
-pub(crate) struct Position {
+pub(crate) struct Position<'a> {
+    pub group: &'a str,
     /// The next offset to read. For a new group, it is the lowest offset that the group can have
     /// read since the consistent point.
     pub offset: i64,
     /// The group's offset at the end of the backup, or 0.
     pub newest_offset: i64,
-    /// Whether the group has read further since the consistent point.
-    pub has_moved: bool,
-    /// Whether the group has no offset to restore, and resumes at the log start offset.
-    pub is_new: bool,
-}
-
-impl Position {
-    /// Whether the group is before the log `start` offset, and has stopped reading.
-    pub(crate) fn is_abandoned(&self, start: i64) -> bool {
-        self.offset < start && !self.has_moved
-    }
+    pub is_share: bool,
 }
 
 fn by_group<'a>(
@@ -40,8 +31,8 @@ fn by_group<'a>(
     all.filter(|it| it.1 >= 0).collect()
 }
 
-/// The positions of a partition's groups. The catalog must not be rewound yet.
-pub(crate) fn positions(backup: &PartitionBackup, to_point: bool) -> Vec<Position> {
+/// The positions of a partition's groups. With `to_point`, the catalog must not be rewound yet.
+pub(crate) fn positions(backup: &PartitionBackup, to_point: bool) -> Vec<Position<'_>> {
     let newest = by_group(&backup.offsets, &backup.share_offsets);
     let at_point = match &backup.point {
         Some(point) => by_group(&point.offsets, &point.share_offsets),
@@ -50,21 +41,21 @@ pub(crate) fn positions(backup: &PartitionBackup, to_point: bool) -> Vec<Positio
     let restored = if to_point { &at_point } else { &newest };
     let new = newest.keys().filter(|it| !restored.contains_key(*it));
     let start = backup.point.as_ref().and_then(|it| it.start_offset);
-    let position = |group: &&String| Position {
+    let groups = restored.keys().chain(new).copied();
+    Vec::from_iter(groups.map(|group| Position {
+        group: group.as_str(),
         offset: restored.get(group).copied().or(start).unwrap_or(0),
         newest_offset: newest.get(group).copied().unwrap_or(0),
-        has_moved: newest.get(group) > Some(at_point.get(group).unwrap_or(&0)),
-        is_new: !restored.contains_key(group),
-    };
-    restored.keys().chain(new).map(position).collect()
+        is_share: backup.share_offsets.iter().any(|it| it.0 == *group),
+    }))
 }
 
 /// Gives the groups without an offset at the consistent point the log start offset. With their
-/// reset policy, they could skip the input of aborted transactions. Returns these groups.
-pub(crate) fn add_new_groups(backup: &mut PartitionBackup) -> Vec<String> {
-    let (start, mut added) = (manifests(backup, true)[0].start_offset, Vec::new());
+/// reset policy, they could skip the input of aborted transactions.
+pub(crate) fn add_new_groups(backup: &mut PartitionBackup) {
+    let start = manifests(backup, true)[0].start_offset;
     let Some(point) = &mut backup.point else {
-        return added;
+        return;
     };
     let known = by_group(&point.offsets, &point.share_offsets);
     let is_new = |group: &String, offset: i64| offset >= 0 && !known.contains_key(group);
@@ -82,14 +73,11 @@ pub(crate) fn add_new_groups(backup: &mut PartitionBackup) -> Vec<String> {
             offset: start,
             metadata: String::new(),
         });
-        added.push(group.clone());
     }
     for (group, _) in shares {
         point.share_offsets.retain(|it| it.0 != *group);
         point.share_offsets.push((group.clone(), start));
-        added.push(group.clone());
     }
-    added
 }
 
 /// The manifests that a restore reads, oldest first.
@@ -204,7 +192,7 @@ mod tests {
             offsets: vec![offset(("old", 20))],
             ..Point::default()
         });
-        assert_eq!(add_new_groups(backup), ["new", "workers"]);
+        add_new_groups(backup);
         catalog.rewind(true);
         let backup = &catalog.topics[&Uuid::nil()].partitions[0];
         let offsets = Vec::from_iter(backup.offsets.iter().map(|it| (&*it.group, it.offset)));

@@ -228,6 +228,12 @@ impl Catalog {
             .unwrap_or(id)
     }
 
+    /// The entries that a restore of the whole cluster reads.
+    pub(crate) fn restorable_topics(&self) -> impl Iterator<Item = &TopicBackup> {
+        let existing = self.topics.iter().filter(|it| it.1.deleted_at_ms.is_none());
+        existing.map(|(id, _)| &self.topics[&self.restorable(*id)])
+    }
+
     /// The time before which the catalog includes all group offsets, or 0.
     pub(crate) fn offsets_at_ms(&self) -> i64 {
         self.cluster.as_ref().map_or(0, |it| it.offsets_at_ms)

@@ -7,6 +7,7 @@ use drave_groups::command::{PartitionCommit, TopicCommit};
 use drave_groups::offsets::CommittedOffset;
 use drave_metadata::controller::planning::{Assignment, NewPartitions, NewTopic};
 use drave_metadata::restore_api::Restored;
+use drave_metadata::state::account::Account;
 use drave_metadata::state::image::{Image, METADATA_GROUP};
 use drave_metadata::state::remote::{RemoteChange, Restore, Step};
 use drave_metadata::{SUBMIT_TIMEOUT, done_or_refusal};
@@ -14,7 +15,9 @@ use futures_util::future::join_all;
 use tokio::time::sleep;
 use tracing::info;
 
-use super::{RETRY_PAUSE, adoption, audit, catalog_of, progress, refused, report, unavailable};
+use super::{
+    RETRY_PAUSE, account, adoption, audit, catalog_of, progress, refused, report, unavailable,
+};
 use crate::backup::offsets::{PAGE_OFFSETS, Request};
 use crate::backup::state;
 use crate::error::RemoteError;
@@ -43,6 +46,7 @@ pub(super) async fn run(remote: &Remote, restore: &Restore) {
 async fn step(remote: &Remote, restore: &Restore) -> Result<(), RemoteError> {
     let (image, source) = (remote.metadata.image(), &restore.source);
     let cancel = |reason| remote.change(RemoteChange::CancelRestore(restore.id, reason));
+    let mut found = Account::default();
     let next = match restore.step {
         Step::Waiting => {
             let has_waited = adoption::remaining_wait(remote, source).is_zero();
@@ -73,7 +77,7 @@ async fn step(remote: &Remote, restore: &Restore) -> Result<(), RemoteError> {
             if restore.step == Step::Records {
                 Step::Offsets
             } else {
-                restore_offsets(remote, restore, &image, &reports).await?;
+                found = restore_offsets(remote, restore, &image, &reports).await?;
                 if restore.request.adopt && !source.is_own {
                     Step::Adoption
                 } else {
@@ -87,9 +91,12 @@ async fn step(remote: &Remote, restore: &Restore) -> Result<(), RemoteError> {
         },
         Step::Done | Step::Cancelled => return Ok(()),
     };
-    remote
-        .change(RemoteChange::AdvanceRestore(restore.id, next))
-        .await
+    let change = if found.is_empty() || image.remote.account.is_none() {
+        RemoteChange::AdvanceRestore(restore.id, next)
+    } else {
+        RemoteChange::AdvanceCountedRestore(restore.id, next, found)
+    };
+    remote.change(change).await
 }
 
 /// Lists the gaps of a point-in-time restore once no partition can continue. Such a restore is
@@ -198,12 +205,14 @@ async fn create_topics(
     Ok(())
 }
 
+/// Returns the rows that complete the account.
 async fn restore_offsets(
     remote: &Remote,
     restore: &Restore,
     image: &Image,
     reports: &BTreeMap<u64, Restored>,
-) -> Result<(), RemoteError> {
+) -> Result<Account, RemoteError> {
+    let mut found = Account::default();
     let catalog = catalog_of(remote, restore).await?;
     let (mut requests, mut share_groups) = (Vec::new(), BTreeSet::new());
     for topic in image.restored_topics(restore) {
@@ -212,6 +221,8 @@ async fn restore_offsets(
         for ((partition, placement), backup) in (0..).zip(&topic.partitions).zip(backups) {
             share_groups.extend(backup.share_offsets.iter().map(|it| &it.0));
             let log = &reports[&placement.group];
+            let gaps = progress::gaps_of(image, restore.step, reports, placement.group);
+            found.extend(account::of_import(restore, &topic.name, backup, log, gaps));
             for it in &backup.offsets {
                 by_group
                     .entry(&it.group)
@@ -249,7 +260,7 @@ async fn restore_offsets(
             outcome?;
         }
     }
-    Ok(())
+    Ok(found)
 }
 
 async fn send(remote: &Remote, group: &str, request: &Request) -> Result<(), RemoteError> {

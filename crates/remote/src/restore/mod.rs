@@ -1,6 +1,6 @@
 //! Restores a cluster or a topic from a catalog.
 //!
-//! A [`preview`] counts what each choice of point discards, and changes nothing.
+//! A [`preview`] computes the [`account`] of each choice of point, and changes nothing.
 //!
 //! A request becomes a [`plan`], which is one record in the metadata. The controller takes it
 //! through its steps ([`control`]), and the partitions' leaders import the [`records`]. Every step
@@ -10,6 +10,7 @@
 //! A leader's [`survey`] or download can find gaps. The leader records the gaps in the metadata,
 //! and skips them only if the operator has accepted them.
 
+mod account;
 pub(crate) mod adoption;
 mod audit;
 mod control;
@@ -28,7 +29,7 @@ mod until;
 mod walk;
 mod warnings;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -39,7 +40,6 @@ use drave_metadata::state::feature_level::REMOTE_STORAGE;
 use drave_metadata::state::image::Image;
 use drave_metadata::state::remote::{RemoteChange, Request, Restore, Step};
 use drave_object_store::StoreError;
-use drave_partition::tiers::manifest::ChainKind;
 use drave_raft::GroupId;
 use drave_storage::Unpoisoned;
 use futures_util::future::BoxFuture;
@@ -49,7 +49,7 @@ use tracing::warn;
 use uuid::Uuid;
 
 use crate::Remote;
-use crate::backup::repeated_input::{add_new_groups, positions};
+use crate::backup::repeated_input::add_new_groups;
 use crate::bucket::read_catalog;
 use crate::catalog::Catalog;
 use crate::error::RemoteError;
@@ -58,8 +58,6 @@ use crate::error::RemoteError;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Maximum tolerated clock skew of the original cluster or of a producer.
 const CLOCK_SKEW_MS_MAX: i64 = 300_000;
-/// A consistent point is old if it is more backup intervals older than the backup.
-const POINT_AGE_INTERVALS_MAX: u64 = 3;
 
 /// A broker's own state of the current step.
 #[derive(Default)]
@@ -68,7 +66,7 @@ pub(crate) struct Local {
     catalog: tokio::sync::Mutex<Option<(Uuid, Arc<Catalog>)>>,
     /// The size of each object that a survey has found, by the first 8 bytes of its nonce.
     found_objects: Mutex<BTreeMap<u64, u64>>,
-    /// The preview that a client is waiting for.
+    /// The last preview, from which a restore takes its account.
     preview: tokio::sync::Mutex<Option<preview::Scan>>,
     /// The last outcome by partition. The controller's outcome uses the metadata group's id.
     outcomes: Mutex<BTreeMap<GroupId, Result<(), RemoteError>>>,
@@ -151,49 +149,17 @@ pub(crate) async fn run(remote: Arc<Remote>) {
     }
 }
 
-/// Sets the catalog to the state that is restored. Returns the warnings about its changes.
+/// Sets the catalog to the state that is restored.
 ///
 /// A single-topic restore does not use the consistent point, because the topic must match the live
 /// topics.
-fn select_state(catalog: &mut Catalog, request: &Request, options: Options) -> Vec<String> {
-    let (to_point, mut warnings) = (request.topic.is_none() && !options.latest, Vec::new());
-    if to_point {
-        let ids = BTreeSet::from_iter(restored_ids(catalog));
-        let topics = catalog.topics.iter_mut().filter(|it| ids.contains(it.0));
-        let partitions = topics.flat_map(|it| &mut it.1.partitions);
-        let groups = partitions.flat_map(add_new_groups).collect();
-        warnings.extend(warnings::new_groups(groups));
-    }
-    catalog.rewind(to_point);
-    warnings
-}
-
-/// Whether the consistent point lags further behind the backup than it does in normal operation.
-fn has_old_point(catalog: &Catalog) -> bool {
-    let age_ms = catalog.taken_at_ms.abs_diff(catalog.point_at_ms());
-    age_ms > catalog.interval_ms.saturating_mul(POINT_AGE_INTERVALS_MAX)
-}
-
-/// Whether a topic is restored from its entry from before an adoption, and that entry has records
-/// or offsets from after its own consistent point. The age of that point is unknown.
-fn rewinds_predecessor(catalog: &Catalog) -> bool {
-    let topics = restored_ids(catalog)
-        .into_iter()
-        .map(|id| &catalog.topics[&id]);
-    let predecessors = topics.filter(|it| it.deleted_at_ms.is_some());
-    predecessors.flat_map(|it| &it.partitions).any(|it| {
-        let end = it.manifest.end(ChainKind::Unstable);
-        it.point
-            .as_ref()
-            .is_some_and(|point| point.end_offset < end)
-            || positions(it, true).iter().any(|it| it.has_moved)
-    })
-}
-
-/// The entries that a restore of the whole cluster reads.
-fn restored_ids(catalog: &Catalog) -> Vec<Uuid> {
-    let existing = (catalog.topics.iter()).filter(|(_, it)| it.deleted_at_ms.is_none());
-    existing.map(|(id, _)| catalog.restorable(*id)).collect()
+fn select_state(catalog: &mut Catalog, request: &Request, options: Options) {
+    let partitions = catalog
+        .topics
+        .values_mut()
+        .flat_map(|it| &mut it.partitions);
+    partitions.for_each(add_new_groups);
+    catalog.rewind(request.topic.is_none() && !options.latest);
 }
 
 /// The catalog, with the state of each partition that is to be restored.
@@ -259,6 +225,7 @@ impl From<RemoteError> for Refusal {
     fn from(error: RemoteError) -> Refusal {
         let code = match &error {
             RemoteError::Refused(refusal) => return refusal.clone(),
+            RemoteError::Unreadable { cause, .. } => return Refusal::from((**cause).clone()),
             RemoteError::Store(StoreError::TimedOut(_) | StoreError::Unavailable(_))
             | RemoteError::Local(_) => ResponseError::RequestTimedOut,
             _ => ResponseError::InvalidRequest,

@@ -10,10 +10,11 @@ use drave_metadata::audit_topic::AUDIT_TOPIC;
 use drave_metadata::protected_topics::{Protected, check_creation};
 use drave_metadata::restore_api::{Backup, BackupTopic, Choice, Options};
 use drave_metadata::schemas_topic::SCHEMAS_TOPIC;
-use drave_metadata::state::feature_level::CONSISTENT_BACKUPS;
+use drave_metadata::state::account::{Account, Cause, Row};
+use drave_metadata::state::feature_level::{ACCOUNTS, CONSISTENT_BACKUPS};
 use drave_metadata::state::image::Image;
 use drave_metadata::state::names::{
-    COORDINATOR_TOPICS, METADATA_TOPIC, kafka_uuid, topic_name_fault,
+    COORDINATOR_TOPICS, METADATA_TOPIC, kafka_uuid, summarize, topic_name_fault,
 };
 use drave_metadata::state::remote::{
     CatalogRef, RemoteChange, Request, Restore, RestoredTopic, Source, Step,
@@ -23,8 +24,8 @@ use tokio::time::sleep;
 use uuid::Uuid;
 
 use super::{
-    CLOCK_SKEW_MS_MAX, adoption, current_image, has_old_point, history, lost_registry, refused,
-    rewinds_predecessor, schemas, select_state, unavailable, warnings,
+    CLOCK_SKEW_MS_MAX, adoption, current_image, history, lost_registry, preview, refused, schemas,
+    select_state, unavailable, warnings,
 };
 use crate::Remote;
 use crate::bucket::{confirm_owner, newest_catalog, read_catalog, read_latest};
@@ -34,6 +35,10 @@ use crate::format::{origin_of, split_region};
 
 /// A plan is outdated if a catalog is published before it is committed.
 const ATTEMPTS_MAX: usize = 16;
+/// Maximum number of topics that the refusal of an ambiguous name lists.
+const CANDIDATES_MAX: usize = 20;
+/// A consistent point is old if it is more backup intervals older than the backup.
+const POINT_AGE_INTERVALS_MAX: u64 = 3;
 /// Lower bound on the time without a new catalog before the original cluster counts as stopped.
 const SILENCE_MS_MIN: u64 = 3_000;
 
@@ -55,7 +60,8 @@ pub(super) async fn begin(
             "--adopt needs a restore of the whole cluster from its own remote.log.storage.url",
         ));
     }
-    if (choice != Choice::default() && request.topic.is_some())
+    let is_for_cluster = choice.consistent || choice.before_adoption || choice.catalog.is_some();
+    if (is_for_cluster && request.topic.is_some())
         || (choice.consistent && options.latest)
         || (choice.before_adoption && request.adopt)
     {
@@ -165,34 +171,37 @@ async fn attempt(
             .extend((!is_allowed).then(|| warning.to_owned()));
         is_allowed
     });
-    // Compares completion times, which the next step overwrites.
-    let lacking = match request.topic {
-        Some(ref name) if name == SCHEMAS_TOPIC => None,
-        Some(_) => schemas::check_topic(&catalog, state.owns(&restore.source)),
-        None => schemas::check_cluster(&catalog, options.skip_missing).map_err(refused)?,
-    };
-    restore.warnings.extend(lacking);
+    let account = count(remote, &restore, &catalog, options, choice).await?;
+    if request.topic.as_ref().is_some_and(|it| it != SCHEMAS_TOPIC) {
+        let lacking = schemas::check_topic(&catalog, state.owns(&restore.source));
+        restore.warnings.extend(lacking);
+    }
     if request.topic.is_none() && !restore.source.is_own {
         restore
             .warnings
             .extend(history::warning(remote, image, &catalog));
     }
-    let changes = select_state(&mut catalog, request, options);
-    restore.warnings.extend(changes);
+    select_state(&mut catalog, request, options);
     add_sources(&mut restore, image, &catalog)?;
     let selected = match &request.topic {
-        Some(name) => vec![select_topic(remote, &mut restore, &catalog, name)?],
+        Some(name) => vec![select_topic(remote, &restore, &catalog, name)?],
         None => select_all(remote, &mut restore, image, &catalog),
     };
     add_topics(&mut restore, image, &catalog, selected);
-    warnings::add(remote, &mut restore, options, &catalog);
+    warnings::add(remote, &mut restore, &catalog);
     if restore.source.is_own && unknown_catalog(remote, url).await?.is_some() {
         let warning = "the bucket has a newer backup, which only another cluster can restore";
         restore.warnings.push(warning.to_owned());
     }
     lost_registry::prepare(remote, image, &restore).await?;
+    if image.feature_level < ACCOUNTS {
+        let rows = account.rows().iter();
+        restore.warnings.extend(rows.map(Row::to_string));
+    }
     let (previous, restore) = (state.restore_id(), restore.into());
-    let change = if has_options {
+    let change = if image.feature_level >= ACCOUNTS {
+        RemoteChange::BeginCountedRestore(previous, restore, options, account)
+    } else if has_options {
         RemoteChange::BeginRestoreWith(previous, restore, options)
     } else {
         RemoteChange::BeginRestore(previous, restore)
@@ -200,8 +209,45 @@ async fn attempt(
     remote.change(change).await
 }
 
+/// Returns the account with which a restore begins. Refuses unknown counts that no flag accepts.
+async fn count(
+    remote: &Remote,
+    restore: &Restore,
+    catalog: &Catalog,
+    options: Options,
+    choice: Choice,
+) -> Result<Account, RemoteError> {
+    let mut account = Account::default();
+    let not_uploaded = |topic| Row::new(Some(topic), None, Cause::NotUploaded);
+    if let Some(topic) = restore.request.topic.as_deref() {
+        account.add(not_uploaded(topic).unknown(catalog.cluster.is_none()));
+    } else if schemas::may_be_missing(catalog) && !options.skip_missing {
+        return Err(refused(
+            "the newest records may lack their schemas, because the upload of __schemas was \
+             behind, or a mirror was still copying schemas: accept this with --skip-missing",
+        ));
+    } else {
+        let source = (restore.source.url.clone(), choice.before_adoption);
+        account = preview::account_of(remote, source, catalog, options.latest).await?;
+        account.add(not_uploaded(SCHEMAS_TOPIC).unknown(schemas::may_be_missing(catalog)));
+    }
+    let unknown = account.rows().iter().filter(|it| it.unknown);
+    if let (1.., rows) = summarize(unknown.map(Row::to_string))
+        && !(choice.accept_unknown || options.latest || options.skip_missing)
+    {
+        return Err(refused(format!(
+            "cannot count the records that the restore would lose: {rows}; see \"Lost and repeated \
+             records\" in docs/BACKUP.md, and accept this with --accept-unknown"
+        )));
+    }
+    Ok(account)
+}
+
 fn check_point(catalog: &Catalog, choice: Choice) -> Result<(), RemoteError> {
-    let has_earlier_point = rewinds_predecessor(catalog);
+    let has_earlier_point = catalog
+        .restorable_topics()
+        .flat_map(|it| &it.partitions)
+        .any(|it| it.point.is_some());
     let needs_point = choice.consistent || catalog.lacks_point;
     if needs_point && catalog.transactions == Transactions::Unknown && !has_earlier_point {
         return Err(refused(
@@ -210,19 +256,12 @@ fn check_point(catalog: &Catalog, choice: Choice) -> Result<(), RemoteError> {
         ));
     }
     let age_ms = catalog.taken_at_ms.abs_diff(catalog.point_at_ms());
-    if !choice.consistent && has_old_point(catalog) {
+    if !choice.consistent && age_ms > catalog.interval_ms.saturating_mul(POINT_AGE_INTERVALS_MAX) {
         return Err(refused(format!(
             "the consistent point is {} s older than the backup: choose --consistent to abort all \
              later transactions and rewind the groups, or --latest to restore them, possibly in part",
             age_ms.div_ceil(1_000)
         )));
-    }
-    if !choice.consistent && has_earlier_point {
-        return Err(refused(
-            "some topics have only their backup from before an adoption, with an earlier consistent \
-             point: choose --consistent to abort their later transactions, whose input groups may \
-             not read again, or --latest to restore those transactions, possibly in part",
-        ));
     }
     Ok(())
 }
@@ -422,7 +461,7 @@ fn add_sources(restore: &mut Restore, image: &Image, catalog: &Catalog) -> Resul
 /// Returns the new name and the id in the catalog.
 fn select_topic(
     remote: &Remote,
-    restore: &mut Restore,
+    restore: &Restore,
     catalog: &Catalog,
     name: &str,
 ) -> Result<(String, Uuid), RemoteError> {
@@ -443,19 +482,23 @@ fn select_topic(
             "the backup has no topic {name}{with}: see `drave remote list`"
         )));
     };
-    let id = if topic_id.is_some() {
-        id
-    } else {
-        let until_ms = restore.request.until_ms;
-        let earlier = until_ms.and_then(|ms| super::until::entry_at(catalog, name, ms));
-        earlier.unwrap_or_else(|| catalog.restorable(id))
+    let id = match restore.request.until_ms {
+        _ if named.clone().count() == 1 => id,
+        Some(ms) => super::until::entry_at(catalog, name, ms).unwrap_or(catalog.restorable(id)),
+        None => {
+            let candidates = named.take(CANDIDATES_MAX).map(|(id, it)| {
+                let ends = it.partitions.iter().map(|it| &it.manifest);
+                let lengths = ends.map(|it| it.end(ChainKind::Unstable) - it.start_offset);
+                let (id, offsets) = (kafka_uuid(*id), lengths.fold(0, i64::saturating_add));
+                let state = it.deleted_at_ms.map_or("current", |_| "deleted");
+                format!("--topic-id={id} ({state}, {offsets} offsets)")
+            });
+            return Err(refused(format!(
+                "the backup has several topics named {name}: see `drave remote list`, and add {}",
+                Vec::from_iter(candidates).join(" or ")
+            )));
+        }
     };
-    if named.count() > 1 {
-        restore.warnings.push(format!(
-            "the backup has several topics named {name}, and {} was chosen: select another with --topic-id",
-            kafka_uuid(id)
-        ));
-    }
     let name = new_name.as_deref().unwrap_or(name);
     topic_name_fault(name).map_or(Ok(()), |it| Err(refused(it)))?;
     if name == METADATA_TOPIC || COORDINATOR_TOPICS.contains(&name) {
@@ -556,6 +599,7 @@ pub(super) async fn list(remote: &Remote, from: Option<String>) -> Result<Backup
     let mut topics: Vec<_> = topics.collect();
     topics.sort_by(|a, b| (&a.name, a.deleted_at_ms).cmp(&(&b.name, b.deleted_at_ms)));
     Ok(Backup {
+        catalog: Some(catalog.id),
         url,
         cluster_id: kafka_uuid(catalog.cluster_id),
         complete_at_ms: source.catalog.complete_at_ms,
@@ -566,8 +610,7 @@ pub(super) async fn list(remote: &Remote, from: Option<String>) -> Result<Backup
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalog::Point;
-    use crate::catalog::samples::{NOW_MS, catalog};
+    use crate::catalog::samples::catalog;
 
     #[test]
     fn a_missing_point_needs_a_choice_unless_points_were_disabled() {
@@ -576,34 +619,5 @@ mod tests {
         assert!(check_point(&catalog, Choice::default()).is_ok());
         catalog.lacks_point = true;
         assert!(check_point(&catalog, Choice::default()).is_err());
-    }
-
-    #[test]
-    fn a_predecessor_with_records_after_its_point_needs_a_choice() {
-        let consistent = Choice {
-            consistent: true,
-            ..Choice::default()
-        };
-        for (transactions, end_offset, needs_choice) in [
-            (Transactions::ConsistentAt(NOW_MS), 20, false),
-            (Transactions::ConsistentAt(NOW_MS), 19, true),
-            (Transactions::Unknown, 19, true),
-        ] {
-            let (mut catalog, id) = (catalog(1, 0..20), Uuid::max());
-            let topic = catalog.topics.get_mut(&Uuid::nil()).unwrap();
-            let mut predecessor = topic.deleted_at(NOW_MS);
-            topic.predecessor = Some((id, NOW_MS));
-            predecessor.partitions[0].point = Some(Point {
-                end_offset,
-                ..Point::default()
-            });
-            catalog.topics.insert(id, predecessor);
-            catalog.transactions = transactions;
-            assert_eq!(
-                check_point(&catalog, Choice::default()).is_err(),
-                needs_choice
-            );
-            assert!(check_point(&catalog, consistent).is_ok());
-        }
     }
 }

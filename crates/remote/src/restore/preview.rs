@@ -1,4 +1,4 @@
-//! Reads the records after a backup's consistent point, to show what each choice of point discards.
+//! Reads the records after a backup's consistent point, for the account of each choice of point.
 //!
 //! There can be many such records. Each query continues the broker's scan for a short time, and the
 //! client repeats the query until the scan has ended.
@@ -8,19 +8,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drave_metadata::audit_topic::AUDIT_TOPIC;
-use drave_metadata::restore_api::{Cause, Choice, Discarded, Gap, Preview};
-use drave_partition::tiers::manifest::{ChainKind, Manifest};
+use drave_metadata::restore_api::{self, Choice, Count, Discarded, Preview};
+use drave_metadata::state::account::{Account, Cause, Row};
+use drave_partition::tiers::manifest::ChainKind;
 use drave_protocol::batches::Batches;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::tally::{Tally, Transactions};
+use super::tally::Tally;
 use super::walk::Walk;
-use super::{current_image, plan, restored_ids, rewinds_predecessor};
+use super::{account, current_image, gaps, plan, unavailable};
 use crate::Remote;
 use crate::backup::repeated_input::{manifests, positions};
 use crate::bucket::Bucket;
-use crate::catalog::{self, Catalog, PartitionBackup, round_of};
+use crate::catalog::{Catalog, PartitionBackup, round_of};
 use crate::error::RemoteError;
 
 /// The time after which a query begins no further read.
@@ -30,28 +31,27 @@ const IDLE_MAX: Duration = Duration::from_secs(30);
 /// Maximum number of partitions that are read concurrently, one block at a time.
 const PARTITIONS_MAX: usize = 16;
 
-/// A preview in progress.
+/// A preview, which has ended if it has no tails.
 pub(super) struct Scan {
     /// The URL, and whether the backup from before its adoption is read.
     source: (String, bool),
     continued: Instant,
     bucket: Arc<Bucket>,
     tails: Vec<Tail>,
-    committed: Transactions,
-    open: Transactions,
+    consistent: Account,
+    latest: Account,
     discarded: Discarded,
 }
 
 /// The end of a partition, from its first transaction that a restore may abort.
 struct Tail {
-    manifests: Vec<Arc<Manifest>>,
+    topic: String,
+    backup: PartitionBackup,
     /// The offsets that are left to read.
     offsets: Range<i64>,
     tally: Tally,
-    /// The lowest offset at which a group resumes after a restore to the point.
-    unread_offset: i64,
-    /// The number of later offsets that no catalog has kept.
-    deleted_input: u64,
+    /// The offsets after the point that no catalog has kept.
+    deleted: Vec<Range<i64>>,
     /// Whether a missing or corrupt object was skipped.
     is_partial: bool,
 }
@@ -69,7 +69,9 @@ pub(super) async fn describe(
     if image.remote.active_restore().is_some() || image.topics.keys().any(|it| it != AUDIT_TOPIC) {
         return Ok(Preview::NoChoice);
     }
-    slot.take_if(|it| it.source != source || it.continued.elapsed() > IDLE_MAX);
+    slot.take_if(|it| {
+        it.source != source || it.tails.is_empty() || it.continued.elapsed() > IDLE_MAX
+    });
     let scan = match &mut *slot {
         Some(scan) => scan,
         empty => {
@@ -78,82 +80,95 @@ pub(super) async fn describe(
                 ..Choice::default()
             };
             let (_, catalog) = plan::locate(remote, &image, &source.0, choice).await?;
-            match Scan::new(remote, source, &catalog) {
-                Some(scan) => empty.insert(scan),
-                None => return Ok(Preview::NoChoice),
-            }
+            empty.insert(Scan::new(remote, source, &catalog))
         }
     };
-    let outcome = scan.advance().await;
-    scan.continued = Instant::now();
-    outcome?;
-    Ok(match slot.take_if(|it| it.tails.is_empty()) {
-        Some(scan) => Preview::Ready(Discarded {
-            committed: scan.committed.count(),
-            open: scan.open.count(),
-            ..scan.discarded
-        }),
-        None => Preview::Reading,
+    Ok(if scan.advance().await? {
+        Preview::Ready(scan.result().into())
+    } else {
+        Preview::Reading
     })
 }
 
-/// The number of offsets between the slowest group and the start of the restored log. Abandoned
-/// groups lose nothing. If the point has no start offset, a warning only names the new groups.
-fn deleted_input(backup: &PartitionBackup, to_point: bool) -> u64 {
-    let start = manifests(backup, to_point)[0].start_offset;
-    let mut groups = positions(backup, to_point);
-    let has_start = (backup.point.as_ref()).is_some_and(|it| it.start_offset.is_some());
-    groups.retain(|it| (has_start || !it.is_new) && !it.is_abandoned(start));
-    let missing = groups.iter().map(|it| (start - it.offset).max(0) as u64);
-    missing.max().unwrap_or(0)
-}
-
-/// The number of offsets that a group without an offset at the point reads again. The group may have
-/// skipped them before, or their output may have been imported.
-fn new_group_input(backup: &PartitionBackup) -> u64 {
-    let start = manifests(backup, true)[0].start_offset;
-    let new = positions(backup, true).into_iter().filter(|it| it.is_new);
-    let repeated = new.map(|it| (it.newest_offset - start).max(0) as u64);
-    repeated.max().unwrap_or(0)
+/// Returns the account of a restore of the whole cluster. Repeats the preview if another broker or
+/// process has made it.
+pub(super) async fn account_of(
+    remote: &Remote,
+    source: (String, bool),
+    catalog: &Catalog,
+    latest: bool,
+) -> Result<Account, RemoteError> {
+    let mut slot = remote.restore.preview.lock().await;
+    slot.take_if(|it| it.source != source || it.discarded.catalog != Some(catalog.id));
+    let scan = slot.get_or_insert_with(|| Scan::new(remote, source, catalog));
+    if !scan.advance().await? {
+        return Err(unavailable("the records are still being counted"));
+    }
+    Ok(if latest {
+        scan.latest.clone()
+    } else {
+        scan.consistent.clone()
+    })
 }
 
 impl Scan {
-    /// Returns `None` if the backup has no transactions.
-    fn new(remote: &Remote, source: (String, bool), catalog: &Catalog) -> Option<Scan> {
-        let ids = restored_ids(catalog);
-        let partitions = ids.iter().flat_map(|id| &catalog.topics[id].partitions);
-        let has_point = partitions.clone().any(|it| it.point.is_some());
-        if !has_point && catalog.transactions == catalog::Transactions::Unused {
-            return None;
+    fn new(remote: &Remote, source: (String, bool), catalog: &Catalog) -> Scan {
+        let mut tails = Vec::new();
+        for topic in catalog.restorable_topics() {
+            tails.extend(topic.partitions.iter().map(|it| Tail::of(&topic.name, it)));
         }
-        let deleted = |to_point| {
-            let each = partitions.clone().map(|it| deleted_input(it, to_point));
-            each.fold(0, u64::saturating_add)
-        };
+        let has_point = tails.iter().any(|it| it.backup.point.is_some());
         let mut sources = catalog.sources.clone();
         sources.retain(|_, url| plan::source_url(remote, Some(url)).is_ok());
         sources.extend(catalog.origins.iter().map(|it| (*it, source.0.clone())));
-        Some(Scan {
+        Scan {
             source,
             continued: Instant::now(),
             bucket: remote.bucket.with_sources(sources),
-            tails: partitions.clone().map(Tail::of).collect(),
-            committed: Transactions::default(),
-            open: Transactions::default(),
+            tails,
+            consistent: account::of_cluster(catalog, true),
+            latest: account::of_cluster(catalog, false),
             discarded: Discarded {
                 catalog: Some(catalog.id),
                 backup_at_ms: catalog.taken_at_ms,
                 point_at_ms: has_point.then(|| catalog.point_at_ms()),
-                deleted_input_at_point: deleted(true),
-                deleted_input_at_end: deleted(false),
-                new_group_input: partitions.map(new_group_input).fold(0, u64::saturating_add),
-                has_earlier_point: rewinds_predecessor(catalog),
                 ..Discarded::default()
             },
-        })
+        }
     }
 
-    async fn advance(&mut self) -> Result<(), RemoteError> {
+    fn result(&self) -> Discarded {
+        let sum = |account: &Account, causes: &[Cause]| {
+            let rows = account
+                .rows()
+                .iter()
+                .filter(|it| causes.contains(&it.cause));
+            rows.fold(0, |sum: u64, it| {
+                sum.saturating_add(it.lost.max(it.repeated))
+            })
+        };
+        let count = |records: u64| Count {
+            records,
+            transactions: records.min(1),
+        };
+        let has = |cause| self.consistent.rows().iter().any(|it| it.cause == cause);
+        let deleted = [Cause::InputDeleted, Cause::DeletedAfterPoint];
+        Discarded {
+            consistent: Some(self.consistent.clone()),
+            latest: Some(self.latest.clone()),
+            committed: count(sum(&self.consistent, &[Cause::AfterPoint])),
+            open: count(sum(&self.consistent, &[Cause::OpenTransaction])),
+            deleted_input_at_point: sum(&self.consistent, &deleted),
+            deleted_input_at_end: sum(&self.latest, &deleted),
+            new_group_input: sum(&self.consistent, &[Cause::Rewound]),
+            has_earlier_point: has(Cause::BeforeAdoption),
+            is_partial: has(Cause::MissingRecords),
+            ..self.discarded
+        }
+    }
+
+    /// Returns whether the scan has ended.
+    async fn advance(&mut self) -> Result<bool, RemoteError> {
         let deadline = Instant::now() + QUERY_TIME;
         while !self.tails.is_empty() && Instant::now() < deadline {
             let first = self.tails.len().saturating_sub(PARTITIONS_MAX);
@@ -162,43 +177,59 @@ impl Scan {
                 reads.push(tail.read(&self.bucket, deadline));
             }
             let outcomes = join_all(reads).await;
+            self.continued = Instant::now();
             for tail in self.tails.extract_if(first.., |it| it.offsets.is_empty()) {
-                let deleted = &mut self.discarded.deleted_input_at_point;
-                *deleted = deleted.saturating_add(tail.deleted_input);
-                self.discarded.is_partial |= tail.is_partial;
-                tail.tally.finish(&mut self.committed, &mut self.open);
+                self.consistent.extend(tail.rows(true));
+                self.latest.extend(tail.rows(false));
             }
             outcomes.into_iter().collect::<Result<(), _>>()?;
         }
-        Ok(())
+        Ok(self.tails.is_empty())
     }
 }
 
 impl Tail {
-    fn of(backup: &PartitionBackup) -> Tail {
+    fn of(topic: &str, backup: &PartitionBackup) -> Tail {
         let (manifests, point) = (manifests(backup, true), backup.point.as_ref());
         let stable_end = backup.manifest.end(ChainKind::Stable);
         let start = point.map_or(stable_end, |it| it.stable_offset.min(stable_end));
         // After a compaction, the point is restored from its own manifest alone.
         let compacted = point.filter(|it| round_of(&backup.manifest) > it.round);
         let restored = compacted.and_then(|it| it.manifest.as_ref());
-        let groups = positions(backup, true);
         Tail {
             offsets: start.max(manifests[0].start_offset)..backup.manifest.end(ChainKind::Unstable),
-            manifests: manifests.into_iter().cloned().collect(),
+            topic: topic.to_owned(),
+            backup: backup.clone(),
             tally: Tally::new(
                 point.map_or(i64::MAX, |it| it.end_offset),
                 restored.map_or(i64::MAX, |it| it.end(ChainKind::Unstable)),
             ),
-            unread_offset: groups.iter().map(|it| it.offset).min().unwrap_or(i64::MAX),
-            deleted_input: 0,
+            deleted: Vec::new(),
             is_partial: false,
         }
     }
 
+    fn rows(&self, to_point: bool) -> Vec<Row> {
+        let row = |cause| Row::new(Some(&self.topic), None, cause);
+        let mut rows = vec![
+            row(Cause::OpenTransaction).lost(self.tally.open.values().sum()),
+            row(Cause::MissingRecords).unknown(self.is_partial),
+        ];
+        let start = manifests(&self.backup, to_point)[0].start_offset;
+        let (mut end, mut deleted) = (self.offsets.end, &self.deleted[..0]);
+        if to_point {
+            rows.push(row(Cause::AfterPoint).lost(self.tally.committed));
+            (end, deleted) = (end.min(self.tally.restored_end), &self.deleted[..]);
+        }
+        for it in positions(&self.backup, to_point) {
+            rows.extend(account::of_group(&self.topic, &it, start..end, deleted));
+        }
+        rows
+    }
+
     /// Reads at least one block.
     async fn read(&mut self, bucket: &Bucket, deadline: Instant) -> Result<(), RemoteError> {
-        let manifests = Vec::from_iter(self.manifests.iter().map(|it| &**it));
+        let manifests = Vec::from_iter(manifests(&self.backup, true).into_iter().map(|it| &**it));
         let mut walk = Walk::new(bucket, &manifests, self.offsets.clone());
         while let Some(part) = walk.next().await? {
             let next = &mut self.offsets.start;
@@ -218,14 +249,12 @@ impl Tail {
                     }
                     *next = node.offsets.end.max(*next);
                 }
-                Err(Gap {
-                    cause: Cause::Object(_),
-                    offsets,
-                }) => (self.is_partial, *next) = (true, offsets.end.max(*next)),
                 Err(gap) => {
-                    let unread = gap.offsets.end - gap.offsets.start.max(self.unread_offset);
-                    self.deleted_input += unread.max(0) as u64;
                     *next = gap.offsets.end.max(*next);
+                    self.is_partial |= gap.cause != restore_api::Cause::Deleted;
+                    if !gaps::is_loss(&gap, self.tally.point_end) {
+                        self.deleted.push(gap.offsets);
+                    }
                 }
             }
             if Instant::now() >= deadline {
@@ -234,39 +263,5 @@ impl Tail {
         }
         self.offsets.start = self.offsets.end;
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::catalog::Point;
-    use crate::catalog::samples::manifest;
-
-    #[test]
-    fn only_groups_that_were_reading_skip_deleted_records() {
-        let group = |offset: i64| ("group".to_owned(), offset);
-        for (start_offset, at_point, newest, expected) in [
-            (Some(0), Some(5), 5, [0, 0]),
-            (None, None, 110, [0, 0]),
-            (Some(100), None, 110, [0, 0]),
-            (Some(97), None, 110, [3, 0]),
-            (None, Some(99), 110, [1, 0]),
-            (Some(0), Some(90), 95, [10, 5]),
-        ] {
-            let backup = PartitionBackup {
-                manifest: manifest(100..120),
-                share_offsets: vec![group(newest)],
-                point: Some(Point {
-                    share_offsets: Vec::from_iter(at_point.map(group)),
-                    start_offset,
-                    ..Point::default()
-                }),
-                ..PartitionBackup::default()
-            };
-            assert_eq!([true, false].map(|it| deleted_input(&backup, it)), expected);
-            let repeated = if at_point.is_none() { 10 } else { 0 };
-            assert_eq!(new_group_input(&backup), repeated);
-        }
     }
 }

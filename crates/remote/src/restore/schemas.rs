@@ -4,17 +4,10 @@ use drave_metadata::schemas_topic::is_registry;
 
 use crate::catalog::{Catalog, TopicBackup};
 
-const LACKING: &str = "the newest records may lack their schemas, because the upload of __schemas \
-                       was behind, or a mirror was still copying schemas";
-
-/// Returns the topics that a whole-cluster restore reads.
-fn restored(catalog: &Catalog) -> impl Iterator<Item = &TopicBackup> {
-    let ids = super::restored_ids(catalog).into_iter();
-    ids.map(move |id| &catalog.topics[&id])
-}
-
 fn registry(catalog: &Catalog) -> Option<&TopicBackup> {
-    restored(catalog).find(|it| is_registry(&it.name, &it.configs))
+    catalog
+        .restorable_topics()
+        .find(|it| is_registry(&it.name, &it.configs))
 }
 
 /// Whether the registry is older than some records. After an adoption, a restore can read the
@@ -23,23 +16,17 @@ fn is_registry_older(catalog: &Catalog) -> bool {
     let Some(schemas) = registry(catalog).and_then(|it| it.partitions.first()) else {
         return false;
     };
-    restored(catalog).flat_map(|it| &it.partitions).any(|it| {
-        it.complete_at_ms > schemas.complete_at_ms && it.manifest.roots().next().is_some()
-    })
+    catalog
+        .restorable_topics()
+        .flat_map(|it| &it.partitions)
+        .any(|it| {
+            it.complete_at_ms > schemas.complete_at_ms && it.manifest.roots().next().is_some()
+        })
 }
 
-/// Returns the warning for a restore of the whole cluster, or the reason to refuse it.
-pub(super) fn check_cluster(
-    catalog: &Catalog,
-    skip_missing: bool,
-) -> Result<Option<String>, String> {
-    if !catalog.may_lack_schemas && !is_registry_older(catalog) {
-        Ok(None)
-    } else if skip_missing {
-        Ok(Some(LACKING.to_owned()))
-    } else {
-        Err(format!("{LACKING}: accept this with --skip-missing"))
-    }
+/// Whether a restore of the whole cluster can have records without their schemas.
+pub(super) fn may_be_missing(catalog: &Catalog) -> bool {
+    catalog.may_lack_schemas || is_registry_older(catalog)
 }
 
 /// Returns the warning for a restore of one topic. `is_own` is whether the bucket is this
@@ -77,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_restore_that_may_lack_schemas_needs_skip_missing() {
+    fn schemas_may_be_missing_if_the_registry_is_behind_or_the_catalog_is_marked() {
         for (backup, may_lack) in [
             (catalog(1, 0..10), false),
             (with_registry(NOW_MS), false),
@@ -86,8 +73,7 @@ mod tests {
             (marked(with_registry(NOW_MS)), true),
             (marked(catalog(1, 0..10)), true),
         ] {
-            assert_eq!(check_cluster(&backup, false).is_err(), may_lack);
-            assert_eq!(check_cluster(&backup, true).unwrap().is_some(), may_lack);
+            assert_eq!(may_be_missing(&backup), may_lack);
         }
     }
 

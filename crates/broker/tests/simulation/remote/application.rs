@@ -4,7 +4,7 @@
 //! for each job, in a transaction, and then accepts the job. Both sometimes stall until retention
 //! has overtaken them. An output record has the id of its input record.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -47,6 +47,8 @@ pub(super) struct Work {
     pub(super) input: BTreeMap<(TopicPartition, i64), (RecordId, u64)>,
     /// The input records whose processing was confirmed, with the time of the confirmation.
     pub(super) processed: BTreeMap<RecordId, u64>,
+    /// The input records that a client has begun to process, by partition and offset.
+    pub(super) read: BTreeSet<(TopicPartition, i64)>,
     /// Each log start offset of [`JOBS`], with the time at which a broker first had it.
     pub(super) job_starts: BTreeMap<i64, u64>,
     /// The output records whose commit was requested, and whether it was confirmed.
@@ -181,7 +183,8 @@ impl Application {
         input: &[ReadRecord],
         next_offset: Option<i64>,
     ) -> bool {
-        let place = next_offset.map_or(RECEIPTS, |_| INVOICES);
+        let (source, place) = next_offset.map_or((JOBS, RECEIPTS), |_| (ORDERS, INVOICES));
+        (self.work().read).extend(input.iter().map(|it| (source, it.offset)));
         let output = |it: &ReadRecord| Outgoing::keyed_by_id(it.id, Some(vec![0]));
         let records = Vec::from_iter(input.iter().map(output));
         let Ok(Some(first)) = transactor.send(place, &records).await else {

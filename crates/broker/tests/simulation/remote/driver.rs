@@ -5,10 +5,11 @@ use std::sync::atomic::Ordering;
 
 use anyhow::{Context, Error, Result, ensure};
 use drave_metadata::restore_api::Step;
+use drave_remote::format::DATA_FOLDER;
 use tracing::info;
 
 use super::model::Scenario;
-use super::store::{FAULTS, Health, STEP_MS};
+use super::store::{FAULTS, Health, Method, Moment, STEP_MS};
 use super::{checker, claims, clients, operator, waste};
 use crate::faults::Faults;
 use crate::run::Run;
@@ -175,6 +176,12 @@ impl<'a> Driver<'a> {
             if let Some(index) = self.armed_restore_steps.iter().position(|it| *it == step) {
                 info!(target: "simulation", node = node - 1, ?step, "triggered");
                 self.armed_restore_steps.remove(index);
+                // Armed only now, so that these faults hit the download and not the preview.
+                if step == Step::Topics {
+                    let moments = [Moment::BeforeResponse, Moment::AfterResponse];
+                    let reads = moments.map(|it| (Method::Get, DATA_FOLDER, it));
+                    self.scenario.store().armed.extend(reads);
+                }
                 self.scenario.store().triggered.push(node as usize - 1);
             }
         }

@@ -1,13 +1,16 @@
 //! The application scenario: the cluster is destroyed at a random moment, often while a partition
 //! is offline. After the restore, the [application](super::application) must have exactly one
-//! invoice for each order, and a receipt for each job, apart from the losses in the preview.
+//! invoice for each order, and a receipt for each job, apart from the losses in the account.
+//! The account must also match the input that is read again, and survive a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use anyhow::{Context, Result, ensure};
-use drave_metadata::restore_api::{Discarded, PartitionProgress, Progress, Request};
+use anyhow::{Context, Error, Result, ensure};
+use drave_admin::operate::restore::Command;
+use drave_metadata::restore_api::{PartitionProgress, Progress, Request};
+use drave_metadata::state::account::{Account, Cause, Row};
 use drave_remote::catalog::{Catalog, Transactions};
 use drave_remote::format::Key;
 use tokio::time::sleep;
@@ -15,10 +18,11 @@ use tokio::time::sleep;
 use super::application::{Application, BILLING, INVOICES, JOBS, ORDERS, RECEIPTS, Work};
 use super::checker::{entry_of, newest_catalog, read_catalog};
 use super::clients::read_log;
+use super::command::{is_old, repeat, restore};
 use super::driver::Driver;
-use super::model::{BACKUP_INTERVAL_MS, Scenario};
+use super::model::Scenario;
 use super::operator::{POLL, create_topic};
-use super::restore::{destroy, preview, restore};
+use super::restore::destroy;
 use super::store::{ORIGINAL, STEP_MS};
 use crate::client::{Client, To};
 use crate::cluster::TopicPartition;
@@ -44,7 +48,8 @@ const SHARE_READ_MS: u64 = 100;
 
 /// What the operator's commands have printed.
 struct Report {
-    discarded: Discarded,
+    command: Command,
+    account: Account,
     progress: Progress,
     /// The catalog that was restored.
     catalog: Catalog,
@@ -88,6 +93,9 @@ pub(super) fn drive(driver: &mut Driver<'_>, seed: u64) -> Result<()> {
     driver.inject(faults_ms(), faults_ms());
     let report = driver.stage("restore", operate(scenario.clone(), adopt))?;
     driver.inject(0, 0);
+    if seed.is_multiple_of(2) {
+        (driver.run.restart_all(&mut driver.faults)).map_err(Error::msg)?;
+    }
     driver.run_for(DOWNTIME_MS)?;
     let reached = driver.stage("catch-up", check(application, report))?;
     scenario.model().reached.extend(reached);
@@ -130,31 +138,29 @@ async fn prepare(application: Arc<Application>, retention: &str) -> Result<usize
     }
 }
 
-/// Does what `drave remote restore` does, and checks that exactly an old or missing point needs a
-/// choice.
+/// Restores the cluster, and checks that an old point has needed a choice.
 async fn operate(scenario: Arc<Scenario>, adopt: bool) -> Result<Report> {
-    let mut client = Client::new(&scenario.cluster);
-    let from = Some(ORIGINAL.to_owned());
-    let mut discarded = preview(&mut client, &from)
-        .await
-        .context("the preview is missing")?;
     let request = Request {
-        from,
+        from: Some(ORIGINAL.to_owned()),
         adopt,
         ..Request::default()
     };
-    let (progress, has_chosen) = restore(&mut client, request, Some(&mut discarded)).await?;
-    let age_ms = discarded.backup_at_ms - discarded.point_at_ms.unwrap_or(0);
-    ensure!(
-        has_chosen == (age_ms > 3 * BACKUP_INTERVAL_MS as i64),
-        "the point is {age_ms} ms old, and a choice is required: {has_chosen}"
-    );
-    let key = Key::Catalog(discarded.catalog.context("the preview has no catalog")?).to_string();
+    let (progress, command) = restore(&mut Client::new(&scenario.cluster), request).await?;
+    let key = Key::Catalog(progress.catalog.context("the report has no catalog")?).to_string();
     let catalog = read_catalog(scenario.store().bucket(ORIGINAL), &key);
+    let catalog = catalog.context("the restored catalog is missing")?;
+    if let Transactions::ConsistentAt(at_ms) = catalog.transactions {
+        let has_chosen = command.choice.consistent || command.options.latest;
+        ensure!(
+            has_chosen || !is_old(catalog.taken_at_ms, Some(at_ms)),
+            "an old point is restored without a choice"
+        );
+    }
     Ok(Report {
-        catalog: catalog.context("the restored catalog is missing")?,
-        discarded,
+        account: progress.account.clone().context("there is no account")?,
+        command,
         progress,
+        catalog,
     })
 }
 
@@ -173,19 +179,57 @@ impl Report {
         })
     }
 
-    /// Checks the preview against the output that the restore has aborted.
+    /// The lost and the repeated records in the selected rows of the account.
+    fn sum(&self, selects: impl Fn(&Row) -> bool) -> (u64, u64) {
+        let rows = self.account.rows().iter().filter(|it| selects(it));
+        rows.fold((0, 0), |sum, it| (sum.0 + it.lost, sum.1 + it.repeated))
+    }
+
+    /// The restored input that the group of a partition loses and repeats, according to the account.
+    fn counted(&self, place: TopicPartition) -> (u64, u64) {
+        self.sum(|row| {
+            let group = row
+                .group
+                .as_deref()
+                .filter(|_| row.cause != Cause::OffsetBeyondEnd);
+            group.is_some_and(|it| (it == BILLING) == (place == ORDERS))
+        })
+    }
+
+    fn is_unknown(&self, cause: Cause) -> bool {
+        (self.account.rows().iter()).any(|it| it.unknown && it.cause == cause)
+    }
+
+    /// Checks the account against the input that was read `before` and `after` the restore.
+    fn check_repeats(&self, before: &Work, after: &Work) -> Result<()> {
+        let entry = entry_of(&self.catalog, ORDERS).context("the catalog has no orders")?;
+        let committed = entry.offsets.iter().find(|it| it.group == BILLING);
+        let committed = committed.map_or(0, |it| it.offset.max(0));
+        let orders = after.read.range((ORDERS, 0)..(ORDERS, committed)).count() as u64;
+        let jobs = after.read.intersection(&before.read);
+        let jobs = jobs.filter(|it| it.0 == JOBS).count() as u64;
+        ensure!(
+            orders == self.counted(ORDERS).1
+                && (jobs <= self.counted(JOBS).1 || !self.has_group(JOBS)),
+            "{orders} orders and {jobs} jobs are read again, but the account is {:?}",
+            self.account
+        );
+        Ok(())
+    }
+
+    /// Checks the account against the output that the restore has aborted.
     fn check_counts(&self, work: &Work, visible: &BTreeSet<(TopicPartition, i64)>) -> Result<()> {
         let aborted = (work.output.iter())
             .filter(|(it, _)| it.1 < self.of(it.0).backup_end_offset && !visible.contains(it));
         let requested = aborted.clone().count() as u64;
         let confirmed = aborted.filter(|it| *it.1).count() as u64;
-        let Discarded {
-            committed, open, ..
-        } = self.discarded;
+        let [committed, open] = [Cause::AfterPoint, Cause::OpenTransaction]
+            .map(|cause| self.sum(|it| it.cause == cause).0);
         ensure!(
-            confirmed <= committed.records + open.records && committed.records <= requested,
+            (confirmed <= committed + open && committed <= requested)
+                || self.is_unknown(Cause::MissingRecords),
             "the restore has aborted {confirmed} to {requested} committed records: {:?}",
-            self.discarded
+            self.account
         );
         Ok(())
     }
@@ -197,10 +241,16 @@ async fn check(application: Arc<Application>, report: Report) -> Result<Vec<&'st
         &mut Client::new(&application.cluster),
         application.work().clone(),
     );
-    let discarded = report.discarded;
-    let Some(point_at_ms) = discarded.point_at_ms else {
-        let mut warnings = report.progress.warnings.iter();
-        ensure!(warnings.any(|it| it.contains("not a consistent point")));
+    let (account, catalog) = (&report.account, &report.catalog);
+    let later = repeat(client, report.command.clone()).await?.0.account;
+    ensure!(
+        later.as_ref() == Some(account),
+        "{account:?} has become {later:?}"
+    );
+    let (Transactions::ConsistentAt(point_at_ms), false) =
+        (catalog.transactions, report.command.options.latest)
+    else {
+        ensure!(report.is_unknown(Cause::PartialTransactions), "{account:?}");
         return Ok(vec!["no-point"]);
     };
     let mut visible = BTreeSet::new();
@@ -209,22 +259,19 @@ async fn check(application: Arc<Application>, report: Report) -> Result<Vec<&'st
         visible.extend(records.iter().map(|it| (place, it.offset)));
     }
     report.check_counts(&work, &visible)?;
-    // An application that retention had already overtaken is not protected.
     let start = report
         .of(ORDERS)
         .restored
         .as_ref()
         .map(|it| it.start_offset);
-    let resumed = Some(committed_offset(client, BILLING, ORDERS.1).await)
-        .filter(|it| start.is_some_and(|start| *it > start));
-    let mut warnings = report.progress.warnings.iter();
-    if warnings.any(|it| it.contains("had no offset") && it.contains(BILLING)) {
-        let offset = committed_offset(client, BILLING, ORDERS.1).await;
-        ensure!(
-            Some(offset) == start,
-            "the new group does not resume at {start:?}"
-        );
-    }
+    let resumed = committed_offset(client, BILLING, ORDERS.1).await;
+    let point = entry_of(catalog, ORDERS).and_then(|it| it.point.as_ref());
+    let is_new = report.has_group(ORDERS) && point.is_some_and(|it| it.offsets.is_empty());
+    ensure!(
+        !is_new || Some(resumed) == start,
+        "the new group does not resume at {start:?}"
+    );
+    application.work().read.clear();
     application.run().await?;
 
     let mut outputs = BTreeMap::new();
@@ -244,7 +291,7 @@ async fn check(application: Arc<Application>, report: Report) -> Result<Vec<&'st
         let is_due = if place == JOBS {
             processed_ms.is_some_and(|ms| !was_overtaken(&work, offset, *ms, point_at_ms as u64))
         } else {
-            processed_ms.is_some() || resumed.is_some_and(|it| offset >= it)
+            processed_ms.is_some() || offset >= resumed
         };
         if offset >= partition.backup_end_offset {
             ensure!(
@@ -252,18 +299,35 @@ async fn check(application: Arc<Application>, report: Report) -> Result<Vec<&'st
                 "offset {offset} of {place:?} is not in the backup"
             );
         } else if is_due && report.has_group(place) && !outputs.contains_key(id) {
-            lost.push((place.1, offset));
+            lost.push((place, offset));
         }
     }
+    for place in [ORDERS, JOBS] {
+        let counted = report.counted(place).0;
+        ensure!(
+            lost.iter().filter(|it| it.0 == place).count() as u64 <= counted,
+            "input is never processed: {lost:?}, but the account is {account:?}"
+        );
+    }
+    let unbilled = (0..report.of(ORDERS).backup_end_offset).filter(|offset| {
+        let order = work.input.get(&(ORDERS, *offset));
+        order.is_none_or(|it| !outputs.contains_key(&it.0))
+    });
+    let unbilled = unbilled.count() as u64;
     ensure!(
-        lost.len() as u64 <= discarded.deleted_input_at_point,
-        "input is never processed: {lost:?}, but the preview is {discarded:?}"
+        report.counted(ORDERS).0 <= unbilled,
+        "only {unbilled} orders have no invoice, but the account is {account:?}"
     );
-    let is_old = discarded.backup_at_ms - point_at_ms > 3 * BACKUP_INTERVAL_MS as i64;
+    report.check_repeats(&work, &application.work())?;
+    let is_old = is_old(catalog.taken_at_ms, Some(point_at_ms));
     let events = [
         ("fresh-point", !is_old),
-        ("old-point", is_old && discarded.committed.records > 0),
+        (
+            "old-point",
+            is_old && report.sum(|it| it.cause == Cause::AfterPoint).0 > 0,
+        ),
         ("exact-after-old-point", is_old && lost.is_empty()),
+        ("counted-repeats", report.counted(ORDERS).1 > 0),
         ("counted-loss", !lost.is_empty()),
     ];
     Ok(events.iter().filter(|it| it.1).map(|it| it.0).collect())

@@ -8,6 +8,7 @@ mod application;
 mod checker;
 mod claims;
 mod clients;
+mod command;
 mod driver;
 mod exactness;
 pub(crate) mod history;

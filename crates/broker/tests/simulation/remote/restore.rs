@@ -4,26 +4,24 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
-use drave_metadata::remote_api::{Action, Query};
-use drave_metadata::restore_api::{self, Choice, Discarded, Options, Preview, Progress, Request};
+use drave_metadata::restore_api::{self, Progress, Request};
 use drave_partition::tiers::manifest::ChainKind;
-use drave_protocol::extensions::REMOTE;
 use drave_remote::catalog::{Catalog, Transactions};
-use drave_remote::format::{CATALOG_FOLDER, DATA_FOLDER, Key, LATEST_KEY, MARKER_KEY};
+use drave_remote::format::{CATALOG_FOLDER, Key, LATEST_KEY, MARKER_KEY};
 use futures_util::future::try_join_all;
 use tokio::time::sleep;
-use tracing::{debug, info};
+use tracing::info;
 
 use super::checker::{entry_of, newest_catalog, read_catalog};
 use super::claims::Restored;
 use super::clients::{GROUP, LATEST, TRANSACTORS, list_offset, read_log};
+use super::command::restore;
 use super::driver::Driver;
 use super::model::{BY_SIZE, LEDGER, Log, Model, Scenario, Sent, TEMPORARY};
-use super::operator::{POLL, delete_topic, extend_history};
+use super::operator::{POLL, delete_topic};
 use super::store::Method::{Get, List, Put};
 use super::store::Moment::{AfterResponse, BeforeEffect, BeforeResponse};
 use super::store::{ORIGINAL, SEPARATE, Step};
-use crate::admin::{self, query};
 use crate::client::Client;
 use crate::cluster::TopicPartition;
 use crate::consumer::committed_offset;
@@ -31,11 +29,9 @@ use crate::trace::now_ms;
 
 const COPY: TopicPartition = ("copy", 0);
 const FAULTS_MS: u64 = 6_000;
-const READ_STEPS: [Step; 4] = [
+const READ_STEPS: [Step; 2] = [
     (List, CATALOG_FOLDER, BeforeResponse),
     (Get, CATALOG_FOLDER, AfterResponse),
-    (Get, DATA_FOLDER, BeforeResponse),
-    (Get, DATA_FOLDER, AfterResponse),
 ];
 const ADOPTION_STEPS: [Step; 2] = [
     (Put, MARKER_KEY, BeforeEffect),
@@ -58,7 +54,7 @@ pub(super) async fn restore_topics(scenario: &Scenario) -> Result<()> {
     if scenario.model().has_backup_gap {
         return Ok(());
     }
-    let at_ms = restore(client, request, None).await?.0.partitions[0]
+    let at_ms = restore(client, request).await?.0.partitions[0]
         .complete_at_ms
         .context("backup is off")?;
     let (start, records) = read_log(client, COPY).await?;
@@ -96,7 +92,7 @@ async fn undo_deletion(scenario: &Scenario) -> Result<()> {
         download: scenario.choose(&[false, false, true]),
         ..Request::default()
     };
-    restore(client, request, None).await?;
+    restore(client, request).await?;
     scenario.model().logs.insert(TEMPORARY, log);
     scenario.model().reached.insert("undone-deletion");
     Ok(())
@@ -109,67 +105,6 @@ fn latest_catalog(scenario: &Scenario) -> Option<Catalog> {
     let bucket = store.bucket(ORIGINAL);
     let id = serde_json::from_slice(bucket.objects.get(LATEST_KEY)?).unwrap();
     read_catalog(bucket, &Key::Catalog(id).to_string())
-}
-
-/// Counts what a restore of the whole cluster discards. Repeats a count that reports unreadable
-/// objects, because the store has only returned a wrong response.
-pub(super) async fn preview(client: &mut Client, from: &Option<String>) -> Option<Discarded> {
-    let preview = Query::Preview {
-        from: from.clone(),
-        before_adoption: false,
-    };
-    loop {
-        match query(client, REMOTE, &preview).await {
-            Ok(Preview::Ready(discarded)) if !discarded.is_partial => return Some(discarded),
-            Ok(Preview::NoChoice) => return None,
-            Ok(Preview::Ready(_) | Preview::Reading) | Err(_) => sleep(POLL).await,
-        }
-    }
-}
-
-/// Repeats the command after every failure, as an operator would, until the restore is done. Also
-/// returns whether the operator had to choose a point. A cancelled restore updates
-/// the preview, whose catalog may have been stale.
-pub(super) async fn restore(
-    client: &mut Client,
-    request: Request,
-    mut previewed: Option<&mut Discarded>,
-) -> Result<(Progress, bool)> {
-    let (mut choice, mut options) = (Choice::default(), Options::default());
-    loop {
-        let progress: Option<Progress> = query(client, REMOTE, &Query::Restore).await?;
-        debug!(target: "simulation::remote", ?progress, "described");
-        match progress.filter(|it| it.request.topic == request.topic) {
-            Some(progress) if progress.step == restore_api::Step::Done => {
-                return Ok((progress, choice.consistent || options.latest));
-            }
-            Some(progress) if progress.step.is_active() => {}
-            last => {
-                if let Some(previewed) = previewed.as_deref_mut() {
-                    if last.is_some()
-                        && let Some(new) = preview(client, &request.from).await
-                    {
-                        choice.consistent &= new.catalog == previewed.catalog;
-                        options.latest &= new.catalog == previewed.catalog;
-                        *previewed = new;
-                    }
-                    choice.catalog = previewed.catalog;
-                }
-                let action = Action::RestoreChosen(request.clone(), options, choice);
-                let reply = admin::act(client, REMOTE, &action).await;
-                let message = reply.response.responses[0].error_message.as_deref();
-                let error = message.unwrap_or_default();
-                info!(target: "simulation", error, "restore requested");
-                options.latest |= error.contains("choose --latest");
-                choice.consistent |= error.contains("choose --consistent");
-                choice.consistent &= !options.latest;
-                if error.contains("set remote.backup.history.ms") {
-                    extend_history(client).await?;
-                }
-            }
-        }
-        sleep(POLL * 2).await;
-    }
 }
 
 /// Destroys the cluster under load, restores it under faults, and continues to use the restored
@@ -211,9 +146,10 @@ pub(super) fn recover_from_disaster(
         ..Request::default()
     };
     let mut client = Client::new(&scenario.cluster);
-    let (progress, _) = driver.stage("restore", async move {
-        restore(&mut client, request, None).await
-    })?;
+    let (progress, _) = driver.stage(
+        "restore",
+        async move { restore(&mut client, request).await },
+    )?;
     ensure!(
         progress.has_adopted == adopt,
         "the adoption has failed: {:?}",

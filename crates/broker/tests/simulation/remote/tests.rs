@@ -48,9 +48,9 @@ fn an_idle_cluster_stops_repacking() {
 
 #[test]
 fn an_application_is_exact_after_a_restore() {
-    let outcomes = assert_range_passes(SEED_BASE + SEED_SPAN, SEED_SPAN, 10);
+    let outcomes = assert_range_passes(SEED_BASE + SEED_SPAN, SEED_SPAN, 11);
     if number("SIM_SEEDS").or(number("SIM_FIRST")).is_none() {
-        for event in ["fresh-point", "exact-after-old-point"] {
+        for event in ["fresh-point", "exact-after-old-point", "counted-repeats"] {
             assert!(
                 outcomes.contains(event),
                 "no seed reaches {event}: {outcomes}"
@@ -78,6 +78,21 @@ fn the_application_finds_input_that_expires_after_a_restore() {
         bug,
         "is never processed",
         &[("SIM_SEEDS", "8")]
+    ));
+}
+
+#[test]
+#[cfg(feature = "planted-bugs")]
+fn the_application_finds_repeats_that_the_account_omits() {
+    let (test, seeds) = (
+        "an_application_is_exact_after_a_restore",
+        [("SIM_SEEDS", "2")],
+    );
+    assert!(crate::seeds::finds_bug(
+        test,
+        "ignore-rewinds",
+        "are read again",
+        &seeds
     ));
 }
 
