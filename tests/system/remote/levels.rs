@@ -97,7 +97,12 @@ fn buckets_written_at_every_feature_level_are_read_and_restored() {
             &Bucket::create(&site.cluster.dir().join("new")).url(),
         );
         site.restart();
-        site.run(&format!("remote restore --from {}", pristine.url()));
+        // The first version of the catalog has no consistent point.
+        let accept = if level == 10 { "--accept-unknown" } else { "" };
+        site.run(&format!(
+            "remote restore --from {} {accept}",
+            pristine.url()
+        ));
         assert_kept_records(&site);
         assert_eq!(site.topic("tiered").offset(LATEST), BLOCKS + 6);
     }

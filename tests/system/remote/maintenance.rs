@@ -42,10 +42,10 @@ fn share_object(site: &Site, bytes: usize) -> (Topic, Log) {
 }
 
 /// Replaces the cluster by one that is restored from its bucket.
-fn restore(mut site: Site) -> Site {
+fn restore(mut site: Site, flags: &str) -> Site {
     site.kill();
     let restored = Site::start_on(&site.bucket);
-    restored.run("remote restore");
+    restored.run(&format!("remote restore {flags}"));
     restored
 }
 
@@ -102,7 +102,7 @@ fn a_superseded_value_is_removed_from_the_bucket_within_the_compaction_lag() {
     site.bucket.object_with("<secret>");
     put(&site, &topics[0], "alice", "<redacted>");
     site.bucket.wait_deleted("<secret>");
-    let restored = restore(site);
+    let restored = restore(site, "");
     let log = restored.topic("users").log();
     assert!(
         log.contains(&written[0][0]) && log[log.len() - 1].0 == (2..3),
@@ -144,7 +144,10 @@ fn an_upload_that_outlasts_the_tombstone_retention_completes() {
         site.wait_backup();
         is_complete.store(true, Ordering::Relaxed);
     });
-    assert_eq!(restore(site).topic(table.name).log()[..12], written);
+    assert_eq!(
+        restore(site, "--accept-unknown").topic(table.name).log()[..12],
+        written
+    );
 }
 
 #[test]
@@ -168,7 +171,7 @@ fn objects_missing_from_a_rolled_back_bucket_are_uploaded_again() {
     site.set("remote.log.collector.interval.ms", "500");
     wait_problem(&site, "integrity", 0.0);
     site.wait_backup();
-    assert_eq!(restore(site).topic(topic.name).log(), written);
+    assert_eq!(restore(site, "").topic(topic.name).log(), written);
 }
 
 #[test]
@@ -221,5 +224,5 @@ fn the_records_after_a_lost_object_stay_in_the_backup_during_the_repair() {
     assert!(site.run("remote status").contains("Backup:  incomplete"));
     site.set(RATE, "1000000000");
     site.wait_backup();
-    assert_eq!(restore(site).topic(topic.name).log(), written);
+    assert_eq!(restore(site, "").topic(topic.name).log(), written);
 }

@@ -262,8 +262,20 @@ fn a_registry_is_restored_after_each_loss_but_must_be_deleted_first() {
     let mut site = start(3, &["--pack-interval-ms=0"]);
     let path = format!("/schemas/ids/{}", register(&site, "original"));
     isolate(&site, &["__schemas"]);
-    let restore = "remote restore --topic __schemas";
+    let command = |site: &Site| {
+        let mut topics = site
+            .json::<Backup>("remote list")
+            .unwrap()
+            .topics
+            .into_iter();
+        let current = topics.find(|it| it.name == "__schemas" && it.deleted_at_ms.is_none());
+        format!(
+            "remote restore --topic __schemas --topic-id={}",
+            current.unwrap().id
+        )
+    };
     for _ in 0..2 {
+        let restore = &command(&site);
         destroy(&mut site.cluster, &[3]);
         replace_disk(&mut site);
         site.run("topic delete __schemas --yes");
@@ -273,6 +285,7 @@ fn a_registry_is_restored_after_each_loss_but_must_be_deleted_first() {
     }
 
     register_large(&site);
+    let restore = &command(&site);
     site.cluster.node_mut(3).kill();
     flip_payload(&site.cluster.node(3).data(), "to be corrupted");
     site.cluster.node_mut(3).start();

@@ -32,6 +32,12 @@ pub(super) fn assert_contains(text: &str, phrases: &[&str]) {
     );
 }
 
+/// Asserts that a table has these rows, whatever the widths of its columns.
+#[track_caller]
+pub(super) fn assert_rows(text: &str, rows: &[&str]) {
+    assert_contains(&Vec::from_iter(text.split_whitespace()).join(" "), rows);
+}
+
 /// Kills a cluster as soon as it reports a complete backup. Returns the command that restores it.
 pub(super) fn lose(source: &mut Site) -> String {
     source.wait_backup();
@@ -74,7 +80,15 @@ fn a_restore_recovers_records_configs_security_and_offsets_without_changing_the_
 
     let mut site = Site::prepared(3, ACLS);
     site.restart();
-    assert_mentions(&site.run(&restore), &["tiered", "plain", "emptied"]);
+    let report = site.run(&restore);
+    assert_mentions(&report, &["tiered", "plain", "emptied"]);
+    assert_rows(
+        &report,
+        &[
+            "plain behind 2 0 no input_deleted",
+            "plain ahead 93 0 no offset_beyond_end",
+        ],
+    );
     assert_eq!((lists(&site), logs(&site)), expected);
     assert_eq!(site.kafka.read_all("plain", 2)[0].value, b"third");
     assert_eq!(site.kafka.end("plain", 1), 0);
@@ -467,10 +481,7 @@ fn a_transaction_is_restored_with_its_offsets_or_not_at_all() {
             "remote restore --from {} {flags}",
             source.bucket.url()
         ));
-        assert_eq!(
-            report.contains("not a consistent point"),
-            flags == "--latest"
-        );
+        assert_eq!(report.contains("partial_transactions"), flags == "--latest");
         // Two records are readable: the plain record, and that of the first or second transaction.
         assert_eq!(site.topic(names[0]).offset(EARLIEST), start);
         assert_eq!(

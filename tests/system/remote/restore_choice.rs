@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use super::TRANSACTION_TIMEOUT_MS;
 use super::fixture::Site;
-use super::restore::{assert_contains, lose};
+use super::restore::{assert_contains, assert_rows, lose};
 use super::topic::EARLIEST;
 use crate::cluster::batch::now_ms;
 use crate::cluster::groups::committed;
@@ -80,28 +80,21 @@ fn lose_with_old_point() -> Site {
 #[test]
 fn an_old_point_needs_a_choice_and_keeps_its_input_and_the_alternative() {
     let source = lose_with_old_point();
-    let site = Site::start_on(&source.bucket);
-    let discarded = "discards 3 records of at least 3 committed transactions";
-    assert_contains(
-        &site.fails("remote restore --adopt --yes"),
-        &[
-            discarded,
-            "discards 0 records",
-            "new groups read up to",
-            "choose --consistent",
-        ],
-    );
+    let mut site = Site::start_on(&source.bucket);
+    let rows = [
+        "invoices - 3 0 no after_point",
+        "orders billing 0 3 no rewound",
+        "orders late",
+    ];
+    let refusal = site.fails("remote restore --adopt --yes");
+    assert_contains(&refusal, &["3 records lost", "choose --consistent"]);
+    assert_rows(&refusal, &rows);
     assert!(!exists(&site.kafka, "orders"));
 
-    assert_contains(
-        &site.run("remote restore --adopt --yes --consistent"),
-        &[
-            &format!("this restore {discarded}"),
-            "orders (retention.bytes=20000)",
-            "deleted before that offset: late",
-            "--before-adoption",
-        ],
-    );
+    let restore = "remote restore --adopt --yes --consistent";
+    assert_rows(&site.run(restore), &rows);
+    site.restart();
+    assert_rows(&site.run(restore), &rows);
     site.wait_backup();
     site.wait_round();
     site.bucket.wait_collection();
@@ -131,8 +124,32 @@ fn a_missing_object_does_not_hide_the_other_discarded_records() {
         fs::remove_file(path).unwrap();
     }
     let restore = format!("remote restore --from {}", source.bucket.url());
-    let refusal = Site::start(&[]).fails(&restore);
-    assert_contains(&refusal, &["--consistent restores", "are not counted"]);
+    let site = Site::start(&[]);
+    let refusal = site.fails(&format!("{restore} --consistent"));
+    assert_rows(
+        &refusal,
+        &[
+            "orders - 0 0 yes missing_records",
+            "orders billing",
+            "--accept-unknown",
+        ],
+    );
+    assert!(!exists(&site.kafka, "orders"));
+}
+
+#[test]
+fn a_repeated_restore_fails_if_the_source_has_a_newer_backup() {
+    let mut source = Site::start(&[]);
+    source.create("orders", &[]).write(1);
+    let (restore, site) = (lose(&mut source), Site::start(&[]));
+    assert_contains(
+        &site.run(&restore),
+        &["Restored 1 topic", "No records are lost"],
+    );
+    assert_contains(&site.run(&restore), &["An earlier command has restored"]);
+    source.restart();
+    source.wait_backup();
+    assert_contains(&site.fails(&restore), &["nothing was restored"]);
 }
 
 #[test]
@@ -220,8 +237,16 @@ fn a_restore_warns_about_the_transactions_of_a_mirror_until_its_promotion() {
             mirror.run("promote --now");
         }
         copy.wait_backup();
-        let report = Site::start(&[]).run(&format!("remote restore --from {}", copy.bucket.url()));
-        assert_eq!(report.contains("being mirrored"), !is_promoted, "{report}");
+        let restore = format!(
+            "remote restore --accept-unknown --from {}",
+            copy.bucket.url()
+        );
+        let report = Site::start(&[]).run(&restore);
+        assert_eq!(
+            report.contains("partial_transactions"),
+            !is_promoted,
+            "{report}"
+        );
     }
 }
 
@@ -232,7 +257,9 @@ fn a_consistent_restore_is_refused_without_a_consistent_point() {
     let (restore, site) = (lose(&mut source), Site::start(&[]));
     let refusal = site.fails(&format!("{restore} --consistent"));
     assert_contains(&refusal, &["has no consistent point"]);
-    assert_contains(&site.run(&restore), &["not a consistent point"]);
+    assert_contains(&site.fails(&restore), &["--accept-unknown"]);
+    let report = site.run(&format!("{restore} --accept-unknown"));
+    assert_rows(&report, &["* - 0 0 yes partial_transactions"]);
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use drave_admin::inspect::times;
 use drave_metadata::restore_api::Progress;
+use drave_metadata::state::account::Cause;
 
 use super::fixture::Site;
 use super::restore::{assert_contains, lose};
@@ -22,6 +23,19 @@ use crate::mirror::exists;
 fn skip(site: &Site, restore: &str) -> Vec<(i64, i64)> {
     let progress: Progress = site.json(&format!("{restore} --skip-missing")).unwrap();
     let partitions = progress.partitions;
+    let account = progress.account.unwrap();
+    let missing = account
+        .rows()
+        .iter()
+        .filter(|it| it.cause == Cause::MissingRecords);
+    let offsets = partitions
+        .iter()
+        .flat_map(|it| &it.gaps)
+        .flat_map(|it| it.offsets.clone());
+    assert_eq!(
+        missing.map(|it| it.lost).sum::<u64>(),
+        offsets.count() as u64
+    );
     assert!(
         partitions
             .iter()

@@ -5,6 +5,7 @@ use drave_metadata::restore_api::Backup;
 
 use super::TRANSACTION_TIMEOUT_MS;
 use super::fixture::{NO_BACKUP, Site};
+use super::restore::{assert_contains, assert_rows};
 use super::topic::LATEST;
 use crate::cluster::batch::now_ms;
 use crate::cluster::isolation::read_committed;
@@ -75,9 +76,10 @@ fn a_transaction_that_was_open_at_the_chosen_time_is_aborted() {
     topic.evict_to(5);
     site.wait_backup();
     let until = times::utc(until).trim_end_matches(" UTC").replace(' ', "T");
-    site.run(&format!(
+    let report = site.run(&format!(
         "remote restore --topic orders --as before --until {until}"
     ));
+    assert_rows(&report, &["before - 2 0 no open_transaction"]);
     assert_eq!(read_committed(&site.kafka, "before"), ["early"]);
     assert_eq!(site.topic("before").offset(LATEST), 4);
 }
@@ -110,6 +112,8 @@ fn a_deleted_topic_is_restored_even_after_its_name_was_reused() {
     );
 
     let second_id = &listed.iter().find(|it| it.id != first_id).unwrap().id;
+    let refusal = site.fails("remote restore --topic orders --as any");
+    assert_contains(&refusal, &["--topic-id", &first_id, second_id]);
     site.run(&format!(
         "remote restore --topic orders --topic-id={second_id}"
     ));
@@ -161,7 +165,7 @@ fn the_remote_tier_survives_the_loss_of_all_replicas_even_without_a_backup() {
         topics.into_iter().find(|it| it.deleted_at_ms.is_some())
     });
     site.run(&format!(
-        "remote restore --topic orders --topic-id={} --as rescued",
+        "remote restore --topic orders --topic-id={} --as rescued --accept-unknown",
         lost.id
     ));
     assert_eq!(site.topic("rescued").log(), written);

@@ -58,7 +58,8 @@ fn a_cluster_restore_includes_the_schemas_and_skips_the_ids_that_may_be_lost() {
 
         let (site, registry) = start(&[]);
         let url = source.bucket.url();
-        site.run(&format!("remote restore --yes --from {url}"));
+        let accept = flags.first().map_or("", |_| "--accept-unknown");
+        site.run(&format!("remote restore --yes --from {url} {accept}"));
         assert_eq!(registry.get(&format!("/schemas/ids/{id}")), expected);
         let next = register(&registry, "later");
         assert!(next > id + 100_000, "{next}");

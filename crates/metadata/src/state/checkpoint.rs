@@ -58,6 +58,8 @@ mod version {
     pub(super) const SCHEMAS: u8 = 16;
     /// The Raft groups whose reassignment a rebalance has started.
     pub(super) const REBALANCES: u8 = 17;
+    /// The account of a restore.
+    pub(super) const RESTORE_ACCOUNT: u8 = 18;
 }
 
 /// Configs by resource name.
@@ -113,6 +115,7 @@ pub(crate) fn encode(state: &State) -> Bytes {
     let mirror_states = image.mirrors.states();
     let schemas: Schemas = (image.schema_history, image.mirrors.schema_sources());
     let version = match image.feature_level {
+        _ if image.remote.account.is_some() => version::RESTORE_ACCOUNT,
         _ if !rebalanced.is_empty() => version::REBALANCES,
         _ if schemas != Schemas::default() => version::SCHEMAS,
         _ if image.remote.losses != Default::default() => version::RESTORE_LOSSES,
@@ -147,6 +150,7 @@ pub(crate) fn encode(state: &State) -> Bytes {
         .field(version::RESTORE_LOSSES, &image.remote.losses)
         .field(version::SCHEMAS, &schemas)
         .field(version::REBALANCES, &rebalanced)
+        .field(version::RESTORE_ACCOUNT, &image.remote.account)
         .finish()
 }
 
@@ -158,7 +162,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<State, FormatError> {
         image.clients = Clients::restore(&mut image.broker_configs);
         return Ok(state);
     }
-    let mut fields = FieldsReader::new(version::STATE..=version::REBALANCES, bytes)?;
+    let mut fields = FieldsReader::new(version::STATE..=version::RESTORE_ACCOUNT, bytes)?;
     let mut state: State = fields.first()?;
     let image = Arc::make_mut(&mut state.image);
     image.feature_level = fields.field(version::LEVEL)?.unwrap_or_default();
@@ -196,6 +200,8 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<State, FormatError> {
         moves.entry(group).and_modify(|it| it.is_rebalance = true);
     }
     restore_moves(image, moves);
+    Arc::make_mut(&mut image.remote).account =
+        fields.field(version::RESTORE_ACCOUNT)?.unwrap_or_default();
     fields.finish()?;
     image.clients = Clients::restore(&mut image.broker_configs);
     Ok(state)

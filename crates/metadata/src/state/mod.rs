@@ -29,6 +29,8 @@ pub mod names;
 pub(crate) mod reassignments;
 pub mod remote;
 pub(crate) mod reply_cache;
+#[cfg(test)]
+mod restore_account_tests;
 pub mod restore_gaps;
 pub mod retention_holds;
 pub mod roles;

@@ -23,6 +23,7 @@ mod preview;
 pub(crate) mod progress;
 mod records;
 mod schemas;
+mod source;
 mod survey;
 mod tally;
 mod until;

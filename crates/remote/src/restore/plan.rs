@@ -1,10 +1,9 @@
-//! Validates a request, finds its catalog, and records the restore in the metadata.
+//! Validates a request, and records the restore in the metadata.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use drave_config::authorization::mode_of;
-use drave_config::remote::Location;
 use drave_config::{AuthorizerMode, Config};
 use drave_metadata::audit_topic::AUDIT_TOPIC;
 use drave_metadata::protected_topics::{Protected, check_creation};
@@ -16,19 +15,18 @@ use drave_metadata::state::image::Image;
 use drave_metadata::state::names::{
     COORDINATOR_TOPICS, METADATA_TOPIC, kafka_uuid, summarize, topic_name_fault,
 };
-use drave_metadata::state::remote::{
-    CatalogRef, RemoteChange, Request, Restore, RestoredTopic, Source, Step,
-};
+use drave_metadata::state::remote::{RemoteChange, Request, Restore, RestoredTopic, Source, Step};
 use drave_partition::tiers::manifest::ChainKind;
 use tokio::time::sleep;
 use uuid::Uuid;
 
+use super::source::{SILENCE_MS_MIN, locate, source_url, unknown_catalog};
 use super::{
-    CLOCK_SKEW_MS_MAX, adoption, current_image, history, lost_registry, preview, refused, schemas,
-    select_state, unavailable, warnings,
+    adoption, current_image, history, lost_registry, preview, refused, schemas, select_state,
+    unavailable, warnings,
 };
 use crate::Remote;
-use crate::bucket::{confirm_owner, newest_catalog, read_catalog, read_latest};
+use crate::bucket::read_catalog;
 use crate::catalog::{Catalog, PartitionBackup, Transactions};
 use crate::error::RemoteError;
 use crate::format::{origin_of, split_region};
@@ -39,8 +37,6 @@ const ATTEMPTS_MAX: usize = 16;
 const CANDIDATES_MAX: usize = 20;
 /// A consistent point is old if it is more backup intervals older than the backup.
 const POINT_AGE_INTERVALS_MAX: u64 = 3;
-/// Lower bound on the time without a new catalog before the original cluster counts as stopped.
-const SILENCE_MS_MIN: u64 = 3_000;
 
 pub(super) async fn begin(
     remote: &Remote,
@@ -333,94 +329,6 @@ async fn adopt_later(remote: &Remote, image: &Image, source: &Source) -> Result<
     adoption::adopt(remote, source)
         .await?
         .map_or(Ok(()), |it| Err(refused(it)))
-}
-
-pub(super) fn source_url(remote: &Remote, from: Option<&str>) -> Result<String, RemoteError> {
-    let own = remote.bucket.url()?;
-    let ((url, region), scheme) = (
-        split_region(from.unwrap_or(own)),
-        own.split(':').next().unwrap_or_default(),
-    );
-    Location::parse(url).map_err(|error| refused(format!("--from {error}")))?;
-    if Location::parse(url) == Location::parse(own) {
-        return Ok(own.trim_end_matches('/').to_owned());
-    }
-    if !url.starts_with(&format!("{scheme}://")) {
-        return Err(refused(format!(
-            "--from must have the scheme of remote.log.storage.url, {scheme}://"
-        )));
-    }
-    let url = url.trim_end_matches('/');
-    Ok(region.map_or_else(|| url.to_owned(), |it| format!("{url}?region={it}")))
-}
-
-/// Reads the chosen catalog, by default the bucket's newest one. The marker identifies the
-/// cluster's own bucket under any URL.
-pub(super) async fn locate(
-    remote: &Remote,
-    image: &Image,
-    url: &str,
-    choice: Choice,
-) -> Result<(Source, Catalog), RemoteError> {
-    let store = remote.bucket.open(url).await?;
-    let owner = confirm_owner(&store).await?;
-    let is_own = owner == Some(kafka_uuid(image.cluster_id));
-    let id = if choice.before_adoption && is_own {
-        return Err(refused(
-            "--before-adoption needs a new cluster with another remote.log.storage.url",
-        ));
-    } else if choice.catalog.is_some() && !is_own {
-        choice.catalog
-    } else if choice.before_adoption {
-        Some(adoption::last_catalog_before(&store, owner.as_deref()).await?)
-    } else if is_own {
-        image.remote.catalog_id()
-    } else {
-        newest_catalog(&store).await?
-    };
-    let id = id.ok_or_else(|| refused(format!("{url} has no backup: no catalog was found")))?;
-    let catalog = read_catalog(&store, id).await;
-    // After a rollback of the metadata, the collector may already have deleted its last catalog.
-    if is_own
-        && catalog.as_ref().is_err_and(RemoteError::is_corruption)
-        && let Some(sequence) = unknown_catalog(remote, url).await?
-    {
-        return Err(RemoteError::UnknownCatalog(sequence));
-    }
-    let catalog = catalog.map_err(|error| {
-        if choice.catalog == Some(id) && error.is_corruption() {
-            refused(format!(
-                "cannot read the catalog of the preview: {error}; repeat the command"
-            ))
-        } else {
-            error
-        }
-    })?;
-    let silence_ms = catalog.interval_ms.max(SILENCE_MS_MIN);
-    let written_by_ms = catalog
-        .taken_at_ms
-        .saturating_add(CLOCK_SKEW_MS_MAX)
-        .min(remote.partitions.now_ms());
-    let source = Source {
-        url: source_url(remote, (!is_own).then_some(url))?,
-        is_own,
-        owner,
-        catalog: CatalogRef {
-            id,
-            complete_at_ms: catalog.complete_at_ms(),
-        },
-        origins: catalog.origins.clone(),
-        silent_at_ms: written_by_ms.saturating_add_unsigned(silence_ms),
-    };
-    Ok((source, catalog))
-}
-
-/// Returns the newest catalog of the cluster's own bucket, if it is ahead of the metadata.
-async fn unknown_catalog(remote: &Remote, url: &str) -> Result<Option<u64>, RemoteError> {
-    let latest = read_latest(&remote.bucket.open(url).await?).await?;
-    let known = current_image(remote).await?.remote.catalog_id();
-    let known = known.map_or(0, |it| it.sequence);
-    Ok(latest.map(|it| it.sequence).filter(|it| *it > known))
 }
 
 /// Records the bucket URL of each origin. A URL that existing topics may use is never changed.

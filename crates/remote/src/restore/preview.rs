@@ -15,9 +15,10 @@ use drave_protocol::batches::Batches;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
+use super::source::{locate, source_url};
 use super::tally::Tally;
 use super::walk::Walk;
-use super::{account, current_image, gaps, plan, unavailable};
+use super::{account, current_image, gaps, unavailable};
 use crate::Remote;
 use crate::backup::repeated_input::{manifests, positions};
 use crate::bucket::Bucket;
@@ -61,7 +62,7 @@ pub(super) async fn describe(
     from: Option<String>,
     before_adoption: bool,
 ) -> Result<Preview, RemoteError> {
-    let source = (plan::source_url(remote, from.as_deref())?, before_adoption);
+    let source = (source_url(remote, from.as_deref())?, before_adoption);
     let (image, mut slot) = (
         current_image(remote).await?,
         remote.restore.preview.lock().await,
@@ -79,7 +80,7 @@ pub(super) async fn describe(
                 before_adoption,
                 ..Choice::default()
             };
-            let (_, catalog) = plan::locate(remote, &image, &source.0, choice).await?;
+            let (_, catalog) = locate(remote, &image, &source.0, choice).await?;
             empty.insert(Scan::new(remote, source, &catalog))
         }
     };
@@ -119,7 +120,7 @@ impl Scan {
         }
         let has_point = tails.iter().any(|it| it.backup.point.is_some());
         let mut sources = catalog.sources.clone();
-        sources.retain(|_, url| plan::source_url(remote, Some(url)).is_ok());
+        sources.retain(|_, url| source_url(remote, Some(url)).is_ok());
         sources.extend(catalog.origins.iter().map(|it| (*it, source.0.clone())));
         Scan {
             source,
