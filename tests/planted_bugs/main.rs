@@ -187,6 +187,17 @@ fn forgetting_an_acquisition_lock_gives_a_record_to_two_members() {
 }
 
 #[test]
+fn each_rule_of_job_queues_detects_its_bug() {
+    for (bug, finding) in [
+        ("ignore-backoff", "retried-early"),
+        ("free-key-at-delivery", "key-out-of-order"),
+        ("ignore-timestamps", "delivered-early"),
+    ] {
+        assert_found(bug, "job-queue", &["--rate=200"], &[finding]);
+    }
+}
+
+#[test]
 fn an_unknown_planted_bug_is_an_error() {
     let output = Command::new(cluster::drave())
         .args(["topic", "list"])

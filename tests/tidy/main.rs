@@ -68,12 +68,13 @@ const BROKER: [&str; 17] = [
 ];
 
 /// The source folders of the other crates.
-const LIBRARIES: [&str; 12] = [
+const LIBRARIES: [&str; 13] = [
     "crates/bench-harness/src",
     "crates/client/src",
     "crates/planted-bugs/src",
     "crates/primitives/src",
     "crates/protocol/src",
+    "crates/queue-checker/src",
     "crates/registry/src",
     "crates/registry-client/src",
     "crates/schema/src",

@@ -57,6 +57,12 @@ pub enum FindingKind {
     NeverDelivered,
     /// Counts records.
     NeverSettled,
+    /// Counts deliveries of a record to a share group.
+    RetriedEarly,
+    /// Counts deliveries of a record to a share group.
+    KeyOutOfOrder,
+    /// Counts deliveries of a record to a share group.
+    DeliveredEarly,
     /// Counts records.
     ReadableTooLate,
     /// Counts keys.
@@ -95,7 +101,7 @@ pub enum FindingKind {
 
 impl FindingKind {
     /// All kinds, in the order of the report.
-    pub const ALL: [Self; 42] = [
+    pub const ALL: [Self; 45] = [
         Self::AcknowledgedAndLost,
         Self::AcknowledgedAtAnotherOffset,
         Self::Duplicated,
@@ -121,6 +127,9 @@ impl FindingKind {
         Self::WrongDeliveryCount,
         Self::NeverDelivered,
         Self::NeverSettled,
+        Self::RetriedEarly,
+        Self::KeyOutOfOrder,
+        Self::DeliveredEarly,
         Self::ReadableTooLate,
         Self::DeletedKeyCameBack,
         Self::DeletionMissed,
@@ -168,6 +177,9 @@ impl FindingKind {
             Self::WrongDeliveryCount => "wrong delivery count",
             Self::NeverDelivered => "never delivered",
             Self::NeverSettled => "never settled",
+            Self::RetriedEarly => "retried early",
+            Self::KeyOutOfOrder => "key out of order",
+            Self::DeliveredEarly => "delivered early",
             Self::ReadableTooLate => "readable too late",
             Self::DeletedKeyCameBack => "deleted key came back",
             Self::DeletionMissed => "deletion missed",
@@ -264,6 +276,13 @@ impl FindingKind {
                 "A record was not redelivered to the share group, although it was neither \
                  accepted nor rejected and had not reached the delivery count limit."
             }
+            Self::RetriedEarly => {
+                "A record was redelivered to a share group before its backoff ended."
+            }
+            Self::KeyOutOfOrder => {
+                "A record was delivered before an earlier record of its key was settled."
+            }
+            Self::DeliveredEarly => "A scheduled record was delivered before its timestamp.",
             Self::ReadableTooLate => {
                 "No consumer could read an acknowledged record in time, although no fault was in effect."
             }

@@ -41,6 +41,8 @@
 //! - Each delivery increments the delivery count by 1. An unacknowledged delivery may be forgotten
 //!   in a leader change, and a fetch without a response may count as a delivery.
 //!
+//! For a job queue, the rules of [`drave_queue_checker`] hold, and every record is settled.
+//!
 //! For a compacted topic:
 //!
 //! - The newest record of each key is in the log, unless it is a tombstone. Older records may be
@@ -88,6 +90,7 @@ mod models;
 mod operations;
 mod ownership;
 mod polls;
+mod queues;
 mod shares;
 mod transactions;
 mod transforms;
@@ -135,6 +138,7 @@ pub fn check_history(history: &History) -> Verdict {
     case.check_live_reads();
     case.check_deletions();
     case.check_shares();
+    case.check_queues();
     case.check_polls();
     case.check_ownership();
     case.check_cycles();
@@ -327,6 +331,11 @@ impl Checker<'_> {
             let first = first.count() as u64;
             counts.shared += first;
             counts.shared_again += all - first;
+        }
+        let jobs = self.history.queues.iter().flat_map(|it| &it.jobs);
+        for attempt in jobs.flat_map(|it| &it.attempts) {
+            counts.shared += u64::from(attempt.count <= 1);
+            counts.shared_again += u64::from(attempt.count > 1);
         }
         for (write, state) in self.history.writes.iter().zip(&self.write_states) {
             counts.sent += 1;

@@ -20,6 +20,7 @@ mod committers;
 mod consumers;
 mod existing_cluster;
 mod implementation;
+mod job_queue;
 pub mod memory;
 mod operation_client;
 mod ports;

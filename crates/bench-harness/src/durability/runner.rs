@@ -19,6 +19,7 @@ use super::clock::Clock;
 use super::committers;
 use super::consumers::{read_back, read_back_settled};
 use super::implementation::Implementation;
+use super::job_queue::JobQueue;
 use super::memory;
 use super::producers::Counters;
 use super::progress::Progress;
@@ -88,7 +89,7 @@ impl Runner {
         let seed = self.seed ^ scenario as u64;
         let load = match scenario {
             Scenario::Compaction => self.load.compacted(),
-            Scenario::Snapshots => self.load.without_groups(),
+            Scenario::Snapshots | Scenario::JobQueue => self.load.without_groups(),
             Scenario::SaturatedKill | Scenario::SlowDisk | Scenario::DistantRebuild => {
                 self.load.light()
             }
@@ -130,6 +131,15 @@ impl Runner {
         committers::prepare(&cluster(), TOPIC).await?;
         self.warm_up(&cluster()).await?;
         brokers.sync_disks()?;
+        let is_drave = matches!(self.implementation, Implementation::Drave { .. });
+        let job_queue = match scenario {
+            Scenario::JobQueue if is_drave => Some(JobQueue::start(&cluster(), seed).await?),
+            Scenario::JobQueue => {
+                notes.push("no job queue was run: the target lacks its group configs".to_owned());
+                None
+            }
+            _ => None,
+        };
         let clock = Clock::start();
         let counters = Arc::new(Counters::new(self.load.partitions));
         progress.scenario(&scenario.name(), &counters);
@@ -171,7 +181,11 @@ impl Runner {
         {
             compaction.delete_retention_ms = 0;
         }
-        if let Err(error) = clients.stop(clock, &mut history, &mut testbed.notes).await {
+        let mut stopped = clients.stop(clock, &mut history, &mut testbed.notes).await;
+        if let Some(job_queue) = job_queue {
+            stopped = stopped.and(job_queue.stop().await.map(|it| history.queues.push(it)));
+        }
+        if let Err(error) = stopped {
             // The records of the failed client are lost, so the history can't be checked.
             return Ok(ScenarioOutcome {
                 broken_off: Some(format!("a load client failed: {error:#}")),
@@ -196,7 +210,6 @@ impl Runner {
                 Err(error)
             }
         };
-        let is_drave = matches!(self.implementation, Implementation::Drave { .. });
         if scenario.is_overload() && is_drave {
             let peak_bytes = testbed.brokers.peak_bytes();
             let replicas = load.partitions.into();

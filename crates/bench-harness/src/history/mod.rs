@@ -11,6 +11,7 @@ mod transforms;
 
 use std::collections::BTreeMap;
 
+use drave_queue_checker::QueueHistory;
 use serde::{Deserialize, Serialize};
 
 use crate::operation::Operation;
@@ -55,6 +56,9 @@ pub struct History {
     /// Deliveries to a share group.
     #[serde(default)]
     pub shares: Shares,
+    /// Partitions of other topics that share groups read as job queues.
+    #[serde(default)]
+    pub queues: Vec<QueueHistory>,
     /// Injected faults, in order.
     pub faults: Vec<Fault>,
     /// Availability that the scenario requires during its faults.

@@ -12,6 +12,7 @@
 //! those from 3,000,001 on [`overload`], those from 4,000,001 on [`delayed_rpcs`], those from
 //! 5,000,001 on [`registry`], those from 6,000,001 on [`client_rules`], those from 7,000,001 on
 //! [`operator_commands`], and those from 8,000,001 on [`remote::history`].
+//! Those from 15,000,001 on run [`job_queue`].
 
 #![allow(clippy::unwrap_used, reason = "a test program")]
 
@@ -29,6 +30,7 @@ mod delayed_rpcs;
 mod group_history;
 mod history;
 mod in_sync;
+mod job_queue;
 mod links;
 mod members;
 mod mirror;
@@ -58,7 +60,7 @@ const SEEDS: u64 = 5;
 /// Runs a seed. Returns its summary and its violation.
 type Scenario = fn(u64) -> (String, Option<String>);
 /// The scenarios other than the main one, in ascending order of their seeds.
-const SCENARIOS: [(u64, Scenario); 8] = [
+const SCENARIOS: [(u64, Scenario); 9] = [
     (mirror::SEED_BASE, mirror::run),
     (remote::SEED_BASE, remote::run),
     (overload::SEED_BASE, overload::run),
@@ -67,6 +69,7 @@ const SCENARIOS: [(u64, Scenario); 8] = [
     (client_rules::SEED_BASE, client_rules::run),
     (operator_commands::SEED_BASE, operator_commands::run),
     (remote::history::SEED_BASE, remote::history::run),
+    (job_queue::SEED_BASE, job_queue::run),
 ];
 
 #[test]

@@ -5,6 +5,7 @@ use kafka_protocol::messages::share_acknowledge_request::{
     AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch,
 };
 use kafka_protocol::messages::share_fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::share_fetch_response::AcquiredRecords;
 use kafka_protocol::messages::{GroupId, ShareAcknowledgeRequest, ShareFetchRequest};
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
@@ -14,6 +15,7 @@ use super::cluster::TopicPartition;
 
 pub(crate) const ACCEPT: i8 = 1;
 pub(crate) const RELEASE: i8 = 2;
+pub(crate) const REJECT: i8 = 3;
 
 pub(crate) struct ShareSession {
     pub(crate) client: Client,
@@ -50,6 +52,13 @@ impl ShareSession {
     /// Acquires records, and returns their first and last offsets. Returns `None` on an error or
     /// without a response.
     pub(crate) async fn fetch(&mut self, records_max: i32) -> Option<Vec<(i64, i64)>> {
+        let acquired = self.acquire(records_max).await?.into_iter();
+        let ranges = acquired.map(|it| (it.first_offset, it.last_offset));
+        Some(ranges.collect())
+    }
+
+    /// Like [`ShareSession::fetch`], but also returns the delivery counts.
+    pub(crate) async fn acquire(&mut self, records_max: i32) -> Option<Vec<AcquiredRecords>> {
         let partition = FetchPartition::default().with_partition_index(self.partition);
         let topic = FetchTopic::default()
             .with_topic_id(self.topic)
@@ -78,9 +87,7 @@ impl ShareSession {
             self.epoch = 0;
             return None;
         }
-        let acquired = partition.acquired_records.iter();
-        let ranges = acquired.map(|it| (it.first_offset, it.last_offset));
-        Some(ranges.collect())
+        Some(partition.acquired_records)
     }
 
     /// Accepts or releases records. Returns the error code, or `None` without a response.

@@ -100,6 +100,9 @@ pub enum Scenario {
     /// Replicas are rebuilt over a link with a 30 ms round trip; the rebuild must finish, and its
     /// time and the p99 produce latency are reported
     DistantRebuild,
+    /// kill -9 of each broker in turn under a share group with backoff, order by key and scheduled
+    /// delivery
+    JobQueue,
 }
 
 impl Scenario {
@@ -223,7 +226,7 @@ impl Scenario {
                 Scenario::KillLeader => processes::kill_leader(testbed).await?,
                 Scenario::KillFollower => processes::kill_follower(testbed).await?,
                 Scenario::KillAll => processes::kill_all(testbed).await?,
-                Scenario::KillRolling | Scenario::Compaction => {
+                Scenario::KillRolling | Scenario::Compaction | Scenario::JobQueue => {
                     processes::kill_rolling(testbed).await?;
                 }
                 Scenario::PauseLeader => processes::pause_leader(testbed).await?,

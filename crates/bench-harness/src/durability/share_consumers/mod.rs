@@ -32,7 +32,7 @@ use drave_client::{
 /// Time limit for a response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// The error code that proves that an acknowledgement had no effect.
-const INVALID_RECORD_STATE: i16 = 121;
+pub(super) const INVALID_RECORD_STATE: i16 = 121;
 
 fn config() -> ShareFetchConfig {
     ShareFetchConfig {
