@@ -146,6 +146,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
         "drave remote restore --from s3://backups/prod --download",
         "drave remote restore --topic orders --as orders-before --until 2026-12-17T18:00:00Z",
     ]),
+    ("group config", &["drave group config workers", "drave group config workers --config share.retry.backoff.ms=1s"]),
     ("group list", &["drave group list"]),
     ("group describe", &["drave group describe billing"]),
     ("group pause", &["drave group pause billing"]),

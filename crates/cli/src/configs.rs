@@ -1,7 +1,7 @@
 //! `drave cluster config`: shows and alters broker configs, including the defaults for topics.
 
 use clap::Args;
-use drave_admin::inspect::configs::{Owner, changed};
+use drave_admin::inspect::configs::{EffectiveConfig, Owner, changed};
 use drave_admin::operate::configs::alter;
 use drave_client::Cluster;
 use serde_json::json;
@@ -48,13 +48,7 @@ pub(crate) async fn run(args: ConfigArgs) -> anyhow::Result<()> {
     let connect = args.connect.clone();
     let run = async |cluster: &Cluster| {
         if args.config.is_empty() && args.delete_config.is_empty() {
-            let changed = changed(cluster, owner).await?;
-            return print_list(
-                args.output,
-                &changed,
-                &["CONFIG", "VALUE", "SOURCE"],
-                |it| vec![it.name.clone(), it.value.clone(), it.source.to_string()],
-            );
+            return print_configs(args.output, &changed(cluster, owner).await?);
         }
         alter(cluster, owner, &args.config, &args.delete_config)
             .await
@@ -67,4 +61,10 @@ pub(crate) async fn run(args: ConfigArgs) -> anyhow::Result<()> {
         )
     };
     connect.run(run).await
+}
+
+pub(crate) fn print_configs(output: OutputArgs, configs: &[EffectiveConfig]) -> anyhow::Result<()> {
+    print_list(output, configs, &["CONFIG", "VALUE", "SOURCE"], |it| {
+        vec![it.name.clone(), it.value.clone(), it.source.to_string()]
+    })
 }

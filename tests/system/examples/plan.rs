@@ -72,6 +72,8 @@ const PLAN: &[(&str, Expect)] = &[
     ("drave txn describe", Prints("Ongoing")),
     ("drave txn abort", Then("drave txn describe payments | grep -v Ongoing | grep -E 'Abort|Empty'")),
     ("drave topic elect", Prints("preferred leader")),
+    ("drave group config", Prints("share.ordering")),
+    ("drave group config workers --config", Then("drave group config workers | grep '1000 .*set for the group'")),
     ("drave group list", Prints("billing")),
     ("drave group describe", Prints("group billing: Empty")),
     ("drave group pause", Then("drave group list | grep 'billing.*paused'")),

@@ -1,6 +1,7 @@
 //! `drave group`: lists, describes, resets and deletes consumer groups, share groups and streams
 //! groups.
 
+mod config;
 mod delete_offsets;
 mod describe;
 mod pause;
@@ -14,6 +15,7 @@ use drave_client::{Cluster, check, str_bytes};
 use kafka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, GroupId};
 use serde_json::json;
 
+use self::config::GroupConfigArgs;
 use self::delete_offsets::DeleteOffsetsArgs;
 use self::pause::{PauseArgs, ResumeArgs};
 use self::reset::ResetArgs;
@@ -55,6 +57,8 @@ pub enum GroupCommand {
     ResetOffsets(ResetArgs),
     /// Delete a group's committed offsets of a topic
     DeleteOffsets(DeleteOffsetsArgs),
+    /// Show or alter a group's configs
+    Config(GroupConfigArgs),
     /// Delete groups and their offsets
     Delete {
         /// The groups, which must not have members
@@ -93,6 +97,12 @@ pub async fn run(command: GroupCommand) -> anyhow::Result<()> {
             let connect = args.connect.clone();
             connect
                 .run(async |cluster| delete_offsets::run(cluster, args).await)
+                .await
+        }
+        GroupCommand::Config(args) => {
+            let connect = args.connect.clone();
+            connect
+                .run(async |cluster| config::run(cluster, args).await)
                 .await
         }
         GroupCommand::Delete {
