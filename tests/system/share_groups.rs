@@ -4,6 +4,7 @@
 pub(crate) mod dead_letters;
 mod delivery;
 pub(crate) mod java;
+pub(crate) mod queues;
 mod requests;
 
 use std::collections::{BTreeMap, BTreeSet};

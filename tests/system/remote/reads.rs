@@ -12,7 +12,9 @@ use crate::cluster::kafka::{code, eventually};
 use crate::cluster::keyed::{CODECS, KeyedBatch, pair};
 use crate::cluster::transactions::{Producer, Protocol};
 use crate::mirror::append;
+use crate::share_groups::queues::fixture::{JOBS, ORDERED, Queue};
 use crate::share_groups::{ACCEPT, Caller, REJECT};
+use crate::steps::StartBrokers;
 
 #[test]
 fn every_offset_returns_the_same_bytes_wherever_the_tier_boundary_is() {
@@ -153,6 +155,28 @@ fn read_committed_skips_aborted_transactions_across_blocks_and_tiers() {
         read_committed_from(&kafka, topic.name, 2, 1 << 20),
         ["4", "5", "8", "10"]
     );
+}
+
+#[test]
+fn a_share_group_keeps_the_order_of_a_key_across_the_tiers_and_a_restart() {
+    let site = Site::start(&[]);
+    let topic = site.topic(JOBS);
+    let mut queue = Queue::on(
+        site.cluster,
+        &[ORDERED],
+        &[("remote.storage.enable", "true")],
+    );
+    queue.write("aaa");
+    let (mut one, mut two) = (queue.worker("one"), queue.worker("two"));
+    one.gets(&[0]);
+    topic.evict();
+    queue.write("ab");
+    two.completes(&[4]);
+    two.gets_after(&[1], || one.acknowledges(&[0], ACCEPT));
+    queue.cluster.restart_and_wait(1);
+    let mut worker = queue.worker("three");
+    (1..=3).for_each(|offset| worker.completes(&[offset]));
+    queue.wait_settled();
 }
 
 #[test]
