@@ -64,6 +64,8 @@ impl fmt::Display for Owner<'_> {
 pub enum Source {
     /// A topic-level override.
     Topic,
+    /// A config of one group.
+    Group,
     /// A dynamic config of one broker.
     Broker,
     /// A dynamic cluster-wide default.
@@ -82,6 +84,7 @@ impl Source {
             2 => Source::Broker,
             3 => Source::AllBrokers,
             4 => Source::ConfigFile,
+            8 => Source::Group,
             _ => Source::Default,
         }
     }
@@ -91,6 +94,7 @@ impl fmt::Display for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Source::Topic => "set for the topic",
+            Source::Group => "set for the group",
             Source::Broker => "set for the broker",
             Source::AllBrokers => "set for all brokers",
             Source::ConfigFile => "static broker config",

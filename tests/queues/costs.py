@@ -1,0 +1,109 @@
+"""Measures job queues on three brokers. Comparisons of CPU time run in alternating pairs."""
+
+import random
+import statistics
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+from clusters import Cluster, drave_cluster, has_started, wait_for
+from jobs import CLIENTS, Queue
+
+# Outlasts any measurement.
+NEVER_MS = 900_000
+ALL_CONFIGS = ["share.ordering=key", "share.delivery.time=timestamp", f"share.retry.backoff.ms={NEVER_MS}"]
+PAIRS = 5
+
+
+def cpu_seconds(cluster: Cluster) -> float:
+    """The clock ids are those of clock_getcpuclockid(3)."""
+    return sum(time.clock_gettime(~pid << 3 | 2) for pid in cluster.pids.values())
+
+
+def fetch_cost_us(queue: Queue, records_max: int, fetches: int = 1500) -> float:
+    """The CPU time of all brokers for one fetch and its acknowledgement."""
+    for key in range(fetches * records_max):
+        queue.produce(key + 1, "ACCEPT:0")
+    queue.producer.flush()
+    total, before = len(queue.deliveries) + fetches * records_max, cpu_seconds(queue.cluster)
+    with queue:
+        queue.start("franz-go", 1, records_max)
+        queue.wait_deliveries(total)
+        return (cpu_seconds(queue.cluster) - before) * 1e6 / fetches
+
+
+def compare(what: str, measure: Callable[[bool], float]) -> None:
+    """`measure` gets False for the baseline."""
+    pairs = [{side: measure(side) for side in (pair % 2 == 0, pair % 2 == 1)} for pair in range(PAIRS)]
+    ratios = sorted(it[True] / it[False] for it in pairs)
+    cost, baseline = (statistics.median(it[side] for it in pairs) for side in (True, False))
+    spread = f"{statistics.median(ratios):.2f} times ({ratios[0]:.2f} to {ratios[-1]:.2f})"
+    print(f"measured: {what}: {cost:.0f} us of CPU time against {baseline:.0f} us, {spread}")
+
+
+def plain(directory: Path, baseline: str) -> None:
+    """A share group without the configs, against another binary of the same feature level."""
+    with drave_cluster(directory) as cluster:
+        queue, current = Queue(cluster, "plain", []), cluster.commands[1][0]
+
+        def measure(is_current: bool) -> float:
+            cluster.stop()
+            for node, command in cluster.commands.items():
+                command[0] = current if is_current else baseline
+                cluster.start(node)
+            wait_for("drave to start", lambda: has_started(cluster))
+            return fetch_cost_us(queue, 10, 3000)
+
+        compare("a fetch of 10 records without the configs", measure)
+
+
+def waiting(directory: Path) -> None:
+    """Settled records separate the waiting records, so that each is a range of its own."""
+    with drave_cluster(directory) as cluster:
+        empty, full = Queue(cluster, "empty", ALL_CONFIGS), Queue(cluster, "full", ALL_CONFIGS)
+        reasons = [(0, "ACCEPT:0", NEVER_MS), (0, "ACCEPT:0", 0), (None, "ACCEPT:0", NEVER_MS), (None, "RELEASE:0", 0)]
+        for job in reasons * 2500:
+            full.produce(*job)
+            full.produce(None, "ACCEPT:0")
+        with full:
+            full.start("franz-go", 1)
+            full.wait_deliveries(12_500)
+        counts = full.describe()["offsets"][0]["waiting"]
+        assert counts["backoff"] + counts["key"] + counts["timestamp"] == 10_000, counts
+        compare("a fetch of 1 record while 10,000 wait", lambda is_full: fetch_cost_us(full if is_full else empty, 1))
+
+
+def rate(cluster: Cluster, client: str, workers: int) -> float:
+    """Records per second from the first delivery of a backlog until its last acknowledgement."""
+    rng = random.Random(1)
+    with Queue(cluster, f"{client}-{workers}", ["share.ordering=key"]) as queue:
+        queue.start(client, workers)
+        queue.wait_members(workers)
+        for _ in range(1000 * workers):
+            queue.produce(rng.randrange(1000), "ACCEPT:10")
+        queue.wait_deliveries(1000 * workers)
+    assert all(it.delivery_count == 1 for it in queue.deliveries), "a record was delivered twice"
+    elapsed_ms = max(it.answered_ms for it in queue.deliveries) - min(it.received_ms for it in queue.deliveries)
+    return 1000 * len(queue.deliveries) / elapsed_ms
+
+
+def parallel(directory: Path) -> None:
+    """One ordered consumer cannot exceed 100 records/s."""
+    with drave_cluster(directory) as cluster:
+        for client in CLIENTS:
+            records_s = rate(cluster, client, 32)
+            print(f"measured: 32 workers of {client}, 10 ms per record: {records_s:.0f} records/s, {records_s / 100:.1f} times one consumer")
+
+
+def due(directory: Path) -> None:
+    with drave_cluster(directory) as cluster:
+        for client in CLIENTS:
+            with Queue(cluster, client, ALL_CONFIGS) as queue:
+                queue.start(client, 1)
+                queue.produce(None, "ACCEPT:0")
+                queue.wait_deliveries(1)
+                for key in random.Random(1).sample(range(200), 200):
+                    queue.produce(key, "ACCEPT:0", 500 + 37 * key)
+                queue.wait_deliveries(201)
+            late = sorted(it.received_ms - queue.jobs[0][it.offset]["timestamp_ms"] for it in queue.deliveries[1:])
+            print(f"measured: delay of a due record with {client}: p50 {late[99]} ms, p99 {late[197]} ms, from {late[0]} to {late[-1]} ms")
