@@ -37,6 +37,9 @@ pub const ACCEPT_ZOMBIES: PlantedBug = PlantedBug::named("accept-zombies");
 /// A transactional offset commit checks its member before the transaction is verified, not after.
 pub const CHECK_COMMITTER_EARLY: PlantedBug = PlantedBug::named("check-committer-early");
 
+/// A paused classic group counts as drained after its first empty assignment.
+pub const DRAIN_EARLY: PlantedBug = PlantedBug::named("drain-early");
+
 /// The first compaction round removes a tombstone, before slow consumers have read it.
 pub const FORGET_DELETIONS: PlantedBug = PlantedBug::named("forget-deletions");
 
@@ -83,10 +86,14 @@ pub const READ_OFFSETS_IN_PAUSE: PlantedBug = PlantedBug::named("read-offsets-in
 pub const LEAK_INTO_SNAPSHOT: PlantedBug = PlantedBug::named("leak-into-snapshot");
 /// Retention deletes records that a backup has pinned for its consistent point.
 pub const EXPIRE_PINNED: PlantedBug = PlantedBug::named("expire-pinned");
+/// The account of a restore omits the records that groups read again after a rewind.
+pub const IGNORE_REWINDS: PlantedBug = PlantedBug::named("ignore-rewinds");
 /// A backup takes its consistent snapshot of offsets without pausing transaction commits.
 pub const SKIP_COMMIT_PAUSE: PlantedBug = PlantedBug::named("skip-commit-pause");
 /// A restore leaves the input that groups have yet to read to the topic's usual retention.
 pub const EXPIRE_RESTORED_INPUT: PlantedBug = PlantedBug::named("expire-restored-input");
+/// Retention ignores a group of `retention.groups` while its coordinator does not respond.
+pub const IGNORE_SILENT_GROUPS: PlantedBug = PlantedBug::named("ignore-silent-groups");
 /// The newest catalog is selected from the bucket listing alone.
 pub const TRUST_LISTING: PlantedBug = PlantedBug::named("trust-listing");
 
@@ -147,6 +154,7 @@ pub fn check(others: &[PlantedBug]) -> anyhow::Result<()> {
         SHOW_PENDING_OFFSETS,
         ACCEPT_ZOMBIES,
         CHECK_COMMITTER_EARLY,
+        DRAIN_EARLY,
         FORGET_DELETIONS,
         MIX_ROUNDS,
         ACKNOWLEDGE_SHARES_EARLY,
@@ -167,8 +175,10 @@ pub fn check(others: &[PlantedBug]) -> anyhow::Result<()> {
         READ_OFFSETS_IN_PAUSE,
         LEAK_INTO_SNAPSHOT,
         EXPIRE_PINNED,
+        IGNORE_REWINDS,
         SKIP_COMMIT_PAUSE,
         EXPIRE_RESTORED_INPUT,
+        IGNORE_SILENT_GROUPS,
         TRUST_LISTING,
     ];
     let all = [others, &bugs[..], &last_step::ALL[..]].concat();

@@ -2,6 +2,7 @@
 //!
 //! The binary lists the commands and dispatches them.
 
+mod account;
 pub mod acl;
 mod assignment;
 mod balance;
@@ -21,6 +22,7 @@ mod explained;
 mod features;
 pub mod group;
 mod hints;
+mod holds;
 mod local_bucket;
 mod local_cluster;
 mod members;

@@ -58,7 +58,7 @@ pub(super) fn scope(now: &Report, reports: &[Report]) -> anyhow::Result<Scope> {
         );
     }
     if let Some(fence) = now.fence.filter(|_| reports.is_empty()) {
-        bail!("nothing was changed: {fence}");
+        bail!("nothing was changed on broker {}: {fence}", now.broker);
     }
     let is_consistent = |it: &Report| !it.is_undecided && fences(it, reports).is_empty();
     Ok(if reports.iter().all(is_consistent) {
@@ -83,7 +83,7 @@ pub(super) fn next(now: &Report, reports: &[Report], plan: &Plan) -> anyhow::Res
             ),
         }
     }
-    if !plan.groups.is_empty() || !plan.deferred.is_empty() {
+    if !plan.groups.is_empty() || !plan.deferred.is_empty() || plan.loses_internal_topic {
         let number = next.number().saturating_add(1);
         next.0.insert(recovery(number, reports, plan)?);
     }

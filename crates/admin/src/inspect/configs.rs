@@ -21,6 +21,8 @@ pub enum Owner<'a> {
     Brokers,
     /// A role, by name.
     Role(&'a str),
+    /// A group, by id.
+    Group(&'a str),
 }
 
 impl<'a> Owner<'a> {
@@ -39,6 +41,7 @@ impl<'a> Owner<'a> {
             Owner::Broker(id) => (4, id.to_string()),
             Owner::Brokers => (4, String::new()),
             Owner::Role(name) => (ROLE, name.to_owned()),
+            Owner::Group(name) => (32, name.to_owned()),
         }
     }
 }
@@ -50,6 +53,7 @@ impl fmt::Display for Owner<'_> {
             Owner::Broker(id) => write!(f, "broker {id}"),
             Owner::Brokers => f.write_str("all brokers"),
             Owner::Role(name) => write!(f, "role {name}"),
+            Owner::Group(name) => write!(f, "group {name}"),
         }
     }
 }
@@ -60,6 +64,8 @@ impl fmt::Display for Owner<'_> {
 pub enum Source {
     /// A topic-level override.
     Topic,
+    /// A config of one group.
+    Group,
     /// A dynamic config of one broker.
     Broker,
     /// A dynamic cluster-wide default.
@@ -78,6 +84,7 @@ impl Source {
             2 => Source::Broker,
             3 => Source::AllBrokers,
             4 => Source::ConfigFile,
+            8 => Source::Group,
             _ => Source::Default,
         }
     }
@@ -87,6 +94,7 @@ impl fmt::Display for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Source::Topic => "set for the topic",
+            Source::Group => "set for the group",
             Source::Broker => "set for the broker",
             Source::AllBrokers => "set for all brokers",
             Source::ConfigFile => "static broker config",

@@ -3,10 +3,12 @@
 pub mod balance;
 pub mod configs;
 pub mod group_offsets;
+pub mod group_pause;
 pub mod mirrors;
 pub mod reassignments;
 pub mod records;
 pub mod remote;
+pub mod restore;
 pub mod topics;
 pub mod trim;
 

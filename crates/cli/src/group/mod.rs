@@ -1,8 +1,10 @@
 //! `drave group`: lists, describes, resets and deletes consumer groups, share groups and streams
 //! groups.
 
+mod config;
 mod delete_offsets;
 mod describe;
+mod pause;
 mod reset;
 
 use clap::Subcommand;
@@ -13,7 +15,9 @@ use drave_client::{Cluster, check, str_bytes};
 use kafka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, GroupId};
 use serde_json::json;
 
+use self::config::GroupConfigArgs;
 use self::delete_offsets::DeleteOffsetsArgs;
+use self::pause::{PauseArgs, ResumeArgs};
 use self::reset::ResetArgs;
 use super::Connect;
 use super::output::{OutputArgs, print_done, print_list};
@@ -45,10 +49,16 @@ pub enum GroupCommand {
         #[command(flatten)]
         output: OutputArgs,
     },
+    /// Stop a group from consuming, without stopping its applications
+    Pause(PauseArgs),
+    /// Let a paused group consume again
+    Resume(ResumeArgs),
     /// Change a group's committed offsets
     ResetOffsets(ResetArgs),
     /// Delete a group's committed offsets of a topic
     DeleteOffsets(DeleteOffsetsArgs),
+    /// Show or alter a group's configs
+    Config(GroupConfigArgs),
     /// Delete groups and their offsets
     Delete {
         /// The groups, which must not have members
@@ -80,16 +90,19 @@ pub async fn run(command: GroupCommand) -> anyhow::Result<()> {
                 .run(async |cluster| describe::run(cluster, &name, output).await)
                 .await
         }
-        GroupCommand::ResetOffsets(args) => {
-            let connect = args.connect.clone();
-            connect
-                .run(async |cluster| reset::run(cluster, args).await)
-                .await
-        }
+        GroupCommand::Pause(args) => pause::pause(args).await,
+        GroupCommand::Resume(args) => pause::resume(args).await,
+        GroupCommand::ResetOffsets(args) => Box::pin(reset::run(args)).await,
         GroupCommand::DeleteOffsets(args) => {
             let connect = args.connect.clone();
             connect
                 .run(async |cluster| delete_offsets::run(cluster, args).await)
+                .await
+        }
+        GroupCommand::Config(args) => {
+            let connect = args.connect.clone();
+            connect
+                .run(async |cluster| config::run(cluster, args).await)
                 .await
         }
         GroupCommand::Delete {
@@ -139,9 +152,14 @@ async fn list(cluster: &Cluster, output: OutputArgs) -> anyhow::Result<()> {
     let listed = groups::list(cluster).await?;
     let header = ["GROUP", "STATE", "PROTOCOL", "COORDINATOR"];
     print_list(output, &listed.lines, &header, |line| {
+        let pause = match (line.paused, line.pause_ignored) {
+            (false, _) => "",
+            (true, false) => " (paused)",
+            (true, true) => " (pause ignored)",
+        };
         vec![
             line.group.clone(),
-            line.state.clone(),
+            format!("{}{pause}", line.state),
             line.protocol.clone(),
             line.coordinator.to_string(),
         ]

@@ -23,6 +23,7 @@ mod locked;
 mod offset_cleanup;
 mod offsets;
 mod pattern_threads;
+mod pause;
 mod pending_offsets;
 mod recovery;
 mod term;
@@ -182,7 +183,9 @@ impl Coordinator {
             ProposeError::Unknown if self.group.ready_term().is_none() => {
                 ResponseError::NotCoordinator
             }
-            ProposeError::Unknown => ResponseError::CoordinatorNotAvailable,
+            ProposeError::Unknown | ProposeError::LacksVoters => {
+                ResponseError::CoordinatorNotAvailable
+            }
             ProposeError::TooLarge => ResponseError::InvalidCommitOffsetSize,
         }
     }

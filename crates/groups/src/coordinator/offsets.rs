@@ -43,6 +43,16 @@ impl ConfirmedCoordinator {
     pub fn read<T>(&self, group: &str, read: impl FnOnce(Option<&GroupState>) -> T) -> T {
         read(self.0.state().groups.get(group))
     }
+
+    /// The lowest offset at which `group` can resume in a partition. `None` stands for any group.
+    pub fn lowest_offset(&self, group: Option<&str>, topic: &Uuid, partition: i32) -> Option<i64> {
+        let state = self.0.state();
+        let lowest = |group: &GroupState| group.lowest_offset(topic, partition);
+        match group {
+            Some(group) => state.groups.get(group).and_then(lowest),
+            None => state.groups.values().filter_map(lowest).min(),
+        }
+    }
 }
 
 impl Coordinator {
@@ -56,12 +66,25 @@ impl Coordinator {
         supports_epochs: bool,
         topics: Vec<TopicCommit>,
     ) -> Result<(), ResponseError> {
-        self.commit_with_retention(group, identity, generation, supports_epochs, topics, None)
-            .await
+        self.check_voters()?;
+        let committer = Committer {
+            supports_epochs,
+            ..Committer::new(identity, generation)
+        };
+        let write = {
+            let mut locked = self.lock(group)?;
+            locked.check_commit(committer, &topics)?;
+            if topics.is_empty() {
+                return Ok(());
+            }
+            self.write_offsets(&mut locked, topics, CommitOptions::default())?
+        };
+        self.outcome(write).await.map(drop)
     }
 
-    /// As [`Coordinator::commit`]. From feature level 11 on, `retention_ms` replaces
-    /// `offsets.retention.minutes` for these offsets.
+    /// As [`Coordinator::commit`], for a client's request, which may also reset a drained group.
+    /// From feature level 11 on, `retention_ms` replaces `offsets.retention.minutes` for these
+    /// offsets.
     pub async fn commit_with_retention(
         &self,
         group: &str,
@@ -78,7 +101,10 @@ impl Coordinator {
         };
         let write = {
             let mut locked = self.lock(group)?;
-            locked.check_commit(committer, &topics)?;
+            let is_admin = generation < 0 && *identity == Identity::default();
+            if !(is_admin && self.allows_reset(&mut locked)) {
+                locked.check_commit(committer, &topics)?;
+            }
             if let Group::Classic(classic) = locked.group() {
                 classic.extend_session(&identity.member_id, self.now());
             }

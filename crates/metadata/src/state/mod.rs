@@ -1,6 +1,7 @@
 //! The replicated metadata: the state machine of the metadata group, the image that it publishes,
 //! and the types in both.
 
+pub mod account;
 pub mod acls;
 pub mod changes;
 pub(crate) mod checkpoint;
@@ -28,7 +29,10 @@ pub mod names;
 pub(crate) mod reassignments;
 pub mod remote;
 pub(crate) mod reply_cache;
+#[cfg(test)]
+mod restore_account_tests;
 pub mod restore_gaps;
+pub mod retention_holds;
 pub mod roles;
 pub(crate) mod shared_map;
 pub mod stored_image;

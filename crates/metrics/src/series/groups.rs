@@ -2,8 +2,9 @@
 
 use prometheus_client::metrics::MetricType;
 
-use crate::samples::{counters, per_lag, per_reason};
-use crate::types::{Series, Value};
+use crate::samples::{counters, held_bytes, per_lag, per_reason};
+use crate::snapshot::Snapshot;
+use crate::types::{Sample, Series, Value};
 
 pub(super) const SERIES: &[Series] = &[
     Series {
@@ -30,6 +31,22 @@ pub(super) const SERIES: &[Series] = &[
         samples: |now| per_lag(now, |lag| lag.seconds.map(Value::Real)),
     },
     Series {
+        name: "group_expired_records",
+        kind: MetricType::Gauge,
+        labels: &["group", "topic", "partition"],
+        help: "Records that were deleted before the group consumed them. Returns to 0 when a \
+               consumer group commits a later offset, or a share group's offsets are reset.",
+        samples: |now| per_lag(now, |lag| lag.expired.map(Value::Gauge)),
+    },
+    Series {
+        name: "retention_held_bytes",
+        kind: MetricType::Gauge,
+        labels: &["topic", "holder", "group"],
+        help: "Size of the records that a group, a restore or a mirror keeps from retention, in \
+               the partitions that this broker leads. Includes records in remote storage.",
+        samples: held_bytes,
+    },
+    Series {
         name: "group_rebalances",
         kind: MetricType::Counter,
         labels: &["protocol", "reason"],
@@ -46,6 +63,13 @@ pub(super) const SERIES: &[Series] = &[
         samples: |now| per_reason(&now.evictions),
     },
     Series {
+        name: "group_paused",
+        kind: MetricType::Gauge,
+        labels: &["group"],
+        help: "1 for each group that has consumer.paused=true, reported by its coordinator.",
+        samples: paused,
+    },
+    Series {
         name: "dead_letters",
         kind: MetricType::Counter,
         labels: &["outcome"],
@@ -55,3 +79,11 @@ pub(super) const SERIES: &[Series] = &[
         samples: |now| counters(now.dead_letters),
     },
 ];
+
+fn paused(now: &Snapshot) -> Vec<Sample<'_>> {
+    let samples = now.paused_groups.iter().map(|group| Sample {
+        labels: vec![group.as_str().into()],
+        value: Value::Gauge(1),
+    });
+    samples.collect()
+}

@@ -4,7 +4,9 @@
 //! that Kafka may add, and other clients ignore them. Each submodule encodes one field.
 
 pub mod cleaning_status;
+pub mod group_pause;
 pub mod hidden_topics;
+pub mod holds;
 pub mod internal_groups;
 pub mod machine;
 pub mod metadata_state;
@@ -54,12 +56,19 @@ pub const FAULTS: i32 = 7_299;
 pub const CLEANING_STATUS: i32 = 7_284;
 /// [`readers`], in the partitions of the DescribeLogDirs response.
 pub const READERS: i32 = 7_285;
+/// [`holds`], in the DescribeLogDirs request and response.
+pub const HOLDS: i32 = 7_291;
+/// The number of records that have expired unread, as a big-endian i64. In the partitions of the
+/// DescribeShareGroupOffsets response, unless it is 0.
+pub const EXPIRED_RECORDS: i32 = 7_292;
 /// [`reassignment_options`], in the AlterPartitionReassignments request.
 pub const REASSIGNMENT_OPTIONS: i32 = 7_286;
 /// The digests of `drave cluster verify`, in the DescribeLogDirs request and response.
 pub const VERIFY: i32 = 7_289;
 /// [`rebalances`], in the requests that describe groups, and in the groups of their responses.
 pub const REBALANCES: i32 = 7_290;
+/// [`group_pause`], in the requests that list or describe groups, and in their responses' groups.
+pub const GROUP_PAUSE: i32 = 7_291;
 
 /// The config resource type of roles and tenants. Kafka's own types are powers of two.
 pub const ROLE: i8 = 100;

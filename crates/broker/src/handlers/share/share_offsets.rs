@@ -11,6 +11,7 @@ use drave_metadata::state::image::Image;
 use drave_partition::share::peers::Outcomes;
 use drave_partition::share::sessions::TopicPartition;
 use drave_partition::share::stored::ShareChange;
+use drave_protocol::extensions::EXPIRED_RECORDS;
 use drave_protocol::newer_versions::with_lag;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_share_group_offsets_response::{
@@ -30,6 +31,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use tokio::time::{Instant, sleep};
 
+use super::share_pause;
 use crate::broker::Broker;
 use crate::handlers::context::Context;
 use crate::handlers::duplicates::distinct_by;
@@ -56,13 +58,17 @@ fn keep_empty(broker: &Broker, group: &str) -> Result<JoinPause, ResponseError> 
     check_group(broker, group).map(|()| pause)
 }
 
-/// Like [`check_group`], but also fails if another broker has become the coordinator.
-async fn confirm_empty(broker: &Broker, group: &str) -> Result<(), ResponseError> {
+/// Like [`check_group`], but also fails if another broker has become the coordinator. For a live
+/// reset, the group must be drained instead of empty.
+async fn confirm_idle(broker: &Broker, group: &str, is_live: bool) -> Result<(), ResponseError> {
     broker
         .groups
         .coordinator(group)?
         .confirm_leadership()
         .await?;
+    if is_live && share_pause::status(broker, group).await?.allows_reset() {
+        return Ok(());
+    }
     check_group(broker, group)
 }
 
@@ -108,11 +114,15 @@ async fn describe_group(
     let image = broker.metadata.image();
     let describe = |index: i32, at: TopicPartition| {
         let offset = known.by_partition.get(&at);
-        let described = DescribeShareGroupOffsetsResponsePartition::default()
+        let mut described = DescribeShareGroupOffsetsResponsePartition::default()
             .with_partition_index(index)
             .with_start_offset(offset.map_or(-1, |offset| offset.start_offset))
             .with_leader_epoch(offset.map_or(0, |offset| offset.leader_epoch))
             .with_error_message(None);
+        if let Some(offset) = offset.filter(|it| it.expired > 0) {
+            let field = offset.expired.to_be_bytes().to_vec();
+            (described.unknown_tagged_fields).insert(EXPIRED_RECORDS, field.into());
+        }
         with_lag(described, offset.map_or(-1, |offset| offset.lag))
     };
     let Some(topics) = requested.topics else {
@@ -153,6 +163,7 @@ async fn ensure_group(broker: &Broker, group: &str) -> Result<(), ResponseError>
             let coordinator = broker.groups.coordinator(group)?;
             coordinator.create_share_group(group).await
         }
+        Err(ResponseError::NonEmptyGroup) if broker.partitions.is_group_paused(group) => Ok(()),
         checked => checked,
     }
 }
@@ -216,7 +227,7 @@ enum Scope {
 
 /// Changes the offsets of an empty group; see [`drave_partition::share::tickets`]. A partition is
 /// not ready while it has pending dead letters, because the change would discard them. An error
-/// means that no partition has changed.
+/// means that no partition has changed. A paused group can be reset once it is drained.
 async fn change(
     broker: &Broker,
     group: &str,
@@ -224,11 +235,19 @@ async fn change(
     scope: Scope,
 ) -> Result<Outcomes, ResponseError> {
     let (partitions, mut outcomes) = (&broker.partitions, Outcomes::new());
-    let _pause = keep_empty(broker, group)?;
+    let is_live = partitions.is_group_paused(group)
+        && changes
+            .values()
+            .all(|it| matches!(it, ShareChange::Reset { .. }));
+    let _pause = if is_live {
+        None
+    } else {
+        Some(keep_empty(broker, group)?)
+    };
     for attempt in 0..CHANGE_ATTEMPTS {
         let wanted = changes.keys().copied().collect();
         let prepared = partitions.prepare_share_change(group, wanted).await;
-        match confirm_empty(broker, group).await {
+        match confirm_idle(broker, group, is_live).await {
             Ok(()) => {}
             Err(error) if attempt == 0 => return Err(error),
             Err(_) => break,

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drave_metadata::peer_calls::{self, PeerRequest, Service};
-use drave_metadata::state::feature_level::SHARE_TICKETS;
+use drave_metadata::state::feature_level::{RETENTION_HOLDS, SHARE_TICKETS};
+use drave_metadata::state::group_configs::{self, PAUSED};
 use drave_raft::FormatError;
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
@@ -67,6 +68,13 @@ enum Request {
         group: String,
         partition: TopicPartition,
     },
+    /// Checks that the group is paused, and has no acquired records. From feature level 14 on.
+    IsDrained {
+        group: String,
+        partitions: Vec<TopicPartition>,
+    },
+    /// Replaces `Describe` from feature level 14 on.
+    DescribeExpired { group: String },
 }
 
 /// Sent between brokers: never reorder the variants.
@@ -79,6 +87,8 @@ enum Response {
     Prepared(Vec<Result<Ticket, i16>>),
     /// `None` if the broker does not lead partition 0.
     IsAdded(Option<bool>),
+    /// Like `Described`, with each [`SharedOffset::expired`].
+    WithExpired(Vec<(TopicPartition, SharedOffset, i64)>),
 }
 
 /// A share group's progress in a partition.
@@ -90,6 +100,9 @@ pub struct SharedOffset {
     pub start_offset: i64,
     /// Records that are not settled.
     pub lag: i64,
+    /// Records that were deleted before they were settled. Sent separately.
+    #[serde(skip)]
+    pub expired: i64,
 }
 
 /// A share group's offsets in all partitions.
@@ -120,6 +133,10 @@ pub(crate) fn serve(partitions: &Arc<Partitions>) {
 async fn handle_request(partitions: &Arc<Partitions>, request: Request) -> Response {
     match request {
         Request::Describe { group } => Response::Described(partitions.describe_shared(&group)),
+        Request::DescribeExpired { group } => {
+            let known = partitions.describe_shared(&group).into_iter();
+            Response::WithExpired(known.map(|(at, it)| (at, it, it.expired)).collect())
+        }
         Request::Change { group, changes } => {
             let changes = changes.into_iter();
             let made =
@@ -142,6 +159,15 @@ async fn handle_request(partitions: &Arc<Partitions>, request: Request) -> Respo
             let tickets = wanted.into_iter().map(|at| partitions.prepare(&group, at));
             let tickets = join_all(tickets).await.into_iter();
             Response::Prepared(tickets.map(|it| it.map_err(|error| error.code())).collect())
+        }
+        Request::IsDrained {
+            group,
+            partitions: wanted,
+        } => {
+            let checks = wanted
+                .into_iter()
+                .map(|at| partitions.check_drained(&group, at));
+            codes(join_all(checks).await)
         }
         Request::IsAdded { group, partition } => {
             Response::IsAdded(partitions.read_is_added(&group, partition).await)
@@ -186,6 +212,7 @@ impl Partitions {
                 leader_epoch: replica.serving_epoch().unwrap_or(-1),
                 start_offset,
                 lag,
+                expired: replica.view.read().shares.expired(group),
             };
             Some((at, offset))
         });
@@ -216,6 +243,11 @@ impl Partitions {
             }
         }
         led
+    }
+
+    /// A share group's [`SharedOffset::expired`], according to the local replica.
+    pub fn expired_of_share_group(&self, group: &str, at: TopicPartition) -> Option<i64> {
+        Some(self.replica(at).ok()?.view.read().shares.expired(group))
     }
 
     fn replica(&self, (topic, index): TopicPartition) -> Result<Arc<Partition>, ResponseError> {
@@ -261,6 +293,38 @@ impl Partitions {
         }
     }
 
+    /// Whether the group has `consumer.paused`, and therefore must not acquire records.
+    pub fn is_group_paused(&self, group: &str) -> bool {
+        group_configs::is_on(&self.image(), group, PAUSED)
+    }
+
+    async fn check_drained(&self, group: &str, at: TopicPartition) -> Result<(), ResponseError> {
+        let replica = self.replica(at)?;
+        let epoch = replica.serving_epoch().ok_or(ShareError::NotLeader)?;
+        let rules = self.share_settings(group).rules;
+        if self.is_group_paused(group) && replica.shares.is_drained(group, epoch, rules).await? {
+            Ok(())
+        } else {
+            Err(ResponseError::NonEmptyGroup)
+        }
+    }
+
+    /// Returns a partition whose leader does not confirm that the paused group is drained. The
+    /// error is [`ResponseError::NonEmptyGroup`] if members may hold records.
+    pub async fn first_undrained(
+        &self,
+        group: &str,
+        partitions: BTreeSet<TopicPartition>,
+    ) -> Option<(TopicPartition, ResponseError)> {
+        let request = |partitions: Vec<(TopicPartition, ())>| Request::IsDrained {
+            group: group.to_owned(),
+            partitions: partitions.into_iter().map(|(at, ())| at).collect(),
+        };
+        let wanted = Vec::from_iter(partitions.into_iter().map(|at| (at, ())));
+        let mut outcomes = self.call_leaders(wanted, request).await.into_iter();
+        outcomes.find_map(|(at, outcome)| Some((at, outcome.err()?)))
+    }
+
     async fn read_is_added(&self, group: &str, (topic, index): TopicPartition) -> Option<bool> {
         let first = self.replica((topic, 0)).ok()?;
         first.confirm_leadership(IS_ADDED_TIMEOUT).await.ok()?;
@@ -285,8 +349,11 @@ impl Partitions {
     /// Requests a share group's offsets from all brokers.
     pub async fn shared_offsets(&self, group: &str) -> SharedOffsets {
         let image = self.image();
-        let request = Request::Describe {
-            group: group.to_owned(),
+        let group = group.to_owned();
+        let request = if image.feature_level >= RETENTION_HOLDS {
+            Request::DescribeExpired { group }
+        } else {
+            Request::Describe { group }
         };
         let requested = image.brokers.keys().map(|broker| async {
             let called = peer_calls::call(&self.raft, *broker, &request, TIMEOUT);
@@ -294,9 +361,15 @@ impl Partitions {
         });
         let (mut by_partition, mut silent) = (BTreeMap::new(), BTreeSet::new());
         for (broker, response) in join_all(requested).await {
-            let Ok(Response::Described(known)) = response else {
-                silent.insert(broker);
-                continue;
+            let known = match response {
+                Ok(Response::Described(known)) => known,
+                Ok(Response::WithExpired(known)) => (known.into_iter())
+                    .map(|(at, it, expired)| (at, SharedOffset { expired, ..it }))
+                    .collect(),
+                _ => {
+                    silent.insert(broker);
+                    continue;
+                }
             };
             for (at, offset) in known {
                 let newest = by_partition.entry(at).or_insert(offset);
