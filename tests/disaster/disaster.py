@@ -124,6 +124,14 @@ def check_records(cluster: Cluster, disaster: Disaster) -> None:
     )
 
 
+def check_account(cluster: Cluster) -> None:
+    """A repeated command prints the stored account, which counts the open transaction."""
+    account = cluster.query("remote", "restore", "--adopt", "--yes")["account"]
+    losses = {(it["topic"], it["cause"]) for it in account if it["lost"]}
+    assert (BLOCKED, "open_transaction") in losses, account
+    assert not losses & {(it, "input_deleted") for it in CONSUMED}, account
+
+
 def check_new_producers(cluster: Cluster) -> None:
     topics = [*CONSUMED, BLOCKED]
     before, writers = read(cluster, topics), load.new_writers(cluster)
@@ -217,6 +225,7 @@ def main() -> None:
             disaster = destroy_under_load(cluster, interval)
         with drave_cluster(work / "restored", *flags) as cluster:
             log(cluster.run("remote", "restore", "--adopt", "--yes").strip())
+            check_account(cluster)
             check_records(cluster, disaster)
             check_new_producers(cluster)
             check_groups_resume(cluster, disaster)

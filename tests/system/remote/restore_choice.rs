@@ -289,5 +289,6 @@ fn an_ordinary_restore_does_not_raise_retention() {
     let (restore, site) = (lose(&mut source), Site::start(&[]));
     let report = site.run(&format!("{restore} --consistent"));
     assert_eq!(committed(&site.kafka, "orders", "billing").0, 1);
-    assert!(!report.contains("retention is raised"), "{report}");
+    assert_contains(&report, &["No records are lost or repeated"]);
+    assert_contains(&site.run("topic describe orders"), &["1800000"]);
 }
