@@ -160,6 +160,8 @@ pub const HTTP_CLIENT_BUFFER_BYTES_MAX: usize = 256 << 10;
 pub const MIRRORS_MAX: usize = 16;
 /// Maximum size of a request that creates or changes a mirror, including its certificates.
 pub const MIRROR_REQUEST_BYTES_MAX: usize = MIB;
+/// Maximum bytes of a mirror's group offsets in the metadata. Further groups are not counted.
+pub const MIRROR_POSITIONS_BYTES_MAX: usize = 4 * MIB;
 /// Maximum record bytes in one Fetch response from a mirror's source, if the memory budget allows.
 pub const MIRROR_FETCH_BYTES_MAX: usize = scaled!(8 * MIB, 16 * KIB);
 /// Minimum memory budget for responses from mirror sources, so that the largest batch fits.

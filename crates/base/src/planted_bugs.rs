@@ -68,6 +68,10 @@ pub const IGNORE_SOURCE_LOG_END: PlantedBug = PlantedBug::named("ignore-source-l
 pub const IGNORE_LATE_COMMITS: PlantedBug = PlantedBug::named("ignore-late-commits");
 /// A mirror ignores the source's share groups.
 pub const IGNORE_SHARE_GROUPS: PlantedBug = PlantedBug::named("ignore-share-groups");
+/// A new controller ignores a mirror's stored comparison with its source.
+pub const FORGET_COMPARISON: PlantedBug = PlantedBug::named("forget-comparison");
+/// A backup uploads the positions of connectors together with their records.
+pub const UNORDERED_POSITIONS: PlantedBug = PlantedBug::named("unordered-positions");
 
 /// Local records are deleted when their upload has only been prepared.
 pub const EVICT_BEFORE_COMMIT: PlantedBug = PlantedBug::named("evict-before-commit");
@@ -167,6 +171,8 @@ pub fn check(others: &[PlantedBug]) -> anyhow::Result<()> {
         IGNORE_SOURCE_LOG_END,
         IGNORE_LATE_COMMITS,
         IGNORE_SHARE_GROUPS,
+        FORGET_COMPARISON,
+        UNORDERED_POSITIONS,
         EVICT_BEFORE_COMMIT,
         COMMIT_LATE_UPLOAD,
         REPACK_KEEPS_STAMPS,

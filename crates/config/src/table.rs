@@ -522,6 +522,9 @@ settings! {
     /// Time for which records that retention or DeleteRecords has deleted stay in the backup, for
     /// point-in-time restores.
     "remote.backup.history.ms" remote_backup_history_ms: u64 = 0 => alterable;
+    /// Comma-separated parts of topic names. A compacted topic whose name contains one, in any case,
+    /// holds the positions of source connectors, and is backed up before the other topics.
+    "remote.backup.position.topics" remote_backup_position_topics: String = "offset".to_owned();
     /// Time for which a deleted topic stays in the bucket and can be restored.
     "remote.deleted.topic.retention.ms" remote_deleted_topic_retention_ms: u64 = 86_400_000 => alterable;
     /// Directory of the client properties files that a mirror may name with --mirror-secret.

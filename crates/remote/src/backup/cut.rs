@@ -246,17 +246,23 @@ impl Round<'_> {
             }
         }
         // A transaction in the cut may have written to a partition that this round has not read.
-        let caught_up = remote.metadata.catch_up(CALL_TIMEOUT).await;
+        self.check_read(|it| cut.points.contains_key(it)).await?;
+        Ok(cut)
+    }
+
+    /// Fails unless the round has read the Raft group of every partition that exists now.
+    pub(super) async fn check_read(&self, is_read: impl Fn(&u64) -> bool) -> Result<(), Obstacle> {
+        let caught_up = self.remote.metadata.catch_up(CALL_TIMEOUT).await;
         caught_up.map_err(|_| Obstacle::Unconfirmed)?;
-        let image = remote.metadata.image();
+        let image = self.remote.metadata.image();
         let topics = image
             .topics
             .values()
             .filter(|it| !image.remote.is_restoring(&it.name, it.id));
         let unread = topics
             .flat_map(|it| &it.partitions)
-            .find(|it| !cut.points.contains_key(&it.group));
-        unread.map_or(Ok(cut), |it| Err(Obstacle::Changed(it.group)))
+            .find(|it| !is_read(&it.group));
+        unread.map_or(Ok(()), |it| Err(Obstacle::Changed(it.group)))
     }
 
     async fn read_in_pause(

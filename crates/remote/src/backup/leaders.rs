@@ -33,6 +33,13 @@ pub(crate) struct Report {
     pub markers: Markers,
 }
 
+impl Report {
+    /// Whether the manifest has all records from before the flush.
+    pub(super) fn is_flushed(&self) -> bool {
+        (self.high_watermark).is_some_and(|it| it <= self.manifest.end(ChainKind::Unstable))
+    }
+}
+
 /// The transaction markers in a log. Sent between brokers.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(crate) struct Markers {

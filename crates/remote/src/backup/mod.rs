@@ -5,8 +5,8 @@
 //! offsets, if possible as a [`cut`]. The [`leaders`] then upload their newest records and report
 //! their manifests. Offsets wait up to 2 intervals for the records that precede them, or a restored
 //! application would skip input whose output is lost. Deleted input can cause another upload: see
-//! [`purges`]. The [`schemas`] are uploaded last. Finally the round uploads the catalog, records it
-//! in the metadata as the previous one's successor, and points `latest.json` to it.
+//! [`purges`]. The [`positions`] are uploaded first, and the [`schemas`] last. Finally the round
+//! uploads the catalog, records it in the metadata, and points `latest.json` to it.
 //!
 //! A partition without a leader keeps its previous entry, and so does a recently deleted topic.
 //! Topics that are being restored are left out.
@@ -17,6 +17,7 @@ pub(crate) mod leaders;
 mod obstacle;
 pub(crate) mod offsets;
 mod points;
+mod positions;
 mod purges;
 pub(crate) mod repeated_input;
 pub(crate) mod schemas;
@@ -34,6 +35,7 @@ use drave_metadata::state::remote::{CatalogId, CatalogRef, RemoteChange};
 use drave_metadata::state::topic_configs::TopicSettings;
 use drave_metadata::state::topic_configs::tiering::is_tiered;
 use drave_object_store::Store;
+use futures_util::future::join_all;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
@@ -82,6 +84,7 @@ struct Previous {
     pending_cut: Option<Cut>,
     base: Option<Base>,
     schemas: schemas::Lag,
+    positions: schemas::Lag,
 }
 
 /// Runs one round at a time, during one term of the controller.
@@ -224,7 +227,7 @@ impl Publisher {
             self.add_backup(&mut catalog, &round, &mut known).await
         } else {
             (known.pending, known.pending_cut) = (None, None);
-            let added = self.add_topics(&mut catalog, &round, None, &mut known.schemas);
+            let added = self.add_topics(&mut catalog, &round, None, &mut known);
             (added.await.1, None)
         };
         if let Some(previous) = previous {
@@ -296,9 +299,7 @@ impl Publisher {
         let (offsets, cut) = round.read(pause, self.flush_wait() + PIN_MARGIN).await;
         let known_at_ms = round.previous.map_or(0, Catalog::offsets_at_ms);
         catalog.cluster = Some(state::capture(round.image, known_at_ms));
-        let (reports, unreported) = self
-            .add_topics(catalog, round, Some(&offsets), &mut known.schemas)
-            .await;
+        let (reports, unreported) = self.add_topics(catalog, round, Some(&offsets), known).await;
         for offsets in known.pending.take().into_iter().chain([offsets]) {
             if offsets.at_ms <= catalog.caught_up_at_ms() {
                 offsets.store(catalog, &self.remote.metadata.image());
@@ -331,23 +332,34 @@ impl Publisher {
         catalog: &mut Catalog,
         round: &Round<'_>,
         offsets: Option<&Offsets>,
-        lag: &mut schemas::Lag,
+        known: &mut Previous,
     ) -> BTreeMap<u64, Report> {
         let placements = round.topics.iter().flat_map(|topic| &topic.partitions);
         let mut groups: Vec<u64> = placements.map(|it| it.group).collect();
         let (started, wait) = (Instant::now(), self.flush_wait());
         let flush = offsets.map(|_| wait);
+        let first = flush.map_or_else(Vec::new, |_| positions::groups(round));
+        let flush_one = |it| leaders::collect_one(&self.remote, it, wait);
+        let positions = join_all(Vec::from_iter(first.clone().into_iter().map(flush_one))).await;
+        groups.retain(|it| !first.contains(it));
         let mut reports = leaders::collect(&self.remote, groups.clone(), flush).await;
         // A leader may have changed during the flush.
         groups.retain(|it| !reports.contains_key(it));
         reports.extend(leaders::collect(&self.remote, groups, flush.map(|_| Duration::ZERO)).await);
+        let is_read =
+            |it: &u64| first.contains(it) || reports.get(it).is_some_and(Report::is_flushed);
+        let has_records = first.is_empty() || round.check_read(is_read).await.is_ok();
         if let Some(offsets) = offsets {
             let unprocessed = offsets.unprocessed(round.topics, round.previous);
             purges::flush_output(&self.remote, &mut reports, &unprocessed, started, wait).await;
         }
-        let has_schemas = schemas::upload(round, &mut reports, offsets.is_some(), wait).await;
         let interval_ms = self.remote.bucket.settings().remote_backup_interval_ms;
-        let is_held_back = lag.holds_back(has_schemas, Instant::now(), interval_ms);
+        if !(known.positions).holds_back(has_records, Instant::now(), interval_ms) {
+            let positions = first.into_iter().zip(positions);
+            reports.extend(positions.filter_map(|(group, it)| Some((group, it?))));
+        }
+        let has_schemas = schemas::upload(round, &mut reports, offsets.is_some(), wait).await;
+        let is_held_back = (known.schemas).holds_back(has_schemas, Instant::now(), interval_ms);
         let is_mirrored = is_mirrored(round.image) || is_mirrored(&self.remote.metadata.image());
         catalog.may_lack_schemas =
             schemas::may_lack(round.previous, is_held_back, has_schemas && !is_mirrored);
@@ -365,7 +377,7 @@ impl Publisher {
         catalog: &mut Catalog,
         round: &Round<'_>,
         offsets: Option<&Offsets>,
-        lag: &mut schemas::Lag,
+        known: &mut Previous,
     ) -> (BTreeMap<u64, Report>, usize) {
         let Round {
             image,
@@ -376,7 +388,7 @@ impl Publisher {
         let has_backup = catalog.cluster.is_some();
         let count: usize = topics.iter().map(|it| it.partitions.len()).sum();
         let now_ms = catalog.taken_at_ms;
-        let reports = self.collect_reports(catalog, round, offsets, lag).await;
+        let reports = self.collect_reports(catalog, round, offsets, known).await;
         let config = self.remote.bucket.settings();
         let defaults = Arc::new(state::topic_defaults(image, &config));
         let times = Times {

@@ -18,7 +18,6 @@ use drave_metadata::schemas_topic::{self, is_registry};
 use drave_metadata::state::feature_level::SCHEMA_REGISTRY;
 use drave_metadata::state::image::{Image, Topic};
 use drave_metadata::state::topic_configs::tiering::is_tiered;
-use drave_partition::tiers::manifest::ChainKind;
 use tokio::time::Instant;
 
 use super::cut::Round;
@@ -66,8 +65,7 @@ pub(super) async fn upload(
     let Some(mut report) = leaders::collect_one(remote, group, wait).await else {
         return false;
     };
-    let end = report.manifest.end(ChainKind::Unstable);
-    let is_complete = report.high_watermark.is_some_and(|it| it <= end);
+    let is_complete = report.is_flushed();
     report.high_watermark.take_if(|_| !has_backup);
     reports.insert(group, report);
     is_complete
@@ -83,14 +81,14 @@ pub(super) fn may_lack(previous: Option<&Catalog>, is_held_back: bool, has_schem
     }
 }
 
-/// The rounds in a row whose schemas were not uploaded.
+/// The rounds in a row in which an upload that other records wait for was incomplete.
 #[derive(Default)]
 pub(super) struct Lag {
     since: Option<Instant>,
 }
 
 impl Lag {
-    /// Records the outcome of a round's [`upload`]. Returns whether the other records must wait.
+    /// Records the outcome of a round's upload. Returns whether the other records must wait.
     pub(super) fn holds_back(&mut self, is_complete: bool, now: Instant, interval_ms: u64) -> bool {
         self.since = (!is_complete).then(|| self.since.unwrap_or(now));
         let grace = Duration::from_millis(interval_ms.saturating_mul(GRACE_INTERVALS));

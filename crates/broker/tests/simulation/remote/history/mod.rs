@@ -1,6 +1,7 @@
 //! Scenarios for the backup's history and its consistent point. They share the store, the driver
 //! and the checker of the remote storage scenario, but destroy no cluster.
 
+mod positions;
 mod resyncs;
 mod slow_parts;
 
@@ -12,10 +13,14 @@ pub(crate) const SEED_BASE: u64 = 8_000_000;
 const SPAN: u64 = 500_000;
 /// Seeds above this value run [`slow_parts`].
 const SLOW_PARTS_BASE: u64 = SEED_BASE + SPAN;
+/// Seeds above this value run [`positions`].
+const POSITIONS_BASE: u64 = SLOW_PARTS_BASE + SPAN / 2;
 
 /// Runs a seed. Returns its summary and its first violation.
 pub(crate) fn run(seed: u64) -> (String, Option<String>) {
-    if seed > SLOW_PARTS_BASE {
+    if seed > POSITIONS_BASE {
+        run_with(seed, positions::configure, positions::drive)
+    } else if seed > SLOW_PARTS_BASE {
         run_with(seed, slow_parts::configure, slow_parts::drive)
     } else {
         run_with(seed, resyncs::configure, resyncs::drive)
@@ -37,7 +42,12 @@ fn a_point_in_time_restore_across_resyncs_is_complete_or_fails() {
 
 #[test]
 fn many_offsets_and_a_slow_consumer_do_not_hold_back_the_consistent_point() {
-    assert_range_passes(SLOW_PARTS_BASE, SPAN, 1);
+    assert_range_passes(SLOW_PARTS_BASE, SPAN / 2, 1);
+}
+
+#[test]
+fn a_connector_position_is_never_backed_up_before_its_records() {
+    assert_range_passes(POSITIONS_BASE, SPAN / 2, 2);
 }
 
 #[test]
@@ -51,6 +61,7 @@ fn the_checker_finds_each_planted_bug() {
     const RESYNCS: &str = "a_point_in_time_restore_across_resyncs";
     const SLOW_PARTS: &str = "many_offsets_and_a_slow_consumer";
     for (bug, test, violation) in [
+        ("unordered-positions", "a_connector_position", "is ahead of"),
         ("ignore-resync", RESYNCS, "reports success, but lacks"),
         ("read-offsets-in-pause", SLOW_PARTS, "have an old point"),
         ("expire-pinned", SLOW_PARTS, "have an old point"),
