@@ -128,7 +128,6 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("mirror describe", &["drave mirror describe old --partitions", "drave mirror describe old --wait"]),
     ("mirror verify", &["drave mirror verify old"]),
     ("mirror promote", &[
-        "drave mirror promote old --dry-run",
         "drave mirror promote old",
         "drave mirror promote old --arm",
         "drave mirror promote old --topics 'orders.*' --quiet-period 120",

@@ -32,6 +32,16 @@ pub enum ClientError {
         /// The TLS failure that caused the error, if it is a known one.
         tls: Option<TlsFault>,
     },
+    /// The broker does not belong to the client's [pinned](crate::PinnedId) cluster.
+    #[error("{address}: can't connect: the broker belongs to cluster {found}, not to {pinned}")]
+    OtherCluster {
+        /// `HOST:PORT`
+        address: String,
+        /// The broker's cluster id.
+        found: String,
+        /// The expected cluster id.
+        pinned: String,
+    },
     /// No response within the request timeout; holds the address.
     #[error("{0}: request timed out")]
     TimedOut(String),
@@ -81,6 +91,7 @@ impl ClientError {
     pub fn is_retriable(&self) -> bool {
         match self {
             ClientError::Unreachable { .. }
+            | ClientError::OtherCluster { .. }
             | ClientError::Lost { .. }
             | ClientError::TimedOut(_)
             | ClientError::NotReady(_)
@@ -97,7 +108,9 @@ impl ClientError {
     /// without addresses.
     pub fn kind(&self) -> String {
         match self {
-            ClientError::Unreachable { .. } => "can't connect".to_owned(),
+            ClientError::Unreachable { .. } | ClientError::OtherCluster { .. } => {
+                "can't connect".to_owned()
+            }
             ClientError::Lost { .. } => "connection lost".to_owned(),
             ClientError::TimedOut(_) => "timed out".to_owned(),
             ClientError::NotReady(_) => "broker not ready".to_owned(),

@@ -10,6 +10,11 @@ use super::error::ClientError;
 pub struct PinnedId(Arc<OnceLock<String>>);
 
 impl PinnedId {
+    /// Pins a cluster whose id is already known.
+    pub fn of(cluster_id: String) -> PinnedId {
+        PinnedId(Arc::new(OnceLock::from(cluster_id)))
+    }
+
     pub(crate) fn is_unknown(&self) -> bool {
         self.0.get().is_none()
     }
@@ -20,10 +25,10 @@ impl PinnedId {
         if pinned == cluster_id {
             return Ok(());
         }
-        Err(ClientError::Unreachable {
+        Err(ClientError::OtherCluster {
             address: address.to_owned(),
-            reason: format!("the broker belongs to cluster {cluster_id}, not to {pinned}"),
-            tls: None,
+            found: cluster_id.to_owned(),
+            pinned: pinned.clone(),
         })
     }
 }

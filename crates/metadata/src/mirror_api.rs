@@ -8,7 +8,9 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::state::mirrors::{Credentials, Phase, Promotion, Settings, TopicState};
+use crate::state::account::{Account, Cause, Row};
+use crate::state::mirror_account::{ComparedTopic, Comparison};
+use crate::state::mirrors::{Credentials, Mirrors, Phase, Promotion, Settings, TopicState};
 
 /// A change to a mirror. Needs Alter on the cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -89,6 +91,11 @@ pub enum Action {
         /// The URL of the source's registry; `None` stops the copying.
         url: Option<String>,
     },
+    /// Accepts another cluster as the source.
+    Rebind {
+        /// The cluster id of the new source.
+        source_id: String,
+    },
 }
 
 /// A query about a mirror. Needs Describe on the cluster.
@@ -142,6 +149,40 @@ pub struct Description {
     /// `None` if the mirror has no schema registry.
     #[serde(default)]
     pub schemas: Option<SchemaStatus>,
+    /// The id of the only cluster that the mirror reads; `None` before the first contact.
+    #[serde(default)]
+    pub source_id: Option<String>,
+    /// What the promotions have cost, and what a promotion of the other topics would cost now.
+    /// `None` below feature level 14.
+    #[serde(default)]
+    pub account: Option<Account>,
+}
+
+impl Description {
+    /// Subtracts the ends of the copies from the source's offsets in `comparison`.
+    pub fn count(&self, mirrors: &Mirrors, comparison: &Comparison) -> Account {
+        let (mut account, unread) = (Account::default(), ComparedTopic::default());
+        for topic in &self.topics {
+            let copied_end = |index: i32| {
+                let status = topic.partitions.get(index as usize)?.as_ref()?;
+                // A partition that was added after the promotion has no copied records.
+                let is_added = topic.phase == Phase::Promoted && !status.import_ended;
+                Some(if is_added { 0 } else { status.end_offset })
+            };
+            let known = mirrors.topics.get(&topic.name);
+            let compared = known.and_then(|it| comparison.topics.get(&it.id));
+            (compared.unwrap_or(&unread)).count(&topic.name, copied_end, &mut account);
+            let has_aborted = (topic.partitions.iter().flatten())
+                .any(|it| it.import_ended && !it.transactions.is_empty());
+            let name = Some(topic.name.as_str());
+            account.extend([
+                Row::new(name, None, Cause::OpenTransaction).unknown(has_aborted),
+                Row::new(name, None, Cause::RecordsNotCopied).unknown(self.paused),
+                Row::new(None, None, Cause::OffsetsNotCopied).unknown(!comparison.has_all_groups),
+            ]);
+        }
+        account
+    }
 }
 
 /// The copying of the source's schema registry.

@@ -7,7 +7,9 @@ use drave_base::pattern::Pattern;
 use drave_metadata::SUBMIT_TIMEOUT;
 use drave_metadata::mirror_api::{Action, Problem};
 use drave_metadata::state::command::Refusal;
-use drave_metadata::state::feature_level::{FeatureLevel, MIRROR_COPIES, MIRRORS, SCHEMA_REGISTRY};
+use drave_metadata::state::feature_level::{
+    ACCOUNTS, FeatureLevel, MIRROR_COPIES, MIRRORS, SCHEMA_REGISTRY,
+};
 use drave_metadata::state::mirror_changes::{MirrorChange, MirrorError};
 use drave_metadata::state::mirror_copies::CopyId;
 use drave_metadata::state::mirrors::{Credentials, Mirror, Promotion, Settings};
@@ -212,6 +214,10 @@ impl Mirroring {
                 self.check_update(&known, &settings, credentials.as_ref(), url.as_deref())
                     .await?;
                 MirrorChange::UpdateWithSchemas(settings, credentials, url)
+            }
+            Action::Rebind { source_id } => {
+                self.check_level(ACCOUNTS)?;
+                MirrorChange::Rebind(source_id)
             }
             Action::Pause => MirrorChange::Pause(true),
             Action::Resume => MirrorChange::Pause(false),

@@ -64,25 +64,16 @@ pub(crate) fn serve(broker: &Arc<Mirroring>) {
     peer_calls::serve(
         &broker.raft,
         broker,
-        |broker, _, WithDeletions(offsets, obsolete)| async move {
-            offsets
-                .store(&broker, obsolete)
-                .await
-                .err()
-                .map_or(0, |error| error.code())
-        },
+        |broker, _, WithDeletions(offsets, obsolete)| respond(broker, offsets, obsolete),
     );
-    peer_calls::serve(
-        &broker.raft,
-        broker,
-        |broker, _, offsets: GroupOffsets| async move {
-            offsets
-                .store(&broker, BTreeSet::new())
-                .await
-                .err()
-                .map_or(0, |error| error.code())
-        },
-    );
+    peer_calls::serve(&broker.raft, broker, |broker, _, offsets: GroupOffsets| {
+        respond(broker, offsets, BTreeSet::new())
+    });
+}
+
+async fn respond(broker: Arc<Mirroring>, offsets: GroupOffsets, obsolete: BTreeSet<Key>) -> i16 {
+    let stored = offsets.store(&broker, obsolete).await;
+    stored.err().map_or(0, |error| error.code())
 }
 
 impl GroupOffsets {

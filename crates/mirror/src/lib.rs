@@ -122,7 +122,7 @@ impl Link {
 
     fn is_current(&self, now: &Mirror) -> bool {
         let was = &self.mirror;
-        now.is_paused == was.is_paused
+        (now.is_paused, &now.source_id) == (was.is_paused, &was.source_id)
             && now.registry_url() == was.registry_url()
             && (now.id, &now.settings, &now.credentials)
                 == (was.id, &was.settings, &was.credentials)
@@ -250,10 +250,11 @@ async fn submit(
     id: Uuid,
     change: MirrorChange,
 ) -> Result<(), Refusal> {
+    use MirrorChange::{Compare, Decide, PromoteArmed, SetAcls};
     // A deposed controller's view of the source can be arbitrarily stale.
     let is_decision = matches!(
         change,
-        MirrorChange::Decide(..) | MirrorChange::PromoteArmed(_) | MirrorChange::SetAcls(_)
+        Compare(_) | Decide(..) | PromoteArmed(_) | SetAcls(_)
     );
     let command = Command::Mirror {
         name: name.to_owned(),

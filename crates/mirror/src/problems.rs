@@ -13,6 +13,8 @@ use kafka_protocol::ResponseError;
 const START_AGAIN: &str = "copy the partition again with `drave mirror resync`, or keep its records: raise its retention here and run `drave mirror promote --now`";
 const NEW_CREDENTIALS: &str =
     "correct the client properties with `drave mirror update --mirror-config`";
+const OTHER_SOURCE: &str = "keep the copy with `drave mirror promote --now`, or follow the new \
+                            cluster and its ACLs with `drave mirror update --source-id ID`";
 
 fn new(kind: ProblemKind, message: impl Display, remedy: &str) -> Problem {
     Problem {
@@ -31,6 +33,9 @@ pub(crate) fn of(error: ClientError) -> Problem {
         Some(ClusterAuthorizationFailed) => "Describe on the cluster",
         Some(SaslAuthenticationFailed | UnsupportedSaslMechanism | IllegalSaslState) => {
             return authentication(error);
+        }
+        _ if matches!(error, ClientError::OtherCluster { .. }) => {
+            return conflict(error, OTHER_SOURCE);
         }
         _ if error.tls_fault().is_some() => return authentication(error),
         _ => return unavailable(error),
@@ -102,25 +107,13 @@ pub(crate) fn late_writes(topic: &str, index: i32, end: i64, offsets: i64) -> Pr
     new(ProblemKind::Diverged, message, remedy)
 }
 
-/// Reports a group whose offsets in promoted `topics` are not the source's. `offsets` is their
-/// total distance. This cluster may lack records of the `incomplete` topics.
-pub(crate) fn late_commits(
-    group: &str,
-    topics: BTreeSet<String>,
-    offsets: i64,
-    incomplete: BTreeSet<String>,
-) -> Problem {
+/// Reports a group whose offsets in promoted `topics` are not the source's.
+pub(crate) fn late_commits(group: &str, topics: BTreeSet<String>) -> Problem {
     let (_, topics) = summarize(topics);
-    let mut message = format!(
-        "the offsets of group {group} in promoted topics ({topics}) differ from the source's by \
-         {offsets}, and are not copied"
+    let message = format!(
+        "the offsets of group {group} in promoted topics ({topics}) differ from the source's, and \
+         are not copied, because its output can be missing here"
     );
-    if let (1.., names) = summarize(incomplete) {
-        message += &format!(
-            "; its output can be missing here, because promoted topics have changed, or are \
-             deleted or unreadable, in the source ({names})"
-        );
-    }
     let remedy = "stop the group and reset its offsets here to those in the source, or delete it \
                   in the source, or leave it out with `drave mirror update --groups`";
     new(ProblemKind::Diverged, message, remedy)

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use drave_base::planted_bugs;
-use drave_client::{Cluster, Connection, topic_name};
+use drave_client::{Cluster, Connection, PinnedId, topic_name};
 use drave_metadata::mirror_api::Problem;
 use drave_metadata::state::mirrors::Mirror;
 use drave_protocol::legacy;
@@ -62,19 +62,15 @@ impl Mirroring {
         Ok(())
     }
 
-    /// Returns a client of a mirror's source, which connects on first use.
+    /// Returns a client of a mirror's source. It connects on first use, and to no other cluster.
     pub(crate) async fn client(&self, name: &str, mirror: &Mirror) -> Result<Cluster, Problem> {
         let security = self.security(&mirror.settings, &mirror.credentials).await?;
         #[cfg(feature = "simulation")]
         let security =
             (DIAL.with_borrow(Clone::clone)).map_or(security, drave_client::Security::dialed);
-        let client_id = format!("drave-mirror-{name}");
-        Ok(Cluster::secured(
-            &mirror.settings.bootstrap,
-            &client_id,
-            REQUEST_TIMEOUT,
-            security,
-        ))
+        let (client_id, bootstrap) = (format!("drave-mirror-{name}"), &mirror.settings.bootstrap);
+        let source = Cluster::secured(bootstrap, &client_id, REQUEST_TIMEOUT, security);
+        Ok(source.with_pinned_id(mirror.source_id.clone().map(PinnedId::of)))
     }
 }
 

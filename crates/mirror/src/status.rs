@@ -10,7 +10,7 @@ use drave_metadata::mirror_api::{
 };
 use drave_metadata::peer_calls::{self, PeerRequest, Service};
 use drave_metadata::state::command::Refusal;
-use drave_metadata::state::feature_level::MIRROR_COPIES;
+use drave_metadata::state::feature_level::{ACCOUNTS, MIRROR_COPIES};
 use drave_metadata::state::image::METADATA_GROUP;
 use drave_metadata::state::mirror_changes::MirrorError;
 use drave_metadata::state::mirrors::{Stop, TopicState};
@@ -185,9 +185,12 @@ impl Mirroring {
                 return Some(Readiness::default());
             };
             let request = ReadinessRequest(name.to_owned());
-            peer_calls::call(&self.raft, controller.leader.broker, &request, CALL_TIMEOUT)
-                .await
-                .ok()
+            let call =
+                peer_calls::call(&self.raft, controller.leader.broker, &request, CALL_TIMEOUT);
+            let readiness = call.await.ok()?;
+            // The account must be at least as new as the check.
+            self.metadata.catch_up(CALL_TIMEOUT).await.ok()?;
+            Some(readiness)
         };
         let (checked, schemas, description) = join3(
             checked,
@@ -195,11 +198,14 @@ impl Mirroring {
             self.collect_description(name),
         )
         .await;
-        let is_supported = self.metadata.image().feature_level >= MIRROR_COPIES;
+        let (image, description) = (self.metadata.image(), description?);
+        let account = description.count(&image.mirrors, &self.mirror(name)?.comparison);
+        let is_supported = image.feature_level >= MIRROR_COPIES;
         Ok(Description {
+            account: (image.feature_level >= ACCOUNTS).then_some(account),
             readiness: checked.or(is_supported.then(Readiness::default)),
             schemas,
-            ..description?
+            ..description
         })
     }
 
@@ -218,7 +224,7 @@ impl Mirroring {
         })
     }
 
-    /// Collects a mirror's description, without the readiness and the schemas.
+    /// Collects a mirror's description, without the readiness, the schemas and the account.
     pub(crate) async fn collect_description(&self, name: &str) -> Result<Description, MirrorError> {
         let image = self.metadata.image();
         let mirror = image
@@ -256,8 +262,7 @@ impl Mirroring {
         Ok(Description {
             name: name.to_owned(),
             settings: mirror.settings.clone().redacted(),
-            readiness: None,
-            schemas: None,
+            source_id: mirror.source_id.clone(),
             owned_acls: mirror.acls.difference(&mirror.state.operator_acls).count(),
             secret: mirror.credentials.secret().map(str::to_owned),
             feature_level: image.feature_level.0,
@@ -266,6 +271,7 @@ impl Mirroring {
             synced_ms_ago,
             problems: problems.unwrap_or_default(),
             topics: topics.collect(),
+            ..Description::default()
         })
     }
 }

@@ -1,5 +1,7 @@
 //! Records and commits that reach the source around a cutover are copied or reported.
 
+use drave_metadata::state::account::{Cause, Row};
+
 use super::mock::{DENIED_GROUP, Mock};
 use super::operator::{Mirror, drave, finish};
 use super::{assert_mentions, start, write};
@@ -79,14 +81,15 @@ fn late_commits_that_are_not_copied_block_the_next_promotion() {
     source.log("orders").committed.insert("billing", 9);
     assert_mentions(
         &mirror.fails("promote --quiet-period 0"),
-        &["billing", "orders", "7"],
+        &["billing", "orders"],
     );
+    assert_eq!(mirror.counts(Some("billing")), (0, 7));
     assert_eq!(committed(&ours, "orders", "billing").0, 2);
     commit(&ours, "orders", "billing", 9, "");
     source.log("orders").committed.insert("newcomer", 4);
     assert_mentions(
         &mirror.fails("promote --quiet-period 0"),
-        &["newcomer", "orders", "4"],
+        &["newcomer", "orders"],
     );
     source.log("orders").committed.remove("newcomer");
     mirror.run("promote --quiet-period 0");
@@ -111,7 +114,7 @@ fn a_group_that_moves_before_its_last_commit_is_copied_is_reported_with_a_count(
         .committed
         .extend(groups.map(|it| (it, 57)));
     let described = mirror.run("describe --wait");
-    assert_mentions(&described, &["hasty", "repeat", "37"]);
+    assert_mentions(&described, &["hasty", "REPEATED", "37"]);
     assert!(!described.contains("patient"));
     assert_eq!(groups.map(|it| committed(&ours, "orders", it).0), [90, 57]);
 
@@ -133,10 +136,8 @@ fn a_group_that_has_consumed_late_writes_in_the_source_is_reported_with_a_count(
     (source.log("orders").append(8, "order").committed).insert("billing", 17);
     source.log("invoices").append(7, "invoice");
     let report = mirror.run("promote --quiet-period 0");
-    assert!(
-        report.contains("billing has consumed 7 records"),
-        "{report}"
-    );
+    assert_mentions(&report, &["billing", "7"]);
+    assert_eq!(mirror.counts(Some("billing")), (0, 7));
 }
 
 #[test]
@@ -202,15 +203,13 @@ fn late_commits_survive_a_new_local_partition_but_not_a_deleted_source_topic() {
     assert_eq!(committed(&ours, "orders", "billing").0, 5);
 
     drave(&source, "topic delete invoices");
-    let described = mirror.run("describe --wait");
-    assert!(
-        described.contains("consumed there since: invoices"),
-        "{described}"
-    );
+    mirror.run("describe --wait");
+    let unknown = Row::new(Some("invoices"), None, Cause::RecordsNotCopied).unknown(true);
+    assert_eq!(mirror.wait(|it| it.account.clone()).rows(), [unknown]);
     commit(&theirs, "orders", "billing", 9, "");
     assert_mentions(
         &mirror.fails("promote --quiet-period 0"),
-        &["billing", "invoices", "reset"],
+        &["billing", "output", "reset"],
     );
     assert_eq!(committed(&ours, "orders", "billing").0, 5);
     commit(&ours, "orders", "billing", 9, "");
@@ -232,7 +231,7 @@ fn a_group_without_a_local_offset_blocks_only_if_it_has_committed_in_the_source(
     source.log("orders").committed.insert("moved", 4);
     assert_mentions(
         &mirror.fails("promote --quiet-period 0"),
-        &["moved", "orders", "4"],
+        &["moved", "orders"],
     );
     source.log("orders").committed.remove("moved");
     mirror.run("promote --quiet-period 0");

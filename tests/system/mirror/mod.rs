@@ -2,6 +2,7 @@
 //!
 //! The source is a single drave broker, or a [`mock`] where it has to misbehave.
 
+mod account;
 mod cutover;
 mod faults;
 mod lifecycle;

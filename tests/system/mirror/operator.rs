@@ -119,6 +119,22 @@ impl Mirror {
         self.wait(|it| it.problems.iter().position(|it| it.message.contains(text)));
     }
 
+    /// Returns the lost and repeated records of a group, or without one those of the topics.
+    pub(super) fn counts(&self, group: Option<&str>) -> (u64, u64) {
+        let account = self.wait(|mirror| {
+            let is_led = mirror
+                .topics
+                .iter()
+                .all(|it| !it.partitions.contains(&None));
+            mirror.account.clone().filter(|_| is_led)
+        });
+        let rows = account
+            .rows()
+            .iter()
+            .filter(|it| it.group.as_deref() == group);
+        rows.fold((0, 0), |sum, it| (sum.0 + it.lost, sum.1 + it.repeated))
+    }
+
     /// Waits for a status of partition 0.
     #[track_caller]
     pub(super) fn wait_status(

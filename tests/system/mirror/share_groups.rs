@@ -29,7 +29,7 @@ fn a_share_group_keeps_its_backlog_and_follows_resets_until_it_has_members_here(
     assert_eq!(another(&ours, JOBS, "member").acquire(60_000), [(4, 9, 1)]);
 
     set_start(&theirs, JOBS, 10);
-    assert_mentions(&mirror.run("describe --wait"), &["repeat", "6", JOBS]);
+    assert_mentions(&mirror.run("describe --wait"), &["REPEATED", "6", JOBS]);
     assert_eq!(start_offset(&ours, JOBS, JOBS), 4);
 }
 

@@ -2,6 +2,7 @@
 
 pub mod balance;
 pub mod configs;
+pub mod cutover;
 pub mod group_offsets;
 pub mod group_pause;
 pub mod mirrors;

@@ -4,13 +4,15 @@ use anyhow::{Context, bail, ensure};
 use clap::Args;
 use drave_admin::inspect::mirrors::{following, late_writes};
 use drave_admin::operate;
+use drave_admin::operate::cutover::operator::{Operator, listed, names};
+use drave_admin::operate::cutover::readiness;
 use drave_metadata::mirror_api::{Action, FindingKind};
 use drave_metadata::state::feature_level::MIRROR_COPIES;
 use drave_metadata::state::mirrors::Phase;
 use serde_json::json;
 
-use super::readiness;
-use super::session::{MirrorArgs, Selection, Session, listed, names};
+use super::describe;
+use super::session::{MirrorArgs, Selection, Session};
 use crate::confirm::confirm_topics;
 use crate::output::{count, print_done, print_message};
 use crate::unsafe_change::UnsafeChange;
@@ -38,6 +40,7 @@ pub(super) async fn run(args: DeleteArgs) -> anyhow::Result<()> {
     if mirror.topics.iter().any(|it| it.phase == Phase::Promoted) {
         let warnings = readiness::messages(&mirror, &Selection::default(), FindingKind::Warning);
         warnings.iter().for_each(|it| print_message("warning", it));
+        describe::print_account(session.output, &mirror)?;
     }
     if args.delete_topics {
         deleted = names(following(&mirror));
@@ -76,7 +79,7 @@ pub(super) async fn run(args: DeleteArgs) -> anyhow::Result<()> {
     print_done(
         session.output,
         &sentence,
-        json!({ "name": name, "deleted_topics": deleted }),
+        json!({ "name": name, "deleted_topics": deleted, "account": mirror.account }),
     )
 }
 

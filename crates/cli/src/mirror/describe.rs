@@ -2,15 +2,18 @@
 
 use clap::Args;
 use drave_admin::inspect::mirrors::{self, Lag, State, Summary, faults};
+use drave_admin::operate::cutover::operator::Operator;
+use drave_admin::operate::cutover::readiness;
 use drave_metadata::mirror_api::{
     Description, FindingKind, PartitionStatus, SchemaStatus, TopicStatus,
 };
 use drave_metadata::state::mirrors::Verdict;
 
-use super::readiness;
 use super::session::{MirrorArgs, Selection};
 use crate::Connect;
-use crate::output::{Output, OutputArgs, print_json, print_line, print_list, printable, table};
+use crate::output::{
+    Output, OutputArgs, print_done, print_json, print_line, print_list, printable, table,
+};
 
 /// Arguments of `drave mirror describe`.
 #[derive(Args)]
@@ -53,7 +56,19 @@ pub(super) async fn run(args: DescribeArgs) -> anyhow::Result<()> {
     } else {
         session.describe().await?
     };
+    session.bar.finish_and_clear();
     print(session.output, &mirror, args.partitions)
+}
+
+/// Prints the table of the account. In JSON, the account is a field of the command's result.
+pub(super) fn print_account(output: OutputArgs, mirror: &Description) -> anyhow::Result<()> {
+    match &mirror.account {
+        Some(account) if output.output == Output::Table => {
+            let table = format!("\n{}", crate::account::format(account));
+            print_done(output, &table, serde_json::Value::Null)
+        }
+        _ => Ok(()),
+    }
 }
 
 pub(super) fn print(
@@ -77,6 +92,9 @@ pub(super) fn print(
         _ => "No topics are mirrored yet.".to_owned(),
     };
     print_line(&format!("\n{body}"))?;
+    if !mirror.topics.is_empty() {
+        print_account(output, mirror)?;
+    }
     let faults = faults(mirror);
     let of_kind = |kind| {
         let found = readiness::findings(mirror)
@@ -123,6 +141,7 @@ fn facts(summary: &Summary) -> Vec<(&'static str, String)> {
             .then(|| ("ACLs", format!("copied ({})", mirror.owned_acls))),
     );
     facts.extend(mirror.schemas.iter().map(|it| ("Schemas", schemas(it))));
+    facts.extend(mirror.source_id.clone().map(|it| ("Source ID", it)));
     facts.extend(mirror.secret.clone().map(|it| ("Secret", it)));
     facts.extend(
         settings

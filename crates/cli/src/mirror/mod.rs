@@ -3,7 +3,6 @@
 mod delete;
 mod describe;
 mod promote;
-mod readiness;
 mod resync;
 pub(crate) mod session;
 mod settings;
@@ -12,6 +11,7 @@ mod verify;
 use std::process::ExitCode;
 
 use clap::Subcommand;
+use drave_admin::operate::cutover::operator::Operator;
 use drave_metadata::mirror_api::Action;
 use serde_json::json;
 
@@ -35,7 +35,7 @@ pub enum MirrorCommand {
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Show a mirror's state, lag and problems
+    /// Show a mirror's state, lag and problems, and the records that are lost or repeated
     Describe(describe::DescribeArgs),
     /// Compare the copied records with the source; exits with 3 if they differ, and with 4 if some
     /// could not be compared

@@ -1,30 +1,26 @@
 //! `drave mirror promote`: starts a promotion and reports its outcome.
-//!
-//! The cluster completes or refuses a promotion without the client, so the command can be
-//! interrupted and repeated.
 
-use std::time::Duration;
+use std::io::IsTerminal;
 
-use anyhow::{bail, ensure};
+use anyhow::ensure;
 use clap::Args;
 use drave_admin::inspect::mirrors::{Lag, following};
-use drave_metadata::mirror_api::{Action, Description, FindingKind, OpenTransaction, TopicStatus};
-use drave_metadata::state::mirrors::{Phase, Verdict};
+use drave_admin::operate::cutover::operator::{Selector, listed, names};
+use drave_admin::operate::cutover::promotion::{self, Mode, Options, Refused, among, undecided};
+use drave_admin::operate::cutover::readiness::{self, NotReady};
+use drave_metadata::mirror_api::{Description, FindingKind, OpenTransaction, TopicStatus};
+use drave_metadata::state::mirrors::Phase;
 use serde::Serialize;
 use serde_json::json;
-use tokio::time::Instant;
-use uuid::Uuid;
 
 use super::describe;
-use super::readiness::{self, NotReady};
-use super::session::{MirrorArgs, Selection, Session, listed, names, progress_bar, show_lag};
+use super::session::{MirrorArgs, Selection, Session};
 use crate::confirm::confirm_topics;
 use crate::output::{Output, count, print_done, print_json, print_line, print_message, table};
 use crate::unsafe_change::UnsafeChange;
 
 /// Extra time for 2 sync passes of the controller and for the partitions to end their imports.
 const ARMED_MARGIN_SECONDS: u32 = 15;
-const CONTINUES: &str = "the promotion continues in the cluster: repeat the command to follow it";
 
 /// Arguments of `drave mirror promote`.
 #[derive(Args)]
@@ -37,8 +33,8 @@ pub struct PromoteArgs {
     /// How long to wait for zero lag and for open transactions to end
     #[arg(long = "wait-timeout", default_value = "300", value_name = "SECONDS", value_parser = millis)]
     timeout_ms: u32,
-    /// Promote without the source, for disaster recovery: records that were not copied are lost, and
-    /// open transactions are aborted
+    /// Promote without the source, for disaster recovery: records that were not copied are lost,
+    /// open transactions are aborted, and unknown counts are accepted
     #[arg(long, group = "mode")]
     now: bool,
     /// Only check that the topics are ready; the source's clients can keep running
@@ -48,8 +44,11 @@ pub struct PromoteArgs {
     #[arg(long, group = "mode")]
     arm: bool,
     /// Cancel --arm for the topics that are not promoted yet
-    #[arg(long, group = "mode")]
+    #[arg(long, group = "mode", hide_short_help = true)]
     disarm: bool,
+    /// Promote even if the repeated or skipped records of a group are unknown
+    #[arg(long)]
+    accept_unknown: bool,
     /// Do not ask for confirmation of --now on a terminal
     #[arg(long)]
     yes: bool,
@@ -72,32 +71,40 @@ struct Aborted<'a> {
 }
 
 pub(super) async fn run(args: PromoteArgs) -> anyhow::Result<()> {
-    let session = args.mirror.session();
-    let mut before = session.describe().await?;
-    // The pattern is evaluated only in the CLI, and can match source topics that are not mirrored.
-    let has_left_out = !readiness::left_out(&before, &args.selection).is_empty();
-    if args.dry_run || args.arm || (has_left_out && !args.now && !args.disarm) {
-        before = readiness::wait(&session, &args.selection)
-            .await
-            .map_err(|error| {
-                if error.is::<NotReady>() {
-                    UnsafeChange(error.to_string()).into()
-                } else {
-                    error
-                }
-            })?;
+    promote(args).await.map_err(|error| {
+        if error.is::<NotReady>() || error.is::<Refused>() {
+            UnsafeChange(error.to_string()).into()
+        } else {
+            error
+        }
+    })
+}
+
+impl PromoteArgs {
+    fn options(&self) -> Options {
+        let modes = [
+            (self.now, Mode::Now),
+            (self.dry_run, Mode::DryRun),
+            (self.arm, Mode::Arm),
+            (self.disarm, Mode::Disarm),
+        ];
+        Options {
+            mode: modes
+                .iter()
+                .find(|it| it.0)
+                .map_or(Mode::Planned, |it| it.1),
+            quiet_ms: self.quiet_ms,
+            timeout_ms: self.timeout_ms,
+            accept_unknown: self.accept_unknown,
+        }
     }
+}
+
+async fn promote(args: PromoteArgs) -> anyhow::Result<()> {
+    let (session, options) = (args.mirror.session(), args.options());
+    let before = promotion::check(&session, &args.selection, &options).await?;
     let selected = names(args.selection.of(&before)?);
-    if args.dry_run || args.arm || args.disarm {
-        return prepare(
-            &session,
-            &args,
-            &before,
-            names(undecided(&before, &selected)),
-        )
-        .await;
-    }
-    let (lag, warnings) = if args.now {
+    let (lag, mut warnings) = if args.now {
         // Without the source, only an earlier check can show what is not copied.
         let kinds = [
             FindingKind::Blocked,
@@ -107,11 +114,21 @@ pub(super) async fn run(args: PromoteArgs) -> anyhow::Result<()> {
         let found = kinds.map(|kind| readiness::messages(&before, &args.selection, kind));
         let found = Vec::from_iter(found.into_iter().flatten());
         found.iter().for_each(|it| print_message("warning", it));
-        (force(&session, &args, &before, &selected).await?, found)
+        (confirm(&session, &args, &before, &selected).await?, found)
     } else {
-        (None, plan(&session, &args, &before, &selected).await?)
+        (None, Vec::new())
     };
-    let after = wait_until_writable(&session, &selected).await?;
+    let promoted = promotion::execute(&session, &options, &before, &selected).await?;
+    session.bar.finish_and_clear();
+    let Some((after, decided)) = promoted else {
+        return report_prepared(
+            &session,
+            &args,
+            &before,
+            names(undecided(&before, &selected)),
+        );
+    };
+    warnings.extend(decided);
     report(&session, &args, [&before, &after], lag, &warnings)?;
     let missed = names(following(&after).filter(|it| args.selection.matches(&it.name)));
     ensure!(
@@ -122,17 +139,13 @@ pub(super) async fn run(args: PromoteArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Implements `--dry-run`, `--arm` and `--disarm`.
-async fn prepare(
+/// Prints the result of `--dry-run`, `--arm` and `--disarm`.
+fn report_prepared(
     session: &Session,
     args: &PromoteArgs,
     mirror: &Description,
     topics: Vec<String>,
 ) -> anyhow::Result<()> {
-    if !args.dry_run {
-        let (topics, quiet_ms) = (topics.clone(), args.arm.then_some(args.quiet_ms));
-        session.act(Action::Arm { topics, quiet_ms }).await?;
-    }
     let warnings = readiness::messages(mirror, &args.selection, FindingKind::Warning);
     warnings.iter().for_each(|it| print_message("warning", it));
     let (list, seconds) = (listed(&topics), args.quiet_ms.div_ceil(1_000));
@@ -159,8 +172,14 @@ async fn prepare(
     print_done(
         session.output,
         &sentence,
-        json!({ "name": session.name, field: topics, "warnings": warnings }),
-    )
+        json!({
+            "name": session.name,
+            field: topics,
+            "warnings": warnings,
+            "account": mirror.account,
+        }),
+    )?;
+    describe::print_account(session.output, mirror)
 }
 
 fn report(
@@ -185,6 +204,7 @@ fn report(
             "aborted_transactions": aborted,
             "warnings": warnings,
             "problems": after.problems,
+            "account": after.account,
         }));
     }
     for (label, topics) in [
@@ -199,6 +219,7 @@ fn report(
     if args.now || !aborted.is_empty() {
         print_aborted(&aborted)?;
     }
+    describe::print_account(session.output, after)?;
     let problems = after.problems.iter().map(ToString::to_string);
     // `--now` has printed its warnings before the confirmation.
     for warning in warnings
@@ -212,19 +233,8 @@ fn report(
     Ok(())
 }
 
-fn among<'a>(mirror: &'a Description, names: &[String]) -> impl Iterator<Item = &'a TopicStatus> {
-    mirror.topics.iter().filter(|it| names.contains(&it.name))
-}
-
-/// Returns the selected topics that still follow the source.
-fn undecided<'a>(mirror: &'a Description, selected: &[String]) -> Vec<&'a TopicStatus> {
-    among(mirror, selected)
-        .filter(|it| it.phase.follows_source())
-        .collect()
-}
-
-/// Forces a promotion. Returns the last known lag, or `None` if all topics were already promoted.
-async fn force(
+/// Confirms `--now`. Returns the last known lag, or `None` if all topics were already promoted.
+async fn confirm(
     session: &Session,
     args: &PromoteArgs,
     mirror: &Description,
@@ -264,122 +274,15 @@ async fn force(
         print_message("note", &note);
     }
     let topics = names(topics);
-    if !args.yes {
+    if !args.yes && std::io::stdin().is_terminal() {
+        describe::print_account(session.output, mirror)?;
         let question = format!(
             "Promote {} without the missing records? This cannot be undone.",
             listed(&topics)
         );
         confirm_topics(&session.cluster, session.timeout, &topics, &question).await?;
     }
-    session.act(Action::PromoteNow { topics }).await?;
     Ok(Some(lag))
-}
-
-/// Waits for any promotion in progress, then starts a promotion for the remaining topics. Returns
-/// the warnings.
-async fn plan(
-    session: &Session,
-    args: &PromoteArgs,
-    mirror: &Description,
-    selected: &[String],
-) -> anyhow::Result<Vec<String>> {
-    let (mut topics, mut warnings) = (undecided(mirror, selected), Vec::new());
-    let (quiet_ms, timeout_ms) = (args.quiet_ms, args.timeout_ms);
-    let limit = Duration::from_millis((quiet_ms + timeout_ms).into()) + session.timeout;
-    if let Some(promotion) = &mirror.promotion {
-        let draining = names(topics.extract_if(.., |it| it.phase == Phase::Draining));
-        if !draining.is_empty() {
-            print_message(
-                "note",
-                "following the promotion that is already in progress",
-            );
-            warnings = verdict(session, promotion.id, &draining, limit).await?;
-        } else if topics.is_empty()
-            && let Some(Verdict::Accepted { warnings }) = &promotion.verdict
-        {
-            // An interrupted command may not have printed the warnings.
-            return Ok(warnings.clone());
-        }
-    }
-    if !topics.is_empty() {
-        let (id, topics) = (Uuid::new_v4(), names(topics));
-        let action = Action::Promote {
-            id,
-            topics: topics.clone(),
-            quiet_ms,
-            timeout_ms,
-        };
-        session.act(action).await?;
-        warnings.extend(verdict(session, id, &topics, limit).await?);
-    }
-    Ok(warnings)
-}
-
-/// Returns the warnings of an accepted promotion, and fails for a refused one.
-async fn verdict(
-    session: &Session,
-    id: Uuid,
-    topics: &[String],
-    limit: Duration,
-) -> anyhow::Result<Vec<String>> {
-    let (started, bar) = (Instant::now(), progress_bar());
-    let verdict_in =
-        |mirror: &Description| mirror.promotion.clone().filter(|it| it.id == id)?.verdict;
-    let decided = session.poll(|mirror| {
-        let left = undecided(mirror, topics);
-        show_lag(&bar, Lag::of(left.iter().flat_map(|it| &it.partitions)));
-        let is_decided = left.is_empty() || verdict_in(mirror).is_some();
-        ensure!(
-            is_decided || started.elapsed() < limit,
-            "no decision after {} s",
-            limit.as_secs()
-        );
-        Ok(is_decided)
-    });
-    let mirror = decided
-        .await
-        .inspect_err(|_| print_message("note", CONTINUES))?;
-    match verdict_in(&mirror) {
-        Some(Verdict::Accepted { warnings }) => Ok(warnings),
-        Some(Verdict::Refused { reason }) => bail!(UnsafeChange(format!(
-            "the promotion of {} was refused: {reason}",
-            listed(topics)
-        ))),
-        None => Ok(vec![
-            "a later promotion has replaced the report of this one".to_owned(),
-        ]),
-    }
-}
-
-/// Waits until the promoted topics are writable and every leader has reported its status, which
-/// lists the aborted transactions.
-async fn wait_until_writable(
-    session: &Session,
-    selected: &[String],
-) -> anyhow::Result<Description> {
-    let (mut left_min, mut progressed) = (usize::MAX, Instant::now());
-    let writable = session.poll(|mirror| {
-        ensure!(
-            among(mirror, selected).count() == selected.len(),
-            "a topic was deleted during the promotion"
-        );
-        let left = names(
-            among(mirror, selected)
-                .filter(|it| it.phase != Phase::Promoted || it.partitions.contains(&None)),
-        );
-        if left.len() < left_min {
-            (left_min, progressed) = (left.len(), Instant::now());
-        }
-        ensure!(
-            left.is_empty() || progressed.elapsed() < session.timeout,
-            "still waiting for the leaders of {}: see `drave cluster health`",
-            listed(&left)
-        );
-        Ok(left.is_empty())
-    });
-    writable
-        .await
-        .inspect_err(|_| print_message("note", CONTINUES))
 }
 
 fn aborted<'a>(topics: impl Iterator<Item = &'a TopicStatus>) -> Vec<Aborted<'a>> {

@@ -2,10 +2,11 @@
 
 use anyhow::ensure;
 use clap::Args;
+use drave_admin::operate::cutover::operator::{Operator, Selector, listed};
 use drave_metadata::mirror_api::Action;
 use serde_json::json;
 
-use super::session::{MirrorArgs, Selection, listed};
+use super::session::{MirrorArgs, Selection};
 use crate::confirm::confirm_topics;
 use crate::output::{count, print_done, print_message};
 

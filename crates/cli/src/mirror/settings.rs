@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use clap::Args;
+use drave_admin::operate::cutover::operator::{Operator, poll};
+use drave_admin::operate::cutover::readiness;
 use drave_base::units::Unit;
 use drave_metadata::mirror_api::Action;
 use drave_metadata::state::mirror_schemas::is_valid_url;
@@ -10,8 +12,8 @@ use drave_metadata::state::mirrors::{Credentials, Settings};
 use serde_json::json;
 use tokio::time::Instant;
 
+use super::describe;
 use super::session::{MirrorArgs, Session, pattern};
-use super::{describe, readiness};
 use crate::command_config::MirrorConfig;
 use crate::output::{Output, causes, print_json, print_line, print_message};
 use crate::profile::addresses;
@@ -39,6 +41,15 @@ pub struct UpdateArgs {
     /// again
     #[arg(long, value_name = "HOST:PORT", value_parser = addresses)]
     from: Option<String>,
+    /// Follow the cluster with this ID instead of the original source; with --acls, its ACLs
+    /// replace the copied ones
+    #[arg(
+        long,
+        value_name = "ID",
+        allow_hyphen_values = true,
+        hide_short_help = true
+    )]
+    source_id: Option<String>,
     #[command(flatten)]
     options: Options,
     /// Stop copying ACLs
@@ -166,6 +177,9 @@ pub(super) async fn update(args: UpdateArgs) -> anyhow::Result<()> {
     };
     let started = Instant::now();
     session.act(action).await?;
+    if let Some(source_id) = args.source_id {
+        session.act(Action::Rebind { source_id }).await?;
+    }
     report(&session, "Updated", started).await
 }
 
@@ -176,7 +190,7 @@ async fn report(session: &Session, done: &str, started: Instant) -> anyhow::Resu
         print_line(&format!("{done} mirror {name}.\n"))?;
     }
     let deadline = Instant::now() + FIRST_PASS_TIMEOUT.min(session.timeout);
-    let first_pass = session.poll(|mirror| {
+    let first_pass = poll(session, |mirror| {
         let is_synced = readiness::is_after(mirror.synced_ms_ago, started);
         let is_electing = mirror.topics.iter().any(|it| it.partitions.contains(&None));
         let awaits_schemas = mirror.problems.is_empty()

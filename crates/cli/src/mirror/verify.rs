@@ -8,6 +8,8 @@ use std::time::Duration;
 use anyhow::ensure;
 use clap::Args;
 use drave_admin::inspect::mirrors;
+use drave_admin::operate::cutover::operator::{Operator, Selector};
+use drave_admin::operate::cutover::readiness;
 use drave_client::{ClientError, Cluster};
 use drave_metadata::mirror_api::{Difference, Query, Verified};
 use drave_primitives::Unpoisoned;
@@ -60,7 +62,7 @@ pub(super) async fn run(args: VerifyArgs) -> anyhow::Result<ExitCode> {
     let session = args.mirror.session();
     let mut queue = Vec::new();
     let mirror = session.describe().await?;
-    let left_out = super::readiness::left_out(&mirror, &args.selection)
+    let left_out = readiness::left_out(&mirror, &args.selection)
         .into_iter()
         .map(|it| Compared {
             topic: it.topic.clone().unwrap_or_default(),

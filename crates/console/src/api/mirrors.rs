@@ -39,6 +39,7 @@ fn mirror_row(mirror: &Description) -> Value {
         "topics": mirror.topics.len(),
         "lag_records": summary.lag.lag_records,
         "lag_seconds": summary.lag.lag_seconds,
+        "account": mirror.account,
         "problems": Vec::from_iter(faults(mirror).iter().map(ToString::to_string)),
     })
 }

@@ -2,7 +2,7 @@
 // The mirrors with their lag and problems, and the progress of each mirrored topic.
 
 import { useAnswer } from './ask.js';
-import { Finder, Pages, Problem, Sentence, Table, address, counted, number, paged, seconds } from './parts.js';
+import { Account, Finder, Pages, Problem, Sentence, Table, address, counted, number, paged, seconds } from './parts.js';
 import { html } from './vendor/preact.js';
 
 const mirrors = [
@@ -37,6 +37,7 @@ export function Mirrors({ route }) {
     <${Problem} text=${error} />
     ${answer && html`<${Table} label="Mirrors" columns=${mirrors} rows=${answer.mirrors} empty=${empty} />`}
     ${answer?.mirrors.flatMap(({ name, problems }) => problems.map((text) => html`<p class="problem"><b>${name}</b>: <${Sentence} text=${text} /></p>`))}
+    ${answer?.mirrors.map(({ name, account }) => account?.length > 0 && html`<${Account} label=${`Lost and repeated records of ${name}`} rows=${account} />`)}
     ${answer?.all > 0 &&
     html`
       <div class="head">

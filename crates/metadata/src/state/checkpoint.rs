@@ -60,6 +60,8 @@ mod version {
     pub(super) const REBALANCES: u8 = 17;
     /// The account of a restore.
     pub(super) const RESTORE_ACCOUNT: u8 = 18;
+    /// The cluster ids and the last known offsets of the mirrors' sources.
+    pub(super) const MIRROR_SOURCES: u8 = 19;
 }
 
 /// Configs by resource name.
@@ -114,7 +116,9 @@ pub(crate) fn encode(state: &State) -> Bytes {
     let roles: BTreeMap<_, _> = image.roles.configs().iter().collect();
     let mirror_states = image.mirrors.states();
     let schemas: Schemas = (image.schema_history, image.mirrors.schema_sources());
+    let mirror_sources = image.mirrors.sources();
     let version = match image.feature_level {
+        _ if !mirror_sources.is_empty() => version::MIRROR_SOURCES,
         _ if image.remote.account.is_some() => version::RESTORE_ACCOUNT,
         _ if !rebalanced.is_empty() => version::REBALANCES,
         _ if schemas != Schemas::default() => version::SCHEMAS,
@@ -151,6 +155,7 @@ pub(crate) fn encode(state: &State) -> Bytes {
         .field(version::SCHEMAS, &schemas)
         .field(version::REBALANCES, &rebalanced)
         .field(version::RESTORE_ACCOUNT, &image.remote.account)
+        .field(version::MIRROR_SOURCES, &mirror_sources)
         .finish()
 }
 
@@ -162,7 +167,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<State, FormatError> {
         image.clients = Clients::restore(&mut image.broker_configs);
         return Ok(state);
     }
-    let mut fields = FieldsReader::new(version::STATE..=version::RESTORE_ACCOUNT, bytes)?;
+    let mut fields = FieldsReader::new(version::STATE..=version::MIRROR_SOURCES, bytes)?;
     let mut state: State = fields.first()?;
     let image = Arc::make_mut(&mut state.image);
     image.feature_level = fields.field(version::LEVEL)?.unwrap_or_default();
@@ -202,6 +207,8 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<State, FormatError> {
     restore_moves(image, moves);
     Arc::make_mut(&mut image.remote).account =
         fields.field(version::RESTORE_ACCOUNT)?.unwrap_or_default();
+    let mirror_sources = fields.field(version::MIRROR_SOURCES)?.unwrap_or_default();
+    image.mirrors.restore_sources(mirror_sources);
     fields.finish()?;
     image.clients = Clients::restore(&mut image.broker_configs);
     Ok(state)

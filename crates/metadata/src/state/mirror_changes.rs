@@ -8,8 +8,9 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::acls::Acl;
-use super::feature_level::MIRROR_COPIES;
+use super::feature_level::{ACCOUNTS, MIRROR_COPIES};
 use super::image::Image;
+use super::mirror_account::Comparison;
 use super::mirror_copies::{CopyEvent, CopyId};
 use super::mirrors::{
     Credentials, Mirror, MirrorState, MirroredTopic, Phase, Promotion, Settings, Stop, TopicState,
@@ -66,6 +67,13 @@ pub enum MirrorChange {
     /// Like `Update`, but also sets or clears the URL of the schema registry to copy. Requires
     /// feature level 12.
     UpdateWithSchemas(Settings, Option<Credentials>, Option<String>),
+    /// Sets the source's cluster id, unless it is set. This and the following changes need feature
+    /// level 14.
+    Bind(String),
+    /// Replaces the source's cluster id.
+    Rebind(String),
+    /// Stores the changed topics of a comparison with the source.
+    Compare(Comparison),
 }
 
 /// Why a change is refused.
@@ -218,6 +226,12 @@ impl Image {
                 }
             }
             MirrorChange::PromoteArmed(topics) => self.promote_armed(topics),
+            MirrorChange::Bind(id) => mirror.source_id = mirror.source_id.or(Some(id)),
+            MirrorChange::Rebind(id) => mirror.source_id = Some(id),
+            MirrorChange::Compare(changes) => {
+                let ids = BTreeSet::from_iter(self.mirrors.topics_of(name).map(|it| it.1.id));
+                Arc::make_mut(&mut mirror.comparison).merge(changes, &ids);
+            }
         }
         self.mirrors
             .by_name
@@ -237,6 +251,9 @@ impl Image {
         self.advance(name, Phase::Mirroring, Some(&ids), |it| {
             it.phase = Phase::Promoting
         });
+        if self.feature_level >= ACCOUNTS {
+            Arc::make_mut(&mut mirror.comparison).force(&ids);
+        }
         if let Some(source) = &mut mirror.schemas {
             source.forced.extend(ids);
         }
@@ -466,6 +483,8 @@ fn new_mirror(id: Uuid, settings: &Settings, credentials: &Credentials) -> Mirro
         acls: BTreeSet::new(),
         state: MirrorState::default(),
         schemas: None,
+        source_id: None,
+        comparison: Arc::default(),
     }
 }
 

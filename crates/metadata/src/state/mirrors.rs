@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::acls::Acl;
+use super::mirror_account::Comparison;
 use super::shared_map;
 
 /// All mirrors and their topics.
@@ -33,7 +34,26 @@ pub(crate) type States = (
     BTreeMap<String, Arc<TopicState>>,
 );
 
+/// The source's cluster id and the last comparison, by mirror name.
+pub(crate) type Sources = BTreeMap<String, (Option<String>, Arc<Comparison>)>;
+
 impl Mirrors {
+    pub(crate) fn sources(&self) -> Sources {
+        let mirrors = self.by_name.iter();
+        mirrors
+            .filter(|(_, it)| it.source_id.is_some() || *it.comparison != Comparison::default())
+            .map(|(name, it)| (name.clone(), (it.source_id.clone(), it.comparison.clone())))
+            .collect()
+    }
+
+    pub(crate) fn restore_sources(&mut self, sources: Sources) {
+        for (name, source) in sources {
+            if let Some(mirror) = self.by_name.get_mut(&name).map(Arc::make_mut) {
+                (mirror.source_id, mirror.comparison) = source;
+            }
+        }
+    }
+
     pub(crate) fn states(&self) -> States {
         let mirrors = self
             .by_name
@@ -147,6 +167,12 @@ pub struct Mirror {
     /// The source's schema registry. A separate checkpoint field, from feature level 12 on.
     #[serde(skip)]
     pub schemas: Option<SchemaSource>,
+    /// The source's cluster id. A separate checkpoint field, from feature level 14 on.
+    #[serde(skip)]
+    pub source_id: Option<String>,
+    /// The last comparison with the source. In the same checkpoint field.
+    #[serde(skip)]
+    pub comparison: Arc<Comparison>,
 }
 
 /// The schema registry of a mirror's source.

@@ -18,6 +18,7 @@ pub mod image;
 pub(crate) mod intent;
 pub mod internal_topic;
 pub(crate) mod machine;
+pub mod mirror_account;
 mod mirror_acls;
 pub mod mirror_changes;
 pub mod mirror_copies;

@@ -2,8 +2,8 @@
 //! [`offsets`], [`share_groups`] and [`acls`], and check the [`schemas`] and the [`readiness`]. The
 //! controller also decides each [`promotion`], and watches the source of [`promoted`] topics.
 //!
-//! Whatever the source holds for a topic is copied, or is named in a finding. That applies until
-//! the mirror is deleted.
+//! Whatever the source holds for a topic is copied, or is named in a finding or in the account.
+//! That applies until the mirror is deleted.
 //!
 //! One task does all of this, so a periodic copy of group offsets never overwrites the final one.
 
@@ -26,8 +26,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drave_base::pattern::Pattern;
+use drave_base::planted_bugs::FORGET_COMPARISON;
 use drave_client::Cluster;
-use drave_metadata::mirror_api::{Finding, Problem};
+use drave_metadata::mirror_api::Problem;
+use drave_metadata::state::feature_level::ACCOUNTS;
+use drave_metadata::state::mirror_account::Comparison;
 use drave_metadata::state::mirror_changes::MirrorChange;
 use drave_metadata::state::mirrors::{TopicFilter, Verdict};
 use drave_metadata::state::names::kafka_uuid;
@@ -57,12 +60,8 @@ struct Control<'a> {
     /// The groups of the previous pass, and whether each is a share group. ListGroups omits those
     /// whose coordinator is moving.
     known_groups: BTreeMap<String, bool>,
-    /// The offsets that were last copied for each group, from which it has resumed if it has moved.
-    copied: BTreeMap<String, BTreeMap<Key, i64>>,
-    /// Each group's offsets in the source when they were last copied, or needed no copy.
-    settled: BTreeMap<String, BTreeMap<Key, i64>>,
-    /// The findings of the last pass that has reached the source.
-    last_findings: Vec<Finding>,
+    /// The stored comparison with the source, and the changes of the current pass.
+    comparison: Comparison,
     /// The copied offsets that the previous pass did not find in the source, by group.
     obsolete: BTreeMap<String, BTreeSet<Key>>,
     /// Pending config changes from a source without topic ids, and their read time, by local id.
@@ -150,6 +149,8 @@ impl Control<'_> {
     async fn new(link: &Link, term: u64) -> Result<Control<'_>, Problem> {
         let settings = &link.mirror.settings;
         let invalid = |_| problems::conflict("a pattern is invalid", "run `drave mirror update`");
+        let mirror = link.broker.mirror(&link.name).map_err(problems::local)?;
+        let stored = Some(&*mirror.comparison).filter(|_| !FORGET_COMPARISON.is_planted());
         Ok(Control {
             link,
             term,
@@ -161,20 +162,23 @@ impl Control<'_> {
             open_since: BTreeMap::new(),
             armed: promotion::WriteWatch::default(),
             known_groups: BTreeMap::new(),
-            copied: BTreeMap::new(),
-            settled: BTreeMap::new(),
-            last_findings: Vec::new(),
+            comparison: stored.cloned().unwrap_or_default(),
             held_at: BTreeMap::new(),
         })
     }
 
     async fn layout(&self) -> Result<Layout, Problem> {
         let layout = Layout::read(&self.source, None).await?;
-        if layout.cluster_id == kafka_uuid(self.link.broker.metadata.image().cluster_id) {
+        let (image, id) = (self.link.broker.metadata.image(), &layout.cluster_id);
+        if *id == kafka_uuid(image.cluster_id) {
             return Err(problems::conflict(
                 "the source is this cluster",
                 "set another one with `drave mirror update --from`",
             ));
+        }
+        if image.feature_level >= ACCOUNTS && self.link.mirror.source_id.is_none() {
+            let bound = self.link.change(MirrorChange::Bind(id.clone())).await;
+            bound.map_err(problems::local)?;
         }
         Ok(layout)
     }

@@ -43,7 +43,6 @@ impl Control<'_> {
         &mut self,
         layout: &Layout,
         (mirrored, promoted): (&[TopicStatus], &[TopicStatus]),
-        mut late_commits: LateCommits,
         closing: &BTreeSet<String>,
         report: &mut Report,
     ) {
@@ -88,7 +87,9 @@ impl Control<'_> {
             Err(error) => report.fail(None, problems::of(error)),
         }
         (self.known_groups).extend(stored.keys().map(|it| (it.clone(), false)));
+        let failures = report.problems.len();
         let groups = Vec::from_iter(self.list_groups(layout, report).await);
+        self.comparison.has_all_groups = is_complete && report.problems.len() == failures;
         let mut fetched = Vec::new();
         for groups in groups.chunks(CONCURRENT_GROUPS) {
             let requests = (groups.iter())
@@ -96,10 +97,8 @@ impl Control<'_> {
             fetched.extend(join_all(requests).await);
         }
         // Only log ends that are read after the offsets include the output for those offsets.
-        if late_commits == LateCommits::Copied {
-            (report.bounds).extend(self.source_bounds(layout, promoted).await);
-            late_commits = promoted::check(promoted, layout, report);
-        }
+        (report.bounds).extend(self.source_bounds(layout, promoted).await);
+        let late_commits = promoted::check(promoted, layout, report);
         let ids = BTreeMap::from_iter(by_id.iter().map(|(id, it)| (&*it.name, *id)));
         let bounds = report.bounds.iter().filter_map(|((topic, index), bounds)| {
             Some(((*ids.get(&**topic)?, *index), *bounds.as_ref().ok()?))
@@ -129,7 +128,7 @@ impl Control<'_> {
             let copies = groups
                 .iter()
                 .zip(&mut fetched)
-                .map(|((group, listed), it)| self.copy_any_group(group, listed, it, &targets));
+                .map(|((group, listed), it)| self.copy_group(group, listed, it, &targets));
             outcomes.extend(join_all(copies).await);
         }
         self.conclude(groups.into_iter().zip(outcomes), &targets, report);
@@ -246,20 +245,6 @@ impl Control<'_> {
         Ok(Some(response.topics))
     }
 
-    async fn copy_any_group(
-        &self,
-        group: &str,
-        listed: &Listed,
-        fetched: Fetched,
-        targets: &Targets<'_>,
-    ) -> Result<Outcome, Problem> {
-        if listed.is_copied_as_share() {
-            self.copy_share_group(group, listed, targets).await
-        } else {
-            self.copy_group(group, listed, fetched, targets).await
-        }
-    }
-
     async fn copy_group(
         &self,
         group: &str,
@@ -267,6 +252,9 @@ impl Control<'_> {
         fetched: Fetched,
         targets: &Targets<'_>,
     ) -> Result<Outcome, Problem> {
+        if listed.is_copied_as_share() {
+            return self.copy_share_group(group, listed, targets).await;
+        }
         let (mut outcome, none) = (Outcome::default(), BTreeMap::new());
         let stored = targets.stored.get(group).unwrap_or(&none);
         let has_moved = has_moved(stored);
@@ -326,19 +314,14 @@ impl Control<'_> {
             topics,
         };
         match offsets.send(&self.link.broker, obsolete).await {
-            Ok(()) => {
-                outcome.copied.extend(sent);
-                Ok(outcome)
+            Ok(()) => outcome.copied.extend(sent),
+            Err(ResponseError::UnknownMemberId) => outcome.reconciled.positions = as_stored(),
+            Err(error) => {
+                let message = format!("cannot store the offsets of group {group}: {error}");
+                return Err(problems::local(message));
             }
-            Err(ResponseError::UnknownMemberId) => {
-                (outcome.is_active_here, outcome.reconciled.positions) = (true, as_stored());
-                outcome.own = as_stored();
-                Ok(outcome)
-            }
-            Err(error) => Err(problems::local(format!(
-                "cannot store the offsets of group {group}: {error}"
-            ))),
         }
+        Ok(outcome)
     }
 }
 
@@ -360,17 +343,10 @@ fn plan_commit(
     {
         let key = (id, committed.partition_index);
         let source = targets.within_import(&key, committed.committed_offset);
-        outcome.source.insert(key, source);
-        outcome.beyond_import =
-            (outcome.beyond_import).saturating_add(committed.committed_offset - source);
+        outcome.source.insert(key, committed.committed_offset);
         let local = stored.get(&key).map(|it| it.offset);
-        let is_imported = stored.get(&key).is_some_and(|it| it.is_imported);
-        if is_imported {
-            outcome.copied.extend(local.map(|it| (key, it)));
-        }
-        if !is_imported || (is_promoted && has_moved) {
-            outcome.own.extend(local.map(|it| (key, it)));
-        }
+        let imported = stored.get(&key).filter(|it| it.is_imported);
+        outcome.copied.extend(imported.map(|it| (key, it.offset)));
         let offset = match local {
             _ if !is_promoted => targets.copied_end(&key).map(|end| source.min(end)),
             Some(local) if has_moved || local == source => None,
@@ -378,7 +354,7 @@ fn plan_commit(
                 Some(source)
             }
             _ => {
-                (outcome.uncopied).insert(key, targets.distance(&key, source, local));
+                outcome.uncopied.insert(key);
                 None
             }
         };

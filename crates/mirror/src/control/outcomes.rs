@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use drave_metadata::mirror_api::{FindingKind, Problem, ProblemKind};
+use drave_metadata::state::feature_level::ACCOUNTS;
 use drave_metadata::state::names::summarize;
 
 use super::Control;
@@ -16,56 +17,26 @@ use crate::stored_offsets::Key;
 #[derive(Default)]
 pub(super) struct Outcome {
     pub reconciled: Reconciled,
-    /// The group was left unchanged, because it has members in this cluster.
-    pub is_active_here: bool,
     /// The topics whose offsets the source has not returned.
     pub failed: Vec<(String, Problem)>,
     /// The group's offsets in the source.
     pub source: BTreeMap<Key, i64>,
     /// The local offsets that the mirror has stored.
     pub copied: BTreeMap<Key, i64>,
-    /// The local offsets that no longer follow the source, because the group has moved.
-    pub own: BTreeMap<Key, i64>,
-    /// The distance from the source in each promoted partition whose offset is not copied, although
-    /// the group has no offset of its own there.
-    pub uncopied: BTreeMap<Key, i64>,
-    /// The number of offsets that the group has consumed in the source, and this cluster lacks.
-    pub beyond_import: i64,
+    /// The promoted partitions whose offsets differ, although the group has not moved.
+    pub uncopied: BTreeSet<Key>,
     /// Whether a share group lacks a start offset for one of its partitions in the source.
     pub is_unstarted: bool,
 }
 
-impl Outcome {
-    /// Removes the offsets that have not changed in the source from `uncopied`, and returns whether
-    /// there were any. Those were deleted, reset or expired in this cluster. The source's retention
-    /// raises a share group's offset to its `floor`, which is no change.
-    fn settle(&mut self, settled: &mut BTreeMap<Key, i64>, floor: impl Fn(&Key) -> i64) -> bool {
-        let count = self.uncopied.len();
-        self.uncopied.retain(|key, _| {
-            settled.get(key).map(|it| floor(key).max(*it)) != self.source.get(key).copied()
-        });
-        settled.extend((self.source.iter()).filter(|it| !self.uncopied.contains_key(it.0)));
-        self.uncopied.len() < count
-    }
-
-    /// Counts the offsets that a moved group has consumed in the source beyond those from which it
-    /// has resumed here. `copied` are the last copied offsets, as far as this controller knows.
-    fn repeated(&self, copied: &BTreeMap<Key, i64>) -> i64 {
-        let behind = self.own.iter().filter_map(|(key, own)| {
-            let resumed_at = copied.get(key).unwrap_or(own);
-            Some(self.source.get(key)?.saturating_sub(*resumed_at).max(0))
-        });
-        behind.fold(0, i64::saturating_add)
-    }
-}
-
-const ACTIVE_HERE: &str = "groups with members in this cluster have kept their own offsets";
 const ACTIVE_IN_SOURCE: &str = "groups have members in the source: stop them, and run `drave \
                                 mirror describe --wait` before they start here";
 const SHARE_GROUPS: &str = "share groups resume at their start offsets, without their later \
                             acknowledgements and their group configs";
 const DIFFERENT: &str = "groups have other offsets in promoted topics than in the source, where \
                          they have not committed since";
+const UNCOUNTED: &str = "groups can repeat or skip records, which are counted after `drave \
+                         cluster upgrade finalize`";
 const UNSTARTED: &str = "share groups lack a start offset in the source, so set their \
                          share.auto.offset.reset here";
 
@@ -78,47 +49,39 @@ impl Control<'_> {
         report: &mut Report,
     ) {
         let mut warned: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-        let (mut repeated, mut earlier) = (BTreeMap::new(), std::mem::take(&mut self.copied));
-        let mut settled_before = std::mem::take(&mut self.settled);
+        let is_counted = self.link.broker.metadata.image().feature_level >= ACCOUNTS;
+        let mut read = BTreeMap::new();
         self.known_groups.clear();
         self.obsolete.clear();
         for ((group, listed), outcome) in outcomes {
             let may_recover = outcome
                 .as_ref()
                 .is_err_and(|it| it.kind != ProblemKind::Authorization);
+            self.comparison.has_all_groups &= outcome.as_ref().is_ok_and(|it| it.failed.is_empty());
             let mut outcome = outcome
                 .map_err(|it| report.fail(None, it))
                 .unwrap_or_default();
-            let mut copied = earlier.remove(&group).unwrap_or_default();
-            copied.append(&mut outcome.copied);
-            copied.retain(|key, _| !outcome.uncopied.contains_key(key));
-            if let count @ 1.. = outcome.repeated(&copied) {
-                repeated.insert(group.clone(), count);
-            }
-            let mut settled = settled_before.remove(&group).unwrap_or_default();
-            let floor = |key: &Key| {
-                if listed.is_share {
-                    targets.within_import(key, targets.log_start(key))
-                } else {
-                    0
+            let (mut differs, mut is_exact) = (false, true);
+            for (key, source) in &outcome.source {
+                let groups = &mut self.comparison.topics.entry(key.0).or_default().groups;
+                let positions = groups.entry(group.clone()).or_default();
+                let it = positions.entry(key.1).or_default();
+                (it.source, it.copied) = (*source, outcome.copied.get(key).copied().or(it.copied));
+                is_exact &= it.copied == Some(*source);
+                // The source's retention raises a share group's offset, which is not a commit.
+                let is_expired = listed.is_share && *source == targets.log_start(key);
+                let source = targets.within_import(key, *source);
+                if (it.copied).is_some_and(|at| at == source || (is_expired && at < source)) {
+                    differs |= outcome.uncopied.remove(key) && targets.is_complete;
                 }
-            };
-            let differs = outcome.settle(&mut settled, floor) && targets.is_complete;
-            self.settled.insert(group.clone(), settled);
-            if let count @ 1.. = outcome.beyond_import {
-                let message = format!(
-                    "group {group} has consumed {count} records in the source that were written \
-                     after the promotion, and repeats them if they are produced again here"
-                );
-                report.add(FindingKind::Warning, None, message);
             }
             report_uncopied(&group, &outcome.uncopied, targets, report);
             let has_offsets = !outcome.source.is_empty();
             for (applies, warning) in [
-                (outcome.is_active_here, ACTIVE_HERE),
                 (listed.has_members && has_offsets, ACTIVE_IN_SOURCE),
                 (listed.is_share && has_offsets, SHARE_GROUPS),
                 (differs, DIFFERENT),
+                (!is_exact && !is_counted, UNCOUNTED),
                 (outcome.is_unstarted, UNSTARTED),
             ] {
                 if applies {
@@ -144,20 +107,25 @@ impl Control<'_> {
                 let known = report.positions.entry(place).or_default();
                 known.push((group.clone(), offset));
             }
-            self.copied.insert(group.clone(), copied);
+            read.insert(group.clone(), outcome.source);
             self.obsolete.insert(group, obsolete);
         }
         for (warning, groups) in warned {
             let (_, names) = summarize(groups);
             report.add(FindingKind::Warning, None, format!("{warning}: {names}"));
         }
-        let total = repeated.values().copied().fold(0, i64::saturating_add);
-        if let (1.., names) = summarize(repeated.into_keys()) {
-            let message = format!(
-                "groups can repeat up to {total} records, because their last commits in the source \
-                 were not copied: {names}"
-            );
-            report.add(FindingKind::Warning, None, message);
+        // An offset that the source has deleted is kept only if it has a count and a local offset.
+        let topics = self.comparison.topics.iter_mut();
+        for (id, topic) in topics.filter(|it| targets.by_id.contains_key(it.0)) {
+            for (group, positions) in &mut topic.groups {
+                let (source, obsolete) = (read.get(group), self.obsolete.get(group));
+                positions.retain(|index, it| match (*id, *index) {
+                    key if source.is_some_and(|it| it.contains_key(&key)) => true,
+                    key if obsolete.is_some_and(|it| it.contains(&key)) => false,
+                    _ if !self.comparison.has_all_groups => true,
+                    _ => it.copied.is_some_and(|at| at != it.source),
+                });
+            }
         }
     }
 }
@@ -165,7 +133,7 @@ impl Control<'_> {
 /// Blocks every promotion, because the topics that the group writes to are unknown.
 fn report_uncopied(
     group: &str,
-    uncopied: &BTreeMap<Key, i64>,
+    uncopied: &BTreeSet<Key>,
     targets: &Targets<'_>,
     report: &mut Report,
 ) {
@@ -179,31 +147,6 @@ fn report_uncopied(
         );
         return report.add(FindingKind::Pending, None, message);
     }
-    let topics = BTreeSet::from_iter(uncopied.keys().map(|it| targets.by_id[&it.0].name.clone()));
-    let offsets = uncopied.values().copied().fold(0, i64::saturating_add);
-    let problem = problems::late_commits(group, topics, offsets, report.incomplete.clone());
-    report.fail(None, problem);
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn retention_in_the_source_is_not_a_commit() {
-        let key = (uuid::Uuid::nil(), 0);
-        for (source, floor, is_settled) in [
-            (10, 0, true),
-            (300, 300, true),
-            (301, 300, false),
-            (300, 0, false),
-            (5, 5, false),
-        ] {
-            let mut outcome = Outcome::default();
-            outcome.source.insert(key, source);
-            outcome.uncopied.insert(key, 1);
-            let settled = outcome.settle(&mut [(key, 10)].into(), |_| floor);
-            assert_eq!(settled, is_settled, "{source} from {floor}");
-        }
-    }
+    let topics = BTreeSet::from_iter(uncopied.iter().map(|it| targets.by_id[&it.0].name.clone()));
+    report.fail(None, problems::late_commits(group, topics));
 }

@@ -4,13 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use drave_metadata::mirror_api::{FindingKind, Problem, ProblemKind, TopicStatus};
-use drave_metadata::state::feature_level::MIRROR_COPIES;
+use drave_metadata::state::feature_level::{ACCOUNTS, MIRROR_COPIES};
+use drave_metadata::state::mirror_changes::MirrorChange;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::readiness::{self, Bounds, PartitionFacts};
 use super::report::{Report, SourceBounds};
-use super::{Control, promoted};
+use super::{Control, PROBLEMS_MAX, promoted};
 use crate::preview::{self, Preview};
 use crate::source::{self, Bound, Layout, Remote};
 use crate::{TopicPartition, problems};
@@ -21,11 +22,28 @@ impl Control<'_> {
     /// not grown since.
     pub(super) async fn pass(&mut self, closing: &BTreeSet<String>) -> Report {
         let (started, mut report) = (Instant::now(), Report::default());
+        let image = self.link.broker.metadata.image();
+        let mut known = std::mem::take(&mut self.comparison.topics);
+        for (_, topic) in image.mirrors.topics_of(&self.link.name) {
+            let mut it = known.remove(&topic.id).unwrap_or_default();
+            (it.is_promoted, it.is_current) = (!topic.phase.follows_source(), false);
+            self.comparison.topics.insert(topic.id, it);
+        }
+        self.comparison.has_all_groups = false;
         self.report_schemas(&mut report);
         if let Err(problem) = self.try_pass(closing, &mut report).await {
             report.fail(None, problem);
         }
         self.recall_findings(&mut report);
+        self.comparison.truncate();
+        if let Ok(mirror) = self.link.broker.mirror(&self.link.name)
+            && image.feature_level >= ACCOUNTS
+            && self.comparison != *mirror.comparison
+            && let change = MirrorChange::Compare(self.comparison.since(&mirror.comparison))
+            && let Err(refusal) = self.link.change(change).await
+        {
+            report.fail(None, problems::local(refusal));
+        }
         readiness::shorten(&mut report.findings);
         super::publish(self.link, started, &report);
         report
@@ -36,14 +54,16 @@ impl Control<'_> {
     fn recall_findings(&mut self, report: &mut Report) {
         let is_lost = |it: &Problem| it.kind == ProblemKind::SourceUnavailable;
         if report.bounds.is_empty() && !report.problems.is_empty() {
-            for it in &self.last_findings {
-                let message = format!("at the last complete check: {}", it.message);
-                report.add(FindingKind::Warning, it.topic.as_deref(), message);
+            for (topic, message) in &self.comparison.findings {
+                let message = format!("at the last complete check: {message}");
+                report.add(FindingKind::Warning, topic.as_deref(), message);
             }
         } else if !report.problems.iter().any(is_lost) {
-            self.last_findings = report.findings.clone();
-            (self.last_findings)
-                .retain(|it| !matches!(it.kind, FindingKind::Lag | FindingKind::Transaction));
+            readiness::shorten(&mut report.findings);
+            let lasting = (report.findings.iter())
+                .filter(|it| matches!(it.kind, FindingKind::Blocked | FindingKind::Warning))
+                .map(|it| (it.topic.clone(), it.message.clone()));
+            self.comparison.findings = lasting.take(PROBLEMS_MAX).collect();
         }
     }
 
@@ -69,10 +89,15 @@ impl Control<'_> {
         report.bounds = self.source_bounds(&layout, &topics).await;
         let (mut topics, promoted): (Vec<_>, Vec<_>) =
             topics.into_iter().partition(|it| it.phase.follows_source());
-        let late = promoted::check(&promoted, &layout, report);
-        promoted::warn_unwatched(&promoted, report);
-        self.copy_offsets(&layout, (&topics, &promoted), late, closing, report)
+        self.copy_offsets(&layout, (&topics, &promoted), closing, report)
             .await;
+        let image = self.link.broker.metadata.image();
+        for topic in topics.iter().chain(&promoted) {
+            if let Some(known) = image.mirrors.topics.get(&topic.name) {
+                let compared = self.comparison.topics.entry(known.id).or_default();
+                promoted::record(topic, &layout, report, compared);
+            }
+        }
         self.assess_readiness(&layout, &topics, report).await;
         self.confirm_schemas(&topics, !closing.is_empty(), report)
             .await?;

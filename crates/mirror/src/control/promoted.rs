@@ -1,12 +1,12 @@
-//! Watches the source of promoted topics for writes, which decide whether their group offsets are
-//! still copied. Does no I/O.
+//! Compares the ends of the source's logs with the copies. For promoted topics, the result decides
+//! whether their group offsets are still copied. Does no I/O.
 //!
 //! A group can keep consuming a promoted topic in the source. Its commits are copied only while
 //! this cluster has all records of all promoted topics. Otherwise the group's output may be missing
 //! here, and a copied offset would make the group skip the input for that output.
 
-use drave_metadata::mirror_api::{FindingKind, Problem, ProblemKind, TopicStatus};
-use drave_metadata::state::names::summarize;
+use drave_metadata::mirror_api::{Problem, ProblemKind, TopicStatus};
+use drave_metadata::state::mirror_account::ComparedTopic;
 
 use super::report::{Report, SourceBounds};
 use crate::problems;
@@ -25,44 +25,42 @@ pub(super) enum LateCommits {
 pub(super) fn check(topics: &[TopicStatus], layout: &Layout, report: &mut Report) -> LateCommits {
     let mut verdict = LateCommits::Copied;
     for topic in topics {
-        let source = layout.topics.get(&topic.name);
-        let problem = if source.is_some_and(|it| it.partitions.len() > topic.partitions.len()) {
+        let count = source_partitions(topic, layout);
+        let problem = if count > topic.partitions.len() {
             Some(problems::more_partitions(&topic.name))
         } else {
             late_writes(topic, &report.bounds)
         };
-        // Partitions that were added in this cluster have no source.
-        let listed = source.map(|it| it.partitions.len()).filter(|it| *it > 0);
-        let count = listed.unwrap_or(topic.partitions.len());
-        let compared = match problem {
+        verdict = verdict.max(match problem {
             Some(_) => LateCommits::Reported,
             None => compare_ends(topic, count, &report.bounds),
-        };
-        if compared == LateCommits::Reported {
-            report.incomplete.insert(topic.name.clone());
-        }
-        verdict = verdict.max(compared);
+        });
         report.problems.extend(problem);
     }
     verdict
 }
 
-/// Names the topics whose records and commits in the source can no longer be seen.
-pub(super) fn warn_unwatched(topics: &[TopicStatus], report: &mut Report) {
-    let unwatched = topics.iter().map(|it| it.name.clone()).filter(|name| {
-        matches!(report.bounds.get(&(name.clone(), 0)), Some(Err(it)) if is_deleted_or_hidden(it))
-    });
-    if let (1.., names) = summarize(unwatched) {
-        let message = format!(
-            "promoted topics are deleted or unreadable in the source, so their groups repeat any \
-             records that they have consumed there since: {names}"
-        );
-        report.add(FindingKind::Warning, None, message);
-    }
+/// Excludes the partitions that were added in this cluster.
+fn source_partitions(topic: &TopicStatus, layout: &Layout) -> usize {
+    let listed = layout.topics.get(&topic.name).map(|it| it.partitions.len());
+    (listed.filter(|it| *it > 0)).unwrap_or(topic.partitions.len())
 }
 
-fn is_deleted_or_hidden(problem: &Problem) -> bool {
-    problem.kind.stops() || problem.kind == ProblemKind::Authorization
+/// Records the source's log end offsets. After a promotion, they never decrease.
+pub(super) fn record(
+    topic: &TopicStatus,
+    layout: &Layout,
+    report: &Report,
+    to: &mut ComparedTopic,
+) {
+    to.is_current = topic.stopped().next().is_none();
+    for index in 0..source_partitions(topic, layout) as i32 {
+        let end = to.ends.entry(index).or_default();
+        match report.bounds.get(&(topic.name.clone(), index)) {
+            Some(Ok(it)) if it.log_end >= *end || !to.is_promoted => *end = it.log_end,
+            _ => to.is_current = false,
+        }
+    }
 }
 
 /// The offset at which a partition's import has ended, if its leader has reported it.
@@ -89,7 +87,9 @@ fn compare_ends(topic: &TopicStatus, count: usize, bounds: &SourceBounds) -> Lat
         import_end(topic, index),
     ) {
         // A deleted or unreadable topic may have had later writes.
-        (Err(it), _) if is_deleted_or_hidden(it) => LateCommits::Reported,
+        (Err(it), _) if it.kind.stops() || it.kind == ProblemKind::Authorization => {
+            LateCommits::Reported
+        }
         (Ok(source), Some(end)) if source.log_end == end => LateCommits::Copied,
         (Ok(_), Some(_)) => LateCommits::Reported,
         (Ok(source), None) if source.log_end == 0 => LateCommits::Copied,

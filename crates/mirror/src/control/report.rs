@@ -1,6 +1,6 @@
 //! The outcome of a pass of the controller.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use drave_metadata::mirror_api::{Finding, FindingKind, Problem};
 
@@ -14,8 +14,6 @@ pub(super) struct Report {
     pub problems: Vec<Problem>,
     pub findings: Vec<Finding>,
     pub bounds: SourceBounds,
-    /// The promoted topics whose source differs from the copy, or is deleted or unreadable.
-    pub incomplete: BTreeSet<String>,
     /// The offset at which each group resumes.
     pub positions: BTreeMap<TopicPartition, Vec<(String, i64)>>,
 }

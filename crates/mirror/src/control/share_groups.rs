@@ -41,8 +41,7 @@ impl Control<'_> {
             unstarted.extend(filled.map(|it| *it.0));
             for partition in topic.partitions {
                 let key = (id, partition.partition_index);
-                let start = targets.log_start(&key);
-                let offset = targets.within_import(&key, partition.start_offset.max(start));
+                let offset = partition.start_offset.max(targets.log_start(&key));
                 if let Err(problem) = check(partition.error_code, group) {
                     outcome.failed.push((topic.topic_name.to_string(), problem));
                     unstarted.remove(&key);
@@ -51,8 +50,6 @@ impl Control<'_> {
                 } else {
                     unstarted.remove(&key);
                     outcome.source.insert(key, offset);
-                    let beyond = (partition.start_offset - offset).max(0);
-                    outcome.beyond_import = outcome.beyond_import.saturating_add(beyond);
                     starts.extend(targets.copied_end(&key).map(|end| (key, offset.min(end))));
                 }
             }
@@ -83,26 +80,20 @@ impl Control<'_> {
             let Some(&local) = local.get(key) else {
                 continue;
             };
+            let source = targets.within_import(key, *source);
             match local {
                 Some(local) if has_moved => {
-                    outcome.own.insert(*key, local);
                     // The next copy can only raise the start offset of a group without members.
                     let follows = starts.get(key) == Some(&local);
-                    let position = if follows { *source } else { local };
+                    let position = if follows { source } else { local };
                     outcome.reconciled.positions.insert(*key, position);
                 }
-                // The group has only consumed more in the source, so it loses nothing.
-                Some(local) if local < *source && targets.is_promoted(&key.0) => {
-                    outcome.own.insert(*key, local);
-                }
-                Some(local) if local == *source || starts.contains_key(key) => {
+                // A group that has only consumed more in the source loses nothing.
+                Some(local) if local <= source || starts.contains_key(key) => {
                     outcome.copied.insert(*key, local);
-                    outcome.reconciled.positions.insert(*key, *source);
+                    outcome.reconciled.positions.insert(*key, source);
                 }
-                _ => {
-                    let distance = targets.distance(key, *source, local);
-                    outcome.uncopied.insert(*key, distance);
-                }
+                _ => outcome.uncopied.extend([*key]),
             }
         }
         Ok(outcome)

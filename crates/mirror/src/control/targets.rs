@@ -65,10 +65,4 @@ impl Targets<'_> {
     pub(super) fn log_start(&self, key: &Key) -> i64 {
         self.bounds.get(key).map_or(0, |it| it.start)
     }
-
-    /// The distance of the source's `offset` from the local one, or else from the log start.
-    pub(super) fn distance(&self, key: &Key, offset: i64, local: Option<i64>) -> i64 {
-        let from = local.unwrap_or(self.log_start(key));
-        offset.saturating_sub(from).saturating_abs()
-    }
 }

@@ -64,6 +64,7 @@ pub(crate) fn audited(tags: &Tags) -> Value {
             | Action::Resume
             | Action::Delete
             | Action::Arm { .. }
+            | Action::Rebind { .. }
             | Action::Resync { .. }
             | Action::DeleteWithTopics { .. }
             | Action::Promote { .. }

@@ -69,8 +69,8 @@ pub(super) struct Application {
     pub copied: i64,
     /// The offsets that the share group has received after its move.
     pub delivered: BTreeSet<i64>,
-    /// The number of repeated deliveries that the mirror has announced.
-    pub counted_repeats: usize,
+    /// The share group's start offset in the source when the promotion of the orders began.
+    pub share_start_before: i64,
 }
 
 impl Application {

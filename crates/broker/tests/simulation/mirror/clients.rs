@@ -1,30 +1,27 @@
 //! The operator, and the consumers and producers that move to the promoted topics.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
-use drave_metadata::mirror_api::{Action, Description, Query, TopicStatus};
-use drave_metadata::state::mirrors::{Credentials, Phase, Settings, Verdict};
-use drave_protocol::extensions::MIRROR;
+use drave_admin::operate::cutover::promotion::{Mode, Refused};
+use drave_metadata::mirror_api::{Action, Description, TopicStatus};
+use drave_metadata::state::mirrors::{Credentials, Phase, Settings};
 use futures_util::future::{try_join, try_join_all};
 use kafka_protocol::ResponseError;
 use tokio::time::sleep;
-use tracing::{debug, info};
-use uuid::Uuid;
 
+use super::account;
 use super::application::{INVOICES, ORDERS};
 use super::checker::check_committed;
+use super::commands::Command;
 use super::model::{GROUP, PLACES, Scenario, TOPICS, places};
+use super::requests::{POLL, act, wait_for};
 use super::source::BOOTSTRAP;
 use crate::client::{Client, To, metadata_request};
 use crate::cluster::{EXPIRING, TRIMMED, TopicPartition};
+use crate::consumer;
 use crate::producer::{Outgoing, Producer};
-use crate::{admin, consumer};
 
-pub(super) const POLL: Duration = Duration::from_millis(200);
-pub(super) const QUIET_MS: u32 = 500;
-const PROMOTION_TIMEOUT_MS: u32 = 5_000;
 const NEW_RECORDS: u64 = 6;
 
 /// Returns one producer for each promotion. Their producer ids collide with ids in the source.
@@ -133,11 +130,7 @@ fn topic_of(mirror: Description, place: TopicPartition) -> Option<TopicStatus> {
     mirror.topics.into_iter().find(|it| it.name == place.0)
 }
 
-pub(super) async fn wait_until_copied(
-    client: &mut Client,
-    place: TopicPartition,
-    end: i64,
-) -> Result<()> {
+async fn wait_until_copied(client: &mut Client, place: TopicPartition, end: i64) -> Result<()> {
     wait_for(client, |it| {
         (topic_of(it, place)?.partitions[place.1 as usize]
             .as_ref()?
@@ -150,22 +143,23 @@ pub(super) async fn wait_until_copied(
 
 /// Checks that a planned promotion is refused while the source is being written to.
 pub(super) async fn promote_early(scenario: Arc<Scenario>) -> Result<()> {
-    let verdict = request_promotion(&scenario, &scenario.planned).await?;
-    ensure!(
-        matches!(verdict, Verdict::Refused { .. }),
-        "topics with active producers were promoted"
-    );
-    Ok(())
+    let command = Command::new(&scenario, &scenario.planned);
+    loop {
+        match command.promote(Mode::Planned).await {
+            Ok(_) => bail!("topics with active producers were promoted"),
+            Err(error) if error.is::<Refused>() => return Ok(()),
+            Err(_) => sleep(POLL).await,
+        }
+    }
 }
 
 /// Stops the source's clients, and repeats a planned promotion until it is accepted.
 pub(super) async fn promote(scenario: Arc<Scenario>, producer: Producer) -> Result<()> {
     scenario.model().is_drained = true;
     let promotion = async {
-        while let Verdict::Refused { reason } =
-            request_promotion(&scenario, &scenario.planned).await?
-        {
-            if reason.contains("unread records") {
+        let command = Command::new(&scenario, &scenario.planned);
+        while let Err(error) = command.promote(Mode::Planned).await {
+            if error.to_string().contains("unread records") {
                 let mut model = scenario.model();
                 let log = model.logs.get_mut(&EXPIRING).unwrap();
                 log.group_offset = log.stable();
@@ -188,58 +182,20 @@ pub(super) async fn promote_now(scenario: Arc<Scenario>, producer: Producer) -> 
     if cluster.random(0..2) == 0 {
         scenario.model().down_until_ms = u64::MAX;
     }
-    let topics = scenario.forced.iter().map(ToString::to_string).collect();
-    let (client, action) = (&mut Client::new(cluster), Action::PromoteNow { topics });
+    let promotion = async {
+        let command = Command::new(&scenario, &scenario.forced);
+        loop {
+            if let Ok(Some(printed)) = command.promote(Mode::Now).await {
+                return account::check_forced(&scenario, &printed);
+            }
+        }
+    };
     try_join(
-        act(client, &action),
+        promotion,
         move_clients(&scenario, &scenario.forced, &producer),
     )
     .await
     .map(drop)
-}
-
-pub(super) async fn request_promotion(scenario: &Scenario, topics: &[&str]) -> Result<Verdict> {
-    let (client, id) = (&mut Client::new(&scenario.cluster), Uuid::new_v4());
-    let topics = topics.iter().map(ToString::to_string).collect();
-    act(
-        client,
-        &Action::Promote {
-            id,
-            topics,
-            quiet_ms: QUIET_MS,
-            timeout_ms: PROMOTION_TIMEOUT_MS,
-        },
-    )
-    .await?;
-    let verdict = wait_for(client, |it| it.promotion.filter(|it| it.id == id)?.verdict).await?;
-    info!(target: "simulation", ?verdict, "promotion decided");
-    Ok(verdict)
-}
-
-pub(super) async fn act(client: &mut Client, action: &Action) -> Result<()> {
-    let reply = admin::act(client, MIRROR, action).await;
-    match reply.error {
-        None => Ok(()),
-        Some(ResponseError::DuplicateResource) if reply.is_repeated => Ok(()),
-        Some(_) => bail!("{action:?} was refused: {:?}", reply.response.responses[0]),
-    }
-}
-
-/// Describes the mirror until `select` returns a value.
-pub(super) async fn wait_for<T>(
-    client: &mut Client,
-    select: impl Fn(Description) -> Option<T>,
-) -> Result<T> {
-    loop {
-        let mut mirrors: Vec<Description> = admin::query(client, MIRROR, &Query::Describe).await?;
-        if let Some(mirror) = mirrors.pop() {
-            debug!(target: "simulation::mirror", ?mirror, "described");
-            if let Some(selected) = select(mirror) {
-                return Ok(selected);
-            }
-        }
-        sleep(POLL).await;
-    }
 }
 
 /// Moves producers to the promoted topics during the promotion, and consumers after it.

@@ -4,19 +4,20 @@
 use std::sync::Arc;
 
 use anyhow::Result;
-use drave_metadata::mirror_api::{Action, Description, Finding, FindingKind};
-use drave_metadata::state::mirrors::{Phase, Verdict};
+use drave_admin::operate::cutover::promotion::Mode;
+use drave_admin::operate::cutover::readiness;
+use drave_metadata::mirror_api::{Description, Finding, FindingKind};
+use drave_metadata::state::mirrors::Phase;
 use futures_util::future::{Either, select};
 use tokio::time::sleep;
 
 use super::application::{INVOICES, ORDERS, WorkersMove};
-use super::clients::{
-    POLL, QUIET_MS, act, request_promotion, resync_partition, wait_for, wait_until_copied,
-};
+use super::clients::resync_partition;
+use super::commands::Command;
 use super::model::Scenario;
 use super::moved_application::Worker;
+use super::requests::{POLL, wait_for};
 use crate::client::Client;
-use crate::trace::now_ms;
 
 pub(super) async fn run(scenario: Arc<Scenario>) -> Result<()> {
     let (cluster, plan) = (&scenario.cluster, scenario.model().application.plan);
@@ -30,7 +31,7 @@ pub(super) async fn run(scenario: Arc<Scenario>) -> Result<()> {
         return promote_all(&scenario).await;
     }
     scenario.model().application.is_working = false;
-    wait_until_ready(&scenario, true).await?;
+    wait_until_ready(&scenario, true).await;
     let worker = async {
         let mut worker = Worker::join(&scenario).await?;
         loop {
@@ -51,6 +52,7 @@ async fn promote_all(scenario: &Scenario) -> Result<()> {
             application.orders.held_at = Some(application.orders.end);
             application.order(cluster);
         }
+        application.share_start_before = application.share_start;
         application.is_producing = false;
         application.is_billing = plan.is_rolling;
         application.is_working = plan.workers_move == WorkersMove::After;
@@ -73,12 +75,7 @@ async fn promote_all(scenario: &Scenario) -> Result<()> {
     }
     if plan.workers_move == WorkersMove::After {
         scenario.model().application.is_working = false;
-        let findings = wait_until_ready(scenario, false).await?;
-        let counts = findings.iter().filter_map(|it| {
-            let (_, rest) = it.message.split_once("can repeat up to ")?;
-            rest.split(' ').next()?.parse::<usize>().ok()
-        });
-        scenario.model().application.counted_repeats = counts.sum();
+        wait_until_ready(scenario, false).await;
     }
     Ok(())
 }
@@ -87,14 +84,9 @@ async fn promote_all(scenario: &Scenario) -> Result<()> {
 async fn promote(scenario: &Scenario, topics: &[&str]) -> Result<()> {
     let client = &mut Client::new(&scenario.cluster);
     let moves_workers = scenario.model().application.plan.workers_move != WorkersMove::Before;
-    if scenario.cluster.random(0..2) == 0 {
-        let topics = topics.iter().map(ToString::to_string).collect();
-        let quiet_ms = Some(QUIET_MS);
-        act(client, &Action::Arm { topics, quiet_ms }).await?;
-    } else {
-        while let Verdict::Refused { reason } = request_promotion(scenario, topics).await? {
-            remedy(scenario, &reason, moves_workers);
-        }
+    let mode = [Mode::Arm, Mode::Planned][scenario.cluster.random(0..2) as usize];
+    while let Err(error) = Command::new(scenario, topics).promote(mode).await {
+        remedy(scenario, &error.to_string(), moves_workers);
     }
     wait_for(client, |mirror| {
         let is_promoted = |name: &&str| {
@@ -130,31 +122,11 @@ fn obstacles(mirror: &Description) -> impl Iterator<Item = &Finding> {
     })
 }
 
-/// Does what `describe --wait` does, and repeats it after each remedy. Returns the findings.
-async fn wait_until_ready(scenario: &Scenario, is_mirrored: bool) -> Result<Vec<Finding>> {
-    let client = &mut Client::new(&scenario.cluster);
-    'again: loop {
-        let end = scenario.model().application.orders.high_watermark();
-        if is_mirrored {
-            wait_until_copied(client, ORDERS, end).await?;
-        }
-        let caught_up_ms = now_ms();
-        loop {
-            sleep(POLL).await;
-            let elapsed_ms = now_ms() - caught_up_ms;
-            let mirror = wait_for(client, Some).await?;
-            let readiness = mirror.readiness.clone().unwrap_or_default();
-            if readiness.checked_ms_ago.is_none_or(|ms| ms >= elapsed_ms) {
-                continue;
-            }
-            match obstacles(&mirror).next() {
-                None => return Ok(readiness.findings),
-                Some(it) if it.kind == FindingKind::Blocked => {
-                    remedy(scenario, &it.message, is_mirrored);
-                    continue 'again;
-                }
-                Some(_) => {}
-            }
-        }
+/// Runs `describe --wait`, and repeats it after each remedy.
+async fn wait_until_ready(scenario: &Scenario, is_mirrored: bool) {
+    let topics = [ORDERS.0];
+    let command = Command::new(scenario, &topics);
+    while let Err(error) = readiness::wait(&command, &command).await {
+        remedy(scenario, &error.to_string(), is_mirrored);
     }
 }

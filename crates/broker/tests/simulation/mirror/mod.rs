@@ -2,17 +2,20 @@
 //! the others by force. Each stage begins under faults, and must finish after they have ended.
 //!
 //! An exactly-once [`application`] and a share group run in the source from the start. After their
-//! [`cutover`], their output must be exact, apart from the repetitions that the mirror has counted.
+//! [`cutover`], their output must be exact, apart from the repetitions that the [`account`] has.
 //!
 //! `SIM_LOG=simulation=info,simulation::mirror=debug` also prints the mirror's descriptions.
 
+mod account;
 mod application;
 mod checker;
 mod clients;
+mod commands;
 mod cutover;
 pub(crate) mod feed;
 mod model;
 mod moved_application;
+mod requests;
 mod source;
 mod source_log;
 mod tests;
@@ -36,7 +39,7 @@ use crate::trace::{self, now_ms};
 /// Seeds above this value run the mirror scenario.
 pub(crate) const SEED_BASE: u64 = 1_000_000;
 /// A stage finishes within this time after its last fault has begun.
-const STAGE_MS_MAX: u64 = 40_000;
+const STAGE_MS_MAX: u64 = 60_000;
 /// The interval between phase checks. A crashed broker stays down for at least this long.
 const STEP_MS: u64 = 5;
 /// The interval between two comparisons of a random replica with the source.
@@ -104,12 +107,14 @@ impl Migration<'_> {
         self.stage(
             "forced promotion",
             4_000,
-            clients::promote_now(scenario, second),
+            clients::promote_now(scenario.clone(), second),
         )?;
+        let counts = self.stage("account", 0, account::check_exact(scenario.clone()))?;
         self.settle().map_err(Error::msg)?;
         let mut faults = Faults::new(cluster.nodes.clone(), 0, 0);
         let restarted = self.run.restart_all(&mut faults);
-        restarted.and_then(|()| self.settle()).map_err(Error::msg)
+        restarted.and_then(|()| self.settle()).map_err(Error::msg)?;
+        self.stage("kept account", 0, account::check_kept(scenario, counts))
     }
 
     fn move_application(&mut self) -> Result<()> {

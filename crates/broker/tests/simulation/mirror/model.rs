@@ -50,6 +50,8 @@ pub(super) struct Model {
     pub down_until_ms: u64,
     /// Whether the source's clients have left the topics of the planned promotion.
     pub is_drained: bool,
+    /// Whether they have also left the other topics.
+    pub is_idle: bool,
     /// The maximum high watermark of any replica. The source deletes no records beyond it.
     pub copied: BTreeMap<TopicPartition, i64>,
     /// The highest log start offset of any replica.
@@ -121,6 +123,9 @@ impl Scenario {
     pub(super) fn work(&self) {
         let (cluster, model) = (&self.cluster, &mut *self.model());
         model.application.work(cluster);
+        if model.is_idle {
+            return;
+        }
         for (place, log) in &mut model.logs {
             let ids = &model.producer_ids;
             let producer = ids[cluster.random(0..ids.len() as u64) as usize];

@@ -14,8 +14,9 @@ use kafka_protocol::messages::{GroupId, ShareGroupHeartbeatRequest};
 use tokio::time::sleep;
 
 use super::application::{BILLING, INVOICES, ORDERS, WORKERS};
-use super::clients::{POLL, committed_offset};
+use super::clients::committed_offset;
 use super::model::Scenario;
+use super::requests::POLL;
 use crate::client::{Client, To};
 use crate::cluster::SHARE_LOCK_MS;
 use crate::consumer;
@@ -44,18 +45,7 @@ pub(super) async fn run(scenario: Arc<Scenario>) -> Result<()> {
     }
     let end = order(&scenario).await?;
     try_join(bill(&scenario, end), work(&scenario, end)).await?;
-    check_invoices(&scenario, source_end).await?;
-    let application = &scenario.model().application;
-    let repeats = application
-        .delivered
-        .range(..application.share_start)
-        .count();
-    ensure!(
-        repeats <= application.counted_repeats,
-        "the share group repeats {repeats} orders, and the mirror has counted {}",
-        application.counted_repeats
-    );
-    Ok(())
+    check_invoices(&scenario, source_end).await
 }
 
 fn outgoing(id: RecordId) -> Outgoing {

@@ -19,7 +19,8 @@ fn a_migration_is_deterministic() {
 #[cfg(feature = "planted-bugs")]
 fn the_checker_finds_each_planted_bug() {
     /// Each planted bug, with a substring of the expected violation message.
-    const PLANTED_BUGS: [(&str, &str); 8] = [
+    const PLANTED_BUGS: [(&str, &str); 9] = [
+        ("forget-comparison", "the account has changed"),
         ("reset-epoch-at-resync", "reuses leader epoch"),
         ("restart-complete-copy", "was discarded"),
         ("check-imported-sequences", "the catch-up does not finish"),

@@ -7,12 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
-use drave_admin::inspect::mirrors::{State, Summary, faults, following, late_writes};
 use drave_metadata::mirror_api::{Description, Finding, FindingKind};
 use tokio::time::Instant;
 
-use super::session::{Selection, Session, progress_bar, show_lag};
-use crate::output::print_message;
+use super::operator::{Operator, Selector, poll};
+use crate::inspect::mirrors::{State, Summary, faults, following, late_writes};
 
 /// Maximum number of blocking findings that an error lists.
 const SHOWN_MAX: usize = 5;
@@ -20,21 +19,22 @@ const SHOWN_MAX: usize = 5;
 /// The controller has reported a finding that blocks a promotion.
 #[derive(Debug, thiserror::Error)]
 #[error("mirror {0} is not ready: {1}")]
-pub(super) struct NotReady(String, String);
+pub struct NotReady(String, String);
 
 /// Whether an event that occurred `ms_ago` milliseconds ago is later than `time`.
-pub(super) fn is_after(ms_ago: Option<u64>, time: Instant) -> bool {
+pub fn is_after(ms_ago: Option<u64>, time: Instant) -> bool {
     ms_ago.is_some_and(|ms| Duration::from_millis(ms) <= time.elapsed())
 }
 
-pub(super) fn findings(mirror: &Description) -> &[Finding] {
+/// The findings of the controller's latest check.
+pub fn findings(mirror: &Description) -> &[Finding] {
     mirror.readiness.as_ref().map_or(&[], |it| &it.findings)
 }
 
 /// Returns the messages of the findings of this kind that concern the selected topics.
-pub(super) fn messages(
+pub fn messages(
     mirror: &Description,
-    selection: &Selection,
+    selection: &impl Selector,
     kind: FindingKind,
 ) -> BTreeSet<String> {
     let found = findings(mirror)
@@ -44,7 +44,7 @@ pub(super) fn messages(
 }
 
 /// Returns the blocking findings for selected source topics that are not mirrored.
-pub(super) fn left_out<'a>(mirror: &'a Description, selection: &Selection) -> Vec<&'a Finding> {
+pub fn left_out<'a>(mirror: &'a Description, selection: &impl Selector) -> Vec<&'a Finding> {
     let is_left_out =
         |topic: &str| selection.matches(topic) && mirror.topics.iter().all(|it| it.name != topic);
     findings(mirror)
@@ -73,7 +73,7 @@ fn not_ready(mirror: &Description, reasons: impl IntoIterator<Item = String>) ->
 }
 
 /// Fails if the promotion is blocked by a problem that waiting cannot resolve.
-fn check(mirror: &Description, selection: &Selection, started: Instant) -> anyhow::Result<()> {
+fn check(mirror: &Description, selection: &impl Selector, started: Instant) -> anyhow::Result<()> {
     let name = &mirror.name;
     ensure!(
         Summary::of(mirror).state != State::Paused,
@@ -98,12 +98,16 @@ fn check(mirror: &Description, selection: &Selection, started: Instant) -> anyho
     Ok(())
 }
 
-pub(super) async fn wait(session: &Session, selection: &Selection) -> anyhow::Result<Description> {
+/// Returns the description that shows the selected topics as ready, or fails with [`NotReady`].
+pub async fn wait(
+    operator: &impl Operator,
+    selection: &impl Selector,
+) -> anyhow::Result<Description> {
     let started = Instant::now();
-    catch_up(session, selection, started).await?;
+    catch_up(operator, selection, started).await?;
     let (caught_up, mut awaited) = (Instant::now(), None);
-    let mut deadline = caught_up + session.timeout;
-    let ready = session.poll(|mirror| {
+    let mut deadline = caught_up + operator.timeout();
+    let ready = poll(operator, |mirror| {
         check(mirror, selection, started)?;
         let mut reasons = BTreeSet::from(["the controller has not finished its check".to_owned()]);
         if is_checked_after(mirror, caught_up) {
@@ -112,7 +116,7 @@ pub(super) async fn wait(session: &Session, selection: &Selection) -> anyhow::Re
         if reasons.is_empty() {
             let open = messages(mirror, selection, FindingKind::Transaction);
             let awaited = awaited.get_or_insert_with(|| {
-                deadline = Instant::now() + session.timeout;
+                deadline = Instant::now() + operator.timeout();
                 open.clone()
             });
             reasons = &*awaited & &open;
@@ -128,26 +132,23 @@ pub(super) async fn wait(session: &Session, selection: &Selection) -> anyhow::Re
     });
     let mirror = ready.await?;
     if mirror.readiness.is_none() {
-        print_message(
-            "warning",
-            "only the lag was checked: upgrade the brokers for a full readiness check",
-        );
+        operator.note("only the lag was checked: upgrade the brokers for a full readiness check");
     }
     Ok(mirror)
 }
 
 /// Waits until every partition has reached its source's end offset from the previous poll.
 async fn catch_up(
-    session: &Session,
-    selection: &Selection,
+    operator: &impl Operator,
+    selection: &impl Selector,
     started: Instant,
 ) -> anyhow::Result<()> {
-    let (bar, mut targets) = (progress_bar(), BTreeMap::new());
+    let mut targets = BTreeMap::new();
     let (mut copied_max, mut progressed) = (0, started);
-    let caught_up = session.poll(|mirror| {
+    let caught_up = poll(operator, |mirror| {
         check(mirror, selection, started)?;
         let (summary, faults) = (Summary::of(mirror), faults(mirror));
-        show_lag(&bar, summary.lag);
+        operator.show_lag(summary.lag);
         let mut is_done =
             is_checked_after(mirror, started) && (faults.is_empty() || !mirror.topics.is_empty());
         let mut copied = 0;
@@ -167,11 +168,11 @@ async fn catch_up(
         if copied > copied_max {
             (copied_max, progressed) = (copied, Instant::now());
         }
-        if !is_done && progressed.elapsed() >= session.timeout {
+        if !is_done && progressed.elapsed() >= operator.timeout() {
             let why = faults
                 .first()
                 .map_or(format!("the lag is {}", summary.lag), ToString::to_string);
-            let seconds = session.timeout.as_secs_f64();
+            let seconds = operator.timeout().as_secs_f64();
             bail!(not_ready(
                 mirror,
                 [format!("it has made no progress for {seconds} s: {why}")]

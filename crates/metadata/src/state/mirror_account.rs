@@ -1,0 +1,174 @@
+//! The source's offsets as a mirror has last read them, from which its [`Account`] follows.
+//!
+//! The controller stores each change before it reports a check or decides a promotion. An offset
+//! that can no longer be read keeps its last value. Persisted from feature level 14 on: never
+//! reorder fields.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use drave_base::limits::MIRROR_POSITIONS_BYTES_MAX;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::account::{Account, Cause, Row};
+
+/// The largest encoding of a [`Position`] with its partition index.
+const POSITION_BYTES: usize = 24;
+
+/// A mirror's last comparison with its source.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Comparison {
+    /// The topics by their ids in this cluster.
+    pub topics: BTreeMap<Uuid, ComparedTopic>,
+    /// Whether the offsets of all groups were read.
+    pub has_all_groups: bool,
+    /// The obstacles and warnings of the last complete check, each with its topic.
+    pub findings: Vec<(Option<String>, String)>,
+}
+
+/// The source's offsets in one topic.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ComparedTopic {
+    /// Whether the promotion was decided before the comparison began.
+    pub is_promoted: bool,
+    /// Whether the comparison has read all partitions, and their copies are prefixes of them.
+    pub is_current: bool,
+    /// The log end offsets by partition.
+    pub ends: BTreeMap<i32, i64>,
+    /// The positions by group and partition.
+    pub groups: BTreeMap<String, BTreeMap<i32, Position>>,
+}
+
+/// A group's offsets in one partition.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position {
+    /// The committed offset in the source.
+    pub source: i64,
+    /// The last copied offset, at which the group resumes or has resumed in this cluster.
+    pub copied: Option<i64>,
+}
+
+impl Comparison {
+    /// Drops the groups that exceed the size limit.
+    pub fn truncate(&mut self) {
+        let mut bytes = 0;
+        for topic in self.topics.values_mut() {
+            topic.groups.retain(|group, positions| {
+                bytes += group.len() + positions.len() * POSITION_BYTES;
+                bytes <= MIRROR_POSITIONS_BYTES_MAX && !positions.is_empty()
+            });
+        }
+        self.has_all_groups &= bytes <= MIRROR_POSITIONS_BYTES_MAX;
+    }
+
+    /// Returns a comparison with only the topics that differ from `stored`.
+    #[must_use]
+    pub fn since(&self, stored: &Comparison) -> Comparison {
+        let mut changes = self.clone();
+        (changes.topics).retain(|id, it| stored.topics.get(id) != Some(&*it));
+        changes
+    }
+
+    /// Applies the result of [`Comparison::since`]. `ids` are the mirror's topics.
+    pub(super) fn merge(&mut self, changes: Comparison, ids: &BTreeSet<Uuid>) {
+        (self.has_all_groups, self.findings) = (changes.has_all_groups, changes.findings);
+        for (id, mut topic) in changes.topics {
+            // The source can have grown between this comparison and a forced promotion.
+            if !topic.is_promoted && self.topics.get(&id).is_some_and(|it| it.is_promoted) {
+                (topic.is_promoted, topic.is_current) = (true, false);
+            }
+            self.topics.insert(id, topic);
+        }
+        self.topics.retain(|id, _| ids.contains(id));
+    }
+
+    /// Marks the counts of topics as unknown, because they are promoted without the source.
+    pub(super) fn force(&mut self, ids: &BTreeSet<Uuid>) {
+        for id in ids {
+            let topic = self.topics.entry(*id).or_default();
+            (topic.is_promoted, topic.is_current) = (true, false);
+        }
+    }
+}
+
+impl ComparedTopic {
+    /// Adds the topic's rows. `copied_end` returns the offset after a partition's copied records.
+    pub(crate) fn count(
+        &self,
+        name: &str,
+        copied_end: impl Fn(i32) -> Option<i64>,
+        account: &mut Account,
+    ) {
+        let excess = |high: i64, low: i64| high.saturating_sub(low).max(0).unsigned_abs();
+        let records = Row::new(Some(name), None, Cause::RecordsNotCopied);
+        account.add(records.clone().unknown(!self.is_current));
+        for (index, source_end) in &self.ends {
+            account.add(match copied_end(*index) {
+                Some(end) => records.clone().lost(excess(*source_end, end)),
+                None => records.clone().unknown(true),
+            });
+        }
+        for (group, positions) in &self.groups {
+            let row = |cause| Row::new(Some(name), Some(group.as_str()), cause);
+            for (index, position) in positions {
+                let read = position.source.min(copied_end(*index).unwrap_or(i64::MAX));
+                account.add(row(Cause::RecordsNotCopied).repeated(excess(position.source, read)));
+                let offsets = row(Cause::OffsetsNotCopied);
+                account.add(match position.copied {
+                    Some(at) => offsets
+                        .repeated(excess(read, at))
+                        .lost(excess(at, position.source)),
+                    None => offsets.unknown(true),
+                });
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn topic(source: i64, copied: Option<i64>) -> ComparedTopic {
+        ComparedTopic {
+            is_promoted: false,
+            is_current: true,
+            ends: [(0, 110)].into(),
+            groups: [("g".to_owned(), [(0, Position { source, copied })].into())].into(),
+        }
+    }
+
+    #[test]
+    fn a_group_repeats_or_skips_the_distance_from_its_copied_offset() {
+        let lost = Row::new(Some("t"), None, Cause::RecordsNotCopied).lost(10);
+        let row = |cause| Row::new(Some("t"), Some("g"), cause);
+        let offsets = || row(Cause::OffsetsNotCopied);
+        for (source, copied, expected) in [
+            (100, Some(100), offsets()),
+            (100, Some(99), offsets().repeated(1)),
+            (40, Some(99), offsets().lost(59)),
+            (101, Some(100), row(Cause::RecordsNotCopied).repeated(1)),
+            (100, None, offsets().unknown(true)),
+        ] {
+            let mut account = Account::default();
+            topic(source, copied).count("t", |_| Some(100), &mut account);
+            assert_eq!(account, Account::from_iter([lost.clone(), expected]));
+        }
+    }
+
+    #[test]
+    fn only_a_comparison_that_began_after_a_forced_promotion_makes_its_counts_known() {
+        let (id, mut stored) = (Uuid::nil(), Comparison::default());
+        stored.force(&[id].into());
+        for is_promoted in [false, false, true] {
+            let mut changes = Comparison::default();
+            changes
+                .topics
+                .entry(id)
+                .or_insert(topic(0, None))
+                .is_promoted = is_promoted;
+            stored.merge(changes, &[id].into());
+            assert_eq!(stored.topics[&id].is_current, is_promoted);
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! A mirror's account outlives its controller and its source, and no other cluster replaces that
+//! source without the operator's decision.
+
+use drave_metadata::mirror_api::ProblemKind;
+
+use super::mock::Mock;
+use super::operator::{Mirror, drave};
+use super::{assert_mentions, start, write};
+use crate::cluster::Cluster;
+use crate::cluster::groups::commit;
+
+#[test]
+fn the_counts_survive_a_restart_an_update_and_the_loss_of_the_source() {
+    let (source, (mut destination, ours)) = (Mock::start(), start(1));
+    let groups = [("hasty", 20), ("retired", 5)];
+    (source.log("orders").append(100, "order").committed).extend(groups);
+    source.log("other").append(1, "value");
+    let mirror = Mirror::create(&destination, &source.address(), "");
+    mirror.run("promote --topics orders --quiet-period 0");
+    drave(&destination, "group delete retired");
+    commit(&ours, "orders", "hasty", 95, "");
+    destination.node_mut(1).kill();
+    (source.log("orders").append(57, "order").committed).insert("hasty", 90);
+    let _destination = destination.start_all();
+
+    mirror.run("promote --quiet-period 0");
+    drop(source);
+    mirror.run("update --rate 1000000");
+    mirror.wait(|it| it.account.clone().filter(|it| it.has_unknown()));
+    let counts = [None, Some("hasty"), Some("retired")].map(|it| mirror.counts(it));
+    assert_eq!(counts, [(57, 0), (0, 70), (0, 0)]);
+    assert_mentions(&mirror.run("delete"), &["57", "hasty", "70"]);
+}
+
+#[test]
+fn an_unknown_count_refuses_a_promotion_until_it_is_accepted() {
+    let (source, (destination, ours)) = (Mock::start(), start(1));
+    (source.log("orders").append(10, "order").committed).insert("early", 4);
+    let mirror = Mirror::create(&destination, &source.address(), "--groups none");
+    mirror.wait_copied("orders", 10);
+    commit(&ours, "orders", "early", 9, "");
+    mirror.run("update --groups early");
+    mirror.wait(|it| it.account.as_ref()?.rows().last()?.group.clone());
+    assert_mentions(
+        &mirror.fails("promote --quiet-period 0"),
+        &["early", "accept"],
+    );
+    assert_mentions(
+        &mirror.run("promote --quiet-period 0 --accept-unknown"),
+        &["early"],
+    );
+}
+
+#[test]
+fn a_mirror_keeps_its_acls_until_the_operator_accepts_another_source_cluster() {
+    let flags = ["--authorizer=on", "--super-users=User:ANONYMOUS"];
+    let [source, other, destination] = [(); 3].map(|()| Cluster::start_with(1, &flags));
+    source.kafka().create("orders", 1, &[]);
+    write(&source.kafka(), "orders", 1);
+    drave(&source, "acl allow alice read topic:orders");
+    let mirror = Mirror::create(&destination, &source.bootstrap(), "--acls");
+    mirror.wait(|it| (it.owned_acls > 0).then_some(()));
+
+    mirror.run(&format!("update --from {}", other.bootstrap()));
+    mirror.wait_problem("orders", ProblemKind::Conflict);
+    mirror.wait_problem_message("belongs to cluster");
+    assert_mentions(&drave(&destination, "acl list"), &["alice"]);
+
+    let id = other.kafka().metadata(&[]).unwrap().cluster_id.unwrap();
+    mirror.run(&format!("update --source-id {}", id.as_str()));
+    mirror.wait(|it| (it.owned_acls == 0).then_some(()));
+}
