@@ -411,6 +411,20 @@ pub const SHARE_ID_LENGTH_MAX: usize = KIB;
 pub const SHARE_READ_BYTES_MAX: usize = MIB;
 /// Smallest read of one partition for a ShareFetch response.
 pub const SHARE_READ_BYTES_MIN: usize = scaled!(4 * KIB, 256);
+/// A share-partition stops reading ahead while more records than this wait.
+pub const SHARE_WAITING_MAX: usize = scaled!(10_000, 40);
+/// Maximum number of records that a share-partition reads ahead in one step.
+pub const SHARE_PAGE_RECORDS_MAX: usize = scaled!(1_000, 8);
+/// The size of such a read, unless one batch alone is larger.
+pub const SHARE_PAGE_READ_BYTES: usize = scaled!(64 * KIB, 512);
+/// Maximum number of such reads before a ShareFetch checks its other partitions and its deadline.
+pub const SHARE_PAGE_READS_MAX: usize = scaled!(32, 4);
+/// The memory that is charged for each record that a share-partition has read ahead.
+pub const SHARE_BACKLOG_RECORD_BYTES: usize = 256;
+/// The number of records that a share-partition may read ahead even if the budget is exhausted.
+pub const SHARE_BACKLOG_RECORDS_MIN: usize = 16;
+/// Maximum number of members among which a share-partition divides its keys.
+pub const SHARE_MEMBERS_TRACKED_MAX: usize = 256;
 /// Maximum number of dead letters that are written as one batch.
 pub const DEAD_LETTERS_AT_ONCE_MAX: usize = 500;
 /// Maximum size of a batch of dead letters, unless its first record alone is larger.

@@ -52,6 +52,12 @@ pub const ACKNOWLEDGE_SHARES_EARLY: PlantedBug = PlantedBug::named("acknowledge-
 
 /// A fetch by one member of a share group releases the record locks of all other members.
 pub const FORGET_LOCKS: PlantedBug = PlantedBug::named("forget-locks");
+/// A share group redelivers a failed record without its retry backoff.
+pub const IGNORE_BACKOFF: PlantedBug = PlantedBug::named("ignore-backoff");
+/// A share group delivers a key's next record before the previous record is settled.
+pub const FREE_KEY_AT_DELIVERY: PlantedBug = PlantedBug::named("free-key-at-delivery");
+/// A share group delivers a record before its timestamp.
+pub const IGNORE_TIMESTAMPS: PlantedBug = PlantedBug::named("ignore-timestamps");
 /// A mirror checks the sequence numbers of imported batches, which have gaps after compaction.
 pub const CHECK_IMPORTED_SEQUENCES: PlantedBug = PlantedBug::named("check-imported-sequences");
 /// A mirror copies group offsets with the source's leader epochs.
@@ -163,6 +169,9 @@ pub fn check(others: &[PlantedBug]) -> anyhow::Result<()> {
         MIX_ROUNDS,
         ACKNOWLEDGE_SHARES_EARLY,
         FORGET_LOCKS,
+        IGNORE_BACKOFF,
+        FREE_KEY_AT_DELIVERY,
+        IGNORE_TIMESTAMPS,
         CHECK_IMPORTED_SEQUENCES,
         COPY_SOURCE_EPOCHS,
         RESET_EPOCH_AT_RESYNC,

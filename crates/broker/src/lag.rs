@@ -13,6 +13,7 @@ use drave_metadata::peer_calls::{self, PeerRequest, Service};
 use drave_metadata::state::feature_level::RETENTION_HOLDS;
 use drave_partition::Partitions;
 use drave_partition::lag::Unread;
+use drave_protocol::extensions::waiting_records::WaitingRecords;
 use drave_raft::{FormatError, GroupId, RaftNode};
 use drave_remote::Remote;
 use futures_util::future::join_all;
@@ -45,6 +46,8 @@ pub struct Lag {
     pub unread: Option<Unread>,
     /// The number of records that were deleted before the group consumed them.
     pub expired: Option<i64>,
+    /// The waiting records of a share group whose configs make records wait.
+    pub waiting: Option<WaitingRecords>,
 }
 
 /// Returns the lag of the consumer groups that this broker coordinates, and of the share groups in
@@ -56,31 +59,59 @@ pub async fn of_groups(broker: &Broker) -> Vec<Lag> {
         let committed = coordinators.flat_map(|coordinator| coordinator.committed());
         let committed = committed.map(|it| (it.group, (it.topic, it.partition), it.offset, None));
         let shared = partitions.led_share_groups().into_iter();
-        let shared = shared.map(|(group, at, offset, lag)| (group.into(), at, offset, Some(lag)));
-        let place = |(group, (topic, partition), offset, unsettled)| {
+        let shared = shared.map(|(group, at, offset, lag)| {
+            let waiting = partitions.led_waiting_records(&group, at);
+            (group.into(), at, offset, Some((lag, waiting)))
+        });
+        let place = |(group, (topic, partition), offset, shared)| {
             let position = Position {
                 topic,
                 partition,
                 offset,
             };
-            ((group, unsettled), position)
+            ((group, shared), position)
         };
         committed.chain(shared).map(place).unzip()
     });
     let (groups, positions): (Vec<(Arc<str>, _)>, Vec<Position>) = listed.await.unwrap_or_default();
     let unread = unread_at(broker, &positions).await;
     let all = groups.into_iter().zip(positions).zip(unread);
-    all.map(|(((group, unsettled), position), unread)| Lag {
-        expired: match unsettled {
-            Some(_) => (broker.partitions)
-                .expired_of_share_group(&group, (position.topic, position.partition)),
-            None => unread.and_then(|it| it.expired),
-        },
-        group,
-        position,
-        unread: unread.map(|it| unsettled.map_or(it, |records| it.at_most(records))),
-    })
-    .collect()
+    let mut lags = Vec::from_iter(all.map(|(((group, shared), position), unread)| {
+        Lag {
+            expired: match shared {
+                Some(_) => (broker.partitions)
+                    .expired_of_share_group(&group, (position.topic, position.partition)),
+                None => unread.and_then(|it| it.expired),
+            },
+            group,
+            position,
+            unread: unread.map(|it| shared.map_or(it, |(unsettled, _)| it.at_most(unsettled))),
+            waiting: shared.and_then(|(_, waiting)| waiting),
+        }
+    }));
+    skip_scheduled(broker, &mut lags).await;
+    lags
+}
+
+/// Corrects the lag in seconds where a record with a future timestamp hides overdue records.
+async fn skip_scheduled(broker: &Broker, lags: &mut [Lag]) {
+    let (mut corrected, mut positions) = (Vec::new(), Vec::new());
+    for lag in lags {
+        if let (Some(waiting), Some(unread)) = (lag.waiting, &mut lag.unread)
+            && waiting.lag_offset > lag.position.offset
+        {
+            let offset = waiting.lag_offset;
+            positions.push(Position {
+                offset,
+                ..lag.position
+            });
+            corrected.push(unread);
+        }
+    }
+    let found = unread_at(broker, &positions).await;
+    for (unread, found) in corrected.into_iter().zip(found) {
+        unread.seconds = found.and_then(|it| it.seconds);
+    }
 }
 
 /// Returns the lag at each position. If a leader does not respond, the local replica is used, which

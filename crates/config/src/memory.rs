@@ -3,7 +3,7 @@
 //! The budgets overlap, and rarely fill together. Apart from the replicas, they must total at most
 //! twice the setting, as the formula in `docs/DEPLOYING.md` states. Replicas, connections and
 //! idempotent producers are further terms: their memory grows with their number, not with the load.
-//! The budgets for schemas and for HTTP clients belong to the formula's term for state.
+//! The budgets for schemas, HTTP clients and share groups belong to the formula's term for state.
 
 use std::fs;
 use std::path::Path;
@@ -66,6 +66,8 @@ pub struct Memory {
     pub rest_queued: usize,
     /// Records of HTTP consume that are not sent yet.
     pub rest_read: usize,
+    /// The records that share groups have read ahead. Their cache has the same size.
+    pub share_queues: usize,
     /// The number of fetch sessions.
     pub fetch_sessions: usize,
     /// The number of partitions in all fetch sessions. Each uses about 250 unbudgeted bytes.
@@ -105,6 +107,7 @@ impl Memory {
             parsed_schemas: schemas,
             rest_queued: share(16).max(REST_QUEUED_BYTES_MIN),
             rest_read: share(16).max(REST_QUEUED_BYTES_MIN),
+            share_queues: share(32).max(8 << 20),
             fetch_sessions: set(config.max_incremental_fetch_session_cache_slots)
                 .unwrap_or(share(1 << 20).max(FETCH_SESSIONS_MIN)),
             fetch_session_partitions: share(4 << 10).max(FETCH_SESSION_PARTITIONS_MIN),

@@ -56,8 +56,10 @@ impl CachedQuery {
             CachedQuery::Topic(name) => {
                 permissions.allows(Operation::DescribeConfigs, Resource::Topic(name))
             }
+            // The response can contain the keys of records.
             CachedQuery::Group(name) => {
                 permissions.allows(Operation::Describe, Resource::Group(name))
+                    && permissions.allows_every_topic(Operation::Read)
             }
             // The rows depend on the permissions for each group, transactional id or subject.
             CachedQuery::TopicGroups(_) | CachedQuery::Transactions | CachedQuery::Subjects => {

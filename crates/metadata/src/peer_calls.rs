@@ -37,6 +37,8 @@ pub enum Service {
     Compaction = 7,
     /// Reads and alters a share group's offsets at the partition leaders.
     Share = 9,
+    /// Queries a partition leader for a share group's waiting records.
+    ShareWaiting = 129,
     /// Fetches the log end of each metadata replica from the leader.
     ReplicaEnds = 10,
     /// Appends records that brokers produce, such as dead letters.

@@ -101,6 +101,8 @@ impl Snapshot {
             let place = (it.group.clone(), by.name(&it.topic).to_owned());
             let sum = lags.entry(place).or_default();
             sum.committed += it.committed;
+            let waiting = sum.waiting.into_iter().chain(it.waiting);
+            sum.waiting = waiting.reduce(|a, b| a.and(b));
             sum.expired = sum
                 .expired
                 .into_iter()
@@ -152,6 +154,7 @@ mod tests {
             partition: Some(0),
             committed: 1,
             expired: None,
+            waiting: None,
             records,
             seconds,
         };

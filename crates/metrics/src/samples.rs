@@ -81,6 +81,20 @@ pub(crate) fn held_bytes(now: &Snapshot) -> Vec<Sample<'_>> {
     samples.collect()
 }
 
+pub(crate) fn per_waiting_reason(now: &Snapshot) -> Vec<Sample<'_>> {
+    let backoff = per_lag(now, |it| Some(Value::Gauge(it.waiting?.backoff)));
+    let key = per_lag(now, |it| Some(Value::Gauge(it.waiting?.key)));
+    let timestamp = per_lag(now, |it| Some(Value::Gauge(it.waiting?.timestamp)));
+    let mut all = Vec::new();
+    for (reason, samples) in [("backoff", backoff), ("key", key), ("timestamp", timestamp)] {
+        for mut sample in samples {
+            sample.labels.push(Cow::Borrowed(reason));
+            all.push(sample);
+        }
+    }
+    all
+}
+
 pub(crate) fn per_mirror(
     now: &Snapshot,
     value: fn(&MirrorMetrics) -> Option<Value<'static>>,

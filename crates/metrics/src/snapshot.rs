@@ -18,6 +18,7 @@ use drave_partition::compaction::throttle::CompactionTotals;
 use drave_partition::traffic::{self, Totals};
 use drave_protocol::cleaning_status::CleaningStatus;
 use drave_protocol::extensions::holds::Hold;
+use drave_protocol::extensions::waiting_records::WaitingRecords;
 use drave_storage::{DiskSpace, StoreActivity, Unpoisoned};
 
 use crate::mirrors::MirrorMetrics;
@@ -67,6 +68,7 @@ pub(crate) struct Snapshot {
     pub paused_groups: Vec<String>,
     /// Numbers of records that this broker has written to dead-letter queues, and has dropped.
     pub dead_letters: [(&'static str, u64); 2],
+    pub share_waiting_bytes: u64,
     pub mirrors: Vec<MirrorMetrics>,
     pub remote: drave_remote::metrics::Metrics,
     pub registry: drave_registry::Statistics,
@@ -146,6 +148,8 @@ pub(crate) struct GroupLag {
     pub seconds: Option<f64>,
     /// Records that were deleted before the group consumed them.
     pub expired: Option<i64>,
+    /// The waiting records of a share group whose configs make records wait.
+    pub waiting: Option<WaitingRecords>,
 }
 
 /// Values of one replica on this broker.
@@ -219,6 +223,7 @@ impl Snapshot {
                 [("written", &counts.written), ("dropped", &counts.dropped)]
                     .map(|(outcome, count)| (outcome, count.load(Ordering::Relaxed)))
             },
+            share_waiting_bytes: broker.partitions.share_queues.backlog_bytes() as u64,
             mirrors: MirrorMetrics::all(broker),
             remote: broker.remote.metrics(),
             registry: broker.registry.statistics(),
@@ -284,6 +289,7 @@ fn named(image: &Image, lags: Vec<Lag>) -> Vec<GroupLag> {
             partition: usize::try_from(lag.position.partition).ok(),
             committed: lag.position.offset,
             expired: lag.expired,
+            waiting: lag.waiting,
             records: lag.unread.map(|it| it.records),
             seconds: lag.unread.and_then(|it| it.seconds),
         })

@@ -41,6 +41,7 @@ use tokio::sync::Semaphore;
 use self::background::compaction::copies::PrefixCopies;
 use self::replica::compaction::throttle::Pace;
 use self::replica::disk::Disk;
+use self::replica::share::queue::QueueMemory;
 use self::replica::share::undeliverable::DeadLetterCounts;
 use self::requests::fetch_budget::FetchBudget;
 use self::requests::fetch_sessions::FetchSessions;
@@ -101,6 +102,7 @@ impl Partitions {
                 memory.fetch_sessions,
                 memory.fetch_session_partitions,
             ),
+            share_queues: QueueMemory::new(memory.share_queues),
             dead_letters: DeadLetterCounts::default(),
             fetch_budget: FetchBudget::new(memory.fetched),
             prefetcher: prefetch::Prefetcher::new(memory.read_ahead, store.never_blocks()),
@@ -124,12 +126,14 @@ impl Partitions {
             .set_side_data(PrefixCopies(Arc::downgrade(&partitions)));
         background::compaction::peers::serve(&partitions);
         requests::share::peers::serve(&partitions);
+        requests::share::waiting::serve(&partitions);
         follower_fetch::serve(&partitions);
         let manager = manager::Manager::new(Arc::clone(&partitions), raft, store, memory.queued);
         let tasks = vec![
             tokio::spawn(manager.run(metadata.watch())),
             tokio::spawn(background::retention::run(Arc::clone(&partitions))),
             tokio::spawn(background::producer_bounds::run(Arc::clone(&partitions))),
+            tokio::spawn(background::share_queues::run(Arc::clone(&partitions))),
             tokio::spawn(background::compaction::task::run(Arc::clone(&partitions))),
         ];
         *partitions.tasks.lock().unpoisoned() = tasks;

@@ -303,7 +303,7 @@ pub fn without_records(batch: &[u8]) -> Vec<u8> {
 }
 
 /// Recomputes the CRC of a batch.
-fn seal(batch: &mut [u8]) {
+pub(crate) fn seal(batch: &mut [u8]) {
     let crc = crc_fast::crc32_iscsi(&batch[CHECKED_FROM..]);
     CRC.put(batch, crc);
 }

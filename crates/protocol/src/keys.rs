@@ -1,10 +1,41 @@
-//! Checks that the records of a batch have keys, which compacted topics need.
+//! Checks that the records of a batch have keys, which compacted topics need, and reads a key.
 
 use std::hash::Hasher;
 
+use super::batches::Batch;
 use super::filter;
 use super::record_batch::{BatchError, RecordError};
 use crate::limits::RECORD_ERRORS_MAX;
+
+/// A hasher that keeps the start of its input, up to a number of bytes.
+#[derive(Clone)]
+struct Prefix(Vec<u8>, usize);
+
+impl Hasher for Prefix {
+    fn finish(&self) -> u64 {
+        0
+    }
+
+    fn write(&mut self, bytes: &[u8]) {
+        let length = bytes.len().min(self.1 - self.0.len());
+        self.0.extend_from_slice(&bytes[..length]);
+    }
+}
+
+/// Returns the first `bytes_max` bytes of the key at `offset`; `None` if the batch has no such key.
+pub fn prefix(batch: Batch<'_>, offset: i64, bytes_max: usize) -> Option<Vec<u8>> {
+    let (delta, mut found) = (offset.checked_sub(batch.base_offset())?, None);
+    let read = filter::visit(
+        batch.bytes,
+        &Prefix(Vec::new(), bytes_max),
+        |record, key| {
+            if record.has_key && record.offset_delta == delta {
+                found = Some(key.0);
+            }
+        },
+    );
+    read.ok().and(found)
+}
 
 /// A hasher that discards its input.
 #[derive(Clone)]

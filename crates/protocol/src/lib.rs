@@ -32,6 +32,7 @@ pub mod recompress;
 pub mod record_batch;
 pub mod record_copy;
 pub mod record_digests;
+pub mod record_page;
 pub mod record_times;
 pub mod records;
 mod request_guard;

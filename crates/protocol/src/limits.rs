@@ -25,5 +25,7 @@ pub const BATCH_SCHEMAS_MAX: usize = 1_000;
 /// Maximum size of one read in the search for a group's oldest unread record, unless the first
 /// batch is larger.
 pub(crate) const LAG_READ_BYTES_MAX: usize = 256 << 10;
+/// A page of decompressed records ends at this size, and holds no larger record.
+pub(crate) const RECORD_PAGE_BYTES_MAX: usize = 1 << 20;
 
 const _: () = assert!(DECOMPRESSED_BYTES_BASE < DECOMPRESSED_BYTES_MAX);

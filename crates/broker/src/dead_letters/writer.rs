@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use drave_base::limits::{DEAD_LETTERS_AT_ONCE_MAX, SHARE_READ_BYTES_MAX};
+use drave_base::limits::{DEAD_LETTERS_AT_ONCE_MAX, SHARE_READ_BYTES_MAX, SHARE_READ_BYTES_MIN};
 use drave_base::log_message_rate;
 use drave_partition::Partition;
 use drave_partition::isolation::Isolation;
 use drave_partition::log::ReadError;
 use drave_partition::log::read::ReadRange;
 use drave_partition::share::undeliverable::DeadLetter;
+use drave_protocol::batches::Batches;
 use kafka_protocol::ResponseError;
 use tracing::{debug, warn};
 
@@ -127,9 +128,38 @@ async fn read(
     letters: &[DeadLetter],
     to: &Destination,
 ) -> Option<Originals> {
+    let first = letters.first()?.offset;
+    let mut batches = read_batches(broker, replica, first, SHARE_READ_BYTES_MIN).await?;
+    if let Some(bytes) = larger_read(&batches, letters) {
+        batches = read_batches(broker, replica, first, bytes).await?;
+    }
+    let (letters, bytes_max) = (letters.to_vec(), to.batch_bytes_max);
+    let read = move || Originals::read(&batches, &letters, bytes_max);
+    broker.partitions.run_cpu_bound(read).await
+}
+
+/// Estimates the size of a read that covers more `letters` than `batches` do. Returns `None` if no
+/// further dead letter is within the largest read.
+fn larger_read(batches: &[u8], letters: &[DeadLetter]) -> Option<usize> {
+    let start = Batches::of(batches).next()?.base_offset();
+    let last = Batches::of(batches).last()?;
+    let end = last.base_offset() + last.offset_count();
+    let bytes_per_offset = batches.len().div_ceil((end - start).max(1) as usize);
+    let further = letters.iter().filter(|letter| letter.offset >= end);
+    let distances = further.map(|it| bytes_per_offset.saturating_mul((it.offset - start) as usize));
+    let distance = distances.filter(|it| *it < SHARE_READ_BYTES_MAX).max()?;
+    Some((distance + distance / 4 + batches.len()).min(SHARE_READ_BYTES_MAX))
+}
+
+async fn read_batches(
+    broker: &Broker,
+    replica: &Arc<Partition>,
+    offset: i64,
+    bytes_max: usize,
+) -> Option<Bytes> {
     let range = ReadRange {
-        offset: letters.first()?.offset,
-        bytes_max: SHARE_READ_BYTES_MAX,
+        offset,
+        bytes_max,
         at_least_one: true,
         isolation: Isolation::ReadUncommitted,
     };
@@ -143,18 +173,15 @@ async fn read(
     {
         read = Ok(remote.ok()?);
     }
-    let batches = match read {
-        Ok(records) => Bytes::from(records.chunks.concat()),
+    match read {
+        Ok(records) => Some(Bytes::from(records.chunks.concat())),
         // The records were deleted meanwhile.
-        Err(ReadError::OutOfRange { .. }) => return Some(Originals::default()),
+        Err(ReadError::OutOfRange { .. }) => Some(Bytes::new()),
         Err(error) => {
             debug!(%error, "can't read the source records of dead letters, retrying");
-            return None;
+            None
         }
-    };
-    let (letters, bytes_max) = (letters.to_vec(), to.batch_bytes_max);
-    let read = move || Originals::read(&batches, &letters, bytes_max);
-    broker.partitions.run_cpu_bound(read).await
+    }
 }
 
 /// Counts and logs dead letters that will never be written.
@@ -176,5 +203,36 @@ pub(super) fn note_loss(broker: &Broker, source: &Source, records: u64, reason: 
             withheld,
             "can't write to a share group's dead-letter queue; dropping the undeliverable records"
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use drave_protocol::new_batch::{NewBatch, NewRecord};
+
+    use super::*;
+
+    #[test]
+    fn the_source_read_grows_only_for_nearby_dead_letters() {
+        let record = NewRecord {
+            key: None,
+            value: Some(&[0; 1_000]),
+            headers: &[],
+        };
+        let mut batch = NewBatch::default();
+        batch.push(&record, usize::MAX);
+        let batch = batch.finish(0);
+        let read = |offsets: &[i64]| {
+            let letters = offsets.iter().map(|&offset| DeadLetter {
+                offset,
+                deliveries: 1,
+                is_rejected: true,
+            });
+            larger_read(&batch, &Vec::from_iter(letters))
+        };
+        assert_eq!(read(&[0]), None);
+        assert_eq!(read(&[0, 5_000]), None);
+        assert_eq!(read(&[0, 3, 8, 5_000]), Some(11 * batch.len()));
+        assert_eq!(read(&[0, 950]), Some(SHARE_READ_BYTES_MAX));
     }
 }

@@ -43,6 +43,7 @@ pub(super) async fn run(cluster: &Cluster, name: &str, output: OutputArgs) -> an
     }
     let mut silent = reading.offsets.iter().filter_map(silence_of);
     silent.try_for_each(|sentence| print_line(&sentence))?;
+    super::waiting::print(&reading.offsets)?;
     let Some(rebalances) = reading.rebalances.filter(|it| !it.is_empty()) else {
         return Ok(());
     };
@@ -140,6 +141,7 @@ mod tests {
                 owner: owner.cloned(),
                 fetched_seconds_ago,
                 is_watched,
+                waiting: None,
             };
             silence_of(&line)
         };

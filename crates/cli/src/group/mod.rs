@@ -6,6 +6,7 @@ mod delete_offsets;
 mod describe;
 mod pause;
 mod reset;
+mod waiting;
 
 use clap::Subcommand;
 use drave_admin::inspect::groups::{

@@ -153,7 +153,11 @@ pub(super) async fn describe(
     QueryParams(page): QueryParams<Page>,
 ) -> ApiResult<Value> {
     let load = async {
-        let mut read = group_lag::without_ages(&console.cluster(&caller), &group).await?;
+        let (cluster, permissions) = (console.cluster(&caller), console.permissions(&caller));
+        let mut read = group_lag::without_ages(&cluster, &group).await?;
+        // Without this check, the leaders would log a denial at each refresh.
+        let may_read = |topic: &str| permissions.allows(Operation::Read, Resource::Topic(topic));
+        group_lag::add_blocking_keys(&cluster, &mut read, may_read).await;
         add_ages(&console.broker, &mut read).await;
         let lines = || read.offsets.iter();
         let mut response = json!(read);
@@ -184,7 +188,7 @@ async fn add_ages(broker: &Broker, read: &mut GroupLag) {
         let position = Position {
             topic: image.topic(&line.topic)?.id,
             partition: line.partition,
-            offset: line.committed?,
+            offset: line.lag_offset(line.committed?),
         };
         Some((line, position))
     });

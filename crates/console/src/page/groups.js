@@ -49,6 +49,18 @@ const offsets = [
   { title: 'Last fetch', sort: 'fetched_seconds_ago', kind: 'number', cell: (it) => (it.fetched_seconds_ago === null ? '–' : `${seconds(it.fetched_seconds_ago)} ago`) },
 ];
 
+const blocking = (it) => html`${it.key === null ? 'The key' : html`<code>${it.key}</code>`} at offset ${it.offset} blocks ${counted(it.records, 'record')}`;
+
+const waiting = [
+  { title: 'Topic', cell: (it) => it.topic },
+  { title: 'Partition', kind: 'number', cell: (it) => it.partition },
+  { title: 'For backoff', kind: 'number', cell: (it) => number(it.waiting.backoff) },
+  { title: 'For key', kind: 'number', cell: (it) => number(it.waiting.key) },
+  { title: 'For timestamp', kind: 'number', cell: (it) => number(it.waiting.timestamp) },
+  { title: 'Blocking key', kind: 'long', cell: (it) => (it.waiting.blocking_key ? blocking(it.waiting.blocking_key) : '–') },
+  { title: 'Limit', cell: (it) => (it.waiting.limit_reached ? 'Reached: later records are delayed' : '–') },
+];
+
 const member = (it) => html`<span title=${it.member_id}>${it.instance_id ?? it.client_id ?? it.member_id} at ${it.host}</span>`;
 
 const rebalances = [
@@ -110,6 +122,9 @@ export function Group({ route, known }) {
       <${Table} label="Offsets by partition" columns=${offsets} rows=${answer.offsets} route=${route}
         empty=${answer.all ? 'No matching topics.' : 'The group has no committed offsets.'} />
       <${Pages} route=${route} found=${answer.found} />
+      ${answer.offsets.some((it) => it.waiting) &&
+      html`<h2>Waiting records</h2>
+        <${Table} label="Waiting records" columns=${waiting} rows=${answer.offsets.filter((it) => it.waiting)} />`}
       ${answer.rebalances &&
       html`<h2>Latest rebalances</h2>
         <${Table} label="Latest rebalances" columns=${rebalances} rows=${answer.rebalances} empty="The current coordinator has no record of a rebalance." />`}

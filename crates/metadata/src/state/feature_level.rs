@@ -84,6 +84,8 @@ pub const PACKS: FeatureLevel = FeatureLevel(8);
 pub const PROTOCOL_SWITCHES: FeatureLevel = FeatureLevel(11);
 /// From this level on a streams group can set its acceptable recovery lag.
 pub(crate) const RECOVERY_LAG: FeatureLevel = FeatureLevel(11);
+/// From this level on a share group can have a retry backoff, key order and scheduled delivery.
+pub(crate) const SHARE_QUEUES: FeatureLevel = FeatureLevel(14);
 /// From this level on a group can be paused.
 pub(crate) const PAUSED_GROUPS: FeatureLevel = FeatureLevel(14);
 /// The level that enables mirrors.

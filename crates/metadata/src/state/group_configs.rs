@@ -13,7 +13,7 @@ pub use self::bounds::Bounds;
 pub use self::offset_reset::OffsetReset;
 use crate::state::command::Refusal;
 use crate::state::feature_level::{
-    DEAD_LETTERS, FeatureLevel, PAUSED_GROUPS, RECOVERY_LAG, SHARE_RENEWAL_SWITCH,
+    DEAD_LETTERS, FeatureLevel, PAUSED_GROUPS, RECOVERY_LAG, SHARE_QUEUES, SHARE_RENEWAL_SWITCH,
 };
 use crate::state::image::Image;
 
@@ -51,6 +51,20 @@ pub const SHARE_OFFSET_RESET: &str = "share.auto.offset.reset";
 pub const SHARE_ISOLATION_LEVEL: &str = "share.isolation.level";
 /// `share.renew.acknowledge.enable`
 pub const SHARE_RENEWAL: &str = "share.renew.acknowledge.enable";
+/// `share.retry.backoff.ms`
+pub const SHARE_BACKOFF_MS: &str = "share.retry.backoff.ms";
+/// `share.retry.backoff.max.ms`
+pub const SHARE_BACKOFF_MAX_MS: &str = "share.retry.backoff.max.ms";
+/// The default of [`SHARE_BACKOFF_MAX_MS`]: 15 minutes.
+pub const SHARE_BACKOFF_MAX_MS_DEFAULT: i32 = 900_000;
+/// `share.ordering`
+pub const SHARE_ORDERING: &str = "share.ordering";
+/// The [`SHARE_ORDERING`] that delivers the records of each key in order.
+pub const BY_KEY: &str = "key";
+/// `share.delivery.time`
+pub const SHARE_DELIVERY_TIME: &str = "share.delivery.time";
+/// The [`SHARE_DELIVERY_TIME`] that delays each record until its timestamp.
+pub const BY_TIMESTAMP: &str = "timestamp";
 /// `streams.session.timeout.ms`
 pub const STREAMS_SESSION_TIMEOUT_MS: &str = "streams.session.timeout.ms";
 /// `streams.assignment.interval.ms`
@@ -169,6 +183,12 @@ pub const GROUP_CONFIGS: &[GroupConfig] = &[
         doc: "Maximum number of delivery attempts for a record in the share group.",
     },
     GroupConfig {
+        name: SHARE_DELIVERY_TIME,
+        default: GroupDefault::Text("immediate"),
+        doc: "When the share group delivers a record: immediate, or timestamp to delay each \
+            record until its timestamp.",
+    },
+    GroupConfig {
         name: SHARE_HEARTBEAT_INTERVAL_MS,
         default: GroupDefault::Setting("group.share.heartbeat.interval.ms"),
         doc: "Heartbeat interval for the members of the share group.",
@@ -178,6 +198,12 @@ pub const GROUP_CONFIGS: &[GroupConfig] = &[
         default: GroupDefault::Text("read_uncommitted"),
         doc: "Isolation level of the share group: read_uncommitted delivers records of open and \
             aborted transactions, and read_committed does not.",
+    },
+    GroupConfig {
+        name: SHARE_ORDERING,
+        default: GroupDefault::Text("none"),
+        doc: "Delivery order of the share group: none, or key to delay each record until all \
+            earlier records of its key in the partition are settled.",
     },
     GroupConfig {
         name: SHARE_LOCKS_MAX,
@@ -194,6 +220,17 @@ pub const GROUP_CONFIGS: &[GroupConfig] = &[
         name: SHARE_RENEWAL,
         default: GroupDefault::Switch(true),
         doc: "Whether members of the share group can renew their acquisition locks.",
+    },
+    GroupConfig {
+        name: SHARE_BACKOFF_MAX_MS,
+        default: GroupDefault::Int(SHARE_BACKOFF_MAX_MS_DEFAULT),
+        doc: "The retry backoff of the share group stops doubling at this value.",
+    },
+    GroupConfig {
+        name: SHARE_BACKOFF_MS,
+        default: GroupDefault::Int(0),
+        doc: "How long a released or expired record waits before its second delivery. The wait \
+            doubles with each further delivery. 0 disables the backoff.",
     },
     GroupConfig {
         name: SHARE_SESSION_TIMEOUT_MS,
@@ -294,6 +331,9 @@ pub fn check_level(name: &str, level: FeatureLevel) -> Result<(), Refusal> {
         DEAD_LETTER_TOPIC | DEAD_LETTER_COPIES => DEAD_LETTERS,
         STREAMS_RECOVERY_LAG => RECOVERY_LAG,
         SHARE_RENEWAL => SHARE_RENEWAL_SWITCH,
+        SHARE_BACKOFF_MS | SHARE_BACKOFF_MAX_MS | SHARE_ORDERING | SHARE_DELIVERY_TIME => {
+            SHARE_QUEUES
+        }
         _ => return Ok(()),
     };
     if level < needed {
@@ -321,6 +361,11 @@ pub fn check(name: &str, value: &str) -> Result<(), Refusal> {
         SHARE_ISOLATION_LEVEL => (
             [READ_COMMITTED, "read_uncommitted"].contains(&value),
             "must be read_committed or read_uncommitted",
+        ),
+        SHARE_ORDERING => (["none", BY_KEY].contains(&value), "must be none or key"),
+        SHARE_DELIVERY_TIME => (
+            ["immediate", BY_TIMESTAMP].contains(&value),
+            "must be immediate or timestamp",
         ),
         STREAMS_TAGS => {
             let mut seen = BTreeSet::new();
@@ -354,6 +399,7 @@ pub fn check(name: &str, value: &str) -> Result<(), Refusal> {
         STREAMS_STANDBYS
         | STREAMS_WARMUPS
         | STREAMS_INITIAL_DELAY_MS
+        | SHARE_BACKOFF_MS
         | ASSIGNMENT_INTERVAL_MS
         | SHARE_ASSIGNMENT_INTERVAL_MS
         | STREAMS_ASSIGNMENT_INTERVAL_MS => (

@@ -2,7 +2,7 @@
 
 use prometheus_client::metrics::MetricType;
 
-use crate::samples::{counters, held_bytes, per_lag, per_reason};
+use crate::samples::{counters, held_bytes, per_lag, per_reason, per_waiting_reason, whole};
 use crate::snapshot::Snapshot;
 use crate::types::{Sample, Series, Value};
 
@@ -68,6 +68,42 @@ pub(super) const SERIES: &[Series] = &[
         labels: &["group"],
         help: "1 for each group that has consumer.paused=true, reported by its coordinator.",
         samples: paused,
+    },
+    Series {
+        name: "share_waiting_records",
+        kind: MetricType::Gauge,
+        labels: &["group", "topic", "partition", "reason"],
+        help: "Records of a share group that wait for their retry backoff, an earlier record of \
+               their key, or their timestamp. Reported by the partition leader after the first \
+               fetch.",
+        samples: per_waiting_reason,
+    },
+    Series {
+        name: "share_blocking_key_records",
+        kind: MetricType::Gauge,
+        labels: &["group", "topic", "partition"],
+        help: "The most records of a share group that wait for one key.",
+        samples: |now| per_lag(now, |lag| Some(Value::Gauge(lag.waiting?.blocked_max))),
+    },
+    Series {
+        name: "share_waiting_limit_reached",
+        kind: MetricType::Gauge,
+        labels: &["group", "topic", "partition"],
+        help: "1 while a share group has no available record, and the limit of waiting records \
+               delays its later records.",
+        samples: |now| {
+            per_lag(now, |lag| {
+                Some(Value::Gauge(lag.waiting?.is_limit_reached.into()))
+            })
+        },
+    },
+    Series {
+        name: "share_waiting_bytes",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Memory that is charged for the records that share groups have read ahead on this \
+               broker.",
+        samples: |now| whole(Some(now.share_waiting_bytes)),
     },
     Series {
         name: "dead_letters",

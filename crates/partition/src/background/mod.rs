@@ -5,6 +5,7 @@ pub(crate) mod obsolete;
 pub(crate) mod producer_bounds;
 pub(crate) mod purge;
 pub(crate) mod retention;
+pub(crate) mod share_queues;
 
 use drave_protocol::cleaning_status::CleaningStatus;
 

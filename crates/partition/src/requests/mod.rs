@@ -41,6 +41,7 @@ use self::share::sessions::{SessionKey, ShareSessions, TopicPartition};
 use crate::replica::Partition;
 use crate::replica::compaction::throttle::Pace;
 use crate::replica::disk::Disk;
+use crate::replica::share::queue::QueueMemory;
 use crate::replica::share::settings::ShareSettings;
 use crate::replica::share::undeliverable::DeadLetterCounts;
 use crate::state::view::PartitionView;
@@ -64,6 +65,8 @@ pub struct Partitions {
     pub fetch_sessions: FetchSessions,
     /// Share sessions of this broker's share consumers.
     pub share_sessions: ShareSessions,
+    /// The memory of share groups whose records wait.
+    pub share_queues: Arc<QueueMemory>,
     /// Dead-letter counters, for metrics.
     pub dead_letters: DeadLetterCounts,
     /// Disk with the replicas.

@@ -20,6 +20,7 @@ pub mod replica_progress;
 pub mod report;
 pub mod stalled_replicas;
 pub mod starting_broker;
+pub mod waiting_records;
 
 /// [`starting_broker`], in the Metadata request.
 pub const STARTING_BROKER: i32 = 7_287;
@@ -65,6 +66,8 @@ pub const EXPIRED_RECORDS: i32 = 7_292;
 pub const REASSIGNMENT_OPTIONS: i32 = 7_286;
 /// The digests of `drave cluster verify`, in the DescribeLogDirs request and response.
 pub const VERIFY: i32 = 7_289;
+/// [`waiting_records`], in the partitions of the DescribeShareGroupOffsets response.
+pub const WAITING_RECORDS: i32 = 7_291;
 /// [`rebalances`], in the requests that describe groups, and in the groups of their responses.
 pub const REBALANCES: i32 = 7_290;
 /// [`group_pause`], in the requests that list or describe groups, and in their responses' groups.

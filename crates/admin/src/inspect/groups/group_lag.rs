@@ -1,5 +1,6 @@
 //! Computes a group's lag, in records and in time, and whether its members are fetching.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
@@ -14,11 +15,14 @@ use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use serde::Serialize;
 
 use super::share::Progress;
+use super::waiting::{Waiting, fetch_key};
 use super::{Member, fetch_offsets, members, oldest_unread, share};
 use crate::inspect::controller::REQUEST_TIMEOUT;
 
 /// A separate client id, so that this module's fetches are not attributed to a group member.
 const CLIENT_ID: &str = "drave-describe";
+/// Maximum number of partitions whose blocking key is fetched. Each fetch reads a batch.
+const BLOCKING_KEYS_MAX: usize = 16;
 
 /// A group with its offsets and lag.
 #[derive(Serialize)]
@@ -72,6 +76,16 @@ pub struct Line {
     /// Whether the leader reports which clients fetch.
     #[serde(skip)]
     pub is_watched: bool,
+    /// The waiting records of a share group whose configs make records wait.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waiting: Option<Waiting>,
+}
+
+impl Line {
+    /// The offset at which to measure the lag in seconds, if the group has read up to `offset`.
+    pub fn lag_offset(&self, offset: i64) -> i64 {
+        (self.waiting.as_ref()).map_or(offset, |it| it.lag_offset.max(offset))
+    }
 }
 
 struct Topic {
@@ -91,11 +105,39 @@ pub async fn of_group(cluster: &Cluster, name: &str) -> anyhow::Result<GroupLag>
     let ages = read.offsets.iter_mut().map(async |line| {
         if let (Some(1..), Some(leader), Some(unread)) = (line.lag, line.leader, &line.unread) {
             let at = (line.topic.as_str(), line.partition);
+            let unread = &(line.lag_offset(unread.start).min(unread.end)..unread.end);
             line.lag_seconds = oldest_unread::age_seconds(&fetching, leader, at, unread).await;
         }
     });
     join_all(ages).await;
+    add_blocking_keys(&fetching, &mut read, |_| true).await;
     Ok(read)
+}
+
+/// Fetches the keys that block the most records, in the topics that the caller `may_read`.
+pub async fn add_blocking_keys(
+    cluster: &Cluster,
+    read: &mut GroupLag,
+    may_read: impl Fn(&str) -> bool,
+) {
+    let mut fetches = Vec::new();
+    for line in &mut read.offsets {
+        let blocking = line
+            .waiting
+            .as_mut()
+            .and_then(|it| it.blocking_key.as_mut());
+        if let (Some(blocking), Some(leader)) = (blocking, line.leader)
+            && may_read(&line.topic)
+        {
+            let at = (line.topic.as_str(), line.partition);
+            fetches.push((blocking.records, async move {
+                blocking.key = fetch_key(cluster, leader, at, blocking.offset).await;
+            }));
+        }
+    }
+    fetches.sort_by_key(|(records, _)| Reverse(*records));
+    let (_, fetches): (Vec<_>, Vec<_>) = fetches.into_iter().take(BLOCKING_KEYS_MAX).unzip();
+    join_all(fetches).await;
 }
 
 /// Like [`of_group`] without the fetches: [`Line::lag_seconds`] is only set without lag.
@@ -109,13 +151,13 @@ pub async fn without_ages(cluster: &Cluster, name: &str) -> anyhow::Result<Group
         expired,
         offsets,
         lags,
+        waiting,
     } = if is_share {
         share::fetch_progress(cluster, name).await?
     } else {
         Progress {
             offsets: fetch_offsets(cluster, name).await?,
-            lags: BTreeMap::new(),
-            expired: BTreeMap::new(),
+            ..Progress::default()
         }
     };
     for (topic, partitions) in offsets {
@@ -134,7 +176,9 @@ pub async fn without_ages(cluster: &Cluster, name: &str) -> anyhow::Result<Group
     let lines = committed.into_iter().map(|(at, offset)| {
         let (owner, reported_lag) = (owners.get(&at).copied(), lags.get(&at).copied());
         let reported_expired = expired.get(&at).copied();
+        let waiting = waiting.get(&at).copied().map(Waiting::from);
         let mut line = topics[&at.0].line(at, offset, reported_lag, owner);
+        line.waiting = waiting;
         line.expired = reported_expired.or(line.expired);
         line
     });
@@ -226,6 +270,7 @@ impl Topic {
             owner: owner.cloned(),
             fetched_seconds_ago: fetched.map(|reader| reader.fetched_ms_ago as f64 / 1_000.0),
             is_watched: readers.is_some(),
+            waiting: None,
         }
     }
 }

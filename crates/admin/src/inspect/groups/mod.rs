@@ -7,6 +7,7 @@ pub mod of_topic;
 mod oldest_unread;
 pub mod share;
 pub mod streams;
+pub mod waiting;
 
 use drave_client::{ClientError, Cluster, check, str_bytes};
 use drave_protocol::extensions::group_pause::{self, PauseStatus};

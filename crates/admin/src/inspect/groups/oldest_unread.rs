@@ -45,7 +45,7 @@ pub(super) async fn age_seconds(
     search.seconds(unread.end, now_ms())
 }
 
-fn request((topic, partition): (&str, i32), read: Read) -> FetchRequest {
+pub(super) fn request((topic, partition): (&str, i32), read: Read) -> FetchRequest {
     let bytes_max = i32::try_from(read.bytes_max).unwrap_or(i32::MAX);
     let requested = FetchPartition::default()
         .with_partition(partition)

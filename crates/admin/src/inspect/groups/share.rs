@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use drave_client::{ByTopic, ClientError, Cluster, check, str_bytes};
 use drave_protocol::extensions::group_pause::PauseStatus;
+use drave_protocol::extensions::waiting_records::WaitingRecords;
 use drave_protocol::extensions::{EXPIRED_RECORDS, rebalances};
 use drave_protocol::newer_versions;
 use kafka_protocol::messages::alter_share_group_offsets_request::{
@@ -65,6 +66,7 @@ pub(crate) async fn describe_group(
 }
 
 /// The start offsets and lag of a share group.
+#[derive(Default)]
 pub struct Progress {
     /// The share-partition start offsets. The group has processed all records below them.
     pub offsets: Vec<TopicOffsets>,
@@ -73,6 +75,8 @@ pub struct Progress {
     pub(crate) lags: BTreeMap<(String, i32), i64>,
     /// The number of expired unread records of each partition that has any.
     pub(crate) expired: BTreeMap<(String, i32), i64>,
+    /// The waiting records of each partition whose leader reports them.
+    pub(crate) waiting: BTreeMap<(String, i32), WaitingRecords>,
 }
 
 /// Requests a share group's start offsets and lag from its coordinator.
@@ -88,13 +92,15 @@ pub async fn fetch_progress(cluster: &Cluster, name: &str) -> Result<Progress, C
     };
     let response = call_coordinator(cluster, name, &request, check).await?;
     let (mut offsets, mut lags) = (Vec::new(), BTreeMap::new());
-    let mut expired = BTreeMap::new();
+    let (mut expired, mut waiting) = (BTreeMap::new(), BTreeMap::new());
     for topic in response.groups.into_iter().flat_map(|group| group.topics) {
         for partition in &topic.partitions {
             let at = (topic.topic_name.to_string(), partition.partition_index);
             let field = partition.unknown_tagged_fields.get(&EXPIRED_RECORDS);
             let field = field.and_then(|it| <[u8; 8]>::try_from(&it[..]).ok());
             expired.extend(field.map(|it| (at.clone(), i64::from_be_bytes(it))));
+            let reported = WaitingRecords::decode(&partition.unknown_tagged_fields);
+            waiting.extend(reported.map(|it| (at.clone(), it)));
             lags.extend(newer_versions::lag(partition).map(|lag| (at, lag)));
         }
         let partitions = topic.partitions.iter();
@@ -105,6 +111,7 @@ pub async fn fetch_progress(cluster: &Cluster, name: &str) -> Result<Progress, C
         expired,
         offsets,
         lags,
+        waiting,
     })
 }
 

@@ -111,10 +111,12 @@ async fn describe_group(
     let coordinator = broker.groups.coordinator(&requested.group_id)?;
     coordinator.describe_assigned(&requested.group_id, GroupType::Share)?;
     let known = broker.partitions.shared_offsets(&requested.group_id).await;
+    let waiting = broker.partitions.waiting_records(&requested.group_id).await;
     let image = broker.metadata.image();
     let describe = |index: i32, at: TopicPartition| {
         let offset = known.by_partition.get(&at);
         let mut described = DescribeShareGroupOffsetsResponsePartition::default()
+            .with_unknown_tagged_fields(waiting.get(&at).map(|it| it.encode()).unwrap_or_default())
             .with_partition_index(index)
             .with_start_offset(offset.map_or(-1, |offset| offset.start_offset))
             .with_leader_epoch(offset.map_or(0, |offset| offset.leader_epoch))

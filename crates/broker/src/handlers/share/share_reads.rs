@@ -4,6 +4,8 @@
 //! little larger than the previous delivery, and is repeated with a higher limit if it has too few
 //! records.
 
+mod queue;
+
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
@@ -15,6 +17,7 @@ use drave_partition::fetch_budget::BudgetPermit;
 use drave_partition::log::read::ReadRange;
 use drave_partition::share::Sharing;
 use drave_partition::share::acquisitions::{AcquiredRange, AcquisitionLimits, FetchedBatch};
+use drave_partition::share::queue::{Demand, QueueRules};
 use drave_partition::share::ranges::Span;
 use drave_partition::share::sessions::TopicPartition;
 use drave_partition::view::PartitionView;
@@ -79,7 +82,7 @@ pub(crate) struct Seen {
     pub end_offset: i64,
     pub sharing: Arc<Sharing>,
     pub releases: u64,
-    /// When the next acquisition lock expires.
+    /// When the next acquisition lock expires, or a waiting record may be due.
     pub next_deadline: Option<Instant>,
 }
 
@@ -122,6 +125,35 @@ pub(crate) async fn deliver(
         is_response_empty: has_none,
     };
     let bytes_max = bytes_left.min(SHARE_READ_BYTES_MAX);
+    // The member's settings date from the start of its request, so they could bypass a new queue.
+    let rules = QueueRules::of(&partitions.image(), &member.group);
+    if let Some(rules) = rules {
+        let end_offset = replica.view.end_offset(settings.isolation);
+        let demand = Demand {
+            member: Arc::clone(&member.id),
+            limits: wanted,
+            lock_ms: settings.lock.as_millis() as u64,
+            end_offset: replica.view.end_offset(rules.isolation),
+            read_from: 0,
+            deliver_from: 0,
+        };
+        let source = (&replica, &sharing);
+        let outcome = queue::deliver(partitions, remote, source, rules, demand, bytes_max);
+        // Boxed, so that the fetches of other groups don't pay for the size of this future.
+        return Ok(match Box::pin(outcome).await? {
+            queue::Outcome::Records(delivered) => Delivery::Records(delivered),
+            queue::Outcome::Wait(retry_at) => Delivery::Nothing(Seen {
+                end_offset,
+                releases,
+                next_deadline: retry_at
+                    .into_iter()
+                    .chain(shares.next_deadline(&sharing))
+                    .min(),
+                view: Arc::clone(&replica.view),
+                sharing: Arc::clone(&sharing),
+            }),
+        });
+    }
     let mut bytes = (*reading + *reading / 4).max(SHARE_READ_BYTES_MIN);
     let mut end_offset;
     loop {

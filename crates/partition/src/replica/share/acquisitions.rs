@@ -31,6 +31,17 @@ enum Hold {
     Committing,
 }
 
+/// Whether a record can be acquired.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Status {
+    /// The record can be acquired, after this number of failed deliveries.
+    Available { failures: u16 },
+    /// The record is acquired, or its new state is being committed.
+    Held,
+    /// The record is settled or deleted, or waits for the dead-letter queue.
+    Finished,
+}
+
 /// Acquired records of one revision of a share-partition.
 #[derive(Debug, Default)]
 pub(crate) struct Acquisitions {
@@ -109,6 +120,18 @@ impl AcquiredRange {
     pub fn is_isolated(&self, deliveries_max: u16) -> bool {
         isolated_count(1, self.deliveries - 1, deliveries_max).is_some()
     }
+
+    /// Appends the records to the ranges of a response, each of about `range_records` records.
+    pub(super) fn append_to(self, ranges: &mut Vec<AcquiredRange>, range_records: i64) {
+        match ranges.last_mut().filter(|last| {
+            last.span.end == self.span.start
+                && last.deliveries == self.deliveries
+                && last.span.len() < range_records
+        }) {
+            Some(last) => last.span.end = self.span.end,
+            None => ranges.push(self),
+        }
+    }
 }
 
 impl Acquisitions {
@@ -142,6 +165,41 @@ impl Acquisitions {
                 Some(end) => offset = end,
                 None => return offset,
             }
+        }
+    }
+
+    pub(super) fn status(&self, stored: &SharePartition, offset: i64) -> Status {
+        match stored.records.get(offset) {
+            _ if offset < stored.start_offset => Status::Finished,
+            Some(RecordState::Settled | RecordState::Archiving { .. }) => Status::Finished,
+            _ if self.holds.get(offset).is_some() => Status::Held,
+            Some(RecordState::Available { deliveries }) => Status::Available {
+                failures: *deliveries,
+            },
+            None => Status::Available { failures: 0 },
+        }
+    }
+
+    /// Locks records for a member.
+    pub(super) fn lock(&mut self, range: AcquiredRange, member: &Arc<str>, until: Millis) {
+        let hold = Hold::Acquired {
+            member: Arc::clone(member),
+            deliveries: range.deliveries,
+            until,
+        };
+        self.holds.set(range.span, hold);
+    }
+
+    /// Adds the changes that settle the available offsets of `span`, which no consumer reads.
+    pub(super) fn skip(
+        &mut self,
+        stored: &SharePartition,
+        span: Span,
+        changes: &mut Ranges<RecordState>,
+    ) {
+        for (span, _) in self.available(stored, span) {
+            self.holds.set(span, Hold::Committing);
+            changes.set(span, RecordState::Settled);
         }
     }
 
@@ -221,10 +279,7 @@ impl Acquisitions {
             } else {
                 (hole.0, batch.span.end)
             };
-            for (span, _) in self.available(stored, Span { start, end }) {
-                self.holds.set(span, Hold::Committing);
-                unreadable.set(span, RecordState::Settled);
-            }
+            self.skip(stored, Span { start, end }, &mut unreadable);
             if !batch.is_readable {
                 continue;
             }
@@ -250,20 +305,9 @@ impl Acquisitions {
                 capacity -= span.len();
                 count += span.len();
                 let deliveries = deliveries.saturating_add(1);
-                let hold = Hold::Acquired {
-                    member: Arc::clone(member),
-                    deliveries,
-                    until,
-                };
-                self.holds.set(span, hold);
-                match acquired.last_mut().filter(|last| {
-                    last.span.end == span.start
-                        && last.deliveries == deliveries
-                        && last.span.len() < wanted.range_records
-                }) {
-                    Some(last) => last.span.end = span.end,
-                    None => acquired.push(AcquiredRange { span, deliveries }),
-                }
+                let range = AcquiredRange { span, deliveries };
+                self.lock(range, member, until);
+                range.append_to(&mut acquired, wanted.range_records);
             }
         }
         (acquired, unreadable)
@@ -330,12 +374,8 @@ impl Acquisitions {
         self.begin_commit(&changes);
         let member: Arc<str> = member.into();
         for (span, deliveries) in renewed {
-            let hold = Hold::Acquired {
-                member: Arc::clone(&member),
-                deliveries,
-                until: now.saturating_add(lock_ms),
-            };
-            self.holds.set(span, hold);
+            let range = AcquiredRange { span, deliveries };
+            self.lock(range, &member, now.saturating_add(lock_ms));
         }
         Ok(changes)
     }
@@ -430,7 +470,7 @@ fn end_of_isolated(stored: &SharePartition, start: i64, deliveries_max: u16) -> 
 /// Returns how many of `records` consecutive records with `failures` failed deliveries one response
 /// may contain, or `None` for no limit. The count shrinks from half the delivery limit on, and is 1
 /// for the last attempt, so a poison record never causes another record to be archived.
-fn isolated_count(records: i64, failures: u16, deliveries_max: u16) -> Option<i64> {
+pub(super) fn isolated_count(records: i64, failures: u16, deliveries_max: u16) -> Option<i64> {
     if failures > 0 && failures.saturating_add(1) >= deliveries_max {
         return Some(1);
     }

@@ -9,7 +9,7 @@
 //! An acquired record is locked until its member acknowledges it, the member leaves, or the lock
 //! expires. The record's new state is committed to the partition's log before the response is sent,
 //! and the record can't be acquired in the meantime. The start offset advances past settled
-//! (acknowledged or archived) records.
+//! (acknowledged or archived) records. Group configs can make records wait in a [`queue`].
 //!
 //! The group coordinator is not involved in delivery. It queries the partition leaders for the
 //! group's offsets ([`peers`]), and changes them with [`tickets`].
@@ -23,6 +23,7 @@
 pub mod acquisitions;
 mod commits;
 mod drain;
+pub mod queue;
 pub mod settings;
 #[cfg(test)]
 mod tests;
@@ -47,6 +48,7 @@ use self::acquisitions::{
 };
 pub use self::commits::Pending;
 use self::commits::{Basis, Commits};
+use self::queue::Queue;
 use self::settings::ShareSettings;
 use self::tickets::Ticket;
 use self::undeliverable::{DeadLetter, DeliveryRules};
@@ -97,6 +99,8 @@ pub struct Sharing {
     /// The only leader epoch in which the acquisitions are valid.
     pub leader_epoch: i32,
     acquisitions: Mutex<Acquisitions>,
+    /// Exists only if the group's configs make records wait.
+    queue: Mutex<Option<Queue>>,
     /// Held by the fetch that is reading, because a concurrent fetch would read the same records.
     /// The value is the number of bytes that the last delivery needed, which sizes the next read.
     pub reading: AsyncMutex<usize>,
@@ -116,6 +120,7 @@ impl Sharing {
             group: group.to_owned(),
             leader_epoch,
             acquisitions: Mutex::default(),
+            queue: Mutex::default(),
             reading: AsyncMutex::default(),
             waiters: Waiters::default(),
             releases: AtomicU64::new(0),
@@ -135,10 +140,13 @@ impl Sharing {
 
     /// Called when changes are in the stored state.
     fn committed(&self, revision: u64, changes: &Ranges<RecordState>) {
-        self.lock().committed(revision, changes);
+        let mut acquisitions = self.lock();
+        acquisitions.committed(revision, changes);
+        let has_queue = self.unlocked(changes.iter().map(|(span, _)| span));
+        drop(acquisitions);
         let mut states = changes.iter().map(|(_, state)| *state);
         let has_released = states.any(|state| matches!(state, RecordState::Available { .. }));
-        if self.is_full.swap(false, Ordering::SeqCst) || has_released {
+        if self.is_full.swap(false, Ordering::SeqCst) || has_released || has_queue {
             self.wake();
         }
     }
@@ -342,6 +350,8 @@ impl Shares {
         acquired_max: i64,
     ) -> Result<Option<i64>, ShareError> {
         self.commits.with_tickets(|it| it.revoke(&sharing.group));
+        // A queue from earlier configs would miss the following acquisition.
+        sharing.discard_queue();
         self.with(sharing, |acquisitions, stored| {
             let is_full = acquisitions.unfinished_count(stored) >= acquired_max;
             if is_full {
@@ -423,6 +433,7 @@ impl Shares {
     pub fn take_back(&self, sharing: &Sharing, member: &str, acquired: &[AcquiredRange]) {
         let taken = self.with(sharing, |acquisitions, _| {
             acquisitions.take_back(member, acquired);
+            sharing.unlocked(acquired.iter().map(|range| range.span));
         });
         // If this fails, a new leader makes all records available.
         if taken.is_ok() {

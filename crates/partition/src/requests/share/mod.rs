@@ -2,3 +2,4 @@
 
 pub mod peers;
 pub mod sessions;
+pub(crate) mod waiting;

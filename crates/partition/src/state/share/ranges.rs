@@ -92,6 +92,12 @@ impl<V: Clone + PartialEq> Ranges<V> {
         Some((Span { start, end }, value))
     }
 
+    /// Returns the value of `offset`.
+    pub(crate) fn get(&self, offset: i64) -> Option<&V> {
+        let (_, (end, value)) = self.0.range(..=offset).next_back()?;
+        (offset < *end).then_some(value)
+    }
+
     /// The ranges that overlap `span`, clipped to it.
     pub(crate) fn within(&self, span: Span) -> impl Iterator<Item = (Span, &V)> {
         let first = self.at_or_after(span.start).map(|(first, _)| first.start);
