@@ -13,7 +13,7 @@ use uuid::Uuid;
 use super::account::{Account, Cause, Row};
 
 /// The largest encoding of a [`Position`] with its partition index.
-const POSITION_BYTES: usize = 24;
+const POSITION_BYTES: usize = 43;
 
 /// A mirror's last comparison with its source.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,6 +46,34 @@ pub struct Position {
     pub source: i64,
     /// The last copied offset, at which the group resumes or has resumed in this cluster.
     pub copied: Option<i64>,
+    /// How far the group has since read here, up to `source`.
+    reread_to: Option<i64>,
+    /// The offsets that the group had read in both clusters before the last copy.
+    repeated: u64,
+}
+
+impl Position {
+    /// Records a comparison. `copied` is set if the local offset is now a copy, and `own` if the
+    /// group has committed it here.
+    pub fn update(&mut self, source: i64, copied: Option<i64>, own: Option<i64>) {
+        if copied.is_some()
+            && let Some((to, from)) = self.reread_to.take().zip(self.copied)
+        {
+            self.repeated = self.repeated.saturating_add(excess(to, from));
+        }
+        (self.source, self.copied) = (source, copied.or(self.copied));
+        self.reread_to = own.map(|it| it.min(source)).or(self.reread_to);
+    }
+
+    /// Whether the position matters even after the source has deleted its offset.
+    pub fn has_cost(&self) -> bool {
+        let is_uncounted = self.reread_to.is_some();
+        self.repeated > 0 || self.copied.map_or(is_uncounted, |at| at != self.source)
+    }
+}
+
+fn excess(high: i64, low: i64) -> u64 {
+    high.saturating_sub(low).max(0).unsigned_abs()
 }
 
 impl Comparison {
@@ -99,7 +127,6 @@ impl ComparedTopic {
         copied_end: impl Fn(i32) -> Option<i64>,
         account: &mut Account,
     ) {
-        let excess = |high: i64, low: i64| high.saturating_sub(low).max(0).unsigned_abs();
         let records = Row::new(Some(name), None, Cause::RecordsNotCopied);
         account.add(records.clone().unknown(!self.is_current));
         for (index, source_end) in &self.ends {
@@ -116,7 +143,7 @@ impl ComparedTopic {
                 let offsets = row(Cause::OffsetsNotCopied);
                 account.add(match position.copied {
                     Some(at) => offsets
-                        .repeated(excess(read, at))
+                        .repeated(excess(read, at).saturating_add(position.repeated))
                         .lost(excess(at, position.source)),
                     None => offsets.unknown(true),
                 });
@@ -130,11 +157,13 @@ mod tests {
     use super::*;
 
     fn topic(source: i64, copied: Option<i64>) -> ComparedTopic {
+        let mut position = Position::default();
+        position.update(source, copied, None);
         ComparedTopic {
             is_promoted: false,
             is_current: true,
             ends: [(0, 110)].into(),
-            groups: [("g".to_owned(), [(0, Position { source, copied })].into())].into(),
+            groups: [("g".to_owned(), [(0, position)].into())].into(),
         }
     }
 
@@ -153,6 +182,17 @@ mod tests {
             let mut account = Account::default();
             topic(source, copied).count("t", |_| Some(100), &mut account);
             assert_eq!(account, Account::from_iter([lost.clone(), expected]));
+        }
+    }
+
+    #[test]
+    fn a_copy_that_replaces_a_local_commit_keeps_the_records_that_were_read_twice() {
+        let mut position = Position::default();
+        position.update(20, Some(20), None);
+        position.update(57, None, Some(50));
+        for source in [57, 60] {
+            position.update(source, Some(source), None);
+            assert_eq!((position.repeated, position.has_cost()), (30, true));
         }
     }
 

@@ -66,7 +66,9 @@ impl Control<'_> {
                 let groups = &mut self.comparison.topics.entry(key.0).or_default().groups;
                 let positions = groups.entry(group.clone()).or_default();
                 let it = positions.entry(key.1).or_default();
-                (it.source, it.copied) = (*source, outcome.copied.get(key).copied().or(it.copied));
+                let local = targets.stored.get(&group).and_then(|it| it.get(key));
+                let own = local.filter(|it| !it.is_imported).map(|it| it.offset);
+                it.update(*source, outcome.copied.get(key).copied(), own);
                 is_exact &= it.copied == Some(*source);
                 // The source's retention raises a share group's offset, which is not a commit.
                 let is_expired = listed.is_share && *source == targets.log_start(key);
@@ -122,8 +124,7 @@ impl Control<'_> {
                 positions.retain(|index, it| match (*id, *index) {
                     key if source.is_some_and(|it| it.contains_key(&key)) => true,
                     key if obsolete.is_some_and(|it| it.contains(&key)) => false,
-                    _ if !self.comparison.has_all_groups => true,
-                    _ => it.copied.is_some_and(|at| at != it.source),
+                    _ => !self.comparison.has_all_groups || it.has_cost(),
                 });
             }
         }
