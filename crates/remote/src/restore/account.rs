@@ -53,11 +53,12 @@ fn not_uploaded(topic: &str, backup: &PartitionBackup) -> Row {
 
 /// What the catalog lacks for a restore of the whole cluster.
 pub(super) fn of_cluster(catalog: &Catalog, to_point: bool) -> Account {
-    let (is_atomic, at_ms) = match catalog.transactions {
-        Transactions::ConsistentAt(at_ms) if to_point => (true, at_ms),
-        other => (other == Transactions::Unused, catalog.taken_at_ms),
+    let is_atomic = match catalog.transactions {
+        Transactions::ConsistentAt(_) => to_point,
+        other => other == Transactions::Unused,
     };
-    let offsets_at_ms = catalog.offsets_at_ms().min(at_ms);
+    // Group offsets and the positions of connectors do not wait for an overdue upload.
+    let overdue = 1..catalog.caught_up_at_ms();
     let mut account = Account::from_iter([
         Row::new(None, None, Cause::PartialTransactions).unknown(!is_atomic),
         Row::new(None, None, Cause::NotUploaded).unknown(catalog.cluster.is_none()),
@@ -67,7 +68,7 @@ pub(super) fn of_cluster(catalog: &Catalog, to_point: bool) -> Account {
         let is_predecessor = topic.deleted_at_ms.is_some();
         account.add(row(Cause::BeforeAdoption).unknown(is_predecessor));
         for it in &topic.partitions {
-            let is_behind = !is_predecessor && (1..offsets_at_ms).contains(&it.complete_at_ms);
+            let is_behind = !is_predecessor && overdue.contains(&it.complete_at_ms);
             account.add(not_uploaded(&topic.name, it).unknown(is_behind));
             account.add(row(Cause::PartialTransactions).unknown(it.is_mirrored));
         }
@@ -132,12 +133,11 @@ mod tests {
     }
 
     #[test]
-    fn a_lagging_upload_is_unknown_only_if_group_offsets_are_ahead_of_it() {
-        for (point_ms, unknown) in [(NOW_MS - 1, false), (NOW_MS, true)] {
+    fn a_lagging_upload_is_unknown_only_if_it_is_overdue() {
+        for (lag_ms, unknown) in [(2_000, false), (2_001, true)] {
             let mut catalog = catalog(1, 0..20);
-            catalog.transactions = Transactions::ConsistentAt(point_ms);
             let backup = &mut catalog.topics.get_mut(&Uuid::nil()).unwrap().partitions[0];
-            (backup.complete_at_ms, backup.awaited) = (NOW_MS - 1, Some((25, NOW_MS)));
+            (backup.complete_at_ms, backup.awaited) = (NOW_MS - lag_ms, Some((25, NOW_MS)));
             let row = Row::new(Some("topic"), None, Cause::NotUploaded).lost(5);
             assert_eq!(of_cluster(&catalog, true).rows(), [row.unknown(unknown)]);
         }

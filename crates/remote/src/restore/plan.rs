@@ -228,6 +228,7 @@ async fn count(
         account.add(not_uploaded(SCHEMAS_TOPIC).unknown(schemas::may_be_missing(catalog)));
     }
     let unknown = account.rows().iter().filter(|it| it.unknown);
+    let unknown = unknown.filter(|it| !choice.consistent || it.cause != Cause::NotUploaded);
     if let (1.., rows) = summarize(unknown.map(Row::to_string))
         && !(choice.accept_unknown || options.latest || options.skip_missing)
     {

@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use drave_admin::operate::restore::{Command, Event, Terminal};
 use drave_metadata::remote_api::{Action, Query};
 use drave_metadata::restore_api::{Choice, Options, Progress, Request};
+use drave_metadata::state::account::Cause;
 use drave_protocol::extensions::REMOTE;
 use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
@@ -88,9 +89,11 @@ pub(super) async fn repeat(
             Ok(Ok(report)) => match report.progress {
                 Some(progress) => {
                     let account = progress.account.as_ref().context("there is no account")?;
+                    let mut unknown = account.rows().iter().filter(|it| it.unknown);
+                    let is_chosen = command.choice.consistent;
                     let accepts = command.choice.accept_unknown || command.options.latest;
                     ensure!(
-                        accepts || !account.has_unknown(),
+                        accepts || unknown.all(|it| is_chosen && it.cause == Cause::NotUploaded),
                         "no flag accepts {account:?}"
                     );
                     return Ok((progress, command));
