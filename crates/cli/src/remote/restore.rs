@@ -24,6 +24,8 @@ use crate::unsafe_change::UnsafeChange;
 
 const WAITING: &str =
     "waiting for up to one backup interval, to check that the original has stopped";
+const HOLD: &str = "Retention is on hold for 24 hours, and then deletes all expired records: see \
+                    `drave topic holds`.";
 const CONTINUES: &str = "the restore continues in the cluster: repeat the command to follow it, or \
                          run `drave remote restore --cancel`";
 
@@ -350,7 +352,7 @@ fn print_report(
     print_line(&format!("{verb} {topics} from {}{adopted}.", progress.url))?;
     // Accounts and holds need the same feature level.
     if progress.account.is_some() && !was_finished {
-        print_line("Retention is on hold for 24 hours: see `drave topic holds`.")?;
+        print_line(HOLD)?;
     }
     if let Some(gaps) = list_gaps(&progress) {
         print_message("warning", &format!("these records are missing:{gaps}"));
