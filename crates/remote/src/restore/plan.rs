@@ -216,6 +216,7 @@ async fn count(
     let mut account = Account::default();
     let not_uploaded = |topic| Row::new(Some(topic), None, Cause::NotUploaded);
     if let Some(topic) = restore.request.topic.as_deref() {
+        let topic = restore.request.new_name.as_deref().unwrap_or(topic);
         account.add(not_uploaded(topic).unknown(catalog.cluster.is_none()));
     } else if schemas::may_be_missing(catalog) && !options.skip_missing {
         return Err(refused(
