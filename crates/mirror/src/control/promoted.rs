@@ -46,7 +46,7 @@ fn source_partitions(topic: &TopicStatus, layout: &Layout) -> usize {
     (listed.filter(|it| *it > 0)).unwrap_or(topic.partitions.len())
 }
 
-/// Records the source's log end offsets. After a promotion, they never decrease.
+/// Records the source's log end offsets. After a promotion or a stop, they never decrease.
 pub(super) fn record(
     topic: &TopicStatus,
     layout: &Layout,
@@ -54,10 +54,11 @@ pub(super) fn record(
     to: &mut ComparedTopic,
 ) {
     to.is_current = topic.stopped().next().is_none();
+    let may_shrink = to.is_current && !to.is_promoted;
     for index in 0..source_partitions(topic, layout) as i32 {
         let end = to.ends.entry(index).or_default();
         match report.bounds.get(&(topic.name.clone(), index)) {
-            Some(Ok(it)) if it.log_end >= *end || !to.is_promoted => *end = it.log_end,
+            Some(Ok(it)) if it.log_end >= *end || may_shrink => *end = it.log_end,
             _ => to.is_current = false,
         }
     }
