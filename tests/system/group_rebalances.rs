@@ -2,6 +2,7 @@
 
 mod member;
 mod patterns;
+mod pause;
 mod settings;
 
 use serde_json::Value;

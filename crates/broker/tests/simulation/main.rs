@@ -13,6 +13,7 @@
 //! 5,000,001 on [`registry`], those from 6,000,001 on [`client_rules`], those from 7,000,001 on
 //! [`operator_commands`], and those from 8,000,001 on [`remote::history`].
 //! Those from 15,000,001 on run [`job_queue`].
+//! Seeds from 12,000,001 on run [`live_resets`].
 
 #![allow(clippy::unwrap_used, reason = "a test program")]
 
@@ -32,6 +33,7 @@ mod history;
 mod in_sync;
 mod job_queue;
 mod links;
+mod live_resets;
 mod members;
 mod mirror;
 mod operator_commands;
@@ -60,7 +62,7 @@ const SEEDS: u64 = 5;
 /// Runs a seed. Returns its summary and its violation.
 type Scenario = fn(u64) -> (String, Option<String>);
 /// The scenarios other than the main one, in ascending order of their seeds.
-const SCENARIOS: [(u64, Scenario); 9] = [
+const SCENARIOS: [(u64, Scenario); 10] = [
     (mirror::SEED_BASE, mirror::run),
     (remote::SEED_BASE, remote::run),
     (overload::SEED_BASE, overload::run),
@@ -69,6 +71,7 @@ const SCENARIOS: [(u64, Scenario); 9] = [
     (client_rules::SEED_BASE, client_rules::run),
     (operator_commands::SEED_BASE, operator_commands::run),
     (remote::history::SEED_BASE, remote::history::run),
+    (live_resets::SEED_BASE, live_resets::run),
     (job_queue::SEED_BASE, job_queue::run),
 ];
 

@@ -1,5 +1,7 @@
 //! Scenarios of one group with simulated time.
 
+mod pause;
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;

@@ -24,7 +24,7 @@
 //! | 11 | disabled group protocols; markers that name their transaction; shared topic lists, assignment epochs, downgrades and per-commit retention in groups; repacking and repair of remote objects; tickets, initial partition counts and disabled lock renewal in share groups; durable stops, resyncs, armed promotions, ACL owners and named secrets of mirrors; catalogs of version 2; the gaps of a restore |
 //! | 12 | conditional append; the schema registry, schema validation and the mirroring of schemas |
 //! | 13 | planned reassignments that name their premises; catalogs of version 4; snapshots of group offsets; mirrors that follow group offsets after a promotion, and skip schema ids; retained schema versions and `validateNewSchemas` |
-//! | 14 | the level in the identity of each data directory; recoveries that fence unknown directories; retention holds; the count of expired records of share groups; the accounts of restores and mirrors |
+//! | 14 | the level in the identity of each data directory; recoveries that fence unknown directories; paused groups; retention holds; the count of expired records of share groups; the accounts of restores and mirrors |
 
 use drave_raft::Levels;
 use serde::{Deserialize, Serialize};

@@ -1,0 +1,204 @@
+"""Checks that the groups of all clients continue at the target of a reset.
+
+All groups read one topic, and have the same coordinator, so each kill affects all of them. A
+driver takes BOOTSTRAP CLIENT MODE..., runs two members of the group CLIENT.MODE for each mode, and
+prints "GROUP PARTITION OFFSET" for each record. The members commit automatically. rskafka has no
+consumer groups.
+"""
+
+import os
+import subprocess
+import sys
+import threading
+import time
+from collections import defaultdict
+from collections.abc import Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import ExitStack
+from pathlib import Path
+
+from clusters import Cluster, drave_cluster, has_started, log, wait_for, work_directory
+from confluent_kafka import Producer
+
+HERE = Path(__file__).parent
+CLIENTS, BUILT = os.environ["CLIENTS"], os.environ["BUILT"]
+TOPIC, PARTITIONS, BACKLOG = "orders", 2, 200
+READ_SECONDS = 120
+CLASSIC = ["eager", "cooperative", "eager-static", "cooperative-static"]
+CONSUMER = ["consumer", "consumer-static"]
+JAVA = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp"]
+PYTHON = [sys.executable, "-B", f"{HERE}/members.py"]
+GO = [f"{BUILT}/members"]
+NODE = [f"{CLIENTS}/node/node_modules/.bin/node", f"{HERE}/members.cjs"]
+DRIVERS = {
+    "java": ([*JAVA, f"{BUILT}:{CLIENTS}/java/libs/*", "Members"], [*CLASSIC, *CONSUMER, "share"]),
+    "java-3.9": ([*JAVA, f"{BUILT}:{CLIENTS}/java/earlier/*", "Members"], CLASSIC + CONSUMER),
+    "librdkafka": (PYTHON, [*CLASSIC, *CONSUMER, "share"]),
+    "kafka-python": (PYTHON, CLASSIC),
+    "aiokafka": (PYTHON, ["eager", "eager-static"]),
+    "franz-go": (GO, [*CLASSIC, *CONSUMER, "share"]),
+    "sarama": (GO, ["eager", "eager-static"]),
+    "kafka-go": (GO, ["eager"]),
+    "kafkajs": (NODE, ["eager"]),
+    "platformatic": (NODE, ["eager", "eager-static", *CONSUMER]),
+    "confluent-js": (["node", NODE[1]], CLASSIC + CONSUMER),
+    "kcat": (["kcat"], CLASSIC),
+}
+STEPS = ["the pause", "one generation", "the drain", "the reset", "the resumption"]
+
+
+def commands(client: str, bootstrap: str) -> Iterator[list[str]]:
+    program, modes = DRIVERS[client]
+    if client != "kcat":
+        yield [*program, bootstrap, client, *modes]
+        return
+    for mode in modes:
+        assignor = "cooperative-sticky" if "cooperative" in mode else "range"
+        for member in "ab":
+            yield [
+                *program,
+                *["-uE", "-b", bootstrap, "-G", f"kcat.{mode}", "-f", f"kcat.{mode} %p %o\n"],
+                f"-Xpartition.assignment.strategy={assignor}",
+                *([f"-Xgroup.instance.id={member}"] if "static" in mode else []),
+                TOPIC,
+            ]
+
+
+class Checker:
+    """The operator of all groups. A group that fails is left out of the later rounds."""
+
+    def __init__(self, drave: Cluster, groups: list[str]) -> None:
+        self.drave, self.groups = drave, groups
+        self.failures: list[str] = []
+        self.pool = ThreadPoolExecutor(len(groups))
+        self.read: dict[tuple[str, int], list[int]] = defaultdict(list)
+        self.end = 0
+        self.target = BACKLOG - 10
+
+    def produce(self) -> None:
+        producer = Producer(
+            {"bootstrap.servers": self.drave.bootstrap, "enable.idempotence": True, "log_level": 0}
+        )
+        while True:
+            for partition in range(PARTITIONS):
+                producer.produce(TOPIC, b"order", partition=partition)
+            producer.flush()
+            self.end += 1
+            time.sleep(0 if self.end < BACKLOG else 0.5)
+
+    def collect(self, driver: subprocess.Popen[str]) -> None:
+        for line in driver.stdout or []:
+            group, partition, offset = line.split()
+            self.read[group, int(partition)].append(int(offset))
+
+    def fail(self, group: str, why: object) -> None:
+        if group in self.groups:
+            self.groups = [it for it in self.groups if it != group]
+            self.failures.append(group)
+            log(f"FAILED {group}: {why}")
+
+    def begin(self, verb: str, *flags: object) -> dict[str, Future[str]]:
+        """Starts a `drave group` command for each group."""
+        run = self.drave.run
+        return {it: self.pool.submit(run, "group", verb, it, *flags) for it in self.groups}
+
+    def finish(self, started: dict[str, Future[str]]) -> None:
+        for group, command in started.items():
+            if error := command.exception():
+                self.fail(group, error)
+
+    def kill_coordinator(self, delay: float = 0) -> None:
+        """Kills the coordinator, `delay` seconds after it has listed its groups."""
+        node = wait_for("the groups", lambda: self.drave.query("group", "list"))[0]["coordinator"]
+        time.sleep(delay)
+        self.drave.kill(node)
+        time.sleep(2)
+        self.drave.start(node)
+        wait_for("a healthy cluster", lambda: has_started(self.drave))
+
+    def expect(self, target: int, below: int = sys.maxsize) -> None:
+        """Checks that all records from the target on arrive, and that the target comes first.
+
+        Offsets from `below` on can have been read before the pause.
+        """
+        wanted, deadline = set(range(target, self.end + 1)), time.monotonic() + READ_SECONDS
+        for group in self.groups:
+            for partition in range(PARTITIONS):
+                read = self.read[group, partition]
+                while not wanted <= set(read) and time.monotonic() < deadline:
+                    time.sleep(0.1)
+                offsets = [it for it in read if it < below]
+                # The members of a share group process one partition concurrently.
+                first = (sorted(offsets) if group.endswith("share") else offsets)[:1]
+                missing = len(wanted - set(read))
+                if first != [target] or min(offsets) < target or missing:
+                    self.fail(group, f"expected {target}, read {read[:5]}, missed {missing}")
+
+    def stepwise(self, kill_after: str | None) -> None:
+        pauses = self.begin("pause")
+        if kill_after in STEPS[:2]:
+            wait_for("a pause", lambda: "(paused)" in self.drave.run("group", "list"))
+            # Most clients send a heartbeat every 3 s.
+            self.kill_coordinator(3 * STEPS.index(kill_after))
+        self.finish(pauses)
+        self.read.clear()
+        if kill_after == "the drain":
+            self.kill_coordinator()
+        drained_at = self.end
+        wait_for("more records", lambda: self.end > drained_at + 3)
+        # The round without a kill skips records, and the other rounds repeat records.
+        self.target -= 10
+        target = self.target if kill_after else drained_at + 3
+        self.finish(self.begin("reset-offsets", "--topic", TOPIC, "--to-offset", target))
+        if kill_after == "the reset":
+            self.kill_coordinator()
+        for (group, _), read in list(self.read.items()):
+            self.fail(group, f"read {read[:5]} while it was drained")
+        self.finish(self.begin("resume"))
+        if kill_after == "the resumption":
+            self.kill_coordinator()
+        self.expect(target)
+
+    def live(self, kill_delay: int | None) -> None:
+        before, self.target = self.target, self.target - 10
+        self.read.clear()
+        resets = self.begin("reset-offsets", "--topic", TOPIC, "--to-offset", self.target, "--live")
+        if kill_delay is not None:
+            self.kill_coordinator(kill_delay)
+        self.finish(resets)
+        self.expect(self.target, before)
+
+
+def main() -> None:
+    clients = sys.argv[1:] or list(DRIVERS)
+    groups = [f"{client}.{mode}" for client in clients for mode in DRIVERS[client][1]]
+    with ExitStack() as stack:
+        work = stack.enter_context(work_directory("live-reset"))
+        drave = stack.enter_context(drave_cluster(work / "drave", "--coordinator-groups=1"))
+        drave.run("topic", "create", TOPIC, "--partitions", PARTITIONS)
+        checker = Checker(drave, groups)
+        threading.Thread(target=checker.produce, daemon=True).start()
+        wait_for("the backlog", lambda: checker.end >= BACKLOG)
+        for group in groups:
+            if not group.endswith("share"):
+                drave.run("group", "reset-offsets", group, "--topic", TOPIC, "--to-latest")
+        for client in clients:
+            errors = stack.enter_context((work / f"{client}.log").open("w"))
+            for command in commands(client, drave.bootstrap):
+                driver = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=errors, text=True)
+                stack.callback(driver.kill)
+                threading.Thread(target=checker.collect, args=[driver], daemon=True).start()
+        wait_for("all groups to read", lambda: len(checker.read) == len(groups) * PARTITIONS)
+        for step in [None, *STEPS]:
+            log("pause, reset and resume" + (f", with a kill after {step}" if step else ""))
+            checker.stepwise(step)
+        for delay in [None, 1, 4]:
+            log("reset --live" + (f", with a kill after {delay} s" if delay else ""))
+            checker.live(delay)
+        log(f"{len(checker.groups)} of {len(groups)} groups continued at every target")
+        if checker.failures:
+            sys.exit(f"failed: {' '.join(checker.failures)}")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,68 @@
+"""The driver of the Python clients; see main.py."""
+
+import asyncio
+import logging
+import os
+import sys
+import threading
+
+from aiokafka import AIOKafkaConsumer
+from confluent_kafka import Consumer, ShareConsumer
+from kafka import KafkaConsumer
+from kafka.coordinator.assignors.cooperative_sticky import CooperativeStickyAssignor
+
+BOOTSTRAP, CLIENT, *MODES = sys.argv[1:]
+TOPIC = "orders"
+
+
+def report(group: str, partition: int | None, offset: int | None) -> None:
+    os.write(1, f"{group} {partition} {offset}\n".encode())
+
+
+def librdkafka(group: str, instance: str | None) -> None:
+    settings = {"bootstrap.servers": BOOTSTRAP, "group.id": group}
+    if instance:
+        settings["group.instance.id"] = instance
+    if "cooperative" in group:
+        settings["partition.assignment.strategy"] = "cooperative-sticky"
+    if "consumer" in group:
+        settings["group.protocol"] = "consumer"
+    is_share = "share" in group
+    consumer = ShareConsumer(settings) if is_share else Consumer(settings)
+    consumer.subscribe([TOPIC])
+    while True:
+        for record in consumer.poll(1) if is_share else [consumer.poll(1)]:
+            if record is not None and not record.error():
+                report(group, record.partition(), record.offset())
+
+
+def kafka_python(group: str, instance: str | None) -> None:
+    cooperative = {"partition_assignment_strategy": [CooperativeStickyAssignor]}
+    for record in KafkaConsumer(
+        TOPIC,
+        bootstrap_servers=BOOTSTRAP.split(","),
+        group_id=group,
+        group_instance_id=instance,
+        **(cooperative if "cooperative" in group else {}),
+    ):
+        report(group, record.partition, record.offset)
+
+
+def aiokafka(group: str, instance: str | None) -> None:
+    async def consume() -> None:
+        async with AIOKafkaConsumer(
+            TOPIC, bootstrap_servers=BOOTSTRAP, group_id=group, group_instance_id=instance
+        ) as consumer:
+            async for record in consumer:
+                report(group, record.partition, record.offset)
+
+    asyncio.run(consume())
+
+
+logging.basicConfig(level=logging.INFO, format="%(asctime)s %(threadName)s %(message)s")
+member = {"librdkafka": librdkafka, "kafka-python": kafka_python, "aiokafka": aiokafka}[CLIENT]
+for mode in MODES:
+    for name in "ab":
+        arguments = [f"{CLIENT}.{mode}", name if "static" in mode else None]
+        threading.Thread(target=member, args=arguments, name=f"{mode}-{name}").start()
+threading.Event().wait()
