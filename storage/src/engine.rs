@@ -29,7 +29,7 @@ pub(crate) mod writer;
 
 use std::fs;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, RwLock, Weak, mpsc};
 use std::thread::{self, JoinHandle};
@@ -47,6 +47,7 @@ use crate::engine::indexer::Indexer;
 use crate::engine::recovery::Refusal;
 use crate::engine::shared::Shared;
 use crate::engine::writer::Writer;
+use crate::erasure::Erasures;
 use crate::error::StorageError;
 use crate::files;
 use crate::frame_buffers::FRAME_BUFFERS;
@@ -59,6 +60,7 @@ pub use crate::index::options::EngineOptions;
 use crate::index::reader::{Reader, io_error};
 use crate::index::run_table;
 use crate::journal::{Ballast, Device, DirectWrites, FileSystem, Freeing, Journal, Segments};
+use crate::legacy::blob_garbage::blob_bytes;
 use crate::limits::{FRAME_BUFFERS_BYTES_MAX, FRAME_BUFFERS_FRACTION};
 use crate::log::{Completion, SharedLog};
 use crate::scrub::cursor::{ScrubCursor, ScrubStep};
@@ -432,6 +434,28 @@ impl LogStore for Engine {
 
     fn start_packing(&self, interval: Duration) {
         self.shared.housekeeper.start_packing(interval);
+    }
+
+    fn erasures(&self) -> Option<&Erasures> {
+        Some(&self.shared.index.erasures)
+    }
+
+    fn start_erasure(&self) {
+        if self.shared.index.erasures.is_due() {
+            self.shared.housekeeper.request_flush();
+        }
+    }
+
+    fn unerasable_files(&self) -> io::Result<Vec<PathBuf>> {
+        let index = &self.shared.index;
+        let mut files = index.segments.unrecognized.clone();
+        if blob_bytes(&index.db) > 0 {
+            for file in fs::read_dir(index.db.path())? {
+                let is_blob = |path: &PathBuf| path.extension().is_some_and(|it| it == "blob");
+                files.extend(Some(file?.path()).filter(is_blob));
+            }
+        }
+        Ok(files)
     }
 
     fn take_corrupt_entries(&self) -> Vec<StorageError> {

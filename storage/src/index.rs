@@ -30,6 +30,7 @@ use rocksdb::{
     WriteOptions,
 };
 
+use crate::erasure::Erasures;
 use crate::group_id::GroupId;
 use crate::index::keys::Kind;
 use crate::journal::{Content, Held, Occupancy, Position, Segments};
@@ -41,6 +42,7 @@ pub(crate) struct Index {
     pub(crate) db: DB,
     pub(crate) segments: Arc<Segments>,
     pub(crate) unreadable: unreadable::UnreadableTables,
+    pub(crate) erasures: Erasures,
     occupancy: Mutex<Occupancy>,
     /// Held during a flush.
     flushing: Mutex<()>,
@@ -69,6 +71,7 @@ impl Index {
             db,
             segments,
             unreadable: Default::default(),
+            erasures: Erasures::default(),
             occupancy: Mutex::new(occupancy),
             flushing: Mutex::default(),
             flushed_segment: AtomicU32::new(flushed.segment),
@@ -228,6 +231,7 @@ impl Index {
             }
             occupancy.position()
         };
+        self.erasures.store(&mut batch, position.to_u64());
         batch.put(keys::JOURNAL_KEY, position.to_u64().to_be_bytes());
         write(&self.db, batch)?;
         flush_files(&self.db)?;

@@ -15,6 +15,7 @@ pub mod planted_bugs;
 mod space;
 
 mod block;
+mod erasure;
 mod error;
 mod fatal;
 mod files;
@@ -40,6 +41,7 @@ pub use directory::{DataDirectory, generation, incarnations, unusable_directory}
 pub use drave_primitives::{FailureTracker, RateLimiter, Unpoisoned, abort};
 pub use durations::{DurationCounts, DurationHistogram};
 pub use engine::{Engine, EngineOptions};
+pub use erasure::{Erasures, Unerased};
 pub use error::StorageError;
 pub use frame_buffers::{FRAME_BUFFERS, FrameBuffer, FrameBuffers};
 pub use group_id::GroupId;

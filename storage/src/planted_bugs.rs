@@ -125,6 +125,24 @@ pub(crate) const MERGE_ADOPTED_PLANS: PlantedBug = PlantedBug::named("merge-adop
 /// A record is synced while one of its direct writes is unfinished.
 pub(crate) const SYNC_BEFORE_CHUNKS: PlantedBug = PlantedBug::named("sync-before-chunks");
 
+/// An erasure leaves the dead bytes that share a page with a live payload.
+pub(crate) const WIPE_ONLY_PAGES: PlantedBug = PlantedBug::named("wipe-only-pages");
+
+/// An erasure overwrites the first byte of a live payload.
+pub(crate) const WIPE_INCLUDES_END: PlantedBug = PlantedBug::named("wipe-includes-end");
+
+/// An erasure leaves the deleted entries of a live pack.
+pub(crate) const ERASE_KEEPS_PACKS: PlantedBug = PlantedBug::named("erase-keeps-packs");
+
+/// An erasure skips the segments that an earlier erasure has wiped.
+pub(crate) const ERASE_ONLY_NEW_SEGMENTS: PlantedBug = PlantedBug::named("erase-only-new-segments");
+
+/// An erasure keeps the spare files.
+pub(crate) const ERASE_REUSES_FILES: PlantedBug = PlantedBug::named("erase-reuses-files");
+
+/// An erasure does not compact RocksDB's tables.
+pub(crate) const ERASE_SKIPS_TABLES: PlantedBug = PlantedBug::named("erase-skips-tables");
+
 /// Crash points: steps of the store after which a test can kill the process.
 pub mod last_step {
     use super::PlantedBug;

@@ -1,10 +1,12 @@
 //! The interface of the store: many logs on one disk.
 
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::durations::DurationCounts;
+use crate::erasure::Erasures;
 use crate::error::StorageError;
 use crate::group_id::GroupId;
 use crate::log::SharedLog;
@@ -73,6 +75,20 @@ pub trait LogStore: Send + Sync + 'static {
     /// Rewrites small entries as contiguous packs from now on, at most once per `interval`. The
     /// first pack raises the format version, so that releases without packs refuse the store.
     fn start_packing(&self, _interval: Duration) {}
+
+    /// The deletions whose bytes may still be in a file. `None` for a store without files.
+    fn erasures(&self) -> Option<&Erasures> {
+        None
+    }
+
+    /// Starts to erase in the background, if [`Erasures::is_due`].
+    fn start_erasure(&self) {}
+
+    /// The files that may have deleted records, but that the store never erases: journal files
+    /// without a valid header, and the blob files of format version 1. May block.
+    fn unerasable_files(&self) -> io::Result<Vec<PathBuf>> {
+        Ok(Vec::new())
+    }
 
     /// Takes the corrupt entries that background jobs have found. Each is a
     /// [`StorageError::Corrupt`], and keeps its segment in use until [`crate::Write::Repair`].

@@ -35,6 +35,9 @@ use crate::space::ledger::Pressure;
 /// The collector is behind when 1/N of the journal is dead.
 const DEAD_FRACTION_BEHIND: u64 = 3;
 
+/// Above this number of small segments, the smaller half of them is merged.
+const SMALL_SEGMENTS_MAX: usize = if cfg!(test) { 4 } else { 64 };
+
 /// The work on one segment.
 enum Task {
     /// Determines whether moving the payloads is worthwhile.
@@ -48,6 +51,8 @@ enum Task {
         length: u64,
         live_end: u64,
     },
+    /// Lists the payloads of a small segment, which are then moved.
+    Merge(Survey),
     Evacuate(Evacuation),
     /// Confirms that the segment is empty, or else pins it.
     Confirm(Survey),
@@ -58,6 +63,8 @@ enum Task {
 pub(crate) struct Collector {
     task: Option<(u32, Task)>,
     survivors: PackSegment,
+    /// The small segments that are still to be merged.
+    small: Vec<u32>,
     has_sealed: bool,
     is_behind: bool,
     /// A move has run out of space, so only hole punching can help.
@@ -79,6 +86,24 @@ impl Collector {
     /// collection round is needed.
     pub(crate) fn take_sealed(&mut self) -> bool {
         std::mem::take(&mut self.has_sealed)
+    }
+
+    /// Seals the segment of the moved payloads. No chunk may be queued.
+    pub(super) fn seal(&mut self, shared: &Shared) {
+        self.survivors.seal(shared);
+    }
+
+    /// Limits the number of files, which each erasure raises by sealing segments early. The
+    /// segments before `end` must be sealed and flushed.
+    pub(super) fn merge_small_segments(&mut self, shared: &Shared, end: u32) {
+        let (index, limit) = (&shared.index, u64::from(shared.sizes.segment_bytes) / 4);
+        let mut small = index.segments.numbers();
+        small.retain(|number| *number < end && index.bytes_of(*number) <= limit);
+        if small.len() > SMALL_SEGMENTS_MAX {
+            small.sort_by_cached_key(|number| index.bytes_of(*number));
+            small.truncate(small.len() / 2);
+            self.small = small;
+        }
     }
 
     pub(crate) fn step(
@@ -130,6 +155,10 @@ impl Collector {
                 Outcome::Finished if may_move => plan(shared, survey, pressure)?,
                 Outcome::Finished => None,
             },
+            Task::Merge(mut survey) => match survey.step(shared)? {
+                Outcome::Finished => Some(Task::Evacuate(Evacuation::new(survey, Pressure::None))),
+                _ => Some(Task::Merge(survey)),
+            },
             Task::Trim { length, live_end } => {
                 let length = length.saturating_sub(window_bytes(shared)).max(live_end);
                 release(shared, segment, length, std::iter::empty())?;
@@ -174,6 +203,11 @@ impl Collector {
         let bytes_of = |number| index.bytes_of(number);
         let (all, dead) = index.occupancy().dead_in_flushed(flushed, bytes_of);
         self.is_behind = all > 0 && dead * DEAD_FRACTION_BEHIND >= all;
+        if let Some(segment) = self.small.pop_if(|_| pressure == Pressure::None) {
+            let survey = Survey::begin(shared, segment, Mode::List)?;
+            self.task = Some((segment, Task::Merge(survey)));
+            return Ok(Progress::Worked);
+        }
         let victim = (index.occupancy()).victim(flushed, pressure, !self.is_blocked, bytes_of);
         let Some(Victim { segment, may_move }) = victim else {
             let was_blocked = std::mem::take(&mut self.is_blocked);

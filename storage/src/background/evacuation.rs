@@ -94,6 +94,11 @@ impl Evacuation {
         !self.corrupt.is_empty()
     }
 
+    /// The groups of the payloads that are corrupt or have not been read.
+    pub(super) fn remaining_groups(&self) -> impl Iterator<Item = GroupId> {
+        self.live.iter().chain(&self.corrupt).map(|live| live.group)
+    }
+
     /// Whether the disk pressure, which determines the segment and payload order, has changed.
     pub(super) fn is_outdated(&self, pressure: Pressure) -> bool {
         matches!(self.phase, Phase::Ready) && self.pressure != pressure

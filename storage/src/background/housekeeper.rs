@@ -96,7 +96,7 @@ impl Housekeeper {
         }
     }
 
-    /// Notes that the index should be flushed without delay.
+    /// Notes that the index should be flushed without delay, or that an erasure is due.
     pub(crate) fn request_flush(&self) {
         if !std::mem::replace(&mut self.lock().is_upkeep_urgent, true) {
             self.wake.notify_all();
@@ -112,6 +112,12 @@ impl Housekeeper {
         if !were_due {
             self.wake.notify_all();
         }
+    }
+
+    /// Wakes the reclaimer's thread.
+    pub(crate) fn request_reclaim(&self) {
+        self.lock().is_reclaim_due = true;
+        self.wake.notify_all();
     }
 
     pub(crate) fn take_garbage(&self) -> Garbage {

@@ -1,6 +1,6 @@
 //! The housekeeping thread: writes the watermark, flushes the index, frees empty segments, and
-//! runs the packer ([`crate::background::packer`]) and garbage collection
-//! ([`crate::background::collector`]).
+//! runs the packer ([`crate::background::packer`]), the eraser ([`crate::background::eraser`]) and
+//! garbage collection ([`crate::background::collector`]).
 //!
 //! Each job is a step function that does not read a clock. [`run`] schedules the steps and limits
 //! their time.
@@ -9,6 +9,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use crate::background::collector::Collector;
+use crate::background::eraser::Eraser;
 use crate::background::idle::Idle;
 use crate::background::pack_schedule::Packing;
 use crate::background::slices::{PAUSE, Progress, SLICE, repeat};
@@ -72,7 +73,7 @@ impl Shared {
 
     /// Whether the disk has space for a flush. Deletes the ballast if needed. Running out of space
     /// during a flush would abort the process.
-    fn has_space_to_flush(&self) -> io::Result<bool> {
+    pub(super) fn has_space_to_flush(&self) -> io::Result<bool> {
         let needed = self.index.unflushed_changes() + self.sizes.ballast_bytes / 8;
         Ok(self.ballast.free_up(needed)? >= needed)
     }
@@ -102,6 +103,7 @@ pub(crate) fn run(shared: &Shared) {
     let (index, housekeeper) = (&shared.index, &shared.housekeeper);
     let mut collector = Collector::default();
     let mut packing = Packing::default();
+    let mut eraser = Eraser::default();
     let mut idle = Idle::new(Instant::now());
     let mut unpin_at = None;
     // The previous process may have left work.
@@ -125,11 +127,12 @@ pub(crate) fn run(shared: &Shared) {
         }
         packing.schedule(shared, now, synced_bytes);
         let packs_after = packing.run(shared);
+        let erases_after = eraser.run(shared, &mut packing.packer, &mut collector);
         let next = round(shared, &mut collector);
         if index.occupancy().has_pinned() {
             unpin_at.get_or_insert(now + PINNED);
         }
-        (deadline, pause) = match (next, packs_after) {
+        (deadline, pause) = match (next, packs_after.into_iter().chain(erases_after).min()) {
             (Next::After(pause) | Next::OnWork(pause), Some(after)) => {
                 (Some(now), pause.min(after))
             }

@@ -1,7 +1,8 @@
-//! Background jobs: packing, garbage collection, flushes and the watermark.
+//! Background jobs: packing, garbage collection, erasure, flushes and the watermark.
 
 pub(crate) mod collector;
 pub(crate) mod deleter;
+pub(crate) mod eraser;
 mod evacuation;
 pub(crate) mod failures;
 pub(crate) mod housekeeper;
@@ -16,3 +17,4 @@ pub(crate) mod reclaim;
 mod rewrite;
 pub(crate) mod slices;
 mod survey;
+pub(crate) mod table_eraser;

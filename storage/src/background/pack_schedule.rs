@@ -16,7 +16,7 @@ const EARLY_PASS_BYTES_MIN: u64 = 16 << 20;
 
 #[derive(Default)]
 pub(super) struct Packing {
-    packer: Packer,
+    pub(super) packer: Packer,
     /// When the next pass begins. `None` while no log has changed.
     pub(super) due_at: Option<Instant>,
     /// The time after which the current pass counts as late. `None` before the first pass.

@@ -125,6 +125,11 @@ impl Packer {
         matches!(self.phase, Phase::Read(_))
     }
 
+    /// Seals the pack segment. No chunk may be queued.
+    pub(super) fn seal(&mut self, shared: &Shared) {
+        self.segment.seal(shared);
+    }
+
     /// Whether the last pass has left work for another one.
     pub(crate) fn needs_pass(&self) -> bool {
         self.needs_pass

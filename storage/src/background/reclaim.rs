@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use rocksdb::{ColumnFamilyRef, DB, Error, Range, ReadOptions};
 
+use crate::background::table_eraser::TableEraser;
 use crate::engine::shared::Shared;
 use crate::error::StorageError;
 use crate::fatal::AbortOnPanic;
@@ -98,6 +99,7 @@ impl Reclaimer {
     pub(crate) fn run(mut self, shared: &Shared) {
         let _guard = AbortOnPanic;
         let (mut deadline, mut pause) = (Some(Instant::now()), PAUSE);
+        let mut eraser = TableEraser::default();
         while shared.housekeeper.wait_for_garbage(deadline, pause) {
             let (began, mut surveying) = (Instant::now(), None);
             while !shared.housekeeper.is_closing() {
@@ -114,10 +116,12 @@ impl Reclaimer {
                     break;
                 }
             }
+            let erasing = eraser.run(shared);
             // Another process can free or use disk space at any time.
             let is_waiting = !self.compacts || self.surveyed_at != Some(Pressure::None);
-            deadline = is_waiting.then_some(began);
-            pause = (surveying.unwrap_or_default() * SURVEY_PAUSE_RATIO).clamp(PAUSE, PAUSE_MAX);
+            deadline = (is_waiting || erasing.is_some()).then_some(began);
+            let after_survey = surveying.unwrap_or_default() * SURVEY_PAUSE_RATIO;
+            pause = erasing.unwrap_or(after_survey).clamp(PAUSE, PAUSE_MAX);
         }
     }
 

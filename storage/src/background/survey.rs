@@ -62,6 +62,9 @@ pub(super) enum Mode {
     ListIfPacked,
     /// The dead pages are freed, and the payloads are sorted by offset.
     PunchHoles,
+    /// Like `PunchHoles`, and the remaining dead bytes are overwritten with zeros. A segment
+    /// without live payloads is left unchanged.
+    Wipe { trusts_cache: bool },
 }
 
 pub(super) enum Outcome {
@@ -141,7 +144,8 @@ impl Survey {
             return Ok(Outcome::Unfinished);
         }
         (shared.index.occupancy()).examined_since(self.segment, self.live_bytes, self.baseline);
-        if self.mode == Mode::PunchHoles {
+        let wipes = matches!(self.mode, Mode::Wipe { .. }) && self.live_bytes > 0;
+        if self.mode == Mode::PunchHoles || wipes {
             write_watermark(shared)?;
             return Ok(Outcome::Unfinished);
         }
@@ -158,7 +162,7 @@ impl Survey {
 
     fn add(&mut self, shared: &Shared, live: Live) {
         self.live_bytes += live.cost();
-        if self.mode == Mode::PunchHoles {
+        if matches!(self.mode, Mode::PunchHoles | Mode::Wipe { .. }) {
             let window = u64::from(live.offset) / window_bytes(shared);
             self.windows.entry(window).or_default().push(live);
         } else {
@@ -192,6 +196,14 @@ impl Survey {
             from,
             live.iter().map(Live::range).chain(rest),
         )?;
+        if let Mode::Wipe { trusts_cache } = self.mode
+            && let Some(segment) = shared.index.segments.get(self.segment)
+        {
+            let (window, ranges) = (self.live_end.max(start)..end, live.iter().map(Live::range));
+            segment
+                .wipe(window, ranges, trusts_cache)
+                .map_err(freeing)?;
+        }
         live.into_iter().for_each(|live| self.push(live));
         Ok(if is_last {
             Outcome::Finished

@@ -85,6 +85,33 @@ impl UnusableDirectory {
     }
 }
 
+/// The quarantined data in and beside a data directory, each with the time in its name. Blocks.
+pub fn quarantined(directory: &Path) -> io::Result<Vec<(PathBuf, u64)>> {
+    let directory = fs::canonicalize(directory)?;
+    let name = directory.file_name().unwrap_or_default().to_string_lossy();
+    let beside = format!("{name}.{QUARANTINE_PREFIX}");
+    let parent = directory.parent().unwrap_or(&directory);
+    let mut found = Vec::new();
+    for (folder, prefix) in [
+        (directory.as_path(), QUARANTINE_PREFIX),
+        (parent, beside.as_str()),
+    ] {
+        let files = match fs::read_dir(folder) {
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => continue,
+            files => files?,
+        };
+        for file in files {
+            let file = file?;
+            let name = file.file_name().to_string_lossy().into_owned();
+            let time = name
+                .strip_prefix(prefix)
+                .and_then(|it| it.parse::<u64>().ok());
+            found.extend(time.map(|time| (file.path(), time)));
+        }
+    }
+    Ok(found)
+}
+
 /// Bytes that the store of a data directory occupies on disk. Blocks.
 pub fn store_bytes(directory: &Path) -> io::Result<u64> {
     bytes_below(&directory.join(STORE))

@@ -170,6 +170,10 @@ impl Committer {
         let mut record = self.journal.record(size.record_bytes())?;
         for change in changes {
             families.add(&mut batch, &mut record, change);
+            if let Some(scope) = change.deleted() {
+                let is_purge = matches!(change.write, Write::Purge { .. } | Write::Drop);
+                (shared.index.erasures).record(&mut batch, change.group.id, scope, is_purge);
+            }
         }
         if !batch.is_empty() {
             let (bytes, sizes) = (record.payload_bytes(), &shared.sizes);

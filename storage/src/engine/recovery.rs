@@ -7,6 +7,7 @@ use std::sync::Arc;
 use rocksdb::{DB, Direction, IteratorMode, ReadOptions, WriteBatch};
 
 use crate::engine::watermark::Synced;
+use crate::erasure::Erasures;
 use crate::error::StorageError;
 use crate::group_id::GroupId;
 use crate::index::keys::{self, FORMAT_VERSION, FORMAT_WITH_PACKS, FORMAT_WITHOUT_JOURNAL};
@@ -72,6 +73,8 @@ pub(crate) fn recover(
     // The last segment may have no record.
     occupancy.set_position(end);
     let index = Index::new(db, Arc::new(segments), occupancy, flushed);
+    (index.erasures.load(&index.db, flushed.to_u64()))
+        .map_err(|error| io_error(index.db.path(), "reading the unerased deletions", error))?;
     if !REUSE_UNRECOGNIZED_FILES.is_planted() {
         check_segments(&index, flushed, &pack_segments)?;
     }
@@ -177,6 +180,10 @@ fn take_over(db: &DB, synced: Option<Synced>) -> Result<(), Refusal> {
         keys::JOURNAL_KEY,
         Position::default().to_u64().to_be_bytes(),
     );
+    if synced.is_none() {
+        // A new store has no deletions of an earlier release.
+        Erasures::default().store(&mut batch, Position::default().to_u64());
+    }
     (write(db, batch).and_then(|()| flush_files(db)))
         .map_err(failed("writing the format version"))?;
     Ok(())

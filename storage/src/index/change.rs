@@ -7,6 +7,7 @@ use bytes::Bytes;
 use rocksdb::{ColumnFamilyRef, DB, WriteBatch};
 
 use crate::engine::group_log::{GroupLog, Inner};
+use crate::erasure::Scope;
 use crate::group_id::GroupId;
 use crate::group_state::Effects;
 use crate::index::checkpoint_list::{self, Corrections};
@@ -135,6 +136,19 @@ impl Change {
             }
         }
         Ok(())
+    }
+
+    /// The entries and run records that the write deletes, if any.
+    pub(crate) fn deleted(&self) -> Option<Scope> {
+        let mut scope = Scope::default();
+        match self.write {
+            Write::Drop => scope = Scope::WHOLE,
+            Write::TrimRun { run, before } => scope.runs = (run, 0)..(run, before),
+            // The log was empty.
+            Write::Purge { .. } if self.garbage.table_bytes == 0 => return None,
+            _ => (scope.entries.start, scope.entries.end) = self.effects.entries_removed?,
+        }
+        Some(scope)
     }
 
     /// Records of runs that the write deletes.

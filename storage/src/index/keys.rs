@@ -33,6 +33,11 @@ pub(crate) const SEGMENT_PREFIX: &[u8] = b"segment";
 /// drop.
 pub(crate) const DROPPED_PREFIX: &[u8] = b"dropped";
 
+/// Key of the flushed journal position, the time and the first segment that was never wiped.
+pub(crate) const ERASURE_KEY: &[u8] = b"erasure";
+/// Key prefix, followed by the id of a group with deletions that are not erased yet.
+pub(crate) const UNERASED_PREFIX: &[u8] = b"unerased";
+
 /// Column family of the entries.
 pub(crate) const LOG: &str = "log";
 /// Column family of the groups' state records.
@@ -169,6 +174,11 @@ pub(crate) fn segment(number: u32) -> Vec<u8> {
 /// Key of a dropped group's record, in the default column family.
 pub(crate) fn dropped(group: GroupId) -> Vec<u8> {
     [DROPPED_PREFIX, &group.0.to_be_bytes()].concat()
+}
+
+/// Key of a group's unerased deletions, in the default column family.
+pub(crate) fn unerased(group: GroupId) -> Vec<u8> {
+    [UNERASED_PREFIX, &group.0.to_be_bytes()].concat()
 }
 
 /// Lower bound of the entries from `index` on.

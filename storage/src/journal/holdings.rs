@@ -110,7 +110,7 @@ fn records(stored: &[u8]) -> impl Iterator<Item = (GroupId, Held)> + '_ {
 }
 
 /// Decodes the ranges of a segment. The ranges of one group are adjacent and ascending.
-pub(super) fn decode(stored: &[u8]) -> Vec<(GroupId, Held)> {
+pub(crate) fn decode(stored: &[u8]) -> Vec<(GroupId, Held)> {
     let (mut ranges, mut gaps) = (Vec::new(), Vec::new());
     for (group, mut rest) in records(stored) {
         if rest.first > rest.last {

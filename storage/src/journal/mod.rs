@@ -68,6 +68,7 @@ pub(crate) mod simulated_device;
 #[allow(clippy::unwrap_used, reason = "a panic fails the test")]
 mod tests;
 mod windows;
+mod wipe;
 
 use std::io::ErrorKind::{InvalidInput, Unsupported};
 use std::io::{self, IoSlice};
@@ -86,7 +87,7 @@ pub(crate) use content::Content;
 pub(crate) use device::{Device, FileSystem, is_out_of_space};
 pub(crate) use direct_writes::DirectWrites;
 pub(crate) use gather::Gather;
-pub(crate) use holdings::Held;
+pub(crate) use holdings::{Held, decode as decode_holdings};
 pub(crate) use holes::Freeing;
 pub(crate) use occupancy::{Baseline, Occupancy, Victim};
 pub(crate) use pack_writer::PackWriter;

@@ -17,7 +17,7 @@ use super::holes::Freeing;
 use super::segment::{Found, Segment};
 use super::sharing::Sharing;
 use super::windows::Windows;
-use crate::planted_bugs::{SPARE_FILES_COUNT_AS_FREE, last_step};
+use crate::planted_bugs::{ERASE_REUSES_FILES, SPARE_FILES_COUNT_AS_FREE, last_step};
 use crate::slabs::Slabs;
 use crate::space::ledger::Pressure;
 
@@ -62,6 +62,10 @@ struct Spare {
     shrinking: Vec<(PathBuf, FileSize)>,
     /// Segments that were freed while a reader held them.
     being_read: Vec<Arc<Segment>>,
+    /// The segment that each freed file has held, until the file is reused or deleted.
+    freed: BTreeMap<PathBuf, u32>,
+    /// The files of earlier segments may have bytes that must be erased, and are not reused.
+    reusable_from: u32,
     /// The next new file gets this name.
     next_name: u64,
 }
@@ -189,15 +193,39 @@ impl Segments {
         Ok((self.device.create(&path)?, path))
     }
 
-    fn is_reusable(&self, size: FileSize) -> bool {
-        size.length <= u64::from(self.segment_bytes) && size.allocated == size.length
+    /// Makes the files of the segments before `number` surplus, once they are freed.
+    pub(crate) fn reuse_only_from(&self, number: u32) {
+        self.spare.lock().unpoisoned().reusable_from = number;
+    }
+
+    /// Whether the file of a freed segment before `number` still exists.
+    pub(crate) fn has_freed_before(&self, number: u32) -> bool {
+        let spare = self.spare.lock().unpoisoned();
+        spare.freed.values().any(|freed| *freed < number) && !ERASE_REUSES_FILES.is_planted()
+    }
+
+    /// Makes the deletions of files durable.
+    pub(crate) fn sync_deletions(&self) -> io::Result<()> {
+        self.device.list(&self.folder).map(drop)
+    }
+
+    fn is_reusable(&self, spare: &Spare, (path, size): &(PathBuf, FileSize)) -> bool {
+        let is_recent = spare
+            .freed
+            .get(path)
+            .is_none_or(|it| *it >= spare.reusable_from);
+        (is_recent || ERASE_REUSES_FILES.is_planted())
+            && size.length <= u64::from(self.segment_bytes)
+            && size.allocated == size.length
     }
 
     fn take_spare(&self) -> Option<PathBuf> {
         let mut spare = self.spare.lock().unpoisoned();
         spare.collect();
-        let at = (spare.files.iter()).rposition(|(_, size)| self.is_reusable(*size))?;
-        Some(spare.files.remove(at).0)
+        let at = (spare.files.iter()).rposition(|file| self.is_reusable(&spare, file))?;
+        let (path, _) = spare.files.remove(at);
+        spare.freed.remove(&path);
+        Some(path)
     }
 
     /// Whether the device's throughput limits the journal at present.
@@ -245,6 +273,9 @@ impl Segments {
     pub(crate) fn free(&self, number: u32) {
         let freed = self.in_use.write().unpoisoned().remove(&number);
         let mut spare = self.spare.lock().unpoisoned();
+        spare
+            .freed
+            .extend(freed.iter().map(|it| (it.path.clone(), number)));
         spare.being_read.extend(freed);
         spare.collect();
     }
@@ -299,6 +330,8 @@ impl Segments {
                 path = %path.display(), %error,
                 "failed to delete a journal file; the next startup will try again"
             );
+        } else {
+            self.spare.lock().unpoisoned().freed.remove(&path);
         }
         self.has_freed.store(true, Ordering::Release);
         true
@@ -316,7 +349,7 @@ impl Segments {
             return Some(file);
         }
         let surplus = (spare.files.iter())
-            .position(|(_, size)| !self.is_reusable(*size))
+            .position(|file| !self.is_reusable(&spare, file))
             .or_else(|| (spare.files.len() > kept).then_some(0))?;
         Some(spare.files.remove(surplus))
     }

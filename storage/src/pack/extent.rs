@@ -122,6 +122,8 @@ pub(crate) struct Row {
 pub(crate) struct Table {
     pack: Pack,
     rows: Vec<Row>,
+    /// The length of the table.
+    bytes: u32,
 }
 
 impl Table {
@@ -137,7 +139,12 @@ impl Table {
     /// Decodes the table at the start of `extent`.
     pub(crate) fn decode(pack: &Pack, extent: &[u8]) -> Result<Table, EntryError> {
         let rows = Table::decode_rows(pack, extent).ok_or(EntryError::PackTable)?;
-        Ok(Table { pack: *pack, rows })
+        let bytes = Table::bytes(pack, extent).ok_or(EntryError::PackTable)?;
+        Ok(Table {
+            pack: *pack,
+            rows,
+            bytes,
+        })
     }
 
     fn decode_rows(pack: &Pack, extent: &[u8]) -> Option<Vec<Row>> {
@@ -168,6 +175,11 @@ impl Table {
             offset = offset.checked_add(bytes)?;
         }
         (offset <= pack.place.bytes).then_some(rows)
+    }
+
+    /// Whether the extent has no payload bytes besides those of these rows, unlike a slice.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.bytes + self.rows.iter().map(|row| row.bytes).sum::<u32>() == self.pack.place.bytes
     }
 
     /// Returns the rows starting at the entry at `index`.

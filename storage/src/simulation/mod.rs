@@ -12,6 +12,7 @@
 
 mod cases;
 mod commit_cases;
+mod erasure;
 mod faults;
 mod housekeeping_cases;
 mod oracle;
@@ -32,9 +33,9 @@ const SEEDS: Range<u64> = 0..60;
 /// A planted bug must be found within this many seeds.
 const PLANTED_SEEDS_MAX: u64 = 1_000;
 
-fn seeds() -> Range<u64> {
+fn seeds(default: Range<u64>) -> Range<u64> {
     let Ok(seeds) = std::env::var("DRAVE_SEEDS") else {
-        return SEEDS;
+        return default;
     };
     let (first, end) = seeds.split_once("..").expect("DRAVE_SEEDS=FIRST..END");
     first.parse().unwrap()..end.parse().unwrap()
@@ -42,7 +43,7 @@ fn seeds() -> Range<u64> {
 
 #[test]
 fn the_engine_agrees_with_the_model_under_every_schedule() {
-    for seed in seeds() {
+    for seed in seeds(SEEDS) {
         if let Err(violation) = World::run(seed) {
             panic!(
                 "{violation}\nreplay: DRAVE_SEEDS={seed}..{} cargo test --workspace --lib the_engine_agrees",

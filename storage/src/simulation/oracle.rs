@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
+use bytes::Bytes;
 use drave_primitives::Unpoisoned;
 
 use super::process::Process;
@@ -78,6 +79,32 @@ impl Oracle {
                 .push(count);
             durable.fetch_max(count, Ordering::Relaxed);
         })
+    }
+
+    /// The payloads and run records that a group has had, and no longer has.
+    pub(super) fn deleted_payloads(&self, group: GroupId) -> Vec<Bytes> {
+        let (log, mut deleted) = (self.log(group), Vec::new());
+        for (_, write) in self.history.iter().filter(|it| it.0 == group) {
+            match write {
+                Write::Append(all) => deleted.extend(all.iter().map(|it| it.payload.clone())),
+                Write::Run { records, .. } => {
+                    deleted.extend(records.iter().map(|it| it.bytes.clone()))
+                }
+                _ => {}
+            }
+        }
+        let entries = log.read(log.state().first_index(), u64::MAX, ALL).unwrap();
+        let mut live: Vec<Bytes> = entries.into_iter().map(|it| it.payload).collect();
+        for run in log.runs().unwrap() {
+            live.extend(
+                log.read_run(run, 0, ALL)
+                    .unwrap()
+                    .into_iter()
+                    .map(|it| it.bytes),
+            );
+        }
+        deleted.retain(|payload| !live.contains(payload));
+        deleted
     }
 
     /// Checks that a restarted engine holds a prefix of the history with every durable write, and

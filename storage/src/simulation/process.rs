@@ -7,9 +7,11 @@ use std::time::Duration;
 use drave_primitives::Unpoisoned;
 
 use crate::background::collector::Collector;
+use crate::background::eraser::Eraser;
 use crate::background::packer::Packer;
 use crate::background::reclaim::Reclaimer;
 use crate::background::slices::Progress;
+use crate::background::table_eraser::TableEraser;
 use crate::engine::committer::Committer;
 use crate::engine::indexer::Indexer;
 use crate::engine::shared::Shared;
@@ -33,9 +35,12 @@ pub(super) enum Job {
     Collect,
     Pack,
     Reclaim,
+    Erase,
+    EraseTables,
 }
 
 impl Job {
+    /// The jobs that have work without a deadline for erasure.
     pub(super) const ALL: [Job; 10] = [
         Job::Commit,
         Job::Index,
@@ -60,6 +65,8 @@ pub(super) struct Process {
     collector: Mutex<Collector>,
     packer: Mutex<Packer>,
     reclaimer: Mutex<Reclaimer>,
+    eraser: Mutex<Eraser>,
+    table_eraser: Mutex<TableEraser>,
     /// The error of a commit that a waiting caller ran.
     failure: Arc<Mutex<Option<StorageError>>>,
 }
@@ -90,6 +97,8 @@ impl Process {
             collector: Mutex::default(),
             packer: Mutex::default(),
             reclaimer: Mutex::new(parts.reclaimer),
+            eraser: Mutex::default(),
+            table_eraser: Mutex::default(),
             failure: Arc::default(),
         };
         let shared = Arc::downgrade(&process.shared);
@@ -132,6 +141,12 @@ impl Process {
         self.reclaimer.lock().unpoisoned().compacts()
     }
 
+    /// Whether the packer or the collector has read a chunk that it has not written yet.
+    pub(super) fn has_chunk(&self) -> bool {
+        self.packer.lock().unpoisoned().has_chunk()
+            || self.collector.lock().unpoisoned().has_chunk()
+    }
+
     /// Runs one step of a job. Returns whether the job had work.
     pub(super) fn step(&self, job: Job) -> Result<bool, StorageError> {
         let (shared, index) = (&*self.shared, &self.shared.index);
@@ -161,6 +176,21 @@ impl Process {
                     (self.packer.lock().unpoisoned()).step(shared, self.pressure(), false)?;
                 progress != Progress::Idle
             }
+            Job::Erase => {
+                self.pressure();
+                let mut packer = self.packer.lock().unpoisoned();
+                let mut collector = self.collector.lock().unpoisoned();
+                let mut eraser = self.eraser.lock().unpoisoned();
+                eraser.step(shared, &mut packer, &mut collector)? != Progress::Idle
+            }
+            Job::EraseTables => loop {
+                self.count_tables();
+                match self.table_eraser.lock().unpoisoned().step(shared)? {
+                    // RocksDB deletes files on its own thread, which no seed controls.
+                    Progress::Blocked => std::thread::yield_now(),
+                    progress => break progress != Progress::Idle,
+                }
+            },
             Job::Reclaim => {
                 self.count_tables();
                 self.reclaimer.lock().unpoisoned().step(shared)?

@@ -17,6 +17,20 @@ pub(super) struct Workload {
     /// The largest payload of each kind of append. Payloads below 512 bytes live in RocksDB.
     payload_limits: &'static [u64],
     term: u64,
+    /// The number of [`marked`] payloads. `None` if payloads get no mark.
+    pub(super) marks: Option<u64>,
+}
+
+pub(super) const MARK: [u8; 4] = *b"\xf7MRK";
+pub(super) const MARKED_BYTES: usize = MARK.len() + 8;
+
+/// Replaces both ends of a payload with [`MARK`] and a number, so that a search can identify it.
+pub(super) fn marked(number: u64, payload: &[u8]) -> Bytes {
+    // Neither a flipped bit nor a partial overwrite turns one scrambled number into another.
+    let mark = [&MARK[..], &Random(number).below(u64::MAX).to_be_bytes()].concat();
+    [&mark[..], &payload[2 * MARKED_BYTES..], &mark[..]]
+        .concat()
+        .into()
 }
 
 fn noise(random: &mut Random, bytes_max: u64) -> Bytes {
@@ -31,6 +45,16 @@ impl Workload {
         Workload {
             payload_limits: random.pick(&mixes),
             term: 1,
+            marks: None,
+        }
+    }
+
+    fn payload(&mut self, random: &mut Random, bytes_max: u64) -> Bytes {
+        let payload = noise(random, bytes_max);
+        self.marks = self.marks.map(|count| count + 1);
+        match self.marks {
+            Some(number) => marked(number, &payload),
+            None => payload,
         }
     }
 
@@ -39,7 +63,7 @@ impl Workload {
         let (limit, next) = (random.pick(self.payload_limits), model.state().next_index());
         let count = 1 + random.below((12_000 / limit).min(24));
         let entry = |index| {
-            let payload = noise(random, limit);
+            let payload = self.payload(random, limit);
             Entry {
                 index,
                 term: self.term,
@@ -95,7 +119,7 @@ impl Workload {
                 let (count, limit) = (1 + random.below(4), random.pick(&[600, 6_000]));
                 let record = |position| RunRecord {
                     position,
-                    bytes: noise(random, limit),
+                    bytes: self.payload(random, limit),
                 };
                 let records = (run_end..run_end + count).map(record).collect();
                 Write::Run { run, records }

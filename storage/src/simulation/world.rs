@@ -30,7 +30,9 @@ pub(super) struct World {
     pub(super) process: Option<Arc<Process>>,
     /// Whether the packer gets work.
     pub(super) packs: bool,
-    workload: Workload,
+    pub(super) workload: Workload,
+    /// The clock of the erasures.
+    pub(super) now_ms: i64,
     pub(super) sizes: Sizes,
     pub(super) tail_cache_bytes: usize,
     directory: TempDir,
@@ -56,6 +58,7 @@ impl World {
             oracle: Oracle::new(),
             process: None,
             packs: false,
+            now_ms: 0,
             sizes: Sizes {
                 is_stepped: true,
                 step_keys: [2_048, 16, 3][(seed % 3) as usize],
@@ -142,7 +145,7 @@ impl World {
         }
     }
 
-    fn step(&mut self) -> Result<(), Violation> {
+    pub(super) fn step(&mut self) -> Result<(), Violation> {
         let group = self.random.pick(&GROUPS);
         match self.random.below(if self.packs { 250 } else { 200 }) {
             0..80 => return self.write(group),
@@ -264,7 +267,7 @@ impl World {
         })
     }
 
-    fn check_space(&self) -> Result<(), Violation> {
+    pub(super) fn check_space(&self) -> Result<(), Violation> {
         let process = self.process();
         if let Some(error) = process.take_failure() {
             return Err(error.into());

@@ -1,0 +1,314 @@
+//! [`Erasures`]: the deletions whose bytes may still be in a file, and when they are erased.
+//!
+//! The store has no clock and no settings. Its owner supplies the time and each group's *erasure
+//! lag*. The owner purges deleted entries after 1/4 of the lag. After 1/2 of the lag, a *pass*
+//! begins: `background/eraser.rs` erases the journal, and `background/table_eraser.rs` the tables.
+//!
+//! A deletion's journal record includes its key here, so no crash loses the deletion. Other changes
+//! are stored with the next flush. A crash can therefore repeat a pass, but never skips one.
+
+mod entry;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard};
+
+use bytes::Buf;
+use drave_primitives::Unpoisoned;
+use rocksdb::{DB, Direction, IteratorMode, WriteBatch};
+
+pub(crate) use self::entry::Scope;
+use self::entry::{Entry, Time};
+use crate::group_id::GroupId;
+use crate::index::keys::{self, ERASURE_KEY, UNERASED_PREFIX};
+
+/// For this long after a startup, a deletion may have happened while the store was closed.
+const CATCH_UP_MS: i64 = 10 * 60 * 1_000;
+/// The delay before a group that a pass could not erase gets another pass.
+const RETRY_MS: i64 = 30_000;
+
+/// The groups of a pass.
+pub(crate) type Scopes = BTreeMap<GroupId, Scope>;
+
+/// The oldest deletion of a group that is not erased yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Unerased {
+    /// The group, or [`Erasures::UNTRACKED`].
+    pub group: GroupId,
+    /// When the store has learned of the deletion, in ms since 1970.
+    pub deleted_at_ms: i64,
+    /// The group's erasure lag.
+    pub lag_ms: i64,
+}
+
+#[derive(Default)]
+struct State {
+    groups: BTreeMap<GroupId, Entry>,
+    /// The groups that the next flush stores.
+    changed: BTreeSet<GroupId>,
+    /// The owner's clock. After a startup, it first has the time of the last flush, or 0.
+    now_ms: i64,
+    /// The first time since the startup, and the downtime before it.
+    started: Option<(i64, i64)>,
+    /// The segments before this number contain only payloads that their holdings list.
+    wiped_before: u32,
+    is_due: bool,
+    /// Whether the current pass waits for the table eraser.
+    awaits_tables: bool,
+}
+
+impl State {
+    fn time(&self) -> Time {
+        self.started.map_or(Time::UNKNOWN, |(at_ms, downtime_ms)| {
+            let is_catching_up = self.now_ms.saturating_sub(at_ms) < CATCH_UP_MS;
+            let missed_ms = if is_catching_up { downtime_ms } else { 0 };
+            Time {
+                known_ms: self.now_ms,
+                earliest_ms: self.now_ms.saturating_sub(missed_ms),
+            }
+        })
+    }
+
+    fn edit(&mut self, group: GroupId) -> &mut Entry {
+        self.changed.insert(group);
+        self.groups.entry(group).or_default()
+    }
+}
+
+/// Whether 1/`fraction` of the entry's lag has passed since `time`.
+fn has_waited(entry: &Entry, time: Time, fraction: i64, now_ms: i64) -> bool {
+    entry.lag_ms > 0 && now_ms.saturating_sub(time.earliest_ms) >= entry.lag_ms / fraction
+}
+
+fn needs_pass(entry: &Entry, fraction: i64, now_ms: i64) -> bool {
+    let waiting = entry
+        .waiting
+        .as_ref()
+        .filter(|_| entry.retry_at_ms <= now_ms);
+    waiting.is_some_and(|it| has_waited(entry, it.0, fraction, now_ms))
+}
+
+/// The deletions that a store has still to erase. No method waits for the disk.
+#[derive(Default)]
+pub struct Erasures(Mutex<State>);
+
+impl Erasures {
+    /// Stands for the deletions of a release without erasure, which can be in any group.
+    pub const UNTRACKED: GroupId = GroupId(u64::MAX);
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unpoisoned()
+    }
+
+    /// Sets the clock and the lags. `lag_of` gets a group and its current lag, if it has one.
+    /// Returns the groups whose deleted entries the owner must purge now.
+    pub fn advance(
+        &self,
+        now_ms: i64,
+        mut lag_of: impl FnMut(GroupId, Option<i64>) -> i64,
+    ) -> BTreeSet<GroupId> {
+        let state = &mut *self.lock();
+        let downtime_ms = match std::mem::replace(&mut state.now_ms, now_ms) {
+            0 => 0,
+            stopped_ms => now_ms.saturating_sub(stopped_ms).max(0),
+        };
+        state.started.get_or_insert((now_ms, downtime_ms));
+        let (now, mut purges) = (state.time(), BTreeSet::new());
+        state.is_due = false;
+        for (group, entry) in &mut state.groups {
+            let before = (entry.lag_ms, entry.oldest());
+            entry.lag_ms = lag_of(*group, Some(entry.lag_ms).filter(|it| *it > 0));
+            entry.times().for_each(|time| *time = time.earlier(now));
+            if before != (entry.lag_ms, entry.oldest()) {
+                state.changed.insert(*group);
+            }
+            state.is_due |= needs_pass(entry, 2, now_ms);
+            if (entry.unpurged).is_some_and(|it| has_waited(entry, it.0, 4, now_ms)) {
+                purges.insert(*group);
+            }
+        }
+        purges
+    }
+
+    /// Whether a pass is due: see [`crate::LogStore::start_erasure`].
+    pub fn is_due(&self) -> bool {
+        self.lock().is_due
+    }
+
+    /// Starts the lag of entries that are deleted for readers, before the owner can purge them.
+    /// `end` is the index after those entries, or `None` if the log has none.
+    pub fn set_unpurged(&self, group: GroupId, end: Option<u64>) {
+        let mut state = self.lock();
+        let known = state.groups.get(&group).and_then(|it| it.unpurged);
+        if known.map(|it| it.1) == end {
+            return;
+        }
+        let time = known.map_or(state.time(), |it| it.0);
+        let entry = state.edit(group);
+        entry.unpurged = end.map(|end| (time, end));
+        // The purge may still be queued.
+        entry.add(end.is_none().then(|| (time, Scope::default())));
+    }
+
+    /// Announces the drop of a group with this lag. If the owner may have missed the deletion or a
+    /// change of the lag, it passes `None`, and the group is erased right after its drop.
+    pub fn expect_drop(&self, group: GroupId, lag_ms: Option<i64>) {
+        let mut state = self.lock();
+        let now = state.time();
+        let entry = state.edit(group);
+        let mut time = entry.unpurged.map_or(now, |it| it.0);
+        match lag_ms {
+            Some(lag_ms) => entry.lag_ms = lag_ms,
+            None => time.earliest_ms = i64::MIN,
+        }
+        entry.unpurged = Some((time, u64::MAX));
+    }
+
+    /// The groups for which the store expects a purge or a drop.
+    pub fn unpurged(&self) -> Vec<GroupId> {
+        let state = self.lock();
+        let groups = state.groups.iter().filter(|it| it.1.unpurged.is_some());
+        groups.map(|(group, _)| *group).collect()
+    }
+
+    /// The oldest unerased deletion of each group. `lag_of` supplies the lags that are not set yet.
+    pub fn unerased(&self, now_ms: i64, lag_of: impl Fn(GroupId) -> i64) -> Vec<Unerased> {
+        let state = self.lock();
+        let all = state.groups.iter().filter_map(|(&group, entry)| {
+            Some(Unerased {
+                group,
+                deleted_at_ms: entry.oldest()?.known_ms.min(now_ms),
+                lag_ms: if entry.lag_ms > 0 {
+                    entry.lag_ms
+                } else {
+                    lag_of(group)
+                },
+            })
+        });
+        all.collect()
+    }
+
+    /// Adds a deletion, and adds its key to the `batch` that applies it. With `is_purge`, no entry
+    /// before the end of the scope remains.
+    pub(crate) fn record(
+        &self,
+        batch: &mut WriteBatch,
+        group: GroupId,
+        scope: Scope,
+        is_purge: bool,
+    ) {
+        let mut state = self.lock();
+        let now = state.time();
+        let entry = state.edit(group);
+        let time = entry.unpurged.map_or(now, |it| it.0);
+        if is_purge {
+            let rest = entry.unpurged.filter(|it| it.1 > scope.entries.end);
+            entry.unpurged = rest.map(|it| (now, it.1));
+        }
+        entry.add(Some((time, scope)));
+        batch.put(keys::unerased(group), entry.encode());
+    }
+
+    /// Begins a pass. It includes the groups that would soon need their own.
+    pub(crate) fn begin_pass(&self) -> Scopes {
+        let state = &mut *self.lock();
+        state.is_due = false;
+        for entry in state.groups.values_mut() {
+            if needs_pass(entry, 4, state.now_ms) {
+                entry.erasing = entry.waiting.take();
+            }
+        }
+        scopes(state)
+    }
+
+    /// The time until the first deadline of the current pass.
+    pub(crate) fn time_left_ms(&self) -> i64 {
+        let state = self.lock();
+        let deadline = |it: &Entry| Some(it.erasing.as_ref()?.0.known_ms.saturating_add(it.lag_ms));
+        let first = state.groups.values().filter_map(deadline).min();
+        first.unwrap_or(i64::MAX).saturating_sub(state.now_ms)
+    }
+
+    /// Ends the pass, which has erased all its groups except `postponed`.
+    pub(crate) fn end_pass(&self, postponed: &BTreeSet<GroupId>) {
+        let state = &mut *self.lock();
+        state.groups.retain(|group, entry| {
+            if let Some(deletion) = entry.erasing.take() {
+                state.changed.insert(*group);
+                if postponed.contains(group) {
+                    entry.add(Some(deletion));
+                    entry.retry_at_ms = state.now_ms.saturating_add(RETRY_MS);
+                }
+            }
+            entry.oldest().is_some()
+        });
+    }
+
+    pub(crate) fn awaits_tables(&self) -> bool {
+        self.lock().awaits_tables
+    }
+
+    pub(crate) fn set_awaits_tables(&self, awaits: bool) {
+        self.lock().awaits_tables = awaits;
+    }
+
+    pub(crate) fn scopes(&self) -> Scopes {
+        scopes(&self.lock())
+    }
+
+    pub(crate) fn wiped_before(&self) -> u32 {
+        self.lock().wiped_before
+    }
+
+    pub(crate) fn extend_wiped(&self, before: u32) {
+        let mut state = self.lock();
+        state.wiped_before = state.wiped_before.max(before);
+    }
+
+    /// Adds the changes to the batch of a flush up to the journal position `flushed`.
+    pub(crate) fn store(&self, batch: &mut WriteBatch, flushed: u64) {
+        let mut state = self.lock();
+        for group in std::mem::take(&mut state.changed) {
+            match state.groups.get(&group) {
+                Some(entry) => batch.put(keys::unerased(group), entry.encode()),
+                None => batch.delete(keys::unerased(group)),
+            }
+        }
+        let numbers = [
+            flushed,
+            state.now_ms.cast_unsigned(),
+            state.wiped_before.into(),
+        ];
+        batch.put(ERASURE_KEY, numbers.map(u64::to_be_bytes).concat());
+    }
+
+    /// Loads the state after a replay that began at the journal position `flushed`.
+    pub(crate) fn load(&self, db: &DB, flushed: u64) -> Result<(), rocksdb::Error> {
+        let (mut state, mut is_complete) = (State::default(), false);
+        if let Some(mut value) = db.get(ERASURE_KEY)?.as_deref().filter(|it| it.len() >= 24) {
+            // The positions differ if an earlier release has flushed the store.
+            is_complete = value.get_u64() == flushed;
+            (state.now_ms, state.wiped_before) = (value.get_i64(), value.get_u64() as u32);
+        }
+        for item in db.iterator(IteratorMode::From(UNERASED_PREFIX, Direction::Forward)) {
+            let (key, value) = item?;
+            let Some(group) = key.strip_prefix(UNERASED_PREFIX).and_then(keys::group_of) else {
+                break;
+            };
+            let entry = Entry::decode(&value);
+            is_complete &= entry.is_some();
+            *state.edit(group) = entry.unwrap_or_default();
+        }
+        if !is_complete {
+            (state.edit(Erasures::UNTRACKED)).add(Some((Time::UNKNOWN, Scope::WHOLE)));
+        }
+        *self.lock() = state;
+        Ok(())
+    }
+}
+
+fn scopes(state: &State) -> Scopes {
+    let all = state.groups.iter();
+    (all.filter_map(|(group, entry)| Some((*group, entry.erasing.clone()?.1)))).collect()
+}

@@ -1,0 +1,82 @@
+//! The schedule of erasures.
+
+use super::*;
+
+const GROUP: GroupId = GroupId(1);
+const LAG_MS: i64 = 400;
+
+fn advance(erasures: &Erasures, now_ms: i64) -> (bool, bool) {
+    let purges = erasures.advance(now_ms, |_, lag_ms| lag_ms.unwrap_or(LAG_MS));
+    (purges.contains(&GROUP), erasures.is_due())
+}
+
+fn purge(erasures: &Erasures, end: u64) {
+    let scope = Scope {
+        entries: 0..end,
+        ..Scope::default()
+    };
+    erasures.record(&mut WriteBatch::default(), GROUP, scope, true);
+}
+
+fn deleted_at(erasures: &Erasures) -> Option<i64> {
+    let all = erasures.unerased(i64::MAX, |_| LAG_MS);
+    all.first().map(|it| it.deleted_at_ms)
+}
+
+#[test]
+fn the_lag_starts_when_readers_lose_the_entries() {
+    let erasures = Erasures::default();
+    advance(&erasures, 1_000);
+    erasures.set_unpurged(GROUP, Some(5));
+    assert_eq!(advance(&erasures, 1_099), (false, false));
+    erasures.set_unpurged(GROUP, Some(6));
+    assert_eq!(advance(&erasures, 1_100), (true, false));
+    purge(&erasures, 5);
+    assert_eq!(erasures.unpurged(), [GROUP]);
+    purge(&erasures, 6);
+    assert_eq!(advance(&erasures, 1_199), (false, false));
+    assert_eq!(advance(&erasures, 1_200), (false, true));
+    assert_eq!(erasures.begin_pass()[&GROUP].entries, 0..6);
+    assert_eq!(deleted_at(&erasures), Some(1_000));
+    erasures.end_pass(&BTreeSet::new());
+    assert_eq!(deleted_at(&erasures), None);
+}
+
+#[test]
+fn a_pass_clears_neither_later_nor_postponed_deletions() {
+    for (postponed, left) in [(BTreeSet::new(), 2_000), (BTreeSet::from([GROUP]), 1_000)] {
+        let erasures = Erasures::default();
+        purge(&erasures, 5);
+        advance(&erasures, 1_000);
+        advance(&erasures, 2_000);
+        erasures.begin_pass();
+        purge(&erasures, 9);
+        erasures.end_pass(&postponed);
+        assert_eq!(deleted_at(&erasures), Some(left));
+        assert_eq!(advance(&erasures, 2_200).1, postponed.is_empty());
+        assert!(advance(&erasures, 2_000 + RETRY_MS).1);
+    }
+}
+
+#[test]
+fn the_downtime_counts_for_deletions_during_the_catch_up() {
+    for (now_ms, is_due) in [(5_000, true), (5_000 + CATCH_UP_MS, false)] {
+        let erasures = Erasures::default();
+        erasures.lock().now_ms = 1_000;
+        advance(&erasures, 5_000);
+        advance(&erasures, now_ms);
+        purge(&erasures, 5);
+        assert_eq!(advance(&erasures, now_ms).1, is_due);
+    }
+}
+
+#[test]
+fn a_dropped_group_keeps_its_lag_or_is_due_at_once() {
+    for (lag_ms, is_due) in [(Some(20), true), (Some(22), false), (None, true)] {
+        let erasures = Erasures::default();
+        advance(&erasures, 1_000);
+        erasures.expect_drop(GROUP, lag_ms);
+        purge(&erasures, u64::MAX);
+        assert_eq!(advance(&erasures, 1_010), (false, is_due));
+    }
+}
