@@ -254,6 +254,15 @@ groups:
           summary: "{{ $labels.instance }} has not completed a scrub pass for {{ $value | humanizeDuration }}"
           runbook_url: docs/RUNBOOKS.md#dravescruboverdue
 
+      - alert: DraveErasureOverdue
+        expr: drave_erasure_overdue_seconds > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} still has deleted records {{ $value | humanizeDuration }} after their erasure deadline"
+          runbook_url: docs/RUNBOOKS.md#draveerasureoverdue
+
       # Per cluster, so that a leader change does not restart the wait.
       - alert: DraveMirrorFailing
         expr: sum by (job, mirror) (drave_mirror_failing_partitions + drave_mirror_problems unless drave_mirror_paused == 1) > 0

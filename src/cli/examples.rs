@@ -104,6 +104,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ]),
     ("cluster status", &["drave cluster status --bootstrap 127.0.0.1:9092"]),
     ("cluster health", &["drave cluster health || echo 'cluster is unhealthy'"]),
+    ("cluster erasure", &["drave cluster erasure"]),
     ("cluster features", &["drave cluster features"]),
     ("cluster config", &[
         "drave cluster config",

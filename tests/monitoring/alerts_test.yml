@@ -235,6 +235,17 @@ tests:
     alert_rule_test:
       - { alertname: DraveCorruptionFound, eval_time: 7h, exp_alerts: [] }
 
+  - name: an erasure that is briefly late on a and stays overdue on b
+    interval: 1m
+    input_series:
+      - { series: 'drave_erasure_overdue_seconds{job="drave", instance="a"}', values: 0x18 5 65 }
+      - { series: 'drave_erasure_overdue_seconds{job="drave", instance="b"}', values: 0+60x20 }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="DraveErasureOverdue", instance="b"}', value: 1 }
+
   - name: disk faults and stuck tasks that are brief on a and last on b
     interval: 1m
     input_series:

@@ -31,6 +31,7 @@ mod disk_reads;
 mod distance;
 mod doctor;
 mod durability_bench;
+mod erasure;
 mod examples;
 mod failover;
 mod faulty_disk;

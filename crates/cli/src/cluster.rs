@@ -11,6 +11,7 @@ use super::Connect;
 use super::balance::{self, BalanceArgs};
 use super::configs::{self, ConfigArgs};
 use super::drain::{self, DrainArgs};
+use super::erasure;
 use super::features;
 use super::members::{self, MemberArgs};
 use super::output::{Output, OutputArgs, causes, commas, print_json, print_line, table};
@@ -43,6 +44,16 @@ pub enum ClusterCommand {
     /// Compare the committed records of all replicas; the exit code is 0 if they are identical, 3
     /// if they differ, 4 if a replica could not be compared
     Verify(VerifyArgs),
+    /// Show the oldest deletion that each broker has not erased from its disk; the exit code is 3
+    /// if a deadline is missed, 4 if a broker has not reported
+    Erasure {
+        /// Connection options.
+        #[command(flatten)]
+        connect: Connect,
+        /// Output format.
+        #[command(flatten)]
+        output: OutputArgs,
+    },
     /// Show the supported and finalized levels of Kafka's feature flags
     Features {
         /// Connection options.
@@ -86,6 +97,11 @@ pub async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
         }
         ClusterCommand::Health { connect, output } => health(&connect, output).await,
         ClusterCommand::Verify(args) => verify::run(args).await,
+        ClusterCommand::Erasure { connect, output } => {
+            connect
+                .run(async |cluster| erasure::run(cluster, output).await)
+                .await
+        }
         ClusterCommand::Features { connect, output } => {
             let shown = connect.run(async |cluster| features::run(cluster, output).await);
             shown.await.map(|()| ExitCode::SUCCESS)

@@ -18,6 +18,7 @@ mod connect;
 pub mod consume;
 pub mod doctor;
 mod drain;
+mod erasure;
 mod explained;
 mod features;
 pub mod group;

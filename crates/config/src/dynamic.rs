@@ -202,6 +202,10 @@ pub const CORDONED: &str = "cordoned.log.dirs";
 pub const FILL: &str = "balancer.fill";
 /// Lets a topic be the dead-letter queue of share groups.
 pub const DEAD_LETTERS_ENABLE: &str = "errors.deadletterqueue.group.enable";
+/// The topic config that limits how long deleted records stay on the disks.
+pub const ERASURE_LAG: &str = "erasure.lag.ms";
+/// The shortest erasure lag. The steps of an erasure take a few seconds even on an empty broker.
+pub const ERASURE_LAG_MS_MIN: i64 = 10_000;
 const LONG_MAX: &str = "9223372036854775807";
 
 /// All topic configs, including all of Kafka's, ordered by name.
@@ -245,6 +249,10 @@ pub const TOPIC_CONFIGS: &[TopicConfig] = {
         row("delete.retention.ms", "log.cleaner.delete.retention.ms", Long(0, i64::MAX),
             "86400000", Acts,
             "How long a compacted log retains tombstones (records with a null value)."),
+        row(ERASURE_LAG, "log.erasure.lag.ms", Long(ERASURE_LAG_MS_MIN, i64::MAX), "2419200000",
+            Acts,
+            "Time within which deleted records are erased from the disks. A compacted topic uses \
+             twice its max.compaction.lag.ms if that is less."),
         row(DEAD_LETTERS_ENABLE, DEAD_LETTERS_ENABLE, Boolean, "false", Acts,
             "Whether share groups may use this topic as their dead-letter queue \
              (errors.deadletterqueue.topic.name)."),

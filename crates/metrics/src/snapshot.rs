@@ -82,6 +82,10 @@ pub(crate) struct Snapshot {
     pub store: StoreActivity,
     pub scrub: ScrubMetrics,
     pub stuck_tasks: usize,
+    /// The age of the oldest deletion that is not erased.
+    pub erasure_oldest_ms: i64,
+    /// The time since the earliest erasure deadline that was missed.
+    pub erasure_overdue_ms: i64,
     pub data_directory: String,
     pub is_disk_stalled: bool,
     pub has_unreadable_table: bool,
@@ -185,6 +189,8 @@ impl Snapshot {
     /// Takes a snapshot, in time proportional to the number of replicas on this broker.
     pub(crate) fn of(broker: &Broker, lags: Vec<Lag>, store: StoreActivity) -> Snapshot {
         let collected = broker.collectors.collect();
+        let erasure = broker.partitions.erasure_status(|_| false);
+        let since = |ms: i64| broker.partitions.now_ms().saturating_sub(ms).max(0);
         let mut snapshot = Snapshot {
             request_bytes_in_use: collected.request_bytes_in_use,
             connections: collected.connections,
@@ -193,6 +199,8 @@ impl Snapshot {
             scrub: collected.scrub,
             data_directory: broker.config.data.display().to_string(),
             is_disk_stalled: broker.raft.is_disk_stalled(broker.config.node_id),
+            erasure_oldest_ms: erasure.oldest.map_or(0, |it| since(it.deleted_at_ms)),
+            erasure_overdue_ms: erasure.most_urgent.map_or(0, |it| since(it.deadline_ms)),
             stuck_tasks: broker.raft.retries().stuck().len(),
             has_unreadable_table: broker.unreadable_table.lock().unpoisoned().is_some(),
             forged: collected.forged,

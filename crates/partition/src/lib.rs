@@ -119,6 +119,8 @@ impl Partitions {
             published: tokio::sync::watch::Sender::default(),
             tasks: Mutex::default(),
             raft: Arc::clone(&raft),
+            store: Arc::clone(&store),
+            erasure: requests::erasure::Progress::default(),
             metadata: Arc::clone(&metadata),
         });
         partitions
@@ -132,6 +134,7 @@ impl Partitions {
         let tasks = vec![
             tokio::spawn(manager.run(metadata.watch())),
             tokio::spawn(background::retention::run(Arc::clone(&partitions))),
+            tokio::spawn(background::erasure::run(Arc::clone(&partitions))),
             tokio::spawn(background::producer_bounds::run(Arc::clone(&partitions))),
             tokio::spawn(background::share_queues::run(Arc::clone(&partitions))),
             tokio::spawn(background::compaction::task::run(Arc::clone(&partitions))),

@@ -46,6 +46,8 @@ struct Erasure {
     group: GroupId,
     /// Whether the partition still exists on other brokers.
     exists_on_other_brokers: bool,
+    /// The erasure lag of the topic; `None` if the replica was removed while this broker was down.
+    lag_ms: Option<i64>,
 }
 
 async fn erase(raft: &RaftNode, erasure: Confirmed<Erasure>) {
@@ -122,6 +124,8 @@ pub(crate) struct Manager {
     displaced: HashSet<GroupId>,
     /// Groups whose local replica has no log. They are opened once the image has caught up.
     without_log: HashSet<GroupId>,
+    /// The erasure lags of the removed replicas that are not closed yet.
+    removed_lags: HashMap<GroupId, i64>,
     work: JoinSet<Finished>,
     /// Limits the replicas that are closed at the same time.
     permits: Arc<Semaphore>,
@@ -152,6 +156,7 @@ impl Manager {
             placed: HashMap::new(),
             displaced: HashSet::new(),
             without_log: HashSet::new(),
+            removed_lags: HashMap::new(),
             work: JoinSet::new(),
             permits: Arc::new(Semaphore::new(REPLICAS_CHANGING_MAX)),
             open_permits: Arc::new(Semaphore::new(REPLICAS_CHANGING_MAX)),
@@ -189,7 +194,13 @@ impl Manager {
         for change in image.topics_since(registry.image()) {
             for placement in change.before.iter().flat_map(|topic| &topic.partitions) {
                 let group = GroupId(placement.group);
-                self.placed.remove(&group);
+                if self.placed.remove(&group).is_some()
+                    && self.caught_up
+                    && let Some((topic, _)) = registry.slot_of(group)
+                {
+                    self.removed_lags
+                        .insert(group, topic.settings.erasure_lag_ms);
+                }
                 self.displaced.remove(&group);
                 changed.insert(group);
             }
@@ -266,6 +277,7 @@ impl Manager {
                 first_term: image.mirrors.first_term(&topic.name, index),
             };
             self.placed.insert(group, placed);
+            self.removed_lags.remove(&group);
         } else if placement.is_on(local.broker) {
             self.displaced.insert(group);
         }
@@ -413,8 +425,10 @@ impl Manager {
         let topic = registry.by_name(&partition.topic);
         let slot = topic.and_then(|topic| topic.partition(partition.index));
         partition.close();
+        let lag_ms = self.removed_lags.remove(&group);
         self.erase(Erasure {
             group,
+            lag_ms,
             exists_on_other_brokers: slot.is_some_and(|slot| slot.group == group),
         });
     }
@@ -438,6 +452,9 @@ impl Manager {
     fn erase(&mut self, erasure: Erasure) {
         let (group, broker) = (erasure.group, self.raft.replica().broker);
         self.changing.insert(group);
+        if let Some(erasures) = self.store.erasures() {
+            erasures.expect_drop(group, erasure.lag_ms);
+        }
         let image = Arc::clone(self.partitions.registry().image());
         let decision =
             Decision::new(erasure, image).with_premises([Premise::NotPlaced { group, broker }]);
@@ -472,7 +489,13 @@ impl Manager {
         };
         let elsewhere: HashSet<u64> = image.placements().map(|placed| placed.group).collect();
         let mut orphans = 0u32;
-        for group in stored {
+        // An earlier release may have dropped a group whose purge the store still expects.
+        let expected = self
+            .store
+            .erasures()
+            .map(|it| it.unpurged())
+            .unwrap_or_default();
+        for group in stored.into_iter().chain(expected) {
             let known = !self.is_removed(group) || self.changing.contains(&group);
             if group.0 < PARTITION_GROUP_MIN || known {
                 continue;
@@ -481,6 +504,7 @@ impl Manager {
             orphans += 1;
             self.erase(Erasure {
                 group,
+                lag_ms: None,
                 exists_on_other_brokers: elsewhere.contains(&group.0),
             });
         }

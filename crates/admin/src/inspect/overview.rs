@@ -11,6 +11,7 @@ use anyhow::Context;
 use drave_base::utc;
 use drave_client::{ClientError, Cluster, Connection, PinnedId, host_port, metadata_request};
 use drave_metadata::state::internal_topic::OFFSETS_TOPIC;
+use drave_protocol::extensions::erasure_status::{self, ErasureStatus};
 use drave_protocol::internal_groups::{self, InternalGroups};
 use drave_protocol::machine::{self, Machine};
 use drave_protocol::metadata_state::MetadataState;
@@ -146,6 +147,8 @@ pub struct BrokerLine {
     pub clock_ahead_ms: Option<i64>,
     /// The broker's file descriptor limit; `None` if unknown.
     pub open_files_max: Option<u64>,
+    /// The deletions that are not erased from the disk yet; `None` if unknown.
+    pub erasure: Option<ErasureStatus>,
 }
 
 impl BrokerLine {
@@ -414,6 +417,9 @@ pub async fn visible_overview(cluster: &Cluster) -> anyhow::Result<Overview> {
         }
         broker.refuses_because = response.map_or_else(Vec::new, BrokerResponses::refusals);
         let described = response.and_then(|it| it.described.as_ref());
+        broker.erasure = described.and_then(|it| {
+            ErasureStatus::decode(it.unknown_tagged_fields.get(&erasure_status::TAG)?)
+        });
         broker.is_disk_full =
             described.is_some_and(|it| refusals::is_disk_full(&it.unknown_tagged_fields));
         if let Some((response, machine)) = response.and_then(|it| Some((it, it.machine()?))) {

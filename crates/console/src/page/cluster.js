@@ -4,7 +4,7 @@
 import { change, useAnswer } from './ask.js';
 import { Change, Field, allows } from './change.js';
 import { FurthestBehind } from './lag.js';
-import { Plot, Problem, Sentence, Table, address, bytes, counted, number, rate } from './parts.js';
+import { Plot, Problem, Sentence, Table, address, bytes, counted, moment, number, rate } from './parts.js';
 import { Settings } from './settings.js';
 import { html, useMemo } from './vendor/preact.js';
 
@@ -148,6 +148,23 @@ export function Overview({ known }) {
   `;
 }
 
+const deletion = [
+  { title: 'Deletion', cell: (it) => it.title },
+  { title: 'Records of', cell: (it) => it.subject },
+  { title: 'Deleted', cell: (it) => moment(it.deleted_at_ms) },
+  { title: 'Deadline', cell: (it) => moment(it.deadline_ms) },
+];
+
+function Erasure({ status }) {
+  const rows = [
+    { title: 'Oldest', ...status.oldest },
+    { title: 'Most urgent', ...status.most_urgent },
+  ].filter((it) => it.subject);
+  return html`<h2>Pending erasures</h2>
+    ${status.overdue > 0 && html`<${Problem} text=${`This broker has missed ${counted(status.overdue, 'erasure deadline')}.`} />`}
+    <${Table} label="Pending erasures" columns=${deletion} rows=${rows} />`;
+}
+
 export function Broker({ route, known }) {
   const id = route.path[1];
   const path = `brokers/${encodeURIComponent(id)}`;
@@ -158,6 +175,7 @@ export function Broker({ route, known }) {
     ${line && html`<${Table} label="State" columns=${broker} rows=${[line]} />`}
     ${line?.refuses_because.map((reason) => html`<${Problem} text=${`This broker rejects produce requests: ${reason}`} />`)}
     <${Plots} only=${id} />
+    ${line?.erasure && html`<${Erasure} status=${line.erasure} />`}
     <${Settings} path=${path} alter=${alter} />
     ${line && html`<p class="quiet">${counted(line.groups ?? 0, 'replica')}, including those of the coordinator and metadata groups.</p>`}
   `;

@@ -120,6 +120,8 @@ pub const RETAINED_SCHEMAS: FeatureLevel = FeatureLevel(13);
 pub(crate) const PLANNED_MOVES: FeatureLevel = FeatureLevel(13);
 /// Brokers that support this level rewind committed offsets after `drave recover`.
 pub const RECOVERY_SERVICES: FeatureLevel = FeatureLevel(13);
+/// From this level on, every broker erases deleted records, so the lag can be configured.
+pub const ERASURE: FeatureLevel = FeatureLevel(14);
 /// From this level on, each data directory stores the level, and earlier releases refuse to open it.
 pub const STORED_LEVEL: FeatureLevel = FeatureLevel(14);
 /// From this level on, every broker has a [generation](drave_storage::generation).

@@ -21,8 +21,8 @@ pub use drave_config::dynamic::{
     TOPIC_CONFIGS, TopicConfig, by_broker_name,
 };
 use drave_config::dynamic::{
-    KEY_SCHEMA_VALIDATION, KEY_SUBJECT_STRATEGY, RETENTION_GROUPS, VALUE_SCHEMA_VALIDATION,
-    VALUE_SUBJECT_STRATEGY, sets_tiering_switch, sets_topic_switch, split,
+    ERASURE_LAG, KEY_SCHEMA_VALIDATION, KEY_SUBJECT_STRATEGY, RETENTION_GROUPS,
+    VALUE_SCHEMA_VALIDATION, VALUE_SUBJECT_STRATEGY, sets_tiering_switch, sets_topic_switch, split,
 };
 use drave_config::{Config, SETTINGS, Setting};
 use drave_protocol::conditional_append;
@@ -34,8 +34,8 @@ pub use self::settings::{
 use crate::schemas_topic::is_registry;
 use crate::state::command::Refusal;
 use crate::state::feature_level::{
-    COMPACTION, CONDITIONAL_APPEND, DEAD_LETTERS, FeatureLevel, REMOTE_STORAGE, RETENTION_HOLDS,
-    SCHEMA_REGISTRY,
+    COMPACTION, CONDITIONAL_APPEND, DEAD_LETTERS, ERASURE, FeatureLevel, REMOTE_STORAGE,
+    RETENTION_HOLDS, SCHEMA_REGISTRY,
 };
 use crate::state::image::{Image, Topic};
 use crate::state::retention_holds::Holds;
@@ -56,6 +56,7 @@ const OF_VALIDATION: [&str; 4] = [
 /// enforcement.
 pub fn needs_enforcement(name: &str, level: FeatureLevel) -> bool {
     (name == conditional_append::TOPIC_CONFIG && level >= CONDITIONAL_APPEND)
+        || (name == ERASURE_LAG && level >= ERASURE)
         || (OF_VALIDATION.contains(&name) && level >= SCHEMA_REGISTRY)
 }
 
@@ -149,6 +150,12 @@ fn effective(
     values.find(|value| row.kind.fault(value).is_none())
 }
 
+/// The erasure lag of a topic without configs of its own.
+pub fn default_erasure_lag_ms(image: &Image, config: &Config) -> i64 {
+    let lag = effective(ERASURE_LAG, &BTreeMap::new(), image, config);
+    (lag.and_then(|it| it.parse().ok())).expect("the default is a valid number")
+}
+
 /// Rejects a value that the cluster's feature level does not support. `name` is a topic or broker
 /// config.
 pub fn check_level(name: &str, value: &str, level: FeatureLevel) -> Result<(), Refusal> {
@@ -156,6 +163,7 @@ pub fn check_level(name: &str, value: &str, level: FeatureLevel) -> Result<(), R
         && split(value).any(|word| word == COMPACT);
     let is_too_new = (compacts && level < COMPACTION)
         || (name == RETENTION_GROUPS && level < RETENTION_HOLDS)
+        || ([ERASURE_LAG, "log.erasure.lag.ms"].contains(&name) && level < ERASURE)
         || (name == DEAD_LETTERS_ENABLE && level < DEAD_LETTERS)
         || (sets_tiering_switch(name, value) && level < REMOTE_STORAGE)
         || (name == conditional_append::TOPIC_CONFIG && level < CONDITIONAL_APPEND)

@@ -112,6 +112,20 @@ pub(super) const SERIES: &[Series] = &[
         samples: |now| one(Value::Counter(now.store.packed_bytes)),
     },
     Series {
+        name: "erasure_oldest_seconds",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Age of the oldest deletion whose records may still be on the disk; 0 if there is none.",
+        samples: |now| one(Value::Real(now.erasure_oldest_ms as f64 / 1e3)),
+    },
+    Series {
+        name: "erasure_overdue_seconds",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Time since the earliest missed deadline of a deletion that is not erased yet; 0 if there is none.",
+        samples: |now| one(Value::Real(now.erasure_overdue_ms as f64 / 1e3)),
+    },
+    Series {
         name: "disk_stalled",
         kind: MetricType::Gauge,
         labels: &["directory"],

@@ -1,6 +1,7 @@
 //! Layer 4: the tasks that delete and rewrite data, and bound the producer state.
 
 pub(crate) mod compaction;
+pub(crate) mod erasure;
 pub(crate) mod obsolete;
 pub(crate) mod producer_bounds;
 pub(crate) mod purge;

@@ -13,12 +13,16 @@
 //! follower can't store the entries before the compaction round, so it needs a snapshot to replace
 //! its log with the compacted prefix.
 //!
+//! Slack of any size is purged once a quarter of its topic's erasure lag has passed. The store
+//! keeps that time across restarts: see [`drave_storage::Erasures`].
+//!
 //! Every replica purges slack that contains an unrepairable entry, because a new replica could not
 //! replicate past that entry: see [`crate::state::log::salvage`].
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use drave_base::limits::{SLACK_BYTES_MIN, SLACK_DISK_SHARE, SLACK_REPLAY_BYTES_MAX};
@@ -45,8 +49,8 @@ struct Purged {
     inputs: (i64, u64, Option<i64>),
     first: FirstEntry,
     slack_bytes: u64,
-    /// Whether the slack contains a lost entry, or is already compacted while a follower of this
-    /// leader has a full disk.
+    /// Whether the slack is due for erasure, contains a lost entry, or is already compacted while a
+    /// follower of this leader has a full disk.
     is_urgent: bool,
     /// A checkpoint for `first` was requested. After a failure, the next full check allows another
     /// attempt.
@@ -98,19 +102,28 @@ impl Purger {
             (start, is_held)
         };
         if is_needed {
+            if replica.log.may_have_slack(start) {
+                report_slack(partitions, replica, Some(u64::MAX));
+            }
             self.purged.remove(&group);
             return Ok(());
         }
         let deleted_end = is_early.then_some(deleted_end);
         let inputs = (start, replica.log.prefix().round, deleted_end);
         if inputs == (0, 0, None) {
+            if is_full {
+                report_slack(partitions, replica, None);
+            }
             return Ok(());
         }
         let weak = Arc::downgrade(replica);
         let last = (self.purged.get(&group))
             .filter(|last| last.inputs == inputs && last.replica.ptr_eq(&weak))
             .map(|last| (last.first, last.slack_bytes));
-        if last.is_some() && !is_full {
+        let is_erasure_due = partitions.erasure.purges.load().contains(&group);
+        let becomes_urgent =
+            is_erasure_due && self.purged.get(&group).is_some_and(|it| !it.is_urgent);
+        if last.is_some() && !is_full && !becomes_urgent {
             return Ok(());
         }
         self.purged.remove(&group);
@@ -125,6 +138,11 @@ impl Purger {
                 first.await?
             }
         };
+        report_slack(
+            partitions,
+            replica,
+            first.and_then(|it| replica.log.unpurged_end(it)),
+        );
         let Some(first) = first else { return Ok(()) };
         let is_purging = replica.log.purge_before(first).await;
         let slack_bytes = match last {
@@ -149,7 +167,9 @@ impl Purger {
             inputs,
             first,
             slack_bytes,
-            is_urgent: blocks_follower || replica.log.has_lost_entry_before(first),
+            is_urgent: blocks_follower
+                || is_erasure_due && slack_bytes > 0
+                || replica.log.has_lost_entry_before(first),
             is_rebuilt: false,
         };
         self.purged.insert(group, purged);
@@ -218,6 +238,16 @@ impl Purger {
         let retries = Arc::clone(partitions.raft.retries());
         self.rebuilding
             .spawn(rebuild_all(chosen.collect(), retries));
+    }
+}
+
+/// Starts or ends the erasure lag of a replica's slack, which ends before the entry at `end`.
+fn report_slack(partitions: &Partitions, replica: &Partition, end: Option<u64>) {
+    // The manager reports a replica that it has removed.
+    if let Some(erasures) = partitions.store.erasures()
+        && !replica.closed.load(Ordering::Acquire)
+    {
+        erasures.set_unpurged(replica.group(), end);
     }
 }
 

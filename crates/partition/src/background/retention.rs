@@ -105,6 +105,7 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
             partitions.raft.active_groups()
         };
         groups.add(purger.take_due());
+        groups.add(partitions.erasure.purges.load().iter().copied());
         let registry = partitions.registry();
         for (topic, replica) in registry.replicas_among(&groups) {
             let (name, partition) = (&replica.topic, replica.index);

@@ -5,6 +5,7 @@
 
 pub mod batch_error;
 pub mod delayed_fetch;
+pub(crate) mod erasure;
 pub mod fetch_budget;
 pub mod fetch_context;
 pub mod fetch_sessions;
@@ -30,6 +31,7 @@ use drave_metadata::state::names::summarize;
 use drave_metadata::state::topic_configs::TopicSettings;
 use drave_protocol::readers::Reader;
 use drave_raft::{Clock, GroupId, Leadership, PeerStatus, RaftNode, ReplicaId};
+use drave_storage::SharedStore;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
@@ -60,6 +62,8 @@ pub struct Partitions {
     pub(crate) config: Arc<Config>,
     pub(crate) clock: Arc<Clock>,
     pub(crate) raft: Arc<RaftNode>,
+    pub(crate) store: SharedStore,
+    pub(crate) erasure: erasure::Progress,
     pub(crate) metadata: Arc<Metadata>,
     /// Incremental fetch sessions of this broker's clients.
     pub fetch_sessions: FetchSessions,

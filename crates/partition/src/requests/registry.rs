@@ -200,7 +200,10 @@ impl Registry {
     }
 
     /// Looks up the partition of a group, excluding those of [`Registry::internal()`].
-    fn slot_of(&self, group: GroupId) -> Option<(&Arc<TopicHandle>, &Arc<PartitionSlot>)> {
+    pub(crate) fn slot_of(
+        &self,
+        group: GroupId,
+    ) -> Option<(&Arc<TopicHandle>, &Arc<PartitionSlot>)> {
         let (id, index) = self.by_group.get(&group)?;
         let topic = self.by_id.get(id)?;
         Some((topic, topic.partitions.get(*index as usize)?))

@@ -4,6 +4,7 @@
 //! that Kafka may add, and other clients ignore them. Each submodule encodes one field.
 
 pub mod cleaning_status;
+pub mod erasure_status;
 pub mod group_pause;
 pub mod hidden_topics;
 pub mod holds;
@@ -44,6 +45,8 @@ pub const INTERNAL_GROUPS: i32 = 7_288;
 pub const REPORT: i32 = 7_288;
 /// [`placement_state`], in the DescribeCluster response.
 pub const PLACEMENT_STATE: i32 = 7_289;
+/// [`erasure_status`], in the DescribeCluster response.
+pub const ERASURE_STATUS: i32 = 7_294;
 /// [`stalled_replicas`], in the DescribeCluster response.
 pub const STALLED_REPLICAS: i32 = 7_295;
 /// [`hidden_topics`], in the DescribeCluster response.

@@ -9,7 +9,7 @@ use drave_metadata::broker::progress;
 use drave_metadata::state::acls::Operation;
 use drave_metadata::state::names::kafka_uuid;
 use drave_metadata::verify_message;
-use drave_protocol::extensions::{EXPOSED_DIRECTORIES, HOLDS, registry_status};
+use drave_protocol::extensions::{EXPOSED_DIRECTORIES, HOLDS, erasure_status, registry_status};
 use drave_protocol::stalled_replicas;
 use drave_protocol::{
     cleaning_status, hidden_topics, internal_groups, machine, metadata_state, placement_state,
@@ -131,9 +131,11 @@ pub(crate) async fn describe_cluster(
         fields.insert(machine::TAG, machine.encode());
         let placement = disk_reports::placement_state(&broker);
         fields.insert(placement_state::TAG, placement.encode());
-        let is_hidden = |name: &&String| {
-            !(context.permissions).allows(Operation::Describe, Resource::Topic(name))
-        };
+        let is_visible =
+            |name: &str| (context.permissions).allows(Operation::Describe, Resource::Topic(name));
+        let erasure = broker.partitions.erasure_status(is_visible);
+        fields.insert(erasure_status::TAG, erasure.encode());
+        let is_hidden = |name: &&String| !is_visible(name.as_str());
         let hidden = view.image.topics.keys().filter(is_hidden).count();
         let hidden = u32::try_from(hidden).unwrap_or(u32::MAX);
         fields.insert(hidden_topics::TAG, hidden_topics::encode(hidden));

@@ -2,8 +2,9 @@
 
 use drave_config::Config;
 use drave_config::dynamic::{
-    KEY_SCHEMA_VALIDATION, KEY_SUBJECT_STRATEGY, RECORD_NAME_STRATEGY, TOPIC_RECORD_NAME_STRATEGY,
-    VALUE_SCHEMA_VALIDATION, VALUE_SUBJECT_STRATEGY,
+    ERASURE_LAG, ERASURE_LAG_MS_MIN, KEY_SCHEMA_VALIDATION, KEY_SUBJECT_STRATEGY,
+    RECORD_NAME_STRATEGY, TOPIC_RECORD_NAME_STRATEGY, VALUE_SCHEMA_VALIDATION,
+    VALUE_SUBJECT_STRATEGY,
 };
 use drave_protocol::compress::Compression;
 use drave_protocol::conditional_append;
@@ -137,6 +138,8 @@ pub struct TopicSettings {
     pub timestamp_after_max_ms: i64,
     /// Compaction settings, or `None` if the log is not compacted.
     pub compaction: Option<Compaction>,
+    /// `erasure.lag.ms`, or twice `max.compaction.lag.ms` if that is less.
+    pub erasure_lag_ms: i64,
     /// Whether `cleanup.policy` includes `delete`.
     pub deletes: bool,
     /// Age in ms above which records are deleted; `None` for no limit.
@@ -240,6 +243,8 @@ impl TopicSettings {
             timestamp_before_max_ms: number("message.timestamp.before.max.ms"),
             timestamp_after_max_ms: number("message.timestamp.after.max.ms"),
             compaction,
+            erasure_lag_ms: (compaction.map_or(i64::MAX, |it| it.lag_ms_max.saturating_mul(2)))
+                .clamp(ERASURE_LAG_MS_MIN, number(ERASURE_LAG)),
             deletes: has("delete"),
             retention_ms: limit("retention.ms"),
             retention_bytes: limit("retention.bytes"),

@@ -164,6 +164,7 @@ fn config_precedence_is_topic_then_broker_then_cluster_then_file() {
             timestamp_before_max_ms: i64::MAX,
             timestamp_after_max_ms: 3_600_000,
             compaction: None,
+            erasure_lag_ms: 2_419_200_000,
             deletes: true,
             retention_ms: Some(604_800_000),
             retention_bytes: None,
@@ -171,6 +172,21 @@ fn config_precedence_is_topic_then_broker_then_cluster_then_file() {
             min_insync_replicas: 1,
         }
     );
+    for (policy, lag, expected) in [
+        ("compact", "6000", 12_000),
+        ("compact", "1", 10_000),
+        ("delete", "1", 20_000),
+    ] {
+        let own = topic(&[
+            ("cleanup.policy", policy),
+            ("max.compaction.lag.ms", lag),
+            ("erasure.lag.ms", "20000"),
+        ]);
+        assert_eq!(
+            TopicSettings::of(&own, &image, &config).erasure_lag_ms,
+            expected
+        );
+    }
     let largest = |topic: &Topic, image: &Image, config: &Config| {
         TopicSettings::of(topic, image, config).max_message_bytes
     };
@@ -250,6 +266,9 @@ fn compaction_and_dead_letter_configs_require_their_feature_levels() {
     assert!(!check("log.cleanup.policy", "compact", 2));
     assert!(check("cleanup.policy", "delete", 2) && check("cleanup.policy", "compact", 3));
     assert!(!check(DEAD_LETTERS_ENABLE, "true", 5) && check(DEAD_LETTERS_ENABLE, "true", 6));
+    for name in ["erasure.lag.ms", "log.erasure.lag.ms"] {
+        assert!(!check(name, "10000", 13) && check(name, "10000", 14));
+    }
     let check = |name, level| group_configs::check_level(name, FeatureLevel(level)).is_ok();
     assert!(!check(group_configs::DEAD_LETTER_TOPIC, 5));
     assert!(!check(group_configs::PAUSED, 13) && check(group_configs::PAUSED, 14));

@@ -134,6 +134,18 @@ impl PartitionLog {
         self.raft.purge_before(first.0.index.0).await
     }
 
+    /// The index of `first`, if the store still has earlier entries.
+    pub(crate) fn unpurged_end(&self, first: FirstEntry) -> Option<u64> {
+        (RaftLog::first_index(&self.raft) < first.0.index).then_some(first.0.index.0)
+    }
+
+    /// Whether the Raft log may have records that are compacted or before the offset `start`.
+    pub(crate) fn may_have_slack(&self, start: i64) -> bool {
+        let first = self.first.load().as_deref().copied().unwrap_or_default();
+        let first = first.max(self.prefix().end);
+        first.base_offset.0 < start || self.unpurged_end(FirstEntry(first)).is_some()
+    }
+
     /// Bytes before `first` that cannot be purged, because no checkpoint follows them. Blocks.
     pub(crate) fn slack_bytes(&self, first: FirstEntry) -> Result<u64, ReadError> {
         let from = self.raft.purge_boundary().map_or(0, |index| index + 1);

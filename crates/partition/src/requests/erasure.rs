@@ -1,0 +1,97 @@
+//! The erasure lag of each stored group, and the report of the deletions that are not erased yet.
+
+use std::cell::LazyCell;
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use arc_swap::ArcSwap;
+use drave_config::Config;
+use drave_metadata::state::image::PARTITION_GROUP_MIN;
+use drave_metadata::state::topic_configs::default_erasure_lag_ms;
+use drave_protocol::extensions::erasure_status::{Deletion, ErasureStatus};
+use drave_raft::GroupId;
+use drave_storage::{Erasures, Unerased};
+
+use super::Partitions;
+use super::registry::Registry;
+
+/// The latest results of the erasure task.
+#[derive(Default)]
+pub(crate) struct Progress {
+    /// The groups whose slack must be purged now.
+    pub(crate) purges: ArcSwap<BTreeSet<GroupId>>,
+    /// The data that only an operator may delete, each with its time in ms since 1970.
+    pub(crate) unerasable: ArcSwap<Vec<(PathBuf, i64)>>,
+}
+
+/// Returns a function from a group and its stored lag to its current lag.
+pub(crate) fn lags(registry: &Registry, config: &Config) -> impl Fn(GroupId, Option<i64>) -> i64 {
+    let default = default_erasure_lag_ms(registry.image(), config);
+    let shortest = LazyCell::new(move || {
+        let all = registry.topics().map(|topic| topic.settings.erasure_lag_ms);
+        all.fold(default, i64::min)
+    });
+    move |group: GroupId, stored: Option<i64>| match registry.slot_of(group) {
+        Some((topic, _)) => topic.settings.erasure_lag_ms,
+        None if group == Erasures::UNTRACKED => *shortest,
+        // The metadata and the coordinators have no records.
+        None if group.0 < PARTITION_GROUP_MIN => i64::MAX,
+        // The topic is deleted, so only the broker's default can still shorten its lag.
+        None => stored.unwrap_or(default).min(default),
+    }
+}
+
+impl Partitions {
+    /// The deletions that may still be in a file of this broker. Names only the topics for which
+    /// `is_visible` holds. Does not touch the disk.
+    pub fn erasure_status(&self, is_visible: impl Fn(&str) -> bool) -> ErasureStatus {
+        let Some(erasures) = self.store.erasures() else {
+            return ErasureStatus::default();
+        };
+        let (registry, now_ms) = (self.registry(), self.now_ms());
+        let (lag_of, files) = (
+            lags(&registry, &self.config),
+            self.erasure.unerasable.load_full(),
+        );
+        let mut groups = erasures.unerased(now_ms, |group| lag_of(group, None));
+        groups.retain(|it| it.group.0 >= PARTITION_GROUP_MIN);
+        let mut all: Vec<(Unerased, Option<&PathBuf>)> =
+            groups.into_iter().map(|it| (it, None)).collect();
+        for (path, time_ms) in files.iter() {
+            let (group, deleted_at_ms) = (Erasures::UNTRACKED, *time_ms);
+            let lag_ms = lag_of(group, None);
+            all.push((
+                Unerased {
+                    group,
+                    deleted_at_ms,
+                    lag_ms,
+                },
+                Some(path),
+            ));
+        }
+        let deadline = |it: &Unerased| it.deleted_at_ms.saturating_add(it.lag_ms);
+        let describe = |(it, path): &(Unerased, Option<&PathBuf>)| Deletion {
+            subject: match (path, registry.slot_of(it.group)) {
+                (Some(path), _) => path.display().to_string(),
+                (_, Some((topic, _))) if is_visible(&topic.topic.name) => {
+                    let before = topic
+                        .partitions
+                        .iter()
+                        .take_while(|slot| slot.group != it.group);
+                    format!("{}-{}", topic.topic.name, before.count())
+                }
+                (_, Some(_)) => "a topic that you may not describe".to_owned(),
+                _ if it.group == Erasures::UNTRACKED => "deletions before the upgrade".to_owned(),
+                _ => "a deleted topic".to_owned(),
+            },
+            deleted_at_ms: it.deleted_at_ms,
+            deadline_ms: deadline(it),
+        };
+        ErasureStatus {
+            pending: all.len() as u32,
+            overdue: all.iter().filter(|it| deadline(&it.0) < now_ms).count() as u32,
+            oldest: all.iter().min_by_key(|it| it.0.deleted_at_ms).map(describe),
+            most_urgent: all.iter().min_by_key(|it| deadline(&it.0)).map(describe),
+        }
+    }
+}
