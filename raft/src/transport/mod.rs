@@ -224,10 +224,12 @@ impl Transport {
         sync_age_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
         inbound: Arc<dyn Inbound>,
     ) -> Arc<Transport> {
+        // The first handshakes precede the metadata.
+        let level = config.directory.as_ref().and_then(|it| it.feature_level());
         let shared = Arc::new(Shared {
             cluster_id: Mutex::new(config.cluster_id),
             config,
-            level: AtomicU16::new(0),
+            level: AtomicU16::new(level.unwrap_or(0)),
             is_partial: AtomicBool::new(false),
             started: Instant::now(),
             clock: Arc::new(Clock::new()),
