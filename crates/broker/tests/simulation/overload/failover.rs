@@ -288,6 +288,10 @@ pub(super) fn equally_slow_disks(lab: &mut Lab) -> Result<()> {
     let orders = start_orders(lab)?;
     lab.set_sync_ms(&NODES, 6_000, 8_000);
     lab.check_commits(&orders, 45_000, 30_000)?;
+    // A disk recovers only when its current sync ends. After a single step, the last disk would be
+    // far slower than the others for up to 8 s, and could not be told from a hung one.
+    lab.set_sync_ms(&NODES, 2_500, 3_000);
+    lab.run_for(9_000)?;
     lab.set_sync_ms(&NODES, 0, 3);
     lab.run_for(9_000)?;
     lab.check_commits(&orders, 2_000, 1_000)?;
