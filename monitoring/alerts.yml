@@ -162,6 +162,43 @@ groups:
           summary: Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind in {{ $labels.topic }}
           runbook_url: docs/RUNBOOKS.md#dravegroupbehind
 
+      # The count moves between brokers, and that of a share group stays. One offset is often a transaction marker.
+      - alert: DraveRecordsExpired
+        expr: |
+          sum by (job, group, topic) (
+            max by (job, group, topic, partition) (max_over_time(drave_group_expired_records[1h])) > 1
+            unless
+            max by (job, group, topic, partition) (max_over_time(drave_group_expired_records[1h]))
+              == max by (job, group, topic, partition) (max_over_time(drave_group_expired_records[1h] offset 1h))
+          )
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} records of {{ $labels.topic }} were deleted before group {{ $labels.group }} consumed them"
+          runbook_url: docs/RUNBOOKS.md#draverecordsexpired
+
+      # The series appears with the first error.
+      - alert: DraveOffsetsOutOfRange
+        expr: |
+          drave_request_errors_total{api="Fetch", code="OffsetOutOfRange"}
+          unless drave_request_errors_total == last_over_time(drave_request_errors_total[1h] offset 15m)
+        labels:
+          severity: warning
+        annotations:
+          summary: A consumer has fetched from {{ $labels.instance }} at an offset outside the log, and may have skipped records
+          runbook_url: docs/RUNBOOKS.md#draveoffsetsoutofrange
+
+      - alert: DraveRetentionHeld
+        expr: |
+          sum by (job, instance, group) (drave_retention_held_bytes{holder="group"})
+            > on (job, instance) group_left () 0.1 * drave_disk_size_bytes
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Group {{ $labels.group }} keeps {{ $value | humanize1024 }}B from retention on {{ $labels.instance }}
+          runbook_url: docs/RUNBOOKS.md#draveretentionheld
+
       - alert: DraveRecordsDropped
         expr: increase(drave_dead_letters_total{outcome="dropped"}[15m]) > 0
         labels:

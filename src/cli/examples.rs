@@ -36,6 +36,8 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("topic list", &["drave topic list", "drave topic list 'orders*' --output json"]),
     ("topic describe", &["drave topic describe orders"]),
     ("topic config", &["drave topic config orders"]),
+    ("topic holds", &["drave topic holds", "drave topic holds orders --output json"]),
+    ("topic end-hold", &["drave topic end-hold orders", "drave topic end-hold '*' --yes"]),
     ("topic sizes", &[
         "drave topic sizes orders",
         "drave topic sizes --by topic --broker 1",

@@ -213,6 +213,28 @@ tests:
       # A counter that was not 0 before is no new loss a quarter of an hour later.
       - { alertname: DraveRecordsDropped, eval_time: 40m, exp_alerts: [] }
 
+  - name: records expire unread, and a misspelled group holds retention
+    interval: 1m
+    input_series:
+      - { series: 'drave_group_expired_records{job="drave", instance="a", group="g", topic="t", partition="0"}', values: 0x10 990x90 }
+      - { series: 'drave_group_expired_records{job="drave", instance="b", group="g", topic="t", partition="0"}', values: _x100 990x90 }
+      - { series: 'drave_group_expired_records{job="drave", instance="a", group="marker", topic="t", partition="0"}', values: 0x10 1x190 }
+      - { series: 'drave_request_errors_total{job="drave", instance="a", api="Fetch", code="OffsetOutOfRange"}', values: _x10 1x190 }
+      - { series: 'drave_retention_held_bytes{job="drave", instance="a", topic="t", holder="group", group="typo"}', values: 101x60 0x140 }
+      - { series: 'drave_retention_held_bytes{job="drave", instance="a", topic="t", holder="group", group="g"}', values: 100x200 }
+      - { series: 'drave_disk_size_bytes{job="drave", instance="a"}', values: 1000x200 }
+    promql_expr_test:
+      - expr: count by (alertname, group) (ALERTS{alertstate="firing", alertname=~"Drave(Records|Offsets|Retention).*"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="DraveRecordsExpired", group="g"}', value: 1 }
+          - { labels: '{alertname="DraveOffsetsOutOfRange"}', value: 1 }
+          - { labels: '{alertname="DraveRetentionHeld", group="typo"}', value: 1 }
+      # A failover is no new loss.
+      - expr: ALERTS{alertname=~"Drave(Records|Offsets|Retention).*"}
+        eval_time: 110m
+        exp_samples: []
+
   - name: corruption that is repaired on a and not on b, an overdue pass on b, no scrubber on c
     interval: 1m
     input_series:

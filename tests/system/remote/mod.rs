@@ -4,6 +4,7 @@ mod bucket;
 mod faults;
 mod fixture;
 mod history;
+mod holds;
 pub(crate) mod levels;
 mod maintenance;
 mod operations;

@@ -277,18 +277,3 @@ fn a_later_adoption_cannot_change_the_point_of_the_restore() {
         site.run(&format!("{restore} --adopt {used}"));
     }
 }
-
-#[test]
-fn an_ordinary_restore_does_not_raise_retention() {
-    let mut source = Site::start(&[]);
-    let orders = source.create("orders", &[("retention.ms", "1800000")]);
-    orders.write(3);
-    let mut producer = Producer::start(&source.kafka, Protocol::Two, "id", TRANSACTION_TIMEOUT_MS);
-    assert_eq!(producer.commit_offset("billing", "orders", 1), code::NONE);
-    assert_eq!(producer.end(true), code::NONE);
-    let (restore, site) = (lose(&mut source), Site::start(&[]));
-    let report = site.run(&format!("{restore} --consistent"));
-    assert_eq!(committed(&site.kafka, "orders", "billing").0, 1);
-    assert_contains(&report, &["No records are lost or repeated"]);
-    assert_contains(&site.run("topic describe orders"), &["1800000"]);
-}

@@ -62,7 +62,7 @@ const SEEDS: u64 = 5;
 /// Runs a seed. Returns its summary and its violation.
 type Scenario = fn(u64) -> (String, Option<String>);
 /// The scenarios other than the main one, in ascending order of their seeds.
-const SCENARIOS: [(u64, Scenario); 10] = [
+const SCENARIOS: [(u64, Scenario); 11] = [
     (mirror::SEED_BASE, mirror::run),
     (remote::SEED_BASE, remote::run),
     (overload::SEED_BASE, overload::run),
@@ -71,6 +71,7 @@ const SCENARIOS: [(u64, Scenario); 10] = [
     (client_rules::SEED_BASE, client_rules::run),
     (operator_commands::SEED_BASE, operator_commands::run),
     (remote::history::SEED_BASE, remote::history::run),
+    (remote::holds::SEED_BASE, remote::holds::run),
     (live_resets::SEED_BASE, live_resets::run),
     (job_queue::SEED_BASE, job_queue::run),
 ];

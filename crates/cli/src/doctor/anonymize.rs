@@ -64,6 +64,10 @@ static REMOTE_DETAIL: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r"(?m)^(.*?(?:remote|object.store|restor|catalog|bucket).*?\b(?:error|url)=).*$")
         .expect("the pattern is valid")
 });
+/// The values in a log line about a change of `retention.groups`, which are lists of groups.
+static GROUP_LISTS: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r#"(?m)^(.*\bconfig="?retention\.groups"?).*$"#).expect("the pattern is valid")
+});
 /// A candidate IP address, which is then parsed as [`IpAddr`].
 static ADDRESS: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r"[0-9]{1,3}(?:\.[0-9]{1,3}){3}|\w*:[\w:.]*:[\w:.]*").expect("the pattern is valid")
@@ -88,6 +92,7 @@ pub(super) fn anonymize(files: &mut Files, known: &KnownNames) {
             *text = text.lines().map(|line| setting(line) + "\n").collect();
         } else if name.ends_with("log.txt") {
             *text = MIRROR_ERROR.replace_all(text, "${1}…").into_owned();
+            *text = GROUP_LISTS.replace_all(text, "${1} …").into_owned();
             *text = REMOTE_DETAIL.replace_all(text, "${1}…").into_owned();
         }
     }

@@ -12,6 +12,7 @@ mod command;
 mod driver;
 mod exactness;
 pub(crate) mod history;
+pub(crate) mod holds;
 mod model;
 mod operator;
 mod restore;

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use drave_metadata::state::retention_holds::RESTORE_HOLD;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::{BrokerId, DeleteTopicsRequest};
@@ -86,6 +87,18 @@ pub(super) async fn create_topic(
         "{:?}",
         reply.response
     );
+    Ok(())
+}
+
+/// Lets retention apply to the restored topics.
+pub(super) async fn end_holds(scenario: Arc<Scenario>) -> Result<()> {
+    let client = &mut Client::new(&scenario.cluster);
+    for (topic, _) in [BY_SIZE, BY_TIME] {
+        let request =
+            admin::alter_request((TOPIC_RESOURCE, topic), &[(RESTORE_HOLD, None::<&str>)]);
+        let reply = client.request(To::Any, 1, &request, admin::alter_code);
+        reply.await.into_result()?;
+    }
     Ok(())
 }
 

@@ -173,6 +173,10 @@ pub(super) fn recover_from_disaster(
     )?;
     scenario.model().logs = logs;
     scenario.model().restored_ms = now_ms();
+    driver.stage(
+        "end of the holds",
+        super::operator::end_holds(scenario.clone()),
+    )?;
     driver.start_clients();
     driver.run_for(3_000)?;
     driver.settle()
