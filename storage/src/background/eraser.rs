@@ -54,14 +54,16 @@ struct Pass {
     task: Option<Task>,
     /// The groups with a pack that could not be moved.
     postponed: BTreeSet<GroupId>,
+    /// Whether a segment was skipped after an error, which postpones all groups.
+    has_skipped: bool,
 }
 
 /// The state of the eraser between its steps.
 #[derive(Default)]
 pub(crate) struct Eraser {
     pass: Option<Pass>,
-    /// Whether a pass has ended since the startup and the last error. Until then, zeros in the page
-    /// cache may be left from a failed sync.
+    /// Whether a pass has succeeded since the startup and the last error. Until then, zeros in the
+    /// page cache may be left from a failed sync.
     trusts_cache: bool,
 }
 
@@ -80,10 +82,9 @@ impl Eraser {
             }
             Ok(!matches!(progress, Progress::Idle | Progress::Blocked))
         });
-        let has_failed = shared
-            .failures
-            .check("erasing the journal", outcome)
-            .is_none();
+        let checked =
+            (shared.failures).check_part("erasing the journal", outcome, |_| self.trusts_cache);
+        let has_failed = checked.is_none();
         self.pass.as_ref()?;
         let is_urgent = !has_failed && shared.index.erasures.time_left_ms() < URGENT_MS;
         Some(if is_urgent { SLICE } else { PAUSE })
@@ -116,7 +117,11 @@ impl Eraser {
             shared.housekeeper.request_reclaim();
         } else if let Some(&segment) = pass.segments.last() {
             let visited = pass.visit(shared, segment, self.trusts_cache);
-            self.trusts_cache &= visited.is_ok();
+            if visited.is_err() {
+                // One bad file must not keep the other files from being erased.
+                pass.segments.pop();
+                (pass.has_skipped, self.trusts_cache) = (true, false);
+            }
             return visited;
         } else if erasures.awaits_tables() || index.segments.has_freed_before(pass.end) {
             return Ok(Progress::Blocked);
@@ -128,11 +133,14 @@ impl Eraser {
                     "the erasure of some deleted records is postponed, because the retained \
                      records of their packs are corrupt or the disk is full"
                 );
-                pass.postponed.insert(Erasures::UNTRACKED);
+            }
+            if pass.has_skipped {
+                pass.postponed.extend(pass.scopes.keys().copied());
             }
             erasures.end_pass(&pass.postponed);
             collector.merge_small_segments(shared, pass.end);
-            (self.pass, self.trusts_cache) = (None, true);
+            self.trusts_cache = !pass.has_skipped;
+            self.pass = None;
         }
         Ok(Progress::Worked)
     }
@@ -163,10 +171,11 @@ impl Pass {
             segments: numbers.filter(|number| *number < end).rev().collect(),
             task: None,
             postponed: BTreeSet::new(),
+            has_skipped: false,
         })
     }
 
-    /// Runs one step in a segment. After an error, the next step begins the segment again.
+    /// Runs one step in a segment.
     fn visit(
         &mut self,
         shared: &Shared,
@@ -224,7 +233,9 @@ impl Pass {
         };
         if self.task.is_none() {
             self.segments.pop();
-            erasures.extend_wiped(segment + 1);
+            if !self.has_skipped {
+                erasures.extend_wiped(segment + 1);
+            }
         }
         Ok(progress)
     }

@@ -35,7 +35,7 @@ pub(crate) enum TableEraser {
     Idle,
     /// The remaining ranges, in descending order.
     Compacting(Vec<KeyRange>),
-    /// The replaced tables that still have a file. A reader keeps its tables open.
+    /// The replaced tables whose files must be deleted. A reader keeps its tables open.
     Deleting(BTreeSet<u64>),
 }
 
@@ -48,32 +48,34 @@ impl TableEraser {
         (shared.index.erasures.awaits_tables()).then(|| began.elapsed())
     }
 
-    /// After an error, the next step begins with the first range again.
+    /// A step that fails leaves the state unchanged.
     pub(crate) fn step(&mut self, shared: &Shared) -> Result<Progress, StorageError> {
-        let (index, mut progress) = (&shared.index, Progress::Worked);
-        *self = match std::mem::take(self) {
-            TableEraser::Idle if !index.erasures.awaits_tables() => return Ok(Progress::Idle),
-            TableEraser::Idle => TableEraser::Compacting(ranges(index.erasures.scopes())),
-            TableEraser::Compacting(mut ranges) => match ranges.pop() {
-                Some(first) => {
-                    compact(shared, first, &mut ranges).map_err(erasing)?;
-                    TableEraser::Compacting(ranges)
+        let (db, erasures) = (&shared.index.db, &shared.index.erasures);
+        match self {
+            TableEraser::Idle if !erasures.awaits_tables() => return Ok(Progress::Idle),
+            TableEraser::Idle => *self = TableEraser::Compacting(ranges(erasures.scopes())),
+            TableEraser::Compacting(left) => match left.split_last() {
+                Some((first, later)) => {
+                    let mut later = later.to_vec();
+                    compact(shared, first.clone(), &mut later).map_err(erasing)?;
+                    *left = later;
                 }
-                None => TableEraser::Deleting(unused_tables(&index.db).map_err(erasing)?),
+                None => *self = TableEraser::Deleting(unused_tables(db).map_err(erasing)?),
             },
             TableEraser::Deleting(tables) => {
-                let left = &tables & &unused_tables(&index.db).map_err(erasing)?;
-                if left.is_empty() {
-                    crate::files::sync_directory(index.db.path()).map_err(erasing)?;
-                    index.erasures.set_awaits_tables(false);
-                    TableEraser::Idle
-                } else {
-                    progress = Progress::Blocked;
-                    TableEraser::Deleting(left)
+                if !tables.is_disjoint(&unused_tables(db).map_err(erasing)?) {
+                    // If a point read was the last user of a table, RocksDB deletes the file only
+                    // after its next flush. Enabling deletions makes it look for such files now.
+                    let searched = db.disable_file_deletions().and(db.enable_file_deletions());
+                    searched.map_err(|error| erasing(io::Error::other(error)))?;
+                    return Ok(Progress::Blocked);
                 }
+                crate::files::sync_directory(db.path()).map_err(erasing)?;
+                erasures.set_awaits_tables(false);
+                *self = TableEraser::Idle;
             }
-        };
-        Ok(progress)
+        }
+        Ok(Progress::Worked)
     }
 }
 

@@ -25,8 +25,9 @@ use crate::index::keys::{self, ERASURE_KEY, UNERASED_PREFIX};
 
 /// For this long after a startup, a deletion may have happened while the store was closed.
 const CATCH_UP_MS: i64 = 10 * 60 * 1_000;
-/// The delay before a group that a pass could not erase gets another pass.
-const RETRY_MS: i64 = 30_000;
+/// A group that a pass could not erase waits for 1/16 of its lag, within these limits.
+const RETRY_MS_MIN: i64 = 30_000;
+const RETRY_MS_MAX: i64 = 60 * 60 * 1_000;
 
 /// The groups of a pass.
 pub(crate) type Scopes = BTreeMap<GroupId, Scope>;
@@ -233,12 +234,22 @@ impl Erasures {
     /// Ends the pass, which has erased all its groups except `postponed`.
     pub(crate) fn end_pass(&self, postponed: &BTreeSet<GroupId>) {
         let state = &mut *self.lock();
+        let untracked = state.groups.get(&Erasures::UNTRACKED);
+        if let Some(deletion) = untracked.and_then(|it| it.erasing.clone()) {
+            // The retry then visits only these groups.
+            for group in postponed {
+                let entry = state.edit(*group);
+                let own = entry.erasing.replace(deletion.clone());
+                entry.add(own);
+            }
+        }
         state.groups.retain(|group, entry| {
             if let Some(deletion) = entry.erasing.take() {
                 state.changed.insert(*group);
                 if postponed.contains(group) {
                     entry.add(Some(deletion));
-                    entry.retry_at_ms = state.now_ms.saturating_add(RETRY_MS);
+                    let pause_ms = (entry.lag_ms / 16).clamp(RETRY_MS_MIN, RETRY_MS_MAX);
+                    entry.retry_at_ms = state.now_ms.saturating_add(pause_ms);
                 }
             }
             entry.oldest().is_some()

@@ -54,8 +54,26 @@ fn a_pass_clears_neither_later_nor_postponed_deletions() {
         erasures.end_pass(&postponed);
         assert_eq!(deleted_at(&erasures), Some(left));
         assert_eq!(advance(&erasures, 2_200).1, postponed.is_empty());
-        assert!(advance(&erasures, 2_000 + RETRY_MS).1);
+        assert!(advance(&erasures, 2_000 + RETRY_MS_MIN).1);
     }
+}
+
+#[test]
+fn only_the_postponed_groups_keep_the_untracked_deletions() {
+    let erasures = Erasures::default();
+    erasures.record(
+        &mut WriteBatch::default(),
+        Erasures::UNTRACKED,
+        Scope::WHOLE,
+        false,
+    );
+    advance(&erasures, 1_000);
+    advance(&erasures, 2_000);
+    erasures.begin_pass();
+    erasures.end_pass(&BTreeSet::from([GROUP]));
+    advance(&erasures, 2_000 + RETRY_MS_MIN);
+    assert_eq!(deleted_at(&erasures), Some(1_000));
+    assert_eq!(erasures.begin_pass(), Scopes::from([(GROUP, Scope::WHOLE)]));
 }
 
 #[test]

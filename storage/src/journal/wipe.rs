@@ -5,7 +5,7 @@ use std::io::{self, IoSlice};
 use std::ops::Range;
 
 use super::PAGE_BYTES;
-use super::device::{DeviceFile, is_out_of_space};
+use super::device::DeviceFile;
 use super::segment::{RECORDS_START, Segment};
 use crate::planted_bugs::{WIPE_INCLUDES_END, WIPE_ONLY_PAGES};
 
@@ -41,9 +41,7 @@ fn zero(file: &dyn DeviceFile, range: Range<u64>, trusts_cache: bool) -> io::Res
     let pages = range.start.next_multiple_of(page)..range.end - range.end % page;
     let hole = match (!pages.is_empty()).then(|| file.punch_hole(pages.clone())) {
         Some(Ok(())) => pages,
-        Some(Err(error))
-            if error.kind() != io::ErrorKind::Unsupported && !is_out_of_space(&error) =>
-        {
+        Some(Err(error)) if error.kind() != io::ErrorKind::Unsupported => {
             return Err(error);
         }
         _ => range.end..range.end,

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::fs;
+use std::path::PathBuf;
 
 use rocksdb::WriteBatch;
 
@@ -17,6 +18,7 @@ use crate::index::reader::Reader;
 use crate::index::{flush_files, keys, write};
 use crate::log::{Entry, RunRecord, Write};
 use crate::planted_bugs as bugs;
+use crate::store::LogStore;
 
 const GROUP: GroupId = GROUPS[0];
 const LAG_MS: i64 = 1_000_000;
@@ -81,7 +83,7 @@ impl World {
             .flat_map(|it| self.oracle.deleted_payloads(*it));
         let deleted: HashMap<Vec<u8>, usize> =
             (deleted.map(|it| (it[..MARKED_BYTES].to_vec(), it.len()))).collect();
-        let mut files = Vec::new();
+        let mut files: Vec<(PathBuf, Vec<u8>)> = Vec::new();
         for (path, file) in &self.device.state().files {
             files.extend([&file.disk, &file.cache].map(|it| (path.clone(), it.clone())));
         }
@@ -89,6 +91,9 @@ impl World {
             let path = file.unwrap().path();
             files.extend(fs::read(&path).ok().map(|bytes| (path, bytes)));
         }
+        // The store reports these files instead of erasing them.
+        let reported = self.process().engine.unerasable_files().unwrap();
+        files.retain(|(path, _)| !reported.contains(path));
         for (path, bytes) in files {
             for (at, window) in bytes.windows(MARKED_BYTES).enumerate() {
                 if window[0] == MARK[0]
@@ -277,8 +282,7 @@ fn a_disk_that_refuses_producers_is_erased_without_moves() {
         while append(&mut world, 3_000) {
             world.process().round().unwrap();
         }
-        let moved =
-            |world: &World| crate::LogStore::activity(&*world.process().engine).gc_moved_bytes;
+        let moved = |world: &World| world.process().engine.activity().gc_moved_bytes;
         world.settle().unwrap();
         let before = moved(&world);
         delete(&mut world, purge(0));

@@ -187,7 +187,7 @@ impl Process {
                 self.count_tables();
                 match self.table_eraser.lock().unpoisoned().step(shared)? {
                     // RocksDB deletes files on its own thread, which no seed controls.
-                    Progress::Blocked => std::thread::yield_now(),
+                    Progress::Blocked => std::thread::sleep(Duration::from_millis(1)),
                     progress => break progress != Progress::Idle,
                 }
             },
