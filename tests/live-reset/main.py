@@ -40,7 +40,7 @@ DRIVERS = {
     "sarama": (GO, ["eager", "eager-static"]),
     "kafka-go": (GO, ["eager"]),
     "kafkajs": (NODE, ["eager"]),
-    "platformatic": (NODE, ["eager", "eager-static", *CONSUMER]),
+    "platformatic": (NODE, CLASSIC + CONSUMER),
     "confluent-js": (["node", NODE[1]], CLASSIC + CONSUMER),
     "kcat": (["kcat"], CLASSIC),
 }

@@ -29,9 +29,11 @@ const members = {
   async platformatic(groupId, groupInstanceId) {
     const { Consumer } = require('@platformatic/kafka');
     const groupProtocol = groupId.includes('consumer') ? 'consumer' : 'classic';
+    const settings = { clientId: groupId, bootstrapBrokers: brokers, groupId, groupProtocol, groupInstanceId };
+    if (groupId.includes('cooperative')) settings.protocols = [{ name: 'cooperative-sticky', version: 3 }];
     // The client ends its stream after some connection errors, so the application starts again.
     for (;;) {
-      const consumer = new Consumer({ clientId: groupId, bootstrapBrokers: brokers, groupId, groupProtocol, groupInstanceId });
+      const consumer = new Consumer(settings);
       try {
         for await (const record of await consumer.consume({ topics: [topic], mode: 'committed' })) {
           report(groupId, record.partition, record.offset);

@@ -126,6 +126,8 @@ pub(crate) struct ClassicGroup {
     is_downgraded: bool,
     /// The metadata index at which the group has seen `consumer.paused`, while that is set.
     paused_at: Option<u64>,
+    /// A generation of the current pause was completed in which no member owned partitions.
+    has_drained: bool,
     effects: Vec<Effect>,
     events: Vec<Event>,
 }
@@ -173,6 +175,7 @@ impl ClassicGroup {
             stores_in_flight: 0,
             is_downgraded: false,
             paused_at: None,
+            has_drained: false,
             effects: Vec::new(),
             events: Vec::new(),
         };

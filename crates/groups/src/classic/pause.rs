@@ -62,6 +62,7 @@ impl ClassicGroup {
             return false;
         }
         self.paused_at = is_paused.then_some(image.applied_index);
+        self.has_drained = false;
         if !self.members.is_empty() && self.cannot_pause().is_none() {
             self.prepare_rebalance(Reason::of_pause(is_paused).into(), now);
         }
@@ -108,16 +109,22 @@ impl ClassicGroup {
         self.continue_drain(now);
     }
 
+    /// Called in a stable group. Completes the drain, or starts its next generation.
     fn continue_drain(&mut self, now: Millis) {
-        if self.effective_pause().is_some() && self.is_settled() && self.first_owner().is_some() {
-            self.prepare_rebalance(Reason::Paused.into(), now);
+        if self.effective_pause().is_none() {
+            self.has_drained = false;
+        } else if self.members.values().all(|it| it.synced) {
+            self.has_drained = self.first_owner().is_none();
+            if !self.has_drained {
+                self.prepare_rebalance(Reason::Paused.into(), now);
+            }
         }
     }
 
-    /// Whether the generation is stored, and every member was sent its assignment.
-    pub(crate) fn is_settled(&self) -> bool {
-        matches!(self.phase, Phase::Stable | Phase::Empty)
-            && self.members.values().all(|it| it.synced)
+    /// Whether the releases of all members are stored. Later rebalances do not undo that, because a
+    /// refused commit makes some clients rejoin throughout the pause.
+    pub(crate) fn is_drained(&self) -> bool {
+        self.has_drained || self.phase == Phase::Empty
     }
 
     /// The id of a member that may still own partitions, preferably one that delays the rebalance.

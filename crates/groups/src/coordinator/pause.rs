@@ -71,7 +71,7 @@ impl Coordinator {
         }
         // Once the last release is stored, all earlier commits are applied too.
         let is_settled = match group {
-            Group::Classic(classic) => classic.is_settled(),
+            Group::Classic(classic) => classic.is_drained(),
             Group::Assigned(assigned) => assigned.is_saved(),
         };
         if !is_settled {

@@ -37,10 +37,6 @@ impl TestScenario {
         }
     }
 
-    fn is_drained(&self) -> bool {
-        self.group.is_settled() && self.group.first_owner().is_none()
-    }
-
     fn may_commit(&self) -> [bool; 2] {
         let topics = [TopicCommit {
             id: Uuid::nil(),
@@ -61,19 +57,36 @@ fn a_member_may_commit_until_it_has_rejoined_without_partitions() {
     let mut sim = TestScenario::of_two();
     sim.observe(5, true);
     sim.empty_generation(OWNING);
-    assert_eq!((sim.is_drained(), sim.may_commit()), (false, [true, true]));
+    assert_eq!(
+        (sim.group.is_drained(), sim.may_commit()),
+        (false, [true, true])
+    );
     // The member has missed its SyncGroup response.
     sim.empty_generation(OWNING);
-    assert_eq!((sim.is_drained(), sim.may_commit()), (false, [false, true]));
+    assert_eq!(
+        (sim.group.is_drained(), sim.may_commit()),
+        (false, [false, true])
+    );
     sim.empty_generation(b"");
-    assert_eq!((sim.is_drained(), sim.may_commit()), (true, [false, false]));
+    assert_eq!(
+        (sim.group.is_drained(), sim.may_commit()),
+        (true, [false, false])
+    );
+    sim.join(request(IDS[0]));
+    assert!(sim.group.is_drained());
     sim.observe(6, false);
-    assert_eq!(sim.may_commit(), [false, false]);
+    assert_eq!(
+        (sim.group.is_drained(), sim.may_commit()),
+        (false, [false, false])
+    );
     for id in IDS {
         sim.join(request(id));
     }
     sim.settle(6);
-    assert_eq!((sim.is_drained(), sim.may_commit()), (false, [true, true]));
+    assert_eq!(
+        (sim.group.is_drained(), sim.may_commit()),
+        (false, [true, true])
+    );
 }
 
 #[test]
@@ -85,13 +98,16 @@ fn a_new_coordinator_continues_the_pause_despite_stale_metadata() {
     sim.observe(4, false);
     for is_drained in [false, true] {
         sim.empty_generation(b"");
-        assert_eq!(sim.is_drained(), is_drained);
+        assert_eq!(sim.group.is_drained(), is_drained);
     }
     let golden = b"\0\0\0\0\0\0\xff\xff\xff\xff\0\0\0\0\0\0\0\x05\x01";
     assert_eq!(sim.stored.members[0].assignment, Bytes::from_static(golden));
     sim = TestScenario::from(LIMITS, sim.stored);
     sim.observe(4, false);
-    assert_eq!((sim.is_drained(), sim.may_commit()), (true, [false, false]));
+    assert_eq!(
+        (sim.group.is_drained(), sim.may_commit()),
+        (true, [false, false])
+    );
     assert!(sim.group.members().all(|it| it.assignment == EMPTY));
     sim.observe(6, false);
     assert_eq!(sim.events(), [(Reason::Resumed, None, true)]);
@@ -110,7 +126,7 @@ fn streams_applications_and_connect_workers_ignore_a_pause() {
         let token = sim.sync("fresh-", 1, &[("fresh-", "tasks")]);
         sim.store_all();
         assert_eq!(sim.synced(token), Ok("tasks".into()));
-        assert!(sim.group.cannot_pause().is_some() && !sim.is_drained());
+        assert!(sim.group.cannot_pause().is_some() && !sim.group.is_drained());
         sim.observe(6, false);
         assert_eq!(sim.group.phase(), Phase::Stable);
     }
