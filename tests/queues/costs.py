@@ -44,7 +44,7 @@ def compare(what: str, measure: Callable[[bool], float]) -> None:
 def plain(directory: Path, baseline: str) -> None:
     """A share group without the configs, against another binary of the same feature level."""
     with drave_cluster(directory) as cluster:
-        queue, current = Queue(cluster, "plain", []), cluster.commands[1][0]
+        queue, current = Queue(cluster, "plain", [], batch_records=10), cluster.commands[1][0]
 
         def measure(is_current: bool) -> float:
             cluster.stop()
@@ -73,15 +73,15 @@ def waiting(directory: Path) -> None:
         compare("a fetch of 1 record while 10,000 wait", lambda is_full: fetch_cost_us(full if is_full else empty, 1))
 
 
-def rate(cluster: Cluster, client: str, workers: int) -> float:
+def rate(cluster: Cluster, client: str, workers: int, keys: int, records: int) -> float:
     """Records per second from the first delivery of a backlog until its last acknowledgement."""
     rng = random.Random(1)
     with Queue(cluster, f"{client}-{workers}", ["share.ordering=key"]) as queue:
         queue.start(client, workers)
         queue.wait_members(workers)
-        for _ in range(1000 * workers):
-            queue.produce(rng.randrange(1000), "ACCEPT:10")
-        queue.wait_deliveries(1000 * workers)
+        for _ in range(records):
+            queue.produce(rng.randrange(keys), "ACCEPT:10")
+        queue.wait_deliveries(records)
     assert all(it.delivery_count == 1 for it in queue.deliveries), "a record was delivered twice"
     elapsed_ms = max(it.answered_ms for it in queue.deliveries) - min(it.received_ms for it in queue.deliveries)
     return 1000 * len(queue.deliveries) / elapsed_ms
@@ -91,8 +91,16 @@ def parallel(directory: Path) -> None:
     """One ordered consumer cannot exceed 100 records/s."""
     with drave_cluster(directory) as cluster:
         for client in CLIENTS:
-            records_s = rate(cluster, client, 32)
+            records_s = rate(cluster, client, workers=32, keys=1000, records=40_000)
             print(f"measured: 32 workers of {client}, 10 ms per record: {records_s:.0f} records/s, {records_s / 100:.1f} times one consumer")
+
+
+def hot_key(directory: Path) -> None:
+    """Each record of a single key takes a round trip."""
+    with drave_cluster(directory) as cluster:
+        for client in CLIENTS:
+            records_s = rate(cluster, client, workers=2, keys=1, records=100)
+            print(f"measured: one key with {client}, 10 ms per record: {records_s:.0f} records/s")
 
 
 def due(directory: Path) -> None:

@@ -47,10 +47,13 @@ def is_settled(queue: Queue) -> bool:
 
 
 def check(queue: Queue, file: Path) -> None:
+    last_counts = {(it.worker, it.partition, it.offset): it.delivery_count for it in queue.deliveries}
     for it in queue.deliveries:
         job = queue.jobs[it.partition][it.offset]
         assert it.key == str(job["key"] or "-"), f"{it} is not {job}"
-        confirmed_ms = it.answered_ms if it.outcome == "confirmed" else None
+        # franz-go prefetches, so a late acknowledgement can apply to the member's next delivery.
+        is_ambiguous = it.worker.startswith("franz-go") and last_counts[it.worker, it.partition, it.offset] > it.delivery_count
+        confirmed_ms = it.answered_ms if it.outcome == "confirmed" and not is_ambiguous else None
         sent = {"settles": it.type != "RELEASE", "sent_ms": it.sent_ms, "confirmed_ms": confirmed_ms}
         acknowledgement = None if it.outcome == "refused" else sent
         job["attempts"].append({"count": it.delivery_count, "received_ms": it.received_ms, "acknowledgement": acknowledgement})

@@ -18,6 +18,7 @@ from typing import IO, Any, NamedTuple
 from clusters import Cluster, wait_for
 from confluent_kafka import Producer
 
+HEARTBEAT_SECONDS = 5
 CLIENTS = {
     "java": ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "Worker"],
     "librdkafka": [sys.executable, str(Path(__file__).with_name("workers") / "worker.py")],
@@ -45,14 +46,14 @@ class Delivery(NamedTuple):
 
 
 class Queue(ExitStack):
-    def __init__(self, cluster: Cluster, name: str, configs: list[str], partitions: int = 1, compression: str = "lz4") -> None:
+    def __init__(self, cluster: Cluster, name: str, configs: list[str], partitions: int = 1, batch_records: int = 10_000) -> None:
         super().__init__()
         self.cluster, self.name = cluster, name
         flags = [f"--config={it}" for it in ("share.auto.offset.reset=earliest", *configs)]
         wait_for("the group's configs", lambda: cluster.run("group", "config", name, *flags))
         cluster.run("topic", "create", name, "--partitions", partitions)
         settings = {"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True, "log_level": 0}
-        self.producer = Producer(settings | {"compression.type": compression, "batch.size": 16384})
+        self.producer = Producer(settings | {"compression.type": "lz4", "batch.num.messages": batch_records})
         # By partition and offset, in the format of crates/queue-checker.
         self.jobs: list[list[dict[str, Any]]] = [[] for _ in range(partitions)]
         self.deliveries: list[Delivery] = []
@@ -96,4 +97,6 @@ class Queue(ExitStack):
         return self.cluster.query("group", "describe", self.name)
 
     def wait_members(self, count: int) -> None:
-        self.wait(f"{count} members", lambda: sum(bool(it["assignment"]) for it in self.describe()["members"]) == count)
+        self.wait(f"{count} members", lambda: self.describe()["members"] == count)
+        # Members receive their assignments with a later heartbeat.
+        time.sleep(HEARTBEAT_SECONDS + 1)

@@ -14,6 +14,7 @@ STEPS: dict[str, Callable[[Path], None]] = {
     **{client: partial(faults.run, workers={client: 4}, partitions=1) for client in CLIENTS},
     "mixed": partial(faults.run, workers=dict.fromkeys(CLIENTS, 1), partitions=12),
     "parallel": costs.parallel,
+    "hot-key": costs.hot_key,
     "waiting": costs.waiting,
     "due": costs.due,
 }

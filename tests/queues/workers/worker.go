@@ -48,7 +48,7 @@ func work(worker int) {
 		}
 	}
 	client := must(kgo.NewClient(kgo.SeedBrokers(strings.Split(os.Args[1], ",")...), kgo.ShareGroup(os.Args[2]), kgo.ConsumeTopics(os.Args[2]),
-		kgo.ShareMaxRecords(int32(must(strconv.Atoi(os.Args[4])))), kgo.ShareMaxRecordsStrict(), kgo.ShareAckCallback(report)))
+		kgo.ShareMaxRecords(int32(must(strconv.Atoi(os.Args[4])))), kgo.ShareAckCallback(report)))
 	for {
 		fetches := client.PollFetches(context.Background())
 		records, received := fetches.Records(), time.Now().UnixMilli()

@@ -124,7 +124,7 @@ async fn run_clients(scenario: Arc<Scenario>) -> turmoil::Result {
     cluster.is_formed.store(true, Ordering::Relaxed);
     while cluster.is_writing() {
         produce(&scenario, &mut client, &mut producer).await;
-        sleep(cluster.random_ms(0, 200)).await;
+        sleep(cluster.random_ms(0, 300)).await;
     }
     std::future::pending().await
 }

@@ -41,6 +41,21 @@ fn a_new_leader_keeps_records_waiting_for_each_reason() {
     worker.gets_nothing();
 }
 
+/// franz-go fetches while its application works, and acknowledges only after that fetch returns.
+#[test]
+fn a_prefetch_does_not_delay_the_acknowledgement_that_frees_a_key() {
+    let queue = Queue::start(&[ORDERED]);
+    queue.write("aa");
+    let mut worker = queue.worker("one");
+    worker.gets(&[0]);
+    let began_ms = now_ms();
+    assert_eq!(worker.0.acquire(15_000), []);
+    assert!(
+        now_ms() - began_ms < 14_000,
+        "the fetch waited for its timeout"
+    );
+}
+
 #[test]
 fn null_keys_are_not_ordered() {
     let queue = Queue::start(&[ORDERED]);
