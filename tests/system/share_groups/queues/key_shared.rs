@@ -99,6 +99,6 @@ fn an_expired_record_waits_for_its_backoff_and_a_late_release_changes_nothing() 
         slow.0.acknowledge(&[(0, 0, &[RELEASE])]),
         INVALID_RECORD_STATE
     );
-    assert_eq!(other.0.acquire(15_000), [(0, 0, 3)]);
+    assert_eq!(slow.0.acquire(15_000), [(0, 0, 3)]);
     assert_not_before(began_ms + 1_300 + 1_600);
 }
