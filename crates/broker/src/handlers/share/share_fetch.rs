@@ -186,7 +186,7 @@ async fn fetch(
     member: &Member,
     wanted: &[TopicPartition],
     bytes_max: usize,
-    deadline: Instant,
+    mut deadline: Instant,
 ) -> Fetched {
     let failed = start_all(partitions, remote, member, wanted).await;
     loop {
@@ -228,6 +228,7 @@ async fn fetch(
                 }
                 Ok(Delivery::Nothing(seen)) => {
                     wake_at = seen.next_deadline.map_or(wake_at, |lock| lock.min(wake_at));
+                    deadline = seen.respond_at.map_or(deadline, |at| at.min(deadline));
                     views.push((seen.view, seen.end_offset));
                     shared.push((seen.sharing, seen.releases));
                 }
@@ -246,7 +247,7 @@ async fn fetch(
         }
         tokio::select! {
             biased;
-            _ = wait.until(wake_at) => {}
+            _ = wait.until(wake_at.min(deadline)) => {}
             () = remote.loading.any() => {}
         }
     }

@@ -84,6 +84,8 @@ pub(crate) struct Seen {
     pub releases: u64,
     /// When the next acquisition lock expires, or a waiting record may be due.
     pub next_deadline: Option<Instant>,
+    /// When the fetch has to end, so that the member can acknowledge its records.
+    pub respond_at: Option<Instant>,
 }
 
 pub(crate) enum Delivery {
@@ -112,6 +114,7 @@ pub(crate) async fn deliver(
             end_offset: replica.view.end_offset(settings.isolation),
             releases,
             next_deadline: Some(Instant::now() + RESUME_POLL),
+            respond_at: None,
             view: Arc::clone(&replica.view),
             sharing: Arc::clone(&sharing),
         }));
@@ -142,7 +145,11 @@ pub(crate) async fn deliver(
         // Boxed, so that the fetches of other groups don't pay for the size of this future.
         return Ok(match Box::pin(outcome).await? {
             queue::Outcome::Records(delivered) => Delivery::Records(delivered),
-            queue::Outcome::Wait(retry_at) => Delivery::Nothing(Seen {
+            queue::Outcome::Wait {
+                retry_at,
+                respond_at,
+            } => Delivery::Nothing(Seen {
+                respond_at,
                 end_offset,
                 releases,
                 next_deadline: retry_at
@@ -209,6 +216,7 @@ pub(crate) async fn deliver(
         end_offset,
         releases,
         next_deadline: shares.next_deadline(&sharing),
+        respond_at: None,
         view: Arc::clone(&replica.view),
         sharing,
     }))

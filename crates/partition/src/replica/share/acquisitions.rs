@@ -169,10 +169,13 @@ impl Acquisitions {
     }
 
     pub(super) fn status(&self, stored: &SharePartition, offset: i64) -> Status {
+        let hold = self.holds.get(offset);
         match stored.records.get(offset) {
+            // A member can still be processing a deleted record.
+            _ if matches!(hold, Some(Hold::Acquired { .. })) => Status::Held,
             _ if offset < stored.start_offset => Status::Finished,
             Some(RecordState::Settled | RecordState::Archiving { .. }) => Status::Finished,
-            _ if self.holds.get(offset).is_some() => Status::Held,
+            _ if hold.is_some() => Status::Held,
             Some(RecordState::Available { deliveries }) => Status::Available {
                 failures: *deliveries,
             },
@@ -372,6 +375,13 @@ impl Acquisitions {
             }
         }
         self.begin_commit(&changes);
+        for Acknowledgement { span, verdicts } in acknowledgements {
+            if span.start < stored.start_offset && !verdicts.contains(&Verdict::Renew) {
+                // A deleted record has no state to commit.
+                let end = span.end.min(stored.start_offset);
+                self.unlock(Span { end, ..*span }, |holder, _| holder == member);
+            }
+        }
         let member: Arc<str> = member.into();
         for (span, deliveries) in renewed {
             let range = AcquiredRange { span, deliveries };
@@ -393,14 +403,20 @@ impl Acquisitions {
     /// Releases records that were never sent to the member, without counting a delivery.
     pub(crate) fn take_back(&mut self, member: &str, acquired: &[AcquiredRange]) {
         for range in acquired {
-            let held = self.holds.within(range.span);
-            let held = held.filter(|(_, hold)| {
-                matches!(hold, Hold::Acquired { member: holder, deliveries, .. }
-                    if **holder == *member && *deliveries == range.deliveries)
+            self.unlock(range.span, |holder, deliveries| {
+                holder == member && deliveries == range.deliveries
             });
-            let held: Vec<Span> = held.map(|(span, _)| span).collect();
-            held.into_iter().for_each(|span| self.holds.clear(span));
         }
+    }
+
+    /// Ends the locks within `span` that `is_selected`, given the holder and the delivery count.
+    fn unlock(&mut self, span: Span, is_selected: impl Fn(&str, u16) -> bool) {
+        let held = self.holds.within(span).filter(|(_, hold)| {
+            matches!(hold, Hold::Acquired { member, deliveries, .. }
+                if is_selected(member, *deliveries))
+        });
+        let held: Vec<Span> = held.map(|(span, _)| span).collect();
+        held.into_iter().for_each(|span| self.holds.clear(span));
     }
 
     /// Releases the records for which `due`, given the holder and the lock expiry, returns true.
@@ -444,6 +460,15 @@ impl Acquisitions {
             );
             self.holds.clear(span);
         }
+    }
+
+    /// When the first lock of a member expires.
+    pub(super) fn deadline_of(&self, holder: &str) -> Option<Millis> {
+        let ends = self.holds.iter().filter_map(|(_, hold)| match hold {
+            Hold::Acquired { member, until, .. } if **member == *holder => Some(*until),
+            _ => None,
+        });
+        ends.min()
     }
 
     /// When the next lock expires.

@@ -2,6 +2,7 @@
 //! batches from the records that it selects.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use drave_base::limits::{SHARE_PAGE_READ_BYTES, SHARE_PAGE_READS_MAX};
@@ -22,8 +23,23 @@ use crate::handlers::records::record_reads::{self, RemoteReads};
 
 pub(super) enum Outcome {
     Records(Delivered),
-    /// No record is available. The fetch has to try again at this time, if any.
-    Wait(Option<Instant>),
+    /// No record is available.
+    Wait {
+        /// When the fetch has to try again.
+        retry_at: Option<Instant>,
+        /// When the fetch has to end, even without records.
+        respond_at: Option<Instant>,
+    },
+}
+
+impl Outcome {
+    fn wait(retry: Option<Duration>, respond: Option<Duration>) -> Outcome {
+        let [retry_at, respond_at] = [retry, respond].map(|time| Some(Instant::now() + time?));
+        Outcome::Wait {
+            retry_at,
+            respond_at,
+        }
+    }
 }
 
 /// Acquires records for a member. The caller holds [`Sharing::reading`].
@@ -61,11 +77,11 @@ pub(super) async fn deliver(
                 None => demand.deliver_from = next_tier(replica, planned[0]),
             },
             Step::Wait(_) if reads == SHARE_PAGE_READS_MAX => {
-                return Ok(Outcome::Wait(Some(Instant::now())));
+                return Ok(Outcome::wait(Some(Duration::ZERO), None));
             }
             Step::Wait(time) => {
-                let retry_at = time.map(|time| Instant::now() + time);
-                return pages.error.map_or(Ok(Outcome::Wait(retry_at)), Err);
+                let wait = Outcome::wait(time, queue.prefetch_wait(&demand));
+                return pages.error.map_or(Ok(wait), Err);
             }
         }
     };
@@ -77,7 +93,7 @@ pub(super) async fn deliver(
     };
     if acquired.is_empty() {
         // Either the response is full, or the planned records were deleted.
-        return Ok(Outcome::Wait(Some(Instant::now())));
+        return Ok(Outcome::wait(Some(Duration::ZERO), None));
     }
     replica.traffic.sent(records.len());
     Ok(Outcome::Records(Delivered {

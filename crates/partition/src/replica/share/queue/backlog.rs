@@ -101,6 +101,14 @@ impl Backlog {
         self.records.contains_key(&offset)
     }
 
+    pub(super) fn has_blocked(&self) -> bool {
+        !self.blocked.is_empty()
+    }
+
+    pub(super) fn at_or_after(&self, offset: i64) -> Option<i64> {
+        self.records.range(offset..).next().map(|(found, _)| *found)
+    }
+
     pub(super) fn offsets_within(&self, span: Span) -> Vec<i64> {
         let records = self.records.range(span.start..span.end);
         records.map(|(offset, _)| *offset).collect()

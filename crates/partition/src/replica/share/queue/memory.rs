@@ -106,6 +106,11 @@ impl Account {
         unreserved.max(within_share).max(guaranteed)
     }
 
+    /// Whether only the reserved part of the budget is left.
+    pub(super) fn is_scarce(&self) -> bool {
+        self.memory.backlog_bytes() >= self.memory.bytes_max / 4 * 3
+    }
+
     pub(super) fn set_records(&mut self, records: usize) {
         let change = records.wrapping_sub(std::mem::replace(&mut self.records, records));
         self.memory.records.fetch_add(change, Ordering::Relaxed);

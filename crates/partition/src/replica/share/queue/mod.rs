@@ -41,6 +41,9 @@ use super::{ShareError, Sharing, millis};
 use crate::replica::Partition;
 use crate::state::share::ranges::Span;
 
+/// A queue without a fetch for this long is discarded if memory is scarce.
+const IDLE_MAX: Duration = Duration::from_secs(120);
+
 /// The queue of one revision of a share-partition.
 #[derive(Debug)]
 pub(super) struct Queue {
@@ -48,6 +51,7 @@ pub(super) struct Queue {
     account: Account,
     revision: u64,
     compaction_round: u64,
+    fetched_at: Instant,
     /// The origin of the monotonic time.
     zero: Instant,
 }
@@ -105,12 +109,14 @@ impl Partition {
         self.with_schedule(&sharing, |it, ledger| it.waiting(ledger.stored))
     }
 
-    /// Frees the queues of earlier leader epochs, and of groups that were deleted, reset or
-    /// reconfigured. Returns the groups that have reached the limit of waiting records.
+    /// Frees the queues of earlier leader epochs, and of groups that were deleted, reset,
+    /// reconfigured or abandoned. Returns the groups that are at the limit of waiting records.
     pub(crate) fn sweep_queues(&self, image: &Image) -> Vec<String> {
         let groups = Vec::from_iter(self.shares.led.lock().unpoisoned().groups.values().cloned());
         let mut limited = Vec::new();
         for sharing in groups {
+            (sharing.queue.lock().unpoisoned())
+                .take_if(|it| it.account.is_scarce() && it.fetched_at.elapsed() > IDLE_MAX);
             let rules = QueueRules::of(image, &sharing.group)
                 .filter(|_| self.serving_epoch() == Some(sharing.leader_epoch));
             let is_limited = self.with_schedule(&sharing, |it, _| {
@@ -154,12 +160,14 @@ impl<'a> QueueFetch<'a> {
                 account: Account::open(memory),
                 revision: stored.revision,
                 compaction_round,
+                fetched_at: shares.zero,
                 zero: shares.zero,
             });
             if queue.compaction_round != compaction_round {
                 queue.compaction_round = compaction_round;
                 queue.schedule.compacted();
             }
+            queue.fetched_at = Instant::now();
             queue.account.id
         })?;
         Ok(QueueFetch {
@@ -174,6 +182,11 @@ impl<'a> QueueFetch<'a> {
     pub fn plan(&self, demand: &Demand) -> Step {
         let step = (self.replica).with_schedule(self.sharing, |it, ledger| it.plan(ledger, demand));
         step.unwrap_or(Step::Wait(Some(Duration::ZERO)))
+    }
+
+    /// The time after which a fetch without records has to end, whatever its own deadline is.
+    pub fn prefetch_wait(&self, demand: &Demand) -> Option<Duration> {
+        (self.replica).with_schedule(self.sharing, |it, ledger| it.prefetch_wait(ledger, demand))?
     }
 
     /// Returns a cached page that covers `offset`.

@@ -28,6 +28,8 @@ const FIRST_DELIVERY_RECORDS: usize = 16;
 /// How often a fetch checks waiting records. Retention, compaction, a clock step, a config change
 /// and freed memory can all end a wait without waking the fetch.
 const RECHECK_MS: Millis = 1_000;
+/// The least result of [`Schedule::prefetch_wait`].
+const PREFETCH_WAIT_MS_MIN: Millis = 5;
 
 /// The state of the share-partition that a schedule belongs to.
 pub(super) struct Ledger<'a> {
@@ -84,6 +86,10 @@ pub(super) struct Schedule {
     pub backlog: Backlog,
     /// The offsets that were read, or need no read.
     read: Ranges<()>,
+    /// The next offset of the pass that searches the backlog for records that compaction removed.
+    verify_from: Option<i64>,
+    /// Whether the log was compacted since the last such pass began.
+    is_compacted: bool,
     /// The offsets whose locks have ended since the last [`Schedule::advance`], and when.
     unlocked: Vec<(Span, Millis)>,
     /// The pending dead letters. They count as locks, and the stored state has no index for them.
@@ -103,6 +109,8 @@ impl Schedule {
         Schedule {
             backlog: Backlog::new(rules),
             read: Ranges::default(),
+            verify_from: None,
+            is_compacted: false,
             unlocked: Vec::new(),
             letters: letters_within(stored, all).collect(),
             members: BTreeMap::new(),
@@ -115,9 +123,9 @@ impl Schedule {
         self.unlocked.push((span, now));
     }
 
-    /// Called after a compaction. The backlog is read again, so that removed records stop waiting.
+    /// Called after a compaction. Idle fetches then verify that the waiting records still exist.
     pub(super) fn compacted(&mut self) {
-        self.read = Ranges::default();
+        self.is_compacted = true;
     }
 
     /// Applies the changes of the ledger and of the time. Precedes each of the following methods.
@@ -203,9 +211,29 @@ impl Schedule {
         if !selected.is_empty() {
             return Step::Deliver(selected);
         }
+        if let Some(offset) = self.next_unverified().filter(|it| *it >= demand.read_from) {
+            return Step::Read(offset);
+        }
         let wait_ms = self.backlog.next_due_in().unwrap_or(RECHECK_MS);
         let wait = Duration::from_millis(wait_ms.min(RECHECK_MS));
         Step::Wait((self.backlog.count() > 0).then_some(wait))
+    }
+
+    /// Limits the wait of a member that fetches while its own records may block their keys. A
+    /// client such as franz-go prefetches, and can't send acknowledgements until that fetch ends.
+    pub(super) fn prefetch_wait(&self, ledger: &Ledger<'_>, demand: &Demand) -> Option<Duration> {
+        let until = ledger.locks.deadline_of(&demand.member)?;
+        let held_ms = (self.backlog.now() + demand.lock_ms).saturating_sub(until);
+        let wait = Duration::from_millis(PREFETCH_WAIT_MS_MIN.max(held_ms / 4));
+        self.backlog.has_blocked().then_some(wait)
+    }
+
+    fn next_unverified(&mut self) -> Option<i64> {
+        self.verify_from = self.verify_from.and_then(|it| self.backlog.at_or_after(it));
+        if self.verify_from.is_none() && std::mem::take(&mut self.is_compacted) {
+            self.verify_from = self.backlog.at_or_after(0);
+        }
+        self.verify_from
     }
 
     /// Counts a member as active. Returns the size of its previous delivery.
@@ -278,6 +306,9 @@ impl Schedule {
             self.refresh(ledger, span, self.backlog.now());
         }
         self.read.set(span, ());
+        if self.verify_from == Some(span.start) {
+            self.verify_from = Some(span.end);
+        }
         unreadable
     }
 

@@ -216,7 +216,7 @@ impl Model {
         let expired = self.locks.expire(DELIVERY, self.now);
         self.submit(expired);
         let demand = self.demand(member, records_max);
-        for _ in 0..=2 * self.log.len() {
+        for _ in 0..=5 * self.log.len() {
             match self.with(|it, ledger| it.plan(ledger, &demand)) {
                 Step::Read(offset) => self.read(offset),
                 Step::Wait(_) => {
@@ -238,7 +238,8 @@ impl Model {
     fn acquire(&mut self, demand: &Demand, offsets: Vec<i64>) -> Vec<i64> {
         for &offset in &offsets {
             assert!(self.is_due(offset, 0, 0), "{offset} is early");
-            let blockers = BTreeSet::from_iter(self.blockers(offset));
+            let blockers =
+                BTreeSet::from_iter(self.blockers(offset)).split_off(&self.log_start_offset);
             assert!(
                 blockers.is_subset(&self.removed),
                 "{offset} overtakes {blockers:?}"
@@ -363,6 +364,30 @@ fn a_dead_letter_retention_and_compaction_each_free_a_key() {
     assert_eq!(model.fetch("a", 9), NONE);
     model.commit(1);
     assert_eq!(model.fetch("a", 9), [4]);
+}
+
+#[test]
+fn a_deleted_record_keeps_its_key_until_its_lock_ends() {
+    let mut model = Model::new(ALL_RULES, [(Some(7), 0); 2]);
+    assert_eq!(model.fetch("a", 9), [0]);
+    model.delete_before(1);
+    assert_eq!(model.fetch("b", 9), NONE);
+    model.finish(0, Verdict::Settle);
+    assert_eq!(model.fetch("b", 9), [1]);
+}
+
+#[test]
+fn only_a_member_that_may_block_a_key_has_its_fetch_ended_early() {
+    let mut model = Model::new(ALL_RULES, [(Some(7), 0); 2]);
+    for (offset, expected) in [(0, Some(Duration::from_millis(10))), (1, None)] {
+        assert_eq!(model.fetch("a", 9), [offset]);
+        model.now += 40;
+        let demands = ["a", "b"].map(|member| model.demand(member, 9));
+        let waits =
+            model.with(|it, ledger| demands.map(|demand| it.prefetch_wait(ledger, &demand)));
+        assert_eq!(waits, [expected, None]);
+        model.finish(offset, Verdict::Settle);
+    }
 }
 
 #[test]
