@@ -419,6 +419,7 @@ impl Shares {
 
     /// Releases all records that a member has acquired.
     pub(crate) fn abandon(&self, sharing: &Arc<Sharing>, member: &str, rules: DeliveryRules) {
+        sharing.member_left(member);
         let abandoned = self.with(sharing, |acquisitions, _| {
             let abandoned = acquisitions.abandon(member, rules);
             (acquisitions.revision, abandoned)

@@ -69,6 +69,12 @@ impl Sharing {
         true
     }
 
+    pub(super) fn member_left(&self, member: &str) {
+        if let Some(queue) = self.queue.lock().unpoisoned().as_mut() {
+            queue.schedule.member_left(member);
+        }
+    }
+
     pub(super) fn discard_queue(&self) {
         *self.queue.lock().unpoisoned() = None;
     }

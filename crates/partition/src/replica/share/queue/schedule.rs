@@ -123,6 +123,11 @@ impl Schedule {
         self.unlocked.push((span, now));
     }
 
+    /// Called when a member's session ends.
+    pub(super) fn member_left(&mut self, member: &str) {
+        self.members.remove(member);
+    }
+
     /// Called after a compaction. Idle fetches then verify that the waiting records still exist.
     pub(super) fn compacted(&mut self) {
         self.is_compacted = true;
