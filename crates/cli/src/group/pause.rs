@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
-use drave_admin::inspect::groups::{GROUP_ID_NOT_FOUND, members};
+use drave_admin::inspect::groups::{GROUP_ID_NOT_FOUND, Member, members, share};
 use drave_admin::operate::group_pause;
+use drave_base::units::Unit;
 use drave_client::Cluster;
 use serde_json::json;
 
-use crate::Connect;
 use crate::output::{OutputArgs, print_done, print_message};
+use crate::{Connect, units};
 
 /// Arguments of `drave group pause`.
 #[derive(Args)]
@@ -43,40 +44,55 @@ pub(super) struct DrainArgs {
     /// How long to wait for the members of the paused group to finish their records
     // The default exceeds the clients' default `max.poll.interval.ms`.
     #[arg(long, default_value_t = 330, value_name = "SECONDS")]
-    drain_timeout: u32,
+    #[arg(value_parser = units::any::<u64>(Unit::SECOND))]
+    drain_timeout: u64,
 }
 
 impl DrainArgs {
-    /// Waits until the paused group is drained, and warns of members that the pause cannot stop.
-    pub(super) async fn wait(&self, connect: &Connect, name: &str) -> anyhow::Result<()> {
-        let (cluster, timeout) = (
-            connect.cluster(),
-            Duration::from_secs(self.drain_timeout.into()),
-        );
-        let before = members::describe(&cluster, name)
-            .await?
-            .rebalances
-            .unwrap_or_default();
+    /// Waits until the paused group is drained. Returns a warning if one of the members from
+    /// `before` the pause has gone without leaving, because its process may still have a position.
+    pub(super) async fn wait(
+        &self,
+        connect: &Connect,
+        name: &str,
+        before: &[Member],
+    ) -> anyhow::Result<Option<String>> {
+        let cluster = connect.cluster();
+        let timeout = Duration::from_secs(self.drain_timeout);
         group_pause::wait_drained(&cluster, name, timeout).await?;
         let group = members::describe(&cluster, name).await?;
-        let events = group.rebalances.into_iter().flatten();
-        let evictions = events.filter(|it| it.reason.ends_with("_timeout") && !before.contains(it));
-        for member in evictions.filter_map(|it| it.member_id) {
-            let text = format!(
-                "member {member} did not respond, and was evicted: if its process still runs, \
-                 restart it, because some clients rejoin with their old position"
-            );
-            print_message("warning", &text);
-        }
         if group.members.is_empty() {
             let text = format!(
-                "group {name} has no members, and the pause does not stop consumers that assign \
-                 their partitions manually"
+                "group {name} has no members; the pause does not stop Kafka Streams, custom \
+                 assignors, or consumers that assign their partitions manually"
             );
             print_message("note", &text);
         }
-        Ok(())
+        let events = group.rebalances.unwrap_or_default();
+        let evicted = before.iter().find(|old| {
+            let is_same = |it: &Member| {
+                it.id == old.id || (it.instance_id.is_some() && it.instance_id == old.instance_id)
+            };
+            let mut departures = events.iter().filter(|it| it.reason == "member_left");
+            group.protocol != share::PROTOCOL
+                && !group.members.iter().any(is_same)
+                && !departures.any(|it| it.member_id.as_ref() == Some(&old.id))
+        });
+        Ok(evicted.map(|Member { id, host, .. }| {
+            format!(
+                "member {id} at {host} was evicted, and can undo a reset: make sure that its \
+                 process has exited or rejoined, and then reset the offsets"
+            )
+        }))
     }
+}
+
+/// Pauses a group, and returns the members that it had before.
+pub(super) async fn begin(connect: &Connect, name: &str) -> anyhow::Result<Vec<Member>> {
+    let describe = async |cluster: &Cluster| anyhow::Ok(members::describe(cluster, name).await?);
+    let before = connect.run(describe).await?.members;
+    set_paused(connect, name, true).await?;
+    Ok(before)
 }
 
 pub(super) async fn set_paused(
@@ -98,9 +114,11 @@ pub(super) async fn pause(args: PauseArgs) -> anyhow::Result<()> {
     connect
         .run(async |cluster| group_pause::status(cluster, name).await)
         .await?;
-    set_paused(connect, name, true).await?;
-    let drained = args.drain.wait(connect, name).await;
-    drained.with_context(|| stays_paused(name))?;
+    let before = begin(connect, name).await?;
+    let drained = args.drain.wait(connect, name, &before).await;
+    if let Some(eviction) = drained.with_context(|| stays_paused(name))? {
+        print_message("warning", &eviction);
+    }
     let result = json!({ "group": name, "paused": true });
     print_done(args.output, &format!("paused group {name}"), result)
 }

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use clap::Args;
 use drave_admin::inspect::times;
 use drave_admin::operate::group_offsets::{self, GroupOffsets, Offsets};
@@ -12,7 +12,7 @@ use drave_base::text;
 use drave_client::{ClientError, Cluster};
 use kafka_protocol::ResponseError;
 
-use super::pause::{DrainArgs, set_paused, stays_paused};
+use super::pause::{self, DrainArgs, set_paused, stays_paused};
 use crate::Connect;
 use crate::output::{OutputArgs, print_list, print_message};
 use crate::start_position::StartPosition;
@@ -101,15 +101,25 @@ async fn reset_live(args: &ResetArgs, from_file: Option<&Offsets>) -> anyhow::Re
     if args.dry_run {
         return Ok(preview);
     }
-    set_paused(connect, name, true).await?;
+    if status.paused {
+        print_message(
+            "note",
+            &format!("group {name} was already paused, and will be resumed"),
+        );
+    }
+    let before = pause::begin(connect, name).await?;
     let note = format!(
         "waiting for the drain; after an interruption, {}",
         stays_paused(name)
     );
     print_message("note", &note);
     // The members commit their last offsets during the drain.
-    let planned = match args.drain.wait(connect, name).await {
-        Ok(()) => {
+    let planned = match args.drain.wait(connect, name, &before).await {
+        Ok(Some(eviction)) => bail!(
+            "no offset was reset, and {}: {eviction}",
+            stays_paused(name)
+        ),
+        Ok(None) => {
             connect
                 .run(async |cluster| plan(cluster, args, from_file).await)
                 .await
@@ -150,7 +160,7 @@ async fn store_drained(args: &ResetArgs, (group, after): &Plan) -> anyhow::Resul
     for _ in 1..ATTEMPTS {
         match group.set(&cluster, after).await {
             Err(error) if is_undrained(&error) => {
-                args.drain.wait(&args.connect, &args.name).await?
+                args.drain.wait(&args.connect, &args.name, &[]).await?;
             }
             stored => return Ok(stored?),
         }
