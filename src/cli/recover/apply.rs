@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context, anyhow, ensure};
 use drave_base::utc;
 use drave_broker::recovery::{self, RecoveredPartition};
-use drave_cli::output::{count, print_line};
+use drave_cli::output::{count, print_line, print_message};
 use drave_metadata::state::image::{METADATA_GROUP, PARTITION_GROUP_MIN};
 use drave_raft::restoration::{self, Adapted};
 use drave_raft::{GroupId, LogError, ReplicaId, quorum_loss};
@@ -122,6 +122,11 @@ pub(super) fn run(
         store.log(GroupId(group))?.submit(Write::Drop, None);
     }
     let term_min = clock_term(utc::now_ms()).filter(|_| scope == Scope::Restore);
+    if scope == Scope::Restore && term_min.is_none() {
+        let warning = "this machine's clock is wrong, so leader epochs may repeat: set the clock, \
+                       and run the command again";
+        print_message("warning", warning);
+    }
     let mut emptied = 0;
     for group in plan.groups.iter().rev() {
         if group.group == METADATA_GROUP.0 {

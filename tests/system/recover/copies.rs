@@ -97,6 +97,8 @@ fn a_recovered_group_acknowledges_fewer_copies_only_if_the_operator_accepts_them
         "{health}"
     );
 
+    // A lone survivor can still free its disk.
+    succeeds(&cluster.cli(1, "topic trim accepted --all --yes"));
     succeeds(&cluster.cli(1, "topic reassign accepted --replicas 1"));
     write(&kafka, "accepted", 0, "one copy");
     succeeds(&cluster.cli(1, "topic reassign __consumer_offsets --replicas 1"));

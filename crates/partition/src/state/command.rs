@@ -113,6 +113,7 @@ impl drave_raft::Command for Command {
         matches!(
             tag,
             TRIM_PREFIX_TAG
+                | TRIM_AND_COUNT_TAG
                 | BOUND_PRODUCERS_TAG
                 | CLEAN_TAG
                 | CLEAN_PARTIALLY_TAG
