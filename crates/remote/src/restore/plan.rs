@@ -400,8 +400,8 @@ fn select_topic(
                 let ends = it.partitions.iter().map(|it| &it.manifest);
                 let lengths = ends.map(|it| it.end(ChainKind::Unstable) - it.start_offset);
                 let (id, offsets) = (kafka_uuid(*id), lengths.fold(0, i64::saturating_add));
-                let state = it.deleted_at_ms.map_or("current", |_| "deleted");
-                format!("--topic-id={id} ({state}, {offsets} offsets)")
+                let deleted = it.deleted_at_ms.map_or("no".into(), drave_base::utc::text);
+                format!("--topic-id={id} ({offsets} offsets, deleted: {deleted})")
             });
             return Err(refused(format!(
                 "the backup has several topics named {name}: see `drave remote list`, and add {}",
