@@ -71,7 +71,7 @@ fn status(hold: &Hold) -> String {
     match (hold.holder, hold.until_ms) {
         (Holder::Mirror, _) => "until the promotion".to_owned(),
         (Holder::Restore, None) => "the restore is running".to_owned(),
-        (Holder::Restore, Some(ms)) => format!("until {}", utc::text(ms)),
+        (Holder::Restore, Some(ms)) => format!("until {}, or `topic end-hold`", utc::text(ms)),
         _ if hold.unavailable > 0 => "the coordinator is unavailable".to_owned(),
         _ if hold.without_offset > 0 => {
             let partitions = count(hold.partitions as usize, "partition");

@@ -245,13 +245,9 @@ impl Check {
         let (settings, (manifest, local_start)) =
             (&self.topic.settings, remote_tier(&self.replica));
         let (partitions, replica) = (&self.remote.partitions, &self.replica);
-        let decision = if settings.remote == RemoteStorage::Deleted {
-            let offset = local_start;
-            (offset > manifest.start_offset).then(|| replica.decide(Trim { offset }, &self.image))
-        } else if partitions.is_retention_suspended(&self.topic, replica) {
-            None
-        } else {
-            let mut due = Due::nothing(self.now_ms);
+        let is_tier_deleted = settings.remote == RemoteStorage::Deleted;
+        let mut due = Due::nothing(self.now_ms);
+        if !is_tier_deleted && !partitions.is_retention_suspended(&self.topic, replica) {
             if let Some((now_ms, ms)) = self.now_ms.zip(settings.retention_ms) {
                 let cutoff = now_ms.saturating_sub(ms);
                 due.by_time = self.end_of_expired(&manifest, cutoff).await;
@@ -259,12 +255,23 @@ impl Check {
             if let Some(bytes) = settings.retention_bytes {
                 due.by_size = self.end_of_excess(&manifest, bytes.cast_unsigned()).await?;
             }
-            let decision = partitions.decide_expiry(&self.topic, replica, &self.image, due);
-            decision.await
+        }
+        let offset = if is_tier_deleted {
+            local_start
+        } else {
+            due.end()
+        };
+        if offset <= manifest.start_offset {
+            return Ok(());
+        }
+        let pin = &replica.backup_pin;
+        let _expiry = pin.wait_to_expire(offset, || self.is_disk_low).await;
+        let decision = if is_tier_deleted {
+            Some(replica.decide(Trim { offset }, &self.image))
+        } else {
+            (partitions.decide_expiry(&self.topic, replica, &self.image, due)).await
         };
         if let Some(decision) = decision {
-            let (pin, offset) = (&replica.backup_pin, decision.action().offset);
-            let _expiry = pin.wait_to_expire(offset, || self.is_disk_low).await;
             let trim = partitions.confirm(decision).await?;
             drop(replica.delete_before(trim, TRIM_TIMEOUT).await);
         }

@@ -94,7 +94,14 @@ fn row(line: &Line) -> Vec<String> {
 fn expiry_of(line: &Line) -> Option<String> {
     let expired = usize::try_from(line.expired?).ok().filter(|it| *it > 0)?;
     let (records, topic, partition) = (count(expired, "record"), &line.topic, line.partition);
-    Some(format!("{records} of {topic}-{partition} expired unread"))
+    let doubt = if expired == 1 {
+        "; it may be a transaction marker"
+    } else {
+        ""
+    };
+    Some(format!(
+        "{records} of {topic}-{partition} expired unread{doubt}"
+    ))
 }
 
 /// Returns a warning if the partition's owner is known not to be fetching.

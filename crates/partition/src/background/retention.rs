@@ -181,6 +181,12 @@ async fn check(
 /// Deletes the `due` records that no hold keeps. Runs in a task of its own, since it may wait for
 /// coordinators, the controller and a quorum. The topic's settings are from `image`.
 async fn trim(partitions: Arc<Partitions>, (topic, replica): Led, image: Arc<Image>, due: Due) {
+    replica.group.background_turn().await;
+    let is_disk_low = || partitions.disk.is_under_pressure();
+    let _expiry = replica
+        .backup_pin
+        .wait_to_expire(due.end(), is_disk_low)
+        .await;
     let decision = partitions.decide_expiry(&topic, &replica, &image, due);
     if let Some(decision) = decision.await {
         commit(&partitions, &replica, decision).await;
@@ -191,11 +197,6 @@ async fn trim(partitions: Arc<Partitions>, (topic, replica): Led, image: Arc<Ima
 /// Confirms and commits the new log start offset.
 async fn commit(partitions: &Partitions, replica: &Partition, decision: Decision<Trim>) {
     let group = replica.group();
-    replica.group.background_turn().await;
-    let (offset, is_disk_low) = (decision.action().offset, || {
-        partitions.disk.is_under_pressure()
-    });
-    let _expiry = replica.backup_pin.wait_to_expire(offset, is_disk_low).await;
     match partitions.confirm(decision).await {
         Ok(trim) => match replica.delete_before(trim, TRIM_TIMEOUT).await {
             Ok(start) => debug!(%group, start, "deleted old records"),
@@ -232,7 +233,7 @@ fn find_due(
             *progress.size_checked.lock().unpoisoned() = Some(size);
         }
     }
-    Ok((due.by_time.max(due.by_size) > start).then_some(due))
+    Ok((due.end() > start).then_some(due))
 }
 
 #[cfg(test)]

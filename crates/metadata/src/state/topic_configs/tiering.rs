@@ -8,6 +8,7 @@ use drave_config::dynamic::{REMOTE_STORAGE_ENABLE, split};
 use super::{COMPACT, effective, invalid};
 use crate::state::command::Refusal;
 use crate::state::image::Image;
+use crate::state::retention_holds::Holds;
 
 type Configs = BTreeMap<String, String>;
 
@@ -39,16 +40,21 @@ pub fn check_disabling(before: &Configs, after: &Configs) -> Result<(), Refusal>
     ))
 }
 
-/// Refuses changes of broker configs that would compact a tiered topic.
+/// Refuses changes of broker configs that would compact a tiered topic, or one with
+/// `retention.groups`.
 pub fn check_defaults(changes: &[(String, Option<String>)], image: &Image) -> Result<(), Refusal> {
     let compacts = changes
         .iter()
         .any(|(name, value)| name == "log.cleanup.policy" && compacts(value.as_deref()));
     let mut topics = image.topics.values().filter(|_| compacts);
-    match topics.find(|it| is_tiered(&it.configs) && !it.configs.contains_key("cleanup.policy")) {
+    let found = topics.find(|it| {
+        (is_tiered(&it.configs) || !Holds::of(&it.configs).groups.is_empty())
+            && !it.configs.contains_key("cleanup.policy")
+    });
+    match found {
         Some(topic) => Err(invalid(format!(
-            "log.cleanup.policy would compact the tiered topic {}: set cleanup.policy=delete on \
-             the topic first",
+            "log.cleanup.policy would compact topic {}, which is tiered or has retention.groups: \
+             set cleanup.policy=delete on the topic first",
             topic.name
         ))),
         None => Ok(()),

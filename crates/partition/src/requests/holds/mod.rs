@@ -44,6 +44,11 @@ impl Due {
             now_ms,
         }
     }
+
+    /// The end offset of the records that exceed either limit.
+    pub fn end(self) -> i64 {
+        self.by_time.max(self.by_size)
+    }
 }
 
 /// How far a group has consumed a partition.
@@ -108,7 +113,7 @@ impl Partitions {
     }
 
     /// Decides to delete the `due` records that no hold keeps, if there are any. The topic's
-    /// settings must be from `image`.
+    /// settings must be from `image`. A wait after this call would miss the rewind of a group.
     pub async fn decide_expiry(
         &self,
         topic: &TopicHandle,
@@ -118,7 +123,7 @@ impl Partitions {
     ) -> Option<Decision<Trim>> {
         let (holds, start) = (&topic.settings.holds, replica.view.log_start_offset());
         let is_restored = self.has_restore_hold(topic);
-        let mut offset = due.by_time.max(due.by_size);
+        let mut offset = due.end();
         if offset <= start || self.is_retention_suspended(topic, replica) {
             return None;
         }

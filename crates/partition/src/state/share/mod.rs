@@ -2,3 +2,5 @@
 
 pub mod ranges;
 pub mod stored;
+#[cfg(test)]
+mod tests;
