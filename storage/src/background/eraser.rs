@@ -22,7 +22,7 @@ use crate::background::packer::Packer;
 use crate::background::slices::{PAUSE, Progress, SLICE, repeat};
 use crate::background::survey::{Live, Mode, Outcome, Survey};
 use crate::engine::shared::Shared;
-use crate::erasure::{Erasures, Scopes};
+use crate::erasure::{Erasures, Scopes, Tables};
 use crate::error::StorageError;
 use crate::group_id::GroupId;
 use crate::index::keys;
@@ -54,7 +54,7 @@ struct Pass {
     task: Option<Task>,
     /// The groups with a pack that could not be moved.
     postponed: BTreeSet<GroupId>,
-    /// Whether a segment was skipped after an error, which postpones all groups.
+    /// Whether a file was skipped after an error, which postpones all groups.
     has_skipped: bool,
 }
 
@@ -113,7 +113,7 @@ impl Eraser {
             check_space(shared)?;
             (index.flush()).map_err(|error| io_error(index.db.path(), "writing tables", error))?;
             pass.is_flushed = true;
-            erasures.set_awaits_tables(true);
+            erasures.set_tables(Tables::Awaited);
             shared.housekeeper.request_reclaim();
         } else if let Some(&segment) = pass.segments.last() {
             let visited = pass.visit(shared, segment, self.trusts_cache);
@@ -123,10 +123,12 @@ impl Eraser {
                 (pass.has_skipped, self.trusts_cache) = (true, false);
             }
             return visited;
-        } else if erasures.awaits_tables() || index.segments.has_freed_before(pass.end) {
+        } else if erasures.tables() == Tables::Awaited || index.segments.has_freed_before(pass.end)
+        {
             return Ok(Progress::Blocked);
         } else {
-            index.segments.sync_deletions().map_err(erasing)?;
+            let deleted = index.segments.finish_deletions();
+            pass.has_skipped |= deleted.is_err();
             if !pass.postponed.is_empty() {
                 tracing::warn!(
                     replicas = pass.postponed.len(),
@@ -134,13 +136,14 @@ impl Eraser {
                      records of their packs are corrupt or the disk is full"
                 );
             }
-            if pass.has_skipped {
+            if pass.has_skipped || erasures.tables() == Tables::Failed {
                 pass.postponed.extend(pass.scopes.keys().copied());
             }
             erasures.end_pass(&pass.postponed);
             collector.merge_small_segments(shared, pass.end);
             self.trusts_cache = !pass.has_skipped;
             self.pass = None;
+            deleted.map_err(erasing)?;
         }
         Ok(Progress::Worked)
     }

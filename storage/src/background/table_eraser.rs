@@ -16,7 +16,7 @@ use rocksdb::{
 use crate::background::eraser::erasing;
 use crate::background::slices::{Progress, SLICE, repeat};
 use crate::engine::shared::Shared;
-use crate::erasure::{Erasures, Scope, Scopes};
+use crate::erasure::{Erasures, Scope, Scopes, Tables};
 use crate::error::StorageError;
 use crate::group_id::GroupId;
 use crate::index::{family, keys, property};
@@ -44,22 +44,27 @@ impl TableEraser {
     pub(super) fn run(&mut self, shared: &Shared) -> Option<Duration> {
         let began = Instant::now();
         let outcome = repeat(SLICE, || Ok(self.step(shared)? == Progress::Worked));
-        shared.failures.check("erasing the index", outcome);
-        (shared.index.erasures.awaits_tables()).then(|| began.elapsed())
+        let erasures = &shared.index.erasures;
+        let is_complete = |_: &bool| erasures.tables() == Tables::Erased;
+        if (shared.failures)
+            .check_part("erasing the index", outcome, is_complete)
+            .is_none()
+        {
+            // The pass ends, so that later passes can still erase the journal.
+            *self = TableEraser::Idle;
+            erasures.set_tables(Tables::Failed);
+        }
+        (erasures.tables() == Tables::Awaited).then(|| began.elapsed())
     }
 
-    /// A step that fails leaves the state unchanged.
+    /// The eraser must be reset after an error.
     pub(crate) fn step(&mut self, shared: &Shared) -> Result<Progress, StorageError> {
         let (db, erasures) = (&shared.index.db, &shared.index.erasures);
         match self {
-            TableEraser::Idle if !erasures.awaits_tables() => return Ok(Progress::Idle),
+            TableEraser::Idle if erasures.tables() != Tables::Awaited => return Ok(Progress::Idle),
             TableEraser::Idle => *self = TableEraser::Compacting(ranges(erasures.scopes())),
-            TableEraser::Compacting(left) => match left.split_last() {
-                Some((first, later)) => {
-                    let mut later = later.to_vec();
-                    compact(shared, first.clone(), &mut later).map_err(erasing)?;
-                    *left = later;
-                }
+            TableEraser::Compacting(left) => match left.pop() {
+                Some(first) => compact(shared, first, left).map_err(erasing)?,
                 None => *self = TableEraser::Deleting(unused_tables(db).map_err(erasing)?),
             },
             TableEraser::Deleting(tables) => {
@@ -71,7 +76,7 @@ impl TableEraser {
                     return Ok(Progress::Blocked);
                 }
                 crate::files::sync_directory(db.path()).map_err(erasing)?;
-                erasures.set_awaits_tables(false);
+                erasures.set_tables(Tables::Erased);
                 *self = TableEraser::Idle;
             }
         }

@@ -43,6 +43,15 @@ pub struct Unerased {
     pub lag_ms: i64,
 }
 
+/// The table eraser's part of the current pass.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Tables {
+    Awaited,
+    #[default]
+    Erased,
+    Failed,
+}
+
 #[derive(Default)]
 struct State {
     groups: BTreeMap<GroupId, Entry>,
@@ -55,8 +64,7 @@ struct State {
     /// The segments before this number contain only payloads that their holdings list.
     wiped_before: u32,
     is_due: bool,
-    /// Whether the current pass waits for the table eraser.
-    awaits_tables: bool,
+    tables: Tables,
 }
 
 impl State {
@@ -256,12 +264,12 @@ impl Erasures {
         });
     }
 
-    pub(crate) fn awaits_tables(&self) -> bool {
-        self.lock().awaits_tables
+    pub(crate) fn tables(&self) -> Tables {
+        self.lock().tables
     }
 
-    pub(crate) fn set_awaits_tables(&self, awaits: bool) {
-        self.lock().awaits_tables = awaits;
+    pub(crate) fn set_tables(&self, tables: Tables) {
+        self.lock().tables = tables;
     }
 
     pub(crate) fn scopes(&self) -> Scopes {

@@ -64,6 +64,8 @@ struct Spare {
     being_read: Vec<Arc<Segment>>,
     /// The segment that each freed file has held, until the file is reused or deleted.
     freed: BTreeMap<PathBuf, u32>,
+    /// The files whose deletion has failed.
+    undeleted: Vec<PathBuf>,
     /// The files of earlier segments may have bytes that must be erased, and are not reused.
     reusable_from: u32,
     /// The next new file gets this name.
@@ -198,14 +200,21 @@ impl Segments {
         self.spare.lock().unpoisoned().reusable_from = number;
     }
 
-    /// Whether the file of a freed segment before `number` still exists.
+    /// Whether the file of a freed segment before `number` still awaits its deletion.
     pub(crate) fn has_freed_before(&self, number: u32) -> bool {
         let spare = self.spare.lock().unpoisoned();
         spare.freed.values().any(|freed| *freed < number) && !ERASE_REUSES_FILES.is_planted()
     }
 
-    /// Makes the deletions of files durable.
-    pub(crate) fn sync_deletions(&self) -> io::Result<()> {
+    /// Repeats the deletions of files that have failed, and makes all deletions durable.
+    pub(crate) fn finish_deletions(&self) -> io::Result<()> {
+        let undeleted = self.spare.lock().unpoisoned().undeleted.clone();
+        for path in undeleted {
+            match self.device.remove(&path) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => (self.spare.lock().unpoisoned().undeleted).retain(|it| *it != path),
+            }
+        }
         self.device.list(&self.folder).map(drop)
     }
 
@@ -330,6 +339,9 @@ impl Segments {
                 path = %path.display(), %error,
                 "failed to delete a journal file; the next startup will try again"
             );
+            let mut spare = self.spare.lock().unpoisoned();
+            spare.freed.remove(&path);
+            spare.undeleted.push(path);
         } else {
             self.spare.lock().unpoisoned().freed.remove(&path);
         }

@@ -138,7 +138,7 @@ pub struct TopicSettings {
     pub timestamp_after_max_ms: i64,
     /// Compaction settings, or `None` if the log is not compacted.
     pub compaction: Option<Compaction>,
-    /// `erasure.lag.ms`, or twice `max.compaction.lag.ms` if that is less.
+    /// `erasure.lag.ms`. Unless the topic sets it, at most twice `max.compaction.lag.ms`.
     pub erasure_lag_ms: i64,
     /// Whether `cleanup.policy` includes `delete`.
     pub deletes: bool,
@@ -243,8 +243,12 @@ impl TopicSettings {
             timestamp_before_max_ms: number("message.timestamp.before.max.ms"),
             timestamp_after_max_ms: number("message.timestamp.after.max.ms"),
             compaction,
-            erasure_lag_ms: (compaction.map_or(i64::MAX, |it| it.lag_ms_max.saturating_mul(2)))
-                .clamp(ERASURE_LAG_MS_MIN, number(ERASURE_LAG)),
+            erasure_lag_ms: match compaction.filter(|_| !topic.configs.contains_key(ERASURE_LAG)) {
+                Some(it) => {
+                    number(ERASURE_LAG).min(it.lag_ms_max.saturating_mul(2).max(ERASURE_LAG_MS_MIN))
+                }
+                None => number(ERASURE_LAG),
+            },
             deletes: has("delete"),
             retention_ms: limit("retention.ms"),
             retention_bytes: limit("retention.bytes"),

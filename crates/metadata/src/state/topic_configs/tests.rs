@@ -172,15 +172,16 @@ fn config_precedence_is_topic_then_broker_then_cluster_then_file() {
             min_insync_replicas: 1,
         }
     );
-    for (policy, lag, expected) in [
-        ("compact", "6000", 12_000),
-        ("compact", "1", 10_000),
-        ("delete", "1", 20_000),
+    for (change, expected) in [
+        (("cleanup.policy", "compact"), 12_000),
+        (("cleanup.policy", "delete"), 2_419_200_000),
+        (("max.compaction.lag.ms", "1"), 10_000),
+        (("erasure.lag.ms", "20000"), 20_000),
     ] {
         let own = topic(&[
-            ("cleanup.policy", policy),
-            ("max.compaction.lag.ms", lag),
-            ("erasure.lag.ms", "20000"),
+            ("cleanup.policy", "compact"),
+            ("max.compaction.lag.ms", "6000"),
+            change,
         ]);
         assert_eq!(
             TopicSettings::of(&own, &image, &config).erasure_lag_ms,
