@@ -32,6 +32,7 @@ fn parse(words: &[String], kind: Kind, empty: &str) -> Result<(), clap::Error> {
             "HOST:PORT" => "127.0.0.1:1",
             "ID" if words[1] == "recover" => "mz4IqzqcQwKM3DyaQrauvg",
             "ID" | "N" | "OFFSET" | "$id" => "1",
+            "$due" => "2026-12-17T18:00:00Z",
             word => word,
         });
     }

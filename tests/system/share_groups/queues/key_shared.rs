@@ -53,8 +53,7 @@ fn workers_that_fetch_single_records_and_release_each_once_keep_the_order() {
     queue.wait_settled();
 }
 
-/// #8292: the expiry of a blocking message did not wake the subscription. #25627: moving the start
-/// of the subscription could break the order.
+/// #8292: the expiry of a blocking message did not wake the subscription.
 #[test]
 fn deleting_a_waiting_record_frees_only_the_next_record_of_its_key() {
     let queue = Queue::start(&[ORDERED, NO_RETRY]);
@@ -66,6 +65,17 @@ fn deleting_a_waiting_record_frees_only_the_next_record_of_its_key() {
         assert_eq!(queue.kafka.delete_before(JOBS, 2), (code::NONE, 2));
     });
     worker.gets_nothing();
+}
+
+/// #25627: moving the start of the subscription past unacknowledged messages could break the order.
+#[test]
+fn a_deleted_record_keeps_its_key_until_its_worker_acknowledges_it() {
+    let queue = Queue::start(&[ORDERED]);
+    queue.write("aa");
+    let (mut one, mut two) = (queue.worker("one"), queue.worker("two"));
+    one.gets(&[0]);
+    assert_eq!(queue.kafka.delete_before(JOBS, 1), (code::NONE, 1));
+    two.gets_after(&[1], || one.acknowledges(&[0], ACCEPT));
 }
 
 /// #26236 and #26268: at the end of the topic, due messages stalled behind those of a busy
