@@ -58,6 +58,7 @@ mod notations;
 mod oauthbearer;
 mod operations;
 mod packs;
+mod parking;
 mod peer_tls;
 mod quotas;
 mod reassignments;

@@ -79,14 +79,22 @@ impl Instance {
     /// Makes the instance the leader of a term that this replica has won. openraft starts as a
     /// follower, because it cannot tell a wake from a crash. It leads whenever its vote is its own
     /// committed one, and then appends a blank entry.
-    async fn resume_term(&self, own: Leadership) -> Result<(), Fatal<Types>> {
+    async fn resume_term(&self, own: Leadership) -> Result<ServerState, Fatal<Types>> {
         let vote = RaftVote::new_committed(own.term, own.leader);
         let last = Some(entry_id(own.term, u64::MAX - 1));
         let voted = self.core.vote(VoteRequest::new(vote, last)).await;
         if let Some(fatal) = voted.err().and_then(RaftError::into_fatal) {
             return Err(fatal);
         }
-        self.round_trip().await
+        self.core.with_raft_state(|it| it.server_state).await
+    }
+
+    /// Waits until the metrics show `state` or a later term. openraft answers all queued calls
+    /// before it publishes their effects, so a caller on another thread can see older metrics.
+    async fn published(&self, state: ServerState, term: u64) {
+        let is_published = |it: &Metrics| it.state == state || it.current_term > term;
+        let mut metrics = self.metrics.clone();
+        while !is_published(&metrics.borrow_watched()) && metrics.changed().await.is_ok() {}
     }
 
     /// Waits until openraft has published its first metrics and dequeued all earlier calls.
@@ -193,12 +201,15 @@ impl Parts {
         if let Some(own) = stored
             && (leader.is_some() || planted_bugs::RESUME_TERM_AFTER_CRASH.is_planted())
         {
-            instance.resume_term(own).await?;
-            let resumed = timeout(RESUME_TIMEOUT, resume(&instance, &followers)).await;
-            network.replay.set(Vec::new());
-            if resumed.is_err() {
+            let state = instance.resume_term(own).await?;
+            let resumed = timeout(RESUME_TIMEOUT, async {
+                instance.published(state, own.term).await;
+                resume(&instance, &followers).await;
+            });
+            if resumed.await.is_err() {
                 warn!(group = %network.group, "a woken leader has not resumed in time");
             }
+            network.replay.set(Vec::new());
         }
         Ok(instance)
     }
