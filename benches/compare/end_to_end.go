@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// Each record is a request. At a much higher rate, three Kafka brokers saturate two cores.
-	endToEndRateDefault                    = 200
+	// Each record is a request. Three Kafka brokers and the clients must not saturate two cores.
+	endToEndRateDefault                    = 100
 	endToEndWarmUpSeconds, endToEndSeconds = 40, 300
 )
 
