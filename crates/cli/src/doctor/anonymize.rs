@@ -64,9 +64,9 @@ static REMOTE_DETAIL: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r"(?m)^(.*?(?:remote|object.store|restor|catalog|bucket).*?\b(?:error|url)=).*$")
         .expect("the pattern is valid")
 });
-/// The values in a log line about a change of `retention.groups`, which are lists of groups.
+/// The rest of a log line after `retention.groups`, whose values are lists of groups.
 static GROUP_LISTS: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r#"(?m)^(.*\bconfig="?retention\.groups"?).*$"#).expect("the pattern is valid")
+    Regex::new(r#"(?m)^(.*?\bretention\.groups"?).*$"#).expect("the pattern is valid")
 });
 /// A candidate IP address, which is then parsed as [`IpAddr`].
 static ADDRESS: LazyLock<Regex> = LazyLock::new(|| {
@@ -367,5 +367,16 @@ b{group="say \"boo\""} 2"#;
         assert!(!files["metrics.txt"].contains("topic-of-"));
         let took = cpu_time() - began;
         assert!(took.as_secs() < 10, "{took:?}");
+    }
+
+    #[test]
+    fn the_groups_of_a_topic_config_are_omitted() {
+        for line in [
+            r#"created a topic configs={"retention.groups": "billing,audit"}"#,
+            r#"changed a config config="retention.groups" from="billing" to="audit""#,
+        ] {
+            let masked = GROUP_LISTS.replace_all(line, "${1}");
+            assert!(masked.ends_with("retention.groups\""), "{masked}");
+        }
     }
 }
