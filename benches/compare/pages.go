@@ -137,12 +137,8 @@ func (r *results) readme() string {
 			lines = append(lines, c.cells())
 		}
 	}
-	text := fmt.Sprintf("Of the %d main comparisons, %s. Of [all %d](docs/PERFORMANCE.md), %s. Any others have no verdict.", len(main), score(main), len(all), score(all))
-	for _, started := range r.startTimes() {
-		if run, number := r.Runs[started], r.runNumber(started); slices.ContainsFunc(all, func(c comparison) bool { return c.run == number }) {
-			text += fmt.Sprintf(" Run %s measured %s and %s, on %s.", number, run.Versions[drave], run.Versions[kafka], run.Machine)
-		}
-	}
+	text := fmt.Sprintf("Of the %d main comparisons, %s. Of [all %d](docs/PERFORMANCE.md), %s. "+
+		"The rest had too few pairs or a saturated machine. [Each run](docs/PERFORMANCE.md#runs) names its versions and its machine.", len(main), score(main), len(all), score(all))
 	return table(lines) + paragraph(text)
 }
 

@@ -303,7 +303,7 @@ var rows = []row{
 			"The row fails unless retention deletes records and drave packs batches.", endToEndRateDefault, endToEndWarmUpSeconds),
 		systems: []string{drave, kafka}, prepare: endToEnd, isSingle: true, usesKafkaTools: true,
 		metrics: []metric{p50.charted("End-to-end latency, p50, ms"), p99.charted("End-to-end latency, p99, ms").headline().aim(1, kafka),
-			latency("p999_ms", "p99.9, ms").charted("End-to-end latency, p99.9, ms"), latency("max_ms", "Maximum, ms"),
+			latency("p999_ms", "p99.9, ms").charted("End-to-end latency, p99.9, ms").headline(), latency("max_ms", "Maximum, ms"),
 			latency("produce_p50_ms", "Produce, p50, ms"), latency("produce_p99_ms", "Produce, p99, ms"), latency("produce_p999_ms", "Produce, p99.9, ms"),
 			cores, memory, {key: "deleted_mb", label: "Deleted by retention, MB"}, {key: "packed_mb", label: "Packed per broker, MB"}, machineCPU},
 	},
