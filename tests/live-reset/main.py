@@ -26,7 +26,7 @@ TOPIC, PARTITIONS, BACKLOG = "orders", 2, 200
 READ_SECONDS = 120
 CLASSIC = ["eager", "cooperative", "eager-static", "cooperative-static"]
 CONSUMER = ["consumer", "consumer-static"]
-JAVA = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp"]
+JAVA = ["java", "-XX:TieredStopAtLevel=1", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp"]
 PYTHON = [sys.executable, "-B", f"{HERE}/members.py"]
 GO = [f"{BUILT}/members"]
 NODE = [f"{CLIENTS}/node/node_modules/.bin/node", f"{HERE}/members.cjs"]

@@ -155,3 +155,14 @@ fn streams_groups_and_mirrored_groups_are_refused_by_name() {
         "mirror old selects",
     );
 }
+
+#[test]
+fn the_pause_of_a_deleted_group_stays_visible() {
+    let cluster = start_with_records();
+    commit(&cluster.kafka(), TOPIC, "gone", 5, "");
+    expect(&cluster, "group pause gone", 0, "has no members");
+    expect(&cluster, "group delete gone", 0, "deleted");
+    expect(&cluster, "group list", 0, "Empty (paused)");
+    expect(&cluster, "group resume gone", 0, "resumed");
+    expect(&cluster, "group resume gone", 1, "no such group");
+}

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
-use drave_admin::inspect::groups::{GROUP_ID_NOT_FOUND, Member, members, share};
+use drave_admin::inspect::groups::{Member, members, share};
 use drave_admin::operate::group_pause;
 use drave_base::units::Unit;
 use drave_client::Cluster;
@@ -87,10 +87,14 @@ impl DrainArgs {
     }
 }
 
+async fn members_of(connect: &Connect, name: &str) -> anyhow::Result<Vec<Member>> {
+    let describe = async |cluster: &Cluster| anyhow::Ok(members::describe(cluster, name).await?);
+    Ok(connect.run(describe).await?.members)
+}
+
 /// Pauses a group, and returns the members that it had before.
 pub(super) async fn begin(connect: &Connect, name: &str) -> anyhow::Result<Vec<Member>> {
-    let describe = async |cluster: &Cluster| anyhow::Ok(members::describe(cluster, name).await?);
-    let before = connect.run(describe).await?.members;
+    let before = members_of(connect, name).await?;
     set_paused(connect, name, true).await?;
     Ok(before)
 }
@@ -125,13 +129,9 @@ pub(super) async fn pause(args: PauseArgs) -> anyhow::Result<()> {
 
 pub(super) async fn resume(args: ResumeArgs) -> anyhow::Result<()> {
     let (connect, name) = (&args.connect, &args.name);
-    // The config outlives a deleted group, so it is cleared before the name is checked.
+    // A misspelled name must not look like a success.
+    members_of(connect, name).await?;
     set_paused(connect, name, false).await?;
-    let check_name = async |cluster: &Cluster| match members::describe(cluster, name).await {
-        Err(error) if error.code() == Some(GROUP_ID_NOT_FOUND) => Err(error.into()),
-        _ => anyhow::Ok(()),
-    };
-    connect.run(check_name).await?;
     let result = json!({ "group": name, "paused": false });
     print_done(args.output, &format!("resumed group {name}"), result)
 }

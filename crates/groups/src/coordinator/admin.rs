@@ -31,7 +31,8 @@ impl Coordinator {
     /// Describes a group; `None` if it does not exist.
     pub fn describe(&self, group: &str) -> Result<Option<Description>, ResponseError> {
         let mut locked = self.lock(group)?;
-        if !locked.exists() {
+        // A pause outlives its group, and stops the next members, so it must stay visible.
+        if !locked.exists() && !self.is_paused(group) {
             return Ok(None);
         }
         let group_type = locked.group().group_type();
@@ -61,6 +62,7 @@ impl Coordinator {
     pub fn list(&self) -> Result<Vec<(String, Description)>, ResponseError> {
         let mut ids: BTreeSet<String> = self.serving()?.ids().cloned().collect();
         ids.extend(self.state().groups.keys().cloned());
+        ids.extend(self.paused_ids());
         let mut listed = Vec::new();
         for id in ids {
             listed.extend(self.describe(&id)?.map(|description| (id, description)));

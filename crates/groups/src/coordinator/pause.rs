@@ -19,15 +19,28 @@ impl Coordinator {
     /// The status of a group. Only the partition leaders know whether a share group is drained.
     pub fn pause_status(&self, group: &str) -> Result<PauseStatus, ResponseError> {
         let mut locked = self.lock(group)?;
-        if !locked.exists() {
-            return Err(ResponseError::GroupIdNotFound);
-        }
         Ok(self.status_of(&mut locked))
+    }
+
+    pub(super) fn is_paused(&self, group: &str) -> bool {
+        is_on(&self.image.borrow(), group, PAUSED)
+    }
+
+    /// The ids of this coordinator's paused groups, including those that were deleted.
+    pub(super) fn paused_ids(&self) -> Vec<String> {
+        let image = self.image.borrow().clone();
+        let is_own = |id: &str| {
+            crate::position(id, image.coordinators.len()).map(crate::raft_group) == Some(self.id())
+        };
+        let ids = image.group_configs.keys();
+        ids.filter(|id| is_own(id.as_str()) && is_on(&image, id, PAUSED))
+            .cloned()
+            .collect()
     }
 
     /// Whether a client outside the group may commit although the group has members.
     pub(super) fn allows_reset(&self, locked: &mut Locked<'_>) -> bool {
-        let is_paused = is_on(&self.image.borrow(), locked.id, PAUSED);
+        let is_paused = self.is_paused(locked.id);
         is_paused
             && locked.group().group_type() != GroupType::Share
             && self.status_of(locked).allows_reset()
@@ -35,7 +48,7 @@ impl Coordinator {
 
     /// Whether the group is paused, and its members have released all partitions.
     pub(super) fn is_released(&self, locked: &mut Locked<'_>) -> bool {
-        let is_paused = is_on(&self.image.borrow(), locked.id, PAUSED);
+        let is_paused = self.is_paused(locked.id);
         let group = locked.group();
         is_paused && group.membership().has_members() && group.first_owner().is_none()
     }
