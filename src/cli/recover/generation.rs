@@ -31,8 +31,8 @@ pub(super) fn check_current(reports: &[Report], lost: &[u32]) -> anyhow::Result<
         ensure!(
             (seen.into_iter()).all(|it| start_number(it) <= start_number(report.incarnation)),
             "nothing was changed: the report of broker {broker} is outdated, because the broker \
-             has run since. Write a new report, or leave it out and pass --lost {broker}. If the \
-             disk was restored from a backup, use `drave recover restore`"
+             has run since. Write a new report. If the disk is lost, leave the report out and \
+             pass --lost {broker}. If it was restored from a backup, use `drave recover restore`"
         );
         let holders = report.groups.values().flat_map(|it| &it.holders);
         let mut own = holders.map(|it| it.id()).filter(|it| it.broker == broker);
@@ -53,8 +53,8 @@ pub(super) fn scope(now: &Report, reports: &[Report]) -> anyhow::Result<Scope> {
     if let Some(Report { broker, .. }) = reports.iter().chain([now]).find(is_lost) {
         bail!(
             "nothing was changed: an earlier recovery has declared the data directory of broker \
-             {broker} lost. Recover on the other brokers with --lost {broker}, or see \"Fenced \
-             brokers\" in docs/MAINTENANCE.md"
+             {broker} lost. Recover on the other brokers without its report and with \
+             --lost {broker}, or see \"Fenced brokers\" in docs/MAINTENANCE.md"
         );
     }
     if let Some(fence) = now.fence.filter(|_| reports.is_empty()) {

@@ -169,7 +169,18 @@ fn read_reports(paths: &[PathBuf]) -> anyhow::Result<Vec<Report>> {
         let bytes = fs::read(path).with_context(name)?;
         Report::parse(&bytes).with_context(name)
     });
-    reports.collect()
+    let reports = reports.collect::<anyhow::Result<Vec<Report>>>()?;
+    let mut files = BTreeMap::new();
+    for (path, Report { broker, .. }) in paths.iter().zip(&reports) {
+        if let Some(other) = files.insert(*broker, path) {
+            bail!(
+                "two reports are from broker {broker}, {} and {}: leave out the older one",
+                other.display(),
+                path.display()
+            );
+        }
+    }
+    Ok(reports)
 }
 
 /// Checks that every broker is accounted for: a missing copy might have a longer log.

@@ -69,9 +69,19 @@ fn replace_disk(site: &mut Site) {
     wait_lost(site);
 }
 
+/// After a first loss, the backup has several registries.
+fn restore_command(site: &Site) -> String {
+    let current = eventually("the registry in the backup", || {
+        let mut topics = site.json::<Backup>("remote list").ok()?.topics.into_iter();
+        topics.find(|it| it.name == "__schemas" && it.deleted_at_ms.is_none())
+    });
+    format!("remote restore --topic __schemas --topic-id={}", current.id)
+}
+
 fn wait_lost(site: &Site) {
+    let restore = restore_command(site);
     eventually("a lost registry", || {
-        let printed = site.fails("remote restore --topic __schemas");
+        let printed = site.fails(&restore);
         println!("{printed}");
         printed.find("has no usable copy")
     });
@@ -262,20 +272,8 @@ fn a_registry_is_restored_after_each_loss_but_must_be_deleted_first() {
     let mut site = start(3, &["--pack-interval-ms=0"]);
     let path = format!("/schemas/ids/{}", register(&site, "original"));
     isolate(&site, &["__schemas"]);
-    let command = |site: &Site| {
-        let mut topics = site
-            .json::<Backup>("remote list")
-            .unwrap()
-            .topics
-            .into_iter();
-        let current = topics.find(|it| it.name == "__schemas" && it.deleted_at_ms.is_none());
-        format!(
-            "remote restore --topic __schemas --topic-id={}",
-            current.unwrap().id
-        )
-    };
     for _ in 0..2 {
-        let restore = &command(&site);
+        let restore = &restore_command(&site);
         destroy(&mut site.cluster, &[3]);
         replace_disk(&mut site);
         site.run("topic delete __schemas --yes");
@@ -285,7 +283,7 @@ fn a_registry_is_restored_after_each_loss_but_must_be_deleted_first() {
     }
 
     register_large(&site);
-    let restore = &command(&site);
+    let restore = &restore_command(&site);
     site.cluster.node_mut(3).kill();
     flip_payload(&site.cluster.node(3).data(), "to be corrupted");
     site.cluster.node_mut(3).start();
