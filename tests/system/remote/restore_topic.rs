@@ -117,9 +117,10 @@ fn a_deleted_topic_is_restored_even_after_its_name_was_reused() {
     site.run(&format!(
         "remote restore --topic orders --topic-id={second_id}"
     ));
-    site.run(&format!(
-        "remote restore --topic orders --topic-id={first_id} --as first"
-    ));
+    let restore = format!("remote restore --topic orders --topic-id={first_id} --as first");
+    site.run(&restore);
+    site.wait_backup();
+    assert_contains(&site.run(&restore), &["An earlier command"]);
     site.set("remote.deleted.topic.retention.ms", "0");
     site.bucket.wait_collection();
     assert_eq!(

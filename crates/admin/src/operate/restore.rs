@@ -104,7 +104,14 @@ impl Command {
             let newest: Backup = terminal.query(Query::List { from }).await?;
             let refusal = "nothing was restored: an earlier command has restored an older backup; \
                            to restore the newest one, delete the restored topics or use a new cluster";
-            report.refusal = (newest.catalog != progress.catalog).then(|| refusal.to_owned());
+            // The backup of a deleted topic no longer changes.
+            let is_live = |name: &String| {
+                let mut live = newest.topics.iter().filter(|it| it.deleted_at_ms.is_none());
+                live.any(|it| it.name == *name && request.topic_id.iter().all(|id| *id == it.id))
+            };
+            let is_outdated =
+                newest.catalog != progress.catalog && request.topic.as_ref().is_none_or(is_live);
+            report.refusal = is_outdated.then(|| refusal.to_owned());
         }
         report.progress = Some(progress);
         Ok(report)
