@@ -97,10 +97,9 @@ fn buckets_written_at_every_feature_level_are_read_and_restored() {
             &Bucket::create(&site.cluster.dir().join("new")).url(),
         );
         site.restart();
-        // The first version of the catalog has no consistent point.
-        let accept = if level == 10 { "--accept-unknown" } else { "" };
+        // Some of the backups have a mirrored topic, or no consistent point.
         site.run(&format!(
-            "remote restore --from {} {accept}",
+            "remote restore --from {} --accept-unknown",
             pristine.url()
         ));
         assert_kept_records(&site);
