@@ -108,7 +108,7 @@ mod tests {
             while received.len() < length {
                 reads += usize::from(reader.unread.is_empty());
                 let bytes = reader.read(&mut step).await.unwrap();
-                received.extend(&step[..bytes]);
+                received.extend_from_slice(&step[..bytes]);
             }
             assert_eq!(received, sent);
             assert!(reads <= 2 + length / TLS_READ_AHEAD_BYTES, "{reads} reads");
