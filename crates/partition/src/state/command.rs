@@ -227,7 +227,7 @@ mod tests {
         for (start, end, state) in spans {
             records.set(Span { start, end }, state);
         }
-        let golden: [(Command, u8, &[u8]); 12] = [
+        let golden: [(Command, u8, &[u8]); 13] = [
             (
                 Command::BeginImport { offset: 258 },
                 24,
