@@ -15,13 +15,14 @@ use super::super::model::Scenario;
 use super::super::operator::create_topic;
 use crate::client::Client;
 use crate::producer::{Outgoing, Producer};
+use crate::trace::now_ms;
 
 const CHANGES: &str = "changes";
 const POSITIONS: &str = "connect-offsets";
 /// Every broker leads a partition of each topic.
 const PARTITIONS: i32 = 3;
 /// Positions wait for up to 2 intervals, which the faults of an episode do not exceed.
-const INTERVAL_MS: u64 = 10_000;
+const INTERVAL_MS: u64 = 30_000;
 const FAULTS_MS: u64 = 5_000;
 const EPISODES: usize = 3;
 
@@ -42,18 +43,21 @@ pub(super) fn drive(driver: &mut Driver<'_>, _: u64) -> Result<()> {
     let mut position = 0;
     for _ in 0..EPISODES {
         driver.inject(FAULTS_MS, FAULTS_MS);
-        let before = position;
-        for _ in 0..2 * INTERVAL_MS / 100 {
-            driver.run_for(100)?;
-            let catalog = newest_catalog(&driver.scenario).context("there is no catalog")?;
-            position = next_ids(&catalog, POSITIONS).max().unwrap() - i64::from(PARTITIONS);
+        let (before, end_ms) = (position, (now_ms() + FAULTS_MS) as i64);
+        let missing;
+        (position, missing) = driver.until("backup of new positions", |scenario| {
+            let catalog = newest_catalog(scenario).context("there is no catalog")?;
+            let position = next_ids(&catalog, POSITIONS).max().unwrap() - i64::from(PARTITIONS);
             let missing = next_ids(&catalog, CHANGES).min().unwrap();
-            ensure!(
-                position < missing,
-                "position {position} is ahead of its records, which end before {missing}"
-            );
-        }
-        ensure!(position > before, "the positions are not backed up");
+            let mut entries = catalog.topics.values().flat_map(|it| &it.partitions);
+            let is_done = position > before && entries.all(|it| it.complete_at_ms > end_ms);
+            ensure!(is_done || position >= missing, "the backup is behind");
+            Ok((position, missing))
+        })?;
+        ensure!(
+            position < missing,
+            "position {position} is ahead of its records, which end before {missing}"
+        );
     }
     Ok(())
 }
