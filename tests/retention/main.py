@@ -17,6 +17,7 @@ PARTITIONS = 2
 RECORDS = 100
 GROUPS = ["java-classic", "java-consumer", "java-share", "librdkafka-classic", "librdkafka-consumer"]
 CONTROL = "control"
+JAVA = ["java", "-XX:TieredStopAtLevel=1", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error"]
 FLAGS = [
     "--log-retention-check-interval-ms=500",
     "--offsets-retention-minutes=1",
@@ -62,12 +63,12 @@ def write(producer: Producer, period: int) -> None:
 def read(cluster: Cluster, group: str, count: int) -> list[str]:
     client, protocol = group.split("-")
     if client == "java":
-        command = ["java", "-XX:TieredStopAtLevel=1", "Read", cluster.bootstrap, group, protocol, str(count)]
+        command = [*JAVA, "Read", cluster.bootstrap, group, protocol, str(count)]
         return subprocess.check_output(command + topics(group), text=True, timeout=TIMEOUT_SECONDS).split()
     config = {"group.id": group, "group.protocol": protocol, "auto.offset.reset": "error"}
     consumer = Consumer({"bootstrap.servers": cluster.bootstrap, **config})
     consumer.subscribe(topics(group))
-    found = []
+    found: list[str] = []
     while len(found) < count and (message := consumer.poll(TIMEOUT_SECONDS)) is not None:
         if message.error():
             raise KafkaException(message.error())
