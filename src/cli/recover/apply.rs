@@ -133,7 +133,7 @@ pub(super) fn run(
             // The metadata changes last: a repeated run needs it to recognize logs of other topics.
             store.flush()?;
         }
-        let adapted = adapt(store, node.broker, group, term_min);
+        let adapted = adapt(store, node, group, term_min);
         let adapted = adapted.map_err(|reason| anyhow!("{}: {reason}", group.kept.name))?;
         emptied += usize::from(adapted == Some(Adapted::Emptied));
     }
@@ -162,23 +162,25 @@ pub(super) fn run(
 /// Makes this broker's log follow the kept copy. Returns `None` if the group is not on this broker.
 fn adapt(
     store: &SharedStore,
-    broker: u32,
+    node: ReplicaId,
     plan: &GroupPlan,
     term_min: Option<u64>,
 ) -> Result<Option<Adapted>, LogError> {
-    let (group, Some(fork)) = (GroupId(plan.group), plan.forks.get(&broker)) else {
+    let (group, Some(fork)) = (GroupId(plan.group), plan.forks.get(&node.broker)) else {
         return Ok(None);
     };
     let adapted = restoration::follow(store, group, *fork, plan.floor)?;
     if let Some(voters) = plan
         .new_voters
         .clone()
-        .filter(|_| plan.keeper.broker == broker)
+        .filter(|_| plan.keeper.broker == node.broker)
     {
         quorum_loss::replace_voters(store, group, plan.keeper, voters, plan.next_term)?;
     }
     if let Some(term) = plan.vote_term.max(term_min) {
-        quorum_loss::vote_in(store, group, plan.keeper, term)?;
+        // The term differs between brokers. A later vote must not name the keeper, because openraft
+        // would then neither let the keeper lead nor let it campaign.
+        quorum_loss::vote_in(store, group, node, term)?;
     }
     Ok(Some(adapted))
 }
