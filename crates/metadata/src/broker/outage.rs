@@ -68,7 +68,7 @@ impl Missing {
             ),
             Missing::Election { voters } => {
                 format!(
-                    "{} have not elected a controller yet, or the controller can't connect to \
+                    "no controller is elected yet by {}, or the controller can't connect to \
                      this broker's peer address",
                     name_brokers(voters)
                 )
