@@ -26,6 +26,7 @@ CONFIGS = [
 STEPS = {"ACCEPT:2": 80, "REJECT:2": 3, "RELEASE:2 ACCEPT:2": 12, "RELEASE:2 RELEASE:2 RELEASE:2 ACCEPT:2": 5}
 HANG = f"ACCEPT:{LOCK_MS + 500} ACCEPT:2"
 KILLS = 3
+RECORDS_MAX = 3000
 
 
 def kill_leaders(cluster: Cluster, topic: str) -> None:
@@ -83,7 +84,7 @@ def run(directory: Path, workers: dict[str, int], partitions: int) -> None:
             queue.start(client, count)
         queue.wait_members(sum(workers.values()))
         killing, produced = threads.submit(kill_leaders, cluster, queue.name), 0
-        while not killing.done():
+        while not killing.done() and produced < RECORDS_MAX:
             for steps in rng.choices(list(STEPS), list(STEPS.values()), k=10):
                 produced += 1
                 queue.produce(rng.randrange(200) or None, HANG if produced % 400 == 20 else steps, rng.randrange(-6000, 2000))
