@@ -124,3 +124,18 @@ fn a_partition_starts_with_a_fetch_whose_response_another_partition_fills() {
     let mut reader = Caller::at(&kafka, "jobs", "third", "jobs", 1);
     assert_eq!(reader.acquire(5_000), [(0, 2, 1)]);
 }
+
+/// franz-go follows the leader hint of any error, and stalls if that broker does not exist.
+#[test]
+fn an_error_without_a_leader_hint_does_not_name_broker_0() {
+    let cluster = Cluster::start_with(1, &[]);
+    let kafka = cluster.kafka();
+    wait_for_feature(&kafka, "share.version");
+    kafka.create("jobs", 1, &[]);
+    let mut member = another(&kafka, "jobs", "member");
+    let fetched = member.fetch_from(&[0, 1], 0).expect("a session");
+    assert_ne!(fetched[1].error_code, code::NONE);
+    assert_eq!(fetched[1].current_leader.leader_id, -1);
+    assert_ne!(member.acknowledge(&[(0, 0, &[ACCEPT])]), code::NONE);
+    assert_eq!(member.leader_hint, Some(-1));
+}

@@ -23,6 +23,8 @@ pub(crate) struct Caller {
     pub partition: i32,
     pub epoch: i32,
     pub records_max: i32,
+    /// The leader id in the last ShareAcknowledge response.
+    pub leader_hint: Option<i32>,
     wire: Wire,
 }
 
@@ -48,6 +50,7 @@ impl Caller {
             partition,
             epoch: 0,
             records_max: 500,
+            leader_hint: None,
             wire: eventually("a leader", || kafka.leader(topic, partition).ok()),
         }
     }
@@ -132,7 +135,9 @@ impl Caller {
             return response.error_code;
         }
         self.epoch += 1;
-        response.responses[0].partitions[0].error_code
+        let partition = &response.responses[0].partitions[0];
+        self.leader_hint = Some(partition.current_leader.leader_id);
+        partition.error_code
     }
 }
 

@@ -30,6 +30,7 @@ use super::super::context::Context;
 use super::{
     Authorize, GROUP_DENIED, TOPIC_DENIED, Verdict, message, on_group, on_topic, take_denied,
 };
+use crate::handlers::records::leader_hints::{no_share_acknowledge_hint, no_share_fetch_hint};
 
 impl Authorize for ListOffsetsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<ListOffsetsResponse> {
@@ -154,6 +155,7 @@ impl Authorize for ShareFetchRequest {
 
 fn denied_fetch(index: i32) -> fetched::PartitionData {
     fetched::PartitionData::default()
+        .with_current_leader(no_share_fetch_hint())
         .with_partition_index(index)
         .with_error_code(TOPIC_DENIED)
         .with_error_message(message(TOPIC_DENIED))
@@ -173,6 +175,7 @@ impl Authorize for ShareAcknowledgeRequest {
             let denied = denied.into_iter().map(|topic| {
                 let partitions = topic.partitions.iter().map(|it| {
                     acknowledged::PartitionData::default()
+                        .with_current_leader(no_share_acknowledge_hint())
                         .with_partition_index(it.partition_index)
                         .with_error_code(TOPIC_DENIED)
                         .with_error_message(message(TOPIC_DENIED))

@@ -26,7 +26,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use crate::handlers::context::Context;
 use crate::handlers::lookup;
-use crate::handlers::records::leader_hints::LeaderHints;
+use crate::handlers::records::leader_hints::{LeaderHints, no_share_acknowledge_hint};
 
 /// Kafka's types of acknowledgements.
 const GAP: i8 = 0;
@@ -73,6 +73,8 @@ pub(crate) async fn share_acknowledge(
             data.current_leader = LeaderIdAndEpoch::default()
                 .with_leader_id(leader.leader_id)
                 .with_leader_epoch(leader.leader_epoch);
+        } else if code != 0 {
+            data.current_leader = no_share_acknowledge_hint();
         }
         match topics.last_mut().filter(|last| last.topic_id == topic) {
             Some(last) => last.partitions.push(data),

@@ -29,7 +29,7 @@ use super::share_reads::{Delivered, Delivery, deliver};
 use super::share_start::{Member, start_all};
 use crate::broker::Broker;
 use crate::handlers::context::Context;
-use crate::handlers::records::leader_hints::LeaderHints;
+use crate::handlers::records::leader_hints::{LeaderHints, no_share_fetch_hint};
 use crate::handlers::records::record_reads::RemoteReads;
 
 /// Bounds a request's `max_wait_ms`.
@@ -306,6 +306,9 @@ fn respond(
     for ((topic, index), mut data) in data {
         data.partition_index = index;
         let slot = registry.by_id(&topic).and_then(|it| it.partition(index));
+        if data.error_code != 0 || data.acknowledge_error_code != 0 {
+            data.current_leader = no_share_fetch_hint();
+        }
         for code in [data.error_code, data.acknowledge_error_code] {
             if let Some(leader) = slot.and_then(|slot| hints.of(slot, code)) {
                 data.current_leader = LeaderIdAndEpoch::default()
