@@ -7,9 +7,21 @@ offsets.retention.minutes. A control group, which no topic names, must lose its 
 import subprocess
 import time
 
-from clusters import TIMEOUT_SECONDS, Cluster, drave_cluster, log, wait_for, work_directory
+from clusters import (
+    TIMEOUT_SECONDS,
+    Cluster,
+    drave_cluster,
+    log,
+    wait_for,
+    work_directory,
+)
 from confluent_kafka import Consumer, KafkaException, Producer
-from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
+from confluent_kafka.admin import (
+    AdminClient,
+    AlterConfigOpType,
+    ConfigEntry,
+    ConfigResource,
+)
 
 RETENTION_SECONDS = 8
 PERIODS = 10
