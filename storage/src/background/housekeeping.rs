@@ -17,6 +17,7 @@ use crate::engine::shared::Shared;
 use crate::error::StorageError;
 use crate::fatal::{AbortOnPanic, fatal};
 use crate::index::reader::io_error;
+use crate::journal::RECORDS_START;
 use crate::space::ledger::Pressure;
 
 /// Pause between rounds under disk pressure.
@@ -71,10 +72,12 @@ impl Shared {
         Ok(true)
     }
 
-    /// Whether the disk has space for a flush. Deletes the ballast if needed. Running out of space
-    /// during a flush would abort the process.
+    /// Whether the disk has space for a flush, and for the header of a segment that is begun before
+    /// it. Deletes the ballast if needed. Running out of space would abort the process.
     pub(super) fn has_space_to_flush(&self) -> io::Result<bool> {
-        let needed = self.index.unflushed_changes() + self.sizes.ballast_bytes / 8;
+        let needed = self.index.unflushed_changes()
+            + self.sizes.ballast_bytes / 8
+            + u64::from(RECORDS_START);
         Ok(self.ballast.free_up(needed)? >= needed)
     }
 
