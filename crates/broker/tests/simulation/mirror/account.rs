@@ -106,7 +106,7 @@ pub(super) async fn check_exact(scenario: Arc<Scenario>) -> Result<Account> {
     real.add(Row::new(Some(ORDERS.0), Some(WORKERS), Cause::OffsetsNotCopied).repeated(counted));
     let account = rows(&mirror).filter(|it| it.cause != Cause::OpenTransaction);
     let account = Account::from_iter(account.cloned());
-    ensure!(account == real, "the account is {account:?}, not {real:?}");
+    ensure!(account == real, "wrong account: {account:?}, not {real:?}");
     Ok(counts(&mirror))
 }
 
@@ -115,7 +115,7 @@ pub(super) async fn check_kept(scenario: Arc<Scenario>, before: Account) -> Resu
     let now = counts(&checked(&scenario, |_| true).await?);
     ensure!(
         now == before,
-        "the account has changed from {before:?} to {now:?}"
+        "wrong account after a restart: {now:?}, not {before:?}"
     );
     Ok(())
 }

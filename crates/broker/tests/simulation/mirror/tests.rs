@@ -20,7 +20,7 @@ fn a_migration_is_deterministic() {
 fn the_checker_finds_each_planted_bug() {
     /// Each planted bug, with a substring of the expected violation message.
     const PLANTED_BUGS: [(&str, &str); 9] = [
-        ("forget-comparison", "the account has changed"),
+        ("forget-comparison", "wrong account"),
         ("reset-epoch-at-resync", "reuses leader epoch"),
         ("restart-complete-copy", "was discarded"),
         ("check-imported-sequences", "the catch-up does not finish"),
