@@ -24,5 +24,6 @@ pub(crate) mod security;
 pub(crate) mod share;
 pub mod throttling;
 pub(crate) mod transactions;
+mod unknown_leader;
 
 pub use self::security::authentication::is_password;

@@ -30,7 +30,7 @@ use super::super::context::Context;
 use super::{
     Authorize, GROUP_DENIED, TOPIC_DENIED, Verdict, message, on_group, on_topic, take_denied,
 };
-use crate::handlers::records::leader_hints::{no_share_acknowledge_hint, no_share_fetch_hint};
+use crate::handlers::unknown_leader::{no_share_acknowledge_hint, no_share_fetch_hint};
 
 impl Authorize for ListOffsetsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<ListOffsetsResponse> {

@@ -26,7 +26,8 @@ use kafka_protocol::protocol::StrBytes;
 
 use crate::handlers::context::Context;
 use crate::handlers::lookup;
-use crate::handlers::records::leader_hints::{LeaderHints, no_share_acknowledge_hint};
+use crate::handlers::records::leader_hints::LeaderHints;
+use crate::handlers::unknown_leader::no_share_acknowledge_hint;
 
 /// Kafka's types of acknowledgements.
 const GAP: i8 = 0;

@@ -29,8 +29,9 @@ use super::share_reads::{Delivered, Delivery, deliver};
 use super::share_start::{Member, start_all};
 use crate::broker::Broker;
 use crate::handlers::context::Context;
-use crate::handlers::records::leader_hints::{LeaderHints, no_share_fetch_hint};
+use crate::handlers::records::leader_hints::LeaderHints;
 use crate::handlers::records::record_reads::RemoteReads;
+use crate::handlers::unknown_leader::no_share_fetch_hint;
 
 /// Bounds a request's `max_wait_ms`.
 const WAIT_MAX: Duration = Duration::from_secs(60 * 60);
