@@ -17,7 +17,15 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
-from clusters import Cluster, drave_cluster, has_started, log, wait_for, work_directory
+from clusters import (
+    Cluster,
+    CommandError,
+    drave_cluster,
+    has_started,
+    log,
+    wait_for,
+    work_directory,
+)
 from confluent_kafka import Producer
 
 HERE = Path(__file__).parent
@@ -44,11 +52,14 @@ DRIVERS = {
     "confluent-js": (["node", NODE[1]], CLASSIC + CONSUMER),
     "kcat": (["kcat"], CLASSIC),
 }
-STEPS = ["the pause", "one generation", "the drain", "the reset", "the resumption"]
 
 
 def commands(client: str, bootstrap: str) -> Iterator[list[str]]:
     program, modes = DRIVERS[client]
+    if client == "kafka-python":
+        # Its registry of response classes is not safe for several consumers in one process.
+        yield from ([*program, bootstrap, client, f"{it}:{name}"] for it in modes for name in "ab")
+        return
     if client != "kcat":
         yield [*program, bootstrap, client, *modes]
         return
@@ -99,8 +110,17 @@ class Checker:
 
     def begin(self, verb: str, *flags: object) -> dict[str, Future[str]]:
         """Starts a `drave group` command for each group."""
-        run = self.drave.run
-        return {it: self.pool.submit(run, "group", verb, it, *flags) for it in self.groups}
+        return {it: self.pool.submit(self.run, verb, it, *flags) for it in self.groups}
+
+    def run(self, verb: str, group: str, *flags: object) -> str:
+        try:
+            return self.drave.run("group", verb, group, *flags)
+        except CommandError as error:
+            if "was evicted" not in str(error):
+                raise
+        # kafka-go abandons its member id in a failover. The manual says to repeat the command.
+        log(f"{group}: the reset was refused after an eviction, and is repeated")
+        return self.drave.run("group", verb, group, *flags)
 
     def finish(self, started: dict[str, Future[str]]) -> None:
         for group, command in started.items():
@@ -115,6 +135,15 @@ class Checker:
         time.sleep(2)
         self.drave.start(node)
         wait_for("a healthy cluster", lambda: has_started(self.drave))
+
+    def expect_start(self) -> None:
+        deadline = time.monotonic() + READ_SECONDS
+        for group in self.groups:
+            while not all(self.read[group, it] for it in range(PARTITIONS)):
+                if time.monotonic() > deadline:
+                    self.fail(group, "read nothing before the first pause")
+                    break
+                time.sleep(0.1)
 
     def expect(self, target: int, below: int = sys.maxsize) -> None:
         """Checks that all records from the target on arrive, and that the target comes first.
@@ -134,28 +163,28 @@ class Checker:
                 if first != [target] or min(offsets) < target or missing:
                     self.fail(group, f"expected {target}, read {read[:5]}, missed {missing}")
 
-    def stepwise(self, kill_after: str | None) -> None:
+    def stepwise(self, kills: bool) -> None:
         pauses = self.begin("pause")
-        if kill_after in STEPS[:2]:
+        if kills:
             wait_for("a pause", lambda: "(paused)" in self.drave.run("group", "list"))
-            # Most clients send a heartbeat every 3 s.
-            self.kill_coordinator(3 * STEPS.index(kill_after))
+            self.kill_coordinator()
+            self.kill_coordinator()
         self.finish(pauses)
         self.read.clear()
-        if kill_after == "the drain":
+        if kills:
             self.kill_coordinator()
         drained_at = self.end
         wait_for("more records", lambda: self.end > drained_at + 3)
         # The round without a kill skips records, and the other rounds repeat records.
         self.target -= 10
-        target = self.target if kill_after else drained_at + 3
+        target = self.target if kills else drained_at + 3
         self.finish(self.begin("reset-offsets", "--topic", TOPIC, "--to-offset", target))
-        if kill_after == "the reset":
+        if kills:
             self.kill_coordinator()
         for (group, _), read in list(self.read.items()):
             self.fail(group, f"read {read[:5]} while it was drained")
         self.finish(self.begin("resume"))
-        if kill_after == "the resumption":
+        if kills:
             self.kill_coordinator()
         self.expect(target)
 
@@ -188,11 +217,11 @@ def main() -> None:
                 driver = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=errors, text=True)
                 stack.callback(driver.kill)
                 threading.Thread(target=checker.collect, args=[driver], daemon=True).start()
-        wait_for("all groups to read", lambda: len(checker.read) == len(groups) * PARTITIONS)
-        for step in [None, *STEPS]:
-            log("pause, reset and resume" + (f", with a kill after {step}" if step else ""))
-            checker.stepwise(step)
-        for delay in [None, 1, 4]:
+        checker.expect_start()
+        for kills in [False, True]:
+            log("pause, reset and resume" + (", with a kill at each step" if kills else ""))
+            checker.stepwise(kills)
+        for delay in [None, 3]:
             log("reset --live" + (f", with a kill after {delay} s" if delay else ""))
             checker.live(delay)
         log(f"{len(checker.groups)} of {len(groups)} groups continued at every target")

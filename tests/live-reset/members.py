@@ -61,8 +61,10 @@ def aiokafka(group: str, instance: str | None) -> None:
 
 logging.basicConfig(level=logging.INFO, format="%(asctime)s %(threadName)s %(message)s")
 member = {"librdkafka": librdkafka, "kafka-python": kafka_python, "aiokafka": aiokafka}[CLIENT]
-for mode in MODES:
-    for name in "ab":
+for argument in MODES:
+    # MODE:NAME selects one of the two members.
+    mode, _, only = argument.partition(":")
+    for name in only or "ab":
         arguments = [f"{CLIENT}.{mode}", name if "static" in mode else None]
         threading.Thread(target=member, args=arguments, name=f"{mode}-{name}").start()
 threading.Event().wait()
