@@ -129,7 +129,9 @@ def check_counts(cluster: Cluster, generation: int) -> int:
 
 def destroy_under_load(cluster: Cluster, delay: float) -> None:
     """With a delay between the brokers, the last catalogs are from a degraded cluster."""
+    before = counts(cluster).total()
     with processes(generate, (cluster,)):
+        wait_for("new input", lambda: counts(cluster).total() > before)
         due_ms = (time.time() + INTERVAL_SECONDS) * 1000
         wait_for(
             "a backup", lambda: (cluster.query("remote", "list")["complete_at_ms"] or 0) > due_ms
