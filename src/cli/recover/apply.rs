@@ -28,6 +28,7 @@ pub(super) const INTERRUPTED: &str =
 const CLOCK_ORIGIN_SECONDS: i64 = 1_767_225_600;
 /// Half of the range of a leader epoch. A later time (after 2060) counts as a wrong clock.
 const CLOCK_TERM_MAX: u64 = 1 << 30;
+const REPORT_AGE_SECONDS_MAX: u64 = 15 * 60;
 
 /// Returns the term from which a restore continues: one term for each second.
 ///
@@ -36,6 +37,24 @@ const CLOCK_TERM_MAX: u64 = 1 << 30;
 fn clock_term(now_ms: i64) -> Option<u64> {
     let seconds = u64::try_from(now_ms / 1_000 - CLOCK_ORIGIN_SECONDS).ok()?;
     (seconds <= CLOCK_TERM_MAX).then_some(seconds)
+}
+
+/// All brokers take the time from the reports. A replica with a later term would depose the leader.
+fn restore_term(reports: &[Report]) -> Option<u64> {
+    reports
+        .iter()
+        .filter_map(|it| clock_term(it.written_at_ms))
+        .max()
+}
+
+/// Warns if the reports may be those of an earlier restore, or have no usable time.
+pub(super) fn warn_of_old_reports(reports: &[Report]) {
+    let terms = restore_term(reports).zip(clock_term(utc::now_ms()));
+    if terms.is_none_or(|(reported, now)| reported.abs_diff(now) > REPORT_AGE_SECONDS_MAX) {
+        let warning = "the reports are old, or a clock is wrong. If an earlier restore has used \
+                       them, write new reports, or consumers can skip records";
+        print_message("warning", warning);
+    }
 }
 
 /// Checks that the data directory is as its report describes it, apart from what an earlier run of
@@ -121,12 +140,7 @@ pub(super) fn run(
     for group in unknown.into_keys() {
         store.log(GroupId(group))?.submit(Write::Drop, None);
     }
-    let term_min = clock_term(utc::now_ms()).filter(|_| scope == Scope::Restore);
-    if scope == Scope::Restore && term_min.is_none() {
-        let warning = "this machine's clock is wrong, so leader epochs may repeat: set the clock, \
-                       and run the command again";
-        print_message("warning", warning);
-    }
+    let term_min = restore_term(reports).filter(|_| scope == Scope::Restore);
     let mut emptied = 0;
     for group in plan.groups.iter().rev() {
         if group.group == METADATA_GROUP.0 {
@@ -178,8 +192,8 @@ fn adapt(
         quorum_loss::replace_voters(store, group, plan.keeper, voters, plan.next_term)?;
     }
     if let Some(term) = plan.vote_term.max(term_min) {
-        // The term differs between brokers. A later vote must not name the keeper, because openraft
-        // would then neither let the keeper lead nor let it campaign.
+        // A keeper on an earlier version has a lower term. After a later vote in its own name,
+        // openraft would neither let it lead nor let it campaign.
         quorum_loss::vote_in(store, group, node, term)?;
     }
     Ok(Some(adapted))

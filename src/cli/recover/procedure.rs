@@ -69,6 +69,7 @@ pub(super) fn restore(args: &RestoreArgs) -> anyhow::Result<()> {
     apply::check_unchanged(&now, &reports, &plan)?;
     let next = generation::next(&now, &reports, &plan)?;
     explain::restore(&plan)?;
+    apply::warn_of_old_reports(&reports);
     bucket::print(&config, &plan, &reports)?;
     confirm(args.yes)?;
     apply::run(&directory, &store, Scope::Restore, &plan, &reports, next)?;

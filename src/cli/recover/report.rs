@@ -75,6 +75,9 @@ pub(super) struct Report {
     pub(super) broker: u32,
     pub(super) directory: Uuid,
     pub(super) cluster: Option<Uuid>,
+    /// In ms since 1970; 0 in the report of an earlier version.
+    #[serde(default)]
+    pub(super) written_at_ms: i64,
     /// `None` if a version without generations has written the report.
     pub(super) generation: Option<Generation>,
     pub(super) fence: Option<Fence>,
@@ -247,6 +250,7 @@ pub(super) fn read(directory: &DataDirectory, store: &SharedStore) -> anyhow::Re
         broker: directory.broker_id(),
         directory: Uuid::from_u128(directory.directory_id()),
         cluster: directory.cluster_id().map(Uuid::from_u128),
+        written_at_ms: drave_base::utc::now_ms(),
         generation: Some(directory.generation().generation),
         fence: directory.generation().fence,
         requires_generations: directory.feature_level() >= Some(GENERATIONS.0),

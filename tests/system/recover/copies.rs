@@ -175,7 +175,7 @@ fn voters_are_reconciled_with_a_placement_that_has_never_changed() {
         let mut command = Command::new(drave());
         command.args(["recover", "restore", "--yes", "--prefer=1"]);
         succeeds(&command.args(node.flags()).args(&reports).output().unwrap());
-        // The last broker gets a later term than the first election of the only voter.
+        // The new terms must not depend on when each broker runs the command.
         std::thread::sleep(std::time::Duration::from_secs(1));
     }
     cluster.start_brokers([1, 2, 3]);

@@ -101,9 +101,9 @@ fn a_cursor_fails_if_other_records_have_taken_the_offsets_that_it_has_read() {
         cluster.node_mut(1).kill();
         std::fs::remove_dir_all(&data).unwrap();
         copy(&snapshot, &data);
-        std::fs::write(&report, recover(&["report"])).unwrap();
-        // A restore derives its epochs from the clock, in seconds.
+        // A restore derives its epochs from the time of the report, in seconds.
         std::thread::sleep(std::time::Duration::from_secs(1));
+        std::fs::write(&report, recover(&["report"])).unwrap();
         recover(&["restore", "--yes", report.to_str().unwrap()]);
         cluster = cluster.start_all();
         (0..2).for_each(|_| write(&kafka, "orders", 0, "new"));
