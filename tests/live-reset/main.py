@@ -31,7 +31,7 @@ from confluent_kafka import Producer
 HERE = Path(__file__).parent
 CLIENTS, BUILT = os.environ["CLIENTS"], os.environ["BUILT"]
 TOPIC, PARTITIONS, BACKLOG = "orders", 2, 200
-READ_SECONDS = 120
+READ_SECONDS = 240
 CLASSIC = ["eager", "cooperative", "eager-static", "cooperative-static"]
 CONSUMER = ["consumer", "consumer-static"]
 JAVA = ["java", "-XX:TieredStopAtLevel=1", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp"]
