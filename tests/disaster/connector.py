@@ -11,7 +11,15 @@ from contextlib import closing, contextmanager, suppress
 from http.client import HTTPConnection
 from pathlib import Path
 
-from clusters import TIMEOUT_SECONDS, Cluster, drave_cluster, log, running, wait_for, work_directory
+from clusters import (
+    TIMEOUT_SECONDS,
+    Cluster,
+    drave_cluster,
+    log,
+    running,
+    wait_for,
+    work_directory,
+)
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 from exactly_once import config, read
