@@ -67,7 +67,9 @@ def check(queue: Queue, file: Path) -> None:
         "queues": [{**RULES, "jobs": jobs} for jobs in queue.jobs],
     }
     file.write_bytes(zstandard.compress(json.dumps({"version": 1, "target": "drave", "scenario": queue.name, "history": history}).encode()))
-    checked = subprocess.run([DRAVE, "bench", "check", file, "--output=json"], stdout=subprocess.PIPE, check=False)
+    # The exit status is always 1, because a history without `writes` counts as inconclusive.
+    checked = subprocess.run([DRAVE, "bench", "check", file, "--output=json"], capture_output=True, check=False)
+    assert checked.stdout, checked.stderr
     verdict = json.loads(checked.stdout)["targets"][0]["scenarios"][0]["verdict"]
     assert not verdict["violations"], json.dumps(verdict["violations"], indent=2)
     assert verdict["counts"]["shared"] + verdict["counts"]["shared_again"] == len(queue.deliveries), verdict
