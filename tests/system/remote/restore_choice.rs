@@ -87,7 +87,7 @@ fn an_old_point_needs_a_choice_and_keeps_its_input_and_the_alternative() {
         "orders late",
     ];
     let refusal = site.fails("remote restore --adopt --yes");
-    assert_contains(&refusal, &["3 records lost", "choose --consistent"]);
+    assert_contains(&refusal, &["choose --consistent"]);
     assert_rows(&refusal, &rows);
     assert!(!exists(&site.kafka, "orders"));
 
@@ -102,6 +102,8 @@ fn an_old_point_needs_a_choice_and_keeps_its_input_and_the_alternative() {
     assert_eq!(committed(&site.kafka, "orders", "billing").0, 1);
     let start = site.topic("orders").offset(EARLIEST);
     assert_eq!(committed(&site.kafka, "orders", "late").0, start);
+    // The group `late` loses the first order if the backup had deleted it before the point.
+    assert_contains(&refusal, &[&format!("{} records lost", 3 + start)]);
     let log = site.topic("orders").log();
     let offsets = log.iter().map(|it| it.0.clone()).filter(|it| it.start > 0);
     assert_eq!(Vec::from_iter(offsets), [1..2, 2..3, 3..4]);
