@@ -69,16 +69,19 @@ async fn run<T>(
     mut work: Pin<&mut dyn Future<Output = anyhow::Result<T>>>,
 ) -> anyhow::Result<T> {
     let started = Instant::now();
+    let expiry = move || {
+        let expired = timeout.filter(|timeout| started.elapsed() >= *timeout)?;
+        Some(format!("gave up after {} s", expired.as_secs_f64()))
+    };
     let mut last: Option<Message> = None;
     loop {
         let left = timeout.map(|timeout| timeout.saturating_sub(started.elapsed()));
         tokio::select! {
             biased;
-            outcome = &mut work => return explain_error(cluster, outcome).await,
+            outcome = &mut work => return explain_error(cluster, outcome, expiry()).await,
             () = sleep(left.unwrap_or(CHECK_INTERVAL).min(CHECK_INTERVAL)) => {}
         }
-        if let Some(timeout) = timeout.filter(|timeout| started.elapsed() >= *timeout) {
-            let gave_up = format!("gave up after {} s", timeout.as_secs_f64());
+        if let Some(gave_up) = expiry() {
             let Some(reason) = cluster.waits().longest(Duration::ZERO) else {
                 bail!(gave_up);
             };
@@ -101,7 +104,9 @@ async fn run<T>(
                     let (explained, ()) = tokio::select! {
                         biased;
                         explained = explaining => explained,
-                        outcome = &mut work => return explain_error(cluster, outcome).await,
+                        outcome = &mut work => {
+                            return explain_error(cluster, outcome, expiry()).await;
+                        }
                     };
                     // The wait may have ended, and another one may have begun.
                     if cluster
@@ -125,12 +130,19 @@ async fn run<T>(
     }
 }
 
-/// Adds an explanation to retriable errors.
-async fn explain_error<T>(cluster: &Cluster, outcome: anyhow::Result<T>) -> anyhow::Result<T> {
+/// Adds an explanation to retriable errors. `gave_up` is the message of an expired timeout, because
+/// on a busy machine the client's retries can end before the command notices its timeout.
+async fn explain_error<T>(
+    cluster: &Cluster,
+    outcome: anyhow::Result<T>,
+    gave_up: Option<String>,
+) -> anyhow::Result<T> {
     match outcome {
         Err(error) if is_retriable(&error) => {
             let cause = client_error(&error).cloned();
-            let message = explain(cluster, causes(&error), cause.as_ref()).await;
+            let prefix = gave_up.map_or_else(String::new, |it| format!("{it}: "));
+            let reason = format!("{prefix}{}", causes(&error));
+            let message = explain(cluster, reason, cause.as_ref()).await;
             Err(Explained { message, cause }.into())
         }
         outcome => outcome,
