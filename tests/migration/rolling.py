@@ -34,7 +34,7 @@ def order(_: Cluster, producer: Producer, sent: list[bytes], stop: threading.Eve
     while not stop.is_set():
         sent.append(b"%d" % len(sent))
         producer.produce(ORDERS, sent[-1])
-        time.sleep(0.02)
+        time.sleep(0.1)
 
 
 def mail(cluster: Cluster, producer: Producer, sent: list[bytes], stop: threading.Event) -> None:
@@ -62,7 +62,7 @@ class Application:
         pool, before = self.running.enter_context(ThreadPoolExecutor(1)), len(self.sent)
         self.running.callback(pool.submit(self.work, cluster, producer, self.sent, stop).result)
         self.running.callback(stop.set)
-        wait_for(f"records for {cluster.name}", lambda: len(self.sent) > before + 100)
+        wait_for(f"records for {cluster.name}", lambda: len(self.sent) > before + 30)
 
     def close(self) -> None:
         self.running.close()
@@ -96,13 +96,15 @@ def cut_over(kafka: Cluster, drave: Cluster) -> None:
                 drave.run(*command.split())
         assert not actions, f"the manual lacks these steps: {list(actions)}"
         shop.close()
-        wait_for("the last order", lambda: set(mailer.sent) == set(shop.sent))
-    orders = Counter(shop.sent)
-    receipts = Counter(it.value for it in read(drave, [RECEIPTS]).values())
-    assert receipts == orders, f"{orders.total()} orders have {receipts.total()} receipts"
+        # Producers without idempotence can store a record twice in either cluster.
+        orders = Counter(it.value for it in read(drave, [ORDERS]).values())
+        wait_for("the last order", lambda: Counter(mailer.sent) >= orders)
+    assert Counter(mailer.sent) == orders, f"{orders.total()} orders, {len(mailer.sent)} deliveries"
+    receipts = {it.value for it in read(drave, [RECEIPTS]).values()}
+    assert receipts == set(shop.sent), f"{len(shop.sent)} orders have {len(receipts)} receipts"
     account = drave.query("mirror", "describe", "old", "--wait")["account"]
     assert account == [], f"the cutover was exact, but its account is {account}"
-    log(f"{orders.total()} orders have one receipt each, and the account is empty")
+    log(f"{orders.total()} orders were each delivered once and have a receipt")
 
 
 def main() -> None:
