@@ -97,8 +97,8 @@ pub(crate) fn seconds(text: &str) -> Result<Duration, String> {
 impl Connect {
     pub(crate) fn cluster(&self) -> Cluster {
         // The command must time out before the client does, because only the command's error
-        // reports what it was waiting for.
-        let retry_timeout = self.timeout.mul_f64(1.25);
+        // reports what it was waiting for. The client stops up to one pause before its timeout.
+        let retry_timeout = self.timeout + (self.timeout / 4).max(Duration::from_millis(250));
         let security = self.security.clone();
         Cluster::secured(&self.bootstrap, "drave-cli", retry_timeout, security)
             .with_pinned_id(Some(self.pinned_id.clone()))
