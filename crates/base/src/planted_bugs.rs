@@ -78,6 +78,8 @@ pub const IGNORE_SHARE_GROUPS: PlantedBug = PlantedBug::named("ignore-share-grou
 pub const FORGET_COMPARISON: PlantedBug = PlantedBug::named("forget-comparison");
 /// A backup uploads the positions of connectors together with their records.
 pub const UNORDERED_POSITIONS: PlantedBug = PlantedBug::named("unordered-positions");
+/// The collector ignores the uploaded positions that a catalog holds back.
+pub const COLLECT_HELD_POSITIONS: PlantedBug = PlantedBug::named("collect-held-positions");
 
 /// Local records are deleted when their upload has only been prepared.
 pub const EVICT_BEFORE_COMMIT: PlantedBug = PlantedBug::named("evict-before-commit");
@@ -182,6 +184,7 @@ pub fn check(others: &[PlantedBug]) -> anyhow::Result<()> {
         IGNORE_SHARE_GROUPS,
         FORGET_COMPARISON,
         UNORDERED_POSITIONS,
+        COLLECT_HELD_POSITIONS,
         EVICT_BEFORE_COMMIT,
         COMMIT_LATE_UPLOAD,
         REPACK_KEEPS_STAMPS,

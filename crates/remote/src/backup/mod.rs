@@ -17,7 +17,7 @@ pub(crate) mod leaders;
 mod obstacle;
 pub(crate) mod offsets;
 mod points;
-mod positions;
+pub(crate) mod positions;
 mod purges;
 pub(crate) mod repeated_input;
 pub(crate) mod schemas;
@@ -46,6 +46,7 @@ use self::entries::{Entries, Times, has_replaced_log, keep_predecessors, keep_re
 use self::leaders::Report;
 use self::obstacle::{Delay, Obstacle};
 use self::offsets::Offsets;
+use self::positions::Positions;
 use crate::bucket::{catalog_before, newest_catalog, read_catalog, read_latest, write_json};
 use crate::catalog::encoding::Base;
 use crate::catalog::{Catalog, PartitionBackup, TopicBackup, Transactions};
@@ -71,6 +72,7 @@ pub(crate) struct Published {
     pub catalog: Arc<Catalog>,
     /// The partitions whose entries are from an earlier catalog.
     pub unreported: usize,
+    pub positions: Positions,
     /// Why the round has not advanced the consistent point to its own time.
     obstacle: Option<String>,
 }
@@ -84,7 +86,7 @@ struct Previous {
     pending_cut: Option<Cut>,
     base: Option<Base>,
     schemas: schemas::Lag,
-    positions: schemas::Lag,
+    positions: Positions,
 }
 
 /// Runs one round at a time, during one term of the controller.
@@ -267,6 +269,7 @@ impl Publisher {
         Ok(Published {
             catalog,
             unreported,
+            positions: known.positions.clone(),
             obstacle: obstacle.map(|it| it.describe(&self.remote.metadata.image())),
         })
     }
@@ -338,26 +341,27 @@ impl Publisher {
         let mut groups: Vec<u64> = placements.map(|it| it.group).collect();
         let (started, wait) = (Instant::now(), self.flush_wait());
         let flush = offsets.map(|_| wait);
-        let first = flush.map_or_else(Vec::new, |_| positions::groups(round));
+        let published = flush.map_or_else(BTreeMap::new, |_| positions::published(round));
+        let first = Vec::from_iter(published.keys().copied());
         let flush_one = |it| leaders::collect_one(&self.remote, it, wait);
         let positions = join_all(Vec::from_iter(first.clone().into_iter().map(flush_one))).await;
-        groups.retain(|it| !first.contains(it));
+        groups.retain(|it| !published.contains_key(it));
         let mut reports = leaders::collect(&self.remote, groups.clone(), flush).await;
         // A leader may have changed during the flush.
-        groups.retain(|it| !reports.contains_key(it));
-        reports.extend(leaders::collect(&self.remote, groups, flush.map(|_| Duration::ZERO)).await);
+        let mut left = groups.clone();
+        left.retain(|it| !reports.contains_key(it));
+        reports.extend(leaders::collect(&self.remote, left, flush.map(|_| Duration::ZERO)).await);
         let is_read =
-            |it: &u64| first.contains(it) || reports.get(it).is_some_and(Report::is_flushed);
+            |it: &u64| reports.get(it).is_some_and(Report::is_flushed) || first.contains(it);
         let has_records = first.is_empty() || round.check_read(is_read).await.is_ok();
         if let Some(offsets) = offsets {
             let unprocessed = offsets.unprocessed(round.topics, round.previous);
             purges::flush_output(&self.remote, &mut reports, &unprocessed, started, wait).await;
         }
         let interval_ms = self.remote.bucket.settings().remote_backup_interval_ms;
-        if !(known.positions).holds_back(has_records, Instant::now(), interval_ms) {
-            let positions = first.into_iter().zip(positions);
-            reports.extend(positions.filter_map(|(group, it)| Some((group, it?))));
-        }
+        let positions = first.into_iter().zip(positions);
+        reports.extend(positions.filter_map(|(group, it)| Some((group, it?))));
+        (known.positions).hold_back(published, &groups, &mut reports, has_records);
         let has_schemas = schemas::upload(round, &mut reports, offsets.is_some(), wait).await;
         let is_held_back = (known.schemas).holds_back(has_schemas, Instant::now(), interval_ms);
         let is_mirrored = is_mirrored(round.image) || is_mirrored(&self.remote.metadata.image());

@@ -81,7 +81,7 @@ pub(super) fn may_lack(previous: Option<&Catalog>, is_held_back: bool, has_schem
     }
 }
 
-/// The rounds in a row in which an upload that other records wait for was incomplete.
+/// The rounds in a row whose schemas were not uploaded.
 #[derive(Default)]
 pub(super) struct Lag {
     since: Option<Instant>,

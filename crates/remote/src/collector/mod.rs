@@ -6,7 +6,7 @@
 //! confirmed manifest of every partition. An upload is prepared before its object exists, so a
 //! listed object that this catalog does not reference can never be committed. No clock is involved,
 //! and a stale listing only delays a deletion. The [`ledger`] limits a search to the objects that
-//! may have changed.
+//! may have changed. The positions of connectors that the catalog holds back count as referenced.
 //!
 //! An unreferenced object is *doomed*: scheduled for deletion. A search deletes it one interval
 //! later, which leaves time for the readers of older manifests and catalogs. A sparse object waits
@@ -28,7 +28,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use drave_base::planted_bugs::DELETE_BEFORE_REPACK;
+use drave_base::planted_bugs::{COLLECT_HELD_POSITIONS, DELETE_BEFORE_REPACK};
 use drave_config::memory::Memory;
 use drave_metadata::peer_calls::{self, PeerRequest};
 use drave_metadata::state::feature_level::REMOTE_MAINTENANCE;
@@ -348,9 +348,10 @@ fn references_of(remote: &Remote, published: &Published) -> References {
             .unwrap_or(u32::MAX);
         for (index, partition) in entry.partitions.iter().enumerate() {
             let versions = references.0.entry((*id, index)).or_default();
-            versions
-                .manifests
-                .extend(partition.manifests().rev().cloned());
+            let held = [&published.positions.newest, &published.positions.waiting];
+            let held = held.into_iter().filter_map(|it| it.get(&partition.group));
+            let held = held.filter(|_| !COLLECT_HELD_POSITIONS.is_planted());
+            (versions.manifests).extend(held.chain(partition.manifests().rev()).cloned());
             versions.owner = topic
                 .and_then(|it| it.partitions.get(index))
                 .map(|it| Owner {

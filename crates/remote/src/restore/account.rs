@@ -57,7 +57,7 @@ pub(super) fn of_cluster(catalog: &Catalog, to_point: bool) -> Account {
         Transactions::ConsistentAt(_) => to_point,
         other => other == Transactions::Unused,
     };
-    // Group offsets and the positions of connectors do not wait for an overdue upload.
+    // Group offsets do not wait for an overdue upload.
     let overdue = 1..catalog.caught_up_at_ms();
     let mut account = Account::from_iter([
         Row::new(None, None, Cause::PartialTransactions).unknown(!is_atomic),

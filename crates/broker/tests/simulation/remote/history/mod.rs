@@ -62,6 +62,11 @@ fn the_checker_finds_each_planted_bug() {
     const SLOW_PARTS: &str = "many_offsets_and_a_slow_consumer";
     for (bug, test, violation) in [
         ("unordered-positions", "a_connector_position", "is ahead of"),
+        (
+            "collect-held-positions",
+            "a_connector_position",
+            "in the missing object",
+        ),
         ("ignore-resync", RESYNCS, "reports success, but lacks"),
         ("read-offsets-in-pause", SLOW_PARTS, "have an old point"),
         ("expire-pinned", SLOW_PARTS, "have an old point"),
