@@ -76,8 +76,8 @@ pub(super) fn of_cluster(catalog: &Catalog, to_point: bool) -> Account {
     account
 }
 
-/// What the import of a partition has found. A single topic is counted only now, because its log
-/// can depend on `--until`.
+/// What the copy of a partition has found, before its import ends. A single topic is counted only
+/// now, because its log can depend on `--until`.
 pub(super) fn of_import(
     restore: &Restore,
     topic: &str,
@@ -90,7 +90,7 @@ pub(super) fn of_import(
     let gaps = gaps.map(|it| row(Cause::MissingRecords, it.clone()).unknown(it.is_empty()));
     let mut rows = Vec::from_iter(gaps);
     if restore.request.topic.is_some() {
-        let end = log.end_offset - log.aborted_transactions.len() as i64;
+        let end = log.end_offset;
         let open = log.aborted_transactions.iter().map(|it| it.first_offset);
         rows.push(row(Cause::OpenTransaction, open.fold(end, i64::min)..end));
         rows.extend((restore.request.until_ms.is_none()).then(|| not_uploaded(topic, backup)));

@@ -16,7 +16,8 @@ use tokio::time::sleep;
 use tracing::info;
 
 use super::{
-    RETRY_PAUSE, account, adoption, audit, catalog_of, progress, refused, report, unavailable,
+    RETRY_PAUSE, account, adoption, audit, catalog_of, current_image, progress, refused, report,
+    unavailable,
 };
 use crate::backup::offsets::{PAGE_OFFSETS, Request};
 use crate::backup::state;
@@ -75,9 +76,10 @@ async fn step(remote: &Remote, restore: &Restore) -> Result<(), RemoteError> {
                 return Ok(());
             }
             if restore.step == Step::Records {
+                found = count(remote, restore, &reports).await?;
                 Step::Offsets
             } else {
-                found = restore_offsets(remote, restore, &image, &reports).await?;
+                restore_offsets(remote, restore, &image, &reports).await?;
                 if restore.request.adopt && !source.is_own {
                     Step::Adoption
                 } else {
@@ -205,14 +207,34 @@ async fn create_topics(
     Ok(())
 }
 
-/// Returns the rows that complete the account.
+/// Returns the rows that complete the account. They are stored before the next step aborts the
+/// open transactions, sets the groups' offsets and opens the topics to clients.
+async fn count(
+    remote: &Remote,
+    restore: &Restore,
+    reports: &BTreeMap<u64, Restored>,
+) -> Result<Account, RemoteError> {
+    // An image from before the reports can lack their last gaps.
+    let image = current_image(remote).await?;
+    let (catalog, mut found) = (catalog_of(remote, restore).await?, Account::default());
+    for topic in image.restored_topics(restore) {
+        let backups = &catalog.topics[&restore.topics[&topic.name].source_id].partitions;
+        for (placement, backup) in topic.partitions.iter().zip(backups) {
+            let log = reports.get(&placement.group);
+            let log = log.ok_or_else(|| unavailable("a restored topic has changed"))?;
+            let gaps = progress::gaps_of(&image, restore.step, reports, placement.group);
+            found.extend(account::of_import(restore, &topic.name, backup, log, gaps));
+        }
+    }
+    Ok(found)
+}
+
 async fn restore_offsets(
     remote: &Remote,
     restore: &Restore,
     image: &Image,
     reports: &BTreeMap<u64, Restored>,
-) -> Result<Account, RemoteError> {
-    let mut found = Account::default();
+) -> Result<(), RemoteError> {
     let catalog = catalog_of(remote, restore).await?;
     let (mut requests, mut share_groups) = (Vec::new(), BTreeSet::new());
     for topic in image.restored_topics(restore) {
@@ -221,8 +243,6 @@ async fn restore_offsets(
         for ((partition, placement), backup) in (0..).zip(&topic.partitions).zip(backups) {
             share_groups.extend(backup.share_offsets.iter().map(|it| &it.0));
             let log = &reports[&placement.group];
-            let gaps = progress::gaps_of(image, restore.step, reports, placement.group);
-            found.extend(account::of_import(restore, &topic.name, backup, log, gaps));
             for it in &backup.offsets {
                 by_group
                     .entry(&it.group)
@@ -260,7 +280,7 @@ async fn restore_offsets(
             outcome?;
         }
     }
-    Ok(found)
+    Ok(())
 }
 
 async fn send(remote: &Remote, group: &str, request: &Request) -> Result<(), RemoteError> {

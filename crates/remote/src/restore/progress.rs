@@ -51,15 +51,20 @@ fn reports(remote: &Remote, groups: Vec<u64>) -> Reports {
     let partitions = led.iter().map(|(_, replica)| {
         let (group, shared) = (replica.group(), replica.view.read());
         let ended = shared.import.as_ref().and_then(|it| it.ended.as_ref());
+        let is_copied = ended.is_some() || outcomes.get(&group).is_some_and(Result::is_ok);
         let restored = Restored {
             start_offset: shared.log_start_offset(),
             end_offset: ended.map_or(shared.log.next_offset(), |it| {
                 it.offset + it.aborted.len() as i64
             }),
             attached_end_offset: shared.manifest.as_ref().map_or(0, |it| it.attached_end),
-            is_copied: ended.is_some() || outcomes.get(&group).is_some_and(Result::is_ok),
+            is_copied,
             has_ended: ended.is_some(),
-            aborted_transactions: ended.map(|it| it.aborted.clone()).unwrap_or_default(),
+            aborted_transactions: match ended {
+                Some(it) => it.aborted.clone(),
+                None if is_copied => shared.open_transactions(),
+                None => Vec::new(),
+            },
             problem: problem(group),
         };
         (group.0, restored)

@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use drave_admin::operate::restore::{Command, Event, Terminal};
 use drave_metadata::remote_api::{Action, Query};
-use drave_metadata::restore_api::{Choice, Options, Progress, Request};
-use drave_metadata::state::account::Cause;
+use drave_metadata::restore_api::{Choice, Options, Progress, Request, Step};
+use drave_metadata::state::account::{Account, Cause};
 use drave_protocol::extensions::REMOTE;
 use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
@@ -25,6 +25,8 @@ struct Operator<'a> {
     client: &'a mut Client,
     /// Whether the last preview had an old or missing point.
     has_old_point: bool,
+    /// The account at the time when the restore was setting the groups' offsets.
+    settled: Option<Account>,
 }
 
 impl Terminal for Operator<'_> {
@@ -46,6 +48,9 @@ impl Terminal for Operator<'_> {
             }
             Event::Progress(progress) => {
                 debug!(target: "simulation::remote", ?progress, "described");
+                if progress.step == Step::Offsets {
+                    self.settled.clone_from(&progress.account);
+                }
             }
             _ => {}
         }
@@ -78,6 +83,7 @@ pub(super) async fn repeat(
     let mut operator = Operator {
         client,
         has_old_point: false,
+        settled: None,
     };
     loop {
         let patience = match cluster.random(0..INTERRUPTIONS) {
@@ -89,6 +95,10 @@ pub(super) async fn repeat(
             Ok(Ok(report)) => match report.progress {
                 Some(progress) => {
                     let account = progress.account.as_ref().context("there is no account")?;
+                    ensure!(
+                        operator.settled.iter().all(|it| it == account),
+                        "{account:?} was stored too late"
+                    );
                     let mut unknown = account.rows().iter().filter(|it| it.unknown);
                     let is_chosen = command.choice.consistent;
                     let accepts = command.choice.accept_unknown || command.options.latest;
