@@ -43,6 +43,8 @@ pub(crate) struct Record {
     stored: Option<Leadership>,
     /// The published leader and term. This replica is published only while it may serve.
     published: Option<Leadership>,
+    /// Whether this replica led at the last event, even if it did not serve.
+    leads: bool,
     /// Whether the leader according to openraft may be dead: its node went down or restarted, or it
     /// is known only from the stored vote.
     suspect: bool,
@@ -70,6 +72,7 @@ impl Record {
             rotation,
             stored,
             published: None,
+            leads: false,
             suspect: stored.is_some(),
             without_quorum: None,
             transfer_term: None,
@@ -198,7 +201,9 @@ impl Record {
         }
         let serves = view.applied_term == view.raft.term && self.without_quorum.is_none();
         let known = view.leadership().filter(|_| leading.is_none() || serves);
-        if known == self.published {
+        // A leader has no scheduled check, even if it is deposed before it is published.
+        let had_led = std::mem::replace(&mut self.leads, leading.is_some());
+        if known == self.published && (self.leads || !had_led) {
             return Vec::new();
         }
         self.published = known;
