@@ -136,23 +136,18 @@ impl TermHistory {
     /// Returns the index after the last entry that both logs share, or the first index known in
     /// both if they already differ there. Returns `None` if their known ranges do not overlap.
     pub fn fork(&self, other: &TermHistory) -> Option<u64> {
-        let (mut from, end) = (self.first.max(other.first), self.end.min(other.end));
+        let (from, end) = (self.first.max(other.first), self.end.min(other.end));
         if end == 0 {
             return Some(0);
         }
         if from >= end {
             return None;
         }
-        let mut to = end;
-        while from < to {
-            let middle = from + (to - from) / 2;
-            if self.term_at(middle) == other.term_at(middle) {
-                from = middle + 1
-            } else {
-                to = middle
-            }
-        }
-        Some(from)
+        // Restored brokers reuse terms, so the terms can be equal again after a difference.
+        let starts = self.terms.iter().chain(&other.terms);
+        let starts = starts.map(|(_, start)| from.max(*start));
+        let differing = starts.filter(|index| self.term_at(*index) != other.term_at(*index));
+        Some(differing.fold(end, u64::min))
     }
 }
 
@@ -187,6 +182,12 @@ mod tests {
             assert_eq!(old.fork(&other), fork, "{other:?}");
             assert_eq!(other.fork(&old), fork, "{other:?}");
         }
+    }
+
+    #[test]
+    fn a_reused_term_does_not_hide_an_earlier_difference() {
+        let (one, other) = (log(0, &[1, 1, 3, 3, 3, 3]), log(0, &[1, 2, 3, 3, 3, 3]));
+        assert_eq!((one.fork(&other), other.fork(&one)), (Some(1), Some(1)));
     }
 
     #[test]

@@ -110,16 +110,12 @@ impl Committed {
     /// Returns the first entry that `leader` lacks, if any.
     pub(crate) fn lost(&self, leader: &LeaderHistory) -> Option<u64> {
         let fork = self.term_history.fork(&leader.term_history)?;
-        if fork < self.end {
-            return Some(fork);
-        }
-        let (here, there) = (self.command?, leader.command?);
-        let is_another = here.term == there.term && here != there;
-        is_another.then(|| {
-            self.term_history
-                .term_start(here.index)
-                .unwrap_or(here.index)
-        })
+        // A reused term can precede the first difference of the terms.
+        let reused = (self.command.zip(leader.command))
+            .filter(|(here, there)| here.term == there.term && here != there)
+            .map(|(here, _)| (self.term_history.term_start(here.index)).unwrap_or(here.index));
+        let first = reused.map_or(fork, |start| start.min(fork));
+        (first < self.end).then_some(first)
     }
 }
 
@@ -282,6 +278,20 @@ mod tests {
             "another leader of term 2"
         );
         assert_eq!(lost(&[1, 1, 2, 2, 3], None), None, "no fingerprint");
+    }
+
+    #[test]
+    fn a_later_election_does_not_hide_the_commands_of_a_reused_term() {
+        let here = Committed {
+            end: 5,
+            term_history: log(&[1, 1, 2, 2, 3]),
+            command: fingerprint(3, 2, 70),
+        };
+        let leader = LeaderHistory {
+            term_history: log(&[1, 1, 2, 2]),
+            command: fingerprint(3, 2, 80),
+        };
+        assert_eq!(here.lost(&leader), Some(2));
     }
 
     #[test]
