@@ -1,6 +1,6 @@
 apiVersion: v2
 name: drave
-description: A replicated log service that speaks Kafka's protocol
+description: An event streaming broker that replaces Apache Kafka
 type: application
 version: 0.6.0
 appVersion: 0.6.0

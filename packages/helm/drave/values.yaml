@@ -50,6 +50,14 @@ console: true
 # registry accept.
 clusterDomain: cluster.local
 
+# A ServiceMonitor, with which the Prometheus Operator scrapes each broker.
+serviceMonitor:
+  enabled: false
+  # The labels by which Prometheus selects ServiceMonitors.
+  labels: {}
+  # Additional fields of the endpoint, such as `interval`, `params`, `basicAuth` and `tlsConfig`.
+  endpoint: {}
+
 # Serve the schema registry on port 8081, with the protocol of the most secure listener.
 schemaRegistry:
   enabled: false

@@ -19,6 +19,13 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
 {{- end }}
 
+{{/* The scheme of port 9644: HTTP or HTTPS. */}}
+{{- define "drave.httpScheme" -}}
+{{- $outside := .Values.outside }}
+{{- $hasTls := and (eq .Values.protocol "SASL_SSL") (or (not $outside.enabled) (hasPrefix "SASL_" $outside.protocol)) }}
+{{- .Values.healthScheme | default (ternary "HTTPS" "HTTP" $hasTls) }}
+{{- end }}
+
 {{- define "drave.podSecurity" -}}
 runAsNonRoot: true
 runAsUser: 1000

@@ -9,8 +9,7 @@
 {{- $protocols := list .Values.protocol }}
 {{- if $outside.enabled }}{{ $protocols = append $protocols $outside.protocol }}{{ end }}
 {{- $all := join " " $protocols }}
-{{- $httpHasTls := and (eq .Values.protocol "SASL_SSL") (hasPrefix "SASL_" (last $protocols)) }}
-{{- $healthScheme := .Values.healthScheme | default (ternary "HTTPS" "HTTP" $httpHasTls) }}
+{{- $healthScheme := include "drave.httpScheme" . }}
 {{- $admin := include "drave.adminProtocol" . }}
 {{- $rackLabel := include "drave.rackLabel" . }}
 apiVersion: apps/v1

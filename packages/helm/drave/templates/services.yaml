@@ -24,6 +24,7 @@ kind: Service
 metadata:
   name: {{ $name }}-brokers
   labels: {{- include "drave.labels" . | nindent 4 }}
+    app.kubernetes.io/component: brokers
 spec:
   {{- include "drave.ipFamilies" $ }}
   clusterIP: None
