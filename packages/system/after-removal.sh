@@ -1,5 +1,5 @@
 #!/bin/sh
-# After the files are gone: says where the data is. Neither removal nor purge deletes it, or the user that owns it.
+# Prints the location of the data after a removal. The data and its user are kept, even by a purge.
 set -e
 case "$1" in
   remove | purge | 0) ;;
@@ -9,5 +9,5 @@ if [ -d /run/systemd/system ]; then
   systemctl daemon-reload
 fi
 if [ -d /var/lib/drave ]; then
-  echo "drave: records are kept in /var/lib/drave; delete the folder if nobody needs them"
+  echo "drave: records are kept in /var/lib/drave; delete the directory if you no longer need them"
 fi

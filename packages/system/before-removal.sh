@@ -1,5 +1,5 @@
 #!/bin/sh
-# Before the files go: stops the broker, unless an upgrade is what removes them.
+# Stops the broker before a removal, but not before an upgrade.
 # The .deb passes `remove` or `upgrade`; the .rpm how many versions stay.
 set -e
 case "$1" in

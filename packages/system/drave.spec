@@ -2,7 +2,7 @@
 Name: drave
 Version: %{drave_version}
 Release: 1
-Summary: Replicated log service that speaks Kafka's protocol
+Summary: Event streaming broker that replaces Apache Kafka
 License: Apache-2.0
 Requires(post): shadow-utils
 Recommends: ca-certificates
@@ -23,12 +23,13 @@ on a majority of its partition's replicas.
 cp -a %{drave_files}/. %{buildroot}/
 
 %files
-%config(noreplace) /etc/drave/node.toml
+%config(noreplace) %verify(not group) /etc/drave/node.toml
 %dir /etc/drave
 /usr/bin/drave
 /usr/lib/systemd/system/drave.service
 /usr/share/bash-completion/completions/drave
 /usr/share/doc/drave
+/usr/share/drave
 /usr/share/fish/vendor_completions.d/drave.fish
 /usr/share/man/man1/drave*.1.gz
 /usr/share/zsh/site-functions/_drave

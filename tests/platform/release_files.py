@@ -27,13 +27,15 @@ def the_tarball_runs_three_brokers_on_glibc_2_34_alone() -> None:
 def each_architecture_has_three_files_with_checksums_and_licenses() -> None:
     version = run(DRAVE, "--version").split()[1]
     subprocess.run(["sha256sum", "--check", "SHA256SUMS"], cwd=DIST, check=True)
-    names = []
+    names = [f"drave-{version}.tgz"]
+    assert "drave/Chart.yaml" in run("tar", "--list", "--file", DIST / names[0])
     for machine, debian, elf in [("x86_64", "amd64", "X86-64"), ("aarch64", "arm64", "AArch64")]:
         folder = f"drave-{version}-{machine}-linux"
         tarball, deb, rpm = f"{folder}.tar.gz", f"drave_{version}_{debian}.deb", f"drave-{version}-1.{machine}.rpm"
         names += [tarball, deb, rpm]
         run("tar", "--extract", "--file", DIST / tarball, "--directory", WORK)
         assert elf in run("readelf", "--file-header", WORK / folder / "drave")
+        assert {it.name for it in (WORK / folder / "monitoring").iterdir()} == {"alerts.yml", "grafana.json"}
         licenses = (WORK / folder / "THIRD-PARTY-LICENSES").read_text()
         for text in ["tokio ", "rocksdb/LICENSE.leveldb", "jemalloc/COPYING", "aws-lc/LICENSE", "uPlot"]:
             assert text in licenses, text
