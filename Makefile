@@ -11,7 +11,7 @@ ifeq ($(DEFAULT_RUST),$(shell sed -n 's/^channel = "\(.*\)"/\1/p' rust-toolchain
 export RUSTUP_TOOLCHAIN ?= $(firstword $(shell rustup default 2>/dev/null))
 endif
 # What `drave --version` names.
-export BUILD_COMMIT := $(shell git describe --always --dirty --abbrev=12 2>/dev/null)
+export BUILD_COMMIT := $(shell git describe --exclude '*' --always --dirty --abbrev=12 2>/dev/null)
 export BUILD_COMMIT_DATE := $(shell git log -1 --format=%cs 2>/dev/null)
 DRAVE := $(CARGO_TARGET_DIR)/release/drave
 DATA ?= data
@@ -20,13 +20,13 @@ PACKAGES ?= target/packages
 DIST ?= target/dist
 ENGINE ?= docker
 
-.PHONY: up build tools test test-extended release-check nightly test-long compat kafka-suite differential side-by-side soak ageing programs migration remote trials console monitoring lint docs bench install fresh packages container dist publish
+.PHONY: up build tools test test-extended release-check nightly test-long compat kafka-suite differential side-by-side soak ageing programs migration remote trials console monitoring lint docs bench install fresh packages container dist publish promote
 
 up: build
 	@$(DRAVE) up --nodes $(NODES) --data $(DATA)
 
 build: tools
-	@[ -e '$(DRAVE)' ] || echo 'The first build can take half an hour on two cores. Later builds reuse $(CARGO_TARGET_DIR).'
+	@[ -e '$(DRAVE)' ] || echo 'The first build also compiles RocksDB, and takes much longer than later builds, which reuse $(CARGO_TARGET_DIR).'
 	cargo build --release --locked
 
 # TOOLS=--bench and the other options of the script add further tools.
@@ -56,7 +56,7 @@ nightly:
 test-long:
 	@scripts/release-check --again upgrade system failover speed faults load planted-bugs
 
-# Does my client work? Runs every real client through the same cases, compares what it sees to what it sees with Apache Kafka, and writes docs/COMPATIBILITY.md.
+# Runs every client through the same cases, compares the results with Apache Kafka's, and writes docs/COMPATIBILITY.md.
 compat: build
 	@scripts/install-tools --tests
 	@DRAVE=$(DRAVE) tests/compat/matrix $(CLIENTS)
@@ -97,12 +97,12 @@ remote: build
 	@DRAVE=$(DRAVE) tests/remote/run
 	@DRAVE=$(DRAVE) tests/disaster/run
 
-# What docs/SECURING.md promises, tried for an hour: revocation, hostile clients, TLS scanners, secrets, fuzzing; some of it with TRIALS='denial_of_service fuzz'.
+# Tests the guarantees of docs/SECURING.md for an hour. TRIALS='denial_of_service fuzz' selects tests.
 trials: build
 	@scripts/install-tools --tests
 	@TEST_PROGRAM=$(DRAVE) tests/security/run $(TRIALS)
 
-# The console in a headless Chromium: each view light, dark and narrow, a search, a broker that dies and comes back.
+# Tests each view of the console in headless Chromium.
 console: build
 	@DRAVE=$(DRAVE) tests/console/run --browse
 
@@ -122,10 +122,18 @@ bench: build
 	@scripts/install-tools --bench
 	benches/compare/run --drave $(DRAVE) $(or $(BENCH),--publish)
 
-# Keeps the function names, for profiles and backtraces.
-install: build
-	install -d $(or $(DESTDIR),/usr/local/bin)
-	strip --strip-debug -o $(or $(DESTDIR),/usr/local/bin)/drave $(DRAVE)
+# sudo replaces HOME and PATH. Unless root has its own build, it installs the invoking user's build.
+SUDO_HOME := $(if $(SUDO_USER),$(shell getent passwd "$$SUDO_USER" | cut -d : -f 6))
+SUDO_BUILD := $(if $(wildcard $(DRAVE)),,$(wildcard $(SUDO_HOME:%=%/.cache/drave/target/release/drave)))
+BIN = $(or $(DESTDIR),$(shell [ -w /usr/local/bin ] && echo /usr/local/bin),$(HOME)/.local/bin)
+
+# Keeps the function names, for profiles and backtraces. The rename replaces a running binary too.
+install: $(if $(SUDO_BUILD),,build)
+	@mkdir -p $(BIN)
+	@strip --strip-debug -o $(BIN)/.drave.new $(or $(SUDO_BUILD),$(DRAVE))
+	@mv $(BIN)/.drave.new $(BIN)/drave
+	@echo "Installed $$($(BIN)/drave --version) in $(BIN)."
+	@[ "$$(command -v drave)" -ef $(BIN)/drave ] || echo 'To use it, run: export PATH=$(BIN):$$PATH'
 
 # A tarball, a .deb and an .rpm for this machine; PACKAGES= is the folder that gets them.
 packages: build
@@ -139,7 +147,7 @@ container: packages
 	  --file packages/container/Containerfile $(PACKAGES)
 	BUILDAH_FORMAT=docker $(ENGINE) build --tag drave --file packages/container/Containerfile $(PACKAGES)
 
-# Whether a new machine has all it needs: a minimal Debian 12 made for the purpose.
+# Checks the prerequisites on a minimal Debian 12.
 fresh: build
 	scripts/fresh
 
@@ -156,3 +164,7 @@ dist:
 # Pushes the images as IMAGE=, and drafts the GitHub release TAG= with the files in DIST=.
 publish:
 	@packages/publish $(DIST) $(TAG) $(IMAGE)
+
+# Makes the images of the published release TAG= the default ones.
+promote:
+	@packages/promote $(TAG) $(IMAGE)

@@ -84,6 +84,45 @@ class Dist(Checkout):
             self.assertNotIn("files", self.call(2, "make", "-s", "dist").stdout, name)
 
 
+class Publish(Checkout):
+    def setUp(self) -> None:
+        super().setUp()
+        for name in ["publish", "promote"]:
+            shutil.copy(ROOT / "packages" / name, self.tree / "packages")
+        self.fake("bin/docker", 'echo "$@"')
+        self.fake("bin/gh", "echo v1.0.0")
+
+    def test_a_draft_moves_no_default_tag(self) -> None:
+        for name in ["packages/container/run", "drave_1.0.0_amd64.deb", "drave_1.0.0_arm64.deb"]:
+            self.write(name, "")
+        self.call(0, "sh", "-c", "sha256sum *.deb >SHA256SUMS")
+        pushed = self.call(0, "packages/publish", ".", "v1.0.0", "Image").stdout
+        self.assertEqual(re.findall(r"--tag (\S+)", pushed), ["image:1.0.0", "image-testcontainers:1.0.0"])
+
+    def test_only_the_latest_published_release_gets_the_default_tags(self) -> None:
+        self.assertEqual(self.call(1, "packages/promote", "v1.1.0", "image").stdout, "")
+        pushed = self.call(0, "packages/promote", "v1.0.0", "Image").stdout
+        self.assertEqual(re.findall(r"--tag (\S+)", pushed), ["image:latest", "image-testcontainers:8.0.0"])
+
+
+class Install(Checkout):
+    def test_sudo_installs_the_build_of_the_invoking_user(self) -> None:
+        home = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        (home / ".cache/drave/target/release").mkdir(parents=True)
+        shutil.copy("/bin/true", home / ".cache/drave/target/release/drave")
+        self.fake("bin/getent", f"echo user:x:1000:1000::{home}:/bin/sh")
+        self.fake("bin/cargo", "false")
+        self.variables |= {"SUDO_USER": "user", "CARGO_TARGET_DIR": str(home / "root")}
+        self.call(0, "make", "install", "DESTDIR=installed")
+        self.call(0, "installed/drave")
+
+    def test_a_tagged_build_names_its_commit(self) -> None:
+        git = "git -c user.name=test -c user.email=test@localhost"
+        self.call(0, "sh", "-c", f"git init && {git} commit --allow-empty -m first && {git} tag -a v1.0.0 -m first")
+        self.fake("bin/cargo", 'echo "commit $BUILD_COMMIT"')
+        self.assertRegex(self.call(0, "make", "-s", "build").stdout, "commit [0-9a-f]{12}")
+
+
 class Build(Checkout):
     def setUp(self) -> None:
         super().setUp()
