@@ -2,13 +2,14 @@
 //! plain number.
 
 const SECOND_MS: u128 = 1_000;
-const DURATIONS: [(&str, u128); 6] = [
+const DURATIONS: [(&str, u128); 7] = [
     ("ms", 1),
     ("s", SECOND_MS),
     ("m", 60 * SECOND_MS),
     ("min", 60 * SECOND_MS),
     ("h", 3_600 * SECOND_MS),
     ("d", 86_400 * SECOND_MS),
+    ("w", 7 * 86_400 * SECOND_MS),
 ];
 /// The prefixes of 1,000 or 1,024 bytes, and of its further powers.
 const PREFIXES: &str = "kmgtp";
@@ -102,6 +103,7 @@ mod tests {
     fn a_value_is_converted_to_the_unit_of_its_key() {
         for (key, value, expected) in [
             ("retention.ms", "7d", "604800000"),
+            ("retention.ms", "1w", "604800000"),
             ("LOG_RETENTION_HOURS", "1.5 d", "36"),
             ("offsets.retention.minutes", "2h", "120"),
             ("memory.max.bytes", "4GB", "4000000000"),

@@ -8,6 +8,7 @@ use std::time::Duration;
 use drave_admin::inspect::configs::Owner;
 use drave_admin::inspect::topics;
 use drave_base::spelling::nearest;
+use drave_base::units::Unit;
 use drave_client::{ClientError, Cluster, WaitReason};
 use drave_metadata::state::topic_configs::{BROKER_CONFIGS, TOPIC_CONFIGS};
 use kafka_protocol::ResponseError;
@@ -70,8 +71,8 @@ async fn other_topic(cluster: &Cluster, missing: &str) -> Option<String> {
     Some(format!("did you mean `{near}`?"))
 }
 
-/// Suggests a correction for a misspelled config name, if the broker rejected the configs that were
-/// `sent` for `owner`.
+/// Suggests a correction for a misspelled config name or unit, if the broker rejected the configs
+/// that were `sent` for `owner`.
 pub(crate) fn print_config(error: Option<&ClientError>, owner: Owner, sent: &[(String, String)]) {
     if error.and_then(ClientError::code) != Some(ResponseError::InvalidConfig.code()) {
         return;
@@ -82,6 +83,14 @@ pub(crate) fn print_config(error: Option<&ClientError>, owner: Owner, sent: &[(S
             .map(|it| it.broker_name)
             .collect(),
     };
+    for (name, value) in sent {
+        if let Some(unit) = Unit::of_key(name)
+            && value.parse::<i64>().is_err()
+        {
+            let hint = format!("{name} takes a whole number, or {}", unit.examples());
+            print_message("hint", &hint);
+        }
+    }
     let unknown = sent.iter().find(|(name, _)| !known.contains(&&**name));
     if let Some(near) = unknown.and_then(|(name, _)| nearest(name, known.iter().copied())) {
         print_message("hint", &format!("did you mean `{near}`?"));

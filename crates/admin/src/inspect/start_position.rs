@@ -13,7 +13,7 @@ pub enum StartPosition {
     Beginning,
     /// Log end offset.
     End,
-    /// An absolute offset, clamped to the log's range.
+    /// An absolute offset, clamped to the log's range; or a timestamp, see [`Self::interpret`].
     Offset(i64),
     /// The given number of offsets before the log end offset.
     Last(i64),
@@ -33,10 +33,7 @@ impl FromStr for StartPosition {
     type Err = StartPositionError;
 
     fn from_str(text: &str) -> Result<StartPosition, StartPositionError> {
-        // kcat's form of a timestamp.
-        if let Some(Ok(time @ 0..)) = text.strip_prefix("s@").map(str::parse::<i64>) {
-            return Ok(StartPosition::Time(time));
-        }
+        let text = text.trim();
         match (text, text.parse::<i64>()) {
             ("beginning" | "earliest" | "start" | "oldest", _) => Ok(StartPosition::Beginning),
             ("end" | "latest" | "newest", _) => Ok(StartPosition::End),
@@ -50,6 +47,21 @@ impl FromStr for StartPosition {
 }
 
 impl StartPosition {
+    /// Reads a number as a time if it has the digits of a timestamp in milliseconds, and is far
+    /// beyond all of these log end offsets.
+    #[must_use]
+    pub fn interpret(self, ends: &BTreeMap<i32, i64>) -> StartPosition {
+        match self {
+            StartPosition::Offset(number)
+                if times::TIMESTAMPS_MS.contains(&number)
+                    && ends.values().all(|end| *end < number / 2) =>
+            {
+                StartPosition::Time(number)
+            }
+            other => other,
+        }
+    }
+
     /// Resolves the position to an offset in each partition.
     pub async fn offsets(
         self,
@@ -78,17 +90,24 @@ impl StartPosition {
     where
         F: Future<Output = Result<BTreeMap<i32, i64>, ClientError>>,
     {
-        let wanted = match self {
+        let position = match self {
+            StartPosition::Offset(number) if times::TIMESTAMPS_MS.contains(&number) => {
+                self.interpret(&list(LATEST).await?)
+            }
+            other => other,
+        };
+        let wanted = match position {
             StartPosition::Beginning => return list(EARLIEST).await,
             StartPosition::End => return list(LATEST).await,
-            StartPosition::Time(time) => Some(list(time).await?),
+            // Negative timestamps have special meanings in ListOffsets.
+            StartPosition::Time(time) => Some(list(time.max(0)).await?),
             StartPosition::Offset(_) | StartPosition::Last(_) => None,
         };
         let first = list(EARLIEST).await?;
         let end = list(LATEST).await?;
         let offset = |(partition, end): (i32, i64)| {
             let first = (*first.get(&partition)?).min(end);
-            let offset = match self {
+            let offset = match position {
                 StartPosition::Offset(offset) => offset,
                 StartPosition::Last(count) => end.saturating_sub(count),
                 _ => match *wanted.as_ref()?.get(&partition)? {
@@ -124,5 +143,16 @@ mod tests {
             assert_eq!(text.parse(), Ok(start));
         }
         assert!("soon".parse::<StartPosition>().is_err());
+    }
+
+    #[test]
+    fn a_number_is_a_timestamp_only_if_no_log_is_nearly_that_long() {
+        let ms = 1_797_530_400_000;
+        let read = |number: i64, end: i64| {
+            StartPosition::Offset(number).interpret(&BTreeMap::from([(0, 0), (1, end)]))
+        };
+        assert_eq!(read(ms, 15), StartPosition::Time(ms));
+        assert_eq!(read(ms, ms - 1), StartPosition::Offset(ms));
+        assert_eq!(read(99, 15), StartPosition::Offset(99));
     }
 }

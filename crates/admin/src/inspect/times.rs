@@ -1,12 +1,17 @@
-//! Parses and prints points in time on the command line.
+//! Parses and prints points in time. The commands, the console and the REST API share the parser,
+//! which accepts every form that they print.
 
-use std::time::{Duration, SystemTime};
+use std::ops::Range;
 
-use chrono::{DateTime, NaiveDate, NaiveDateTime};
+use chrono::{NaiveDate, NaiveDateTime};
 use drave_base::units::Unit;
 pub use drave_base::utc::text as utc;
 
-/// Formats without a time zone, which are interpreted as UTC.
+/// The plain numbers that count as timestamps: those with 13 digits, from 2001 to 2286. A shorter
+/// number could be in seconds, or a duration without its unit.
+pub(crate) const TIMESTAMPS_MS: Range<i64> = 1_000_000_000_000..10_000_000_000_000;
+
+/// The formats of the text before the time zone.
 const LOCAL_FORMATS: &[&str] = &[
     "%Y-%m-%dT%H:%M:%S%.f",
     "%Y-%m-%d %H:%M:%S%.f",
@@ -17,34 +22,59 @@ const LOCAL_FORMATS: &[&str] = &[
 /// Describes the accepted formats in error messages.
 pub(crate) const EXPECTED: &str = "a time such as 2026-12-17T18:00:00Z, or 15m for 15 minutes ago";
 
-/// Parses a date, or a duration before now such as `90s`, `15m`, `2h` or `7d`. Returns
-/// milliseconds since 1970.
+/// Parses a date, a timestamp in milliseconds, or a duration before now such as `90s`, `15m`, `2h`
+/// or `7d`. A date without a time zone is in UTC. Returns milliseconds since 1970.
 pub fn time(text: &str) -> Result<i64, String> {
-    if let Ok(time) = DateTime::parse_from_rfc3339(text) {
-        return Ok(time.timestamp_millis());
-    }
-    let local = |format| NaiveDateTime::parse_from_str(text, format).ok();
-    let day = || {
-        NaiveDate::parse_from_str(text, "%Y-%m-%d")
-            .ok()?
-            .and_hms_opt(0, 0, 0)
+    let text = text.trim();
+    let ago = || {
+        let ms = Unit::MILLISECOND.convert(text)?;
+        Some(drave_base::utc::now_ms().saturating_sub_unsigned(ms).max(0))
     };
-    if let Some(time) = LOCAL_FORMATS
-        .iter()
-        .find_map(|format| local(format))
-        .or_else(day)
-    {
-        return Ok(time.and_utc().timestamp_millis());
+    let time = date(&text.to_ascii_uppercase()).or_else(|| timestamp(text));
+    time.or_else(ago)
+        .ok_or_else(|| format!("expected {EXPECTED}"))
+}
+
+/// `s@MS` and `e@MS` are kcat's forms.
+fn timestamp(text: &str) -> Option<i64> {
+    match text.strip_prefix("s@").or(text.strip_prefix("e@")) {
+        Some(ms) => ms.parse::<i64>().ok().filter(|ms| *ms >= 0),
+        None => text
+            .parse::<i64>()
+            .ok()
+            .filter(|ms| TIMESTAMPS_MS.contains(ms)),
     }
-    let ago = Unit::MILLISECOND.convert(text).map(Duration::from_millis);
-    let ago = ago.ok_or_else(|| format!("expected {EXPECTED}"))?;
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "relative times refer to the local clock"
-    )]
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    let then = now.unwrap_or_default().saturating_sub(ago);
-    Ok(then.as_millis() as i64)
+}
+
+fn date(text: &str) -> Option<i64> {
+    if let Ok(day) = NaiveDate::parse_from_str(text, "%Y-%m-%d") {
+        return Some(day.and_hms_opt(0, 0, 0)?.and_utc().timestamp_millis());
+    }
+    let mut formats = LOCAL_FORMATS.iter();
+    let (local, zone) = formats.find_map(|it| NaiveDateTime::parse_and_remainder(text, it).ok())?;
+    Some(local.and_utc().timestamp_millis() - zone_minutes(zone.trim_start())? * 60_000)
+}
+
+/// Returns a zone's offset from UTC. Abbreviations such as CST are refused, because several zones
+/// share them.
+fn zone_minutes(zone: &str) -> Option<i64> {
+    if ["", "Z", "UTC", "GMT"].contains(&zone) {
+        return Some(0);
+    }
+    let offset = zone.strip_prefix("UTC").or(zone.strip_prefix("GMT"));
+    let (sign, digits) = offset.unwrap_or(zone).split_at_checked(1)?;
+    let (hours, minutes) = match digits.split_once(':') {
+        Some(parts) => parts,
+        None if digits.len() == 4 => digits.split_at_checked(2)?,
+        None => (digits, "0"),
+    };
+    let below = |text: &str, end: u8| text.parse::<u8>().ok().filter(|it| *it < end);
+    let minutes = i64::from(below(hours, 24)?) * 60 + i64::from(below(minutes, 60)?);
+    match sign {
+        "+" => Some(minutes),
+        "-" => Some(-minutes),
+        _ => None,
+    }
 }
 
 #[cfg(test)]
@@ -58,6 +88,13 @@ mod tests {
             "2026-12-17T19:00:00+01:00",
             "2026-12-17T18:00:00.000",
             "2026-12-17 18:00",
+            "2026-12-17 18:00:00 UTC",
+            " 2026-12-18 03:00:00.000 +09:00\n",
+            "2026-12-18 03:00 UTC+9",
+            "2026-12-17T14:30:00-0330",
+            "2026-12-17t18:00:00.000123z",
+            "1797530400000",
+            "e@1797530400000",
         ] {
             assert_eq!(time(text), Ok(1_797_530_400_000), "{text}");
         }
@@ -70,6 +107,13 @@ mod tests {
             "soon",
             "5",
             "5y",
+            "1797530400",
+            "2026-12-17 18:00 CST",
+            "2026-12-17 06:00 PM",
+            "2026-12-17 18:00:61",
+            "2026-12-17 18:00 +24:00",
+            "2026-12-17T18:00:00 01:00",
+            "2026-12-17 18:00 +1é1",
             "2026-13-01",
             "99999999999999999999d",
             "é",
