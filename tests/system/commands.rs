@@ -5,6 +5,7 @@ mod deletion;
 mod everyday;
 mod expect_offset;
 mod first_use;
+mod resets;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};

@@ -11,6 +11,16 @@ use uuid::Uuid;
 use super::output::printable;
 use super::waiting::with_timeout;
 
+/// Whether an operator typed the command and sees its output. A script can have a terminal too,
+/// but its commands do not get their own process groups.
+pub(crate) fn is_typed() -> bool {
+    // rustix's `getpgrp` is unsound in a container, where the id can be 0.
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let field = |name: &str| status.lines().find_map(|line| line.strip_prefix(name));
+    let is_group_leader = field("NSpid:") == field("NSpgid:");
+    is_group_leader && std::io::stdin().is_terminal() && std::io::stdout().is_terminal()
+}
+
 /// Prompts if there is a terminal, and fails unless the operator confirms.
 pub(crate) fn confirm(question: &str) -> anyhow::Result<()> {
     if !std::io::stdin().is_terminal() {

@@ -13,7 +13,7 @@ use drave_admin::inspect::configs::Owner;
 use drave_admin::inspect::json_fields::JsonFields;
 use drave_admin::inspect::reassignment_progress;
 use drave_admin::inspect::start_position::StartPosition;
-use drave_admin::operate::group_offsets::{GroupOffsets, Offsets, To};
+use drave_admin::operate::group_offsets::{GroupOffsets, Selection, To};
 use drave_admin::operate::reassignments::Placements;
 use drave_admin::operate::{configs, group_pause, reassignments, records, topics};
 use drave_base::limits::{CONSOLE_CHANGE_BYTES_MAX, ENVELOPE_BYTES_MAX};
@@ -232,7 +232,7 @@ async fn write_record(
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Reset {
-    /// The topic to reset; by default, all topics with committed offsets.
+    /// `TOPIC` or `TOPIC:0,2`; by default, all topics with committed offsets.
     topic: Option<String>,
     /// The position, in the syntax of `drave consume --from`.
     to: String,
@@ -251,11 +251,9 @@ async fn reset_offsets(
     let cluster = console.cluster(&caller);
     let group = GroupOffsets::find(&cluster, &name).await?;
     group.check_idle().map_err(ApiError::conflict)?;
-    let topics: Vec<String> = match wanted.topic {
-        Some(topic) => vec![topic],
-        None => group.before.keys().cloned().collect(),
-    };
-    if topics.is_empty() {
+    let selected = wanted.topic.as_deref().map(str::parse::<Selection>);
+    let selected = selected.transpose().map_err(ApiError::bad)?;
+    if selected.is_none() && group.before.is_empty() {
         return Err(ApiError {
             status: StatusCode::NOT_FOUND,
             reason: format!(
@@ -263,16 +261,16 @@ async fn reset_offsets(
             ),
         });
     }
-    let mut after = Offsets::new();
-    for topic in topics {
-        let offsets = group.offsets(&cluster, &topic, &To::Start(start)).await?;
-        after.insert(topic, offsets);
-    }
+    let plan = group
+        .plan(&cluster, selected.as_slice(), &To::Start(start))
+        .await?;
     if !wanted.dry_run {
-        group.set(&cluster, &after).await?;
+        group.set(&cluster, &plan).await?;
     }
-    let lines = group.lines(&after);
-    Ok(UncachedJson(json!({ "group": name, "offsets": lines })))
+    let lines = group.lines(&plan);
+    Ok(UncachedJson(
+        json!({ "group": name, "offsets": lines, "warnings": plan.warnings }),
+    ))
 }
 
 #[derive(Deserialize)]

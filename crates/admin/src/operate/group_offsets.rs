@@ -1,16 +1,24 @@
 //! Changes the committed offsets of a consumer group, or the start offsets of a share group.
+//!
+//! Only a [`Plan`] can be stored, so every reset passes the same check: its partitions exist, and
+//! its offsets are within their logs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::str::FromStr;
 
-use anyhow::{bail, ensure};
-use drave_client::{ByTopic, ClientError, Cluster, commit_offsets};
+use anyhow::{Context, bail, ensure};
+use drave_client::{
+    ByTopic, ClientError, Cluster, EARLIEST, LATEST, commit_offsets, list_offsets_of,
+};
 use drave_protocol::extensions::group_pause::PauseStatus;
 use serde::Serialize;
 
 use super::group_pause;
+use super::records::NoPartition;
 use crate::inspect::groups::{GROUP_ID_NOT_FOUND, fetch_offsets, members, share};
 use crate::inspect::plural::count;
 use crate::inspect::start_position::StartPosition;
+use crate::inspect::times;
 
 /// Offsets of partitions, by topic.
 pub type Offsets = ByTopic<BTreeMap<i32, i64>>;
@@ -46,6 +54,116 @@ pub enum To {
     Start(StartPosition),
     /// Relative to the committed offset; backwards if negative.
     Shifted(i64),
+    /// The same offset in every partition.
+    Offset(i64),
+    /// The given offsets. Other partitions do not change.
+    Offsets(Offsets),
+}
+
+/// A topic or some of its partitions, written as in Kafka's tool: `orders` or `orders:0,2`.
+#[derive(Clone, Debug)]
+pub struct Selection {
+    topic: String,
+    /// Empty for the whole topic.
+    partitions: Vec<i32>,
+}
+
+/// The error for text that is not a valid [`Selection`].
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error("expected a topic, or a topic with partitions such as orders:0,2")]
+pub struct SelectionError;
+
+impl FromStr for Selection {
+    type Err = SelectionError;
+
+    fn from_str(text: &str) -> Result<Selection, SelectionError> {
+        let index = |text: &str| text.trim().parse::<i32>().ok().filter(|it| *it >= 0);
+        let (topic, partitions): (&str, Option<Vec<i32>>) = match text.split_once(':') {
+            Some((topic, list)) => (topic, list.split(',').map(index).collect()),
+            None => (text, Some(Vec::new())),
+        };
+        Ok(Selection {
+            topic: topic.to_owned(),
+            partitions: partitions.ok_or(SelectionError)?,
+        })
+    }
+}
+
+/// New offsets that have passed the check.
+pub struct Plan {
+    after: Offsets,
+    /// Where the offsets differ from what the operator may expect.
+    pub warnings: Vec<String>,
+}
+
+impl Plan {
+    /// The offsets that the reset commits.
+    pub fn after(&self) -> &Offsets {
+        &self.after
+    }
+
+    /// Adds the new offsets of existing partitions, clamped to their logs.
+    async fn add(
+        &mut self,
+        cluster: &Cluster,
+        (topic, partitions): (&str, &[i32]),
+        to: &To,
+        before: &Offsets,
+    ) -> anyhow::Result<()> {
+        let list = |timestamp: i64| list_offsets_of(cluster, topic, partitions, timestamp);
+        let resolved = match to {
+            To::Start(start) => start.resolve(list).await?,
+            _ => BTreeMap::new(),
+        };
+        let firsts = list(EARLIEST).await?;
+        let ends = list(LATEST).await?;
+        let mut exact = None;
+        if let To::Start(start @ StartPosition::Offset(number)) = to {
+            if start.interpret(&ends) == *start {
+                exact = Some(*number);
+            } else {
+                let time = times::utc(*number);
+                self.warnings
+                    .push(format!("{topic}: {number} is read as the time {time}"));
+            }
+        }
+        for partition in partitions {
+            let of = |offsets: &Offsets| offsets.get(topic)?.get(partition).copied();
+            let wanted = match to {
+                To::Start(_) => exact.or(resolved.get(partition).copied()),
+                To::Shifted(by) => of(before).map(|it| it.saturating_add(*by)),
+                To::Offset(offset) => Some(*offset),
+                To::Offsets(offsets) => of(offsets),
+            };
+            let wanted = wanted.with_context(|| to.missing(&format!("{topic}-{partition}")))?;
+            let (Some(first), Some(end)) = (firsts.get(partition), ends.get(partition)) else {
+                bail!("the leader of {topic}-{partition} returned no offsets");
+            };
+            let offset = wanted.max(*first).min(*end);
+            if offset != wanted {
+                let side = if offset < wanted { "end" } else { "start" };
+                self.warnings.push(format!(
+                    "{topic}-{partition}: offset {wanted} is out of range, so the log {side} \
+                     offset {offset} is used"
+                ));
+            }
+            let after = self.after.entry(topic.to_owned()).or_default();
+            after.insert(*partition, offset);
+        }
+        Ok(())
+    }
+}
+
+impl To {
+    /// The error for a selected topic or partition for which this target has no offset.
+    fn missing(&self, name: &str) -> String {
+        match self {
+            To::Shifted(_) => {
+                format!("cannot shift offsets: the group has no committed offsets for {name}")
+            }
+            _ => format!("the source of the offsets has no offset for {name}"),
+        }
+    }
 }
 
 impl GroupOffsets {
@@ -85,35 +203,70 @@ impl GroupOffsets {
         group_pause::check_reset(name, &self.pause)
     }
 
-    /// Computes the new offsets for a topic.
-    pub async fn offsets(
+    /// Computes and checks the new offsets. An empty selection means the topics of
+    /// [`To::Offsets`], or else all topics with committed offsets.
+    pub async fn plan(
         &self,
         cluster: &Cluster,
-        topic: &str,
+        selected: &[Selection],
         to: &To,
-    ) -> anyhow::Result<BTreeMap<i32, i64>> {
-        let by = match to {
-            To::Start(start) => return Ok(start.offsets(cluster, topic).await?),
-            To::Shifted(by) => *by,
+    ) -> anyhow::Result<Plan> {
+        let mut plan = Plan {
+            after: Offsets::new(),
+            warnings: Vec::new(),
         };
-        let before = self.before.get(topic);
-        ensure!(
-            before.is_some_and(|offsets| !offsets.is_empty()),
-            "cannot shift offsets: the group has no committed offsets for topic {topic}"
-        );
-        let first = StartPosition::Beginning.offsets(cluster, topic).await?;
-        let end = StartPosition::End.offsets(cluster, topic).await?;
-        // Clamps the shifted offset to the range of the log.
-        let shift = |(partition, offset): (&i32, &i64)| {
-            let (first, end) = (*first.get(partition)?, *end.get(partition)?);
-            Some((*partition, offset.saturating_add(by).clamp(first, end)))
+        let selected = self.select(cluster, selected, to).await?;
+        for (topic, partitions) in selected {
+            let partitions: Vec<i32> = partitions.into_iter().collect();
+            let selection = (topic.as_str(), partitions.as_slice());
+            plan.add(cluster, selection, to, &self.before).await?;
+        }
+        Ok(plan)
+    }
+
+    /// Returns the partitions to reset. Fails if a topic or partition does not exist.
+    async fn select(
+        &self,
+        cluster: &Cluster,
+        selected: &[Selection],
+        to: &To,
+    ) -> anyhow::Result<ByTopic<BTreeSet<i32>>> {
+        let source = match to {
+            To::Offsets(offsets) => Some(offsets),
+            To::Shifted(_) => Some(&self.before),
+            To::Start(_) | To::Offset(_) => None,
         };
-        Ok(before.into_iter().flatten().filter_map(shift).collect())
+        let mut selected = selected.to_vec();
+        if selected.is_empty() {
+            for topic in source.unwrap_or(&self.before).keys() {
+                selected.push(Selection {
+                    topic: topic.clone(),
+                    partitions: Vec::new(),
+                });
+            }
+        }
+        let mut all: ByTopic<BTreeSet<i32>> = BTreeMap::new();
+        for Selection { topic, partitions } in selected {
+            let leaders = cluster.retry(cluster.retry_timeout(), || cluster.leaders(&topic, false));
+            let existing = 0..leaders.await?.len() as i32;
+            let partitions: Vec<i32> = match source.map(|it| it.get(&topic)) {
+                _ if !partitions.is_empty() => partitions,
+                None => existing.clone().collect(),
+                Some(Some(offsets)) if !offsets.is_empty() => offsets.keys().copied().collect(),
+                Some(_) => bail!(to.missing(&format!("topic {topic}"))),
+            };
+            if let Some(unknown) = partitions.iter().find(|it| !existing.contains(*it)) {
+                let partition = usize::try_from(*unknown).unwrap_or(usize::MAX);
+                return Err(NoPartition { topic, partition }.into());
+            }
+            all.entry(topic).or_default().extend(partitions);
+        }
+        Ok(all)
     }
 
     /// Lists the old and new offset of each partition.
-    pub fn lines(&self, after: &Offsets) -> Vec<ResetLine> {
-        let partitions = after.iter().flat_map(|(topic, offsets)| {
+    pub fn lines(&self, plan: &Plan) -> Vec<ResetLine> {
+        let partitions = plan.after.iter().flat_map(|(topic, offsets)| {
             let before = self.before.get(topic);
             offsets.iter().map(move |(partition, after)| ResetLine {
                 topic: topic.clone(),
@@ -126,7 +279,8 @@ impl GroupOffsets {
     }
 
     /// Stores the new offsets.
-    pub async fn set(&self, cluster: &Cluster, after: &Offsets) -> Result<(), ClientError> {
+    pub async fn set(&self, cluster: &Cluster, plan: &Plan) -> Result<(), ClientError> {
+        let after = &plan.after;
         if self.is_share {
             share::set_offsets(cluster, &self.name, after).await
         } else {

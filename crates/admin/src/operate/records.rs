@@ -14,8 +14,8 @@ use crate::inspect::json_fields::JsonFields;
 #[derive(Debug, thiserror::Error)]
 #[error("topic {topic} has no partition {partition}")]
 pub struct NoPartition {
-    topic: String,
-    partition: usize,
+    pub(super) topic: String,
+    pub(super) partition: usize,
 }
 
 /// Produces one record to an existing topic, and waits until a majority of the replicas has synced

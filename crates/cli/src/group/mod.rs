@@ -4,6 +4,7 @@
 mod config;
 mod delete_offsets;
 mod describe;
+mod offsets_file;
 mod pause;
 mod reset;
 mod waiting;

@@ -1,19 +1,20 @@
 //! `drave group reset-offsets`: changes the committed offsets of a consumer group, or the start
 //! offsets of a share group.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context, bail, ensure};
-use clap::Args;
+use clap::{ArgGroup, Args};
 use drave_admin::inspect::times;
-use drave_admin::operate::group_offsets::{self, GroupOffsets, Offsets};
+use drave_admin::operate::group_offsets::{self, GroupOffsets, Offsets, Selection};
 use drave_admin::operate::group_pause;
-use drave_base::text;
 use drave_client::{ClientError, Cluster};
 use kafka_protocol::ResponseError;
 
+use super::offsets_file;
 use super::pause::{self, DrainArgs, set_paused, stays_paused};
 use crate::Connect;
+use crate::confirm::{confirm_topics, is_typed};
 use crate::output::{OutputArgs, print_list, print_message};
 use crate::start_position::StartPosition;
 
@@ -21,21 +22,33 @@ use crate::start_position::StartPosition;
 const ATTEMPTS: usize = 10;
 
 /// A group, and its new offsets.
-type Plan = (GroupOffsets, Offsets);
+type Plan = (GroupOffsets, group_offsets::Plan);
 
 /// Arguments of `drave group reset-offsets`.
 #[derive(Args)]
+#[command(group(ArgGroup::new("action").required(true).multiple(true).args([
+    "to_earliest", "to_latest", "to_datetime", "to_offset", "shift_by", "to_group", "from_file",
+    "export",
+])))]
 pub struct ResetArgs {
     /// The group, which must be empty or paused unless --live is given
     name: String,
-    /// Only this topic; may be repeated [default: all topics with committed offsets]
-    #[arg(long, value_name = "NAME")]
-    topic: Vec<String>,
+    /// Only this topic, or some of its partitions as in orders:0,2; may be repeated [default: all
+    /// topics with committed offsets]
+    #[arg(long, value_name = "NAME[:PARTITIONS]")]
+    topic: Vec<Selection>,
     #[command(flatten)]
     to: To,
     /// Show the changes without committing them
     #[arg(long)]
     dry_run: bool,
+    /// Change nothing, and print a CSV file for --from-file: the committed offsets, or the new ones
+    /// if a target is given. The group may be running
+    #[arg(long, conflicts_with_all = ["live", "output"])]
+    export: bool,
+    /// Do not ask for confirmation on a terminal
+    #[arg(short, long)]
+    yes: bool,
     /// Reset a running group: pause it, wait until it is drained, reset it and resume it
     #[arg(long)]
     live: bool,
@@ -47,9 +60,9 @@ pub struct ResetArgs {
     output: OutputArgs,
 }
 
-/// New position of the group; exactly one is required.
+/// New position of the group; only `--export` needs none.
 #[derive(Args)]
-#[group(required = true, multiple = false)]
+#[group(multiple = false)]
 struct To {
     /// Reset to the earliest offset
     #[arg(long)]
@@ -67,25 +80,73 @@ struct To {
     /// Move the committed offsets by N records, backwards if negative
     #[arg(long, value_name = "N", allow_hyphen_values = true)]
     shift_by: Option<i64>,
+    /// Reset to the committed offsets of another group
+    #[arg(long, value_name = "GROUP")]
+    to_group: Option<String>,
     /// Reset to the offsets in a CSV file with lines of TOPIC,PARTITION,OFFSET
     #[arg(long, value_name = "FILE")]
     from_file: Option<PathBuf>,
 }
 
 pub(super) async fn run(args: ResetArgs) -> anyhow::Result<()> {
-    let from_file = args.to.from_file.as_deref().map(read_offsets).transpose()?;
-    let from_file = from_file.as_ref();
-    if args.live {
-        return print(&args, reset_live(&args, from_file).await?);
+    let from_file = args
+        .to
+        .from_file
+        .as_deref()
+        .map(offsets_file::read)
+        .transpose()?;
+    let (from_file, connect) = (from_file.as_ref(), &args.connect);
+    let planned = connect
+        .run(async |cluster| plan(cluster, &args, from_file).await)
+        .await?;
+    if args.export {
+        print_warnings(&planned.1);
+        return offsets_file::print(&planned.0.lines(&planned.1));
     }
-    let reset = async |cluster: &Cluster| {
-        let (group, after) = plan(cluster, &args, from_file).await?;
-        if !args.dry_run {
-            group.set(cluster, &after).await?;
-        }
-        anyhow::Ok((group, after))
+    let is_previewed = !args.dry_run && !args.yes && is_typed();
+    if is_previewed {
+        print(&args, &planned, "would be")?;
+        confirm(&args, &planned).await?;
+    }
+    let verb = if args.dry_run { "would be" } else { "was" };
+    if args.live {
+        return print(&args, &reset_live(&args, from_file).await?, verb);
+    }
+    if !args.dry_run {
+        let (group, after) = &planned;
+        connect
+            .run(async |cluster| Ok(group.set(cluster, after).await?))
+            .await?;
+    }
+    if is_previewed {
+        print_message("note", &format!("group {} was reset", args.name));
+        return Ok(());
+    }
+    print(&args, &planned, verb)
+}
+
+/// Asks the operator, and fails if the preview has become outdated during the prompt.
+async fn confirm(args: &ResetArgs, (group, planned): &Plan) -> anyhow::Result<()> {
+    let (connect, name) = (&args.connect, &args.name);
+    let topics: Vec<String> = planned.after().keys().cloned().collect();
+    let question = if args.live {
+        format!("The offsets are computed again after the drain. Reset group {name}?")
+    } else {
+        format!("Reset group {name}?")
     };
-    print(&args, args.connect.run(reset).await?)
+    confirm_topics(&connect.cluster(), connect.timeout, &topics, &question).await?;
+    if args.live {
+        return Ok(());
+    }
+    let now = connect
+        .run(async |cluster| GroupOffsets::find(cluster, name).await)
+        .await?;
+    ensure!(
+        now.before == group.before,
+        "nothing was changed, because group {name} has committed other offsets since the preview: \
+         repeat the command"
+    );
+    now.check_idle()
 }
 
 async fn reset_live(args: &ResetArgs, from_file: Option<&Offsets>) -> anyhow::Result<Plan> {
@@ -175,47 +236,48 @@ async fn plan(
 ) -> anyhow::Result<Plan> {
     let name = &args.name;
     let group = GroupOffsets::find(cluster, name).await?;
-    if !args.live {
+    if !args.live && !args.export {
         group.check_idle()?;
     }
-    let topics: Vec<&String> = match (from_file, args.topic.is_empty()) {
-        (_, false) => args.topic.iter().collect(),
-        (Some(offsets), true) => offsets.keys().collect(),
-        (None, true) => group.before.keys().collect(),
+    let to = match (from_file, args.to.position()) {
+        (Some(offsets), _) => group_offsets::To::Offsets(offsets.clone()),
+        (None, Some(position)) => position,
+        (None, None) => {
+            let source = args.to.to_group.as_ref().unwrap_or(name);
+            let mut offsets = GroupOffsets::find(cluster, source).await?.before;
+            offsets.retain(|_, partitions| !partitions.is_empty());
+            ensure!(
+                !offsets.is_empty(),
+                "group {source} does not exist or has no committed offsets"
+            );
+            group_offsets::To::Offsets(offsets)
+        }
     };
+    let planned = group.plan(cluster, &args.topic, &to).await?;
     ensure!(
-        !topics.is_empty(),
+        !planned.after().is_empty(),
         "group {name} does not exist or has no committed offsets: specify topics with --topic"
     );
-    let mut after = Offsets::new();
-    for topic in topics {
-        let offsets = match from_file {
-            Some(offsets) => offsets.get(topic).cloned().unwrap_or_default(),
-            None => group.offsets(cluster, topic, &args.to.position()).await?,
-        };
-        if args.live {
-            let count = cluster.leaders_with_retry(topic).await?.len();
-            for index in offsets.keys() {
-                let exists = usize::try_from(*index).is_ok_and(|it| it < count);
-                ensure!(exists, "topic {topic} has no partition {index}");
-            }
-        }
-        after.insert(topic.clone(), offsets);
-    }
-    Ok((group, after))
+    Ok((group, planned))
 }
 
-fn print(args: &ResetArgs, (group, after): Plan) -> anyhow::Result<()> {
+fn print_warnings(planned: &group_offsets::Plan) {
+    for warning in &planned.warnings {
+        print_message("warning", warning);
+    }
+}
+
+fn print(args: &ResetArgs, (group, after): &Plan, verb: &str) -> anyhow::Result<()> {
     let name = &args.name;
+    print_warnings(after);
     if !group.exists && group.before.is_empty() {
-        let verb = if args.dry_run { "would be" } else { "was" };
         print_message(
             "note",
             &format!("group {name} did not exist, and {verb} created"),
         );
     }
     let header = ["TOPIC", "PARTITION", "BEFORE", "AFTER"];
-    print_list(args.output, &group.lines(&after), &header, |line| {
+    print_list(args.output, &group.lines(after), &header, |line| {
         vec![
             line.topic.clone(),
             line.partition.to_string(),
@@ -226,39 +288,16 @@ fn print(args: &ResetArgs, (group, after): Plan) -> anyhow::Result<()> {
 }
 
 impl To {
-    fn position(&self) -> group_offsets::To {
-        let start = match (self.to_offset, self.to_datetime, self.shift_by) {
-            (Some(offset), ..) => StartPosition::Offset(offset),
-            (_, Some(time), _) => StartPosition::Time(time),
-            (.., Some(by)) => return group_offsets::To::Shifted(by),
-            _ if self.to_earliest => StartPosition::Beginning,
-            _ => StartPosition::End,
-        };
-        group_offsets::To::Start(start)
+    /// `None` if the offsets come from a file or a group.
+    fn position(&self) -> Option<group_offsets::To> {
+        use group_offsets::To::{Offset, Shifted, Start};
+        Some(match (self.to_offset, self.to_datetime, self.shift_by) {
+            (Some(offset), ..) => Offset(offset),
+            (_, Some(time), _) => Start(StartPosition::Time(time)),
+            (.., Some(by)) => Shifted(by),
+            _ if self.to_earliest => Start(StartPosition::Beginning),
+            _ if self.to_latest => Start(StartPosition::End),
+            _ => return None,
+        })
     }
-}
-
-/// Reads TOPIC,PARTITION,OFFSET lines, as `kafka-consumer-groups --export` writes for one group.
-fn read_offsets(file: &Path) -> anyhow::Result<Offsets> {
-    let name = file.display();
-    let text = text::read_file(file).with_context(|| format!("can't read {name}"))?;
-    let mut offsets = Offsets::new();
-    for (number, line) in (1..).zip(text.lines()) {
-        let fields: Vec<&str> = line
-            .split(',')
-            .map(|it| it.trim().trim_matches('"'))
-            .collect();
-        let parsed = match fields[..] {
-            [""] => continue,
-            [topic, partition, offset] => (partition.parse().ok())
-                .zip(offset.parse().ok().filter(|offset| *offset >= 0))
-                .map(|(partition, offset)| (topic, partition, offset)),
-            _ => None,
-        };
-        let (topic, partition, offset) = parsed
-            .with_context(|| format!("{name}: line {number} is not TOPIC,PARTITION,OFFSET"))?;
-        let of_topic = offsets.entry(topic.to_owned()).or_default();
-        of_topic.insert(partition, offset);
-    }
-    Ok(offsets)
 }
