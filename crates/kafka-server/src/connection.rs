@@ -71,6 +71,8 @@ pub struct Connection {
     pub failed_batches: Arc<FailedBatches>,
     /// Whether the client has received incomplete metadata from a broker without a controller.
     pub has_stale_metadata: Arc<AtomicBool>,
+    /// Set once no further request is read, for example because the client has disconnected.
+    pub is_closing: Arc<AtomicBool>,
     /// The listener that accepted the connection.
     pub listener: Arc<ClientListener>,
     /// The principal that the client claims before it is authenticated.
@@ -93,6 +95,7 @@ impl Connection {
             fetch_pace: Arc::default(),
             failed_batches: Arc::default(),
             has_stale_metadata: Arc::default(),
+            is_closing: Arc::default(),
             listener: Arc::default(),
             claimed: OnceLock::new(),
             pending_requests: AtomicUsize::new(0),
@@ -176,6 +179,7 @@ pub(crate) async fn serve<R, W>(
                 () = login_overdue(&connection, login_permit) => log_close(&connection, "login", &"the client did not authenticate in time"),
                 _ = stop.wait_for(|stop| *stop) => {}
             }
+            connection.is_closing.store(true, Ordering::Relaxed);
         }
     };
     let mut worker = Worker {

@@ -67,11 +67,22 @@ impl Caller {
         partitions: &[i32],
         wait_ms: i32,
     ) -> Result<Vec<PartitionData>, i16> {
+        let request = self.fetch_request(partitions, wait_ms);
+        let response = self.wire.call(1, &request).expect("a response");
+        if response.error_code != code::NONE {
+            return Err(response.error_code);
+        }
+        self.epoch += 1;
+        let partitions = response.responses.into_iter().flat_map(|it| it.partitions);
+        Ok(partitions.collect())
+    }
+
+    fn fetch_request(&self, partitions: &[i32], wait_ms: i32) -> ShareFetchRequest {
         let partition = |index: &i32| FetchPartition::default().with_partition_index(*index);
         let topic = FetchTopic::default()
             .with_topic_id(self.topic)
             .with_partitions(partitions.iter().map(partition).collect());
-        let request = ShareFetchRequest::default()
+        ShareFetchRequest::default()
             .with_group_id(Some(GroupId(text(&self.group))))
             .with_member_id(Some(text(&self.member)))
             .with_share_session_epoch(self.epoch)
@@ -84,14 +95,17 @@ impl Caller {
                 vec![topic]
             } else {
                 Vec::new()
-            });
-        let response = self.wire.call(1, &request).expect("a response");
-        if response.error_code != code::NONE {
-            return Err(response.error_code);
-        }
-        self.epoch += 1;
-        let partitions = response.responses.into_iter().flat_map(|it| it.partitions);
-        Ok(partitions.collect())
+            })
+    }
+
+    /// Sends a ShareFetch and closes the sending direction, which a broker can't distinguish from a
+    /// killed client. Then runs `event`, and waits until the broker closes the connection.
+    pub(super) fn disconnect_during_fetch(mut self, event: impl FnOnce()) {
+        let request = self.fetch_request(&[self.partition], 15_000);
+        self.wire.send(1, &request).expect("a connection");
+        self.wire.finish_sending().expect("a connection");
+        event();
+        while self.wire.read_frame().expect("a response").is_some() {}
     }
 
     /// Offsets and delivery counts of the records that a fetch gets.

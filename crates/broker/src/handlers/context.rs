@@ -26,6 +26,7 @@ pub(crate) struct Context {
     pub fetch_pace: Arc<FetchPace>,
     pub failed_batches: Arc<FailedBatches>,
     pub has_stale_metadata: Arc<AtomicBool>,
+    pub is_closing: Arc<AtomicBool>,
     pub permissions: Permissions,
     /// The client's quotas, or `None` if no quota applies.
     pub quotas: Option<Arc<Client>>,
@@ -48,6 +49,7 @@ impl Context {
             fetch_pace: connection.fetch_pace.clone(),
             failed_batches: connection.failed_batches.clone(),
             has_stale_metadata: connection.has_stale_metadata.clone(),
+            is_closing: connection.is_closing.clone(),
             permissions,
             quotas: connection.quotas.client(),
             listener: connection.listener.clone(),

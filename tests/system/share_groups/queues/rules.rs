@@ -57,6 +57,18 @@ fn a_prefetch_does_not_delay_the_acknowledgement_that_frees_a_key() {
 }
 
 #[test]
+fn the_pending_fetch_of_a_disconnected_worker_costs_no_attempt() {
+    let queue = Queue::start(&[NO_RETRY]);
+    let (mut killed, mut other) = (queue.worker("killed"), queue.worker("other"));
+    killed.gets_nothing();
+    killed.0.disconnect_during_fetch(|| {
+        other.gets_nothing();
+        queue.write("a");
+    });
+    assert_eq!(other.0.acquire(5_000), [(0, 0, 1)]);
+}
+
+#[test]
 fn null_keys_are_not_ordered() {
     let queue = Queue::start(&[ORDERED]);
     queue.write("-a-a-");

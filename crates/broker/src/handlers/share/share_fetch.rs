@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use drave_base::limits::FETCH_BYTES_MAX;
@@ -110,6 +111,7 @@ async fn handle_request(
         is_strict: has_record_limit(&request),
         range_records: request.batch_size.into(),
         is_start_blocked: false.into(),
+        is_closing: Arc::clone(&context.is_closing),
     };
     let wait = Duration::from_millis(request.max_wait_ms.max(0) as u64).min(WAIT_MAX);
     let bytes_max = usize::try_from(request.max_bytes)
@@ -191,6 +193,10 @@ async fn fetch(
 ) -> Fetched {
     let failed = start_all(partitions, remote, member, wanted).await;
     loop {
+        // A delivery to a disconnected member would cost each record an attempt and a backoff.
+        if member.is_closing.load(Ordering::Relaxed) {
+            return Fetched::new();
+        }
         let mut fetched = Fetched::from_iter(failed.iter().map(|(at, error)| (*at, Err(*error))));
         let mut remote = RemoteReads::new(remote);
         let (mut views, mut shared) = (Vec::new(), Vec::new());

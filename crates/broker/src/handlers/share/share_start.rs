@@ -34,6 +34,8 @@ pub(crate) struct Member {
     pub range_records: i64,
     /// Set once partition 0 of a topic was unavailable, so that a request waits for it only once.
     pub is_start_blocked: AtomicBool,
+    /// Set once the member's connection can't receive an acknowledgement.
+    pub is_closing: Arc<AtomicBool>,
 }
 
 /// Starts the member's group in all `wanted` partitions that it has not read yet, and returns the
