@@ -106,6 +106,12 @@ impl Account {
         unreserved.max(within_share).max(guaranteed)
     }
 
+    /// The bytes that the queue can read ahead before the cache evicts them. Half of its share is
+    /// left for pages that are partly delivered, or read again for a retry.
+    pub(super) fn window_bytes(&self) -> usize {
+        self.memory.bytes_max / 2 / self.memory.accounts.load(Ordering::Relaxed).max(1)
+    }
+
     /// Whether only the reserved part of the budget is left.
     pub(super) fn is_scarce(&self) -> bool {
         self.memory.backlog_bytes() >= self.memory.bytes_max / 4 * 3

@@ -94,6 +94,7 @@ impl Partition {
                 locks,
                 stored,
                 spare_records: 0,
+                window_bytes: queue.account.window_bytes(),
             };
             let now = Now {
                 monotonic: self.shares.now(),
@@ -209,6 +210,7 @@ impl<'a> QueueFetch<'a> {
     pub fn add(&self, page: &RecordPage, start: i64) {
         let end = page.offsets().end;
         let unreadable = self.replica.with_schedule(self.sharing, |it, ledger| {
+            it.record_bytes = page.memory_bytes() / page.records_from(0).len().max(1);
             let unreadable = it.add(ledger, Span { start, end }, page.records_from(start));
             (ledger.stored.revision, unreadable)
         });

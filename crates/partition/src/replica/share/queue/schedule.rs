@@ -25,6 +25,9 @@ use crate::state::share::stored::{RecordState, SharePartition};
 /// The size of a member's first delivery in an ordered group. Each delivery may be twice as large
 /// as the previous delivery. Otherwise the first member would take the keys of all later members.
 const FIRST_DELIVERY_RECORDS: usize = 16;
+/// With fewer ready records, a fetch reads ahead even beyond the cache. Otherwise a few old records
+/// could delay all later records.
+const READY_RECORDS_MIN: usize = 16;
 /// How often a fetch checks waiting records. Retention, compaction, a clock step, a config change
 /// and freed memory can all end a wait without waking the fetch.
 const RECHECK_MS: Millis = 1_000;
@@ -37,6 +40,8 @@ pub(super) struct Ledger<'a> {
     pub stored: &'a SharePartition,
     /// The number of further records that the broker has memory for.
     pub spare_records: usize,
+    /// The bytes that can be read ahead and stay in the cache until their delivery.
+    pub window_bytes: usize,
 }
 
 impl Ledger<'_> {
@@ -84,6 +89,8 @@ struct Member {
 #[derive(Debug)]
 pub(super) struct Schedule {
     pub backlog: Backlog,
+    /// The average size of the records that were read last.
+    pub record_bytes: usize,
     /// The offsets that were read, or need no read.
     read: Ranges<()>,
     /// The next offset of the pass that searches the backlog for records that compaction removed.
@@ -108,6 +115,7 @@ impl Schedule {
         };
         Schedule {
             backlog: Backlog::new(rules),
+            record_bytes: 0,
             read: Ranges::default(),
             verify_from: None,
             is_compacted: false,
@@ -191,7 +199,15 @@ impl Schedule {
         }
     }
 
-    /// Reads ahead until each member could get as many records as this member.
+    /// Whether the cache can hold the records from the first ready record up to `offset`. Keys that
+    /// drift further apart make each fetch decompress many pages for a few records of each.
+    fn is_within_window(&self, ledger: &Ledger<'_>, demand: &Demand, offset: i64) -> bool {
+        let first = self.backlog.ready(demand.deliver_from).next();
+        let records = first.and_then(|(first, _)| usize::try_from(offset - first).ok());
+        records.unwrap_or(0).saturating_mul(self.record_bytes) < ledger.window_bytes
+    }
+
+    /// Reads ahead until each member could get as many records as this member, cache permitting.
     pub(super) fn plan(&mut self, ledger: &Ledger<'_>, demand: &Demand) -> Step {
         let letters: i64 = self.letters.iter().map(|span| span.len()).sum();
         let capacity = demand.limits.acquired_max - ledger.locks.count() - letters;
@@ -205,6 +221,7 @@ impl Schedule {
         self.is_limited = false;
         if ready < capacity.min(wanted * members)
             && let Some(offset) = self.next_read(ledger.stored, demand)
+            && (ready < READY_RECORDS_MIN || self.is_within_window(ledger, demand, offset))
         {
             if self.spare_records(ledger) > 0 || self.backlog.contains(offset) {
                 return Step::Read(offset);

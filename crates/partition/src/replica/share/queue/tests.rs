@@ -24,6 +24,7 @@ use crate::state::share::stored::{
 
 const GROUP: &str = "group";
 const LOCK_MS: Millis = 50;
+const WINDOW_BYTES: usize = 1_000;
 const DELIVERY: DeliveryRules = DeliveryRules {
     deliveries_max: 5,
     has_dead_letters: true,
@@ -114,6 +115,7 @@ impl Model {
             locks: &mut self.locks,
             stored: self.stored.get(GROUP).unwrap(),
             spare_records: 0,
+            window_bytes: WINDOW_BYTES,
         };
         let now = Now {
             monotonic: self.now,
@@ -435,6 +437,23 @@ fn members_with_large_polls_leave_keys_for_each_other() {
             *held = model.fetch(&member.to_string(), 500);
             assert!((1..=16).contains(&held.len()), "{member}: {held:?}");
         }
+    }
+}
+
+#[test]
+fn a_fetch_reads_beyond_the_cache_only_if_few_records_are_ready() {
+    for (keys, read) in [(16, 24), (15, 40)] {
+        let records = (0..39_u64).map(|it| (Some(it % keys), 0));
+        let mut model = Model::new(ALL_RULES, records.chain([(None, 0)]));
+        (model.page_records, model.schedule.record_bytes) = (1, WINDOW_BYTES.div_ceil(24));
+        // A second member doubles the number of ready records that a fetch wants.
+        let other = model.demand("b", 500);
+        assert_eq!(
+            model.with(|it, ledger| it.plan(ledger, &other)),
+            Step::Read(0)
+        );
+        assert_eq!(model.fetch("a", 500).len(), 8);
+        assert_eq!(model.schedule.backlog.count(), read, "{keys} keys");
     }
 }
 
