@@ -88,6 +88,7 @@ fn history() -> History {
         shares: Shares {
             deliveries_max: DELIVERIES_MAX,
             had_time: true,
+            has_approximate_counts: false,
             deliveries,
             lost_fetches: Vec::new(),
         },
@@ -233,6 +234,17 @@ fn a_delivery_count_that_falls_skips_or_exceeds_the_limit_is_detected() {
     let mut lost = count(0, 2);
     lose_fetch(&mut lost, 500);
     assert_found(&lost, &[]);
+}
+
+#[test]
+fn a_wrong_delivery_count_is_tolerated_if_counts_are_approximate() {
+    let mut history = history();
+    history.shares.has_approximate_counts = true;
+    history.shares.deliveries[2].records[0].delivery_count = 1;
+    let verdict = check_history(&history);
+    assert!(verdict.is_clean(), "{:?}", verdict.violations);
+    let tolerated = Vec::from_iter(verdict.tolerated.iter().map(|it| it.kind));
+    assert_eq!(tolerated, [FindingKind::WrongDeliveryCount]);
 }
 
 #[test]

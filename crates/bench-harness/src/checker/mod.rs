@@ -39,7 +39,8 @@
 //! - An accepted or rejected record is not delivered to a fetch that was sent after the response to
 //!   the acknowledgement.
 //! - Each delivery increments the delivery count by 1. An unacknowledged delivery may be forgotten
-//!   in a leader change, and a fetch without a response may count as a delivery.
+//!   in a leader change, and a fetch without a response may count as a delivery. Other counts are
+//!   tolerated for Kafka, which redelivers an expired record even if it can't store the count.
 //!
 //! For a job queue, the rules of [`drave_queue_checker`] hold, and every record is settled.
 //!

@@ -244,8 +244,9 @@ impl<'a> Checker<'a> {
             let most = most.min(usize::from(self.history.shares.deliveries_max));
             let count = it.record.delivery_count;
             if count < least || usize::from(count) > most {
+                let is_promised = !self.history.shares.has_approximate_counts;
                 self.findings
-                    .violation(FindingKind::WrongDeliveryCount, || {
+                    .add(FindingKind::WrongDeliveryCount, is_promised, || {
                         let (record, it) = (describe(at), it.describe());
                         format!("{record}: {it}; expected a delivery count from {least} to {most}")
                     });

@@ -126,6 +126,7 @@ impl ExistingCluster {
         }
         clients.stop(clock, &mut history, &mut notes).await?;
         history.shares.had_time = true;
+        history.shares.has_approximate_counts = true;
         progress.fault("reading all records back");
         history.finals =
             consumers::read_back(&admin, topic, "the cluster", None, &expected_ends(&history))

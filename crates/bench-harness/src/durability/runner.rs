@@ -193,6 +193,7 @@ impl Runner {
             });
         }
         history.shares.had_time = completed.is_ok();
+        history.shares.has_approximate_counts = !is_drave;
         progress.fault("reading all records back");
         let mut read = match completed {
             Ok(()) => {

@@ -13,6 +13,9 @@ pub struct Shares {
     pub deliveries_max: u16,
     /// Whether the members had time to finish all records after the last fault was repaired.
     pub had_time: bool,
+    /// Whether the cluster may be Kafka, which does not promise exact delivery counts (KIP-932).
+    #[serde(default)]
+    pub has_approximate_counts: bool,
     /// Ordered by `arrived_us`.
     pub deliveries: Vec<Delivery>,
     /// Fetches without a response.
