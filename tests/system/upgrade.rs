@@ -3,6 +3,7 @@
 
 mod before_levels;
 mod groups;
+mod mirrors;
 mod mixed;
 mod stored_level;
 
