@@ -39,7 +39,10 @@ use crate::trace::{self, now_ms};
 /// Seeds above this value run the mirror scenario.
 pub(crate) const SEED_BASE: u64 = 1_000_000;
 /// A stage finishes within this time after its last fault has begun.
-const STAGE_MS_MAX: u64 = 60_000;
+const STAGE_MS_MAX: u64 = 40_000;
+/// The cutover also waits for `promote --arm`: 2 commands each need 2 passes of 3 s, and one more
+/// reports a stalled high watermark only at its timeout of 8 s.
+const ARMING_MS: u64 = 2 * 2 * 3_000 + 8_000;
 /// The interval between phase checks. A crashed broker stays down for at least this long.
 const STEP_MS: u64 = 5;
 /// The interval between two comparisons of a random replica with the source.
@@ -135,6 +138,7 @@ impl Migration<'_> {
         let finished = self.run.spawn(name, work);
         let (cluster, until_ms) = (self.run.cluster.clone(), now_ms() + faults_ms);
         let mut faults = Faults::new(cluster.nodes.clone(), cluster.random(0..u64::MAX), until_ms);
+        let arming_ms = if name == "cutover" { ARMING_MS } else { 0 };
         // Random faults rarely hit the short time between a promotion's decision and its end.
         let mut crashes = cluster.random(0..3);
         loop {
@@ -160,7 +164,7 @@ impl Migration<'_> {
                 return result;
             }
             ensure!(
-                now_ms() < until_ms + STAGE_MS_MAX,
+                now_ms() < until_ms + STAGE_MS_MAX + arming_ms,
                 "the {name} does not finish"
             );
         }
