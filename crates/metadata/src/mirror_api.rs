@@ -9,8 +9,9 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::state::account::{Account, Cause, Row};
-use crate::state::mirror_account::{ComparedTopic, Comparison};
-use crate::state::mirrors::{Credentials, Mirrors, Phase, Promotion, Settings, TopicState};
+use crate::state::image::Image;
+use crate::state::mirror_account::ComparedTopic;
+use crate::state::mirrors::{Credentials, Mirror, Phase, Promotion, Settings, TopicState};
 
 /// A change to a mirror. Needs Alter on the cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -91,10 +92,15 @@ pub enum Action {
         /// The URL of the source's registry; `None` stops the copying.
         url: Option<String>,
     },
-    /// Accepts another cluster as the source.
+    /// Accepts another cluster as the source, if the source currently has this id.
     Rebind {
         /// The cluster id of the new source.
         source_id: String,
+    },
+    /// Lets planned and armed promotions of these topics proceed with unknown counts.
+    AcceptUnknown {
+        /// Topic names.
+        topics: Vec<String>,
     },
 }
 
@@ -159,8 +165,9 @@ pub struct Description {
 }
 
 impl Description {
-    /// Subtracts the ends of the copies from the source's offsets in `comparison`.
-    pub fn count(&self, mirrors: &Mirrors, comparison: &Comparison) -> Account {
+    /// Subtracts the ends of the copies from the source's offsets in the mirror's comparison.
+    pub fn count(&self, image: &Image, mirror: &Mirror) -> Account {
+        let comparison = &mirror.comparison;
         let (mut account, unread) = (Account::default(), ComparedTopic::default());
         for topic in &self.topics {
             let copied_end = |index: i32| {
@@ -169,7 +176,7 @@ impl Description {
                 let is_added = topic.phase == Phase::Promoted && !status.import_ended;
                 Some(if is_added { 0 } else { status.end_offset })
             };
-            let known = mirrors.topics.get(&topic.name);
+            let known = image.mirrors.topics.get(&topic.name);
             let compared = known.and_then(|it| comparison.topics.get(&it.id));
             (compared.unwrap_or(&unread)).count(&topic.name, copied_end, &mut account);
             let has_aborted = (topic.partitions.iter().flatten())
@@ -181,7 +188,33 @@ impl Description {
                 Row::new(None, None, Cause::OffsetsNotCopied).unknown(!comparison.has_all_groups),
             ]);
         }
+        self.add_positions(image, mirror, &mut account);
         account
+    }
+
+    /// Partitions are copied independently, so after a failover any compacted topic can have a
+    /// connector's positions for records that another topic lacks.
+    fn add_positions(&self, image: &Image, mirror: &Mirror, account: &mut Account) {
+        let promoted = (self.topics.iter())
+            .filter(|it| !it.phase.follows_source())
+            .filter_map(|it| image.topics.get(&it.name));
+        let forced = promoted
+            .clone()
+            .filter(|it| mirror.accepts_unknown.contains(&it.id));
+        let lacks_records = |name: &str| {
+            account.rows().iter().any(|it| {
+                matches!(it.cause, Cause::RecordsNotCopied | Cause::OpenTransaction)
+                    && it.topic.as_deref().is_none_or(|it| it == name)
+            })
+        };
+        let incomplete = Vec::from_iter(forced.filter(|it| lacks_records(&it.name)));
+        for topic in promoted {
+            let policy = topic.configs.get("cleanup.policy");
+            let is_ahead = policy.is_some_and(|it| it.contains("compact"))
+                && incomplete.iter().any(|it| it.id != topic.id);
+            let row = Row::new(Some(topic.name.as_str()), None, Cause::PositionsAhead);
+            account.add(row.unknown(is_ahead));
+        }
     }
 }
 

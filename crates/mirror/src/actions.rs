@@ -114,6 +114,17 @@ impl Mirroring {
             .await
     }
 
+    async fn check_source_id(&self, name: &str, id: &str) -> Result<(), Refusal> {
+        let failed = |it: Problem| invalid(format!("cannot read the source's cluster id: {it}"));
+        let mirror = self.mirror(name)?;
+        let source = self.client(name, &mirror).await.map_err(failed)?;
+        let layout = Layout::read(&source.with_pinned_id(None), Some(&[])).await;
+        match layout.map_err(failed)?.cluster_id {
+            found if found == id => Ok(()),
+            found => Err(invalid(format!("the source's cluster id is {found}"))),
+        }
+    }
+
     /// Plans a resync. The local copy is discarded only if the source is currently readable.
     async fn plan_resync(
         &self,
@@ -217,7 +228,12 @@ impl Mirroring {
             }
             Action::Rebind { source_id } => {
                 self.check_level(ACCOUNTS)?;
+                self.check_source_id(name, &source_id).await?;
                 MirrorChange::Rebind(source_id)
+            }
+            Action::AcceptUnknown { topics } => {
+                self.check_level(ACCOUNTS)?;
+                MirrorChange::AcceptUnknown(topics)
             }
             Action::Pause => MirrorChange::Pause(true),
             Action::Resume => MirrorChange::Pause(false),

@@ -199,7 +199,7 @@ impl Mirroring {
         )
         .await;
         let (image, description) = (self.metadata.image(), description?);
-        let account = description.count(&image.mirrors, &self.mirror(name)?.comparison);
+        let account = description.count(&image, &*self.mirror(name)?);
         let is_supported = image.feature_level >= MIRROR_COPIES;
         Ok(Description {
             account: (image.feature_level >= ACCOUNTS).then_some(account),

@@ -2,6 +2,8 @@
 //! source without the operator's decision.
 
 use drave_metadata::mirror_api::ProblemKind;
+use drave_metadata::state::account::{Cause, Row};
+use drave_metadata::state::mirrors::Phase;
 
 use super::mock::Mock;
 use super::operator::{Mirror, drave};
@@ -40,7 +42,6 @@ fn an_unknown_count_refuses_a_promotion_until_it_is_accepted() {
     mirror.wait_copied("orders", 10);
     commit(&ours, "orders", "early", 9, "");
     mirror.run("update --groups early");
-    mirror.wait(|it| it.account.as_ref()?.rows().last()?.group.clone());
     assert_mentions(
         &mirror.fails("promote --quiet-period 0"),
         &["early", "accept"],
@@ -49,6 +50,42 @@ fn an_unknown_count_refuses_a_promotion_until_it_is_accepted() {
         &mirror.run("promote --quiet-period 0 --accept-unknown"),
         &["early"],
     );
+}
+
+#[test]
+fn an_armed_topic_waits_at_an_unknown_count_until_it_is_accepted() {
+    let (source, (destination, ours)) = (Mock::start(), start(1));
+    (source.log("orders").append(10, "order").committed).insert("early", 4);
+    source.log("other").append(1, "value");
+    let mirror = Mirror::create(&destination, &source.address(), "--groups none");
+    mirror.wait_copied("orders", 10);
+    commit(&ours, "orders", "early", 9, "");
+    mirror.run("promote --arm --quiet-period 4");
+    // The update starts the quiet period of both topics again.
+    mirror.run("update --groups early");
+    mirror.wait_phase("other", Phase::Promoted);
+    assert_mentions(&mirror.fails("describe --wait"), &["early", "accept"]);
+    mirror.run("promote --arm --quiet-period 0 --accept-unknown");
+    mirror.wait_phase("orders", Phase::Promoted);
+}
+
+#[test]
+fn a_failover_names_the_topics_whose_positions_can_be_ahead_of_their_data() {
+    let ((source, theirs), (mut destination, _)) = (start(1), start(1));
+    theirs.create("lines", 1, &[]);
+    theirs.create("positions", 1, &[("cleanup.policy", "compact")]);
+    write(&theirs, "positions", 1);
+    let mirror = Mirror::create(&destination, &source.bootstrap(), "");
+    mirror.wait_copied("positions", 1);
+    drop(source);
+    assert!(mirror.run("promote --now").contains("positions_ahead"));
+
+    assert!(destination.node_mut(1).terminate().success());
+    let _destination = destination.start_all();
+    let mut rows = mirror.wait(|it| it.account.clone()).rows().to_vec();
+    rows.retain(|it| it.cause == Cause::PositionsAhead);
+    let expected = Row::new(Some("positions"), None, Cause::PositionsAhead);
+    assert_eq!(rows, [expected.unknown(true)]);
 }
 
 #[test]
@@ -67,6 +104,13 @@ fn a_mirror_keeps_its_acls_until_the_operator_accepts_another_source_cluster() {
     assert_mentions(&drave(&destination, "acl list"), &["alice"]);
 
     let id = other.kafka().metadata(&[]).unwrap().cluster_id.unwrap();
+    let bound = mirror.wait(|it| it.source_id.clone());
+    assert!(
+        mirror
+            .fails("update --source-id mistyped")
+            .contains(id.as_str())
+    );
+    assert_eq!(mirror.wait(|it| it.source_id.clone()), bound);
     mirror.run(&format!("update --source-id {}", id.as_str()));
     mirror.wait(|it| (it.owned_acls == 0).then_some(()));
 }

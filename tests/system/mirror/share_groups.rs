@@ -24,6 +24,11 @@ fn a_share_group_keeps_its_backlog_and_follows_resets_until_it_has_members_here(
     let mirror = Mirror::create(&destination, &source.bootstrap(), "");
     assert_mentions(&mirror.run("describe --wait"), &["share", JOBS]);
     assert_eq!(start_offset(&ours, JOBS, JOBS), 7);
+    assert_eq!(
+        mirror.counts(Some(JOBS)),
+        (0, 3),
+        "possible acknowledgements"
+    );
     set_start(&theirs, JOBS, 4);
     mirror.run("promote --quiet-period 0");
     assert_eq!(another(&ours, JOBS, "member").acquire(60_000), [(4, 9, 1)]);

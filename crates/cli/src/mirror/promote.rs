@@ -47,7 +47,7 @@ pub struct PromoteArgs {
     #[arg(long, group = "mode", hide_short_help = true)]
     disarm: bool,
     /// Promote even if the repeated or skipped records of a group are unknown
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["dry_run", "disarm"])]
     accept_unknown: bool,
     /// Do not ask for confirmation of --now on a terminal
     #[arg(long)]
@@ -265,6 +265,10 @@ async fn confirm(
     print_message(
         "note",
         "a promotion starts retention, which deletes the records that have already expired",
+    );
+    print_message(
+        "note",
+        "groups and source connectors can skip the input for lost records: rewind them",
     );
     if let Some(schemas) = mirror.schemas.as_ref().filter(|it| !it.finished) {
         let note = format!(

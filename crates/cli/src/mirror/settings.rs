@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::Context;
 use clap::Args;
 use drave_admin::operate::cutover::operator::{Operator, poll};
 use drave_admin::operate::cutover::readiness;
@@ -178,7 +179,8 @@ pub(super) async fn update(args: UpdateArgs) -> anyhow::Result<()> {
     let started = Instant::now();
     session.act(action).await?;
     if let Some(source_id) = args.source_id {
-        session.act(Action::Rebind { source_id }).await?;
+        let bound = session.act(Action::Rebind { source_id }).await;
+        bound.context("cannot apply --source-id (any other options were applied)")?;
     }
     report(&session, "Updated", started).await
 }

@@ -65,6 +65,8 @@ pub enum Cause {
     PartialTransactions,
     /// The topic has only its backup from before an adoption.
     BeforeAdoption,
+    /// A compacted topic can have a source connector's positions for records that are lost.
+    PositionsAhead,
 }
 
 impl fmt::Display for Cause {

@@ -13,7 +13,7 @@ use uuid::Uuid;
 use super::account::{Account, Cause, Row};
 
 /// The largest encoding of a [`Position`] with its partition index.
-const POSITION_BYTES: usize = 43;
+const POSITION_BYTES: usize = 44;
 
 /// A mirror's last comparison with its source.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +50,8 @@ pub struct Position {
     reread_to: Option<i64>,
     /// The offsets that the group had read in both clusters before the last copy.
     repeated: u64,
+    /// Whether the group is a share group, which can have acknowledged records after `source`.
+    pub is_share: bool,
 }
 
 impl Position {
@@ -77,8 +79,8 @@ fn excess(high: i64, low: i64) -> u64 {
 }
 
 impl Comparison {
-    /// Drops the groups that exceed the size limit.
-    pub fn truncate(&mut self) {
+    /// Drops the groups that exceed the size limit. Returns whether there were any.
+    pub fn truncate(&mut self) -> bool {
         let mut bytes = 0;
         for topic in self.topics.values_mut() {
             topic.groups.retain(|group, positions| {
@@ -87,6 +89,7 @@ impl Comparison {
             });
         }
         self.has_all_groups &= bytes <= MIRROR_POSITIONS_BYTES_MAX;
+        bytes > MIRROR_POSITIONS_BYTES_MAX
     }
 
     /// Returns a comparison with only the topics that differ from `stored`.
@@ -120,6 +123,14 @@ impl Comparison {
 }
 
 impl ComparedTopic {
+    /// The groups with an offset in the source that was never copied.
+    pub fn uncounted_groups(&self) -> impl Iterator<Item = &String> {
+        let groups = self.groups.iter();
+        groups
+            .filter(|(_, positions)| positions.values().any(|it| it.copied.is_none()))
+            .map(|it| it.0)
+    }
+
     /// Adds the topic's rows. `copied_end` returns the offset after a partition's copied records.
     pub(crate) fn count(
         &self,
@@ -140,6 +151,9 @@ impl ComparedTopic {
             for (index, position) in positions {
                 let read = position.source.min(copied_end(*index).unwrap_or(i64::MAX));
                 account.add(row(Cause::RecordsNotCopied).repeated(excess(position.source, read)));
+                if let Some(end) = copied_end(*index).filter(|_| position.is_share) {
+                    account.add(row(Cause::ShareAcknowledgements).repeated(excess(end, read)));
+                }
                 let offsets = row(Cause::OffsetsNotCopied);
                 account.add(match position.copied {
                     Some(at) => offsets

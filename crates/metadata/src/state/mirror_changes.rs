@@ -74,6 +74,8 @@ pub enum MirrorChange {
     Rebind(String),
     /// Stores the changed topics of a comparison with the source.
     Compare(Comparison),
+    /// Lets these topics be promoted with unknown counts.
+    AcceptUnknown(Vec<String>),
 }
 
 /// Why a change is refused.
@@ -228,6 +230,9 @@ impl Image {
             MirrorChange::PromoteArmed(topics) => self.promote_armed(topics),
             MirrorChange::Bind(id) => mirror.source_id = mirror.source_id.or(Some(id)),
             MirrorChange::Rebind(id) => mirror.source_id = Some(id),
+            MirrorChange::AcceptUnknown(topics) => {
+                (mirror.accepts_unknown).extend(self.mirrored_ids(name, &topics)?);
+            }
             MirrorChange::Compare(changes) => {
                 let ids = BTreeSet::from_iter(self.mirrors.topics_of(name).map(|it| it.1.id));
                 Arc::make_mut(&mut mirror.comparison).merge(changes, &ids);
@@ -253,6 +258,7 @@ impl Image {
         });
         if self.feature_level >= ACCOUNTS {
             Arc::make_mut(&mut mirror.comparison).force(&ids);
+            mirror.accepts_unknown.extend(&ids);
         }
         if let Some(source) = &mut mirror.schemas {
             source.forced.extend(ids);
@@ -485,6 +491,7 @@ fn new_mirror(id: Uuid, settings: &Settings, credentials: &Credentials) -> Mirro
         schemas: None,
         source_id: None,
         comparison: Arc::default(),
+        accepts_unknown: BTreeSet::new(),
     }
 }
 

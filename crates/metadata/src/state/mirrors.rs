@@ -34,22 +34,27 @@ pub(crate) type States = (
     BTreeMap<String, Arc<TopicState>>,
 );
 
-/// The source's cluster id and the last comparison, by mirror name.
-pub(crate) type Sources = BTreeMap<String, (Option<String>, Arc<Comparison>)>;
+/// The source's cluster id, the last comparison and [`Mirror::accepts_unknown`], by mirror name.
+pub(crate) type Sources = BTreeMap<String, (Option<String>, Arc<Comparison>, BTreeSet<Uuid>)>;
 
 impl Mirrors {
     pub(crate) fn sources(&self) -> Sources {
-        let mirrors = self.by_name.iter();
-        mirrors
-            .filter(|(_, it)| it.source_id.is_some() || *it.comparison != Comparison::default())
-            .map(|(name, it)| (name.clone(), (it.source_id.clone(), it.comparison.clone())))
-            .collect()
+        let sources = self.by_name.iter().map(|(name, it)| {
+            let source = (
+                it.source_id.clone(),
+                it.comparison.clone(),
+                it.accepts_unknown.clone(),
+            );
+            (name.clone(), source)
+        });
+        let unset = (None, Arc::new(Comparison::default()), BTreeSet::new());
+        sources.filter(|it| it.1 != unset).collect()
     }
 
     pub(crate) fn restore_sources(&mut self, sources: Sources) {
         for (name, source) in sources {
             if let Some(mirror) = self.by_name.get_mut(&name).map(Arc::make_mut) {
-                (mirror.source_id, mirror.comparison) = source;
+                (mirror.source_id, mirror.comparison, mirror.accepts_unknown) = source;
             }
         }
     }
@@ -173,6 +178,9 @@ pub struct Mirror {
     /// The last comparison with the source. In the same checkpoint field.
     #[serde(skip)]
     pub comparison: Arc<Comparison>,
+    /// The ids of the topics that may be promoted with unknown counts. In the same field.
+    #[serde(skip)]
+    pub accepts_unknown: BTreeSet<Uuid>,
 }
 
 /// The schema registry of a mirror's source.

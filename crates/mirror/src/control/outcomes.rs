@@ -69,6 +69,7 @@ impl Control<'_> {
                 let local = targets.stored.get(&group).and_then(|it| it.get(key));
                 let own = local.filter(|it| !it.is_imported).map(|it| it.offset);
                 it.update(*source, outcome.copied.get(key).copied(), own);
+                it.is_share = listed.is_share;
                 is_exact &= it.copied == Some(*source);
                 // The source's retention raises a share group's offset, which is not a commit.
                 let is_expired = listed.is_share && *source == targets.log_start(key);

@@ -35,14 +35,24 @@ impl Control<'_> {
             report.fail(None, problem);
         }
         self.recall_findings(&mut report);
-        self.comparison.truncate();
+        let is_truncated = self.comparison.truncate();
         if let Ok(mirror) = self.link.broker.mirror(&self.link.name)
             && image.feature_level >= ACCOUNTS
-            && self.comparison != *mirror.comparison
-            && let change = MirrorChange::Compare(self.comparison.since(&mirror.comparison))
-            && let Err(refusal) = self.link.change(change).await
         {
-            report.fail(None, problems::local(refusal));
+            for (name, topic) in image.mirrors.topics_of(&self.link.name) {
+                if topic.phase.follows_source() && !mirror.accepts_unknown.contains(&topic.id) {
+                    let compared = &self.comparison.topics[&topic.id];
+                    let found =
+                        readiness::of_counts(name, compared, is_truncated, &report.findings);
+                    report.findings.extend(found);
+                }
+            }
+            if self.comparison != *mirror.comparison
+                && let change = MirrorChange::Compare(self.comparison.since(&mirror.comparison))
+                && let Err(refusal) = self.link.change(change).await
+            {
+                report.fail(None, problems::local(refusal));
+            }
         }
         readiness::shorten(&mut report.findings);
         super::publish(self.link, started, &report);

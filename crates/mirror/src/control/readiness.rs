@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use drave_metadata::mirror_api::FindingKind::{Blocked, Lag, Pending, Transaction, Warning};
 use drave_metadata::mirror_api::{Finding, FindingKind, PartitionStatus, Problem, ProblemKind};
+use drave_metadata::state::mirror_account::ComparedTopic;
 use drave_metadata::state::mirrors::PartitionCopy;
 use drave_metadata::state::names::summarize;
 
@@ -91,6 +92,27 @@ pub(super) fn of_hidden_groups(has_pattern: bool) -> Finding {
     finding(if has_pattern { Warning } else { Blocked }, None, message)
 }
 
+/// Blocks a topic with an unknown count, unless an obstacle in `found` may have prevented a copy.
+pub(super) fn of_counts(
+    topic: &str,
+    compared: &ComparedTopic,
+    is_truncated: bool,
+    found: &[Finding],
+) -> Option<Finding> {
+    let why = match summarize(compared.uncounted_groups().cloned()) {
+        _ if is_truncated => "the mirror has too many group offsets".to_owned(),
+        (0, _) => return None,
+        (_, groups) => format!("groups have started here without copied offsets ({groups})"),
+    };
+    let message = format!(
+        "the repeated or skipped records of {topic} are unknown, because {why}: check the groups' \
+         output, and promote with --accept-unknown"
+    );
+    let mut others = found.iter().filter(|it| it.applies_to(|it| it == topic));
+    let is_settled = !others.any(|it| matches!(it.kind, Blocked | Pending));
+    is_settled.then(|| finding(Blocked, Some(topic), message))
+}
+
 pub(super) fn of_partition(topic: &str, index: i32, facts: &PartitionFacts<'_>) -> Vec<Finding> {
     let mut found = Vec::from_iter(facts.copy.and_then(restarts));
     let problems = facts
@@ -110,13 +132,11 @@ pub(super) fn of_partition(topic: &str, index: i32, facts: &PartitionFacts<'_>) 
         (None, Ok(source), Some(status)) => {
             if (status.end_offset, status.source_end_offset) != (source.end, Some(source.end)) {
                 // Group offsets are not copied until the leader has reached the source.
-                found.push((
-                    status.source_end_offset.map_or(Pending, |_| Lag),
-                    format!(
-                        "is copied up to offset {} of {}",
-                        status.end_offset, source.end
-                    ),
-                ));
+                let (copied, end) = (status.end_offset, source.end);
+                found.push(match status.source_end_offset {
+                    Some(_) => (Lag, format!("is copied up to offset {copied} of {end}")),
+                    None => (Pending, "has not reached the source yet".to_owned()),
+                });
             }
             found.extend(unreplicated(source, facts));
             found.extend(transaction(source, status, facts));

@@ -1,13 +1,11 @@
 //! Starts a promotion and follows it. The cluster completes or refuses a promotion without the
 //! client, so each step can be interrupted and repeated.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use drave_metadata::mirror_api::{Action, Description, TopicStatus};
 use drave_metadata::state::mirrors::{Phase, Verdict};
-use drave_metadata::state::names::summarize;
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -50,50 +48,28 @@ pub struct Options {
     pub accept_unknown: bool,
 }
 
-/// Runs the checks before a promotion, and returns the description to pass to [`execute`].
+/// Stores the acceptance of unknown counts, and runs the checks before a promotion. Returns the
+/// description to pass to [`execute`].
 pub async fn check(
     operator: &impl Operator,
     selection: &impl Selector,
     args: &Options,
 ) -> anyhow::Result<Description> {
     let mirror = operator.describe().await?;
-    let unaccepted = |mirror: &Description| {
-        let groups = uncounted_groups(mirror, selection);
-        (!args.accept_unknown && !groups.is_empty()).then(|| summarize(groups).1)
-    };
+    if args.accept_unknown && args.mode != Mode::Now && mirror.account.is_some() {
+        let topics = names(undecided(&mirror, &names(selection.of(&mirror)?)));
+        operator.act(Action::AcceptUnknown { topics }).await?;
+    }
     let waits = match args.mode {
         Mode::Now | Mode::Disarm => false,
         Mode::DryRun | Mode::Arm => true,
         // The cluster does not see the selection, which can match topics that are not mirrored.
-        // A group's count is also unknown until its first copy.
-        Mode::Planned => {
-            !readiness::left_out(&mirror, selection).is_empty() || unaccepted(&mirror).is_some()
-        }
+        Mode::Planned => !readiness::left_out(&mirror, selection).is_empty(),
     };
     if !waits {
         return Ok(mirror);
     }
-    let mirror = readiness::wait(operator, selection).await?;
-    if let Some(groups) = unaccepted(&mirror) {
-        bail!(Refused(format!(
-            "the mirror does not know at which offsets these groups have started here, so they \
-             can have repeated or skipped records: {groups}; check their output, and pass \
-             --accept-unknown"
-        )));
-    }
-    Ok(mirror)
-}
-
-/// Returns the groups with an unknown count in a selected topic that is not promoted yet.
-fn uncounted_groups(mirror: &Description, selection: &impl Selector) -> BTreeSet<String> {
-    let is_due = |name: &str| {
-        selection.matches(name)
-            && (mirror.topics.iter()).any(|it| it.name == name && it.phase == Phase::Mirroring)
-    };
-    let rows = mirror.account.iter().flat_map(|it| it.rows());
-    rows.filter(|it| it.unknown && it.topic.as_deref().is_some_and(is_due))
-        .filter_map(|it| it.group.clone())
-        .collect()
+    readiness::wait(operator, selection).await
 }
 
 /// Changes the `selected` topics. After a promotion, returns the description in which they are

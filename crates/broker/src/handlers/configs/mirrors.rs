@@ -64,6 +64,7 @@ pub(crate) fn audited(tags: &Tags) -> Value {
             | Action::Resume
             | Action::Delete
             | Action::Arm { .. }
+            | Action::AcceptUnknown { .. }
             | Action::Rebind { .. }
             | Action::Resync { .. }
             | Action::DeleteWithTopics { .. }

@@ -14,6 +14,7 @@ use super::application::{ORDERS, WORKERS, WorkersMove};
 use super::commands::Command;
 use super::model::{GROUP, PLACES, Scenario};
 use crate::client::Client;
+use crate::cluster::STATE;
 use crate::consumer;
 
 fn rows(mirror: &Description) -> impl Iterator<Item = &Row> {
@@ -97,13 +98,22 @@ pub(super) async fn check_exact(scenario: Arc<Scenario>) -> Result<Account> {
         WorkersMove::After => (application.share_start - application.share_start_before) as u64,
         _ => 0,
     };
-    let workers = rows(&mirror).find(|it| it.group.as_deref() == Some(WORKERS));
+    let workers = rows(&mirror)
+        .find(|it| it.group.as_deref() == Some(WORKERS) && it.cause == Cause::OffsetsNotCopied);
     let counted = workers.map_or(0, |it| it.repeated);
     ensure!(
         (least..=most).contains(&counted),
         "the share group repeats {least} to {most} orders, and the mirror has counted {counted}"
     );
     real.add(Row::new(Some(ORDERS.0), Some(WORKERS), Cause::OffsetsNotCopied).repeated(counted));
+    let backlog = (application.orders.end - application.share_start) as u64;
+    let aborted = rows(&mirror).filter(|it| it.cause == Cause::OpenTransaction);
+    let is_ahead = (real.rows().iter().filter(|it| is_loss(it)).chain(aborted))
+        .any(|it| it.topic.as_deref() != Some(STATE));
+    real.extend([
+        Row::new(Some(ORDERS.0), Some(WORKERS), Cause::ShareAcknowledgements).repeated(backlog),
+        Row::new(Some(STATE), None, Cause::PositionsAhead).unknown(is_ahead),
+    ]);
     let account = rows(&mirror).filter(|it| it.cause != Cause::OpenTransaction);
     let account = Account::from_iter(account.cloned());
     ensure!(account == real, "wrong account: {account:?}, not {real:?}");
