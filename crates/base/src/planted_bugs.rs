@@ -40,6 +40,9 @@ pub const CHECK_COMMITTER_EARLY: PlantedBug = PlantedBug::named("check-committer
 /// A paused classic group counts as drained after its first empty assignment.
 pub const DRAIN_EARLY: PlantedBug = PlantedBug::named("drain-early");
 
+/// A leader delivers records to a paused share group if its metadata is older than the pause.
+pub const IGNORE_PAUSE_FENCE: PlantedBug = PlantedBug::named("ignore-pause-fence");
+
 /// The first compaction round removes a tombstone, before slow consumers have read it.
 pub const FORGET_DELETIONS: PlantedBug = PlantedBug::named("forget-deletions");
 
@@ -167,6 +170,7 @@ pub fn check(others: &[PlantedBug]) -> anyhow::Result<()> {
         ACCEPT_ZOMBIES,
         CHECK_COMMITTER_EARLY,
         DRAIN_EARLY,
+        IGNORE_PAUSE_FENCE,
         FORGET_DELETIONS,
         MIX_ROUNDS,
         ACKNOWLEDGE_SHARES_EARLY,

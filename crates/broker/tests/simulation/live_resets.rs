@@ -3,7 +3,10 @@
 //!
 //! The members are slow to revoke, and keep their position for as long as they own a partition.
 //! Each reset is far ahead of all earlier positions. Once it is acknowledged, no member may process
-//! an earlier offset, and every partition must continue at the target.
+//! an earlier offset, and every partition must continue at the target. [`share`] does the same with
+//! share groups.
+
+mod share;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -67,10 +70,16 @@ fn drive(run: &mut Run<'_>, seed: u64) -> Result<(), String> {
 
 async fn run_clients(cluster: Arc<Cluster>) -> turmoil::Result {
     create_topic(&cluster, (LEDGER, 2, &[])).await;
+    share::prepare(&cluster).await;
     let classic = Group::start(&cluster, CLASSIC).await;
     let assigned = Group::start(&cluster, "consumer").await;
     cluster.is_formed.store(true, Ordering::Relaxed);
-    futures_util::future::join(classic.operate(), assigned.operate()).await;
+    futures_util::future::join3(
+        classic.operate(),
+        assigned.operate(),
+        share::operate(&cluster),
+    )
+    .await;
     cluster.is_settled.store(true, Ordering::Relaxed);
     std::future::pending().await
 }
@@ -339,12 +348,13 @@ fn running_groups_continue_at_the_target_of_each_reset() {
 
 #[test]
 #[cfg(feature = "planted-bugs")]
-fn the_scenario_finds_a_drain_that_ends_after_one_generation() {
-    let (test, violation) = ("running_groups_continue", "a reset was undone");
-    assert!(crate::seeds::finds_bug(
-        test,
-        "drain-early",
-        violation,
-        &[("SIM_SEEDS", "10")]
-    ));
+fn the_scenario_finds_each_planted_bug() {
+    for (bug, violation) in [
+        ("drain-early", "a reset was undone"),
+        ("ignore-pause-fence", "while it was drained"),
+    ] {
+        let test = "running_groups_continue";
+        let is_found = crate::seeds::finds_bug(test, bug, violation, &[("SIM_SEEDS", "10")]);
+        assert!(is_found, "{bug} was not found");
+    }
 }

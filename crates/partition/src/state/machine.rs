@@ -50,6 +50,8 @@ mod version {
     pub(super) const CONDITIONS: u8 = 11;
     /// The numbers of records that have expired before their share groups settled them.
     pub(super) const EXPIRED: u8 = 12;
+    /// The fences of paused share groups.
+    pub(super) const FENCES: u8 = 13;
 }
 /// Encodes that the log has set no bound on producers.
 const NO_BOUND: i64 = -1;
@@ -279,6 +281,7 @@ pub(crate) fn encode(shared: &Shared) -> Bytes {
     let bound = producers.bound.map_or(NO_BOUND, i64::from);
     let revisions = producers.revisions();
     let used = [
+        (version::FENCES, !shared.shares.fences.is_empty()),
         (version::EXPIRED, !shared.shares.expired.is_empty()),
         (version::CONDITIONS, !shared.conditions.is_empty()),
         (
@@ -316,12 +319,13 @@ pub(crate) fn encode(shared: &Shared) -> Bytes {
         .field(version::SHARE_TOPICS, &shared.shares.initial_partitions)
         .field(version::CONDITIONS, &shared.conditions)
         .field(version::EXPIRED, &shared.shares.expired)
+        .field(version::FENCES, &shared.shares.fences)
         .finish()
 }
 
 /// Decodes a checkpoint of any version.
 pub(crate) fn decode(index: u64, bytes: &[u8], found: &mut Keys) -> Result<Shared, FormatError> {
-    let mut fields = FieldsReader::fixed(version::FIRST..=version::EXPIRED, bytes)?;
+    let mut fields = FieldsReader::fixed(version::FIRST..=version::FENCES, bytes)?;
     let (clock, mut log, mut producers): (i64, LogCheckpoint, Producers) = fields.first()?;
     let bound = fields.field(version::BOUND)?.unwrap_or(NO_BOUND);
     if bound != NO_BOUND {
@@ -343,6 +347,7 @@ pub(crate) fn decode(index: u64, bytes: &[u8], found: &mut Keys) -> Result<Share
     shares.initial_partitions = fields.field(version::SHARE_TOPICS)?.unwrap_or_default();
     let conditions = fields.field(version::CONDITIONS)?.unwrap_or_default();
     shares.expired = fields.field(version::EXPIRED)?.unwrap_or_default();
+    shares.fences = fields.field(version::FENCES)?.unwrap_or_default();
     fields.finish()?;
     found.clear();
     Ok(Shared {

@@ -109,7 +109,7 @@ pub(crate) async fn deliver(
     let mut reading = sharing.reading.lock().await;
     let releases = sharing.releases();
     shares.expire(&sharing, settings.rules).await?;
-    if partitions.is_group_paused(&member.group) {
+    if !partitions.may_deliver(&replica, &member.group).await {
         return Ok(Delivery::Nothing(Seen {
             end_offset: replica.view.end_offset(settings.isolation),
             releases,

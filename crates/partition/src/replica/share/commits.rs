@@ -74,7 +74,11 @@ impl Queue {
         {
             return queued.fail(ShareError::Outdated);
         }
-        if !matches!(change, ShareChange::Store { records, .. } if records.is_empty()) {
+        let keeps_ticket = match change {
+            ShareChange::Store { records, .. } => records.is_empty(),
+            other => matches!(other, ShareChange::Fence { .. }),
+        };
+        if !keeps_ticket {
             self.tickets.revoke(group);
         }
         self.updates.push_back(queued);

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use drave_metadata::peer_calls::{self, PeerRequest, Service};
 use drave_metadata::state::feature_level::{RETENTION_HOLDS, SHARE_TICKETS};
-use drave_metadata::state::group_configs::{self, PAUSED};
 use drave_raft::FormatError;
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
@@ -68,8 +67,9 @@ enum Request {
         group: String,
         partition: TopicPartition,
     },
-    /// Checks that the group is paused, and has no acquired records. From feature level 14 on.
+    /// Fences a paused group, and checks that it has no acquired records. From feature level 14 on.
     IsDrained {
+        metadata_index: u64,
         group: String,
         partitions: Vec<TopicPartition>,
     },
@@ -161,12 +161,13 @@ async fn handle_request(partitions: &Arc<Partitions>, request: Request) -> Respo
             Response::Prepared(tickets.map(|it| it.map_err(|error| error.code())).collect())
         }
         Request::IsDrained {
+            metadata_index,
             group,
             partitions: wanted,
         } => {
             let checks = wanted
                 .into_iter()
-                .map(|at| partitions.check_drained(&group, at));
+                .map(|at| partitions.check_drained(&group, at, metadata_index));
             codes(join_all(checks).await)
         }
         Request::IsAdded { group, partition } => {
@@ -250,7 +251,10 @@ impl Partitions {
         Some(self.replica(at).ok()?.view.read().shares.expired(group))
     }
 
-    fn replica(&self, (topic, index): TopicPartition) -> Result<Arc<Partition>, ResponseError> {
+    pub(super) fn replica(
+        &self,
+        (topic, index): TopicPartition,
+    ) -> Result<Arc<Partition>, ResponseError> {
         let registry = self.registry();
         let slot = registry
             .by_id(&topic)
@@ -293,30 +297,16 @@ impl Partitions {
         }
     }
 
-    /// Whether the group has `consumer.paused`, and therefore must not acquire records.
-    pub fn is_group_paused(&self, group: &str) -> bool {
-        group_configs::is_on(&self.image(), group, PAUSED)
-    }
-
-    async fn check_drained(&self, group: &str, at: TopicPartition) -> Result<(), ResponseError> {
-        let replica = self.replica(at)?;
-        let epoch = replica.serving_epoch().ok_or(ShareError::NotLeader)?;
-        let rules = self.share_settings(group).rules;
-        if self.is_group_paused(group) && replica.shares.is_drained(group, epoch, rules).await? {
-            Ok(())
-        } else {
-            Err(ResponseError::NonEmptyGroup)
-        }
-    }
-
     /// Returns a partition whose leader does not confirm that the paused group is drained. The
     /// error is [`ResponseError::NonEmptyGroup`] if members may hold records.
     pub async fn first_undrained(
         &self,
         group: &str,
         partitions: BTreeSet<TopicPartition>,
+        metadata_index: u64,
     ) -> Option<(TopicPartition, ResponseError)> {
         let request = |partitions: Vec<(TopicPartition, ())>| Request::IsDrained {
+            metadata_index,
             group: group.to_owned(),
             partitions: partitions.into_iter().map(|(at, ())| at).collect(),
         };

@@ -53,6 +53,9 @@ pub struct SharePartitions {
     /// See [`SharePartitions::expired`]. A separate checkpoint field, without zeros.
     #[serde(skip)]
     pub(crate) expired: BTreeMap<String, i64>,
+    /// Each group's highest [`ShareChange::Fence`]. A separate checkpoint field.
+    #[serde(skip)]
+    pub(crate) fences: BTreeMap<String, u64>,
 }
 
 /// A change for one group. Persisted.
@@ -91,6 +94,13 @@ pub enum ShareChange {
         /// The topic's partition count. The group reads later partitions from their beginning.
         partitions: u32,
     },
+    /// Keeps leaders with older metadata from delivering to the group. Requires feature level 14.
+    Fence {
+        /// An index at which the metadata has the group's `consumer.paused`.
+        metadata_index: u64,
+    },
+    /// Removes the [`ShareChange::Fence`]. Requires feature level 14.
+    Unfence,
 }
 
 impl SharePartitions {
@@ -145,6 +155,15 @@ impl SharePartitions {
                 self.by_group.remove(&group);
                 self.initial_partitions.remove(&group);
                 self.expired.remove(&group);
+                self.fences.remove(&group);
+                return true;
+            }
+            ShareChange::Fence { metadata_index } => {
+                self.raise_fence(group, metadata_index);
+                return true;
+            }
+            ShareChange::Unfence => {
+                self.fences.remove(&group);
                 return true;
             }
         };
@@ -164,6 +183,19 @@ impl SharePartitions {
         };
         self.by_group.insert(group, begun);
         true
+    }
+
+    /// A group without a start offset gets no [`ShareChange::Delete`], so the oldest fence is
+    /// dropped at the limit.
+    fn raise_fence(&mut self, group: String, metadata_index: u64) {
+        let fence = self.fences.entry(group).or_default();
+        *fence = metadata_index.max(*fence);
+        if self.fences.len() > PARTITION_SHARE_GROUPS_MAX {
+            let oldest = self.fences.iter().min_by_key(|(_, index)| **index);
+            if let Some(name) = oldest.map(|(name, _)| name.clone()) {
+                self.fences.remove(&name);
+            }
+        }
     }
 
     /// The number of dead letters that an update discards instead of leaving them pending.

@@ -1,4 +1,6 @@
-//! The count of records that are deleted before a share group has settled them.
+//! The count of a share group's expired records, and the fence of its pause.
+
+use drave_base::limits::PARTITION_SHARE_GROUPS_MAX;
 
 use super::ranges::{Ranges, Span};
 use super::stored::{DiscardedLetters, RecordState, ShareChange, SharePartitions, ShareUpdate};
@@ -27,6 +29,30 @@ fn each_unsettled_record_is_counted_once_and_the_count_is_checkpointed() {
     view.write().shares = shares.clone();
     let checkpoint = encode(&view.read());
     assert_eq!(checkpoint[0], 12);
+    let restored = decode(0, &checkpoint, &mut Keys::new()).expect("our own bytes");
+    assert_eq!(restored.shares, shares);
+}
+
+#[test]
+fn fences_only_rise_and_are_bounded_and_checkpointed() {
+    let mut shares = SharePartitions::default();
+    let mut apply = |group: u64, change: ShareChange| {
+        let group = group.to_string();
+        assert!(shares.apply(ShareUpdate { group, change }, 0));
+    };
+    for metadata_index in 0..=PARTITION_SHARE_GROUPS_MAX as u64 {
+        apply(metadata_index, ShareChange::Fence { metadata_index });
+    }
+    apply(1, ShareChange::Reset { start_offset: 0 });
+    apply(2, ShareChange::Fence { metadata_index: 1 });
+    apply(3, ShareChange::Unfence);
+    apply(4, ShareChange::Delete);
+    let fences = ["0", "1", "2", "3", "4"].map(|it| shares.fences.get(it).copied());
+    assert_eq!(fences, [None, Some(1), Some(2), None, None]);
+    let view = PartitionView::default();
+    view.write().shares = shares.clone();
+    let checkpoint = encode(&view.read());
+    assert_eq!(checkpoint[0], 13);
     let restored = decode(0, &checkpoint, &mut Keys::new()).expect("our own bytes");
     assert_eq!(restored.shares, shares);
 }
