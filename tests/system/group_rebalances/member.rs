@@ -4,6 +4,9 @@ use drave_protocol::streams_groups::{StreamsGroupHeartbeatRequest, Subtopology, 
 use kafka_protocol::messages::consumer_group_describe_response::DescribedGroup;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
+use kafka_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
 use kafka_protocol::messages::*;
 
 use crate::cluster::groups::{at_coordinator, wait_for_feature};
@@ -135,6 +138,25 @@ impl Member {
             MEMBER_ID_REQUIRED => self.join_classic(reason),
             error => error,
         }
+    }
+
+    /// Commits an offset of partition 0, and expects no error.
+    pub(super) fn commit(&self, epoch: i32, offset: i64) {
+        let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
+        let topic = OffsetCommitRequestTopic::default()
+            .with_name(topic_name(TOPIC))
+            .with_partitions(vec![partition]);
+        let request = OffsetCommitRequest::default()
+            .with_group_id(GroupId(text(self.protocol)))
+            .with_member_id(text(&self.id))
+            .with_generation_id_or_member_epoch(epoch)
+            .with_topics(vec![topic]);
+        at_coordinator(&self.kafka, self.protocol, |wire| {
+            Ok((
+                wire.call(9, &request)?.topics[0].partitions[0].error_code,
+                (),
+            ))
+        });
     }
 
     pub(super) fn leave(&self, reason: &str) {

@@ -84,6 +84,44 @@ fn a_consumer_group_is_reset_only_after_its_members_and_transactions_have_finish
 }
 
 #[test]
+fn a_late_commit_succeeds_and_does_not_undo_a_reset() {
+    let cluster = start_with_records();
+    let offset_after = |member: &Member, epoch: i32| {
+        member.commit(epoch, 9);
+        committed(&cluster.kafka(), TOPIC, "consumer").0
+    };
+    let mut member = Member::new(&cluster, "consumer", "late");
+    assert_eq!(member.join(), code::NONE);
+    let before = member.epoch;
+    expect(
+        &cluster,
+        "group pause consumer --drain-timeout 0",
+        1,
+        "has not released",
+    );
+    assert_eq!(offset_after(&member, before), 9);
+    assert_eq!(member.join(), code::NONE);
+    let paused = member.epoch;
+    expect(
+        &cluster,
+        "group reset-offsets consumer --to-offset 2",
+        0,
+        TOPIC,
+    );
+    assert_eq!(offset_after(&member, before), 2);
+    assert_eq!(offset_after(&member, paused), 2);
+
+    // Another member learns of the resume first.
+    expect(&cluster, "group resume consumer", 0, "resumed");
+    let mut other = Member::new(&cluster, "consumer", "other");
+    assert_eq!(other.join(), code::NONE);
+    assert_eq!(offset_after(&member, paused), 2);
+    assert_eq!(member.join(), code::NONE);
+    assert_eq!(offset_after(&member, paused), 2);
+    assert_eq!(offset_after(&member, member.epoch), 9);
+}
+
+#[test]
 fn a_paused_share_group_acquires_nothing_and_is_reset_after_its_acknowledgements() {
     let cluster = start_with_records();
     let kafka = cluster.kafka();

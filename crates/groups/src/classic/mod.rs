@@ -30,7 +30,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
 
-use self::members::{Member, Members, Ownership};
+use self::members::{Member, Members};
 pub use self::requests::{Join, JoinRefused, Joined, JoinedMember, Leave, Response, Sync, Synced};
 use super::command::{GroupCommand, GroupRecord, MemberRecord, StoreGroup, TopicCommit};
 use super::live_group::{Millis, Token};
@@ -336,15 +336,14 @@ impl Membership for ClassicGroup {
     ) -> Result<(), ResponseError> {
         self.check_member(committer.identity)?;
         self.check_generation(committer.epoch)?;
-        let member = &self.members[&committer.identity.member_id];
-        let is_fenced = member.ownership == Ownership::Released && !topics.is_empty();
-        let is_completing = matches!(self.phase, Phase::Completing { .. });
-        if (is_fenced || is_completing) && !committer.is_transactional {
-            Err(ResponseError::RebalanceInProgress)
-        } else if is_fenced {
-            Err(ResponseError::IllegalGeneration)
-        } else {
-            Ok(())
+        match self.phase {
+            _ if !topics.is_empty() && self.is_late_commit(committer) => {
+                Err(ResponseError::IllegalGeneration)
+            }
+            Phase::Completing { .. } if !committer.is_transactional => {
+                Err(ResponseError::RebalanceInProgress)
+            }
+            _ => Ok(()),
         }
     }
 }

@@ -20,6 +20,7 @@ use super::members::Ownership;
 use super::{ClassicGroup, Join, Phase};
 use crate::assigned::embedded::read_subscription;
 use crate::live_group::Millis;
+use crate::membership::{Committer, Membership};
 use crate::rebalances::Reason;
 
 /// Version 0 of a consumer's assignment, without partitions and without user data.
@@ -121,10 +122,17 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether the releases of all members are stored. Later rebalances do not undo that, because a
-    /// refused commit makes some clients rejoin throughout the pause.
+    /// Whether the releases of all members are stored. Later rebalances do not undo that.
     pub(crate) fn is_drained(&self) -> bool {
         self.has_drained || self.phase == Phase::Empty
+    }
+
+    /// Whether a commit is from a member that has released its partitions for a pause, and has not
+    /// been sent a real assignment since.
+    pub(crate) fn is_late_commit(&self, committer: Committer<'_>) -> bool {
+        self.check_member(committer.identity).is_ok()
+            && self.members[&committer.identity.member_id].ownership == Ownership::Released
+            && (0..=self.generation).contains(&committer.epoch)
     }
 
     /// The id of a member that may still own partitions, preferably one that delays the rebalance.

@@ -101,6 +101,9 @@ impl Coordinator {
         };
         let write = {
             let mut locked = self.lock(group)?;
+            if locked.group().is_late_commit(committer) {
+                return Ok(());
+            }
             let is_admin = generation < 0 && *identity == Identity::default();
             if !(is_admin && self.allows_reset(&mut locked)) {
                 locked.check_commit(committer, &topics)?;

@@ -3,6 +3,11 @@
 //! A reset is checked and queued under the group's lock while no member owns a partition. Every
 //! later assignment follows it in the log, so the member then fetches the new offsets. That holds
 //! even if the coordinator's metadata is stale.
+//!
+//! A member can still commit after it has released its partitions. Such a *late commit* is
+//! acknowledged and discarded, as if a reset had overwritten it. After a refusal, clients fail, or
+//! repeat the commit in their next epoch, which undoes the reset. A transaction's late commit is
+//! refused, because its records must be aborted too.
 
 use drave_base::pattern::Pattern;
 use drave_metadata::state::group_configs::{PAUSED, is_on};
