@@ -228,7 +228,7 @@ func TestPagesShowLossesFailuresAndMissedTargets(t *testing.T) {
 	dir := t.TempDir()
 	readme, page := filepath.Join(dir, "README.md"), filepath.Join(dir, "docs/PERFORMANCE.md")
 	old := []byte("head\n" + beginMarker + "stale\n" + endMarker + "tail\n")
-	if err := errors.Join(saved.save(dir+"/results.json"), replaceFile(readme, old), replaceFile(page, old)); err != nil {
+	if err := errors.Join(saved.save(dir+"/results.json"), replaceFile(readme, old), replaceFile(page, old), replaceFile(filepath.Join(dir, methodPage), old)); err != nil {
 		t.Fatal(err)
 	}
 	r, err := loadResults(dir + "/results.json")
@@ -248,7 +248,8 @@ func TestPagesShowLossesFailuresAndMissedTargets(t *testing.T) {
 			"| 50.0 (from memory) | 100 (from disk) |", "drave wins 2, ties 1 and loses 4.", "head\n" + beginMarker, endMarker + "tail\n"},
 		page: {"| 5.00 | 300 (saturated) |  | saturated, not compared |",
 			"| Peak resident memory, GB | 2.00 | 1.00 | 2.00× (2.00–2.00) | Kafka |", "| Produce, MB/s | 9.00 | 10.0 | 0.90× (0.90–0.90) | Kafka |",
-			"broker 2 has exited.", "head\n" + beginMarker, endMarker + "tail\n"},
+			"head\n" + beginMarker, endMarker + "tail\n"},
+		filepath.Join(dir, methodPage): {"broker 2 has exited."},
 		// Half the throughput is left of the centre at 650, and 0.3 times the CPU time is right of it.
 		filepath.Join(dir, publishedChart): {`<circle cx="583" cy="120" r="4" fill="#d1570f"/>`, `<circle cx="766" cy="80" r="4" fill="#0969da"/>`},
 		"report": {"| 0.90× (0.90–0.90) | at least 1.1× Kafka | **missed** |", "| at most 0.55× Kafka | met |", "| at most 270,000 | not measured |",
@@ -268,7 +269,7 @@ func TestPagesShowLossesFailuresAndMissedTargets(t *testing.T) {
 
 func TestAPartialRunReplacesOnlyItsOwnRows(t *testing.T) {
 	dir, empty := t.TempDir(), []byte(beginMarker+endMarker)
-	if err := errors.Join(replaceFile(dir+"/README.md", empty), replaceFile(dir+"/docs/PERFORMANCE.md", empty)); err != nil {
+	if err := errors.Join(replaceFile(dir+"/README.md", empty), replaceFile(dir+"/docs/PERFORMANCE.md", empty), replaceFile(filepath.Join(dir, methodPage), empty)); err != nil {
 		t.Fatal(err)
 	}
 	for i, names := range [][]string{{"tls", "replay"}, {"tls"}, {"tls"}} {

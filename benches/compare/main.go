@@ -1,5 +1,5 @@
 // Compare measures drave, Apache Kafka and an earlier drave in alternating rounds on one machine.
-// docs/PERFORMANCE.md explains the method, and rows.go lists the loads.
+// README.md explains the method, and rows.go lists the loads.
 package main
 
 import (

@@ -1,4 +1,4 @@
-// Turns results into the generated parts of docs/PERFORMANCE.md and README.md.
+// Turns results into the generated parts of docs/PERFORMANCE.md, README.md and this folder's README.
 
 package main
 
@@ -17,6 +17,7 @@ const (
 	endMarker        = "<!-- end of results -->\n"
 	publishedResults = "docs/performance.json"
 	publishedChart   = "docs/performance.svg"
+	methodPage       = "benches/compare/README.md"
 )
 
 // publish merges the results into the published results, and rewrites the pages.
@@ -39,7 +40,8 @@ func (r *results) publish(repository string) error {
 // pages returns the text of each published file with its generated part replaced.
 func (r *results) pages(repository string) (map[string]string, error) {
 	pages := map[string]string{filepath.Join(repository, publishedChart): chart(mainOf(r.comparisons()))}
-	for name, generated := range map[string]string{"README.md": r.readme(), "docs/PERFORMANCE.md": r.page()} {
+	figures, loads := r.figuresAndLoads()
+	for name, generated := range map[string]string{"README.md": r.readme(), "docs/PERFORMANCE.md": figures, methodPage: loads} {
 		path := filepath.Join(repository, name)
 		text, err := os.ReadFile(path)
 		if err != nil {
@@ -142,8 +144,8 @@ func (r *results) readme() string {
 	return table(lines) + paragraph(text)
 }
 
-// page shows all comparisons with Kafka, and describes their runs and their loads.
-func (r *results) page() string {
+// figuresAndLoads returns all comparisons with Kafka and their runs, and a description of their loads.
+func (r *results) figuresAndLoads() (string, string) {
 	all, lines, loads := r.comparisons(), [][]string{comparisonHeader}, ""
 	for _, row := range rows {
 		ofRow := slices.DeleteFunc(slices.Clone(all), func(c comparison) bool { return c.row != row.name })
@@ -158,5 +160,5 @@ func (r *results) page() string {
 		loads += strings.ReplaceAll(strings.TrimSpace(item), "\n", "\n  ") + "\n"
 	}
 	return "![The main ratios of the table below](" + filepath.Base(publishedChart) + ")\n\n" + table(lines) +
-		"### Runs\n\n" + r.environment() + "### Loads\n\n" + loads + "\n"
+		"### Runs\n\n" + r.environment(), loads + "\n"
 }

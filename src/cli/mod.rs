@@ -25,7 +25,7 @@ use drave_cli::{
     user,
 };
 
-/// A replicated log service that speaks Kafka's protocol.
+/// An event streaming broker that speaks Kafka's protocol.
 #[derive(Parser)]
 #[command(
     name = "drave",

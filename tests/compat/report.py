@@ -10,6 +10,12 @@ from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 DOCUMENT = HERE.parent.parent / "docs/COMPATIBILITY.md"
+CASES_HEAD = """# Cases
+
+`make compat` generates this page and the [results](../../docs/COMPATIBILITY.md).
+A client that is not listed for a case lacks the feature. *Refused* marks a request that must fail.
+
+"""
 
 Client = namedtuple("Client", "title toolchain manifest package")
 CLIENTS = {
@@ -180,7 +186,7 @@ class Tables:
             if clients := self.clients(case):
                 rows.setdefault(clients, []).append(text + " (refused)" * is_refusal)
         tested = [client for client in self.seen if any(client in clients for clients in rows)]
-        lines = [f"### {title}", "", textwrap.fill(f"Tested with {titles(tested)}.", 100, break_on_hyphens=False), ""]
+        lines = [f"## {title}", "", textwrap.fill(f"Tested with {titles(tested)}.", 100, break_on_hyphens=False), ""]
         lines += ["| Cases | Clients |", "| --- | --- |"]
         for clients, texts in rows.items():
             others = [client for client in tested if client not in clients]
@@ -192,10 +198,10 @@ class Tables:
         """The number of commands that ran, and their tools."""
         ran = [tool for case, tool, _ in cases if self.clients(case)]
         text = (
-            f"The output of [{len(ran)} commands](../tests/compat/tools) is compared with Kafka's, apart from ids, times and "
+            f"The output of [{len(ran)} commands](tools) is compared with Kafka's, apart from ids, times and "
             f"the wording of errors. They use {', '.join(dict.fromkeys(ran))}."
         )
-        return f"### {title}\n\n{textwrap.fill(text, 100)}"
+        return f"## {title}\n\n{textwrap.fill(text, 100)}"
 
     def write(self):
         versions = "\n".join(f"| {CLIENTS[client].title} | {version(CLIENTS[client])} |" for client in self.seen)
@@ -203,8 +209,9 @@ class Tables:
         failed = "\n".join(self.failures(200)) or "None."
         *libraries, tools = sections()
         tables = "\n".join([*(self.section(*section) for section in libraries), self.tools(*tools)])
+        (HERE / "CASES.md").write_text(CASES_HEAD + tables + "\n")
         template = (HERE / "COMPATIBILITY.template").read_text()
-        fields = {"VERSIONS": versions, "TABLES": tables, "DIFFERENCES": notes or "None.", "FAILED": failed}
+        fields = {"VERSIONS": versions, "DIFFERENCES": notes or "None.", "FAILED": failed}
         fields |= {"AS_KAFKA": self.with_verdict("as Kafka"), "NOT_TRIED": self.with_verdict("not tried")}
-        fields["KAFKA_SUITE"] = runpy.run_path(str(HERE.parent / "kafka-suite/expectations.py"))["section"]()
+        fields["KAFKA_SUITE"] = runpy.run_path(str(HERE.parent / "kafka-suite/expectations.py"))["section"]().rstrip()
         DOCUMENT.write_text(re.sub(r"@(\w+)@\n", lambda field: fields[field[1]] + "\n", template))

@@ -154,8 +154,8 @@ def problems(selected: list[tuple[str, str]], results: list[Result]) -> Iterator
 
 def update_document() -> None:
     document = HERE.parent.parent / "docs/COMPATIBILITY.md"
-    before, rest = document.read_text().split(expectations.HEADING)
-    document.write_text(before + expectations.section() + rest[rest.index("\n## "):])
+    before, _ = document.read_text().split(expectations.HEADING)
+    document.write_text(before + expectations.section())
 
 
 def main() -> None:

@@ -133,14 +133,16 @@ fn the_first_deployment_step_uses_the_path_that_make_writes() {
     let (step, _) = steps.split_once("\n2. ").unwrap();
     let spans = || step.split('`').skip(1).step_by(2);
     let target = spans().find_map(|it| it.strip_prefix("make "));
-    let path = spans().find(|it| it.ends_with("/drave")).expect("a path");
+    // The destination depends on the user.
+    let paths = spans().filter(|it| it.ends_with("/drave"));
+    let paths: Vec<&str> = paths.map(|it| it.trim_start_matches('~')).collect();
     let mut make = Command::new("make");
     make.args(["--dry-run", target.expect("a make target")]);
     make.env_remove("DESTDIR").env_remove("MAKEFLAGS");
     let output = make.current_dir(ROOT).output().unwrap();
     let recipe = String::from_utf8_lossy(&output.stdout);
     assert!(
-        output.status.success() && recipe.contains(&format!(" -o {path} ")),
-        "make does not write {path}: {output:?}"
+        output.status.success() && paths.iter().any(|it| recipe.contains(*it)),
+        "make writes none of {paths:?}: {output:?}"
     );
 }

@@ -12,7 +12,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use drave::SERIES;
-use drave::config::{Class, Config, KAFKA_SETTINGS, SETTINGS, USERS_REMEDY};
+use drave::config::{Class, Config, KAFKA_SETTINGS, SETTINGS};
 use drave::topic_configs::{Support, TOPIC_CONFIGS};
 use drave_client::{
     Cluster, Consumer, ConsumerConfig, EARLIEST, Producer, ProducerConfig, list_offsets, records,
@@ -169,9 +169,31 @@ fn replace(text: &str, name: &str, table: &str) -> String {
     format!("{}{table}{}", &text[..from], &text[to..])
 }
 
+/// The sections of the manual, each with the key of its first setting.
+const SETTING_SECTIONS: &[(&str, &str)] = &[
+    ("node_id", "Broker id and listeners"),
+    ("ssl.keystore.location", "TLS"),
+    ("sasl.enabled.mechanisms", "SASL, ACLs and audit log"),
+    ("peer_listen", "Inter-broker connections"),
+    ("http_listen", "HTTP, schema registry and console"),
+    ("peers", "Cluster and storage"),
+    ("auto.create.topics.enable", "Topics and coordinators"),
+    ("socket.request.max.bytes", "Client connections and memory"),
+    ("peer_dead_after_ms", "Replicas, balancer and log cleaner"),
+    ("group.initial.rebalance.delay.ms", "Groups"),
+    ("offsets.retention.minutes", "Offsets and transactions"),
+    ("remote.log.storage.url", "Tiered storage and backup"),
+    ("mirror.secrets.dir", "Mirrors and logging"),
+];
+
 fn settings_table() -> String {
-    let mut table = "| key | default | meaning |\n| --- | --- | --- |\n".to_owned();
+    let mut table = String::new();
+    let mut sections = SETTING_SECTIONS.iter().peekable();
     for setting in SETTINGS {
+        if let Some((_, heading)) = sections.next_if(|it| it.0 == setting.key) {
+            table += &format!("\n### {heading}\n\n");
+            table += "| key | default | meaning |\n| --- | --- | --- |\n";
+        }
         let default = setting.value(&Config::default());
         let default = if default.is_empty() {
             String::new()
@@ -181,27 +203,31 @@ fn settings_table() -> String {
         let help = setting.help.trim();
         table += &format!("| `{}` | {default} | {help} |\n", setting.key);
     }
+    assert_eq!(sections.next(), None, "no setting begins this section");
     table
 }
 
+/// Omits the remedies for unsupported settings, because `drave config check` prints them.
 fn kafka_settings_table() -> String {
-    let mut table = "| class | settings | notes |\n| --- | --- | --- |\n".to_owned();
+    let mut table = "| settings | treatment |\n| --- | --- |\n".to_owned();
+    let mut refused: Vec<String> = Vec::new();
+    let mut ignored: Vec<String> = Vec::new();
     for row in KAFKA_SETTINGS {
-        let (class, notes) = match row.class {
-            Class::Renamed(key) => ("honoured", format!("as `{key}`")),
-            Class::Checked(notes) => ("honoured", notes.to_owned()),
-            Class::Irrelevant(notes) => ("irrelevant", notes.to_owned()),
-            Class::Ignored(notes) => ("unsupported: warning", notes.to_owned()),
-            Class::Refused(notes) => ("unsupported: error", notes.to_owned()),
-            Class::Users => ("unsupported: error", USERS_REMEDY.to_owned()),
-        };
         let names = row.patterns.split_whitespace().map(|pattern| {
             let name = pattern.split_once('=').map_or(pattern, |(name, _)| name);
             format!("`{name}`")
         });
         let names = names.collect::<Vec<_>>().join(", ");
-        table += &format!("| {class} | {names} | {notes} |\n");
+        match row.class {
+            Class::Renamed(key) => table += &format!("| {names} | Read as `{key}` |\n"),
+            Class::Checked(notes) => table += &format!("| {names} | {notes} |\n"),
+            Class::Refused(_) | Class::Users => refused.push(names),
+            Class::Ignored(_) => ignored.push(names),
+            Class::Irrelevant(_) => {}
+        }
     }
+    table += &format!("| {} | Refused |\n", refused.join(", "));
+    table += &format!("| {} | Ignored with a warning |\n", ignored.join(", "));
     table
 }
 

@@ -27,7 +27,7 @@ pub enum Class {
 }
 
 /// The remedy for [`Class::Users`].
-pub const USERS_REMEDY: &str = "users are not read from JAAS configurations or variables. \
+pub(crate) const USERS_REMEDY: &str = "users are not read from JAAS configurations or variables. \
     Remove the setting, set sasl.admin.password.file, and create the users with `drave user add`";
 
 /// The class of the settings that load and configure Kafka's tiered storage plugins.

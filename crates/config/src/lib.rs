@@ -49,9 +49,7 @@ mod value_type;
 pub use self::assignors::ConsumerAssignors;
 pub use self::convert::convert;
 pub use self::group_ranges::{GROUP_RANGES, NO_MAX, Range, SESSIONS_AND_HEARTBEATS};
-pub use self::kafka_settings::{
-    Class, KAFKA_SETTINGS, KafkaSettings, USERS_REMEDY, is_kafka_setting,
-};
+pub use self::kafka_settings::{Class, KAFKA_SETTINGS, KafkaSettings, is_kafka_setting};
 pub use self::overrides::Overrides;
 pub use self::report::ConfigError;
 pub use self::setting::Setting;

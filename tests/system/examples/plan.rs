@@ -25,7 +25,7 @@ use Expect::{Prints, Refuses, Skip, Then};
 #[rustfmt::skip]
 const PLAN: &[(&str, Expect)] = &[
     // Builds, benchmarks, and commands that need stopped or additional brokers.
-    ("make", Skip), ("cargo", Skip), ("benches/compare/run", Skip), ("drave bench", Skip),
+    ("make", Skip), ("export PATH", Skip), ("cargo", Skip), ("benches/compare/run", Skip), ("drave bench", Skip),
     ("drave server", Skip), ("drave config", Skip), ("drave up", Skip), ("drave down", Skip),
     ("drave recover", Skip), ("drave cluster add-voter", Skip), ("drave cluster remove", Skip),
     ("drave cluster drain", Skip), ("drave cluster unregister", Skip), ("drave remote restore", Skip),

@@ -1,7 +1,7 @@
 //! drave's private extensions of Kafka's protocol: tagged fields and config resource types.
 //!
-//! This file assigns all numbers, and docs/PROTOCOL.md lists them. The tags are far above those
-//! that Kafka may add, and other clients ignore them. Each submodule encodes one field.
+//! This file assigns all numbers. The tags are far above those that Kafka may add, and other
+//! clients ignore them. Each submodule encodes one field.
 
 pub mod cleaning_status;
 pub mod erasure_status;
@@ -85,21 +85,3 @@ pub const REMOTE: i8 = 102;
 /// A JSON message about a [`MIRROR`] or about [`REMOTE`] storage, in the resources of the
 /// IncrementalAlterConfigs request and of the DescribeConfigs request and response.
 pub const RESOURCE_MESSAGE: i32 = 7_298;
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn the_manual_lists_every_tag() {
-        let manual = include_str!("../../../../docs/PROTOCOL.md");
-        let tags = include_str!("mod.rs").lines().filter_map(|line| {
-            let (_, value) = line.strip_prefix("pub const ")?.split_once(": i32 = ")?;
-            Some(value.replace(['_', ';'], ""))
-        });
-        let tags: Vec<String> = tags.collect();
-        let rows = manual.lines().filter(|line| line.contains(" | 72"));
-        assert_eq!(rows.count(), tags.len());
-        for tag in tags {
-            assert!(manual.contains(&format!("| {tag} |")), "{tag}");
-        }
-    }
-}
