@@ -21,6 +21,7 @@ mod concurrent_configs;
 mod conditional_append;
 mod configuration;
 mod console;
+mod console_records;
 mod console_views;
 mod consumer_groups;
 mod coordinators;

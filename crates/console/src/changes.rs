@@ -13,7 +13,7 @@ use drave_admin::inspect::configs::Owner;
 use drave_admin::inspect::json_fields::JsonFields;
 use drave_admin::inspect::reassignment_progress;
 use drave_admin::inspect::start_position::StartPosition;
-use drave_admin::operate::group_offsets::{GroupOffsets, Selection, To};
+use drave_admin::operate::group_offsets::{GroupOffsets, Offsets, Selection, To};
 use drave_admin::operate::reassignments::Placements;
 use drave_admin::operate::{configs, group_pause, reassignments, records, topics};
 use drave_base::limits::{CONSOLE_CHANGE_BYTES_MAX, ENVELOPE_BYTES_MAX};
@@ -25,7 +25,8 @@ use serde_json::{Value, json};
 
 use super::Console;
 use super::api::{ApiResult, UncachedJson};
-use super::error::{ApiError, PathParams};
+use super::encoding::{self, Subjects};
+use super::error::{ApiError, PathParams, QueryParams};
 
 pub(crate) fn routes() -> Router<Console> {
     Router::new()
@@ -211,9 +212,11 @@ async fn write_record(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
     PathParams(topic): PathParams<String>,
-    Body(record): Body<JsonFields>,
+    QueryParams(subjects): QueryParams<Subjects>,
+    Body(mut record): Body<JsonFields>,
 ) -> ApiResult<Value> {
     console.check(ConsoleChange::Produce)?;
+    encoding::encode(&console, &caller, subjects, &mut record).await?;
     // The record and its request overhead must fit in one inter-broker envelope.
     if record.bytes() > ENVELOPE_BYTES_MAX - ENVELOPE_BYTES_MAX / 8 {
         return Err(ApiError {
@@ -235,7 +238,10 @@ struct Reset {
     /// `TOPIC` or `TOPIC:0,2`; by default, all topics with committed offsets.
     topic: Option<String>,
     /// The position, in the syntax of `drave consume --from`.
-    to: String,
+    to: Option<String>,
+    /// Replaces `to` and `topic`, to commit the result of a dry run although the logs have grown.
+    #[serde(default)]
+    offsets: Offsets,
     #[serde(default)]
     dry_run: bool,
 }
@@ -247,13 +253,23 @@ async fn reset_offsets(
     Body(wanted): Body<Reset>,
 ) -> ApiResult<Value> {
     console.check(ConsoleChange::Offsets)?;
-    let start: StartPosition = wanted.to.parse().map_err(ApiError::bad)?;
+    let is_exact = !wanted.offsets.is_empty() && !wanted.offsets.values().any(BTreeMap::is_empty);
+    let to = match wanted.to {
+        Some(to) if wanted.offsets.is_empty() => {
+            To::Start(to.parse::<StartPosition>().map_err(ApiError::bad)?)
+        }
+        None if is_exact && wanted.topic.is_none() => To::Offsets(wanted.offsets),
+        _ => {
+            let reason = "specify either `to` with an optional `topic`, or only `offsets`";
+            return Err(ApiError::bad(reason));
+        }
+    };
     let cluster = console.cluster(&caller);
     let group = GroupOffsets::find(&cluster, &name).await?;
     group.check_idle().map_err(ApiError::conflict)?;
     let selected = wanted.topic.as_deref().map(str::parse::<Selection>);
     let selected = selected.transpose().map_err(ApiError::bad)?;
-    if selected.is_none() && group.before.is_empty() {
+    if !is_exact && selected.is_none() && group.before.is_empty() {
         return Err(ApiError {
             status: StatusCode::NOT_FOUND,
             reason: format!(
@@ -261,9 +277,7 @@ async fn reset_offsets(
             ),
         });
     }
-    let plan = group
-        .plan(&cluster, selected.as_slice(), &To::Start(start))
-        .await?;
+    let plan = group.plan(&cluster, selected.as_slice(), &to).await?;
     if !wanted.dry_run {
         group.set(&cluster, &plan).await?;
     }

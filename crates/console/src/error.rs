@@ -29,6 +29,21 @@ impl ApiError {
         }
     }
 
+    /// Maps the failure of a request to a schema registry.
+    pub(crate) fn of_registry(error: anyhow::Error) -> ApiError {
+        let status = drave_registry_client::ApiError::of(&error).map(|it| it.status.as_u16());
+        let status = match status {
+            Some(403) => StatusCode::FORBIDDEN,
+            Some(404) => StatusCode::NOT_FOUND,
+            _ if drave_registry_client::is_outage(&error) => StatusCode::SERVICE_UNAVAILABLE,
+            _ => StatusCode::BAD_REQUEST,
+        };
+        ApiError {
+            status,
+            reason: format!("{error:#}"),
+        }
+    }
+
     pub(crate) fn lacks_acl(acl: &str) -> ApiError {
         ApiError {
             status: StatusCode::FORBIDDEN,

@@ -11,7 +11,9 @@
 mod api;
 mod changes;
 mod cursor;
+mod encoding;
 mod error;
+mod export;
 mod expression;
 mod filter;
 #[cfg(test)]
@@ -59,7 +61,7 @@ struct Console {
     cache: Arc<ResponseCache>,
     older: OlderBrokers,
     forged: Arc<RejectedRequests>,
-    /// Limits the number of concurrent record searches and schema diffs.
+    /// Limits the number of concurrent record searches, encodings and schema diffs.
     searches: Arc<Semaphore>,
     /// The registry of `console.schema.registry.url`, if that is set.
     external_schemas: Schemas,

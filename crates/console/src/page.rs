@@ -34,7 +34,7 @@ macro_rules! file {
     };
 }
 
-static FILES: [File; 20] = [
+static FILES: [File; 24] = [
     file!("/", "index.html", "text/html"),
     file!("/console/style.css", "style.css", "text/css"),
     file!("/console/main.js", "main.js", "text/javascript"),
@@ -44,6 +44,10 @@ static FILES: [File; 20] = [
     file!("/console/cluster.js", "cluster.js", "text/javascript"),
     file!("/console/topics.js", "topics.js", "text/javascript"),
     file!("/console/records.js", "records.js", "text/javascript"),
+    file!("/console/export.js", "export.js", "text/javascript"),
+    file!("/console/produce.js", "produce.js", "text/javascript"),
+    file!("/console/reset.js", "reset.js", "text/javascript"),
+    file!("/console/time.js", "time.js", "text/javascript"),
     file!("/console/groups.js", "groups.js", "text/javascript"),
     file!("/console/lag.js", "lag.js", "text/javascript"),
     file!("/console/mirrors.js", "mirrors.js", "text/javascript"),

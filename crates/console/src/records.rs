@@ -125,14 +125,13 @@ pub(crate) async fn find(
     })
 }
 
-/// Reads one record, truncated to the response limit.
-pub(crate) async fn one(
+/// Fetches once from an offset. Returns `None` if the offset is beyond the log.
+pub(crate) async fn fetch_at(
     cluster: &Cluster,
-    schemas: &Schemas,
     topic: &str,
     partition: i32,
     offset: i64,
-) -> Result<Option<RecordView>, ApiError> {
+) -> Result<Option<Fetched>, ApiError> {
     let offsets = BTreeMap::from([(partition, offset)]);
     let mut consumer = Consumer::start(cluster.clone(), topic, &offsets, config()).await?;
     let mut fetched = timeout(TIME, consumer.next()).await;
@@ -150,9 +149,28 @@ pub(crate) async fn one(
             "offset {offset} of {topic}-{partition}"
         )));
     };
-    drop(consumer);
+    Ok(Some(fetched?))
+}
+
+pub(crate) fn missing(topic: &str, partition: i32, offset: i64) -> ApiError {
+    ApiError::not_found(format!(
+        "{topic}-{partition} has no record at offset {offset}"
+    ))
+}
+
+/// Reads one record, truncated to the response limit.
+pub(crate) async fn one(
+    cluster: &Cluster,
+    schemas: &Schemas,
+    topic: &str,
+    partition: i32,
+    offset: i64,
+) -> Result<Option<RecordView>, ApiError> {
+    let Some(fetched) = fetch_at(cluster, topic, partition, offset).await? else {
+        return Ok(None);
+    };
     let mut found = None;
-    for batch in fetched?.batches.iter().filter(|batch| !batch.is_control()) {
+    for batch in fetched.batches.iter().filter(|batch| !batch.is_control()) {
         let mut records = drave_client::records(batch)?.into_iter();
         if let Some(record) = records.find(|record| record.offset == offset) {
             let show = || {

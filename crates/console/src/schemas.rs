@@ -42,7 +42,7 @@ pub(crate) fn parser(broker: &Broker) -> Parse {
     })
 }
 
-fn limits(config: &Config) -> DecoderLimits {
+pub(crate) fn limits(config: &Config) -> DecoderLimits {
     DecoderLimits {
         record_bytes: CONSOLE_RECORD_BYTES_MAX,
         schemas: CONSOLE_SCHEMAS_MAX,

@@ -226,6 +226,11 @@ impl Decoder {
         Decoder { parse, ..self }
     }
 
+    /// The client of the decoder's registry.
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
     /// Decodes a key or value, given its schema id header. Returns `None` if it names no schema.
     /// Decoding runs on the calling thread, and can take milliseconds.
     pub async fn decode(&self, header: Option<&[u8]>, bytes: &[u8]) -> Option<Decoded> {

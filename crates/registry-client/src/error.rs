@@ -83,7 +83,7 @@ pub(crate) struct NoResponse(pub(crate) String);
 pub(crate) struct TooLarge(pub(crate) usize);
 
 /// Whether any other request would probably have failed too.
-pub(crate) fn is_outage(error: &anyhow::Error) -> bool {
+pub fn is_outage(error: &anyhow::Error) -> bool {
     let status = ApiError::of(error).map(|it| it.status.as_u16());
     error.is::<NoResponse>() || matches!(status, Some(300..=399 | 401 | 429 | 500..))
 }

@@ -21,7 +21,7 @@ pub use self::client::{Client, Deleted, Deletion};
 pub use self::decoder::{
     Decoded, Decoder, DecoderLimits, Framed, KEY_HEADER, Parse, Problem, VALUE_HEADER,
 };
-pub use self::error::{ApiError, optional};
+pub use self::error::{ApiError, is_outage, optional};
 pub use self::http_transport::{HttpTransport, basic_authorization};
 pub use self::model::{COMPATIBILITY_LEVEL, Config, Definition, Reference, Verdict, Version};
 pub use self::transport::Transport;

@@ -44,7 +44,7 @@ impl Client {
     }
 
     /// Returns the direct and indirect references, each after those that it refers to.
-    pub(crate) async fn imports(
+    pub async fn imports(
         &self,
         references: &[Reference],
         references_max: usize,

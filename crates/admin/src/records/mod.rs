@@ -27,6 +27,21 @@ struct RecordAt<'a> {
     record: drave_client::RecordRef<'a>,
 }
 
+/// Appends a record as a line of `drave consume --output json`.
+pub fn push_json_line(
+    output: &mut Vec<u8>,
+    topic: &str,
+    partition: i32,
+    record: drave_client::RecordRef<'_>,
+) {
+    let at = RecordAt {
+        topic,
+        partition,
+        record,
+    };
+    json_line::push_line(output, &at);
+}
+
 /// Appends a decimal number. Faster than `write!`.
 fn push_number(output: &mut Vec<u8>, number: i64) {
     serde_json::to_writer(output, &number).expect("a vector accepts all bytes");

@@ -34,6 +34,11 @@ pub(super) async fn state(
     let shared = console.shared(&caller, CachedQuery::Cluster, load);
     let mut response = Value::clone(&*shared.await?);
     response["user"] = json!(caller.is_known.then_some(&*caller.principal));
+    // The overview requests the mirrors only if there are any, and if no denial would be logged.
+    let may_describe =
+        (console.permissions(&caller)).allows(Operation::Describe, Resource::Cluster);
+    let mirrors = console.broker.metadata.image().mirrors.by_name.len();
+    response["mirrors"] = json!(may_describe.then_some(mirrors));
     Ok(UncachedJson(response))
 }
 

@@ -1,16 +1,19 @@
 //! API endpoints for groups and their lag.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
 use axum::extract::{Extension, State};
 use drave_admin::inspect::groups::group_lag::{self, GroupLag};
 use drave_admin::inspect::groups::of_topic::{TopicGroup, select};
+use drave_admin::inspect::groups::waiting::Waiting;
 use drave_admin::inspect::groups::{self, GroupLine};
 use drave_auth::authorizer::{Permissions, Resource};
 use drave_broker::broker::Broker;
 use drave_broker::lag::{self, Position};
 use drave_http::http_server::Caller;
 use drave_metadata::state::acls::Operation;
+use drave_metadata::state::group_configs::{PAUSED, is_on};
 use drave_partition::lag::Unread;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -24,6 +27,8 @@ use crate::{Console, history, lag_history};
 
 /// Maximum number of groups that the overview plots.
 const PLOTTED_MAX: usize = 5;
+/// Maximum number of partitions in the summary of a share group's waiting records.
+const WAITING_PARTITIONS_MAX: usize = 20;
 
 #[derive(Serialize)]
 struct LaggingGroup<'a> {
@@ -164,6 +169,7 @@ pub(super) async fn describe(
         response["lag"] = json!(lines().filter_map(|it| it.lag).fold(0, add_lag));
         response["expired"] = json!(lines().filter_map(|it| it.expired).fold(0, add_lag));
         response["lag_seconds"] = json!(lines().filter_map(|it| it.lag_seconds).reduce(f64::max));
+        response["waiting"] = waiting_summary(&read);
         Ok(response)
     };
     let shared = console.shared(&caller, CachedQuery::Group(group.clone()), load);
@@ -172,6 +178,31 @@ pub(super) async fn describe(
         "offsets",
         "topic",
     )))
+}
+
+/// Sums the waiting records of all partitions, whichever page is requested. Lists the partitions
+/// whose keys block the most records.
+fn waiting_summary(read: &GroupLag) -> Value {
+    let lines = read.offsets.iter();
+    let mut all = Vec::from_iter(lines.filter_map(|line| Some((line, line.waiting.as_ref()?))));
+    if all.is_empty() {
+        return Value::Null;
+    }
+    all.sort_by_key(|(_, it)| {
+        let blocked = it.blocking_key.as_ref().map(|key| key.records);
+        Reverse((blocked, it.limit_reached, it.backoff, it.timestamp))
+    });
+    let sum = |count: fn(&Waiting) -> i64| all.iter().map(|it| count(it.1)).fold(0, add_lag);
+    let first = all.iter().take(WAITING_PARTITIONS_MAX);
+    let partitions = Vec::from_iter(first.map(|it| it.0));
+    json!({
+        "backoff": sum(|it| it.backoff),
+        "key": sum(|it| it.key),
+        "timestamp": sum(|it| it.timestamp),
+        "at_limit": sum(|it| i64::from(it.limit_reached)),
+        "all": all.len(),
+        "partitions": partitions,
+    })
 }
 
 /// Treats negative lag as 0, because a group may have committed an offset beyond the log end.
@@ -235,10 +266,30 @@ pub(super) async fn furthest_behind(
         });
         let first = seen.into_iter().take(PLOTTED_MAX);
         let groups: Vec<Arc<str>> = first.map(|(group, _)| group).collect();
-        Ok(lag_chart(&console.broker, &groups).await)
+        let mut chart = lag_chart(&console.broker, &groups).await;
+        add_pauses(&console, &caller, rows_of(&mut chart, "groups")).await;
+        Ok(chart)
     };
     let shared = console.shared(&caller, CachedQuery::Lag, load);
     shared.await.map(UncachedJson)
+}
+
+/// Adds `paused` and `pause_ignored`, as in the list of groups. Only a coordinator knows whether a
+/// pause is ignored, so the groups are listed if one of them is paused.
+async fn add_pauses(console: &Console, caller: &Caller, rows: &mut [Value]) {
+    let image = console.broker.metadata.image();
+    let is_paused = |row: &Value| is_on(&image, row["group"].as_str().unwrap_or_default(), PAUSED);
+    let mut ignored: Vec<GroupLine> = Vec::new();
+    let has_paused = rows.iter().any(is_paused);
+    if has_paused && let Ok(listed) = groups::list(&console.cluster(caller)).await {
+        ignored.extend(listed.lines.into_iter().filter(|it| it.pause_ignored));
+    }
+    for row in rows {
+        let paused = is_paused(row);
+        let is_ignored = ignored.iter().any(|it| row["group"] == it.group);
+        row["paused"] = json!(paused);
+        row["pause_ignored"] = json!(is_ignored);
+    }
 }
 
 async fn lag_chart(broker: &Broker, groups: &[Arc<str>]) -> Value {

@@ -37,6 +37,7 @@ pub(crate) fn routes() -> Router<Console> {
         .route("/api/v1/topics/{topic}/holds", get(topics::holds))
         .route("/api/v1/topics/{topic}/records", get(topics::find_records))
         .route("/api/v1/topics/{topic}/groups", get(groups::of_topic))
+        .route("/api/v1/topics/{topic}/export", get(topics::export_records))
         .route(RECORD, get(topics::one_record))
         .route("/api/v1/topics/{topic}/subjects", get(subjects::of_topic))
         .route("/api/v1/subjects", get(subjects::list))

@@ -7,7 +7,6 @@ use std::fmt::{self, Write};
 use std::time::Duration;
 
 use axum::extract::{Extension, State};
-use axum::http::StatusCode;
 use drave_auth::authorizer::Resource;
 use drave_base::limits::CONSOLE_SCHEMA_BYTES_MAX;
 use drave_http::http_server::Caller;
@@ -40,20 +39,6 @@ const CONCURRENT_READS: usize = 20;
 /// Time limit for reading the latest versions of one page of subjects.
 const LATEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-fn api_error(error: anyhow::Error) -> ApiError {
-    let status = drave_registry_client::ApiError::of(&error).map(|it| it.status.as_u16());
-    let status = match status {
-        Some(403) => StatusCode::FORBIDDEN,
-        Some(404) => StatusCode::NOT_FOUND,
-        Some(500..) => StatusCode::SERVICE_UNAVAILABLE,
-        _ => StatusCode::BAD_REQUEST,
-    };
-    ApiError {
-        status,
-        reason: format!("{error:#}"),
-    }
-}
-
 /// Returns one page of the subjects that the caller may describe, in the order of their names.
 pub(super) async fn list(
     State(console): State<Console>,
@@ -63,7 +48,7 @@ pub(super) async fn list(
     let client = schema_registry::client(&console.broker, &caller, LISTENER);
     let load = async {
         let names = client.subjects_unpaginated().await;
-        names.map(Value::from).map_err(api_error)
+        names.map(Value::from).map_err(ApiError::of_registry)
     };
     let shared = console.shared(&caller, CachedQuery::Subjects, load).await?;
     let names = shared.as_array().map_or(&[][..], Vec::as_slice);
@@ -134,9 +119,12 @@ pub(super) async fn describe(
 ) -> ApiResult<Value> {
     let client = schema_registry::client(&console.broker, &caller, LISTENER);
     let numbers = client.versions(&subject, Deleted::Hidden).await;
-    let mut numbers = numbers.map_err(api_error)?;
+    let mut numbers = numbers.map_err(ApiError::of_registry)?;
     numbers.reverse();
-    let config = client.effective_config(&subject).await.map_err(api_error)?;
+    let config = client
+        .effective_config(&subject)
+        .await
+        .map_err(ApiError::of_registry)?;
     let mut rows = Vec::new();
     let shown = page.range(numbers.len());
     for start in shown.clone().step_by(CONCURRENT_READS) {
@@ -146,7 +134,7 @@ pub(super) async fn describe(
         }
         for read in join_all(reads).await {
             // A version may have been deleted in the meantime.
-            if let Some(version) = optional(read).map_err(api_error)? {
+            if let Some(version) = optional(read).map_err(ApiError::of_registry)? {
                 let previous = numbers.partition_point(|it| *it >= version.version);
                 let mut row = version_row(&version);
                 row["previous"] = json!(numbers.get(previous));
@@ -183,7 +171,7 @@ pub(super) async fn version(
     let client = schema_registry::client(&console.broker, &caller, LISTENER);
     // Soft-deleted versions are included, because a reference can name one.
     let version = client.version(&subject, Some(number), Deleted::Shown).await;
-    let version = version.map_err(api_error)?;
+    let version = version.map_err(ApiError::of_registry)?;
     let mut response = version_row(&version);
     response["references"] = json!(version.definition.references);
     response["schema"] = Value::from(block_in_place(|| indented(&version.definition, bytes_max)));
@@ -210,7 +198,10 @@ pub(super) async fn diff(
         client.version(&subject, Some(from), Deleted::Shown),
         client.version(&subject, Some(to), Deleted::Shown),
     );
-    let (old, new) = (old.map_err(api_error)?, new.map_err(api_error)?);
+    let (old, new) = (
+        old.map_err(ApiError::of_registry)?,
+        new.map_err(ApiError::of_registry)?,
+    );
     let bytes_max = parsed_bytes_max(&console.broker.config);
     let mut response = block_in_place(|| {
         let [before, after] = [&old, &new].map(|it| indented(&it.definition, bytes_max));

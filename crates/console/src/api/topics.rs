@@ -1,15 +1,20 @@
 //! API endpoints for topics, partitions and records.
 
 use axum::extract::{Extension, State};
+use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
+use axum::response::{IntoResponse, Response};
 use drave_admin::inspect::configs::{self, Owner, Source};
 use drave_admin::inspect::topics::{self, PartitionLine, TopicLine};
 use drave_admin::inspect::{holds, sizes};
+use drave_auth::authorizer::Resource;
 use drave_http::http_server::Caller;
+use drave_metadata::state::acls::Operation;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{ApiResult, UncachedJson, remote};
 use crate::error::{ApiError, PathParams, QueryParams};
+use crate::export::{self, ExportParams};
 use crate::paging::{Page, rows_of};
 use crate::record_view::RecordView;
 use crate::records::{self, SearchParams};
@@ -131,6 +136,10 @@ pub(super) async fn holds(
     Extension(caller): Extension<Caller>,
     PathParams(topic): PathParams<String>,
 ) -> ApiResult<Value> {
+    // Without this check, every broker would log a denial at each refresh of the topic's page.
+    if !(console.permissions(&caller)).allows(Operation::Describe, Resource::Cluster) {
+        return Err(ApiError::lacks_acl("describe on the cluster"));
+    }
     let listed = holds::list(&console.cluster(&caller), Some(&[&topic])).await?;
     let lacks = listed.check_complete().err().map(|it| it.to_string());
     Ok(UncachedJson(
@@ -152,6 +161,21 @@ pub(super) async fn find_records(
         .map(UncachedJson)
 }
 
+pub(super) async fn export_records(
+    State(console): State<Console>,
+    Extension(caller): Extension<Caller>,
+    PathParams(topic): PathParams<String>,
+    QueryParams(wanted): QueryParams<ExportParams>,
+) -> Result<Response, ApiError> {
+    let _permit = console.searches.acquire().await;
+    let lines = export::lines(&console.cluster(&caller), &topic, &wanted).await?;
+    let headers = [
+        (CONTENT_TYPE, "application/x-ndjson"),
+        (CACHE_CONTROL, "no-store"),
+    ];
+    Ok((headers, lines).into_response())
+}
+
 pub(super) async fn one_record(
     State(console): State<Console>,
     Extension(caller): Extension<Caller>,
@@ -161,10 +185,6 @@ pub(super) async fn one_record(
     let cluster = console.cluster(&caller);
     let schemas = console.schemas(&caller);
     let found = records::one(&cluster, &schemas, &topic, partition, offset).await?;
-    let none = || {
-        ApiError::not_found(format!(
-            "{topic}-{partition} has no record at offset {offset}"
-        ))
-    };
+    let none = || records::missing(&topic, partition, offset);
     found.map(UncachedJson).ok_or_else(none)
 }

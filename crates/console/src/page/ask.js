@@ -3,41 +3,45 @@
 
 import { useEffect, useRef, useState } from './vendor/preact.js';
 
-/**
- * What `/api/v1/PATH` answers.
- * @param {string} path
- * @param {Record<string, string | number | boolean | undefined>} [parameters] those that are empty are left out
- * @param {AbortSignal} [signal]
- */
-export async function ask(path, parameters = {}, signal) {
+/** Sends a request to `/api/v1/PATH` without its empty parameters. Returns the body, or throws the API's error. */
+async function send(path, parameters, options) {
   const url = new URL(`/api/v1/${path}`, location.origin);
   for (const [name, value] of Object.entries(parameters)) {
     if (value !== undefined && value !== '') url.searchParams.set(name, String(value));
   }
-  return answerOf(await fetch(url, { signal }));
+  const response = await fetch(url, options);
+  const text = await response.text();
+  if (response.ok) return text;
+  let reason;
+  try {
+    reason = JSON.parse(text).error;
+  } catch {
+    reason = text.trim();
+  }
+  throw new Error(reason || `the broker returned HTTP status ${response.status}`, { cause: response.status });
+}
+
+export const askText = (path, parameters) => send(path, parameters, {});
+
+/**
+ * Returns the JSON of a GET request.
+ * @param {string} path
+ * @param {Record<string, string | number | boolean | undefined>} [parameters]
+ * @param {AbortSignal} [signal]
+ */
+export async function ask(path, parameters = {}, signal) {
+  return JSON.parse(await send(path, parameters, { signal }));
 }
 
 /**
- * Has `/api/v1/PATH` change something.
+ * Sends a change request.
  * @param {'POST' | 'PATCH' | 'DELETE'} method
  * @param {string} path
  * @param {object} [body]
  */
-export async function change(method, path, body) {
+export async function change(method, path, body, parameters = {}) {
   const sent = body && { headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) };
-  return answerOf(await fetch(new URL(`/api/v1/${path}`, location.origin), { method, ...sent }));
-}
-
-async function answerOf(response) {
-  const text = await response.text();
-  let answer;
-  try {
-    answer = JSON.parse(text);
-  } catch {
-    answer = { error: text.trim() };
-  }
-  if (!response.ok) throw new Error(answer.error || `the broker returned HTTP status ${response.status}`);
-  return answer;
+  return JSON.parse(await send(path, parameters, { method, ...sent }));
 }
 
 /**
@@ -46,7 +50,7 @@ async function answerOf(response) {
  * @param {string} path
  * @param {Record<string, string | number | boolean | undefined>} [parameters]
  * @param {number} [seconds]
- * @returns {{ answer?: any, error?: string, again: () => Promise<void> }}
+ * @returns {{ answer?: any, error?: string, isForbidden?: boolean, again: () => Promise<void> }}
  */
 export function useAnswer(path, parameters = {}, seconds = 5) {
   const asked = JSON.stringify([path, parameters]);
@@ -64,7 +68,7 @@ export function useAnswer(path, parameters = {}, seconds = 5) {
         } catch (error) {
           if (stop.signal.aborted) return;
           const reason = error instanceof TypeError ? 'the broker is not responding' : error.message;
-          setKnown((before) => ({ ...(before.path === path ? before : { path }), error: reason }));
+          setKnown((before) => ({ ...(before.path === path ? before : { path }), error: reason, isForbidden: error.cause === 403 }));
         }
       }
       if (!stop.signal.aborted) timer = setTimeout(again, seconds * 1000);

@@ -22,17 +22,19 @@ export const Field = ({ label, ...rest }) => html`<label>${label}<input autocomp
 export const typed = (text) => (text === '' ? undefined : Number(text));
 
 /**
- * A form behind its title. `send` gets what was typed, and returns what to say when it is done.
+ * A form behind its title. `send` gets the fields. If it returns a message, the form is cleared.
+ * `after` follows the button.
  */
-export function Change({ title, button, danger = false, send, children }) {
+export function Change({ title, button, danger = false, send, after, children }) {
   const [state, setState] = useState({});
   const submit = async (event) => {
     event.preventDefault();
+    if (state.busy) return;
     const form = event.target;
     setState({ busy: true });
     try {
-      const said = await send(Object.fromEntries(new FormData(form)));
-      form.reset();
+      const said = await send(Object.fromEntries(new FormData(form, event.submitter)));
+      if (said) form.reset();
       setState({ said });
     } catch (error) {
       setState({ problem: error.message });
@@ -42,7 +44,8 @@ export function Change({ title, button, danger = false, send, children }) {
     <summary>${title}</summary>
     <form class="search" onSubmit=${submit}>
       ${children}
-      <button class=${danger ? 'danger' : ''} disabled=${state.busy}>${button}</button>
+      <button class=${danger ? 'danger' : ''} aria-disabled=${state.busy}>${button}</button>
+      ${after}
     </form>
     <${Problem} text=${state.problem} />
     <p class="quiet" role="status">${state.said}</p>

@@ -4,8 +4,10 @@
 import { change, useAnswer } from './ask.js';
 import { Change, Field, allows } from './change.js';
 import { FurthestBehind } from './lag.js';
-import { Plot, Problem, Sentence, Table, address, bytes, counted, moment, number, rate } from './parts.js';
+import { MirrorProblems } from './mirrors.js';
+import { Plot, Problem, Sentence, Table, address, bytes, counted, number, rate } from './parts.js';
 import { Settings } from './settings.js';
+import { moment } from './time.js';
 import { html, useMemo } from './vendor/preact.js';
 
 const STATES = { up: 'up', down: 'down', no_answer: 'no response' };
@@ -128,6 +130,7 @@ export function Overview({ known }) {
       ${reasons.length > 0 && html`<${Sentences} title=${HEALTH[answer.health]} all=${reasons} />`}
       ${steps.length > 0 && html`<${Sentences} title="Next steps" all=${steps} />`}
     </section>`}
+    ${answer.mirrors > 0 && html`<${MirrorProblems} />`}
     <ul class="facts">
       <${Fact} value=${`${up} of ${cluster.brokers.length}`} of="brokers up" bad=${up < cluster.brokers.length} />
       <${Fact} value=${number(cluster.topics)} of=${cluster.topics === 1 ? 'topic' : 'topics'} />

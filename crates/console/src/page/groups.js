@@ -2,16 +2,16 @@
 // The group list, and one group's offsets, lag and rebalances.
 
 import { change, useAnswer } from './ask.js';
-import { Change, Field, allows } from './change.js';
+import { Change, allows } from './change.js';
 import { GroupLag } from './lag.js';
-import { Finder, List, Pages, Problem, Table, address, counted, figure, number, paged, seconds } from './parts.js';
+import { Finder, List, Pages, Problem, Table, address, counted, figure, flag, groupLink, number, paged, seconds } from './parts.js';
+import { Reset } from './reset.js';
+import { moment } from './time.js';
 import { html } from './vendor/preact.js';
 
-const state = (it) => (it.paused ? `${it.state} (${it.pause_ignored ? 'pause ignored' : 'paused'})` : it.state);
-
 const groups = [
-  { title: 'Group', sort: 'group', cell: (it) => html`<a href=${address(['groups', it.group])}>${it.group}</a>` },
-  { title: 'State', sort: 'state', cell: state },
+  { title: 'Group', sort: 'group', cell: groupLink },
+  { title: 'State', sort: 'state', cell: (it) => it.state },
   { title: 'Members', kind: 'number', cell: (it) => figure(it.members) },
   { title: 'Lag (records)', sort: 'lag', kind: 'number', cell: (it) => number(it.lag) },
   { title: 'Lag (time)', sort: 'lag_seconds', kind: 'number', cell: (it) => seconds(it.lag_seconds) },
@@ -44,7 +44,7 @@ const offsets = [
   { title: 'End offset', sort: 'end', kind: 'number', cell: (it) => number(it.end) },
   { title: 'Lag (records)', sort: 'lag', kind: 'number', cell: (it) => number(it.lag) },
   { title: 'Lag (time)', sort: 'lag_seconds', kind: 'number', cell: (it) => seconds(it.lag_seconds) },
-  { title: 'Expired unread', sort: 'expired', kind: 'number', cell: (it) => number(it.expired) },
+  { title: 'Expired unread', sort: 'expired', kind: 'number', cell: (it) => flag(it.expired) },
   { title: 'Consumer', cell: (it) => (it.owner ? `${it.owner.client_id} at ${it.owner.host}` : 'none') },
   { title: 'Last fetch', sort: 'fetched_seconds_ago', kind: 'number', cell: (it) => (it.fetched_seconds_ago === null ? '–' : `${seconds(it.fetched_seconds_ago)} ago`) },
 ];
@@ -52,36 +52,31 @@ const offsets = [
 const blocking = (it) => html`${it.key === null ? 'The key' : html`<code>${it.key}</code>`} at offset ${it.offset} blocks ${counted(it.records, 'record')}`;
 
 const waiting = [
-  { title: 'Topic', cell: (it) => it.topic },
-  { title: 'Partition', kind: 'number', cell: (it) => it.partition },
+  { title: 'Partition', cell: (it) => `${it.topic}-${it.partition}` },
+  { title: 'Blocking key', kind: 'long', cell: (it) => (it.waiting.blocking_key ? blocking(it.waiting.blocking_key) : '–') },
   { title: 'For backoff', kind: 'number', cell: (it) => number(it.waiting.backoff) },
   { title: 'For key', kind: 'number', cell: (it) => number(it.waiting.key) },
   { title: 'For timestamp', kind: 'number', cell: (it) => number(it.waiting.timestamp) },
-  { title: 'Blocking key', kind: 'long', cell: (it) => (it.waiting.blocking_key ? blocking(it.waiting.blocking_key) : '–') },
-  { title: 'Limit', cell: (it) => (it.waiting.limit_reached ? 'Reached: later records are delayed' : '–') },
+  { title: 'Limit', cell: (it) => (it.waiting.limit_reached ? html`<b class="bad">reached</b>` : '–') },
 ];
+
+const Waiting = ({ of }) => html`<h2>Waiting records</h2>
+  <ul class="facts">
+    ${['backoff', 'key', 'timestamp'].map((reason) => html`<li><b>${number(of[reason])}</b> for ${reason}</li>`)}
+  </ul>
+  ${of.at_limit > 0 && html`<${Problem} text=${`The limit of waiting records is reached in ${counted(of.at_limit, 'partition')}, so later records are delayed.`} />`}
+  <${Table} label="Waiting records" columns=${waiting} rows=${of.partitions} />
+  ${of.all > of.partitions.length && html`<p class="quiet">Not shown: ${counted(of.all - of.partitions.length, 'more partition')}.</p>`}`;
 
 const member = (it) => html`<span title=${it.member_id}>${it.instance_id ?? it.client_id ?? it.member_id} at ${it.host}</span>`;
 
 const rebalances = [
-  { title: 'Time (UTC)', cell: (it) => new Date(it.at_ms).toISOString().slice(0, 19).replace('T', ' ') },
+  { title: 'Time', cell: (it) => moment(it.at_ms) },
   { title: 'Reason', cell: (it) => it.reason },
   { title: 'Member', kind: 'long', cell: (it) => (it.member_id ? member(it) : '–') },
   { title: 'Epoch', kind: 'number', cell: (it) => it.epoch },
   { title: 'Client reason', kind: 'long', cell: (it) => it.client_reason ?? '–' },
 ];
-
-function Reset({ name, again }) {
-  const reset = async ({ to, topic }) => {
-    const { offsets } = await change('POST', `groups/${encodeURIComponent(name)}/offsets`, { to, topic: topic || undefined });
-    again();
-    return `Reset the offsets of ${counted(offsets.length, 'partition')}.`;
-  };
-  return html`<${Change} title="Reset offsets" button="Reset" send=${reset}>
-    <${Field} label="To (beginning, end, offset or time)" name="to" required placeholder="2026-12-17T18:00:00Z" />
-    <${Field} label="Topic" name="topic" placeholder="all" />
-  <//>`;
-}
 
 function pauseFact({ cannot_pause, draining }) {
   if (cannot_pause) return html`<li><b>Pause ignored</b> because ${cannot_pause}</li>`;
@@ -115,6 +110,7 @@ export function Group({ route, known }) {
         ${answer.expired > 0 && html`<li><b class="bad">${counted(answer.expired, 'record')}</b> expired unread</li>`}
       </ul>
       <${GroupLag} name=${name} />
+      ${answer.waiting && html`<${Waiting} of=${answer.waiting} />`}
       <div class="head">
         <h2>Partitions</h2>
         <${Finder} route=${route} label="Find a topic" />
@@ -122,9 +118,6 @@ export function Group({ route, known }) {
       <${Table} label="Offsets by partition" columns=${offsets} rows=${answer.offsets} route=${route}
         empty=${answer.all ? 'No matching topics.' : 'The group has no committed offsets.'} />
       <${Pages} route=${route} found=${answer.found} />
-      ${answer.offsets.some((it) => it.waiting) &&
-      html`<h2>Waiting records</h2>
-        <${Table} label="Waiting records" columns=${waiting} rows=${answer.offsets.filter((it) => it.waiting)} />`}
       ${answer.rebalances &&
       html`<h2>Latest rebalances</h2>
         <${Table} label="Latest rebalances" columns=${rebalances} rows=${answer.rebalances} empty="The current coordinator has no record of a rebalance." />`}

@@ -2,7 +2,7 @@
 // Consumer lag over the last 15 minutes.
 
 import { useAnswer } from './ask.js';
-import { Plot, Table, address, brief, number, seconds } from './parts.js';
+import { Plot, Table, brief, groupLink, number, seconds } from './parts.js';
 import { html } from './vendor/preact.js';
 
 function LagPlots({ groups }) {
@@ -31,7 +31,7 @@ function trend({ samples }) {
 }
 
 const columns = [
-  { title: 'Group', cell: (it) => html`<a href=${address(['groups', it.group])}>${it.group}</a>` },
+  { title: 'Group', cell: groupLink },
   { title: 'Lag (records)', kind: 'number', cell: (it) => number(it.samples.at(-1).lag) },
   { title: 'Lag (time)', kind: 'number', cell: (it) => seconds(it.samples.at(-1).lag_seconds) },
   { title: 'Change (last minute)', cell: trend },

@@ -7,7 +7,7 @@ import { html } from './vendor/preact.js';
 
 const mirrors = [
   { title: 'Mirror', cell: (it) => it.name },
-  { title: 'State', cell: (it) => it.state },
+  { title: 'State', cell: (it) => (it.state === 'failing' ? html`<b class="bad">failing</b>` : it.state) },
   { title: 'Source', cell: (it) => it.settings.bootstrap },
   { title: 'Topics', kind: 'number', cell: (it) => number(it.topics) },
   { title: 'Lag (records)', kind: 'number', cell: (it) => number(it.lag_records) },
@@ -29,6 +29,20 @@ const topics = [
   { title: 'Lag (time)', sort: 'lag_seconds', kind: 'number', cell: (it) => seconds(it.lag_seconds) },
 ];
 
+/** For the overview: the first problem of each mirror. */
+export function MirrorProblems() {
+  const { answer, error } = useAnswer('mirrors', { per_page: 1 });
+  if (error) return html`<${Problem} text=${`The state of the mirrors is unknown: ${error}`} />`;
+  return answer?.mirrors.map(
+    ({ name, state, problems }) =>
+      problems.length > 0 &&
+      html`<p class="problem">
+        <a href="#/mirrors">Mirror ${name} is ${state}</a>: <${Sentence} text=${problems[0]} />
+        ${problems.length > 1 && ` (${counted(problems.length - 1, 'more problem')})`}
+      </p>`,
+  );
+}
+
 export function Mirrors({ route }) {
   const { answer, error } = useAnswer('mirrors', paged(route));
   const empty = html`<${Sentence} text=${'No mirrors. `drave mirror create` copies topics from another cluster.'} />`;
@@ -37,7 +51,7 @@ export function Mirrors({ route }) {
     <${Problem} text=${error} />
     ${answer && html`<${Table} label="Mirrors" columns=${mirrors} rows=${answer.mirrors} empty=${empty} />`}
     ${answer?.mirrors.flatMap(({ name, problems }) => problems.map((text) => html`<p class="problem"><b>${name}</b>: <${Sentence} text=${text} /></p>`))}
-    ${answer?.mirrors.map(({ name, account }) => account?.length > 0 && html`<${Account} label=${`Lost and repeated records of ${name}`} rows=${account} />`)}
+    ${answer?.mirrors.map(({ name, state, account }) => account && (account.length > 0 || state === 'promoted') && html`<${Account} label=${`Lost and repeated records of ${name}`} rows=${account} />`)}
     ${answer?.all > 0 &&
     html`
       <div class="head">

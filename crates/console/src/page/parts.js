@@ -1,6 +1,7 @@
 // @ts-check
 // Shared components: number formats, links, tables and charts.
 
+import { moment, zone } from './time.js';
 import { html, useEffect, useRef, useState } from './vendor/preact.js';
 
 const count = new Intl.NumberFormat('en');
@@ -48,16 +49,6 @@ export function seconds(value) {
   return value < 172800 ? `${Math.round(value / 3600)} h` : `${Math.round(value / 86400)} days`;
 }
 
-/** A time of a record, where the browser is. */
-export function moment(ms) {
-  if (!(ms >= 0 && ms < 8.64e15)) return '–';
-  const at = new Date(ms);
-  const two = (part) => String(part).padStart(2, '0');
-  const day = `${at.getFullYear()}-${two(at.getMonth() + 1)}-${two(at.getDate())}`;
-  const time = [at.getHours(), at.getMinutes(), at.getSeconds()].map(two).join(':');
-  return `${day} ${time}.${String(at.getMilliseconds()).padStart(3, '0')}`;
-}
-
 /** The address of a view. Names of topics and groups may have any letter. */
 export function address(path, query = {}) {
   const kept = Object.entries(query).filter(([, value]) => value !== undefined && value !== '' && value !== false);
@@ -94,7 +85,7 @@ export function Table({ label, columns, rows, route, empty = 'None.' }) {
       <tbody>
         ${rows.map(
           (row) => html`<tr>
-            ${columns.map((column) => html`<td class=${column.kind}>${column.cell(row)}</td>`)}
+            ${columns.map((column) => html`<td class=${column.kind}>${column.kind ? column.cell(row) : html`<div>${column.cell(row)}</div>`}</td>`)}
           </tr>`,
         )}
       </tbody>
@@ -212,7 +203,7 @@ export function Plot({ title, times, lines, show }) {
           { ...axis, size: 24, space: 70, values: clock },
           { ...axis, size: 64, space: 32, values: (_, all) => all.map(show) },
         ],
-        series: [{ label: 'Time', value: (_, at) => (at ? moment(at * 1000).slice(11, 19) : 'latest') }, ...series],
+        series: [{ label: `Time (${zone()})`, value: (_, at) => (at ? moment(at * 1000).slice(11, 19) : 'latest') }, ...series],
       },
       data,
       place.current,
@@ -238,17 +229,25 @@ export function Plot({ title, times, lines, show }) {
   </figure>`;
 }
 
+/** Highlights a count that should be 0. */
+export const flag = (value) => (value > 0 ? html`<b class="bad">${number(value)}</b>` : number(value));
+
+/** A link to a group, with a mark if the group is paused. */
+export const groupLink = (it) => html`<a href=${address(['groups', it.group])}>${it.group}</a>
+  ${it.paused && html`${' '}<span class="outcome">${it.pause_ignored ? 'pause ignored' : 'paused'}</span>`}`;
+
 const accountColumns = [
   { title: 'Topic', cell: (it) => it.topic ?? '*' },
   { title: 'Group', cell: (it) => it.group ?? '–' },
-  { title: 'Lost', kind: 'number', cell: (it) => number(it.lost) },
+  { title: 'Lost', kind: 'number', cell: (it) => flag(it.lost) },
   { title: 'Repeated', kind: 'number', cell: (it) => number(it.repeated) },
-  { title: 'Unknown', cell: (it) => (it.unknown ? 'yes' : 'no') },
+  { title: 'Unknown', cell: (it) => (it.unknown ? html`<b class="bad">yes</b>` : 'no') },
   { title: 'Cause', cell: (it) => it.cause },
 ];
 
 // The records that a restore or a cutover loses or repeats.
 export function Account({ label, rows }) {
   return html`<h2>${label}</h2>
+    ${rows.some((it) => it.unknown) && html`<p class="problem">Some counts are unknown, so more records can be affected.</p>`}
     <${Table} label=${label} columns=${accountColumns} rows=${rows} empty="No records are lost or repeated." />`;
 }

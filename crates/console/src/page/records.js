@@ -1,10 +1,13 @@
 // @ts-check
 // The records view: browses, searches and tails a topic.
 
-import { ask, change } from './ask.js';
-import { Change, Field, allows, typed } from './change.js';
-import { Problem, address, bytes, counted, moment, number } from './parts.js';
-import { html, useEffect, useRef, useState } from './vendor/preact.js';
+import { ask } from './ask.js';
+import { allows } from './change.js';
+import { Copy, save, storedLines } from './export.js';
+import { Problem, address, bytes, counted, number } from './parts.js';
+import { NewRecord } from './produce.js';
+import { moment, withZone } from './time.js';
+import { html, useEffect, useLayoutEffect, useRef, useState } from './vendor/preact.js';
 
 const SHOWN_MAX = 1000;
 
@@ -44,14 +47,6 @@ function indented(content) {
   return lines;
 }
 
-/** What people type is their own time, and the address of a view is for everybody. */
-function place(typed) {
-  const day = /^(\d{4}-\d\d-\d\d)(?:[ T](\d\d:\d\d(?::\d\d(?:\.\d+)?)?))?$/.exec(typed.trim());
-  if (!day) return typed.trim();
-  const at = new Date(`${day[1]}T${day[2] ?? '00:00'}`);
-  return Number.isNaN(at.getTime()) ? typed.trim() : at.toISOString();
-}
-
 function Value({ content }) {
   if (content === null) return html`<i class="quiet">null</i>`;
   return html`<span class=${isReadable(content) ? '' : 'hex'}>${text(content)}</span>`;
@@ -67,7 +62,12 @@ function Details({ topic, record }) {
     if (!record.cut) return;
     wholeOf(topic, record).then(setWhole, (error) => setProblem(error.message));
   }, []);
-  return html`<dl>
+  const copy = (part) => !whole.cut && whole[part] !== null && html`<${Copy} what=${part} load=${() => text(whole[part])} />`;
+  return html`<p class="quiet copies">
+    <${Copy} what="time" load=${() => moment(record.timestamp)} />${copy('key')}${copy('value')}
+    ${!OUTCOMES[record.transaction] && html`<${Copy} what="record" load=${async () => (await storedLines(topic, [record]))[0]} />`}
+  </p>
+  <dl>
     <dt>Key${bySchema(whole.key_schema)}</dt>
     <dd><pre>${whole.key === null ? 'null' : indented(whole.key)}</pre></dd>
     <dt>Value, ${bytes(whole.value_bytes)}${bySchema(whole.value_schema)}</dt>
@@ -104,45 +104,18 @@ function Row({ topic, record }) {
     </tr>
     ${open &&
     html`<tr>
-      <td colspan="5"><${Details} topic=${topic} record=${record} /></td>
+      <td colspan="5" class="long"><${Details} topic=${topic} record=${record} /></td>
     </tr>`}`;
 }
 
 /** The record by itself, which has what a list leaves out. */
 const wholeOf = (topic, { partition, offset }) => ask(`topics/${encodeURIComponent(topic)}/records/${partition}/${offset}`);
 
-/** As `drave produce --input json` reads it. That refuses a record that is still `cut`, instead of writing a part of it. */
-async function save(topic, records) {
-  const lines = [];
-  for (const shown of records) {
-    const { partition, offset, timestamp, key, value, headers, cut } = shown.cut ? await wholeOf(topic, shown) : shown;
-    lines.push(JSON.stringify({ topic, partition, offset, timestamp, key, value, headers, cut: cut || undefined }));
-  }
-  const link = document.createElement('a');
-  link.href = URL.createObjectURL(new Blob([`${lines.join('\n')}\n`], { type: 'application/x-ndjson' }));
-  link.download = `${topic}.ndjson`;
-  link.click();
-  URL.revokeObjectURL(link.href);
-}
-
 const PLACES = [
   ['newest', 'Newest'],
   ['beginning', 'Beginning'],
   ['end', 'End (live tail)'],
 ];
-
-function NewRecord({ topic }) {
-  const write = async ({ partition, key, value }) => {
-    const record = { partition: typed(partition), key: key === '' ? null : key, value };
-    const written = await change('POST', `topics/${encodeURIComponent(topic)}/records`, record);
-    return `Produced to partition ${written.partition}, offset ${number(written.offset)}.`;
-  };
-  return html`<${Change} title="Produce a record" button="Produce" send=${write}>
-    <${Field} label="Key (optional)" name="key" />
-    <label class="wide">Value<textarea name="value" rows="3"></textarea></label>
-    <${Field} label="Partition" name="partition" type="number" min="0" placeholder="by key" />
-  <//>`;
-}
 
 export function Records({ route, known }) {
   const topic = route.path[1];
@@ -153,6 +126,7 @@ export function Records({ route, known }) {
   // The search that runs; none is an empty one.
   const search = useRef(new AbortController());
   const [isRunning, setRunning] = useState(false);
+  const [isSaving, setSaving] = useState(false);
   const isLive = from === 'end';
 
   const run = async (before, wanted) => {
@@ -192,11 +166,14 @@ export function Records({ route, known }) {
     run(nothing, 50);
     return () => search.current.abort();
   }, [asked]);
+  // The fields follow the URL. A new form would lose the focus.
+  const fields = useRef(null);
+  useLayoutEffect(() => fields.current.reset(), [asked]);
 
   const submit = (event) => {
     event.preventDefault();
     const form = Object.fromEntries(new FormData(event.target));
-    const start = place(form.place) || form.from;
+    const start = withZone(form.place) || form.from;
     const next = address(route.path, { ...form, from: start === 'newest' ? '' : start, place: '' });
     if (next === location.hash) run({ records: [], searched: 0 }, 50);
     else location.hash = next;
@@ -204,6 +181,12 @@ export function Records({ route, known }) {
   const isNamed = PLACES.some(([name]) => name === from);
   // Saving an aborted record would let `drave produce` turn it into a committed one.
   const saved = found.records.filter((it) => !OUTCOMES[it.transaction]);
+  const download = async () => {
+    if (isSaving) return;
+    setSaving(true);
+    await save(topic, saved).catch((error) => setProblem(`No records were saved: ${error.message}. Search again, and then save.`));
+    setSaving(false);
+  };
   const outcomes = Object.keys(OUTCOMES).filter((outcome) => found.records.some((it) => it.transaction === outcome));
   const all = found.searched + (found.left ?? 0);
   const field = (name, label, current) => html`<label>${label}<input name=${name} defaultValue=${current} autocomplete="off" /></label>`;
@@ -211,14 +194,14 @@ export function Records({ route, known }) {
     <div class="head">
       <h1><a href=${address(['topics', topic])}>${topic}</a> records</h1>
     </div>
-    <form key=${asked} class="search" onSubmit=${submit}>
+    <form ref=${fields} class="search" onSubmit=${submit}>
       <label>From
         <select name="from" onChange=${(event) => (event.target.form.elements.place.value = '')}>
-          ${PLACES.map(([name, label]) => html`<option value=${name} selected=${name === from}>${label}</option>`)}
+          ${PLACES.map(([name, label]) => html`<option value=${name} defaultSelected=${name === from}>${label}</option>`)}
         </select>
       </label>
       <label>or offset or time
-        <input name="place" defaultValue=${isNamed ? '' : from} placeholder="1200, 15m, 2026-12-17T18:00" autocomplete="off" />
+        <input name="place" defaultValue=${isNamed ? '' : from} placeholder="1200, 15m, 2026-12-17 18:00" autocomplete="off" />
       </label>
       <label>Partition<input name="partition" defaultValue=${partition} inputmode="numeric" pattern="[0-9]*" placeholder="all" /></label>
       ${field('key', 'Key contains', key)} ${field('value', 'Value contains', value)} ${field('header', 'Header contains', header)}
@@ -230,10 +213,8 @@ export function Records({ route, known }) {
     <p class="status" aria-live="polite">
       ${isRunning && html`<span class="busy"></span>`}
       Searched ${number(found.searched)} of ${number(all)}, ${number(found.records.length)} found.
-      ${isRunning && html`<button class="plain" onClick=${stop}>Stop</button>`}
-      ${!isRunning && !found.done && html`<button class="plain" onClick=${() => run(found, 50)}>Load more</button>`}
-      ${saved.length > 0 &&
-      html`<button class="plain" onClick=${() => save(topic, saved).catch((error) => setProblem(error.message))}>Save ${counted(saved.length, 'record')}</button>`}
+      ${(isRunning || !found.done) && html`<button class="plain" onClick=${isRunning ? stop : () => run(found, 50)}>${isRunning ? 'Stop' : 'Load more'}</button>`}
+      ${saved.length > 0 && html`<button class="plain" onClick=${download}>${isSaving ? 'Saving…' : `Save ${counted(saved.length, 'record')}`}</button>`}
     </p>
     <${Problem} text=${found.unavailable && `Skipped partitions without a leader: ${found.unavailable.map((it) => `${topic}-${it}`).join(', ')}`} />
     ${isRunning && found.isStalled && html`<p class="quiet">Waiting for records. If the topic is tiered, see <a href="#/remote">Remote storage</a>.</p>`}

@@ -4,13 +4,12 @@
 import { change, useAnswer } from './ask.js';
 import { Change, Field, allows, typed } from './change.js';
 import { TopicGroups } from './groups.js';
-import { List, Pages, Problem, Table, address, bytes, counted, figure, number, paged } from './parts.js';
+import { List, Pages, Problem, Table, address, bytes, counted, figure, flag, number, paged } from './parts.js';
 import { MODES } from './remote.js';
 import { TopicSubjects } from './schemas.js';
 import { Settings } from './settings.js';
+import { moment } from './time.js';
 import { html, useRef } from './vendor/preact.js';
-
-const flag = (value) => (value > 0 ? html`<b class="bad">${number(value)}</b>` : '0');
 
 const size = (title, field) => ({ title, sort: field, kind: 'number', cell: (it) => bytes(it[field]) });
 const sizes = (hasBucket) => (hasBucket ? [size('Local size', 'bytes'), size('Remote size', 'remote_bytes')] : [size('Size', 'bytes')]);
@@ -92,7 +91,7 @@ function TopicChanges({ name, known, again }) {
 
 function holdStatus(it) {
   if (it.holder === 'mirror') return 'until the promotion';
-  if (it.holder === 'restore') return it.until_ms ? `until ${new Date(it.until_ms).toISOString()}` : 'the restore is running';
+  if (it.holder === 'restore') return it.until_ms ? `until ${moment(it.until_ms)}` : 'the restore is running';
   if (it.unavailable > 0) return html`<b class="bad">the coordinator is unavailable</b>`;
   if (it.without_offset > 0) return html`<b class="bad">no offset in ${it.without_offset} of ${counted(it.partitions, 'partition')}</b>`;
   return 'until consumed';
@@ -105,19 +104,22 @@ const holds = [
 ];
 
 function RetentionHolds({ path, alter }) {
-  const { answer, error, again } = useAnswer(`${path}/holds`, {}, 10);
-  if (!answer?.holds.length) return null;
+  const { answer, error, isForbidden, again } = useAnswer(`${path}/holds`, {}, 10);
+  const [rows, problem] = [answer?.holds ?? [], error || answer?.lacks];
+  if (isForbidden || (rows.length === 0 && !problem)) return null;
   const end = async () => {
     await alter({ 'drave.retention.hold': null });
     again();
     return 'The hold has ended.';
   };
   return html`<h2>Retention holds</h2>
-    <${Problem} text=${error || answer.lacks} />
-    <${Table} label="Retention holds" columns=${holds} rows=${answer.holds} />
+    <${Problem} text=${problem} />
+    <${Table} label="Retention holds" columns=${holds} rows=${rows} empty="Unknown." />
     ${alter &&
-    answer.holds.some((it) => it.until_ms) &&
-    html`<${Change} title="End the hold of the restore" button="Delete expired records" danger send=${end} />`}`;
+    rows.some((it) => it.until_ms) &&
+    html`<${Change} title="End the hold of the restore" button="Delete expired records" danger send=${end}>
+      <span class="line">Retention then deletes the records that have expired by their original timestamps, even if they are unread.</span>
+    <//>`}`;
 }
 
 const RATE_WINDOW_MS = 60_000;
