@@ -3,21 +3,17 @@
 import assert from 'node:assert/strict';
 import { execFileSync, spawn } from 'node:child_process';
 import { readFileSync } from 'node:fs';
-import { createRequire } from 'node:module';
-import { chromium } from 'playwright-core';
+import { browser, cell, hostile, look, open, outcome, problems, row, until } from './browser.js';
 
-const { DRAVE, PORT, SHOTS, CHROMIUM, DATA, SOURCE } = process.env;
+const { DRAVE, PORT, DATA, SOURCE } = process.env;
 const bootstrap = ['--bootstrap', `127.0.0.1:${PORT}`];
 const site = `http://localhost:${Number(PORT) + 2}/`;
 /** The console of the mirror's source, which is read-only and enforces ACLs. */
 const sourceSite = `http://localhost:${Number(SOURCE.split(':')[1]) + 2}/`;
-const axe = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');
 
 const drave = (arguments_, input = '') =>
   execFileSync(DRAVE, [...arguments_, ...bootstrap], { input, encoding: 'utf8', stdio: ['pipe', 'pipe', 'ignore'] });
 
-// What others write has to stay text.
-const hostile = '<img src=x onerror="document.title=1">';
 drave(['topic', 'create', 'orders', '--partitions', '6']);
 drave(['topic', 'create', 'payments', '--partitions', '1', '--config', 'retention.ms=259200000', '--config', 'retention.bytes=4294967296']);
 const lines = Array.from({ length: 2000 }, (_, at) => `k${at % 50}:{"order":${at},"note":"${at % 500 ? 'ok' : hostile.replaceAll('"', "'") + '.'.repeat(3_000)}"}`);
@@ -43,15 +39,6 @@ drave(['schema', 'register', 'refunds-value', '-'], avro('Refund', [amount]));
 drave(['schema', 'register', 'refunds-value', '-'], avro('Refund', [amount, { name: 'reason', type: 'string', default: hostile }]));
 drave(['schema', 'register', hostile, '-', '--reference', 'Refund=refunds-value:1'], avro('Claim', [{ name: 'refund', type: 'Refund' }]));
 drave(['produce', 'refunds', '--value-subject', 'refunds-value'], '{"amount":7,"reason":"late"}\n');
-
-/** Polls until the condition holds. */
-async function until(what, holds) {
-  const deadline = Date.now() + 60_000;
-  while (!holds()) {
-    assert.ok(Date.now() < deadline, `timed out waiting for ${what}`);
-    await new Promise((wake) => setTimeout(wake, 200));
-  }
-}
 
 /** Produces a record in a transaction, and kills the producer so that the transaction stays open. */
 async function leaveOpen(id, value) {
@@ -83,38 +70,6 @@ const reading = setInterval(() => {
 }, 7_000);
 const reader = spawn(DRAVE, ['consume', 'orders', '--group', 'billing', '--from-beginning', ...bootstrap], { stdio: 'ignore' });
 
-const browser = await chromium.launch({ executablePath: CHROMIUM, args: ['--disable-quic', '--disable-background-networking'] });
-const problems = [];
-let expected = false;
-let passed = 0;
-
-async function open(colorScheme, width) {
-  const context = await browser.newContext({ colorScheme, viewport: { width, height: 800 }, acceptDownloads: true });
-  const page = await context.newPage();
-  page.on('console', (message) => message.type() === 'error' && !expected && problems.push(`${message.text()}: ${message.location().url}`));
-  page.on('pageerror', (error) => problems.push(String(error)));
-  page.on('request', (request) => {
-    const url = request.url();
-    if (!url.startsWith(site) && !url.startsWith(sourceSite) && !/^(data|blob):/.test(url)) problems.push(`asks ${url}`);
-  });
-  return page;
-}
-
-/** Takes a picture, and notes what is in the way of keyboards, screen readers and narrow screens. */
-async function look(page, name) {
-  await page.waitForTimeout(300);
-  await page.screenshot({ path: `${SHOTS}/${name}.png`, fullPage: true });
-  await page.evaluate(axe);
-  const { violations } = await page.evaluate(() => window.axe.run());
-  for (const { id, impact, nodes } of violations) {
-    if (impact === 'serious' || impact === 'critical') problems.push(`${name}: ${id} at ${nodes[0].target}`);
-  }
-  const wider = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth);
-  if (wider > 0) problems.push(`${name}: ${wider} px too wide`);
-  assert.equal(await page.locator('main img').count(), 0);
-  passed += 1;
-}
-
 const VIEWS = {
   overview: ['', 'Consumer lag (records)'],
   topics: ['#/topics', 'payments'],
@@ -127,22 +82,6 @@ const VIEWS = {
   tiers: ['#/topics/history', 'First local offset'],
   broker: ['#/brokers/2', 'Default configs'],
 };
-
-/** Waits for a row of the named table that has a cell with each of these texts. */
-function row(page, table, ...cells) {
-  const rows = page.getByRole('region', { name: table, exact: true }).getByRole('row');
-  return cells.reduce((found, name) => found.filter({ has: page.getByRole('cell', { name, exact: true }) }), rows).waitFor();
-}
-
-/** Waits until a column has this text, in the row that starts with `name`. */
-async function cell(page, table, name, column, text) {
-  const region = page.getByRole('region', { name: table, exact: true });
-  await row(page, table, name);
-  const at = (await region.getByRole('columnheader').allTextContents()).map((it) => it.trim()).indexOf(column);
-  assert.ok(at >= 0, `${table} has no column ${column}`);
-  const line = region.getByRole('row').filter({ has: page.getByRole('cell', { name, exact: true }) });
-  await line.getByRole('cell').nth(at).and(page.getByRole('cell', { name: text, exact: true })).waitFor();
-}
 
 /** The smallest distance, in pixels, between a number and the text of the next column. */
 function gapAfterNumbers() {
@@ -253,7 +192,7 @@ try {
   // Curves need two samples.
   await new Promise((wake) => setTimeout(wake, 26_000));
   for (const [scheme, width] of [['light', 1280], ['dark', 1280], ['light', 390]]) {
-    const page = await open(scheme, width);
+    const page = await open([site, sourceSite], width, { colorScheme: scheme });
     for (const [name, [hash, text]] of Object.entries(VIEWS)) {
       await page.goto(`${site}${hash}`);
       await page.getByText(text).first().waitFor({ timeout: 10_000 });
@@ -267,7 +206,7 @@ try {
     await page.context().close();
   }
 
-  const page = await open('light', 1280);
+  const page = await open([site], 1280);
   // A search finds all four of them, shows them as text, and can be saved.
   await page.goto(`${site}#/topics/orders/records`);
   await page.getByLabel('Value contains').fill('onerror');
@@ -344,11 +283,11 @@ try {
   await page.getByRole('cell', { name: '3600000' }).waitFor();
   await look(page, 'changed');
   // A refusal says why.
-  expected = true;
+  outcome.expectsErrors = true;
   await form('Add partitions', { 'New partition count': '2' }, 'Add');
   await page.getByRole('alert').getByText('already has 2').waitFor();
   await look(page, 'refused');
-  expected = false;
+  outcome.expectsErrors = false;
   const before = problems.length;
   await form('Delete the topic', { 'Type made-here to confirm': 'made-here' }, 'Delete topic and records');
   await page.getByRole('heading', { name: 'Topics' }).waitFor();
@@ -392,7 +331,7 @@ try {
   await page.locator('header .healthy').waitFor({ timeout: 30_000 });
 
   // A name that is not the broker's gets no answer.
-  expected = true;
+  outcome.expectsErrors = true;
   const refused = await page.request.get(`${site}api/v1/cluster`, { headers: { Origin: 'http://elsewhere.example' } });
   assert.equal(refused.status(), 403);
 } finally {
@@ -403,4 +342,4 @@ try {
   await browser.close();
 }
 assert.deepEqual(problems, []);
-console.log(`outcomes: ${passed} passed, 0 failed, 0 skipped`);
+console.log(`outcomes: ${outcome.passed} passed, 0 failed, 0 skipped`);

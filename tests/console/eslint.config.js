@@ -5,7 +5,7 @@ import globals from 'globals';
 export default [
   js.configs.recommended,
   { files: ['page/**'], languageOptions: { globals: globals.browser } },
-  { files: ['browse.js'], languageOptions: { globals: { ...globals.node, ...globals.browser } } },
+  { files: ['*.js'], languageOptions: { globals: { ...globals.node, ...globals.browser } } },
   { rules: { eqeqeq: 'error', 'no-var': 'error', 'prefer-const': 'error' } },
   { ignores: ['page/vendor/**', 'node_modules/**'] },
 ];
