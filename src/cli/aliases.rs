@@ -17,6 +17,8 @@ const OPTIONS: &[(&str, &str, char, &[&str])] = &[
     ("topic trim", "partitions", 'p', &[]),
     ("topic trim", "before-offset", 'o', &["offset"]),
     ("produce", "partition", 'p', &[]),
+    ("produce", "key", 'k', &[]),
+    ("produce", "header", 'H', &[]),
     ("consume", "partition", 'p', &[]),
     ("consume", "from", 'o', &["offset"]),
     ("consume", "max-messages", 'n', &["num"]),

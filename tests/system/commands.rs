@@ -6,6 +6,7 @@ mod everyday;
 mod expect_offset;
 mod first_use;
 mod resets;
+mod until;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};

@@ -154,6 +154,14 @@ impl Consumer {
         unfinished.next().map(|(partition, _)| *partition)
     }
 
+    /// Stops fetching the partitions that have reached their offset in `ends`, or have none there.
+    /// Returns whether no partition and no queued batch is left.
+    pub fn stop_at(&self, ends: &BTreeMap<i32, i64>) -> bool {
+        let mut positions = self.shared.positions.lock().unpoisoned();
+        positions.retain(|index, at| ends.get(index).is_some_and(|end| at.offset < *end));
+        positions.is_empty() && self.queue.is_empty()
+    }
+
     /// Like [`Consumer::next`], to poll several consumers at once.
     pub fn poll_next(
         &mut self,

@@ -90,7 +90,7 @@ impl Printer {
         for batch in fetched.batches.iter().filter(|batch| !batch.is_control()) {
             for record in batch.decompress()?.records() {
                 let record = record?;
-                if record.offset < fetched.from_offset {
+                if !(fetched.from_offset..fetched.next_offset).contains(&record.offset) {
                     continue;
                 }
                 if self.is_finished() {
@@ -134,7 +134,7 @@ impl Printer {
         for batch in fetched.batches.iter().filter(|batch| !batch.is_control()) {
             for record in batch.decompress()?.records() {
                 let record = record?;
-                if record.offset < fetched.from_offset {
+                if !(fetched.from_offset..fetched.next_offset).contains(&record.offset) {
                     continue;
                 }
                 if self.is_finished() {

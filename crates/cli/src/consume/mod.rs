@@ -2,11 +2,12 @@
 
 mod decode_hint;
 mod topic_reader;
+mod until;
 
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{anyhow, ensure};
 use clap::{Args, ValueEnum};
 use drave_admin::records::{
     Columns, Decoding, Escaping, FORMAT_HELP, Format, Parts, Printer, Style,
@@ -26,6 +27,7 @@ use super::waiting::{with_messages, with_timeout};
 use crate::units;
 
 const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
+const INCOMPLETE: &str = "stopped before the end: the output is incomplete";
 
 /// Arguments of `drave consume`.
 #[derive(Args)]
@@ -43,6 +45,13 @@ pub struct ConsumeArgs {
     /// or a time (2026-12-17T18:00:00Z, or 15m for 15 minutes ago)
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true)]
     from: Option<StartPosition>,
+    /// Where to stop in each partition: end, for the log end when the command starts, or before the
+    /// first record at or after a time. Changes the default of --from to beginning
+    #[arg(long, value_name = "WHERE", value_parser = until::parse)]
+    until: Option<StartPosition>,
+    /// The same as --until end
+    #[arg(short, long)]
+    exit_at_end: bool,
     /// Join this consumer group: its members share the partitions, continue at the committed
     /// offsets, and commit their progress
     #[arg(long, value_name = "NAME", conflicts_with = "partition")]
@@ -120,6 +129,9 @@ async fn decoding(args: &ConsumeArgs) -> anyhow::Result<Option<Decoding>> {
 /// Runs `drave consume`.
 pub async fn run(mut args: ConsumeArgs) -> anyhow::Result<()> {
     args.topics.append(&mut args.topic);
+    args.until = args
+        .until
+        .or(args.exit_at_end.then_some(StartPosition::End));
     let decoding = decoding(&args).await?;
     let cluster = args.connect.cluster();
     let mut reader = TopicReader::new(&args, &cluster);
@@ -136,6 +148,7 @@ pub async fn run(mut args: ConsumeArgs) -> anyhow::Result<()> {
     // can be detected immediately.
     let findable = async {
         reader.find_topics(&args.topics).await?;
+        reader.find_ends(&args).await?;
         let found = cluster.retry(cluster.retry_timeout(), || cluster.coordinator(group));
         Ok(found.await.map(drop)?)
     };
@@ -154,6 +167,7 @@ pub async fn run(mut args: ConsumeArgs) -> anyhow::Result<()> {
             let commit = async { Ok(member.commit_with_retry(&reader.offsets).await?) };
             printed.and(with_messages(&cluster, commit).await.map(|_| ()))
         }
+        Ok(false) if args.until.is_some() => Err(anyhow!(INCOMPLETE)),
         joined => joined.map(|_| ()),
     };
     // Leave even after an error, so that the partitions are reassigned now and not after the
@@ -173,6 +187,7 @@ async fn print_records(
 ) -> anyhow::Result<()> {
     let mut printer = printer(args);
     let idle = args.timeout_ms.map(Duration::from_millis);
+    let idle = idle.or(args.until.map(|_| args.connect.timeout));
     let mut idle_since = Instant::now();
     // A program that reads the output expects the bytes, so the hint is only for a terminal.
     let mut may_hint = decoding.is_none() && std::io::stdout().is_terminal();
@@ -180,7 +195,7 @@ async fn print_records(
     let mut commit_at = Instant::now();
     let mut heartbeat = tokio::time::interval(HEARTBEAT_INTERVAL);
     heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    while !printer.is_finished() {
+    while !printer.is_finished() && !reader.stop_at_ends() {
         let idle_end = async {
             match idle {
                 Some(idle) => tokio::time::sleep_until(idle_since + idle).await,
@@ -207,7 +222,8 @@ async fn print_records(
                 }
                 idle_since = Instant::now();
             }
-            _ = heartbeat.tick(), if group.is_some() => {
+            // Retention can move a partition past its end without delivering a record.
+            _ = heartbeat.tick(), if group.is_some() || args.until.is_some() => {
                 let Some((member, name)) = &mut group else { continue };
                 let mut state = member.heartbeat().await?;
                 if state == MemberState::Rebalancing || Instant::now() >= commit_at {
@@ -220,7 +236,10 @@ async fn print_records(
                 if state == MemberState::Rebalancing {
                     tokio::select! {
                         shared = reader.join_group(member, name) => shared?,
-                        () = cancellation.requested() => break,
+                        () = cancellation.requested() => {
+                            ensure!(args.until.is_none(), INCOMPLETE);
+                            break;
+                        }
                     }
                     commit_at = Instant::now();
                     idle_since = Instant::now();
@@ -234,6 +253,10 @@ async fn print_records(
             () = cancellation.requested() => break,
         }
     }
+    ensure!(
+        args.until.is_none() || printer.is_finished() || reader.stop_at_ends(),
+        INCOMPLETE
+    );
     let failures = decoding.map_or(0, |it| it.failures());
     ensure!(
         failures == 0,

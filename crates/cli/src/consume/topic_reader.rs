@@ -9,10 +9,10 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use drave_client::{
     ByTopic, ClientError, Cluster, Consumer, ConsumerConfig, Fetched, GroupMember, LATEST,
-    last_stable_offsets, list_offsets, stable_offsets,
+    list_offsets, stable_offsets,
 };
 
-use super::ConsumeArgs;
+use super::{ConsumeArgs, until};
 use crate::output::{commas, print_message};
 use crate::start_position::StartPosition;
 
@@ -28,13 +28,16 @@ pub(super) struct TopicReader {
     /// Index of the consumer that is polled first. Rotates, so that a busy topic does not block
     /// the others.
     first: usize,
+    /// With `--until`, the first offset of each partition that is not printed.
+    ends: ByTopic<BTreeMap<i32, i64>>,
     /// Next offset of each partition.
     pub(super) offsets: ByTopic<BTreeMap<i32, i64>>,
 }
 
 impl TopicReader {
     pub(super) fn new(args: &ConsumeArgs, cluster: &Cluster) -> TopicReader {
-        let from_beginning = args.from_beginning.then_some(StartPosition::Beginning);
+        let from_beginning =
+            (args.from_beginning || args.until.is_some()).then_some(StartPosition::Beginning);
         TopicReader {
             cluster: cluster.clone(),
             start: args.from.or(from_beginning).unwrap_or(StartPosition::End),
@@ -44,6 +47,7 @@ impl TopicReader {
             },
             consumers: Vec::new(),
             first: 0,
+            ends: BTreeMap::new(),
             offsets: BTreeMap::new(),
         }
     }
@@ -61,7 +65,33 @@ impl TopicReader {
             }
             self.offsets.insert(topic.clone(), offsets);
         }
+        self.find_ends(args).await?;
         self.begin().await
+    }
+
+    /// Resolves `--until`, if it is given.
+    pub(super) async fn find_ends(&mut self, args: &ConsumeArgs) -> anyhow::Result<()> {
+        let Some(position) = args.until else {
+            return Ok(());
+        };
+        until::warn_of_future(position);
+        for topic in &args.topics {
+            let mut ends = position.offsets(&self.cluster, topic).await?;
+            ends.retain(|partition, _| args.partition.is_none_or(|it| it == *partition));
+            if args.committed_only {
+                until::exclude_open_transactions(&self.cluster, topic, &mut ends).await?;
+            }
+            self.ends.insert(topic.clone(), ends);
+        }
+        Ok(())
+    }
+
+    /// Stops reading the partitions that have reached `--until`. Returns whether all have.
+    pub(super) fn stop_at_ends(&mut self) -> bool {
+        let ends = &self.ends;
+        self.consumers
+            .retain(|(topic, it)| !ends.get(topic).is_some_and(|ends| it.stop_at(ends)));
+        !ends.is_empty() && self.consumers.is_empty()
     }
 
     /// Waits until the topics exist: a group assigns no partitions of a missing topic.
@@ -123,7 +153,13 @@ impl TopicReader {
         })
         .await;
         self.first = at + 1;
-        Ok((self.consumers[at].0.clone(), fetched?))
+        let (topic, mut fetched) = (self.consumers[at].0.clone(), fetched?);
+        if let Some(ends) = self.ends.get(&topic) {
+            // A partition without an end was added after the start of the command.
+            let end = ends.get(&fetched.partition).copied().unwrap_or(0);
+            fetched.next_offset = fetched.next_offset.min(end).max(fetched.from_offset);
+        }
+        Ok((topic, fetched))
     }
 
     /// Called after `waited` has passed without a record. Fails if a partition has not been read to
@@ -145,25 +181,16 @@ impl TopicReader {
         )
     }
 
-    /// Warns if an open transaction hides the end of a partition, because committed records may
-    /// follow the transaction's first record.
+    /// Warns if an open transaction hides the end of a partition.
     pub(super) async fn warn_of_open_transactions(&self) {
         if !self.config.read_committed {
             return;
         }
         let check = async {
             for (topic, read) in &self.offsets {
-                let ends = list_offsets(&self.cluster, topic, LATEST).await?;
-                for (partition, stable) in last_stable_offsets(&self.cluster, topic).await? {
-                    let is_hidden = ends.get(&partition).is_some_and(|end| stable < *end);
-                    if is_hidden && read.contains_key(&partition) {
-                        let warning = format!(
-                            "{topic}-{partition} was not read from offset {stable} on, where an \
-                             open transaction begins: see `drave txn list`"
-                        );
-                        print_message("warning", &warning);
-                    }
-                }
+                let mut ends = list_offsets(&self.cluster, topic, LATEST).await?;
+                ends.retain(|partition, _| read.contains_key(partition));
+                until::exclude_open_transactions(&self.cluster, topic, &mut ends).await?;
             }
             Ok::<(), ClientError>(())
         };

@@ -47,7 +47,7 @@ pub struct ResetArgs {
     #[arg(long, conflicts_with_all = ["live", "output"])]
     export: bool,
     /// Do not ask for confirmation on a terminal
-    #[arg(short, long)]
+    #[arg(long)]
     yes: bool,
     /// Reset a running group: pause it, wait until it is drained, reset it and resume it
     #[arg(long)]
