@@ -69,6 +69,23 @@ fn scenarios_that_ran(report: &Value) -> impl Iterator<Item = (&str, &Value)> {
     })
 }
 
+/// Asserts that only the skipped scenarios count as failures.
+fn succeeds_unless_skipped(output: &Output, report: &Value) {
+    let scenarios = report["targets"][0]["scenarios"]
+        .as_array()
+        .expect("scenarios");
+    let skipped = scenarios
+        .iter()
+        .filter(|it| it["skipped"].is_string())
+        .count();
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.success(), skipped == 0, "{errors}");
+    assert!(
+        skipped == 0 || errors.contains(&format!("{skipped} scenarios")),
+        "{errors}"
+    );
+}
+
 /// Processes of brokers with data below a folder.
 fn brokers(folder: &Path) -> usize {
     let needle = folder.display().to_string();
@@ -142,7 +159,7 @@ fn isolated_leaders_power_cuts_and_clock_jumps_lose_no_records() {
     ];
     let output = bench(folder.path(), &arguments);
     let report = report(folder.path(), &output);
-    succeeds(&output);
+    succeeds_unless_skipped(&output, &report);
     for (name, scenario) in scenarios_that_ran(&report) {
         assert_eq!(
             scenario["verdict"]["violations"],
@@ -170,7 +187,7 @@ fn neither_a_lossy_nor_a_slow_network_loses_a_record() {
     let scenarios = ["--scenario=lossy-network", "--scenario=slow-network"];
     let output = bench(folder.path(), &[scenarios[0], scenarios[1], "--seed=7"]);
     let report = report(folder.path(), &output);
-    succeeds(&output);
+    succeeds_unless_skipped(&output, &report);
     for (name, scenario) in scenarios_that_ran(&report) {
         let violations = &scenario["verdict"]["violations"];
         assert_eq!(*violations, serde_json::json!([]), "{name}");
@@ -224,4 +241,18 @@ fn an_external_cluster_is_loaded_checked_and_left_unchanged() {
     assert!(listed.status.success());
     let listed = String::from_utf8_lossy(&listed.stdout);
     assert!(!listed.contains("drave-durability"), "{listed}");
+}
+
+#[test]
+fn a_named_scenario_that_is_skipped_fails_the_command() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut command = command(folder.path(), &["--scenario=isolate-leader"]);
+    // The scenario needs the program `ip`.
+    let output = command
+        .env("PATH", folder.path())
+        .output()
+        .expect("the built binary");
+    let report = report(folder.path(), &output);
+    assert!(report["targets"][0]["scenarios"][0]["skipped"].is_string());
+    assert_eq!(output.status.code(), Some(1));
 }

@@ -39,9 +39,9 @@ pub struct DurabilityArgs {
         default_value = "/opt/kafka/libs"
     )]
     kafka_libs: PathBuf,
-    /// The scenarios to run; may be repeated [default: all]
+    /// The scenarios to run; may be repeated [default: all that this machine supports]
     #[arg(long, value_enum, conflicts_with = "bootstrap")]
-    scenario: Vec<Scenario>,
+    pub(super) scenario: Vec<Scenario>,
     /// Test a running cluster instead, given as a comma-separated list of HOST:PORT
     #[arg(long, value_name = "HOST:PORT", value_parser = addresses)]
     pub(super) bootstrap: Option<String>,

@@ -21,7 +21,8 @@ use crate::output::{Output, print_json, print_line, table};
 /// The zstd level. Histories are mostly ascending numbers, which compress well.
 const COMPRESSION_LEVEL: i32 = 3;
 
-/// Runs all scenarios and writes the report. Returns how many scenarios failed.
+/// Runs all scenarios and writes the report. Returns how many scenarios failed. A skipped scenario
+/// fails if `--scenario` names it.
 pub(super) async fn run(args: &DurabilityArgs) -> anyhow::Result<usize> {
     ensure!(
         args.load().all_producers() > 0,
@@ -66,7 +67,10 @@ pub(super) async fn run(args: &DurabilityArgs) -> anyhow::Result<usize> {
     let report = benchmark.report;
     print(args, &report)?;
     let all = report.targets.iter().flat_map(|target| &target.scenarios);
-    Ok(all.filter(|scenario| !is_ok(scenario)).count())
+    let are_named = !args.scenario.is_empty();
+    Ok(all
+        .filter(|it| !is_ok(it) || (are_named && it.skipped.is_some()))
+        .count())
 }
 
 struct Benchmark<'a> {
