@@ -153,6 +153,7 @@ fn the_procedure_in_the_manual_grows_one_broker_to_three() {
     for broker in brokers.nodes_mut() {
         // All brokers share one machine in this test.
         broker.set_flag("http-listen", &broker.http());
+        broker.set_flag("data", &broker.data().to_string_lossy());
     }
     brokers.node_mut(1).start();
     let first = Kafka::new("127.0.0.21:9092");

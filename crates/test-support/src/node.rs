@@ -77,10 +77,9 @@ impl Node {
         }
     }
 
-    /// Replaces all flags except the data directory with a configuration file.
+    /// Replaces all flags with a configuration file. Its paths are relative to the cluster's folder.
     pub(super) fn use_file(&mut self, file: &Path) {
-        self.flags.retain(|flag| flag.starts_with("--data="));
-        self.flags.push(format!("--config={}", file.display()));
+        self.flags = vec![format!("--config={}", file.display())];
     }
 
     /// Changes the executable for the next start.
@@ -212,6 +211,9 @@ impl Node {
         if self.binary == drave() {
             let bytes = drave_config::memory::default_bytes(1).min(1 << 30);
             command.env("DRAVE_MEMORY_MAX_BYTES", bytes.to_string());
+        }
+        if !self.flags.iter().any(|flag| flag.starts_with("--data=")) {
+            command.current_dir(self.dir.parent().expect("the cluster's folder"));
         }
         if let Some(bug) = &self.planted_bug {
             command.env("DRAVE_PLANTED_BUG", bug);
