@@ -265,4 +265,16 @@ mod tests {
             }
         }
     }
+
+    #[test]
+    fn the_help_and_the_package_describe_drave_as_the_readme_does() {
+        let about = command_line().get_about().unwrap().to_string();
+        for text in [
+            about.as_str(),
+            env!("CARGO_PKG_DESCRIPTION"),
+            include_str!("../../README.md"),
+        ] {
+            assert!(text.contains("event streaming broker"), "{text}");
+        }
+    }
 }
