@@ -88,10 +88,7 @@ pub(crate) fn is_secret(key: &str) -> bool {
 pub(crate) fn toml_file(path: &Path) -> Result<Vec<Entry>, String> {
     let origin = format!("config file {}", path.display());
     let text = text::read_file(path).map_err(|error| format!("{origin}: {error}"))?;
-    let table: toml::Table = toml::from_str(&text).map_err(|error| {
-        let before = error.span().and_then(|span| text.get(..span.start));
-        let line = before.unwrap_or_default().matches('\n').count() + 1;
-        let message = error.message().lines().collect::<Vec<_>>().join(" ");
+    let table = parse_toml(&text).map_err(|(line, message)| {
         let hint = if path.extension().is_some_and(|it| it == "toml") {
             ""
         } else {
@@ -108,6 +105,40 @@ pub(crate) fn toml_file(path: &Path) -> Result<Vec<Entry>, String> {
     Ok(entries.collect())
 }
 
+/// Parses TOML in which a key may be the prefix of another, as `log` is of `log.retention.ms`.
+/// The error has a line number and a message.
+///
+/// Strict TOML refuses such keys, because `log` would be both a value and a table. The key of a
+/// refused line is therefore quoted, with a trailing space that separates it from the table.
+fn parse_toml(text: &str) -> Result<toml::Table, (usize, String)> {
+    let mut lines: Vec<String> = text.split('\n').map(str::to_owned).collect();
+    loop {
+        let current = lines.join("\n");
+        let error = match toml::from_str::<toml::Table>(&current) {
+            Ok(table) => return Ok(table),
+            Err(error) => error,
+        };
+        let before = error.span().and_then(|span| current.get(..span.start));
+        let index = before.unwrap_or_default().matches('\n').count();
+        let mut earlier = text.split('\n').take(index).filter_map(bare_assignment);
+        let quoted = match bare_assignment(&lines[index]) {
+            Some((key, value)) if earlier.all(|it| it.0 != key) => format!("\"{key} \" ={value}"),
+            _ => return Err((index + 1, error.message().replace('\n', " "))),
+        };
+        lines[index] = quoted;
+    }
+}
+
+/// Splits `KEY = VALUE`, unless the key has quotes.
+fn bare_assignment(line: &str) -> Option<(&str, &str)> {
+    let (key, value) = line.split_once('=')?;
+    let key = key.trim();
+    let is_bare = key
+        .chars()
+        .all(|it| it.is_ascii_alphanumeric() || "._-".contains(it));
+    (is_bare && !key.is_empty()).then_some((key, value))
+}
+
 /// TOML parses `num.partitions` as a key of a nested table: joins such keys again.
 fn flatten(table: &toml::Table) -> Vec<(String, &toml::Value)> {
     let mut flat = Vec::new();
@@ -118,7 +149,7 @@ fn flatten(table: &toml::Table) -> Vec<(String, &toml::Value)> {
                     .into_iter()
                     .map(|(rest, value)| (format!("{key}.{rest}"), value)),
             ),
-            value => flat.push((key.clone(), value)),
+            value => flat.push((key.trim_end().to_owned(), value)),
         }
     }
     flat

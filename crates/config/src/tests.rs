@@ -340,3 +340,26 @@ fn a_properties_file_without_the_properties_extension_gets_a_hint() {
         .errors;
     assert_messages(&errors, &["does not end in .properties"]);
 }
+
+#[test]
+fn all_settings_can_be_written_in_one_file_without_quotes() {
+    let mut keys: Vec<&str> = SETTINGS.iter().map(|it| it.key).collect();
+    keys.extend(TopicDefaults::keys());
+    keys.sort_unstable();
+    keys.dedup();
+    for _ in 0..2 {
+        let lines: Vec<String> = keys.iter().map(|key| format!("{key} = '{key}'")).collect();
+        let setup = Setup::toml(lines.join("\r\n"));
+        let entries = sources::toml_file(setup.file.as_deref().unwrap()).unwrap();
+        assert_eq!(entries.len(), keys.len());
+        assert!(entries.iter().all(|it| it.key == it.value));
+        keys.reverse();
+    }
+    for (repeated, line) in [
+        ("log = 'warn'\nlog = 'info'", "line 2"),
+        ("log.retention.ms = 1\nlog = 'warn'\nlog = 'info'", "line 3"),
+    ] {
+        let error = load(Some(repeated), &[]).unwrap_err().to_string();
+        assert!(error.contains(line), "{error}");
+    }
+}
