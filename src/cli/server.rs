@@ -5,17 +5,15 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use clap::Args;
 use drave_auth::files;
 use drave_base::log_levels;
 use drave_base::log_tail::Log;
 use drave_cli::config::print_error;
-use drave_cli::output::{causes, printable};
+use drave_cli::output::printable;
 use drave_config::{Config, ConfigError, Overrides};
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tracing_subscriber::EnvFilter;
-use tracing_subscriber::filter::LevelFilter;
 
 /// Time limit for blocking tasks when the broker stops.
 const SHUTDOWN_MAX: Duration = Duration::from_secs(5);
@@ -96,8 +94,9 @@ fn serve(mut args: ServerArgs) -> anyhow::Result<()> {
     let local_default = args.local_brokers.map(drave_config::memory::default_bytes);
     config.memory_max_bytes = config.memory_max_bytes.or(local_default);
     let plain = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
+    let levels = log_levels::with_defaults(&config.log);
     let log = tracing_subscriber::fmt()
-        .with_env_filter(log_filter(&config.log).map_err(|it| ConfigError::new(causes(&it)))?)
+        .with_env_filter(log_levels::parse_filter(&levels)?)
         .with_writer(|| Log)
         .with_ansi(std::io::stderr().is_terminal() && !plain)
         .with_filter_reloading();
@@ -108,7 +107,7 @@ fn serve(mut args: ServerArgs) -> anyhow::Result<()> {
             .reload(new)
             .expect("the global log subscriber is never dropped")
     };
-    log_levels::start(&config.log, Box::new(reload));
+    log_levels::start(&levels, Box::new(reload));
     for warning in &report.warnings {
         tracing::warn!("{}", printable(warning));
     }
@@ -136,20 +135,6 @@ fn serve(mut args: ServerArgs) -> anyhow::Result<()> {
     // exits.
     runtime.shutdown_timeout(SHUTDOWN_MAX);
     outcome
-}
-
-/// Parses a log filter. Rejects words that are neither a log level nor a drave module: the filter
-/// would treat such a word as a module name and disable all other output.
-fn log_filter(text: &str) -> anyhow::Result<EnvFilter> {
-    for word in text.split(',').map(str::trim) {
-        let is_level = word.parse::<LevelFilter>().is_ok();
-        let is_module = ["drave", "openraft"].iter().any(|it| word.starts_with(it));
-        if !is_level && !is_module && !word.contains(['=', '[']) {
-            bail!("log: `{word}` is not a log level: use error, warn, info, debug, trace or off");
-        }
-    }
-    log_levels::parse_filter(text)
-        .with_context(|| format!("log: `{text}` is not a valid log filter"))
 }
 
 /// Reloads keys and certificates on SIGHUP. If the signal comes from closing the broker's terminal,
@@ -205,26 +190,4 @@ fn stop_signal(stop_on_stdin_end: bool) -> anyhow::Result<impl Future<Output = (
             std::process::exit(1);
         });
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_unknown_log_level_is_refused() {
-        for good in [
-            "info",
-            "WARN",
-            "off",
-            "info,drave_raft=debug",
-            "drave::node",
-            "",
-        ] {
-            assert!(log_filter(good).is_ok(), "{good}");
-        }
-        for bad in ["verbose", "info,noisy", "drave=loud"] {
-            assert!(log_filter(bad).is_err(), "{bad}");
-        }
-    }
 }

@@ -55,6 +55,14 @@ impl Provider {
         }))
     }
 
+    /// Fails if [`Provider::load`] would, but does not use the network.
+    pub async fn check_settings(config: &Config) -> anyhow::Result<()> {
+        match &config.sasl_oauthbearer_jwks_endpoint_url {
+            Some(url) => Keys::check_source(url, config).await,
+            None => Ok(()),
+        }
+    }
+
     /// Keeps the keys up to date.
     pub fn watch(
         &self,

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
+use anyhow::{Context, ensure};
 use drave_primitives::Unpoisoned;
 use tracing::{info, warn};
 use tracing_subscriber::EnvFilter;
@@ -94,6 +95,32 @@ impl Levels {
     }
 }
 
+/// Checks the setting `log`. Rejects words that are neither a log level nor a drave module: the
+/// filter would treat such a word as a module name and disable all other output.
+pub fn check(text: &str) -> anyhow::Result<()> {
+    for word in text.split(',').map(str::trim) {
+        let is_level = word.parse::<LevelFilter>().is_ok();
+        let is_module = ["drave", OPENRAFT].iter().any(|it| word.starts_with(it));
+        ensure!(
+            is_level || is_module || word.contains(['=', '[']),
+            "`{word}` is not a log level: use error, warn, info, debug, trace or off"
+        );
+    }
+    parse_filter(text)
+        .map(drop)
+        .with_context(|| format!("`{text}` is not a valid log filter"))
+}
+
+/// Limits openraft to errors unless the filter gives it a level. Its other messages describe
+/// routine events of every replica.
+pub fn with_defaults(text: &str) -> String {
+    let levels = Levels::parse(text);
+    if levels.by_module.contains_key(OPENRAFT) || levels.of(ROOT) <= LevelFilter::ERROR {
+        return text.to_owned();
+    }
+    format!("{text},{OPENRAFT}=error")
+}
+
 /// Parses the text of a log filter.
 pub fn parse_filter(text: &str) -> Result<EnvFilter, ParseError> {
     tracing::parse_filter(&with_current_paths(text)).map(without_false_errors)
@@ -176,5 +203,30 @@ mod tests {
         let mut levels = Levels::parse("[request{api=1}]=debug,warn");
         levels.by_module.insert(ROOT.to_owned(), LevelFilter::INFO);
         assert_eq!(levels.filter(), "[request{api=1}]=debug,warn,info");
+    }
+
+    #[test]
+    fn an_unknown_log_level_is_refused() {
+        for good in [
+            "info",
+            "WARN",
+            "off",
+            "info,drave_raft=debug",
+            "drave::node",
+            "",
+        ] {
+            assert!(check(good).is_ok(), "{good}");
+        }
+        for bad in ["verbose", "info,noisy", "drave=loud"] {
+            assert!(check(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn a_plain_level_does_not_enable_openrafts_messages() {
+        assert_eq!(with_defaults("info"), "info,openraft=error");
+        for unchanged in ["off", "", "info,openraft=warn"] {
+            assert_eq!(with_defaults(unchanged), unchanged);
+        }
     }
 }

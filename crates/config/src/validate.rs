@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use drave_base::log_levels;
+
 use super::{Config, HostPort, SETTINGS, listeners};
 use crate::dynamic::by_broker_name;
 use crate::memory::BYTES_MIN;
@@ -24,6 +26,9 @@ impl Config {
         }
         self.check_remote(&mut problems);
         self.check_limits(&mut problems);
+        if let Err(error) = log_levels::check(&self.log) {
+            problems.push(format!("log: {error:#}"));
+        }
         problems
     }
 
@@ -118,6 +123,21 @@ impl Config {
         }
         problems.extend(advertised_fault("advertise", &self.advertise));
         let clients = listeners::collect(self, problems);
+        if !clients.is_empty() && !clients.iter().any(|it| it.protocol.has_tls()) {
+            self.refuse_https(problems);
+        }
+        let own = self.peer_advertised();
+        if self.peers.0.len() > 1
+            && self.peer_advertise.is_none()
+            && own.port != self.peer_listen.port
+            && clients.iter().any(|it| it.address.port == own.port)
+        {
+            problems.push(format!(
+                "peers lists this broker as {own}, with the port of a client listener: use the \
+                 port of peer_listen ({}), or set peer_advertise if the port is forwarded",
+                self.peer_listen.port
+            ));
+        }
         let clients = clients.iter().map(|listener| &listener.address);
         let listeners: Vec<_> = clients
             .chain([&self.peer_listen, &self.http_listen])
@@ -131,6 +151,29 @@ impl Config {
             {
                 problems.push(format!(
                     "{address} is used by two listeners: give each listener its own port"
+                ));
+            }
+        }
+    }
+
+    /// The HTTP listeners use the certificate of a client listener.
+    fn refuse_https(&self, problems: &mut Vec<String>) {
+        let registry = self.schema_registry_listen.as_ref();
+        for (prefix, protocol) in [
+            ("http", self.http_security_protocol),
+            (
+                "schema.registry",
+                registry.and(self.schema_registry_security_protocol),
+            ),
+            (
+                "rest",
+                self.rest_listen.as_ref().and(self.rest_security_protocol),
+            ),
+        ] {
+            if let Some(protocol) = protocol.filter(|it| it.has_tls()) {
+                problems.push(format!(
+                    "{prefix}.security.protocol = {} needs a client listener with TLS",
+                    protocol.name()
                 ));
             }
         }

@@ -56,6 +56,11 @@ pub(crate) enum OtherProtocol {
         "HTTP, but this listener serves the Kafka protocol: /health and /metrics are at http_listen"
     )]
     Http,
+    #[error(
+        "the protocol between brokers, but this is a client listener: list the port of \
+         peer_listen in that broker's peers"
+    )]
+    Peer,
 }
 
 impl OtherProtocol {
@@ -66,6 +71,7 @@ impl OtherProtocol {
             [0x16, 0x03, ..] => Some(OtherProtocol::Tls),
             b"GET " | b"HEAD" | b"POST" | b"PUT " | b"DELE" | b"OPTI" | b"PATC" | b"CONN"
             | b"PRI " => Some(OtherProtocol::Http),
+            b"drav" => Some(OtherProtocol::Peer),
             _ => None,
         }
     }
@@ -103,6 +109,7 @@ impl FrameError {
             FrameError::Length { .. } => "length",
             FrameError::OtherProtocol(OtherProtocol::Tls) => "tls",
             FrameError::OtherProtocol(OtherProtocol::Http) => "http",
+            FrameError::OtherProtocol(OtherProtocol::Peer) => "peer",
             FrameError::Io(_) => "io",
         }
     }

@@ -56,6 +56,7 @@ fn tls_and_http_clients_are_recognised() {
             "the client uses TLS, but this listener is not encrypted",
         ),
         (b"GET /metrics HTTP/1.1\r\n", "the client uses HTTP"),
+        (b"dravpeer", "the client uses the protocol between brokers"),
         (
             b"SSH-2.0-OpenSSH_9.2\r\n",
             "invalid request size of 1397966893 bytes",

@@ -13,6 +13,13 @@ pub struct StoreError {
     pub(crate) problem: Problem,
 }
 
+impl StoreError {
+    /// Whether the file could not be read, so that its content is unknown.
+    pub fn is_unreadable(&self) -> bool {
+        matches!(self.problem, Problem::Unreadable(_))
+    }
+}
+
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Problem {
     #[error("{0}")]

@@ -131,3 +131,48 @@ fn commands_retry_a_connection_until_their_timeout() {
         assert!(error.contains("gave up after 0.3 s"), "{command}: {error}");
     }
 }
+
+#[test]
+fn config_check_refuses_what_would_stop_a_broker() {
+    let folder = tempfile::tempdir().unwrap();
+    let (file, key) = (
+        folder.path().join("node.toml"),
+        folder.path().join("key.pem"),
+    );
+    let check = ["config", "check", file.to_str().unwrap()];
+    let tls = format!("listener.security.protocol = 'SSL'\nssl.keystore.location = {key:?}");
+    let oauth = "[sasl.oauthbearer]\nexpected = { issuer = 'a', audience = 'b' }\n\
+                 jwks.endpoint.url = 'http://localhost/keys'";
+    std::fs::write(&key, "not a key").unwrap();
+    for (text, expected) in [
+        ("log = 'warning'", "`warning` is not a log level"),
+        (
+            "http.security.protocol = 'SSL'",
+            "needs a client listener with TLS",
+        ),
+        (
+            "peers = '1@localhost:9092,2@localhost:9192'",
+            "the port of a client listener",
+        ),
+        (
+            "console.schema.registry.url = 'localhost:8081'",
+            "console.schema.registry.url",
+        ),
+        (oauth, "expected https://"),
+        (tls.as_str(), "key.pem"),
+    ] {
+        std::fs::write(&file, text).unwrap();
+        let error = refused(&check, b"");
+        assert!(error.contains(expected), "{text}: {error}");
+    }
+    std::fs::remove_file(&key).unwrap();
+    assert!(notices(&check, b"").contains("would not start here"));
+}
+
+#[test]
+fn a_retention_time_can_be_in_weeks_and_an_unknown_unit_gets_a_hint() {
+    let topic = unique("weeks");
+    stdout_of(&["topic", "create", &topic, "-c", "retention.ms=1w"], b"");
+    let error = refused(&["topic", "alter", &topic, "-c", "retention.ms=1y"], b"");
+    assert!(error.contains("a duration such as"), "{error}");
+}

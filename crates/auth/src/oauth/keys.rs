@@ -99,6 +99,15 @@ impl Keys {
         Ok(Arc::new(keys))
     }
 
+    /// Like [`Keys::load`], without fetching keys from a server.
+    pub(super) async fn check_source(url: &str, config: &Config) -> anyhow::Result<()> {
+        let truststore = &config.sasl_oauthbearer_jwks_endpoint_ssl_truststore_location;
+        if matches!(Source::of(url, truststore.as_deref()), Ok(Source::Https(_))) {
+            return Ok(());
+        }
+        Keys::load(url, config).await.map(drop)
+    }
+
     /// Verifies a token's signature. A failure may mean that the provider has rotated its keys,
     /// with or without a new `kid`.
     pub(super) async fn verify(self: &Arc<Self>, token: &Token<'_>) -> Result<(), Refused> {
