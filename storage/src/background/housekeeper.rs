@@ -37,6 +37,8 @@ struct Mailbox {
     /// The next round of upkeep begins without a pause.
     is_upkeep_urgent: bool,
     is_reclaim_due: bool,
+    /// The reclaimer's next round begins without a pause.
+    is_reclaim_urgent: bool,
     is_deletion_due: bool,
     closing: bool,
 }
@@ -114,9 +116,9 @@ impl Housekeeper {
         }
     }
 
-    /// Wakes the reclaimer's thread.
+    /// Starts a round of the reclaimer. Its pause could otherwise outlast a short erasure lag.
     pub(crate) fn request_reclaim(&self) {
-        self.lock().is_reclaim_due = true;
+        self.lock().is_reclaim_urgent = true;
         self.wake.notify_all();
     }
 
@@ -168,9 +170,9 @@ impl Housekeeper {
 
     /// Waits for the reclaimer's next round. Returns `false` when the store closes.
     pub(crate) fn wait_for_garbage(&self, deadline: Option<Instant>, pause: Duration) -> bool {
-        drop(self.wait(deadline, |it| it.is_reclaim_due));
-        let mut mailbox = self.wait(Some(Instant::now() + pause), |_| false);
-        mailbox.is_reclaim_due = false;
+        drop(self.wait(deadline, |it| it.is_reclaim_due || it.is_reclaim_urgent));
+        let mut mailbox = self.wait(Some(Instant::now() + pause), |it| it.is_reclaim_urgent);
+        (mailbox.is_reclaim_due, mailbox.is_reclaim_urgent) = (false, false);
         !mailbox.closing
     }
 
@@ -203,5 +205,19 @@ impl Housekeeper {
             }
             None => self.wake.wait_while(self.lock(), waits).unpoisoned(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_erasure_does_not_wait_for_the_pause_of_the_reclaimer() {
+        let housekeeper = Housekeeper::new(PathBuf::new(), Position::default());
+        let (began, pause) = (Instant::now(), Duration::from_secs(60));
+        housekeeper.request_reclaim();
+        assert!(housekeeper.wait_for_garbage(None, pause));
+        assert!(began.elapsed() < pause);
     }
 }
