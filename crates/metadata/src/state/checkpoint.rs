@@ -62,6 +62,8 @@ mod version {
     pub(super) const RESTORE_ACCOUNT: u8 = 18;
     /// The cluster ids and the last known offsets of the mirrors' sources.
     pub(super) const MIRROR_SOURCES: u8 = 19;
+    /// The first partition that was created after an upgrade to feature level 14.
+    pub(super) const ERASURE: u8 = 20;
 }
 
 /// Configs by resource name.
@@ -118,6 +120,7 @@ pub(crate) fn encode(state: &State) -> Bytes {
     let schemas: Schemas = (image.schema_history, image.mirrors.schema_sources());
     let mirror_sources = image.mirrors.sources();
     let version = match image.feature_level {
+        _ if image.first_erasure_group > 0 => version::ERASURE,
         _ if !mirror_sources.is_empty() => version::MIRROR_SOURCES,
         _ if image.remote.account.is_some() => version::RESTORE_ACCOUNT,
         _ if !rebalanced.is_empty() => version::REBALANCES,
@@ -156,6 +159,7 @@ pub(crate) fn encode(state: &State) -> Bytes {
         .field(version::REBALANCES, &rebalanced)
         .field(version::RESTORE_ACCOUNT, &image.remote.account)
         .field(version::MIRROR_SOURCES, &mirror_sources)
+        .field(version::ERASURE, &image.first_erasure_group)
         .finish()
 }
 
@@ -167,7 +171,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<State, FormatError> {
         image.clients = Clients::restore(&mut image.broker_configs);
         return Ok(state);
     }
-    let mut fields = FieldsReader::new(version::STATE..=version::MIRROR_SOURCES, bytes)?;
+    let mut fields = FieldsReader::new(version::STATE..=version::ERASURE, bytes)?;
     let mut state: State = fields.first()?;
     let image = Arc::make_mut(&mut state.image);
     image.feature_level = fields.field(version::LEVEL)?.unwrap_or_default();
@@ -209,6 +213,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<State, FormatError> {
         fields.field(version::RESTORE_ACCOUNT)?.unwrap_or_default();
     let mirror_sources = fields.field(version::MIRROR_SOURCES)?.unwrap_or_default();
     image.mirrors.restore_sources(mirror_sources);
+    image.first_erasure_group = fields.field(version::ERASURE)?.unwrap_or_default();
     fields.finish()?;
     image.clients = Clients::restore(&mut image.broker_configs);
     Ok(state)
@@ -298,6 +303,7 @@ mod format1 {
                 mirrors: Default::default(),
                 remote: Default::default(),
                 schema_history: Uuid::nil(),
+                first_erasure_group: 0,
                 cluster_id: old.image.cluster_id,
                 brokers: old.image.brokers.into(),
                 topics: old.image.topics.into_iter().map(topic).collect(),
@@ -382,6 +388,7 @@ mod tests {
             mirrors: Default::default(),
             remote: Default::default(),
             schema_history: Uuid::nil(),
+            first_erasure_group: 0,
             cluster_id: Uuid::from_u128(3),
             brokers: [broker(1, 9), broker(2, 8)].into_iter().collect(),
             topics: OrdMap::unit("t".into(), Arc::new(topic)),

@@ -87,6 +87,10 @@ pub struct Image {
     /// The cluster's feature level. A separate checkpoint field, from feature level 2 on.
     #[serde(skip)]
     pub feature_level: FeatureLevel,
+    /// The partitions with a lower group id were created before feature level 14; 0 if no topic
+    /// existed then. A separate checkpoint field, from that level on.
+    #[serde(skip)]
+    pub first_erasure_group: GroupNumber,
     /// The coordinators as a topic ([`crate::state::internal_topic`]); only in published images.
     #[serde(skip)]
     pub offsets_topic: Option<Arc<Topic>>,

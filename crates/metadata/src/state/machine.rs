@@ -22,7 +22,7 @@ use crate::state::checkpoint::{self, State};
 use crate::state::clients;
 use crate::state::command::{Command, ConfigResource, Refusal, Reply, TopicCreated, TopicToCreate};
 use crate::state::deletions::RecentDeletions;
-use crate::state::feature_level::{FeatureLevel, SCHEMA_REGISTRY};
+use crate::state::feature_level::{ERASURE, FeatureLevel, SCHEMA_REGISTRY};
 use crate::state::image::{BrokerRegistration, COORDINATOR_GROUP_MIN, Image, Placement, Topic};
 use crate::state::internal_topic;
 use crate::state::names;
@@ -318,6 +318,7 @@ impl MetadataMachine {
     }
 
     fn raise_feature_level(&mut self, level: FeatureLevel) -> Result<(), Refusal> {
+        let next_group = self.state.next_group;
         let image = self.image();
         if level < image.feature_level {
             return refuse(
@@ -327,6 +328,9 @@ impl MetadataMachine {
                     image.feature_level.0
                 ),
             );
+        }
+        if image.feature_level < ERASURE && level >= ERASURE && !image.topics.is_empty() {
+            image.first_erasure_group = next_group;
         }
         image.feature_level = level;
         Ok(())

@@ -5,6 +5,8 @@ use crate::state::feature_level::ARRIVALS;
 use crate::state::image::{PARTITION_GROUP_MIN, Place, PlacementChange};
 use crate::state::tokens::tests::token;
 
+mod erasure;
+
 struct Bench {
     machine: MetadataMachine,
     image: watch::Receiver<Arc<Image>>,

@@ -10,6 +10,7 @@ use drave_protocol::compress::Compression;
 use drave_protocol::conditional_append;
 
 use super::{COMPACT, split, topic_config, topic_values};
+use crate::state::feature_level::ERASURE;
 use crate::state::image::{Image, Topic};
 use crate::state::retention_holds::Holds;
 
@@ -245,7 +246,8 @@ impl TopicSettings {
             compaction,
             erasure_lag_ms: match compaction.filter(|_| !topic.configs.contains_key(ERASURE_LAG)) {
                 Some(it) => {
-                    number(ERASURE_LAG).min(it.lag_ms_max.saturating_mul(2).max(ERASURE_LAG_MS_MIN))
+                    let implied = it.lag_ms_max.saturating_mul(2);
+                    number(ERASURE_LAG).min(implied.max(implied_erasure_lag_ms_min(topic, image)))
                 }
                 None => number(ERASURE_LAG),
             },
@@ -255,5 +257,17 @@ impl TopicSettings {
             holds: Holds::of(&topic.configs),
             min_insync_replicas: number("min.insync.replicas") as usize,
         }
+    }
+}
+
+/// The shortest erasure lag that `max.compaction.lag.ms` implies. It is 1 day for a topic from
+/// before erasure existed, so that an upgrade does not start frequent passes.
+fn implied_erasure_lag_ms_min(topic: &Topic, image: &Image) -> i64 {
+    let first = topic.partitions.first();
+    if image.feature_level < ERASURE || first.is_some_and(|it| it.group < image.first_erasure_group)
+    {
+        24 * 60 * 60 * 1_000
+    } else {
+        ERASURE_LAG_MS_MIN
     }
 }

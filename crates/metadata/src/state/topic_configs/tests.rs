@@ -172,6 +172,7 @@ fn config_precedence_is_topic_then_broker_then_cluster_then_file() {
             min_insync_replicas: 1,
         }
     );
+    image.feature_level = ERASURE;
     for (change, expected) in [
         (("cleanup.policy", "compact"), 12_000),
         (("cleanup.policy", "delete"), 2_419_200_000),

@@ -1,0 +1,34 @@
+//! The erasure lag of topics across the upgrade to feature level 14.
+
+use drave_config::Config;
+
+use super::{Bench, bench};
+use crate::state::checkpoint::{decode, encode};
+use crate::state::command::Command;
+use crate::state::feature_level::ERASURE;
+use crate::state::topic_configs::TopicSettings;
+
+/// The lag of a topic with a `max.compaction.lag.ms` of 6 s, after a restart.
+fn lag_ms(bench: &Bench, name: &str) -> i64 {
+    let image = decode(&encode(&bench.machine.state)).unwrap().image;
+    let mut topic = (*image.topics[name]).clone();
+    for (key, value) in [
+        ("cleanup.policy", "compact"),
+        ("max.compaction.lag.ms", "6000"),
+    ] {
+        topic.configs.insert(key.to_owned(), value.to_owned());
+    }
+    TopicSettings::of(&topic, &image, &Config::default()).erasure_lag_ms
+}
+
+#[test]
+fn an_upgrade_gives_no_existing_topic_an_erasure_lag_below_one_day() {
+    let mut bench = bench();
+    bench.create("old", 1, 1).unwrap();
+    assert_eq!(lag_ms(&bench, "old"), 86_400_000);
+    bench.apply(Command::RaiseFeatureLevel(ERASURE));
+    bench.create("new", 2, 1).unwrap();
+    bench.apply(Command::RaiseFeatureLevel(ERASURE));
+    assert_eq!(lag_ms(&bench, "old"), 86_400_000);
+    assert_eq!(lag_ms(&bench, "new"), 12_000);
+}
