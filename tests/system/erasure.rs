@@ -96,7 +96,9 @@ fn deleted_records_leave_parked_returning_and_reassigned_replicas() {
         eventually("no pending erasure", || (oldest() == 0.0).then_some(()));
         assert!(has(&cluster, id, "kept") && has(&cluster, id, "newer"));
     }
-    assert_eq!(report(&cluster).0, Some(0));
+    eventually("all brokers to be in sync", || {
+        (report(&cluster).0 == Some(0)).then_some(())
+    });
     let verified = cluster.cli(1, "cluster verify");
     assert!(verified.status.success(), "{verified:?}");
 }
@@ -126,4 +128,40 @@ fn a_deletion_keeps_its_time_across_a_restart_and_quarantined_data_is_overdue() 
         "{text}"
     );
     assert!(cluster.node(1).metric("drave_erasure_overdue_seconds") > 0.0);
+}
+
+#[test]
+fn a_deleted_record_in_a_retained_batch_is_reported_until_the_batch_is_erased() {
+    let cluster = Cluster::start_with(1, &[]);
+    let kafka = cluster.kafka();
+    kafka.create("orders", 1, &[SHORT_LAG]);
+    let batch = Batch::of(&[("a", "<deleted>"), ("b", "<kept>")]).encode();
+    kafka.produce_ok("orders", 0, batch);
+    assert_eq!(kafka.delete_before("orders", 1), (0, 1));
+    let text = eventually("a missed deadline", || {
+        let (status, text) = report(&cluster);
+        assert!(text.contains("orders-0"), "reported as erased: {text}");
+        (status == Some(3)).then_some(text)
+    });
+    assert!(text.contains("needs a trim to offset 2"), "{text}");
+    assert_eq!(kafka.delete_before("orders", 2), (0, 2));
+    eventually("no pending erasure", || {
+        (!report(&cluster).1.contains("orders-0")).then_some(())
+    });
+    assert!(!has(&cluster, 1, "deleted"));
+}
+
+#[test]
+fn a_replica_without_a_leader_is_not_reported_as_erased() {
+    let mut cluster = Cluster::start_with(3, &[]);
+    cluster.kafka().create("orders", 1, &[]);
+    for id in 2..=3 {
+        assert!(cluster.node_mut(id).terminate().success());
+    }
+    eventually("a warning", || {
+        report(&cluster)
+            .1
+            .contains("broker 1 is not in sync")
+            .then_some(())
+    });
 }

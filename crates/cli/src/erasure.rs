@@ -48,7 +48,7 @@ fn row(broker: &BrokerLine) -> Vec<String> {
     row
 }
 
-/// The exit status and the message for a broker that is late or has not reported.
+/// The exit status and the message for a broker that is late, or whose report is missing or stale.
 fn problem(broker: &BrokerLine) -> Option<(u8, String)> {
     let id = broker.id;
     let Some(status) = &broker.erasure else {
@@ -62,7 +62,14 @@ fn problem(broker: &BrokerLine) -> Option<(u8, String)> {
             format!("broker {id} {reason}, and may still have deleted records"),
         ));
     };
-    let late = status.most_urgent.as_ref().filter(|_| status.overdue > 0)?;
+    let Some(late) = status.most_urgent.as_ref().filter(|_| status.overdue > 0) else {
+        let is_behind = broker.is_stale || broker.behind > 0 || broker.catching_up != Some(0);
+        let text = format!(
+            "broker {id} is not in sync, and may not know of all deletions; see `drave cluster \
+             health`"
+        );
+        return is_behind.then_some((UNKNOWN, text));
+    };
     let (subject, deadline) = (&late.subject, utc::text(late.deadline_ms));
     let text = format!(
         "broker {id} has missed the deadline {deadline} for {subject}; see DraveErasureOverdue in \

@@ -68,6 +68,10 @@ pub(super) struct Entry {
     pub(super) lag_ms: i64,
     /// The entries before this index are deleted for readers, but the owner has not purged them.
     pub(super) unpurged: Option<(Time, u64)>,
+    /// The least end that `unpurged` has had since its time. Not stored.
+    pub(super) oldest_end: Option<u64>,
+    /// Deleted records that are stored together with retained ones, and the offset after both.
+    pub(super) remnant: Option<(Time, u64)>,
     /// The deletions that wait for a pass.
     pub(super) waiting: Option<Deletion>,
     /// The deletions of the current pass. They are stored as waiting.
@@ -83,16 +87,19 @@ impl Entry {
 
     pub(super) fn times(&mut self) -> impl Iterator<Item = &mut Time> {
         let applied = self.waiting.iter_mut().chain(&mut self.erasing);
-        (applied.map(|it| &mut it.0)).chain(self.unpurged.iter_mut().map(|it| &mut it.0))
+        let kept = self.unpurged.iter_mut().chain(&mut self.remnant);
+        (applied.map(|it| &mut it.0)).chain(kept.map(|it| &mut it.0))
     }
 
     /// The time of the oldest deletion.
     pub(super) fn oldest(&self) -> Option<Time> {
         let applied = self.waiting.iter().chain(&self.erasing).map(|it| it.0);
-        (applied.chain(self.unpurged.map(|it| it.0))).reduce(Time::earlier)
+        let kept = self.unpurged.iter().chain(&self.remnant).map(|it| it.0);
+        applied.chain(kept).reduce(Time::earlier)
     }
 
-    /// Encodes the lag, and then `unpurged` and the applied deletions, each after a presence byte.
+    /// Encodes the lag, and then `unpurged`, the applied deletions and `remnant`, each after a
+    /// presence byte.
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut bytes = self.lag_ms.to_be_bytes().to_vec();
         let applied = merged(self.waiting.clone(), self.erasing.clone());
@@ -103,7 +110,8 @@ impl Entry {
                 vec![entries.start, entries.end, from.0, from.1, to.0, to.1],
             )
         });
-        for part in [self.unpurged.map(|(time, end)| (time, vec![end])), applied] {
+        let single = |part: Option<(Time, u64)>| part.map(|(time, end)| (time, vec![end]));
+        for part in [single(self.unpurged), applied, single(self.remnant)] {
             bytes.put_u8(part.is_some().into());
             if let Some((time, numbers)) = part {
                 bytes.put_i64(time.known_ms);
@@ -141,6 +149,10 @@ impl Entry {
             let (entries, runs) = (start..end, (from_run, from)..(to_run, to));
             entry.waiting = Some((time, Scope { entries, runs }));
         }
+        if bytes.try_get_u8().ok()? == 1 {
+            let (time, [end]) = part::<1>(&mut bytes)?;
+            entry.remnant = Some((time, end));
+        }
         Some(entry)
     }
 }
@@ -159,6 +171,7 @@ mod tests {
         let entry = Entry {
             lag_ms: 1,
             unpurged: Some((time(2, 3), 4)),
+            remnant: Some((time(13, 14), 15)),
             waiting: Some((time(5, 6), Scope { entries, runs })),
             ..Entry::default()
         };
@@ -169,6 +182,8 @@ mod tests {
             numbers(2..5),
             vec![1],
             numbers(5..13),
+            vec![1],
+            numbers(13..16),
         ]
         .concat();
         assert_eq!(entry.encode(), golden);

@@ -41,6 +41,8 @@ pub struct Unerased {
     pub deleted_at_ms: i64,
     /// The group's erasure lag.
     pub lag_ms: i64,
+    /// The end offset, if the deletion is a remnant: see [`Erasures::set_remnant`].
+    pub remnant_end: Option<u64>,
 }
 
 /// The table eraser's part of the current pass.
@@ -156,8 +158,29 @@ impl Erasures {
         let time = known.map_or(state.time(), |it| it.0);
         let entry = state.edit(group);
         entry.unpurged = end.map(|end| (time, end));
+        entry.oldest_end = end.map(|end| end.min(entry.oldest_end.unwrap_or(end)));
         // The purge may still be queued.
         entry.add(end.is_none().then(|| (time, Scope::default())));
+    }
+
+    /// Reports a *remnant*: deleted records that the owner cannot remove before it has deleted all
+    /// records up to the offset `end`. No pass clears a remnant. The owner calls this again after
+    /// [`Erasures::set_unpurged`] for the next deletion, which then inherits the remnant's time.
+    pub fn set_remnant(&self, group: GroupId, end: Option<u64>) {
+        let mut state = self.lock();
+        let known = state.groups.get(&group).and_then(|it| it.remnant);
+        if known.map(|it| it.1) == end {
+            return;
+        }
+        let now = state.time();
+        let entry = state.edit(group);
+        entry.remnant = end.map(|end| (now, end));
+        if let Some((time, _)) = known {
+            match &mut entry.unpurged {
+                Some(unpurged) => unpurged.0 = unpurged.0.earlier(time),
+                None => entry.add(Some((time, Scope::default()))),
+            }
+        }
     }
 
     /// Announces the drop of a group with this lag. If the owner may have missed the deletion or a
@@ -167,6 +190,9 @@ impl Erasures {
         let now = state.time();
         let entry = state.edit(group);
         let mut time = entry.unpurged.map_or(now, |it| it.0);
+        if let Some((deleted, _)) = entry.remnant.take() {
+            time = time.earlier(deleted);
+        }
         match lag_ms {
             Some(lag_ms) => entry.lag_ms = lag_ms,
             None => time.earliest_ms = i64::MIN,
@@ -177,7 +203,10 @@ impl Erasures {
     /// The groups for which the store expects a purge or a drop.
     pub fn unpurged(&self) -> Vec<GroupId> {
         let state = self.lock();
-        let groups = state.groups.iter().filter(|it| it.1.unpurged.is_some());
+        let groups = state
+            .groups
+            .iter()
+            .filter(|(_, it)| it.unpurged.or(it.remnant).is_some());
         groups.map(|(group, _)| *group).collect()
     }
 
@@ -185,9 +214,12 @@ impl Erasures {
     pub fn unerased(&self, now_ms: i64, lag_of: impl Fn(GroupId) -> i64) -> Vec<Unerased> {
         let state = self.lock();
         let all = state.groups.iter().filter_map(|(&group, entry)| {
+            let oldest_ms = entry.oldest()?.known_ms;
+            let remnant = entry.remnant.filter(|it| it.0.known_ms == oldest_ms);
             Some(Unerased {
                 group,
-                deleted_at_ms: entry.oldest()?.known_ms.min(now_ms),
+                deleted_at_ms: oldest_ms.min(now_ms),
+                remnant_end: remnant.map(|it| it.1),
                 lag_ms: if entry.lag_ms > 0 {
                     entry.lag_ms
                 } else {
@@ -211,9 +243,15 @@ impl Erasures {
         let now = state.time();
         let entry = state.edit(group);
         let time = entry.unpurged.map_or(now, |it| it.0);
-        if is_purge {
+        // The time stays until all the entries that were deleted at that time are purged.
+        let oldest_end = entry.oldest_end.or(entry.unpurged.map(|it| it.1));
+        if is_purge && oldest_end.is_some_and(|end| end <= scope.entries.end) {
             let rest = entry.unpurged.filter(|it| it.1 > scope.entries.end);
             entry.unpurged = rest.map(|it| (now, it.1));
+            entry.oldest_end = rest.map(|it| it.1);
+        }
+        if scope == Scope::WHOLE {
+            entry.remnant = None;
         }
         entry.add(Some((time, scope)));
         batch.put(keys::unerased(group), entry.encode());

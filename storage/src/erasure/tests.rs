@@ -98,3 +98,44 @@ fn a_dropped_group_keeps_its_lag_or_is_due_at_once() {
         assert_eq!(advance(&erasures, 1_010), (false, is_due));
     }
 }
+
+/// Runs a pass at this time. Returns the time of the oldest deletion that is left.
+fn pass(erasures: &Erasures, now_ms: i64) -> Option<i64> {
+    advance(erasures, now_ms);
+    erasures.begin_pass();
+    erasures.end_pass(&BTreeSet::new());
+    deleted_at(erasures)
+}
+
+#[test]
+fn a_partial_purge_does_not_restart_the_lag() {
+    for (end, left) in [(4, Some(1_000)), (5, Some(2_000)), (9, None)] {
+        let erasures = Erasures::default();
+        advance(&erasures, 1_000);
+        erasures.set_unpurged(GROUP, Some(5));
+        advance(&erasures, 2_000);
+        erasures.set_unpurged(GROUP, Some(9));
+        purge(&erasures, end);
+        assert_eq!(pass(&erasures, 2_000), left, "{end}");
+    }
+}
+
+#[test]
+fn a_remnant_is_reported_until_it_is_purged_and_starts_no_pass() {
+    for (next, left) in [(None, None), (Some(80), Some(2_000))] {
+        let erasures = Erasures::default();
+        advance(&erasures, 1_000);
+        erasures.set_remnant(GROUP, Some(70));
+        assert_eq!(advance(&erasures, 2_000), (false, false));
+        erasures.set_remnant(GROUP, Some(70));
+        assert_eq!(pass(&erasures, 2_000), Some(1_000));
+        erasures.set_unpurged(GROUP, Some(5));
+        erasures.set_remnant(GROUP, next);
+        assert_eq!(pass(&erasures, 2_000), Some(1_000));
+        purge(&erasures, 5);
+        assert_eq!(pass(&erasures, 2_000), left);
+        erasures.expect_drop(GROUP, None);
+        purge(&erasures, u64::MAX);
+        assert_eq!(pass(&erasures, 2_000), None);
+    }
+}

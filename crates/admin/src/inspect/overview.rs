@@ -149,6 +149,9 @@ pub struct BrokerLine {
     pub open_files_max: Option<u64>,
     /// The deletions that are not erased from the disk yet; `None` if unknown.
     pub erasure: Option<ErasureStatus>,
+    /// Whether the broker receives no metadata changes, as with a hung disk.
+    #[serde(skip)]
+    pub is_stale: bool,
 }
 
 impl BrokerLine {
@@ -420,6 +423,7 @@ pub async fn visible_overview(cluster: &Cluster) -> anyhow::Result<Overview> {
         broker.erasure = described.and_then(|it| {
             ErasureStatus::decode(it.unknown_tagged_fields.get(&erasure_status::TAG)?)
         });
+        broker.is_stale = response.is_some_and(|it| it.state().age_ms != Some(0));
         broker.is_disk_full =
             described.is_some_and(|it| refusals::is_disk_full(&it.unknown_tagged_fields));
         if let Some((response, machine)) = response.and_then(|it| Some((it, it.machine()?))) {

@@ -14,7 +14,7 @@
 //! its log with the compacted prefix.
 //!
 //! Slack of any size is purged once a quarter of its topic's erasure lag has passed. The store
-//! keeps that time across restarts: see [`drave_storage::Erasures`].
+//! keeps that time across restarts: see [`Erasures`].
 //!
 //! Every replica purges slack that contains an unrepairable entry, because a new replica could not
 //! replicate past that entry: see [`crate::state::log::salvage`].
@@ -27,6 +27,7 @@ use std::sync::{Arc, Weak};
 
 use drave_base::limits::{SLACK_BYTES_MIN, SLACK_DISK_SHARE, SLACK_REPLAY_BYTES_MAX};
 use drave_raft::{GroupId, Retries};
+use drave_storage::Erasures;
 use futures_util::StreamExt;
 use tokio::task::JoinSet;
 use tracing::warn;
@@ -55,6 +56,8 @@ struct Purged {
     /// A checkpoint for `first` was requested. After a failure, the next full check allows another
     /// attempt.
     is_rebuilt: bool,
+    /// The log start offset of the last search for a remnant, and whether that search succeeded.
+    remnant: Option<(i64, bool)>,
 }
 
 /// Purges the replicas of a broker, and limits their slack.
@@ -75,6 +78,32 @@ impl Purger {
     /// Purges the log and the index of a replica up to its log start offset or the end of its
     /// compacted prefix. Does nothing if neither offset has advanced, unless `is_full` is set.
     pub(crate) async fn purge(
+        &mut self,
+        partitions: &Partitions,
+        replica: &Arc<Partition>,
+        is_full: bool,
+    ) -> Result<(), ReadError> {
+        let (group, start) = (replica.group(), replica.view.log_start_offset());
+        let outcome = self.purge_log(partitions, replica, is_full).await;
+        if outcome.is_err() && replica.log.may_have_slack(start) {
+            report_slack(partitions, replica, Some(u64::MAX));
+        }
+        if let Some(purged) = self.purged.get_mut(&group)
+            && purged
+                .remnant
+                .is_none_or(|(at, is_known)| at != start || is_full && !is_known)
+        {
+            let is_known = report_remnant(partitions, replica, purged.first, start).await;
+            purged.remnant = Some((start, is_known));
+        }
+        replica
+            .retention
+            .reported_start
+            .store(start, Ordering::Release);
+        outcome
+    }
+
+    async fn purge_log(
         &mut self,
         partitions: &Partitions,
         replica: &Arc<Partition>,
@@ -111,8 +140,9 @@ impl Purger {
         let deleted_end = is_early.then_some(deleted_end);
         let inputs = (start, replica.log.prefix().round, deleted_end);
         if inputs == (0, 0, None) {
-            if is_full {
-                report_slack(partitions, replica, None);
+            if is_full && let Some(erasures) = erasures_of(partitions, replica) {
+                erasures.set_unpurged(group, None);
+                erasures.set_remnant(group, None);
             }
             return Ok(());
         }
@@ -126,7 +156,7 @@ impl Purger {
         if last.is_some() && !is_full && !becomes_urgent {
             return Ok(());
         }
-        self.purged.remove(&group);
+        let unchanged = self.purged.remove(&group).filter(|_| last.is_some());
         let first = match last {
             Some((first, _)) => Some(first),
             None => {
@@ -171,6 +201,7 @@ impl Purger {
                 || is_erasure_due && slack_bytes > 0
                 || replica.log.has_lost_entry_before(first),
             is_rebuilt: false,
+            remnant: unchanged.and_then(|it| it.remnant),
         };
         self.purged.insert(group, purged);
         self.has_changed = true;
@@ -243,12 +274,38 @@ impl Purger {
 
 /// Starts or ends the erasure lag of a replica's slack, which ends before the entry at `end`.
 fn report_slack(partitions: &Partitions, replica: &Partition, end: Option<u64>) {
-    // The manager reports a replica that it has removed.
-    if let Some(erasures) = partitions.store.erasures()
-        && !replica.closed.load(Ordering::Acquire)
-    {
+    if let Some(erasures) = erasures_of(partitions, replica) {
         erasures.set_unpurged(replica.group(), end);
     }
+}
+
+/// Reports the deleted records that a purge up to `first` leaves. Returns `false` if the log is
+/// unreadable there, in which case a remnant is assumed.
+async fn report_remnant(
+    partitions: &Partitions,
+    replica: &Partition,
+    first: FirstEntry,
+    start: i64,
+) -> bool {
+    if erasures_of(partitions, replica).is_none() {
+        return true;
+    }
+    let log = Arc::clone(&replica.log);
+    let found = partitions
+        .run_blocking(move || log.remnant_end(first, start))
+        .await;
+    let is_known = found.is_ok();
+    if let Some(erasures) = erasures_of(partitions, replica) {
+        let end = found.unwrap_or(Some(start + 1));
+        erasures.set_remnant(replica.group(), end.map(i64::cast_unsigned));
+    }
+    is_known
+}
+
+/// Returns `None` for a replica that the manager has removed, and therefore reports itself.
+fn erasures_of<'a>(partitions: &'a Partitions, replica: &Partition) -> Option<&'a Erasures> {
+    let is_open = !replica.closed.load(Ordering::Acquire);
+    partitions.store.erasures().filter(|_| is_open)
 }
 
 fn leads_full_follower(partitions: &Partitions, replica: &Partition) -> bool {

@@ -1,7 +1,7 @@
 //! The state that [`crate::background::retention`] keeps for each replica.
 
 use std::sync::Mutex;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicI64};
 
 /// Unless the disk is under pressure, retention by size tolerates an excess of this fraction of
 /// `retention.bytes`.
@@ -18,6 +18,8 @@ pub(crate) struct Progress {
     pub(crate) size_checked: Mutex<Option<SizeCheck>>,
     /// Whether a check by time is due, or the last check stopped at its byte limit.
     pub(crate) is_expiring: AtomicBool,
+    /// The log start offset up to which the store knows the deletions that it must erase.
+    pub(crate) reported_start: AtomicI64,
 }
 
 /// The inputs of a check by size. The same inputs give the same result.

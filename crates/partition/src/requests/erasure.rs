@@ -3,6 +3,7 @@
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 
 use arc_swap::ArcSwap;
 use drave_config::Config;
@@ -53,21 +54,30 @@ impl Partitions {
             lags(&registry, &self.config),
             self.erasure.unerasable.load_full(),
         );
+        // The store learns of a trim only in the purger's next round.
+        let (active, mut trimmed) = (self.raft.active_groups(), BTreeSet::new());
+        for (_, replica) in registry.replicas_among(&active) {
+            let reported = replica.retention.reported_start.load(Ordering::Acquire);
+            if reported < replica.view.log_start_offset() {
+                trimmed.insert(replica.group());
+            }
+        }
         let mut groups = erasures.unerased(now_ms, |group| lag_of(group, None));
         groups.retain(|it| it.group.0 >= PARTITION_GROUP_MIN);
+        let untracked = |group: GroupId, deleted_at_ms: i64| Unerased {
+            group,
+            deleted_at_ms,
+            lag_ms: lag_of(group, None),
+            remnant_end: None,
+        };
+        for known in &groups {
+            trimmed.remove(&known.group);
+        }
+        groups.extend(trimmed.into_iter().map(|group| untracked(group, now_ms)));
         let mut all: Vec<(Unerased, Option<&PathBuf>)> =
             groups.into_iter().map(|it| (it, None)).collect();
         for (path, time_ms) in files.iter() {
-            let (group, deleted_at_ms) = (Erasures::UNTRACKED, *time_ms);
-            let lag_ms = lag_of(group, None);
-            all.push((
-                Unerased {
-                    group,
-                    deleted_at_ms,
-                    lag_ms,
-                },
-                Some(path),
-            ));
+            all.push((untracked(Erasures::UNTRACKED, *time_ms), Some(path)));
         }
         let deadline = |it: &Unerased| it.deleted_at_ms.saturating_add(it.lag_ms);
         let describe = |(it, path): &(Unerased, Option<&PathBuf>)| Deletion {
@@ -78,7 +88,11 @@ impl Partitions {
                         .partitions
                         .iter()
                         .take_while(|slot| slot.group != it.group);
-                    format!("{}-{}", topic.topic.name, before.count())
+                    let name = format!("{}-{}", topic.topic.name, before.count());
+                    match it.remnant_end {
+                        Some(end) => format!("{name} (needs a trim to offset {end})"),
+                        None => name,
+                    }
                 }
                 (_, Some(_)) => "a topic that you may not describe".to_owned(),
                 _ if it.group == Erasures::UNTRACKED => "deletions before the upgrade".to_owned(),

@@ -104,9 +104,12 @@ fn a_trim_keeps_the_log_start_offset_and_reduces_the_size() {
         replica.log.trim_prefix(offset).expect("trimmed");
         let left = stored(&replica, 1);
         let bytes: usize = left.iter().map(|record| record.bytes.len()).sum();
-        assert_eq!(replica.log.prefix_bytes(), bytes as u64, "from {offset}");
+        let excess = replica.log.prefix_bytes().checked_sub(bytes as u64);
+        let is_point = |offset| prefix.points.iter().any(|it| it.base_offset.0 == offset);
+        let is_exact = is_point(offset) || offset == 600;
+        assert_eq!(excess.map(|it| it == 0), Some(is_exact), "from {offset}");
         let positions = left.iter().map(|record| record.position as i64);
-        assert!(positions.skip_while(|it| *it < offset).eq(offset..600));
+        assert!(positions.eq(offset..600), "from {offset}");
         assert!(is_intact(&replica, &prefix, Some(offset)), "from {offset}");
         sizes.push(bytes as u64);
     }
@@ -211,4 +214,28 @@ fn a_restart_adopts_only_a_confirmed_prefix() {
     replica.log.store_confirmed(&next).expect("stored");
     assert_eq!(replica.log.open_prefix().expect("opened"), None);
     assert_eq!(*replica.log.prefix(), next);
+}
+
+#[test]
+fn only_a_trim_within_a_batch_leaves_a_remnant() {
+    for is_compacted in [false, true] {
+        let mut replica = Replica::new();
+        for key in [1, 3] {
+            append(
+                &mut replica,
+                PLAIN,
+                &[(Some(key), Some(1)), (Some(key + 1), Some(1))],
+            );
+        }
+        if is_compacted {
+            clean(&mut replica);
+        }
+        for (offset, expected) in [(1, Some(2)), (2, None), (3, Some(4)), (4, None)] {
+            replica.push(Command::TrimPrefix { offset }.encode());
+            replica.log.trim_prefix(offset).expect("trimmed");
+            let first = replica.log.first_entry(offset).expect("readable");
+            let end = replica.log.remnant_end(first.expect("not purged"), offset);
+            assert_eq!(end.expect("readable"), expected, "{is_compacted} {offset}");
+        }
+    }
 }

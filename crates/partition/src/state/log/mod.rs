@@ -26,6 +26,7 @@ pub(crate) mod prefix_writer;
 pub(crate) mod raft_log;
 pub mod read;
 mod records;
+mod remnant;
 pub mod retained;
 pub(crate) mod salvage;
 pub(crate) mod scan;

@@ -82,18 +82,7 @@ impl Prefix {
         point.map_or(Offset(0), |point| point.base_offset)
     }
 
-    /// Position of the first batch that a trim to `start_offset` keeps; `u64::MAX` if it keeps
-    /// none. A trim ends at an index point, so that the size of the remainder is known.
-    pub(super) fn first_retained(&self, start_offset: i64) -> u64 {
-        let start = Offset(start_offset);
-        if !self.covers(start) {
-            return u64::MAX;
-        }
-        let passed = (self.points).partition_point(|point| point.base_offset <= start);
-        self.offset_of_point(passed).0 as u64
-    }
-
-    /// Bytes of the batches that a trim to `start_offset` keeps.
+    /// Bytes of the batches that a trim to `start_offset` keeps, from the preceding index point on.
     pub(crate) fn retained_bytes(&self, start_offset: i64) -> u64 {
         if self.covers(Offset(start_offset)) {
             self.bytes_from(Offset(start_offset))
@@ -112,7 +101,7 @@ impl Prefix {
 }
 
 impl<R: RaftLog> PartitionLog<R> {
-    /// Bytes of the prefix that remain after a trim to the log start offset.
+    /// The most bytes of the prefix that remain after a trim to the log start offset.
     pub(crate) fn prefix_bytes(&self) -> u64 {
         let start_offset = self.view.local_start_offset();
         self.prefix.load().retained_bytes(start_offset)

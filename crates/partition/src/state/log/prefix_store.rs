@@ -215,7 +215,13 @@ impl<R: RaftLog> PartitionLog<R> {
     /// may not have applied that offset yet. Blocks.
     pub(crate) fn trim_prefix(&self, start_offset: i64) -> Result<(), ReadError> {
         let (store, prefix) = (self.raft.store(), self.prefix());
-        let (run, before) = (prefix.round, prefix.first_retained(start_offset));
+        let run = prefix.round;
+        // The check of a copy needs the last batch that begins at or before the log start offset.
+        let before = match start_offset {
+            _ if !prefix.covers(Offset(start_offset)) => u64::MAX,
+            ..=0 => 0,
+            _ => store.run_position(run, start_offset as u64)?.unwrap_or(0),
+        };
         if run > 0 && before > 0 && store.run_position(run, before - 1)?.is_some() {
             // Record the trim first, so that the gap is never mistaken for compacted records.
             self.prefix_start.fetch_max(start_offset, Ordering::SeqCst);
