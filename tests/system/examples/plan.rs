@@ -52,7 +52,7 @@ const PLAN: &[(&str, Expect)] = &[
     ("drave consume", Prints("")),
     ("drave consume orders --from-beginning", Prints("hello")),
     ("drave consume orders --from -10 -f", Prints(" customer-7=paid\n")),
-    ("drave consume orders --from -10 --timeout-ms", Prints("a\n")),
+    ("drave consume orders --from -10 -e", Prints("a\n")),
     ("drave consume orders clicks", Prints("hello")),
     ("drave consume orders --group", Then("drave group list | grep billing")),
     ("drave schema register", Prints("with id")),
