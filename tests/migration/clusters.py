@@ -157,13 +157,13 @@ def has_started(drave: Cluster) -> bool:
 
 
 @contextmanager
-def drave_cluster(directory: Path, *flags: str, has_rest: bool = False) -> Iterator[Cluster]:
+def drave_cluster(directory: Path, *flags: str, has_rest: bool = False, binary: str = DRAVE) -> Iterator[Cluster]:
     drave = Cluster("drave", directory, {1: 18092, 2: 18102, 3: 18112})
     peers = ",".join(f"{node}@127.0.0.1:{port + 1}" for node, port in drave.ports.items())
     try:
         for node, port in drave.ports.items():
             drave.commands[node] = [
-                DRAVE,
+                binary,
                 "server",
                 f"--node-id={node}",
                 f"--data={directory}/data{node}",

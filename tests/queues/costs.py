@@ -1,18 +1,20 @@
 """Measures job queues on three brokers. Comparisons of CPU time run in alternating pairs."""
 
 import random
+import shutil
 import statistics
 import time
 from collections.abc import Callable
 from pathlib import Path
 
-from clusters import Cluster, drave_cluster, has_started, wait_for
+from clusters import DRAVE, Cluster, drave_cluster
 from jobs import CLIENTS, Queue
 
 # Outlasts any measurement.
 NEVER_MS = 900_000
 ALL_CONFIGS = ["share.ordering=key", "share.delivery.time=timestamp", f"share.retry.backoff.ms={NEVER_MS}"]
 PAIRS = 5
+FETCHES = 1500
 
 
 def cpu_seconds(cluster: Cluster) -> float:
@@ -20,16 +22,18 @@ def cpu_seconds(cluster: Cluster) -> float:
     return sum(time.clock_gettime(~pid << 3 | 2) for pid in cluster.pids.values())
 
 
-def fetch_cost_us(queue: Queue, records_max: int, fetches: int = 1500) -> float:
-    """The CPU time of all brokers for one fetch and its acknowledgement."""
-    for key in range(fetches * records_max):
+def add_jobs(queue: Queue, count: int) -> None:
+    for key in range(count):
         queue.produce(key + 1, "ACCEPT:0")
     queue.producer.flush()
-    total, before = len(queue.deliveries) + fetches * records_max, cpu_seconds(queue.cluster)
-    with queue:
-        queue.start("franz-go", 1, records_max)
-        queue.wait_deliveries(total)
-        return (cpu_seconds(queue.cluster) - before) * 1e6 / fetches
+
+
+def fetch_cost_us(queue: Queue, records_max: int, begin: Callable[[], None]) -> float:
+    """The CPU time of all brokers for one fetch and its acknowledgement."""
+    total, before = len(queue.deliveries) + FETCHES * records_max, cpu_seconds(queue.cluster)
+    begin()
+    queue.wait_deliveries(total)
+    return (cpu_seconds(queue.cluster) - before) * 1e6 / FETCHES
 
 
 def compare(what: str, measure: Callable[[bool], float]) -> None:
@@ -42,25 +46,20 @@ def compare(what: str, measure: Callable[[bool], float]) -> None:
 
 
 def plain(directory: Path, baseline: str) -> None:
-    """A share group without the configs, against another binary of the same feature level."""
-    with drave_cluster(directory) as cluster:
-        queue, current = Queue(cluster, "plain", [], batch_records=10), cluster.commands[1][0]
+    """A share group without the configs, against another binary."""
 
-        def measure(is_current: bool) -> float:
-            cluster.stop()
-            for node, command in cluster.commands.items():
-                command[0] = current if is_current else baseline
-                cluster.start(node)
-            wait_for("drave to start", lambda: has_started(cluster))
-            return fetch_cost_us(queue, 10, 3000)
+    def measure(is_current: bool) -> float:
+        shutil.rmtree(directory, ignore_errors=True)
+        with drave_cluster(directory, binary=DRAVE if is_current else baseline) as cluster, Queue(cluster, "plain", [], batch_records=10) as queue:
+            add_jobs(queue, FETCHES * 10)
+            return fetch_cost_us(queue, 10, lambda: queue.start("franz-go", 1, 10))
 
-        compare("a fetch of 10 records without the configs", measure)
+    compare("a fetch of 10 records without the configs", measure)
 
 
 def waiting(directory: Path) -> None:
     """Settled records separate the waiting records, so that each is a range of its own."""
-    with drave_cluster(directory) as cluster:
-        empty, full = Queue(cluster, "empty", ALL_CONFIGS), Queue(cluster, "full", ALL_CONFIGS)
+    with drave_cluster(directory) as cluster, Queue(cluster, "empty", ALL_CONFIGS) as empty, Queue(cluster, "full", ALL_CONFIGS) as full:
         reasons = [(0, "ACCEPT:0", NEVER_MS), (0, "ACCEPT:0", 0), (None, "ACCEPT:0", NEVER_MS), (None, "RELEASE:0", 0)]
         for job in reasons * 2500:
             full.produce(*job)
@@ -70,7 +69,15 @@ def waiting(directory: Path) -> None:
             full.wait_deliveries(12_500)
         counts = full.describe()["offsets"][0]["waiting"]
         assert counts["backoff"] + counts["key"] + counts["timestamp"] == 10_000, counts
-        compare("a fetch of 1 record while 10,000 wait", lambda is_full: fetch_cost_us(full if is_full else empty, 1))
+        for queue in (empty, full):
+            queue.start("franz-go", 1, 1)
+        empty.wait_members(1)
+
+        def measure(is_full: bool) -> float:
+            queue = full if is_full else empty
+            return fetch_cost_us(queue, 1, lambda: add_jobs(queue, FETCHES))
+
+        compare("a fetch of 1 record while 10,000 wait", measure)
 
 
 def rate(cluster: Cluster, client: str, workers: int, keys: int, records: int) -> float:
