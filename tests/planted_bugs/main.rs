@@ -1,6 +1,5 @@
-//! `drave bench durability` detects each planted bug with the scenario that docs/DURABILITY.md
-//! names, and finds no violation without the bug. Requires the feature `planted-bugs`, which is
-//! never shipped.
+//! `drave bench durability` detects each planted bug with one of its scenarios, and finds no
+//! violation without the bug. Requires the feature `planted-bugs`, which is never shipped.
 
 mod compaction_crashes;
 
@@ -193,7 +192,7 @@ fn each_rule_of_job_queues_detects_its_bug() {
         ("free-key-at-delivery", "key-out-of-order"),
         ("ignore-timestamps", "delivered-early"),
     ] {
-        assert_found(bug, "job-queue", &["--rate=200"], &[finding]);
+        assert_found(bug, "job-queue", &["--rounds=1", "--rate=200"], &[finding]);
     }
 }
 
