@@ -1,4 +1,4 @@
-"""The intended differences from Kafka. docs/PROTOCOL.md gives the reason for each one."""
+"""The intended differences from Kafka. DIFFERENCES.md gives the reason for each one."""
 
 import re
 
@@ -93,5 +93,5 @@ def find(label: str, kafka: str, drave: str) -> str | None:
 
 
 def check_manual() -> None:
-    listed = {name.strip("`") for name, _, _ in manual.table("Differential test")}
+    listed = {name.strip("`") for name, _, _ in manual.table("Allowed differences")}
     manual.require_equal("allowed differences", listed, set(ALLOWED))

@@ -1,4 +1,4 @@
-"""Checks the manual's list of ignored request fields against Kafka's schemas and drave's handlers.
+"""Checks the list of ignored request fields against Kafka's schemas and drave's handlers.
 
 The check is textual. A top-level field counts as read if a function that has the request in its
 signature accesses it. A nested field counts as read if that function's module accesses it.
@@ -92,7 +92,7 @@ def unread_fields(api: str, versions: range, sources: dict[Path, str]) -> Iterat
 
 def check_manual() -> None:
     sources, unread = handlers(), set()
-    for api, _, versions in manual.table("Supported APIs and versions"):
+    for api, _, versions in manual.table("Supported APIs and versions", "docs/PROTOCOL.md"):
         first, last = map(int, versions.split("-"))
         unread.update(unread_fields(api, range(first, last + 1), sources))
     rows = manual.table("Ignored request fields")

@@ -1,18 +1,18 @@
-"""Reads the tables of docs/PROTOCOL.md that the test keeps complete."""
+"""Reads the Markdown tables that the test keeps complete."""
 
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGE = "docs/PROTOCOL.md"
+PAGE = "tests/differential/DIFFERENCES.md"
 
 
-def table(heading: str) -> list[list[str]]:
+def table(heading: str, page: str = PAGE) -> list[list[str]]:
     """The rows of the table under a heading. No cell may be empty."""
-    section = (ROOT / PAGE).read_text().partition(f"# {heading}\n")[2].partition("\n#")[0]
+    section = (ROOT / page).read_text().partition(f"# {heading}\n")[2].partition("\n#")[0]
     lines = [it for it in section.splitlines() if it.startswith("|")][2:]
     rows = [[cell.strip() for cell in it.split("|")[1:-1]] for it in lines]
     if not rows or not all(map(all, rows)):
-        raise SystemExit(f"error: the table '{heading}' in {PAGE} is missing or has an empty cell")
+        raise SystemExit(f"error: the table '{heading}' in {page} is missing or has an empty cell")
     return rows
 
 

@@ -1,5 +1,4 @@
 """Reads classes.txt, excluded.txt and failures.txt, and summarizes them for docs/COMPATIBILITY.md."""
-from collections import Counter
 from pathlib import Path
 from typing import NamedTuple
 
@@ -48,14 +47,9 @@ def failures() -> dict[str, Failure]:
 
 def section() -> str:
     total = sum(classes().values())
-    reasons = Counter(failure.reason for failure in failures().values())
-    rows = "".join(f"| {count} | {reason} |\n" for reason, count in reasons.most_common())
     return f"""{HEADING}
-drave passes **{total - reasons.total()} of {total}** unmodified cluster tests from {len(classes())} test classes of Apache Kafka 4.4.0.
+drave passes **{total - len(failures())} of {total}** unmodified cluster tests from {len(classes())} test classes of Apache Kafka 4.4.0.
 [`make kafka-suite`](../tests/kafka-suite/README.md) runs them, and checks the
-[list of failures](../tests/kafka-suite/failures.txt). The same jars have {len(excluded())} more classes with
-cluster tests, which are [excluded, each with a reason](../tests/kafka-suite/excluded.txt).
-
-| Failing tests | Reason |
-| --- | --- |
-{rows}"""
+[failures and their reasons](../tests/kafka-suite/failures.txt). The same jars have {len(excluded())} more classes
+with cluster tests, which are [excluded, each with a reason](../tests/kafka-suite/excluded.txt).
+"""
