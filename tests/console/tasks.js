@@ -14,7 +14,7 @@ const TIME = /\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d{3} \+09:00$/;
 const LONG = 'com.example.fulfilment.'.repeat(4) + 'v1';
 const REFUND = JSON.stringify({ type: 'record', name: 'Refund', fields: [{ name: 'amount', type: 'int' }] });
 
-/** Functions that stop the processes of the current task. */
+/** Functions that stop the processes of the current task, and remove its files. */
 const running = [];
 
 function background(program, words, env = {}) {
@@ -23,6 +23,12 @@ function background(program, words, env = {}) {
   const stop = () => (child.kill(), exited);
   running.push(stop);
   return { stop, lines: createInterface(child.stdout)[Symbol.asyncIterator]() };
+}
+
+function bucket() {
+  const folder = mkdtempSync(`${tmpdir()}/drave-console-`);
+  running.push(() => rmSync(folder, { recursive: true }));
+  return `file://${folder}`;
 }
 
 async function startBroker(settings) {
@@ -231,8 +237,8 @@ const TASKS = {
     await lookTwice(page, 'mirror-account');
   },
 
-  async restore({ page, go, drave, json, folder }) {
-    const url = `file://${folder}/original`;
+  async restore({ page, go, drave, json }) {
+    const url = bucket();
     const original = await startBroker({ DRAVE_REMOTE_LOG_STORAGE_URL: url, DRAVE_REMOTE_BACKUP_INTERVAL_MS: '1000' });
     original.drave('topic create orders --partitions 1');
     original.fill('orders', numbered(100));
@@ -321,12 +327,12 @@ const TASKS = {
 const selected = Object.entries(TASKS).filter(([name]) => name.match(process.argv[2]));
 let failed = 0;
 for (const [name, task] of selected) {
-  const [folder, began] = [mkdtempSync(`${tmpdir()}/drave-console-`), Date.now()];
+  const began = Date.now();
   let page;
   try {
-    const broker = await startBroker(name === 'restore' && { DRAVE_REMOTE_LOG_STORAGE_URL: `file://${folder}/restored` });
+    const broker = await startBroker(name === 'restore' && { DRAVE_REMOTE_LOG_STORAGE_URL: bucket() });
     page = await open([broker.site, broker.site.replace(PLAIN_HOST, 'localhost')], 1280, { timezoneId: 'Asia/Tokyo' });
-    await task({ ...broker, page, folder, go: (path) => page.goto(`${broker.site}#/${path}`) });
+    await task({ ...broker, page, go: (path) => page.goto(`${broker.site}#/${path}`) });
     assert.deepEqual(problems, []);
     console.log(`${name}: passed in ${Date.now() - began} ms`);
   } catch (error) {
@@ -336,7 +342,6 @@ for (const [name, task] of selected) {
   } finally {
     for (const context of browser.contexts()) await context.close();
     while (running.length > 0) await running.pop()();
-    rmSync(folder, { recursive: true });
     problems.length = 0;
   }
 }
