@@ -82,6 +82,11 @@ async fn with_subject(
     let bytes_max = limits.schema_bytes;
     let version = client.version(subject, None, Deleted::Hidden).await?;
     let definition = &version.definition;
+    // A rule can require encryption.
+    ensure!(
+        definition.rule_set.is_none(),
+        "the schema has rules, which only Confluent's serializers can apply"
+    );
     let imports = client.imports(&definition.references, limits.references, bytes_max / 4);
     let imports = imports.await?;
     let schema = (broker.registry).parse(definition.schema_type, &definition.schema, imports);

@@ -98,7 +98,7 @@ function holdStatus(it) {
 }
 
 const holds = [
-  { title: 'Held by', cell: (it) => (it.group ? html`group <a href=${address(['groups', it.group])}>${it.group}</a>` : it.holder) },
+  { title: 'Held by', cell: (it) => (it.group ? html`<a href=${address(['groups', it.group])}>group ${it.group}</a>` : it.holder) },
   { title: 'Size', kind: 'number', cell: (it) => bytes(it.bytes) },
   { title: 'Status', cell: holdStatus },
 ];
