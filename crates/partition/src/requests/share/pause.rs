@@ -36,11 +36,10 @@ impl Partitions {
             && !self.is_group_paused(group);
         // `drave recover` can lose the end of the metadata log, including the fence's index.
         if is_running && self.image().applied_index < fence {
-            return replica
-                .shares
-                .change(group, ShareChange::Unfence)
-                .await
-                .is_ok();
+            let unfence = ShareChange::Unfence {
+                metadata_index: fence,
+            };
+            return replica.shares.change(group, unfence).await.is_ok();
         }
         is_running
     }

@@ -99,8 +99,11 @@ pub enum ShareChange {
         /// An index at which the metadata has the group's `consumer.paused`.
         metadata_index: u64,
     },
-    /// Removes the [`ShareChange::Fence`]. Requires feature level 14.
-    Unfence,
+    /// Removes a [`ShareChange::Fence`]. Requires feature level 14.
+    Unfence {
+        /// The index of the fence. The fence of a later pause is kept.
+        metadata_index: u64,
+    },
 }
 
 impl SharePartitions {
@@ -162,8 +165,10 @@ impl SharePartitions {
                 self.raise_fence(group, metadata_index);
                 return true;
             }
-            ShareChange::Unfence => {
-                self.fences.remove(&group);
+            ShareChange::Unfence { metadata_index } => {
+                if self.fences.get(&group) == Some(&metadata_index) {
+                    self.fences.remove(&group);
+                }
                 return true;
             }
         };

@@ -45,7 +45,8 @@ fn fences_only_rise_and_are_bounded_and_checkpointed() {
     }
     apply(1, ShareChange::Reset { start_offset: 0 });
     apply(2, ShareChange::Fence { metadata_index: 1 });
-    apply(3, ShareChange::Unfence);
+    apply(2, ShareChange::Unfence { metadata_index: 1 });
+    apply(3, ShareChange::Unfence { metadata_index: 3 });
     apply(4, ShareChange::Delete);
     let fences = ["0", "1", "2", "3", "4"].map(|it| shares.fences.get(it).copied());
     assert_eq!(fences, [None, Some(1), Some(2), None, None]);
