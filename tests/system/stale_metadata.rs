@@ -17,8 +17,9 @@ use crate::cluster::reassignments::{
 };
 use crate::cluster::wire::Wire;
 use crate::cluster::{self, Cluster};
+use crate::mirror::operator::wait_for_level;
 use crate::reassignments::{FILLED, fill};
-use crate::share_groups::Caller;
+use crate::share_groups::{self, Caller};
 use crate::steps::ProduceOk;
 use crate::topics::configs::alter;
 
@@ -180,6 +181,47 @@ fn a_share_group_does_not_start_at_an_offset_from_a_stale_config() {
     cluster.wait_ready();
     let fetched = Caller::new(&kafka, "workers", "late", TOPIC).fetch(5_000);
     assert_eq!(fetched.expect("no error").acquired_records.len(), 1);
+}
+
+#[test]
+fn a_new_leader_that_has_missed_a_pause_delivers_nothing_to_the_share_group() {
+    const NAME: &str = "jobs";
+    let mut cluster = Cluster::start();
+    wait_for_level(&cluster, 14);
+    remove_voter(&cluster, "2");
+    remove_voter(&cluster, "3");
+    let kafka = Kafka::new(&cluster.address(1));
+    kafka.create(NAME, 1, &[]);
+    start_reassignment(&kafka, NAME, 1, &[3, 2, 1]);
+    wait_reassigned(&kafka, NAME);
+    wait_leading(&cluster, 3);
+    kafka.produce_ok(NAME, 0, Batch::of(&[("k", "v"); 3]).encode());
+    assert_eq!(share_groups::alter(&kafka, NAME, NAME, 0), code::NONE);
+    let mut member = share_groups::another(&kafka, NAME, "member");
+    let run = |cluster: &Cluster, line: &str| {
+        let output = cluster.cli(1, line);
+        assert!(output.status.success(), "{output:?}");
+    };
+
+    // The pause must not reach the socket buffers of broker 3.
+    cluster::signal("STOP", cluster.node(3).pid());
+    sleep(REACTION_TIME);
+    run(&cluster, "group pause jobs");
+    run(&cluster, "group reset-offsets jobs --to-offset 1");
+    cluster.node_mut(1).kill();
+    cluster::signal("CONT", cluster.node(3).pid());
+    let fetched = eventually("broker 3 to lead again", || {
+        member
+            .fetch(0)
+            .ok()
+            .filter(|it| it.error_code == code::NONE)
+    });
+    assert!(fetched.acquired_records.is_empty(), "{fetched:?}");
+
+    start(&mut cluster, &[1]);
+    cluster.wait_ready();
+    run(&cluster, "group resume jobs");
+    assert_eq!(member.acquire(20_000), [(1, 2, 1)]);
 }
 
 /// Creates a topic whose only replica is on broker 3.

@@ -5,6 +5,7 @@ mod before_levels;
 mod groups;
 mod mirrors;
 mod mixed;
+mod new_configs;
 mod stored_level;
 
 use std::ffi::OsStr;
