@@ -2,8 +2,12 @@
 
 An application with the client's default settings writes a receipt for each order, and ignores
 delivery errors. Start it with tests/migration/run.
+
+These producers are not idempotent, so they can repeat records if an overloaded machine causes a
+leader change. That fails the test too. producers.log then shows the error that they have retried.
 """
 
+import logging
 import os
 import re
 import threading
@@ -34,7 +38,7 @@ def order(_: Cluster, producer: Producer, sent: list[bytes], stop: threading.Eve
     while not stop.is_set():
         sent.append(b"%d" % len(sent))
         producer.produce(ORDERS, sent[-1])
-        time.sleep(0.1)
+        time.sleep(0.02)
 
 
 def mail(cluster: Cluster, producer: Producer, sent: list[bytes], stop: threading.Event) -> None:
@@ -57,12 +61,14 @@ class Application:
     def deploy(self, cluster: Cluster) -> None:
         """Restarts the client, and waits until it has sent more records."""
         self.close()
-        producer, stop = Producer({"bootstrap.servers": cluster.bootstrap}), threading.Event()
+        logger = logging.getLogger(f"{self.work.__name__} in {cluster.name}")
+        config = {"bootstrap.servers": cluster.bootstrap, "debug": "msg", "logger": logger}
+        producer, stop = Producer(config), threading.Event()
         self.running.callback(producer.flush, TIMEOUT_SECONDS)
         pool, before = self.running.enter_context(ThreadPoolExecutor(1)), len(self.sent)
         self.running.callback(pool.submit(self.work, cluster, producer, self.sent, stop).result)
         self.running.callback(stop.set)
-        wait_for(f"records for {cluster.name}", lambda: len(self.sent) > before + 30)
+        wait_for(f"records for {cluster.name}", lambda: len(self.sent) > before + 100)
 
     def close(self) -> None:
         self.running.close()
@@ -72,6 +78,19 @@ def steps() -> list[str]:
     manual = (ROOT / "docs/MIGRATING.md").read_text()
     section = manual.split("\n### Rolling cutover\n")[1].split("\n#")[0]
     return [" ".join(it.split()) for it in re.split(r"\n\d\. ", section)[1:]]
+
+
+def check_each_once(kafka: Cluster, drave: Cluster, topic: str, values: list[bytes]) -> None:
+    """A failure names the cluster that has accepted each copy of a repeated record."""
+    copied, records = read(kafka, [topic]), read(drave, [topic])
+    counts = Counter(it.value for it in records.values())
+    repeats = [
+        f"{it.value!r} at {at.partition}:{at.offset} in {(kafka if at in copied else drave).name}"
+        for at, it in records.items()
+        if counts[it.value] > 1
+    ]
+    missing = set(values) - counts.keys()
+    assert counts == Counter(values), f"{topic} lacks {len(missing)} records, and repeats {repeats}"
 
 
 def cut_over(kafka: Cluster, drave: Cluster) -> None:
@@ -96,15 +115,14 @@ def cut_over(kafka: Cluster, drave: Cluster) -> None:
                 drave.run(*command.split())
         assert not actions, f"the manual lacks these steps: {list(actions)}"
         shop.close()
-        # Producers without idempotence can store a record twice in either cluster.
-        orders = Counter(it.value for it in read(drave, [ORDERS]).values())
-        wait_for("the last order", lambda: Counter(mailer.sent) >= orders)
-    assert Counter(mailer.sent) == orders, f"{orders.total()} orders, {len(mailer.sent)} deliveries"
-    receipts = {it.value for it in read(drave, [RECEIPTS]).values()}
-    assert receipts == set(shop.sent), f"{len(shop.sent)} orders have {len(receipts)} receipts"
+        wait_for("the last order", lambda: set(mailer.sent) == set(shop.sent))
+    check_each_once(kafka, drave, ORDERS, shop.sent)
+    repeated = Counter(mailer.sent) - Counter(shop.sent)
+    assert not repeated, f"the group has read these orders again: {list(repeated)}"
+    check_each_once(kafka, drave, RECEIPTS, shop.sent)
     account = drave.query("mirror", "describe", "old", "--wait")["account"]
     assert account == [], f"the cutover was exact, but its account is {account}"
-    log(f"{orders.total()} orders were each delivered once and have a receipt")
+    log(f"{len(shop.sent)} orders have one receipt each, and the account is empty")
 
 
 def main() -> None:
@@ -114,6 +132,7 @@ def main() -> None:
         kafka_cluster(work / "kafka") as kafka,
         drave_cluster(work / "drave") as drave,
     ):
+        logging.basicConfig(filename=work / "producers.log", level=logging.DEBUG)
         cut_over(kafka, drave)
     log("rolling cutover: passed")
 
