@@ -74,7 +74,8 @@ pub enum MirrorChange {
     Rebind(String),
     /// Stores the changed topics of a comparison with the source.
     Compare(Comparison),
-    /// Lets these topics be promoted with unknown counts.
+    /// Lets these topics be promoted with unknown counts, until a refusal or until they are
+    /// disarmed.
     AcceptUnknown(Vec<String>),
 }
 
@@ -222,7 +223,11 @@ impl Image {
                 configs,
             } => self.resync(&copies, source_id, configs, next_group)?,
             MirrorChange::Arm(topics, quiet_ms) => {
-                self.mirrored_ids(name, &topics)?;
+                let ids = self.mirrored_ids(name, &topics)?;
+                if quiet_ms.is_none() {
+                    let ids = self.ids_in_phase(name, Phase::Mirroring, &ids);
+                    mirror.accepts_unknown.retain(|it| !ids.contains(it));
+                }
                 for topic in &topics {
                     Arc::make_mut(&mut self.mirrors.topics[topic].state).armed_quiet_ms = quiet_ms;
                 }
@@ -455,7 +460,11 @@ impl Image {
     fn decide(&mut self, name: &str, mirror: &mut Mirror, verdict: Verdict) {
         let phase = match verdict {
             Verdict::Accepted { .. } => Phase::Promoting,
-            Verdict::Refused { .. } => Phase::Mirroring,
+            Verdict::Refused { .. } => {
+                let ids = self.ids_in_phase(name, Phase::Draining, &mirror.accepts_unknown);
+                mirror.accepts_unknown.retain(|it| !ids.contains(it));
+                Phase::Mirroring
+            }
         };
         self.advance(name, Phase::Draining, None, |it| it.phase = phase);
         if let Some(promotion) = &mut mirror.promotion {

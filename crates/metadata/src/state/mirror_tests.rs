@@ -15,7 +15,7 @@ use super::image::Image;
 use super::machine::MetadataMachine;
 use super::mirror_changes::MirrorChange;
 use super::mirror_copies::{CopyEvent, CopyId};
-use super::mirrors::{Credentials, Phase, Settings, Stop, TopicFilter};
+use super::mirrors::{Credentials, Phase, Promotion, Settings, Stop, TopicFilter};
 use crate::schemas_state::{history, is_mirrored};
 
 const TOPIC: &str = "orders";
@@ -382,4 +382,31 @@ fn a_new_topic_does_not_resume_the_copying_of_schemas() {
     bench.create("orders-2", Uuid::max());
     bench.change(1, MirrorChange::Update(Settings::default(), None));
     assert!(!is_mirrored(&bench.image()));
+}
+
+#[test]
+fn disarming_or_a_refusal_ends_the_acceptance_of_unknown_counts() {
+    let (mut bench, topics) = (Bench::at_level(14), || vec![TOPIC.to_owned()]);
+    let accepts =
+        |image: &Image| (image.mirrors.by_name.values()).any(|it| it.accepts_unknown.contains(&ID));
+    let promotion = Promotion {
+        id: ID,
+        quiet_ms: 0,
+        deadline_ms: 0,
+        verdict: None,
+    };
+    for (begin, end) in [
+        (
+            MirrorChange::Arm(topics(), Some(1)),
+            MirrorChange::Arm(topics(), None),
+        ),
+        (
+            MirrorChange::Drain(topics(), promotion),
+            MirrorChange::Pause(true),
+        ),
+    ] {
+        bench.change(1, MirrorChange::AcceptUnknown(topics()));
+        assert!(bench.change(1, begin) && accepts(&bench.image()));
+        assert!(bench.change(1, end) && !accepts(&bench.image()));
+    }
 }
