@@ -187,12 +187,18 @@ fn forgetting_an_acquisition_lock_gives_a_record_to_two_members() {
 
 #[test]
 fn each_rule_of_job_queues_detects_its_bug() {
+    let load = ["--rounds=1", "--rate=200"];
+    let Some(control) = run(None, "job-queue", &load) else {
+        return;
+    };
+    assert_eq!(control, (Some(0), Vec::new()));
     for (bug, finding) in [
         ("ignore-backoff", "retried-early"),
         ("free-key-at-delivery", "key-out-of-order"),
         ("ignore-timestamps", "delivered-early"),
     ] {
-        assert_found(bug, "job-queue", &["--rounds=1", "--rate=200"], &[finding]);
+        let found = run(Some(bug), "job-queue", &load);
+        assert_eq!(found, Some((Some(1), vec![finding.to_owned()])), "{bug}");
     }
 }
 

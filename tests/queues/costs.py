@@ -7,14 +7,14 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from clusters import DRAVE, Cluster, drave_cluster
+from clusters import DRAVE, Cluster, drave_cluster, log
 from jobs import CLIENTS, Queue
 
 # Outlasts any measurement.
 NEVER_MS = 900_000
 ALL_CONFIGS = ["share.ordering=key", "share.delivery.time=timestamp", f"share.retry.backoff.ms={NEVER_MS}"]
 PAIRS = 5
-FETCHES = 1500
+FETCHES = 1000
 
 
 def cpu_seconds(cluster: Cluster) -> float:
@@ -38,7 +38,10 @@ def fetch_cost_us(queue: Queue, records_max: int, begin: Callable[[], None]) -> 
 
 def compare(what: str, measure: Callable[[bool], float]) -> None:
     """`measure` gets False for the baseline."""
-    pairs = [{side: measure(side) for side in (pair % 2 == 0, pair % 2 == 1)} for pair in range(PAIRS)]
+    pairs = []
+    for pair in range(PAIRS):
+        pairs.append({side: measure(side) for side in (pair % 2 == 0, pair % 2 == 1)})
+        log(f"{pairs[-1][True]:.0f} us against {pairs[-1][False]:.0f} us")
     ratios = sorted(it[True] / it[False] for it in pairs)
     cost, baseline = (statistics.median(it[side] for it in pairs) for side in (True, False))
     spread = f"{statistics.median(ratios):.2f} times ({ratios[0]:.2f} to {ratios[-1]:.2f})"
