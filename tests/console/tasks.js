@@ -279,6 +279,12 @@ const TASKS = {
     await go('brokers/1');
     await row(page, 'Pending erasures', 'Most urgent', /orders/, TIME);
     await lookTwice(page, 'erasure');
+    // A healthy broker misses no deadline, so the response is edited.
+    const status = await page.evaluate(async () => (await fetch('/api/v1/cluster')).json());
+    status.cluster.brokers[0].erasure.overdue += 2;
+    await page.route('**/api/v1/cluster', (route) => route.fulfill({ json: status }));
+    await go('');
+    await page.getByText('Broker 1 has missed 2 erasure deadlines').waitFor();
   },
 
   async pause({ page, go, drave, fill, bootstrap }) {

@@ -61,6 +61,11 @@ fn a_produced_record_is_encoded_with_either_registry_or_refused() {
     let built_in = start(&[ALLOW]);
     let schema = avro_record("Order", &["a"]);
     assert_eq!(built_in.registry(1).register("order", &schema), 1);
+    let rule =
+        json!({ "name": "pii", "kind": "TRANSFORM", "mode": "WRITEREAD", "type": "ENCRYPT" });
+    let secret = json!({ "schema": schema, "ruleSet": { "domainRules": [rule] } });
+    let path = "/subjects/secret/versions";
+    assert_eq!(built_in.registry(1).call("POST", path, &secret).0, 200);
     let address = built_in.node(1).flag("schema-registry-listen");
     let url = format!("--console-schema-registry-url=http://{address}");
     let external = start(&[ALLOW, &url]);
@@ -71,6 +76,7 @@ fn a_produced_record_is_encoded_with_either_registry_or_refused() {
         for (query, body, status) in [
             ("value_subject=order", r#"{"value":"text"}"#, "400"),
             ("value_subject=order", with_id, "400"),
+            ("value_subject=secret", order, "400"),
             ("value_subject=none", order, "404"),
             ("subject=order", order, "400"),
             ("value_subject=order", order, "200"),

@@ -118,6 +118,10 @@ const Sentences = ({ title, all }) => html`<div>
   </ul>
 </div>`;
 
+const missedErasures = ({ id, erasure }) =>
+  erasure?.overdue > 0 &&
+  html`<p class="problem"><a href=${address(['brokers', String(id)])}>Broker ${id}</a> has missed ${counted(erasure.overdue, 'erasure deadline')}.</p>`;
+
 export function Overview({ known }) {
   const { answer } = known;
   if (!answer) return html`<p class="quiet">Loading…</p>`;
@@ -131,6 +135,7 @@ export function Overview({ known }) {
       ${steps.length > 0 && html`<${Sentences} title="Next steps" all=${steps} />`}
     </section>`}
     ${answer.mirrors > 0 && html`<${MirrorProblems} />`}
+    ${cluster.brokers.map(missedErasures)}
     <ul class="facts">
       <${Fact} value=${`${up} of ${cluster.brokers.length}`} of="brokers up" bad=${up < cluster.brokers.length} />
       <${Fact} value=${number(cluster.topics)} of=${cluster.topics === 1 ? 'topic' : 'topics'} />
@@ -158,13 +163,13 @@ const deletion = [
   { title: 'Deadline', cell: (it) => moment(it.deadline_ms) },
 ];
 
-function Erasure({ status }) {
+function Erasure({ line }) {
   const rows = [
-    { title: 'Oldest', ...status.oldest },
-    { title: 'Most urgent', ...status.most_urgent },
+    { title: 'Oldest', ...line.erasure.oldest },
+    { title: 'Most urgent', ...line.erasure.most_urgent },
   ].filter((it) => it.subject);
   return html`<h2>Pending erasures</h2>
-    ${status.overdue > 0 && html`<${Problem} text=${`This broker has missed ${counted(status.overdue, 'erasure deadline')}.`} />`}
+    ${missedErasures(line)}
     <${Table} label="Pending erasures" columns=${deletion} rows=${rows} />`;
 }
 
@@ -178,7 +183,7 @@ export function Broker({ route, known }) {
     ${line && html`<${Table} label="State" columns=${broker} rows=${[line]} />`}
     ${line?.refuses_because.map((reason) => html`<${Problem} text=${`This broker rejects produce requests: ${reason}`} />`)}
     <${Plots} only=${id} />
-    ${line?.erasure && html`<${Erasure} status=${line.erasure} />`}
+    ${line?.erasure && html`<${Erasure} line=${line} />`}
     <${Settings} path=${path} alter=${alter} />
     ${line && html`<p class="quiet">${counted(line.groups ?? 0, 'replica')}, including those of the coordinator and metadata groups.</p>`}
   `;
