@@ -1,8 +1,8 @@
-//! Pauses and resumes a group through its config `consumer.paused`, and waits for its drain.
+//! Pauses and resumes a group through its config `consumer.paused`.
 
 use std::time::Duration;
 
-use anyhow::{bail, ensure};
+use anyhow::bail;
 use drave_client::{ClientError, Cluster};
 use drave_metadata::state::group_configs::PAUSED;
 use drave_protocol::extensions::group_pause::PauseStatus;
@@ -55,22 +55,4 @@ pub async fn set_paused(cluster: &Cluster, name: &str, is_paused: bool) -> anyho
         sleep(POLL_INTERVAL).await;
     }
     Ok(())
-}
-
-/// Waits until a paused group is drained.
-pub async fn wait_drained(cluster: &Cluster, name: &str, timeout: Duration) -> anyhow::Result<()> {
-    let began = Instant::now();
-    loop {
-        let status = status(cluster, name).await?;
-        if status.is_drained() {
-            return Ok(());
-        }
-        let (seconds, reason) = (timeout.as_secs_f64(), status.draining.as_deref());
-        let reason = reason.unwrap_or("its coordinator does not report a pause");
-        ensure!(
-            began.elapsed() < timeout,
-            "group {name} is not drained after {seconds} s: {reason}"
-        );
-        sleep(POLL_INTERVAL).await;
-    }
 }

@@ -4,16 +4,20 @@
 
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use clap::Args;
 use drave_admin::inspect::groups::{Member, members, share};
 use drave_admin::operate::group_pause;
 use drave_base::units::Unit;
 use drave_client::Cluster;
 use serde_json::json;
+use tokio::time::{Instant, sleep};
 
 use crate::output::{OutputArgs, print_done, print_message};
+use crate::waiting::with_timeout;
 use crate::{Connect, units};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Arguments of `drave group pause`.
 #[derive(Args)]
@@ -58,10 +62,23 @@ impl DrainArgs {
         before: &[Member],
     ) -> anyhow::Result<Option<String>> {
         let cluster = connect.cluster();
-        let timeout = Duration::from_secs(self.drain_timeout);
-        group_pause::wait_drained(&cluster, name, timeout).await?;
-        let group = members::describe(&cluster, name).await?;
-        if group.members.is_empty() {
+        let (began, seconds) = (Instant::now(), self.drain_timeout);
+        let group = loop {
+            let status = group_pause::status(&cluster, name);
+            let status = with_timeout(&cluster, connect.timeout, status).await?;
+            if status.is_drained() {
+                let describe = async { anyhow::Ok(members::describe(&cluster, name).await?) };
+                break with_timeout(&cluster, connect.timeout, describe).await?;
+            }
+            let reason = status.draining.as_deref();
+            let reason = reason.unwrap_or("its coordinator does not report a pause");
+            ensure!(
+                began.elapsed().as_secs() < seconds,
+                "group {name} is not drained after {seconds} s: {reason}"
+            );
+            sleep(POLL_INTERVAL).await;
+        };
+        if group.members.is_empty() && group.protocol != share::PROTOCOL {
             let text = format!(
                 "group {name} has no members; the pause does not stop Kafka Streams, custom \
                  assignors, or consumers that assign their partitions manually"

@@ -17,6 +17,7 @@ use crate::Connect;
 use crate::confirm::{confirm_topics, is_typed};
 use crate::output::{OutputArgs, print_list, print_message};
 use crate::start_position::StartPosition;
+use crate::waiting::with_timeout;
 
 /// How often a live reset is tried while joining members or failovers interrupt the drain.
 const ATTEMPTS: usize = 10;
@@ -210,6 +211,7 @@ async fn reset_live(args: &ResetArgs, from_file: Option<&Offsets>) -> anyhow::Re
 /// not shift them again.
 async fn store_drained(args: &ResetArgs, (group, after): &Plan) -> anyhow::Result<()> {
     let cluster = args.connect.cluster();
+    let set = async || anyhow::Ok(group.set(&cluster, after).await?);
     let is_undrained = |error: &ClientError| {
         let refusals = [
             ResponseError::UnknownMemberId,
@@ -219,14 +221,18 @@ async fn store_drained(args: &ResetArgs, (group, after): &Plan) -> anyhow::Resul
         refusals.iter().any(|it| error.code() == Some(it.code()))
     };
     for _ in 1..ATTEMPTS {
-        match group.set(&cluster, after).await {
-            Err(error) if is_undrained(&error) => {
+        match with_timeout(&cluster, args.connect.timeout, set()).await {
+            Err(error)
+                if error
+                    .downcast_ref::<ClientError>()
+                    .is_some_and(is_undrained) =>
+            {
                 args.drain.wait(&args.connect, &args.name, &[]).await?;
             }
-            stored => return Ok(stored?),
+            stored => return stored,
         }
     }
-    Ok(group.set(&cluster, after).await?)
+    with_timeout(&cluster, args.connect.timeout, set()).await
 }
 
 async fn plan(
