@@ -35,6 +35,7 @@ use tracing::warn;
 use super::obsolete;
 use crate::replica::Partition;
 use crate::requests::Partitions;
+use crate::requests::erasure::deletion_mark;
 use crate::state::log::ReadError;
 use crate::state::log::retained::FirstEntry;
 use crate::state::machine::PartitionMachine;
@@ -83,6 +84,7 @@ impl Purger {
         replica: &Arc<Partition>,
         is_full: bool,
     ) -> Result<(), ReadError> {
+        let mark = deletion_mark(replica);
         let (group, start) = (replica.group(), replica.view.log_start_offset());
         let outcome = self.purge_log(partitions, replica, is_full).await;
         if outcome.is_err() && replica.log.may_have_slack(start) {
@@ -98,8 +100,8 @@ impl Purger {
         }
         replica
             .retention
-            .reported_start
-            .store(start, Ordering::Release);
+            .reported_mark
+            .store(mark, Ordering::Release);
         outcome
     }
 

@@ -18,8 +18,8 @@ pub(crate) struct Progress {
     pub(crate) size_checked: Mutex<Option<SizeCheck>>,
     /// Whether a check by time is due, or the last check stopped at its byte limit.
     pub(crate) is_expiring: AtomicBool,
-    /// The log start offset up to which the store knows the deletions that it must erase.
-    pub(crate) reported_start: AtomicI64,
+    /// The `deletion_mark` of the replica when the purger last reported its deletions to the store.
+    pub(crate) reported_mark: AtomicI64,
 }
 
 /// The inputs of a check by size. The same inputs give the same result.

@@ -10,11 +10,12 @@ use drave_config::Config;
 use drave_metadata::state::image::PARTITION_GROUP_MIN;
 use drave_metadata::state::topic_configs::default_erasure_lag_ms;
 use drave_protocol::extensions::erasure_status::{Deletion, ErasureStatus};
-use drave_raft::GroupId;
+use drave_raft::{GroupId, Selection};
 use drave_storage::{Erasures, Unerased};
 
 use super::Partitions;
 use super::registry::Registry;
+use crate::replica::Partition;
 
 /// The latest results of the erasure task.
 #[derive(Default)]
@@ -42,7 +43,25 @@ pub(crate) fn lags(registry: &Registry, config: &Config) -> impl Fn(GroupId, Opt
     }
 }
 
+/// A number that changes with each trim and each compaction of a replica, and is 0 before them.
+pub(crate) fn deletion_mark(replica: &Partition) -> i64 {
+    let rounds = replica.log.prefix().round.cast_signed();
+    replica.view.log_start_offset().wrapping_add(rounds)
+}
+
 impl Partitions {
+    /// The groups whose erasure lag is too short to wait for the next check of all idle replicas.
+    pub(crate) fn groups_with_short_lags(&self) -> Vec<GroupId> {
+        let limit_ms = 4 * self.raft.sweep_interval().as_millis() as i64;
+        let (registry, mut groups) = (self.registry(), Vec::new());
+        for topic in registry.topics() {
+            if topic.settings.erasure_lag_ms < limit_ms {
+                groups.extend(topic.partitions.iter().map(|slot| slot.group));
+            }
+        }
+        groups
+    }
+
     /// The deletions that may still be in a file of this broker. Names only the topics for which
     /// `is_visible` holds. Does not touch the disk.
     pub fn erasure_status(&self, is_visible: impl Fn(&str) -> bool) -> ErasureStatus {
@@ -54,11 +73,11 @@ impl Partitions {
             lags(&registry, &self.config),
             self.erasure.unerasable.load_full(),
         );
-        // The store learns of a trim only in the purger's next round.
-        let (active, mut trimmed) = (self.raft.active_groups(), BTreeSet::new());
-        for (_, replica) in registry.replicas_among(&active) {
-            let reported = replica.retention.reported_start.load(Ordering::Acquire);
-            if reported < replica.view.log_start_offset() {
+        // The store learns of a deletion only when the purger visits the replica.
+        let mut trimmed = BTreeSet::new();
+        for (_, replica) in registry.replicas_among(&Selection::All) {
+            let reported = replica.retention.reported_mark.load(Ordering::Acquire);
+            if reported != deletion_mark(&replica) {
                 trimmed.insert(replica.group());
             }
         }
