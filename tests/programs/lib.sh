@@ -1,5 +1,7 @@
 # What the tests of programs share. They run in an empty folder of their own, with BOOTSTRAP and DRAVE set.
 set -euo pipefail
+# shellcheck source=../cluster.sh
+source "$(dirname "$0")/../../cluster.sh"
 export DRAVE_BOOTSTRAP=$BOOTSTRAP
 installed=${DRAVE_PROGRAMS_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/drave/programs-installed}
 run_id=$(date +%s)
@@ -17,7 +19,7 @@ end() { # [-SIGNAL] NAME...
   for name; do kill "$signal" "${pids[$name]}" 2>/dev/null || true; done
   for name; do wait "${pids[$name]}" 2>/dev/null || true; unset "pids[$name]"; done
 }
-trap '[ ${#pids[@]} = 0 ] || end "${!pids[@]}"' EXIT
+trap '[ ${#pids[@]} = 0 ] || end "${!pids[@]}"; [ -z "${data:-}" ] || cp "$data/node-1/log" broker.log' EXIT
 
 say() { echo "$(date +%T) $*"; }
 fail() {
