@@ -20,6 +20,13 @@ def classes() -> dict[str, int]:
     return {name: int(count) for name, count, *_ in map(str.split, lines("classes.txt"))}
 
 
+def parts() -> dict[str, list[str]]:
+    """The classes that are marked "nightly", and the two halves of the others."""
+    nightly = [line.split()[0] for line in lines("classes.txt") if line.endswith(" nightly")]
+    gate = [name for name in classes() if name not in nightly]
+    return {"1": gate[::2], "2": gate[1::2], "nightly": nightly}
+
+
 def reasons_in(name: str) -> dict[str, str]:
     """The reason for each indented entry of a file."""
     found = {}

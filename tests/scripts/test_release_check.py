@@ -15,7 +15,7 @@ build = 'test ! -e ../broken'
 unused = ['*.md']
 needs.tool = 'test -e ../tool'
 [suites]
-good = { gate = ['a'], minutes = 0.01, steps = 'echo a b', run = 'echo $STEP >>../ran' }
+good = { gate = ['a'], minutes = 0.01, steps = ['a', 'b'], run = 'echo $STEP >>../ran' }
 bad = { minutes = 0.01, run = 'echo bad >>../ran; echo "skipped test: x: y"; false' }
 partial = { minutes = 0.01, run = 'echo "skipped test: disks: requires root"' }
 empty = { minutes = 0.01, run = 'echo "test result: ok. 0 passed; 0 failed"' }
