@@ -5,6 +5,7 @@ import signal
 import subprocess
 import tempfile
 import time
+import tomllib
 import unittest
 from collections.abc import Callable
 from pathlib import Path
@@ -181,5 +182,16 @@ class ReleaseCheck(unittest.TestCase):
         self.assertLessEqual(minutes, 100)
         self.assertLessEqual({"upgrade/69883d6", "scenarios/power-cut-all", "compat/franz-go"}, gate)
         nights = set().union(*(listed("--nightly", f"--date=2027-01-0{day}")[0] for day in range(1, 8)))
-        self.assertLessEqual({"durability/power-cut-all", "load/scale", "trials/fuzz"}, nights)
-        self.assertEqual(gate ^ nights, listed("--all")[0])
+        self.assertLessEqual({"durability/power-cut-all", "trials/fuzz"}, nights)
+        self_hosted = listed("--nightly", "--self-hosted")[0]
+        self.assertLessEqual({"load/scale", "kubernetes"}, self_hosted)
+        self.assertCountEqual([*nights, *self_hosted], listed("--nightly", "--all")[0])
+        self.assertCountEqual([*gate, *nights, *self_hosted], listed("--all")[0])
+
+    def test_the_self_hosted_job_states_each_need_that_the_hosted_job_lacks(self) -> None:
+        table = tomllib.loads(RUNNER.with_name("release-suites.toml").read_text())
+        hosted, self_hosted = (RUNNER.parents[1] / ".github/workflows/nightly.yml").read_text().split("\n  self-hosted:\n")
+        self.assertRegex(hosted, r"(?ms)runs-on: ubuntu-latest$.*run: make nightly$")
+        self.assertRegex(self_hosted, r"(?ms)runs-on: \[self-hosted, .*run: make nightly CHECK=--self-hosted$")
+        for need in table["needs"].keys() - table["hosted"]:
+            self.assertIn(need, self_hosted)
