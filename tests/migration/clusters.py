@@ -85,9 +85,9 @@ class Cluster:
         self.commands: dict[int, list[str]] = {}
         self.pids: dict[int, int] = {}
 
-    def start(self, node: int) -> None:
+    def start(self, node: int, *flags: str) -> None:
         with (self.directory / f"{node}.log").open("ab") as file:
-            self.pids[node] = subprocess.Popen(self.commands[node], stdout=file, stderr=file).pid
+            self.pids[node] = subprocess.Popen([*self.commands[node], *flags], stdout=file, stderr=file).pid
 
     def kill(self, node: int) -> None:
         with suppress(ProcessLookupError):
@@ -101,10 +101,10 @@ class Cluster:
     def command(self, *arguments: object) -> list[str]:
         return [DRAVE, *map(str, arguments), "--bootstrap", self.bootstrap, "--timeout", "120"]
 
-    def run(self, *arguments: object) -> str:
+    def run(self, *arguments: object, stdin: str = "") -> str:
         done = subprocess.run(
             self.command(*arguments),
-            input="",
+            input=stdin,
             capture_output=True,
             text=True,
             timeout=2 * TIMEOUT_SECONDS,
@@ -173,7 +173,7 @@ def drave_cluster(directory: Path, *flags: str, has_rest: bool = False, binary: 
                 f"--peers={peers}",
                 "--group-initial-rebalance-delay-ms=0",
                 *([f"--rest-listen=127.0.0.1:{port + 4}"] if has_rest else []),
-                *flags,
+                *(it.replace("{node}", str(node)) for it in flags),
             ]
             drave.start(node)
         wait_for("drave to start", lambda: has_started(drave))
