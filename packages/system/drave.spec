@@ -2,7 +2,7 @@
 Name: drave
 Version: %{drave_version}
 Release: 1
-Summary: Event streaming broker that replaces Apache Kafka
+Summary: Event streaming broker that speaks Kafka's protocol
 License: Apache-2.0
 Requires(post): shadow-utils
 Recommends: ca-certificates

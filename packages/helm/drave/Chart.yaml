@@ -1,6 +1,6 @@
 apiVersion: v2
 name: drave
-description: An event streaming broker that replaces Apache Kafka
+description: An event streaming broker that speaks Kafka's protocol
 type: application
 version: 0.6.0
 appVersion: 0.6.0
