@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use drave_admin::operate::group_offsets::{Offsets, ResetLine};
 use drave_base::text;
 
@@ -25,6 +25,7 @@ pub(super) fn read(file: &Path) -> anyhow::Result<Offsets> {
 }
 
 fn parse(text: &str) -> anyhow::Result<Offsets> {
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let mut offsets = Offsets::new();
     for (number, line) in (1_u64..).zip(text.lines()) {
         let fields = fields(line);
@@ -57,12 +58,17 @@ fn fields(line: &str) -> Vec<&str> {
     fields
 }
 
-fn entry<'a>(fields: &[&'a str]) -> Option<(&'a str, i32, i64)> {
+fn entry<'a>(fields: &[&'a str]) -> anyhow::Result<(&'a str, i32, i64)> {
     let &[topic, partition, offset] = fields else {
-        return None;
+        bail!("expected 3 fields, but found {}", fields.len());
     };
-    let (partition, offset) = (partition.parse::<i32>().ok()?, offset.parse::<i64>().ok()?);
-    (!topic.is_empty() && partition >= 0 && offset >= 0).then_some((topic, partition, offset))
+    ensure!(!topic.is_empty(), "the topic is empty");
+    let number = |text: &str| {
+        let number = text.parse::<i64>().ok().filter(|it| *it >= 0);
+        number.with_context(|| format!("expected a number with only digits, but found `{text}`"))
+    };
+    let partition = i32::try_from(number(partition)?).context("the partition is too large")?;
+    Ok((topic, partition, number(offset)?))
 }
 
 #[cfg(test)]
@@ -73,6 +79,7 @@ mod tests {
     fn a_file_from_a_spreadsheet_has_the_same_offsets() {
         for text in [
             "a,1,20",
+            "a,0,5\ra,1,20\r",
             "Topic;Partition;Offset\r\n\"a\";1;20;\r\n;;;\r\n",
             "# before the upgrade\na\t1\t20\n\na 1 20\n",
         ] {
