@@ -260,6 +260,8 @@ try {
   await page.getByRole('row').nth(1).getByText(hostile).waitFor();
   await look(page, 'sorted');
   drave(['group', 'delete', hostile]);
+  // Ends the mirror's conflict, which the overview shows.
+  execFileSync(DRAVE, ['topic', 'delete', 'orders', '--bootstrap', SOURCE]);
   drave(['group', 'reset-offsets', 'search-index', '--topic', 'payments', '--to-latest']);
 
   // What the broker allows is changed here, and seen at once.
@@ -300,6 +302,7 @@ try {
   await page.locator('header .healthy').waitFor();
   await page.getByRole('link', { name: 'search-index' }).waitFor();
   await page.getByRole('link', { name: hostile }).waitFor({ state: 'detached' });
+  await page.getByText('Mirror old is').waitFor({ state: 'detached', timeout: 60_000 });
   await page.locator('.plots canvas').nth(5).waitFor();
   await page.mouse.move(0, 0);
   await look(page, 'readme');

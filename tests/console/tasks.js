@@ -97,13 +97,17 @@ const TASKS = {
       await page.locator('input[name=to]').fill(to);
       await button(page, 'Reset 1 partition').waitFor({ state: 'detached' });
       await page.keyboard.press('Enter');
-      await row(page, 'Preview of the reset', 'orders-0', '0', effect);
+      await row(page, 'Preview of the reset', 'orders-0', effect);
     };
     for (const time of forms) await preview(time, 'skips 6');
     await page.getByText('is read as the time').waitFor();
     await lookTwice(page, 'reset');
     await preview('end', 'skips 24');
     assert.equal(committed(), 0);
+    drave('group reset-offsets billing --to-offset 4');
+    await button(page, 'Reset 1 partition').click();
+    await page.getByText('Nothing was reset').waitFor();
+    await preview('end', 'skips 20');
     drave('produce orders', 'after the preview\n');
     await button(page, 'Reset 1 partition').click();
     await page.getByText('Reset the offsets of 1 partition').waitFor();
@@ -187,6 +191,8 @@ const TASKS = {
       assert.deepEqual([await copied(page, 'record')], read('orders', 1));
     }
     await lookTwice(page, 'copy');
+    await page.setViewportSize({ width: 390, height: 800 });
+    assert.ok((await page.locator('.records').boundingBox()).width < 390, 'a long value widens the table');
   },
 
   async focus({ page, go, fill }) {
@@ -231,8 +237,9 @@ const TASKS = {
     await source.stop();
     await page.getByRole('link', { name: 'Mirror old is failing' }).waitFor();
     await lookTwice(page, 'failing-mirror');
-    const { account } = json('mirror promote old --now');
     await go('mirrors');
+    await page.getByText('if it is promoted now').waitFor();
+    const { account } = json('mirror promote old --now');
     await showsAccount(page, 'Lost and repeated records of old', account);
     await lookTwice(page, 'mirror-account');
   },
@@ -304,6 +311,12 @@ const TASKS = {
     }
     await lookTwice(page, 'paused-overview');
     await go('groups/billing');
+    await page.getByText('Reset offsets').click();
+    await page.locator('input[name=to]').fill('beginning');
+    await button(page, 'Preview').click();
+    await page.getByRole('button', { name: 'Reset' }).click();
+    await page.getByText('Reset the offsets of').waitFor();
+    await page.getByText('5 records lag').waitFor();
     await page.getByText('Resume the group').click();
     await button(page, 'Resume').click();
     await page.getByText('Resumed the group').waitFor();
@@ -327,6 +340,8 @@ const TASKS = {
     await go('groups/workers');
     await page.getByText('The limit of waiting records is reached in 1 partition').waitFor();
     await lookTwice(page, 'waiting');
+    drave('topic trim jobs --partitions 1 --all --yes');
+    await page.getByText('6 records expired unread').waitFor();
   },
 };
 

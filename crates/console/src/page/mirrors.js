@@ -43,6 +43,12 @@ export function MirrorProblems() {
   );
 }
 
+function accountOf({ name, state, account }) {
+  const isPromoted = state === 'promoted';
+  if (!account || (account.length === 0 && !isPromoted)) return null;
+  return html`<${Account} label=${`Lost and repeated records of ${name}${isPromoted ? '' : ', if it is promoted now'}`} rows=${account} />`;
+}
+
 export function Mirrors({ route }) {
   const { answer, error } = useAnswer('mirrors', paged(route));
   const empty = html`<${Sentence} text=${'No mirrors. `drave mirror create` copies topics from another cluster.'} />`;
@@ -51,7 +57,7 @@ export function Mirrors({ route }) {
     <${Problem} text=${error} />
     ${answer && html`<${Table} label="Mirrors" columns=${mirrors} rows=${answer.mirrors} empty=${empty} />`}
     ${answer?.mirrors.flatMap(({ name, problems }) => problems.map((text) => html`<p class="problem"><b>${name}</b>: <${Sentence} text=${text} /></p>`))}
-    ${answer?.mirrors.map(({ name, state, account }) => account && (account.length > 0 || state === 'promoted') && html`<${Account} label=${`Lost and repeated records of ${name}`} rows=${account} />`)}
+    ${answer?.mirrors.map(accountOf)}
     ${answer?.all > 0 &&
     html`
       <div class="head">

@@ -12,6 +12,9 @@ function header(line) {
   return [line.slice(0, at), line.slice(at + 1)];
 }
 
+/** Keeps a subject when the form is cleared, so that the next record has the same encoding. */
+const keep = ({ target }) => (target.defaultValue = target.value);
+
 export function NewRecord({ topic }) {
   const path = `topics/${encodeURIComponent(topic)}`;
   const { answer, error } = useAnswer(`${path}/subjects`, {}, 30);
@@ -32,8 +35,8 @@ export function NewRecord({ topic }) {
     <div class="search line">
       <${Field} label="Key (optional)" name="key" />
       <${Field} label="Partition" name="partition" type="number" min="0" placeholder="by key" />
-      <${Field} label="Key subject" name="key_subject" defaultValue=${subject('key')} placeholder="no schema" />
-      <${Field} label="Value subject" name="value_subject" defaultValue=${subject('value')} placeholder="no schema" />
+      <${Field} label="Key subject" name="key_subject" defaultValue=${subject('key')} onChange=${keep} placeholder="no schema" />
+      <${Field} label="Value subject" name="value_subject" defaultValue=${subject('value')} onChange=${keep} placeholder="no schema" />
     </div>
     <label class="wide">Value<textarea name="value" rows="3"></textarea></label>
     <label class="wide">Headers (NAME=VALUE on each line)<textarea name="headers" rows="3"></textarea></label>

@@ -48,6 +48,11 @@ export function Reset({ name, again }) {
   const commit = async () => {
     const offsets = Object.create(null);
     for (const it of plan.offsets) (offsets[it.topic] ??= {})[it.partition] = it.after;
+    const now = await change('POST', path, { offsets, dry_run: true });
+    if (JSON.stringify(now.offsets) !== JSON.stringify(plan.offsets)) {
+      discard();
+      throw new Error('Nothing was reset, because the offsets have changed since the preview. Preview the reset again.');
+    }
     const done = await change('POST', path, { offsets });
     discard();
     again();
