@@ -69,12 +69,12 @@ function Details({ topic, record }) {
   </p>
   <dl>
     <dt>Key${bySchema(whole.key_schema)}</dt>
-    <dd><pre>${whole.key === null ? 'null' : indented(whole.key)}</pre></dd>
+    <dd><pre tabindex="0">${whole.key === null ? 'null' : indented(whole.key)}</pre></dd>
     <dt>Value, ${bytes(whole.value_bytes)}${bySchema(whole.value_schema)}</dt>
-    <dd><pre>${whole.value === null ? 'null' : indented(whole.value)}</pre></dd>
+    <dd><pre tabindex="0">${whole.value === null ? 'null' : indented(whole.value)}</pre></dd>
     ${whole.headers.map(
       ([name, value]) => html`<dt>Header ${name}</dt>
-        <dd><pre>${value === null ? 'null' : text(value)}</pre></dd>`,
+        <dd><pre tabindex="0">${value === null ? 'null' : text(value)}</pre></dd>`,
     )}
     ${whole.cut && html`<dt>Only the first MiB is shown.</dt>`}
   </dl>
