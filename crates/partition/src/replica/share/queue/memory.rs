@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-use drave_base::limits::{SHARE_BACKLOG_RECORD_BYTES, SHARE_BACKLOG_RECORDS_MIN};
+use drave_base::limits::{
+    SHARE_BACKLOG_RECORD_BYTES, SHARE_BACKLOG_RECORDS_MIN, SHARE_READ_BYTES_MAX,
+};
 use drave_protocol::record_page::RecordPage;
 use drave_storage::Unpoisoned;
 
@@ -107,9 +109,10 @@ impl Account {
     }
 
     /// The bytes that the queue can read ahead before the cache evicts them. Half of its share is
-    /// left for pages that are partly delivered, or read again for a retry.
+    /// left for pages that are partly delivered, or read again for a retry. One response always fits.
     pub(super) fn window_bytes(&self) -> usize {
-        self.memory.bytes_max / 2 / self.memory.accounts.load(Ordering::Relaxed).max(1)
+        let share = self.memory.bytes_max / self.memory.accounts.load(Ordering::Relaxed).max(1);
+        (share / 2).max(SHARE_READ_BYTES_MAX)
     }
 
     /// Whether only the reserved part of the budget is left.

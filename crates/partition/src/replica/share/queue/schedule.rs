@@ -25,8 +25,8 @@ use crate::state::share::stored::{RecordState, SharePartition};
 /// The size of a member's first delivery in an ordered group. Each delivery may be twice as large
 /// as the previous delivery. Otherwise the first member would take the keys of all later members.
 const FIRST_DELIVERY_RECORDS: usize = 16;
-/// With fewer ready records, a fetch reads ahead even beyond the cache. Otherwise a few old records
-/// could delay all later records.
+/// A fetch reads and delivers this many ready records even beyond [`Schedule::window_end`].
+/// Otherwise a few old records could delay all later records.
 const READY_RECORDS_MIN: usize = 16;
 /// How often a fetch checks waiting records. Retention, compaction, a clock step, a config change
 /// and freed memory can all end a wait without waking the fetch.
@@ -199,12 +199,12 @@ impl Schedule {
         }
     }
 
-    /// Whether the cache can hold the records from the first ready record up to `offset`. Keys that
-    /// drift further apart make each fetch decompress many pages for a few records of each.
-    fn is_within_window(&self, ledger: &Ledger<'_>, demand: &Demand, offset: i64) -> bool {
+    /// The end of the offsets that fit into the cache together with the first ready record. Keys
+    /// that drift further apart make each fetch decompress many pages for a few records of each.
+    fn window_end(&self, ledger: &Ledger<'_>, demand: &Demand) -> i64 {
+        let records = (ledger.window_bytes / self.record_bytes.max(1)) as i64;
         let first = self.backlog.ready(demand.deliver_from).next();
-        let records = first.and_then(|(first, _)| usize::try_from(offset - first).ok());
-        records.unwrap_or(0).saturating_mul(self.record_bytes) < ledger.window_bytes
+        first.map_or(i64::MAX, |(offset, _)| offset.saturating_add(records))
     }
 
     /// Reads ahead until each member could get as many records as this member, cache permitting.
@@ -218,10 +218,11 @@ impl Schedule {
         }
         let members = self.members.len().max(1);
         let ready = self.backlog.ready_count(demand.deliver_from);
+        let window_end = self.window_end(ledger, demand);
         self.is_limited = false;
         if ready < capacity.min(wanted * members)
             && let Some(offset) = self.next_read(ledger.stored, demand)
-            && (ready < READY_RECORDS_MIN || self.is_within_window(ledger, demand, offset))
+            && (ready < READY_RECORDS_MIN || offset < window_end)
         {
             if self.spare_records(ledger) > 0 || self.backlog.contains(offset) {
                 return Step::Read(offset);
@@ -229,7 +230,9 @@ impl Schedule {
             self.is_limited = true;
         }
         let fair_share = ready.min(capacity).div_ceil(members);
-        let selected = self.select(demand, wanted.min(fair_share));
+        let mut selected = self.select(demand, wanted.min(fair_share));
+        let within_window = selected.partition_point(|offset| *offset < window_end);
+        selected.truncate(within_window.max(READY_RECORDS_MIN));
         if !selected.is_empty() {
             return Step::Deliver(selected);
         }

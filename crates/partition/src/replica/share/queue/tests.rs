@@ -445,7 +445,7 @@ fn a_fetch_reads_beyond_the_cache_only_if_few_records_are_ready() {
     for (keys, read) in [(16, 24), (15, 40)] {
         let records = (0..39_u64).map(|it| (Some(it % keys), 0));
         let mut model = Model::new(ALL_RULES, records.chain([(None, 0)]));
-        (model.page_records, model.schedule.record_bytes) = (1, WINDOW_BYTES.div_ceil(24));
+        (model.page_records, model.schedule.record_bytes) = (1, WINDOW_BYTES / 24);
         // A second member doubles the number of ready records that a fetch wants.
         let other = model.demand("b", 500);
         assert_eq!(
@@ -454,6 +454,20 @@ fn a_fetch_reads_beyond_the_cache_only_if_few_records_are_ready() {
         );
         assert_eq!(model.fetch("a", 500).len(), 8);
         assert_eq!(model.schedule.backlog.count(), read, "{keys} keys");
+    }
+}
+
+#[test]
+fn a_delivery_exceeds_the_cache_only_for_its_first_records() {
+    for (window, count) in [(20, 20), (2, 16)] {
+        let rules = QueueRules {
+            is_ordered: false,
+            ..ALL_RULES
+        };
+        let mut model = Model::new(rules, [(None, 0); 30]);
+        (model.page_records, model.schedule.record_bytes) = (30, WINDOW_BYTES / window);
+        assert_eq!(model.fetch("a", 500).len(), count);
+        assert_eq!(model.fetch("a", 500).len(), 30 - count);
     }
 }
 
