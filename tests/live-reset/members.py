@@ -32,7 +32,9 @@ def librdkafka(group: str, instance: str | None) -> None:
     consumer.subscribe([TOPIC])
     while True:
         for record in consumer.poll(1) if is_share else [consumer.poll(1)]:
-            if record is not None and not record.error():
+            if record is not None and record.error():
+                print(group, record.error(), file=sys.stderr)
+            elif record is not None:
                 report(group, record.partition(), record.offset())
 
 

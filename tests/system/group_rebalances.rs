@@ -3,6 +3,7 @@
 mod member;
 mod patterns;
 mod pause;
+mod redirects;
 mod settings;
 
 use serde_json::Value;

@@ -35,6 +35,10 @@ use crate::handlers::context::Context;
 use crate::handlers::duplicates::distinct_by;
 use crate::handlers::round_trips::in_advance;
 
+/// The offset of the partitions of [`to_retry`]: librdkafka's `RD_KAFKA_OFFSET_STORED`. With -1, it
+/// would apply `auto.offset.reset` if its assignment has changed since the request.
+const FETCH_AGAIN: i64 = -1000;
+
 /// Requested partitions by topic.
 type Partitions = Vec<(TopicRef, Vec<i32>)>;
 #[derive(Clone)]
@@ -82,7 +86,7 @@ async fn fetch_all(
         let mut responses = Vec::with_capacity(request.groups.len());
         for requested in distinct_by(request.groups, |requested| requested.group_id.clone()) {
             let by_id = context.version >= TOPIC_IDS;
-            let topics = requested.topics.map(|topics| {
+            let topics: Option<Partitions> = requested.topics.map(|topics| {
                 let topics = topics.into_iter();
                 let topics = topics.map(|topic| {
                     let requested = topic_ref(by_id, topic.name);
@@ -91,7 +95,7 @@ async fn fetch_all(
                 topics.collect()
             });
             let wanted = GroupRequest {
-                partitions: topics,
+                partitions: topics.clone(),
                 by_id,
                 stable: request.require_stable,
             };
@@ -105,7 +109,7 @@ async fn fetch_all(
                 Ok(()) => fetch(groups, confirmed, &requested.group_id, wanted).await,
                 Err(error) => Err(error),
             };
-            responses.push(group_response(requested.group_id.0, found));
+            responses.push(group_response(requested.group_id.0, found, topics));
         }
         return OffsetFetchResponse::default().with_groups(responses);
     }
@@ -122,8 +126,9 @@ async fn fetch_all(
     let found = fetch(groups, confirmed, &request.group_id, wanted).await;
     let error_code = found.as_ref().map_or_else(|error| error.code(), |_| 0);
     // Version 1 has only partition-level error codes.
-    let found = found.unwrap_or_else(|_| match context.version {
+    let found = found.unwrap_or_else(|error| match context.version {
         1 => nothing_found(topics.unwrap_or_default()),
+        7 => to_retry(error, topics),
         _ => Vec::new(),
     });
     let topics = found.into_iter().map(|(topic, partitions)| {
@@ -154,11 +159,15 @@ async fn fetch_all(
 fn group_response(
     group: StrBytes,
     found: Result<Found, ResponseError>,
+    requested: Option<Partitions>,
 ) -> OffsetFetchResponseGroup {
     let response = OffsetFetchResponseGroup::default().with_group_id(group.into());
-    let found = match found {
-        Ok(found) => found,
-        Err(error) => return response.with_error_code(error.code()),
+    let (response, found) = match found {
+        Ok(found) => (response, found),
+        Err(error) => (
+            response.with_error_code(error.code()),
+            to_retry(error, requested),
+        ),
     };
     let topics = found.into_iter().map(|(topic, partitions)| {
         let partitions = partitions.into_iter().map(|(partition, lookup)| {
@@ -177,6 +186,18 @@ fn group_response(
     response.with_topics(topics.collect())
 }
 
+/// The partitions to list beside a group-level error. Kafka lists none. After NOT_COORDINATOR,
+/// librdkafka then never starts them, because it retries only if one has UNSTABLE_OFFSET_COMMIT.
+fn to_retry(error: ResponseError, requested: Option<Partitions>) -> Found {
+    let requested = requested.filter(|_| error == ResponseError::NotCoordinator);
+    let topics = requested.into_iter().flatten().map(|(topic, partitions)| {
+        let lookups: Vec<(i32, Lookup)> =
+            partitions.into_iter().map(|at| (at, Err(error))).collect();
+        (topic, lookups)
+    });
+    topics.collect()
+}
+
 /// Kafka's response for a partition without a committed offset.
 fn no_offset() -> CommittedOffset {
     CommittedOffset {
@@ -190,6 +211,13 @@ fn no_offset() -> CommittedOffset {
 fn in_response(lookup: Lookup) -> (CommittedOffset, i16) {
     match lookup {
         Ok(offset) => (offset.unwrap_or_else(no_offset), 0),
+        Err(ResponseError::NotCoordinator) => {
+            let unknown = CommittedOffset {
+                offset: FETCH_AGAIN,
+                ..no_offset()
+            };
+            (unknown, ResponseError::UnstableOffsetCommit.code())
+        }
         Err(error) => (no_offset(), error.code()),
     }
 }

@@ -138,6 +138,8 @@ fn not_served(
             let registry = reader.partitions.registry();
             let topic = lookup::readable_topic(&registry, &requested.topic).ok();
             let slot = topic.and_then(|topic| topic.partition(index));
+            // Earlier versions lack the endpoints, and kafka-python fails on an unknown leader.
+            let slot = slot.filter(|_| reader.context.version >= 16);
             FetchPartitionResponse {
                 current_leader: slot.and_then(|slot| hints.of(slot, error.code())),
                 ..FetchPartitionResponse::refused(index, error.code())
