@@ -55,14 +55,13 @@ fn an_unknown_count_refuses_a_promotion_until_it_is_accepted() {
 #[test]
 fn an_armed_topic_waits_at_an_unknown_count_until_it_is_accepted() {
     let (source, (destination, ours)) = (Mock::start(), start(1));
-    (source.log("orders").append(10, "order").committed).insert("early", 4);
+    source.log("orders").append(10, "order");
     source.log("other").append(1, "value");
-    let mirror = Mirror::create(&destination, &source.address(), "--groups none");
+    let mirror = Mirror::create(&destination, &source.address(), "");
     mirror.wait_copied("orders", 10);
     commit(&ours, "orders", "early", 9, "");
     mirror.run("promote --arm --quiet-period 4");
-    // The update starts the quiet period of both topics again.
-    mirror.run("update --groups early");
+    source.log("orders").committed.insert("early", 4);
     mirror.wait_phase("other", Phase::Promoted);
     assert_mentions(&mirror.fails("describe --wait"), &["early", "accept"]);
     mirror.run("promote --arm --quiet-period 0 --accept-unknown");
