@@ -158,7 +158,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
         "drave group reset-offsets billing --topic orders --to-earliest --dry-run",
         "drave group reset-offsets billing --topic orders --to-datetime 2026-12-17T18:00:00Z",
         "drave group reset-offsets billing --shift-by -100",
-        "drave group reset-offsets billing --topic orders:0 --shift-by 1",
+        "drave group reset-offsets billing --topic orders:0,2 --shift-by 1",
         "drave group reset-offsets invoicing --to-group billing",
         "drave group reset-offsets billing --export",
         "drave group reset-offsets billing --to-datetime 15m --live",
