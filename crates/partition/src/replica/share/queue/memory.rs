@@ -109,7 +109,7 @@ impl Account {
     }
 
     /// The bytes that the queue can read ahead before the cache evicts them. Half of its share is
-    /// left for pages that are partly delivered, or read again for a retry. One response always fits.
+    /// left for pages that are partly delivered, or read again. One response always fits.
     pub(super) fn window_bytes(&self) -> usize {
         let share = self.memory.bytes_max / self.memory.accounts.load(Ordering::Relaxed).max(1);
         (share / 2).max(SHARE_READ_BYTES_MAX)
