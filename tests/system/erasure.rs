@@ -168,14 +168,23 @@ fn a_replica_without_a_leader_is_not_reported_as_erased() {
 
 #[test]
 fn a_deletion_is_reported_right_after_a_crash() {
-    let mut cluster = Cluster::start_with(1, &["--replica-park-after-ms=200"]);
+    let mut cluster = Cluster::start_with(3, &["--replica-park-after-ms=200"]);
     cluster.kafka().create("orders", 1, &[]);
     produce(&cluster, "orders", "old");
     assert_eq!(cluster.kafka().delete_before("orders", 1), (0, 1));
-    cluster.node_mut(1).kill();
-    cluster.start_and_wait([1]);
-    let (_, text) = eventually("the broker to be in sync", || {
-        Some(report(&cluster)).filter(|it| it.0 == Some(0))
+    let pending = |cluster: &Cluster| {
+        let (status, text) = report(cluster);
+        (status == Some(0)).then(|| text.matches("orders-0").count())
+    };
+    eventually("three pending erasures", || {
+        pending(&cluster).filter(|it| *it == 3)
     });
-    assert!(text.contains("orders-0"), "reported as erased: {text}");
+    for id in 2..=3 {
+        cluster.node_mut(id).kill();
+        cluster.start_and_wait([id]);
+        assert_eq!(
+            eventually("all brokers to be in sync", || pending(&cluster)),
+            3
+        );
+    }
 }

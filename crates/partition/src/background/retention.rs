@@ -105,9 +105,6 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
             partitions.raft.active_groups()
         };
         groups.add(purger.take_due());
-        if round.by_size {
-            groups.add(partitions.groups_with_short_lags());
-        }
         groups.add(partitions.erasure.purges.load().iter().copied());
         let registry = partitions.registry();
         for (topic, replica) in registry.replicas_among(&groups) {

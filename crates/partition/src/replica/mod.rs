@@ -96,6 +96,10 @@ impl Partition {
         );
         let appender = Appender::new(group.clone(), Arc::clone(&view), min_insync, appenders);
         let shares = Shares::new(group.clone(), Arc::clone(&view));
+        let retention = retention::Progress {
+            opened_end: group.log().state().next_index(),
+            ..retention::Progress::default()
+        };
         Arc::new(Partition {
             traffic: Traffic::of(&topic),
             topic,
@@ -108,7 +112,7 @@ impl Partition {
             resends: resends::Resends::default(),
             shares,
             clock,
-            retention: retention::Progress::default(),
+            retention,
             obsolete: obsolete::Obsolete::default(),
             compaction: compaction::progress::Progress::default(),
             readers: Readers::default(),

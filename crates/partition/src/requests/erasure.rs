@@ -49,19 +49,13 @@ pub(crate) fn deletion_mark(replica: &Partition) -> i64 {
     replica.view.log_start_offset().wrapping_add(rounds)
 }
 
-impl Partitions {
-    /// The groups whose erasure lag is too short to wait for the next check of all idle replicas.
-    pub(crate) fn groups_with_short_lags(&self) -> Vec<GroupId> {
-        let limit_ms = 4 * self.raft.sweep_interval().as_millis() as i64;
-        let (registry, mut groups) = (self.registry(), Vec::new());
-        for topic in registry.topics() {
-            if topic.settings.erasure_lag_ms < limit_ms {
-                groups.extend(topic.partitions.iter().map(|slot| slot.group));
-            }
-        }
-        groups
-    }
+/// Whether a replica has unapplied entries from before its restart, which may include a trim.
+fn is_replaying(replica: &Partition) -> bool {
+    let applied_end = || replica.group.status().applied.map_or(0, |index| index + 1);
+    replica.group.pending_entries() > 0 && applied_end() < replica.retention.opened_end
+}
 
+impl Partitions {
     /// The deletions that may still be in a file of this broker. Names only the topics for which
     /// `is_visible` holds. Does not touch the disk.
     pub fn erasure_status(&self, is_visible: impl Fn(&str) -> bool) -> ErasureStatus {
@@ -77,7 +71,7 @@ impl Partitions {
         let mut trimmed = BTreeSet::new();
         for (_, replica) in registry.replicas_among(&Selection::All) {
             let reported = replica.retention.reported_mark.load(Ordering::Acquire);
-            if reported != deletion_mark(&replica) {
+            if is_replaying(&replica) || reported != deletion_mark(&replica) {
                 trimmed.insert(replica.group());
             }
         }
