@@ -51,6 +51,7 @@ export async function look(page, name) {
   }
   const wider = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth);
   if (wider > 0) problems.push(`${name}: ${wider} px too wide`);
+  if ((await page.evaluate(() => document.querySelector('h1, h2, table').tagName)) !== 'H1') problems.push(`${name}: the title is not first`);
   assert.equal(await page.locator('main img').count(), 0);
   outcome.passed += 1;
 }

@@ -244,6 +244,18 @@ const TASKS = {
     await lookTwice(page, 'mirror-account');
   },
 
+  // A view keeps its order while its lists shrink.
+  async order({ page, go }) {
+    const mirror = { name: 'old', settings: {} };
+    await page.route('**/v1/mirrors?*', (route) => route.fulfill({ json: { mirrors: [mirror], topics: [], all: 1, found: 0 } }));
+    for (const [step, [problems, accounts]] of [[2, 1], [1, 1], [0, 1], [1, 1], [1, 0], [0, 0]].entries()) {
+      Object.assign(mirror, { state: `step ${step}`, problems: Array(problems).fill('failed'), account: Array(accounts).fill({ lost: 1 }) });
+      await (step === 0 ? go('mirrors') : page.evaluate(() => document.dispatchEvent(new Event('visibilitychange'))));
+      await row(page, 'Mirrors', mirror.state);
+      assert.match(await page.locator('main').innerText(), /^Mirrors\s.*No matching topics\.$/s);
+    }
+  },
+
   async restore({ page, go, drave, json }) {
     const url = bucket();
     const original = await startBroker({ DRAVE_REMOTE_LOG_STORAGE_URL: url, DRAVE_REMOTE_BACKUP_INTERVAL_MS: '1000' });

@@ -134,8 +134,8 @@ export function Overview({ known }) {
       ${reasons.length > 0 && html`<${Sentences} title=${HEALTH[answer.health]} all=${reasons} />`}
       ${steps.length > 0 && html`<${Sentences} title="Next steps" all=${steps} />`}
     </section>`}
-    ${answer.mirrors > 0 && html`<${MirrorProblems} />`}
-    ${cluster.brokers.map(missedErasures)}
+    <div>${answer.mirrors > 0 && html`<${MirrorProblems} />`}</div>
+    <div>${cluster.brokers.map(missedErasures)}</div>
     <ul class="facts">
       <${Fact} value=${`${up} of ${cluster.brokers.length}`} of="brokers up" bad=${up < cluster.brokers.length} />
       <${Fact} value=${number(cluster.topics)} of=${cluster.topics === 1 ? 'topic' : 'topics'} />
@@ -181,7 +181,7 @@ export function Broker({ route, known }) {
   return html`
     <h1>Broker ${id}</h1>
     ${line && html`<${Table} label="State" columns=${broker} rows=${[line]} />`}
-    ${line?.refuses_because.map((reason) => html`<${Problem} text=${`This broker rejects produce requests: ${reason}`} />`)}
+    <div>${line?.refuses_because.map((reason) => html`<${Problem} text=${`This broker rejects produce requests: ${reason}`} />`)}</div>
     <${Plots} only=${id} />
     ${line?.erasure && html`<${Erasure} line=${line} />`}
     <${Settings} path=${path} alter=${alter} />

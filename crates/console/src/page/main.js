@@ -1,5 +1,8 @@
 // @ts-check
 // The page layout and the router.
+//
+// In a view, a list that can shrink needs an element around it. Otherwise this version of Preact
+// can reorder the list's siblings.
 
 import { useAnswer } from './ask.js';
 import { ReadOnly } from './change.js';

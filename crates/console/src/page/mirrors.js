@@ -56,8 +56,8 @@ export function Mirrors({ route }) {
     <h1>Mirrors</h1>
     <${Problem} text=${error} />
     ${answer && html`<${Table} label="Mirrors" columns=${mirrors} rows=${answer.mirrors} empty=${empty} />`}
-    ${answer?.mirrors.flatMap(({ name, problems }) => problems.map((text) => html`<p class="problem"><b>${name}</b>: <${Sentence} text=${text} /></p>`))}
-    ${answer?.mirrors.map(accountOf)}
+    <div>${answer?.mirrors.flatMap(({ name, problems }) => problems.map((text) => html`<p class="problem"><b>${name}</b>: <${Sentence} text=${text} /></p>`))}</div>
+    <div>${answer?.mirrors.map(accountOf)}</div>
     ${answer?.all > 0 &&
     html`
       <div class="head">

@@ -219,7 +219,7 @@ export function Records({ route, known }) {
     <${Problem} text=${found.unavailable && `Skipped partitions without a leader: ${found.unavailable.map((it) => `${topic}-${it}`).join(', ')}`} />
     ${isRunning && found.isStalled && html`<p class="quiet">Waiting for records. If the topic is tiered, see <a href="#/remote">Remote storage</a>.</p>`}
     ${found.unread && html`<p class="quiet">The filter could not be evaluated on ${counted(found.unread.count, 'record')}: ${found.unread.because}</p>`}
-    ${outcomes.map((it) => html`<p class="quiet"><span class=${`outcome ${it}`}>${it}</span>${OUTCOMES[it]} Such records are not saved.</p>`)}
+    <div>${outcomes.map((it) => html`<p class="quiet"><span class=${`outcome ${it}`}>${it}</span>${OUTCOMES[it]} Such records are not saved.</p>`)}</div>
     <div class="scroll" tabindex="0" role="region" aria-label="Records">
       <table class="records">
         <thead>

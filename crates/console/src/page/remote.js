@@ -30,7 +30,7 @@ export function Remote({ route }) {
     <${Problem} text=${error} />
     ${answer && html`<p class="quiet">${answer.url ?? disabled}</p>`}
     ${answer?.url && html`<p>${backupText(answer.backup)}</p>`}
-    ${answer?.problems.map((text) => html`<p class="problem"><${Sentence} text=${text} /></p>`)}
+    <div>${answer?.problems.map((text) => html`<p class="problem"><${Sentence} text=${text} /></p>`)}</div>
     ${answer?.restore &&
     html`
       <${Account} label=${answer.restore.step === 'done' ? 'Last restore' : 'Restore in progress'} rows=${answer.restore.account} />
