@@ -17,7 +17,6 @@ use super::super::store::Health;
 use crate::client::Client;
 use crate::producer::{Outgoing, Producer};
 use crate::trace::now_ms;
-use crate::trace::now_ms;
 
 const CHANGES: &str = "changes";
 const POSITIONS: &str = "connect-offsets";
