@@ -246,6 +246,8 @@ const TASKS = {
 
   // A view keeps its order while its lists shrink.
   async order({ page, go }) {
+    // A response with the cluster's state would render the whole page again, and hide the fault.
+    await page.route('**/v1/cluster', () => {});
     const mirror = { name: 'old', settings: {} };
     await page.route('**/v1/mirrors?*', (route) => route.fulfill({ json: { mirrors: [mirror], topics: [], all: 1, found: 0 } }));
     for (const [step, [problems, accounts]] of [[2, 1], [1, 1], [0, 1], [1, 1], [1, 0], [0, 0]].entries()) {
