@@ -46,8 +46,16 @@ public final class Members {
 
     private static void report(String group, Function<Duration, ConsumerRecords<String, String>> poll) {
         while (true) {
-            for (var record : poll.apply(Duration.ofSeconds(1))) {
-                System.out.println(group + " " + record.partition() + " " + record.offset());
+            try {
+                for (var record : poll.apply(Duration.ofSeconds(1))) {
+                    System.out.println(group + " " + record.partition() + " " + record.offset());
+                }
+            } catch (IllegalStateException error) {
+                // The background thread of 3.9's preview consumer can revoke a partition during a poll.
+                if (!group.startsWith("java-3.9.consumer") || !error.getMessage().startsWith("No current assignment")) {
+                    throw error;
+                }
+                error.printStackTrace();
             }
         }
     }
