@@ -5,8 +5,7 @@ from pathlib import Path
 
 from pyiceberg.table import StaticTable
 
-TABLE = Path("warehouse/shop/orders")
-
-if (TABLE / "metadata/version-hint.text").exists():
-    for row in StaticTable.from_metadata(str(TABLE)).scan().to_arrow().to_pylist():
+if versions := list(Path("warehouse/shop/orders/metadata").glob("v*.metadata.json")):
+    latest = max(versions, key=lambda it: int(it.name[1:].partition(".")[0]))
+    for row in StaticTable.from_metadata(str(latest)).scan().to_arrow().to_pylist():
         print(json.dumps(row, sort_keys=True))
