@@ -24,25 +24,30 @@ use tracing::info;
 
 use crate::admin::{self, GROUP_RESOURCE};
 use crate::client::{Client, To, topic_name};
-use crate::cluster::{Cluster, LEDGER, TopicPartition};
+use crate::cluster::{Cluster, TopicPartition};
 use crate::nodes::name;
 use crate::producer::{Outgoing, Producer};
+use crate::run::create_topic;
 use crate::share_session::{ACCEPT, RELEASE, ShareSession};
 
+const JOBS: &str = "jobs";
+/// One for each broker. A stale leader must be neither the controller nor the coordinator.
+const PARTITIONS: i32 = 3;
 /// The records of each partition. The last one is never accepted, so a fetch can always acquire.
 const RECORDS: u64 = 8;
-const STALE_ROUNDS: i32 = 4;
+const STALE_ROUNDS: i32 = 2 * PARTITIONS;
 /// Shorter than the peer timeout, so that no leadership moves.
 const METADATA_DELAY: Duration = Duration::from_millis(800);
 const POLL: Duration = Duration::from_millis(50);
 
 /// Writes the records, and runs the rounds with a stale leader.
 pub(super) async fn prepare(cluster: &Arc<Cluster>) {
+    create_topic(cluster, (JOBS, PARTITIONS, &[])).await;
     let mut client = Client::new(cluster);
     let mut producer = Producer::init(&mut client, None).await.unwrap();
-    for id in 0..2 * RECORDS {
+    for id in 0..PARTITIONS as u64 * RECORDS {
         let (place, records) = (
-            (LEDGER, id as i32 % 2),
+            (JOBS, id as i32 % PARTITIONS),
             [Outgoing::keyed_by_id(id as _, None)],
         );
         producer
@@ -66,7 +71,7 @@ async fn run_round(cluster: &Arc<Cluster>, number: i32) {
     let round = Round {
         cluster: cluster.clone(),
         group: format!("share-{number}"),
-        place: (LEDGER, cluster.random(0..2) as i32),
+        place: (JOBS, number % PARTITIONS),
         target: cluster.random(0..RECORDS) as i64,
         has_stale_leader: number < STALE_ROUNDS,
         step: Cell::new(Step::Starting),
@@ -118,7 +123,7 @@ impl Round {
         let request = ShareGroupHeartbeatRequest::default()
             .with_group_id(self.id())
             .with_member_id(str_bytes("member"))
-            .with_subscribed_topic_names(Some(vec![topic_name(LEDGER)]));
+            .with_subscribed_topic_names(Some(vec![topic_name(JOBS)]));
         let mut client = self.client();
         let reply = client.request(self.coordinator(), 1, &request, |it| it.error_code);
         assert_eq!(reply.await.error, None);
@@ -190,7 +195,7 @@ impl Round {
             return;
         }
         let brokers = self.cluster.brokers();
-        let leader = brokers.iter().position(|it| it.leads(LEDGER, self.place.1));
+        let leader = brokers.iter().position(|it| it.leads(JOBS, self.place.1));
         let controller = brokers[0].controller().map(|id| id as usize - 1);
         if let Some((a, b)) = leader.zip(controller).filter(|(a, b)| a != b) {
             turmoil::hold(name(a), name(b));
@@ -222,7 +227,7 @@ impl Round {
             .with_partition_index(self.place.1)
             .with_start_offset(self.target);
         let topic = AlterShareGroupOffsetsRequestTopic::default()
-            .with_topic_name(topic_name(LEDGER))
+            .with_topic_name(topic_name(JOBS))
             .with_partitions(vec![partition]);
         let request = AlterShareGroupOffsetsRequest::default()
             .with_group_id(self.id())
