@@ -40,6 +40,7 @@ enum CommandTag {
     ChangeMembersWithDetails = 29,
     ReplaceGroup = 30,
     CommitWithOptions = 31,
+    CommitLate = 42,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -80,6 +81,10 @@ pub(crate) struct CommitOptions {
     pub retention_ms: Option<i64>,
     /// Skips the partitions that have a committed offset, and leaves pending offsets in place.
     pub keeps_existing: bool,
+    /// Skips the partitions that were reset during a pause, and leaves pending offsets in place.
+    /// From feature level 14 on.
+    #[serde(skip)]
+    pub is_late: bool,
 }
 
 /// The offsets that one request commits for a group.
@@ -323,6 +328,9 @@ impl Command for GroupCommand {
             GroupCommand::CommitOffsets(record) => (CommandTag::CommitOffsets, encode(record)),
             GroupCommand::StoreGroup(record) => (CommandTag::StoreGroup, encode(record)),
             GroupCommand::ReplaceGroup(record) => (CommandTag::ReplaceGroup, encode(record)),
+            GroupCommand::CommitWithOptions(record, options) if options.is_late => {
+                (CommandTag::CommitLate, encode(&(record, options)))
+            }
             GroupCommand::CommitWithOptions(record, options) => {
                 (CommandTag::CommitWithOptions, encode(&(record, options)))
             }
@@ -418,6 +426,11 @@ impl Command for GroupCommand {
             }
             tag if tag == CommandTag::CommitWithOptions as u8 => {
                 let (record, options) = decode(payload)?;
+                GroupCommand::CommitWithOptions(record, options)
+            }
+            tag if tag == CommandTag::CommitLate as u8 => {
+                let (record, mut options): (CommitOffsets, CommitOptions) = decode(payload)?;
+                options.is_late = true;
                 GroupCommand::CommitWithOptions(record, options)
             }
             tag => return Err(FormatError::Tag(tag)),

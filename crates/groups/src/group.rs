@@ -10,7 +10,7 @@ use super::assigned::{self, AssignedGroup};
 use super::classic::{self, ClassicGroup};
 use super::group_type::GroupType;
 use super::live_group::{Effect, LiveGroup, Millis};
-use super::membership::{Committer, Membership};
+use super::membership::Membership;
 use super::rebalances::Event;
 
 pub(crate) enum Group {
@@ -54,11 +54,6 @@ impl Group {
     /// The id of a member that has not released its partitions for a pause.
     pub(crate) fn first_owner(&self) -> Option<&String> {
         either!(self, group => group.first_owner())
-    }
-
-    /// Whether a commit is for partitions that its member has released for a pause.
-    pub(crate) fn is_late_commit(&self, committer: Committer<'_>) -> bool {
-        either!(self, group => group.is_late_commit(committer))
     }
 
     /// Whether the broker can read the subscriptions of all members.

@@ -445,6 +445,7 @@ fn commit_with(offset: i64, retention_ms: Option<i64>, keeps_existing: bool) -> 
         CommitOptions {
             retention_ms,
             keeps_existing,
+            is_late: false,
         },
     )
 }
@@ -533,6 +534,7 @@ fn commands() -> impl Strategy<Value = GroupCommand> {
             let options = CommitOptions {
                 retention_ms: Some(20),
                 keeps_existing: number > 3,
+                is_late: false,
             };
             GroupCommand::CommitWithOptions(commit(group, of, number), options)
         }

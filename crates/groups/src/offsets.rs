@@ -51,10 +51,14 @@ impl CommittedOffset {
     /// an epoch that is too high.
     pub const IMPORTED_EPOCH: i32 = i32::MIN;
 
+    /// The leader epoch stored with the reset of a paused group, which no late commit overwrites.
+    /// From feature level 14 on.
+    pub(crate) const RESET_EPOCH: i32 = i32::MIN + 1;
+
     /// Returns the leader epoch to report to clients.
     pub fn served_epoch(&self) -> i32 {
         match self.leader_epoch {
-            Self::IMPORTED_EPOCH => -1,
+            Self::IMPORTED_EPOCH | Self::RESET_EPOCH => -1,
             epoch => epoch,
         }
     }
@@ -78,6 +82,15 @@ impl GroupOffsets {
 
     pub(crate) fn get_mut(&mut self, topic: &Uuid, partition: i32) -> Option<&mut CommittedOffset> {
         self.topics.get_mut(topic)?.partitions.get_mut(&partition)
+    }
+
+    /// Whether a partition's offset is from the reset of a paused group.
+    pub(crate) fn is_reset(&self, topic: &Uuid, partition: i32) -> bool {
+        let offset = self
+            .topics
+            .get(topic)
+            .and_then(|it| it.partitions.get(&partition));
+        offset.is_some_and(|it| it.leader_epoch == CommittedOffset::RESET_EPOCH)
     }
 
     /// Topic id, partition and retention of each offset that has its own retention.

@@ -120,11 +120,15 @@ impl GroupState {
         options: CommitOptions,
         stamp: i64,
     ) -> (usize, usize) {
-        if options.keeps_existing {
+        if options.keeps_existing || options.is_late {
             for topic in &mut topics {
-                topic
-                    .partitions
-                    .retain(|it| self.offsets.get_mut(&topic.id, it.partition).is_none());
+                topic.partitions.retain(|it| {
+                    if options.is_late {
+                        !self.offsets.is_reset(&topic.id, it.partition)
+                    } else {
+                        self.offsets.get_mut(&topic.id, it.partition).is_none()
+                    }
+                });
             }
             topics.retain(|topic| !topic.partitions.is_empty());
             return self.offsets.commit(topics, stamp, options.retention_ms);

@@ -140,12 +140,12 @@ impl Member {
         }
     }
 
-    /// Commits an offset of partition 0, and expects no error.
+    /// Commits an offset for both partitions, and expects no error.
     pub(super) fn commit(&self, epoch: i32, offset: i64) {
-        let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
+        let first = OffsetCommitRequestPartition::default().with_committed_offset(offset);
         let topic = OffsetCommitRequestTopic::default()
             .with_name(topic_name(TOPIC))
-            .with_partitions(vec![partition]);
+            .with_partitions(vec![first.clone(), first.with_partition_index(1)]);
         let request = OffsetCommitRequest::default()
             .with_group_id(GroupId(text(self.protocol)))
             .with_member_id(text(&self.id))

@@ -1,6 +1,6 @@
 //! `drave group pause`, `resume` and `reset-offsets --live`.
 
-use super::member::{Member, TOPIC, start};
+use super::member::{Member, TOPIC, consumer_group, start};
 use crate::cluster::Cluster;
 use crate::cluster::batch::Batch;
 use crate::cluster::groups::{commit, committed, configure};
@@ -83,42 +83,76 @@ fn a_consumer_group_is_reset_only_after_its_members_and_transactions_have_finish
     expect(&cluster, reset, 1, "or pause the group");
 }
 
-#[test]
-fn a_late_commit_succeeds_and_does_not_undo_a_reset() {
-    let cluster = start_with_records();
-    let offset_after = |member: &Member, epoch: i32| {
-        member.commit(epoch, 9);
-        committed(&cluster.kafka(), TOPIC, "consumer").0
-    };
-    let mut member = Member::new(&cluster, "consumer", "late");
+/// Pauses a group with one member. Returns the member, and its epoch before the pause.
+fn drained_member(cluster: &Cluster) -> (Member, i32) {
+    let mut member = Member::new(cluster, "consumer", "late");
     assert_eq!(member.join(), code::NONE);
     let before = member.epoch;
     expect(
-        &cluster,
+        cluster,
         "group pause consumer --drain-timeout 0",
         1,
         "has not released",
     );
-    assert_eq!(offset_after(&member, before), 9);
+    assert_eq!(offset_after(cluster, &member, before, 7), 7);
     assert_eq!(member.join(), code::NONE);
-    let paused = member.epoch;
-    expect(
-        &cluster,
-        "group reset-offsets consumer --to-offset 2",
-        0,
-        TOPIC,
-    );
-    assert_eq!(offset_after(&member, before), 2);
-    assert_eq!(offset_after(&member, paused), 2);
+    (member, before)
+}
 
-    // Another member learns of the resume first.
-    expect(&cluster, "group resume consumer", 0, "resumed");
-    let mut other = Member::new(&cluster, "consumer", "other");
-    assert_eq!(other.join(), code::NONE);
-    assert_eq!(offset_after(&member, paused), 2);
-    assert_eq!(member.join(), code::NONE);
-    assert_eq!(offset_after(&member, paused), 2);
-    assert_eq!(offset_after(&member, member.epoch), 9);
+/// Commits `offset`, and returns the stored offset of partition 0.
+fn offset_after(cluster: &Cluster, member: &Member, epoch: i32, offset: i64) -> i64 {
+    member.commit(epoch, offset);
+    committed(&cluster.kafka(), TOPIC, "consumer").0
+}
+
+#[test]
+fn a_late_commit_is_stored_unless_its_partition_was_reset() {
+    let cluster = start_with_records();
+    let (member, before) = drained_member(&cluster);
+    assert_eq!(offset_after(&cluster, &member, before, 8), 8);
+    let reset = "group reset-offsets consumer --to-offset 0 --topic";
+    expect(&cluster, &format!("{reset} orders:1"), 0, TOPIC);
+    assert_eq!(offset_after(&cluster, &member, member.epoch, 9), 9);
+    expect(&cluster, &format!("{reset} orders:0"), 0, TOPIC);
+    for epoch in [before, member.epoch] {
+        assert_eq!(offset_after(&cluster, &member, epoch, 9), 0);
+    }
+}
+
+#[test]
+fn only_the_new_owner_of_a_partition_overwrites_its_reset() {
+    for restarts in [false, true] {
+        let mut cluster = start_with_records();
+        let (mut member, _) = drained_member(&cluster);
+        let paused = member.epoch;
+        expect(
+            &cluster,
+            "group reset-offsets consumer --to-offset 2 --live",
+            0,
+            TOPIC,
+        );
+        // Another member learns of the resume first.
+        let mut other = Member::new(&cluster, "consumer", "other");
+        assert_eq!(other.join(), code::NONE);
+        if restarts {
+            cluster.node_mut(1).kill();
+            cluster.node_mut(1).start();
+        }
+        assert_eq!(offset_after(&cluster, &member, paused, 9), 2);
+        assert_eq!(member.join(), code::NONE);
+        assert_eq!(offset_after(&cluster, &member, paused, 9), 2);
+
+        // Platformatic's client commits a former partition together with its new one.
+        let described = consumer_group(&cluster.kafka(), "consumer").members;
+        let owner = described
+            .iter()
+            .find(|it| it.assignment.topic_partitions[0].partitions == [0]);
+        if owner.expect("an owner").member_id.as_str() == other.id {
+            std::mem::swap(&mut member, &mut other);
+        }
+        assert_eq!(offset_after(&cluster, &other, other.epoch, 9), 2);
+        assert_eq!(offset_after(&cluster, &member, member.epoch, 9), 9);
+    }
 }
 
 #[test]

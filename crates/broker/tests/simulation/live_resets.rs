@@ -2,6 +2,7 @@
 //! classic group with cooperative members, and a group with the consumer protocol.
 //!
 //! The members are slow to revoke, and keep their position for as long as they own a partition.
+//! They also commit the partitions that they have released.
 //! Each reset is far ahead of all earlier positions. Once it is acknowledged, no member may process
 //! an earlier offset, and every partition must continue at the target. [`share`] does the same with
 //! share groups.
@@ -43,6 +44,8 @@ const CLASSIC: &str = "classic";
 const PLACES: [TopicPartition; 2] = [(LEDGER, 0), (LEDGER, 1)];
 /// The distance between two targets, which exceeds the progress of any member.
 const STRIDE: i64 = 1_000_000;
+/// The distance of a late commit from the previous target.
+const LATE: i64 = STRIDE / 2;
 /// Longer than a run, because the guarantee does not cover evicted members.
 const TIMEOUT_MS: i32 = 300_000;
 const POLL: Duration = Duration::from_millis(50);
@@ -113,6 +116,7 @@ impl Group {
                 id: StrBytes::default(),
                 epoch: 0,
                 positions: BTreeMap::new(),
+                released: BTreeMap::new(),
             };
             tokio::spawn(member.run());
         }
@@ -147,7 +151,10 @@ impl Group {
         let mut history = self.history.lock().unwrap();
         history.processed.insert((partition, offset));
         let (name, target) = (self.name, history.target);
-        if offset < target {
+        // As in any rebalance, a late commit can overwrite a commit of the new owner.
+        let is_allowed =
+            offset % STRIDE >= LATE && history.processed.contains(&(partition, target));
+        if offset < target && !is_allowed {
             let what = format!("a reset was undone: {name} processed {offset} after {target}");
             self.cluster.oracle().violated(what);
         }
@@ -187,6 +194,8 @@ struct Member {
     epoch: i32,
     /// The next offset of each owned partition.
     positions: BTreeMap<i32, i64>,
+    /// The offset of each released partition's late commits.
+    released: BTreeMap<i32, i64>,
 }
 
 impl Member {
@@ -208,14 +217,21 @@ impl Member {
         for (partition, offset) in self.positions.clone() {
             self.group.process(partition, offset);
             self.positions.insert(partition, offset + 1);
-            let request =
-                consumer::commit_request(self.group.name, &[(LEDGER, partition)], offset + 1)
-                    .with_generation_id_or_member_epoch(self.epoch)
-                    .with_member_id(self.id.clone());
-            self.client
-                .try_once(&self.group.coordinator(), 9, &request)
-                .await;
+            self.commit(partition, offset + 1).await;
         }
+        for (partition, offset) in self.released.clone() {
+            if !self.group.has_processed(offset - LATE + STRIDE) {
+                self.commit(partition, offset).await;
+            }
+        }
+    }
+
+    async fn commit(&mut self, partition: i32, offset: i64) {
+        let request = consumer::commit_request(self.group.name, &[(LEDGER, partition)], offset)
+            .with_generation_id_or_member_epoch(self.epoch)
+            .with_member_id(self.id.clone());
+        let to = self.group.coordinator();
+        self.client.try_once(&to, 9, &request).await;
     }
 
     /// Applies an assignment. Returns whether it has revoked a partition.
@@ -225,7 +241,12 @@ impl Member {
             self.work().await;
         }
         let before = std::mem::take(&mut self.positions);
+        for (partition, offset) in &before {
+            self.released
+                .insert(*partition, offset - offset % STRIDE + LATE);
+        }
         for partition in partitions {
+            self.released.remove(&partition);
             let offset = match before.get(&partition) {
                 Some(offset) => *offset,
                 None => {

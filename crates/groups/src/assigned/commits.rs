@@ -37,10 +37,7 @@ impl Membership for AssignedGroup {
         let (is_classic, epoch) = (member.classic.is_some(), committer.epoch);
         if !is_classic && !committer.supports_epochs && !committer.is_transactional {
             Err(ResponseError::UnsupportedVersion)
-        } else if !self.is_image_current() && member.readable().next().is_none() {
-            // The missing metadata may have a pause.
-            Err(ResponseError::CoordinatorLoadInProgress)
-        } else if epoch == member.epoch && (topics.is_empty() || !self.is_late_commit(committer))
+        } else if epoch == member.epoch
             || epoch < member.epoch && self.has_kept(member, epoch, topics)
         {
             Ok(())

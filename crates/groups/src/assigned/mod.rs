@@ -134,8 +134,6 @@ pub(crate) struct AssignedGroup {
     image: Arc<Image>,
     /// Members, subscriptions or topics have changed since the last target assignment.
     needs_target: bool,
-    /// The assignment epoch at the end of the last pause that this coordinator has seen.
-    paused_epoch: Option<i32>,
     /// A change that bumps the group epoch only if it changes the next target assignment.
     target_cause: Option<Cause>,
     group_epoch: i32,
@@ -199,7 +197,6 @@ impl AssignedGroup {
             image,
             // Topics may have changed while the coordinator had no leader.
             needs_target: !stored.members.is_empty(),
-            paused_epoch: None,
             target_cause: Some(Reason::CoordinatorChanged.into()),
             queue: Vec::new(),
             queue_bytes: 0,
@@ -326,7 +323,6 @@ impl AssignedGroup {
         let was_paused = self.is_paused();
         let before = std::mem::replace(&mut self.image, image.clone());
         if self.is_paused() != was_paused {
-            self.paused_epoch = was_paused.then_some(self.state.epoch);
             self.needs_target = true;
             self.target_cause = Some(Reason::of_pause(!was_paused).into());
         }

@@ -8,6 +8,7 @@ use drave_metadata::state::group_configs::{PAUSED, is_on};
 use super::kind::Kind;
 use super::stored::Member;
 use super::{AWAY, AssignedGroup};
+use crate::command::TopicCommit;
 use crate::membership::Committer;
 
 impl AssignedGroup {
@@ -21,20 +22,24 @@ impl AssignedGroup {
         member.target.is_empty() && member.readable().next().is_none() && self.is_paused()
     }
 
-    /// Whether a commit is from a member that has released its partitions for a pause, and has
-    /// owned none in the commit's epoch since. The group may have resumed in the meantime.
-    pub(crate) fn is_late_commit(&self, committer: Committer<'_>) -> bool {
+    /// Whether a member commits a partition that it has not owned since the commit's epoch, either
+    /// during a pause, or while the partition's offset `is_reset`.
+    pub(crate) fn is_late_commit(
+        &self,
+        committer: Committer<'_>,
+        topic: &TopicCommit,
+        partition: i32,
+        is_reset: impl FnOnce() -> bool,
+    ) -> bool {
         let epoch = committer.epoch;
-        if Some(epoch) > self.paused_epoch && !self.is_paused() {
-            return false;
-        }
         let member = self.state.members.get(&committer.identity.member_id);
-        member.is_some_and(|it| {
-            (0..=it.epoch).contains(&epoch)
-                && it
-                    .readable()
-                    .all(|(topic, at)| it.owned_since(topic, at) > Some(epoch))
-        })
+        matches!(self.state.kind, Kind::Consumer)
+            && member.is_some_and(|it| {
+                let since = it.owned_since(topic.id, partition);
+                (0..=it.epoch).contains(&epoch) && since.is_none_or(|since| since > epoch)
+            })
+            // A topic without subscribers gets no owner whose commit would replace the reset.
+            && (self.is_paused() || is_reset() && self.is_subscribed(&topic.name))
     }
 
     /// The id of a member that may still own partitions. A static member that has left temporarily

@@ -332,14 +332,11 @@ impl Membership for ClassicGroup {
     fn check_member_commit(
         &self,
         committer: Committer<'_>,
-        topics: &[TopicCommit],
+        _: &[TopicCommit],
     ) -> Result<(), ResponseError> {
         self.check_member(committer.identity)?;
         self.check_generation(committer.epoch)?;
         match self.phase {
-            _ if !topics.is_empty() && self.is_late_commit(committer) => {
-                Err(ResponseError::IllegalGeneration)
-            }
             Phase::Completing { .. } if !committer.is_transactional => {
                 Err(ResponseError::RebalanceInProgress)
             }

@@ -40,11 +40,21 @@ fn the_encoding_of_plain_and_transactional_commits_is_stable() {
     let options = CommitOptions {
         retention_ms: Some(5),
         keeps_existing: true,
+        is_late: false,
     };
     check(
         GroupCommand::CommitWithOptions(commit.clone(), options),
         31,
         &[golden, &[1, 10, 1]].concat(),
+    );
+    let late = CommitOptions {
+        is_late: true,
+        ..CommitOptions::default()
+    };
+    check(
+        GroupCommand::CommitWithOptions(commit.clone(), late),
+        42,
+        &[golden, &[0, 0]].concat(),
     );
     let pending = GroupCommand::CommitPendingOffsets(CommitPendingOffsets {
         revision: None,

@@ -91,7 +91,7 @@ impl Coordinator {
         identity: &Identity,
         generation: i32,
         supports_epochs: bool,
-        topics: Vec<TopicCommit>,
+        mut topics: Vec<TopicCommit>,
         retention_ms: Option<i64>,
     ) -> Result<(), ResponseError> {
         self.check_voters()?;
@@ -99,28 +99,36 @@ impl Coordinator {
             supports_epochs,
             ..Committer::new(identity, generation)
         };
-        let write = {
+        let writes = {
             let mut locked = self.lock(group)?;
-            if locked.group().is_late_commit(committer) {
-                return Ok(());
-            }
+            let late = self.take_late(&mut locked, committer, &mut topics);
             let is_admin = generation < 0 && *identity == Identity::default();
-            if !(is_admin && self.allows_reset(&mut locked)) {
+            if is_admin && self.allows_reset(&mut locked) {
+                for partition in topics.iter_mut().flat_map(|it| &mut it.partitions) {
+                    partition.leader_epoch = CommittedOffset::RESET_EPOCH;
+                }
+            } else if late.is_empty() || !topics.is_empty() {
                 locked.check_commit(committer, &topics)?;
             }
             if let Group::Classic(classic) = locked.group() {
                 classic.extend_session(&identity.member_id, self.now());
             }
-            if topics.is_empty() {
-                return Ok(());
-            }
-            let options = CommitOptions {
-                retention_ms,
-                keeps_existing: false,
+            let mut write = |topics: Vec<TopicCommit>, is_late: bool| {
+                let options = CommitOptions {
+                    retention_ms,
+                    keeps_existing: false,
+                    is_late,
+                };
+                (!topics.is_empty())
+                    .then(|| self.write_offsets(&mut locked, topics, options))
+                    .transpose()
             };
-            self.write_offsets(&mut locked, topics, options)?
+            [write(late, true)?, write(topics, false)?]
         };
-        self.outcome(write).await.map(drop)
+        for write in writes.into_iter().flatten() {
+            self.outcome(write).await?;
+        }
+        Ok(())
     }
 
     /// Stores the offsets of a restored topic, except where the group already has an offset. The
@@ -144,8 +152,8 @@ impl Coordinator {
         self.check_voters()?;
         // A member may have committed since the read.
         let options = CommitOptions {
-            retention_ms: None,
             keeps_existing: true,
+            ..CommitOptions::default()
         };
         let write = self.write_offsets(&mut self.lock(group)?, vec![topic], options)?;
         self.outcome(write).await.map(drop)

@@ -4,12 +4,14 @@
 //! later assignment follows it in the log, so the member then fetches the new offsets. That holds
 //! even if the coordinator's metadata is stale.
 //!
-//! A member can still commit after it has released its partitions. Such a *late commit* is
-//! acknowledged and discarded, as if a reset had overwritten it. After a refusal, clients fail, or
-//! repeat the commit in their next epoch, which undoes the reset. A transaction's late commit is
-//! refused, because its records must be aborted too.
+//! A member can still commit a partition that it has released. Such a *late commit* succeeds,
+//! because after a refusal clients fail, or repeat the commit in their next epoch. It is ordered
+//! before any reset: the stored offset of a reset has a mark, and a late commit skips a marked
+//! offset. The mark outlasts the pause and the coordinator, until the partition's next owner
+//! commits. A transaction's late commit is refused, because its records must be aborted too.
 
 use drave_base::pattern::Pattern;
+use drave_metadata::state::feature_level::PAUSED_GROUPS;
 use drave_metadata::state::group_configs::{PAUSED, is_on};
 use drave_metadata::state::image::Image;
 use drave_protocol::extensions::group_pause::PauseStatus;
@@ -17,8 +19,10 @@ use kafka_protocol::ResponseError;
 
 use super::Coordinator;
 use super::locked::Locked;
+use crate::command::TopicCommit;
 use crate::group::Group;
 use crate::group_type::GroupType;
+use crate::membership::Committer;
 
 impl Coordinator {
     /// The status of a group. Only the partition leaders know whether a share group is drained.
@@ -56,6 +60,45 @@ impl Coordinator {
         let is_paused = self.is_paused(locked.id);
         let group = locked.group();
         is_paused && group.membership().has_members() && group.first_owner().is_none()
+    }
+
+    /// Removes the late partitions from a commit, and returns them.
+    pub(super) fn take_late(
+        &self,
+        locked: &mut Locked<'_>,
+        committer: Committer<'_>,
+        topics: &mut Vec<TopicCommit>,
+    ) -> Vec<TopicCommit> {
+        if self.image.borrow().feature_level < PAUSED_GROUPS {
+            return Vec::new();
+        }
+        let id = locked.id;
+        let group = match locked.group() {
+            Group::Classic(it) if it.is_late_commit(committer) => return std::mem::take(topics),
+            Group::Classic(_) => return Vec::new(),
+            Group::Assigned(it) => it,
+        };
+        let mut late = Vec::new();
+        topics.retain_mut(|topic| {
+            let mut owned = std::mem::take(&mut topic.partitions);
+            let released = owned.extract_if(.., |it| {
+                group.is_late_commit(committer, topic, it.partition, || {
+                    let state = self.state();
+                    let stored = state.groups.get(id);
+                    stored.is_some_and(|stored| stored.offsets.is_reset(&topic.id, it.partition))
+                })
+            });
+            let partitions: Vec<_> = released.collect();
+            if !partitions.is_empty() {
+                late.push(TopicCommit {
+                    partitions,
+                    ..topic.clone()
+                });
+            }
+            topic.partitions = owned;
+            !topic.partitions.is_empty()
+        });
+        late
     }
 
     fn status_of(&self, locked: &mut Locked<'_>) -> PauseStatus {

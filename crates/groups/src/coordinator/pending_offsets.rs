@@ -133,6 +133,10 @@ impl Coordinator {
             if !CHECK_COMMITTER_EARLY.is_planted() {
                 locked.check_commit(committer, &pending.commit.topics)?;
             }
+            let late = self.take_late(&mut locked, committer, &mut pending.commit.topics);
+            if !late.is_empty() {
+                return Err(ResponseError::IllegalGeneration);
+            }
             // A producer that names no member would otherwise overwrite a reset.
             if epoch < 0 && self.is_released(&mut locked) {
                 return Err(ResponseError::UnknownMemberId);

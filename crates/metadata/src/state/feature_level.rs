@@ -87,7 +87,7 @@ pub(crate) const RECOVERY_LAG: FeatureLevel = FeatureLevel(11);
 /// From this level on a share group can have a retry backoff, key order and scheduled delivery.
 pub(crate) const SHARE_QUEUES: FeatureLevel = FeatureLevel(14);
 /// From this level on a group can be paused.
-pub(crate) const PAUSED_GROUPS: FeatureLevel = FeatureLevel(14);
+pub const PAUSED_GROUPS: FeatureLevel = FeatureLevel(14);
 /// The level that enables mirrors.
 pub const MIRRORS: FeatureLevel = FeatureLevel(9);
 /// From this level on, the metadata has the state of each mirrored partition, and ACL owners.

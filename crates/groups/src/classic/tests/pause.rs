@@ -2,7 +2,6 @@
 
 use drave_metadata::state::group_configs::PAUSED;
 use drave_metadata::state::image::Image;
-use uuid::Uuid;
 
 use super::*;
 
@@ -38,16 +37,10 @@ impl TestScenario {
     }
 
     fn may_commit(&self) -> [bool; 2] {
-        let topics = [TopicCommit {
-            id: Uuid::nil(),
-            name: "t".into(),
-            metadata_index: 0,
-            partitions: Vec::new(),
-        }];
         IDS.map(|id| {
             let identity = member(id);
             let committer = Committer::new(&identity, self.group.generation());
-            self.group.check_commit(committer, &topics).is_ok()
+            self.group.check_commit(committer, &[]).is_ok() && !self.group.is_late_commit(committer)
         })
     }
 }

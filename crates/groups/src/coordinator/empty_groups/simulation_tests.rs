@@ -152,6 +152,7 @@ impl World {
                 CommitOptions {
                     retention_ms: None,
                     keeps_existing: true,
+                    is_late: false,
                 },
             ),
             2 => GroupCommand::CommitPendingOffsets(CommitPendingOffsets {
