@@ -263,7 +263,7 @@ proptest! {
     #![proptest_config(config(3_000))]
 
     #[test]
-    fn random_bytes_cause_no_panic(bytes in noise(200), tag in 16u8..32) {
+    fn random_bytes_cause_no_panic(bytes in noise(200), tag in 16u8..43) {
         check_checkpoint(&bytes);
         for version in [1, 2, 3, 5, 6] {
             check_checkpoint(&[&[version], &bytes[..]].concat());

@@ -470,6 +470,34 @@ fn an_offset_expires_after_the_retention_of_its_last_commit() {
 }
 
 #[test]
+fn a_late_commit_skips_a_reset_until_another_commit_replaces_it() {
+    let (mut machine, view) = new_machine();
+    let reset = crate::offsets::CommittedOffset::RESET_EPOCH;
+    for (at, leader_epoch, is_late, expected) in [
+        (1, -1, true, 1),
+        (2, reset, false, 2),
+        (3, -1, true, 2),
+        (4, -1, false, 4),
+        (5, -1, true, 5),
+    ] {
+        let mut command = commit_with(at, None, false);
+        if let GroupCommand::CommitWithOptions(commit, options) = &mut command {
+            commit.topics[0].partitions[0].leader_epoch = leader_epoch;
+            options.is_late = is_late;
+        }
+        run(&mut machine, 1, command);
+        machine.restore(9, &machine.checkpoint()).unwrap();
+        assert_eq!(offset(&view, TOPIC), Some(expected));
+        assert!(
+            groups(&view)["g"]
+                .offsets
+                .all()
+                .all(|it| it.served_epoch() == -1)
+        );
+    }
+}
+
+#[test]
 fn a_restored_offset_does_not_replace_a_committed_offset() {
     let (mut machine, view) = new_machine();
     for (command, expected) in [

@@ -134,6 +134,8 @@ pub(crate) struct AssignedGroup {
     image: Arc<Image>,
     /// Members, subscriptions or topics have changed since the last target assignment.
     needs_target: bool,
+    /// The assignment epoch at the last reset, whose offsets may not be stored yet.
+    reset_epoch: Option<i32>,
     /// A change that bumps the group epoch only if it changes the next target assignment.
     target_cause: Option<Cause>,
     group_epoch: i32,
@@ -197,6 +199,7 @@ impl AssignedGroup {
             image,
             // Topics may have changed while the coordinator had no leader.
             needs_target: !stored.members.is_empty(),
+            reset_epoch: None,
             target_cause: Some(Reason::CoordinatorChanged.into()),
             queue: Vec::new(),
             queue_bytes: 0,

@@ -32,14 +32,23 @@ impl AssignedGroup {
         is_reset: impl FnOnce() -> bool,
     ) -> bool {
         let epoch = committer.epoch;
-        let member = self.state.members.get(&committer.identity.member_id);
-        matches!(self.state.kind, Kind::Consumer)
-            && member.is_some_and(|it| {
-                let since = it.owned_since(topic.id, partition);
-                (0..=it.epoch).contains(&epoch) && since.is_none_or(|since| since > epoch)
-            })
-            // A topic without subscribers gets no owner whose commit would replace the reset.
-            && (self.is_paused() || is_reset() && self.is_subscribed(&topic.name))
+        let Some(member) = self.state.members.get(&committer.identity.member_id) else {
+            return false;
+        };
+        let since = member.owned_since(topic.id, partition);
+        let has_released = matches!(self.state.kind, Kind::Consumer)
+            && (0..=member.epoch).contains(&epoch)
+            && since.is_none_or(|since| since > epoch);
+        let has_not_resumed = epoch == member.epoch && Some(epoch) <= self.reset_epoch;
+        // A topic without subscribers gets no owner whose commit would replace the reset.
+        has_released
+            && (self.is_paused()
+                || (has_not_resumed || is_reset()) && self.is_subscribed(&topic.name))
+    }
+
+    /// Called when a reset is queued. The group may resume before the reset is applied.
+    pub(crate) fn begin_reset(&mut self) {
+        self.reset_epoch = Some(self.state.epoch);
     }
 
     /// The id of a member that may still own partitions. A static member that has left temporarily

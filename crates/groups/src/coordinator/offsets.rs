@@ -107,6 +107,9 @@ impl Coordinator {
                 for partition in topics.iter_mut().flat_map(|it| &mut it.partitions) {
                     partition.leader_epoch = CommittedOffset::RESET_EPOCH;
                 }
+                if let Group::Assigned(assigned) = locked.group() {
+                    assigned.begin_reset();
+                }
             } else if late.is_empty() || !topics.is_empty() {
                 locked.check_commit(committer, &topics)?;
             }
