@@ -129,6 +129,34 @@ fn the_expected_offset_header_is_ordinary_data_unless_the_topic_enables_it() {
 }
 
 #[test]
+fn a_new_batch_does_not_overtake_the_renumbered_batches_of_a_new_producer() {
+    let cluster = Cluster::start_with(1, &[]);
+    let kafka = cluster.kafka();
+    let plain = |value: &str| RawBatch::of(&[RawRecord::of(value)]);
+    for (topic, config, refused) in [
+        ("conditional", ENABLED, at(99, "refused")),
+        (
+            "small",
+            ("max.message.bytes", "500"),
+            plain(&"x".repeat(500)),
+        ),
+    ] {
+        kafka.create(topic, 1, &[config]);
+        let (id, _) = kafka.producer_id().unwrap();
+        // Java sends the third batch between the first two responses.
+        let batches = [
+            refused.by(id, 0, 0),
+            plain("a").by(id, 0, 1),
+            plain("b").by(id, 1, 1),
+        ];
+        let outcomes = pipeline(&kafka, topic, &batches);
+        assert_eq!(outcomes[2], Err(code::REQUEST_TIMED_OUT), "{topic}");
+        let retries = [plain("a").by(id, 1, 0), plain("b").by(id, 1, 1)];
+        assert_eq!(pipeline(&kafka, topic, &retries), [Ok(0), Ok(1)], "{topic}");
+    }
+}
+
+#[test]
 fn no_batch_is_appended_after_a_refused_batch_in_the_same_producer_epoch() {
     let cluster = Cluster::start_with(1, &[]);
     let (kafka, topic) = (cluster.kafka(), "conditional-pipelined");

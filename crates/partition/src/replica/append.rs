@@ -35,7 +35,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::appenders::Appenders;
 use super::min_insync::MinInsync;
-use super::producer_order::{self, Order};
+use super::producer_order::{self, Order, UnknownEpochs};
 use super::queue_memory::BatchMemory;
 use crate::state::command::Command;
 use crate::state::machine::{BatchOutcome, PartitionMachine, Reply};
@@ -147,6 +147,7 @@ struct Queue {
     bytes: usize,
     /// The number of batches at the front that wait for an entry in flight.
     held: usize,
+    unknown_epochs: UnknownEpochs,
     in_flight: usize,
     /// The result of [`in_flight_prompt`] when `in_flight` was set.
     in_flight_prompt: usize,
@@ -449,7 +450,14 @@ impl Appender {
                     let has_pending =
                         || (pending.get_or_insert_with(producers)).contains(&turn.producer_id());
                     let (batch, producers) = (&next.batch, &applied.producers);
-                    Some(producer_order::decide(turn, batch, producers, has_pending))
+                    let unknown = &mut queue.unknown_epochs;
+                    Some(producer_order::decide(
+                        turn,
+                        batch,
+                        producers,
+                        unknown,
+                        has_pending,
+                    ))
                 }
             };
             if order != Some(Order::Hold) {
