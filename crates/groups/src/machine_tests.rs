@@ -487,7 +487,7 @@ fn a_late_commit_skips_a_reset_until_another_commit_replaces_it() {
         }
         run(&mut machine, 1, command);
         machine.restore(9, &machine.checkpoint()).unwrap();
-        assert_eq!(offset(&view, TOPIC), Some(expected));
+        assert_eq!(offset(&view, TOPIC).map(|it| it.offset), Some(expected));
         assert!(
             groups(&view)["g"]
                 .offsets
