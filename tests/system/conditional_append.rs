@@ -133,15 +133,9 @@ fn a_new_batch_does_not_overtake_the_renumbered_batches_of_a_new_producer() {
     let cluster = Cluster::start_with(1, &[]);
     let kafka = cluster.kafka();
     let plain = |value: &str| RawBatch::of(&[RawRecord::of(value)]);
-    for (topic, config, refused) in [
-        ("conditional", ENABLED, at(99, "refused")),
-        (
-            "small",
-            ("max.message.bytes", "500"),
-            plain(&"x".repeat(500)),
-        ),
-    ] {
-        kafka.create(topic, 1, &[config]);
+    let malformed = RawBatch::of(&[RawRecord::of("refused").with_header(HEADER, "?")]);
+    for (topic, refused) in [("unmet", at(99, "refused")), ("malformed", malformed)] {
+        kafka.create(topic, 1, &[ENABLED]);
         let (id, _) = kafka.producer_id().unwrap();
         // Java sends the third batch between the first two responses.
         let batches = [
