@@ -263,7 +263,7 @@ impl Node {
             if Instant::now() >= deadline {
                 process.kill().ok();
                 process.wait().ok();
-                panic!("broker {} did not stop within 30 s of SIGTERM", self.id);
+                panic!("broker {} did not exit within 30 s", self.id);
             }
             std::thread::sleep(Duration::from_millis(20));
         }

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use drave_storage::generation::Fence;
-use tokio::sync::watch;
+use tokio::sync::{OnceCell, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, warn};
@@ -99,7 +99,11 @@ async fn run_handshake(shared: &Shared, stream: TcpStream) -> Result<(Channel, H
     let greeting = async {
         let accepted = Channel::accept(stream, shared.config.security.as_ref()).await;
         let mut channel = accepted.map_err(|error| (None, error.into()))?;
-        let check = |hello| find_refusal(shared, hello);
+        let responding = OnceCell::new();
+        let check = |hello| async {
+            responding.get_or_init(|| shared.responding.read()).await;
+            find_refusal(shared, hello).await
+        };
         let hello = respond(&mut channel, shared.hello(0), check).await?;
         Ok((channel, hello))
     };

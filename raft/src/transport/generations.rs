@@ -22,11 +22,12 @@ use super::{Shared, Transport};
 const POLL: Duration = Duration::from_millis(5);
 
 impl Transport {
-    /// Waits until a peer's generation has fenced this node's directory.
+    /// Waits until a peer's generation has fenced this node's directory, and that peer has its
+    /// response. The caller then exits, and only the response can fence a peer with another plan.
     pub(crate) async fn fenced(&self) -> Fence {
         let mut changes = self.shared.fence.subscribe();
-        let fence = changes.wait_for(Option::is_some).await;
-        let fence = fence.ok().and_then(|it| *it);
+        let fence = (changes.wait_for(Option::is_some).await.ok()).and_then(|it| *it);
+        drop(self.shared.responding.write().await);
         fence.expect("the transport owns the sender")
     }
 
@@ -37,7 +38,10 @@ impl Transport {
         while !is_done() && Instant::now() < deadline {
             sleep(POLL).await;
         }
-        shared.fence.borrow().map_or(Ok(()), Err)
+        if shared.fence.borrow().is_none() {
+            return Ok(());
+        }
+        Err(self.fenced().await)
     }
 }
 

@@ -27,6 +27,7 @@ mod peer;
 mod pending;
 pub(crate) mod reader;
 pub(crate) mod secured;
+mod shared;
 pub(crate) mod sockets;
 #[cfg(test)]
 mod tests;
@@ -43,13 +44,12 @@ use drave_primitives::HostPort;
 use drave_storage::generation::Fence;
 use drave_storage::{DataDirectory, Unpoisoned};
 use futures_util::FutureExt;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, RwLock, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use self::addresses::Addresses;
 use self::frames::{Frame, FrameType};
-use self::handshake::{Hello, HelloGeneration, Identity, PROTOCOL_VERSION};
+use self::handshake::Identity;
 use self::link::Outgoing;
 use self::peer::Peer;
 use self::pending::ReplyReceiver;
@@ -211,6 +211,8 @@ struct Shared {
     outdated: watch::Sender<bool>,
     /// Why this node's directory is fenced. Also notified when its generation changes.
     fence: watch::Sender<Option<Fence>>,
+    /// Locked for reading by each incoming handshake that may fence the directory.
+    responding: RwLock<()>,
     /// Wakes the liveness task before its next heartbeat is due.
     recheck: Notify,
     sync_age_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
@@ -240,6 +242,7 @@ impl Transport {
             statuses: watch::Sender::new(Vec::new()),
             outdated: watch::Sender::new(false),
             fence: watch::Sender::new(None),
+            responding: RwLock::new(()),
             recheck: Notify::new(),
             sync_age_ms,
             inbound,
@@ -546,100 +549,6 @@ fn reply(
         let received = queued.as_mut().map_err(|error| *error)?.poll_unpin(context);
         received.map(|reply| reply.unwrap_or(Err(TransportError::Lost)))
     })
-}
-
-impl Shared {
-    /// Returns whether a peer's binary supports the cluster's feature level.
-    fn can_follow(&self, hello: &Hello) -> bool {
-        let level = self.level.load(Ordering::Relaxed);
-        level == 0 || hello.levels.contains(level)
-    }
-
-    fn peer(&self, broker: u32) -> Option<Arc<Peer>> {
-        self.peers.load().get(&broker).cloned()
-    }
-
-    fn peer_or_insert(&self, broker: u32) -> Arc<Peer> {
-        let _change = lock(&self.peers_change);
-        if let Some(peer) = self.peer(broker) {
-            return peer;
-        }
-        let peer = Arc::new(Peer::new(broker));
-        let mut peers = HashMap::clone(&self.peers.load());
-        peers.insert(broker, peer.clone());
-        self.peers.store(Arc::new(peers));
-        self.new_peer.notify_one();
-        peer
-    }
-
-    /// Updates the known addresses of a broker.
-    fn learn(&self, broker: u32, learn: impl FnOnce(&mut Addresses)) {
-        if broker != self.config.local.broker {
-            self.peer_or_insert(broker).learn(learn);
-        }
-    }
-
-    /// Milliseconds since the start, never 0.
-    fn now_ms(&self) -> u64 {
-        self.started.elapsed().as_millis() as u64 + 1
-    }
-
-    /// Closes connections to other clusters that were accepted before this node knew its cluster
-    /// id. Called when the node learns the id, and for every new connection.
-    fn recheck_cluster(&self, peer: &Peer) {
-        let cluster_id = *lock(&self.cluster_id);
-        if let Some(cluster_id) = cluster_id {
-            peer.close_other_clusters(cluster_id);
-        }
-    }
-
-    /// Builds this node's hello message. `subject` is the id of the target broker.
-    fn hello(&self, subject: u32) -> Hello {
-        let mut peers = self.config.peers.iter();
-        let here = peers.find(|(broker, _)| *broker == self.config.local.broker);
-        Hello {
-            version: PROTOCOL_VERSION,
-            cluster_id: *lock(&self.cluster_id),
-            identity: Identity {
-                replica: self.config.local,
-                incarnation: self.config.incarnation,
-            },
-            subject,
-            address: here.map(|(_, address)| address.clone()),
-            predecessors: self.predecessors(),
-            generation: match &self.config.directory {
-                Some(directory) => HelloGeneration::Known(directory.generation().generation),
-                None => HelloGeneration::Absent,
-            },
-            levels: self.config.levels,
-        }
-    }
-
-    fn current_statuses(&self) -> Vec<PeerStatus> {
-        let mut statuses: Vec<_> = self
-            .peers
-            .load()
-            .values()
-            .map(|peer| peer.status())
-            .collect();
-        statuses.push(PeerStatus {
-            broker: self.config.local.broker,
-            replica: Some(self.config.local),
-            alive: true,
-            present: true,
-            incarnation: self.config.incarnation,
-            sync_age_ms: (self.sync_age_ms)(),
-            levels: self.config.levels,
-        });
-        statuses.sort_by_key(|status| status.broker);
-        statuses
-    }
-
-    /// Publishes the current status of all brokers.
-    fn publish(&self) {
-        self.statuses
-            .send_modify(|statuses| *statuses = self.current_statuses());
-    }
 }
 
 /// Locks the mutex. The process exits if it is poisoned.

@@ -7,7 +7,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::super::frames::Heartbeat;
-use super::super::handshake::{HandshakeError, HandshakeRefusal, initiate, respond};
+use super::super::handshake::{
+    HandshakeError, HandshakeRefusal, Hello, HelloGeneration, PROTOCOL_VERSION, initiate, respond,
+};
 use super::super::reader::FrameReader;
 use super::super::secured::Channel;
 use super::*;
@@ -317,6 +319,40 @@ async fn only_a_known_broker_of_the_same_cluster_can_fence_a_directory() {
         assert_eq!(directory.generation().generation, Generation::default());
     }
     assert!(greet(address, &hello(2, 1, 1)).await.is_err(), "fenced");
+}
+
+#[tokio::test]
+async fn a_broker_that_exits_when_it_is_fenced_has_sent_its_response() {
+    let (listener, address) = bind().await;
+    let listener = listener.into_std().expect("a socket");
+    let process = std::thread::spawn(move || {
+        let folder = tempfile::tempdir().expect("a folder");
+        let config = TransportConfig {
+            directory: Some(Arc::new(opened(folder.path(), 1))),
+            ..config(1, &[(1, address)])
+        };
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let runtime = runtime.enable_all().build().expect("a runtime");
+        runtime.block_on(async {
+            let listener = TcpListener::from_std(listener).expect("a listener");
+            let node = Node::start(config, listener).await;
+            timeout(SOON, node.transport.fenced()).await
+        })
+    });
+    greet(address, &hello(2, 1, 1)).await.expect("accepted");
+    let recovery = Recovery {
+        lost: [DirectoryKey::new(1, replica(1).directory)].into(),
+        ..Recovery::default()
+    };
+    let hello = Hello {
+        generation: HelloGeneration::Known(Generation([recovery].into())),
+        ..hello(2, 1, 1)
+    };
+    match greet(address, &hello).await {
+        Err(HandshakeError::RefusedByPeer(HandshakeRefusal::Generation)) => {}
+        other => panic!("{other:?}"),
+    }
+    assert_eq!(process.join().expect("no panic"), Ok(Fence::Lost));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
