@@ -113,7 +113,10 @@ fn a_deletion_keeps_its_time_across_a_restart_and_quarantined_data_is_overdue() 
         let printed = cluster.cli(1, "cluster erasure --output json").stdout;
         Some(String::from_utf8(printed).unwrap()).filter(|it| it.contains("orders-0"))
     };
-    let before = eventually("a pending erasure", || pending(&cluster));
+    // Until the store has learned of the deletion, each report has the current time.
+    let before = eventually("a stored deletion time", || {
+        pending(&cluster).filter(|it| pending(&cluster).as_ref() == Some(it))
+    });
     assert!(cluster.node_mut(1).terminate().success());
     cluster.start_and_wait([1]);
     assert_eq!(pending(&cluster), Some(before));
