@@ -10,7 +10,8 @@
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::task::Waker;
 
 use drave_primitives::Unpoisoned;
 
@@ -23,6 +24,9 @@ use crate::space::disk_space::DiskSpace;
 const RESERVE_FRACTION: u64 = 20;
 /// Refused producers are accepted again when the reserve plus 1/N of the reserve is free.
 const MARGIN_FRACTION: u64 = 4;
+/// A measurement is outdated when 1/N of the reserve has been granted.
+const OUTDATED_FRACTION: u64 = 4;
+const OUTDATED_BYTES_MIN: u64 = 1 << 20;
 
 /// The writers that must claim space, other than producers, from the lowest priority to the
 /// highest.
@@ -70,6 +74,7 @@ pub struct Ledger {
     /// Whether producers are refused until the margin is free.
     refusing: AtomicBool,
     measuring: Mutex<()>,
+    watcher: OnceLock<Waker>,
 }
 
 /// Disk space that is reserved until this value is dropped.
@@ -143,6 +148,21 @@ impl Ledger {
         self.taken.load(Ordering::Acquire) > 0
     }
 
+    /// Wakes `watcher` whenever so many bytes were granted that it must measure the disk again.
+    /// Another program may have taken the measured space. A ledger keeps its first watcher.
+    pub fn set_watcher(&self, watcher: Waker) {
+        self.watcher.get_or_init(|| watcher);
+    }
+
+    fn notify_if_outdated(&self) {
+        let bytes_max = (self.reserve() / OUTDATED_FRACTION).max(OUTDATED_BYTES_MIN);
+        if self.taken.load(Ordering::Acquire) >= bytes_max
+            && let Some(watcher) = self.watcher.get()
+        {
+            watcher.wake_by_ref();
+        }
+    }
+
     pub(crate) fn default_reserve(&self) -> u64 {
         RESERVE_BYTES_MAX.min(self.total.load(Ordering::Acquire) / RESERVE_FRACTION)
     }
@@ -171,13 +191,16 @@ impl Ledger {
         let is_served = !self.refuses_producers();
         if is_served {
             self.taken.fetch_add(cost, Ordering::AcqRel);
+            self.notify_if_outdated();
         }
         is_served
     }
 
     /// Reserves the space for a write that follows immediately. Returns whether the write fits.
     pub fn take(&self, priority: Priority, bytes: u64) -> bool {
-        self.claim(&self.taken, priority, bytes)
+        let fits = self.claim(&self.taken, priority, bytes);
+        self.notify_if_outdated();
+        fits
     }
 
     /// Reserves space for a job that writes over a longer time.

@@ -41,6 +41,26 @@ fn small_batches_are_refused_before_the_disk_fills_despite_spare_journal_files()
 }
 
 #[test]
+fn a_burst_is_refused_right_after_another_program_has_taken_the_space() {
+    let Some((cluster, disk)) = small_disk::start(FileSystem::Tmpfs(256 * MIB), &[]) else {
+        return;
+    };
+    let mut filler = Filler::create(&cluster, "filler", Shape::LARGE, &[]);
+    // The burst starts just after a periodic measurement.
+    for free in [160 * MIB, 110 * MIB] {
+        disk.leave_free(free);
+        eventually("a measurement", || {
+            (cluster.node(1).metric("drave_disk_free_bytes") <= free as f64).then_some(())
+        });
+    }
+    disk.leave_free(16 * MIB);
+    fill(&mut [(&mut filler, 1)]);
+    let ballast = cluster.node(1).data().join("store/ballast");
+    assert!(ballast.exists(), "the burst has filled the disk");
+    filler.check();
+}
+
+#[test]
 fn the_reserve_grows_with_the_volume() {
     let Some((cluster, disk)) = small_disk::start(FileSystem::Tmpfs(200 * MIB), &[]) else {
         return;

@@ -6,18 +6,38 @@
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
+use std::task::Wake;
 use std::time::Duration;
 
 use drave_protocol::refusals::DISK_FULL_PREFIX;
 use drave_raft::RaftNode;
 pub(crate) use drave_storage::Reservation;
 use drave_storage::{DiskSpace, Ledger, Priority, SharedStore};
+use tokio::sync::Notify;
 use tokio::task::JoinHandle;
+use tokio::time::timeout;
 use tracing::{info, warn};
 
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 /// The measurement interval while records arrive or the disk is nearly full.
 const MEASURE_INTERVAL_SHORT: Duration = Duration::from_millis(100);
+
+/// Notified when a ledger needs a measurement before the interval has passed.
+struct Outdated(Notify);
+
+impl Outdated {
+    fn of(ledger: &Ledger) -> Arc<Outdated> {
+        let outdated = Arc::new(Outdated(Notify::new()));
+        ledger.set_watcher(outdated.clone().into());
+        outdated
+    }
+}
+
+impl Wake for Outdated {
+    fn wake(self: Arc<Self>) {
+        self.0.notify_one();
+    }
+}
 
 /// Disk that the data directory is on.
 #[derive(Debug)]
@@ -46,7 +66,7 @@ impl Disk {
     /// Measures the disk at intervals until the task is aborted. Also starts the repair of corrupt
     /// entries that keep garbage collection from freeing a segment.
     pub fn watch(self: &Arc<Self>, raft: Arc<RaftNode>, store: SharedStore) -> JoinHandle<()> {
-        let disk = Arc::clone(self);
+        let (disk, outdated) = (Arc::clone(self), Outdated::of(&self.ledger));
         tokio::spawn(async move {
             let mut was_refusing = false;
             loop {
@@ -66,12 +86,12 @@ impl Disk {
                 (raft.retries()).report("storage housekeeping", None, &outcome);
                 was_refusing = disk.log_change(was_refusing);
                 (store.take_corrupt_entries().iter()).for_each(|corrupt| raft.repair(corrupt));
-                tokio::time::sleep(if is_busy || disk.is_under_pressure() {
+                let interval = if is_busy || disk.is_under_pressure() {
                     MEASURE_INTERVAL_SHORT
                 } else {
                     MEASURE_INTERVAL
-                })
-                .await;
+                };
+                timeout(interval, outdated.0.notified()).await.ok();
             }
         })
     }
@@ -150,6 +170,20 @@ fn mib(bytes: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_measurement_is_outdated_after_a_quarter_of_the_reserve() {
+        let ledger = Ledger::new(Some(40 << 20));
+        let outdated = Outdated::of(&ledger);
+        let is_outdated = || std::pin::pin!(outdated.0.notified()).enable();
+        let (total, free) = (1 << 30, 1 << 30);
+        ledger.measure(|| Ok(DiskSpace { total, free })).unwrap();
+        assert!(ledger.take(Priority::Replication, (10 << 20) - 1) && !is_outdated());
+        assert!(ledger.take(Priority::Replication, 1) && is_outdated());
+        ledger.measure(|| Ok(DiskSpace { total, free })).unwrap();
+        assert!(ledger.take_for_producer(9 << 20) && !is_outdated());
+        assert!(ledger.take_for_producer(1 << 20) && is_outdated());
+    }
 
     #[test]
     fn batches_are_refused_once_the_reserve_is_used() {
