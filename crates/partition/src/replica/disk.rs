@@ -14,8 +14,8 @@ use drave_raft::RaftNode;
 pub(crate) use drave_storage::Reservation;
 use drave_storage::{DiskSpace, Ledger, Priority, SharedStore};
 use tokio::sync::Notify;
-use tokio::task::JoinHandle;
-use tokio::time::timeout;
+use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
@@ -30,6 +30,15 @@ impl Outdated {
         let outdated = Arc::new(Outdated(Notify::new()));
         ledger.set_watcher(outdated.clone().into());
         outdated
+    }
+
+    /// Waits until the next measurement is due. After a `failed` one, every batch notifies.
+    async fn wait(&self, interval: Duration, failed: bool) {
+        if failed {
+            sleep(interval).await;
+        } else {
+            timeout(interval, self.0.notified()).await.ok();
+        }
     }
 }
 
@@ -72,15 +81,12 @@ impl Disk {
             loop {
                 let is_busy = disk.ledger.has_changed();
                 let measured = store.clone();
-                match tokio::task::spawn_blocking(move || measured.measure_space()).await {
-                    Ok(outcome) => {
-                        raft.retries()
-                            .report("the measurement of disk space", None, &outcome);
-                        if let Err(error) = outcome {
-                            warn!(%error, "cannot measure free disk space");
-                        }
-                    }
-                    Err(_) => return,
+                let Ok(measurement) = spawn_blocking(move || measured.measure_space()).await else {
+                    return;
+                };
+                (raft.retries()).report("the measurement of disk space", None, &measurement);
+                if let Err(error) = &measurement {
+                    warn!(%error, "cannot measure free disk space");
                 }
                 let outcome = store.housekeeping_failure().map_or(Ok(()), Err);
                 (raft.retries()).report("storage housekeeping", None, &outcome);
@@ -91,7 +97,7 @@ impl Disk {
                 } else {
                     MEASURE_INTERVAL
                 };
-                timeout(interval, outdated.0.notified()).await.ok();
+                outdated.wait(interval, measurement.is_err()).await;
             }
         })
     }
@@ -183,6 +189,14 @@ mod tests {
         ledger.measure(|| Ok(DiskSpace { total, free })).unwrap();
         assert!(ledger.take_for_producer(9 << 20) && !is_outdated());
         assert!(ledger.take_for_producer(1 << 20) && is_outdated());
+    }
+
+    #[tokio::test]
+    async fn batches_do_not_shorten_the_pause_after_a_failed_measurement() {
+        let (outdated, start) = (Outdated(Notify::new()), tokio::time::Instant::now());
+        outdated.0.notify_one();
+        outdated.wait(MEASURE_INTERVAL_SHORT, true).await;
+        assert!(start.elapsed() >= MEASURE_INTERVAL_SHORT);
     }
 
     #[test]
