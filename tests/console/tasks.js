@@ -60,7 +60,7 @@ async function lookTwice(page, name) {
 
 /** Clicks a copy button of the open record, and pastes the result into the search form. */
 async function copied(page, what) {
-  await button(page, `Copy ${what}`).click();
+  await button(page, `Copy ${what}`).click({ delay: 80 });
   await page.locator('button:focus + [role=status]').getByText('Copied', { exact: true }).waitFor();
   await field(page, 'Expression').fill('');
   await page.keyboard.press('ControlOrMeta+V');
@@ -186,6 +186,9 @@ const TASKS = {
       assert.equal(await page.evaluate(() => 'clipboard' in navigator), host === 'localhost');
       await page.locator('.records button').click();
       assert.match(await copied(page, 'time'), TIME);
+      // The status of one button must not disturb a click on the next one.
+      await button(page, 'Copy time').click();
+      await page.getByText('Copied', { exact: true }).waitFor();
       assert.equal(await copied(page, 'key'), hostile);
       assert.equal(await copied(page, 'value'), value);
       assert.deepEqual([await copied(page, 'record')], read('orders', 1));
