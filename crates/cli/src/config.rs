@@ -3,7 +3,7 @@
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
-use anyhow::Context;
+use anyhow::{Context, anyhow};
 use clap::Subcommand;
 use drave_auth::accounts::Accounts;
 use drave_auth::kerberos::Kerberos;
@@ -48,6 +48,12 @@ async fn check(file: &Path) -> anyhow::Result<()> {
         .into_iter()
         .partition(is_inaccessible);
     local.extend(Kerberos::load(&config).await.err());
+    if config.data.exists() && !config.data.is_dir() {
+        local.push(anyhow!(
+            "data: {} is not a directory",
+            config.data.display()
+        ));
+    }
     for error in &local {
         report
             .warnings

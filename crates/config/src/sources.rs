@@ -120,36 +120,40 @@ fn parse_toml(text: &str) -> Result<toml::Table, (usize, String)> {
         };
         let before = error.span().and_then(|span| current.get(..span.start));
         let index = before.unwrap_or_default().matches('\n').count();
-        let mut earlier = text.split('\n').take(index).filter_map(bare_assignment);
-        let quoted = match bare_assignment(&lines[index]) {
-            Some((key, value)) if earlier.all(|it| it.0 != key) => format!("\"{key} \" ={value}"),
+        let mut earlier = text.split('\n').take(index).filter_map(bare_key);
+        let quoted = match bare_key(&lines[index]) {
+            Some(found @ (key, _)) if earlier.all(|it| it != found) => {
+                lines[index].replacen(key, &format!("\"{key} \""), 1)
+            }
             _ => return Err((index + 1, error.message().replace('\n', " "))),
         };
         lines[index] = quoted;
     }
 }
 
-/// Splits `KEY = VALUE`, unless the key has quotes.
-fn bare_assignment(line: &str) -> Option<(&str, &str)> {
-    let (key, value) = line.split_once('=')?;
-    let key = key.trim();
+/// The key of `KEY = VALUE` or `[KEY]` and the character that ends it, unless the key has quotes.
+fn bare_key(line: &str) -> Option<(&str, char)> {
+    let header = line.trim_start().strip_prefix('[');
+    let (rest, end) = header.map_or((line, '='), |rest| (rest, ']'));
+    let key = rest.split_once(end)?.0.trim();
     let is_bare = key
         .chars()
         .all(|it| it.is_ascii_alphanumeric() || "._-".contains(it));
-    (is_bare && !key.is_empty()).then_some((key, value))
+    (is_bare && !key.is_empty()).then_some((key, end))
 }
 
 /// TOML parses `num.partitions` as a key of a nested table: joins such keys again.
 fn flatten(table: &toml::Table) -> Vec<(String, &toml::Value)> {
     let mut flat = Vec::new();
     for (key, value) in table {
+        let key = key.trim_end();
         match value {
             toml::Value::Table(inner) => flat.extend(
                 flatten(inner)
                     .into_iter()
                     .map(|(rest, value)| (format!("{key}.{rest}"), value)),
             ),
-            value => flat.push((key.trim_end().to_owned(), value)),
+            value => flat.push((key.to_owned(), value)),
         }
     }
     flat

@@ -357,6 +357,7 @@ fn all_settings_can_be_written_in_one_file_without_quotes() {
     }
     for (repeated, line) in [
         ("log = 'warn'\nlog = 'info'", "line 2"),
+        ("log = 'warn'\n[log]\n[log]", "line 3"),
         ("log.retention.ms = 1\nlog = 'warn'\nlog = 'info'", "line 3"),
     ] {
         let error = load(Some(repeated), &[]).unwrap_err().to_string();

@@ -111,6 +111,8 @@ fn config_check_reports_the_errors_of_a_file_without_starting_a_broker() {
     write("4G");
     assert!(refused(&check, b"").contains("a size such as"));
     assert!(!data.exists());
+    std::fs::write(&file, "log = 'info'\n[log.retention] # c\nhours = 1").unwrap();
+    assert_eq!(notices(&check, b""), "");
 }
 
 #[test]
@@ -167,6 +169,8 @@ fn config_check_refuses_what_would_stop_a_broker() {
     }
     std::fs::remove_file(&key).unwrap();
     assert!(notices(&check, b"").contains("would not start here"));
+    std::fs::write(&file, format!("data = {file:?}")).unwrap();
+    assert!(notices(&check, b"").contains("is not a directory"));
 }
 
 #[test]
