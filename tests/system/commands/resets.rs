@@ -94,6 +94,7 @@ fn offsets_from_a_file_are_checked_in_every_mode() {
         &["topic", "trim", &group.0, "--before-offset", "2", "-p", "0"],
         b"",
     );
+    assert_eq!(group.reset("@ --topic @:0 --export", "").unwrap(), "@,0,1");
     let printed = group
         .reset("@ --from-file FILE", "@,0,1\n@,1,5\n@,2,6")
         .unwrap();
@@ -134,4 +135,20 @@ fn a_typed_reset_shows_its_effect_first_and_a_script_gets_no_prompt() {
         "y\n"
     });
     assert_eq!(group.offsets(), [0, 0, 0], "the preview was outdated");
+}
+
+#[test]
+fn a_reset_and_a_trim_warn_of_a_time_in_the_future() {
+    let (group, bootstrap) = (Group::new(), cluster::shared().bootstrap());
+    for [command, action, option] in [
+        ["group", "reset-offsets", "--to-datetime"],
+        ["topic", "trim", "--before-time"],
+    ] {
+        for (time, warns) in [("2200-01-01 09:00", true), ("1m", false)] {
+            let words = [command, action, &group.0, option, time, "--dry-run"];
+            let (is_done, printed) = cli::outcome_at(&bootstrap, &words);
+            assert!(is_done, "{printed}");
+            assert_eq!(printed.contains("is in the future"), warns, "{printed}");
+        }
+    }
 }

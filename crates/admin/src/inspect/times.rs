@@ -35,6 +35,12 @@ pub fn time(text: &str) -> Result<i64, String> {
         .ok_or_else(|| format!("expected {EXPECTED}"))
 }
 
+/// A warning if `time` is in the future. East of UTC, a local time without its zone often is.
+pub fn future_warning(time: i64) -> Option<String> {
+    let hint = "a time without a zone is read as UTC";
+    (time > drave_base::utc::now_ms()).then(|| format!("{} is in the future: {hint}", utc(time)))
+}
+
 /// `s@MS` and `e@MS` are kcat's forms.
 fn timestamp(text: &str) -> Option<i64> {
     match text.strip_prefix("s@").or(text.strip_prefix("e@")) {

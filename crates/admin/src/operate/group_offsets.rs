@@ -215,6 +215,9 @@ impl GroupOffsets {
             after: Offsets::new(),
             warnings: Vec::new(),
         };
+        if let To::Start(StartPosition::Time(time)) = to {
+            plan.warnings.extend(times::future_warning(*time));
+        }
         let selected = self.select(cluster, selected, to).await?;
         for (topic, partitions) in selected {
             let partitions: Vec<i32> = partitions.into_iter().collect();

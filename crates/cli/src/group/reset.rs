@@ -101,8 +101,7 @@ pub(super) async fn run(args: ResetArgs) -> anyhow::Result<()> {
         .run(async |cluster| plan(cluster, &args, from_file).await)
         .await?;
     if args.export {
-        print_warnings(&planned.1);
-        return offsets_file::print(&planned.0.lines(&planned.1));
+        return export(&args.to, &planned);
     }
     let is_previewed = !args.dry_run && !args.yes && is_typed();
     if is_previewed {
@@ -124,6 +123,19 @@ pub(super) async fn run(args: ResetArgs) -> anyhow::Result<()> {
         return Ok(());
     }
     print(&args, &planned, verb)
+}
+
+/// Without a target, prints the committed offsets, even those outside the log.
+fn export(to: &To, (group, planned): &Plan) -> anyhow::Result<()> {
+    let mut lines = group.lines(planned);
+    if to.position().is_some() || to.to_group.is_some() || to.from_file.is_some() {
+        print_warnings(planned);
+    } else {
+        for line in &mut lines {
+            line.after = line.before.unwrap_or(line.after);
+        }
+    }
+    offsets_file::print(&lines)
 }
 
 /// Asks the operator, and fails if the preview has become outdated during the prompt.
