@@ -46,6 +46,12 @@ fn an_idle_cluster_stops_repacking() {
     assert_range_passes(2_395_513, SEED_SPAN, 1);
 }
 
+/// With this seed, the pages above a block shrink by 2 bytes after the collector's count.
+#[test]
+fn a_slightly_smaller_copy_of_a_page_requires_no_repack() {
+    assert_range_passes(2_107_387, SEED_SPAN, 1);
+}
+
 #[test]
 fn an_application_is_exact_after_a_restore() {
     let outcomes = assert_range_passes(SEED_BASE + SEED_SPAN, SEED_SPAN, 11);

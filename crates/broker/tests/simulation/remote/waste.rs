@@ -14,6 +14,9 @@ use super::model::Scenario;
 const FRAME_BYTES: usize = 20;
 /// The footer begins with the total length of the object's blocks.
 const FOOTER_BYTES: usize = 12;
+/// The collector may have counted earlier copies of the pages, which can be larger by 1/N. A node
+/// has about 50 bytes, and its position and its length each take 1 or 3 of them.
+const PAGE_VARIATION: usize = 12;
 
 #[derive(Default)]
 struct Used {
@@ -56,7 +59,8 @@ pub(super) fn check_repacked(scenario: &Scenario) -> Result<()> {
         let mut waste_max = (used.bytes / 2).max(FRAME_BYTES + REMOTE_WASTE_BYTES_MAX);
         if u32::from_be_bytes(footer[..4].try_into()?) as usize <= used.block_bytes {
             // The object has no unused block. It stays if a repack could waste more than it frees.
-            waste_max = waste_max.max(FRAME_BYTES + used.ancestor_bytes);
+            let counted = used.ancestor_bytes + used.ancestor_bytes / PAGE_VARIATION;
+            waste_max = waste_max.max(FRAME_BYTES + counted);
         }
         ensure!(
             bytes <= used.bytes + waste_max,
