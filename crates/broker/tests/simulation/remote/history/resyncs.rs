@@ -11,6 +11,7 @@ use drave_metadata::restore_api::{Progress, Request, Step};
 use drave_metadata::state::mirrors::{Credentials, Settings};
 use drave_protocol::extensions::{MIRROR, REMOTE};
 use drave_remote::format::CATALOG_FOLDER;
+use kafka_protocol::ResponseError;
 use serde::Serialize;
 use tokio::time::sleep;
 
@@ -235,6 +236,7 @@ async fn check_restore(
 
 async fn act(client: &mut Client, kind: i8, action: &impl Serialize) -> Result<()> {
     let reply = admin::act(client, kind, action).await;
-    ensure!(reply.error.is_none(), "{:?}", reply.response);
+    let was_created = reply.is_repeated && reply.error == Some(ResponseError::DuplicateResource);
+    ensure!(reply.error.is_none() || was_created, "{:?}", reply.response);
     Ok(())
 }
