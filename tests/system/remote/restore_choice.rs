@@ -6,6 +6,7 @@ use drave_admin::inspect::times;
 use drave_metadata::restore_api::CatalogId;
 use drave_remote::catalog::{Catalog, Transactions};
 use drave_remote::format::Key;
+use kafka_protocol::records::Compression;
 use uuid::Uuid;
 
 use super::TRANSACTION_TIMEOUT_MS;
@@ -34,9 +35,9 @@ fn has_log(catalog: &Catalog, name: &str, start: i64, end: i64) -> bool {
     manifests.any(|it| it.start_offset == start && it.stable.end(start) == end)
 }
 
-/// Returns a destroyed cluster that has billed 4 orders, and has deleted all but the last one. An
+/// Returns a cluster that has billed 4 orders, and has deleted all but the last one. An
 /// unrelated partition went offline after the first invoice, which stalled the consistent point.
-fn lose_with_old_point() -> Site {
+fn stall_point() -> Site {
     let mut source = Site::prepared(3, &[]);
     source.restart();
     let orders = source.create("orders", &[("retention.bytes", "20000")]);
@@ -73,13 +74,37 @@ fn lose_with_old_point() -> Site {
         let is_old = matches!(it.transactions, Transactions::ConsistentAt(ms) if it.taken_at_ms - ms > 3_000);
         is_old && has_log(it, "orders", 3, 4) && has_log(it, "invoices", 0, 8)
     });
-    source.kill();
     source
 }
 
 #[test]
+fn a_partly_deleted_batch_after_an_open_transaction_is_restored() {
+    let mut source = stall_point();
+    let mut producer = Producer::start(&source.kafka, Protocol::Two, "id", TRANSACTION_TIMEOUT_MS);
+    assert_eq!(producer.produce("orders", 0, "open"), code::NONE);
+    wait_catalog(&source, "the open transaction", |it| {
+        it.manifests().any(|it| it.unstable.end(0) == 5)
+    });
+    // No catalog has offset 5, but its batch is uploaded for offset 6.
+    source.bucket.disconnect();
+    let pairs = ["a", "b"].map(|it| (None, Some(it.to_owned())));
+    let produced = producer.produce_pairs("orders", Compression::None, &pairs);
+    assert_eq!([produced, producer.end(true)], [code::NONE; 2]);
+    assert_eq!(source.kafka.delete_before("orders", 6).0, code::NONE);
+    source.bucket.reconnect();
+    wait_catalog(&source, "the deletion", |it| has_log(it, "orders", 6, 8));
+    source.kill();
+
+    let site = Site::start_on(&source.bucket);
+    let printed = site.run("remote restore --adopt --yes --consistent --accept-unknown");
+    assert_rows(&printed, &["orders - 3 0 no after_point"]);
+    assert!(!printed.contains("deleted_after_point"), "{printed}");
+}
+
+#[test]
 fn an_old_point_needs_a_choice_and_keeps_its_input_and_the_alternative() {
-    let source = lose_with_old_point();
+    let mut source = stall_point();
+    source.kill();
     let mut site = Site::start_on(&source.bucket);
     let rows = [
         "invoices - 3 0 no after_point",
@@ -121,7 +146,8 @@ fn an_old_point_needs_a_choice_and_keeps_its_input_and_the_alternative() {
 
 #[test]
 fn a_missing_object_does_not_hide_the_other_discarded_records() {
-    let source = lose_with_old_point();
+    let mut source = stall_point();
+    source.kill();
     for (path, _) in source.bucket.find("<orders@3>") {
         fs::remove_file(path).unwrap();
     }

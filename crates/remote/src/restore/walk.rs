@@ -5,6 +5,7 @@ use std::ops::Range;
 use drave_metadata::restore_api::{Cause, Gap};
 use drave_partition::tiers::chain::Node;
 use drave_partition::tiers::manifest::Manifest;
+use drave_protocol::batches::Batches;
 
 use crate::bucket::Bucket;
 use crate::error::RemoteError;
@@ -28,7 +29,7 @@ impl<'a> Walk<'a> {
         manifests: &[&Manifest],
         offsets: Range<i64>,
     ) -> Walk<'a> {
-        let (mut stack, mut end) = (Vec::new(), offsets.end);
+        let (mut stack, mut end) = (Vec::new(), i64::MAX);
         for manifest in manifests.iter().rev() {
             let nodes = manifest.stable.nodes.iter().chain(&manifest.unstable.nodes);
             for node in nodes
@@ -55,17 +56,22 @@ impl<'a> Walk<'a> {
 
     /// Returns the next block, without the offsets that earlier parts have covered.
     pub(super) async fn next(&mut self) -> Result<Option<Part<Node>>, RemoteError> {
-        while let Some((node, start)) = self.stack.pop() {
+        while !self.offsets.is_empty()
+            && let Some((node, start)) = self.stack.pop()
+        {
             let first = node.offsets.start.max(start);
-            if node.offsets.end <= self.offsets.start {
+            if node.offsets.end <= self.offsets.start.max(start) {
                 continue;
             } else if first > self.offsets.start {
-                self.stack.push((node, start));
-                return Ok(Some(self.deleted_before(first)));
+                let stored = first_stored(self.bucket, node.clone(), first).await?;
+                if stored > self.offsets.start {
+                    self.stack.push((node, start));
+                    return Ok(Some(self.deleted_before(stored.min(self.offsets.end))));
+                }
             }
-            let offsets = self.offsets.start..node.offsets.end;
+            let end = node.offsets.end.min(self.offsets.end);
             let rest = Node {
-                offsets,
+                offsets: self.offsets.start..end,
                 ..node.clone()
             };
             let part = match node.level {
@@ -79,7 +85,7 @@ impl<'a> Walk<'a> {
                     Err(gap) => Err(gap),
                 },
             };
-            self.offsets.start = node.offsets.end;
+            self.offsets.start = end;
             return Ok(Some(part));
         }
         Ok((!self.offsets.is_empty()).then(|| self.deleted_before(self.offsets.end)))
@@ -111,6 +117,23 @@ impl<'a> Walk<'a> {
             cause: Cause::Deleted,
         })
     }
+}
+
+/// The offset from which the block with `offset` has records, and at most `offset`. A restore
+/// imports whole blocks, so a gap must end there.
+async fn first_stored(bucket: &Bucket, mut node: Node, offset: i64) -> Result<i64, RemoteError> {
+    while node.level > 0 {
+        let children = or_gap(&node, bucket.page(&node).await)?.unwrap_or_default();
+        match children.into_iter().find(|it| it.offsets.end > offset) {
+            Some(child) => node = child,
+            None => return Ok(offset),
+        }
+    }
+    let Ok(block) = or_gap(&node, bucket.block(&node).await)? else {
+        return Ok(offset);
+    };
+    let first = Batches::of(&block.batches).find(|it| it.record_count() > 0);
+    Ok(first.map_or(offset, |it| it.base_offset().min(offset)))
 }
 
 /// Turns a missing or corrupt object into a gap. An unavailable store remains an error.

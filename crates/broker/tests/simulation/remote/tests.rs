@@ -72,6 +72,12 @@ fn a_job_that_was_deleted_before_the_point_is_not_expected_after_a_restore() {
     assert_range_passes(2_811_146, SEED_SPAN, 1);
 }
 
+/// With this seed, the block after a gap begins with a deleted order.
+#[test]
+fn a_deleted_record_that_is_restored_does_not_count_as_lost() {
+    assert_range_passes(2_665_915, SEED_SPAN, 1);
+}
+
 #[test]
 #[cfg(feature = "planted-bugs")]
 fn the_application_finds_input_that_expires_after_a_restore() {
