@@ -6,6 +6,7 @@ use std::process::Stdio;
 use super::{drave, run, stdout_of, unique};
 use crate::cluster;
 use crate::cluster::kafka::{code, eventually};
+use crate::cluster::raw_batch::{RawBatch, RawRecord};
 use crate::cluster::transactions::{Producer, Protocol};
 
 fn consume(topic: &str, options: &[&str]) -> String {
@@ -18,7 +19,8 @@ fn consume(topic: &str, options: &[&str]) -> String {
 #[test]
 fn consume_stops_at_a_pasted_time_and_commits_only_the_printed_records() {
     let topic = unique("until");
-    stdout_of(&["topic", "create", &topic, "-p", "2"], b"");
+    let kafka = cluster::shared().kafka();
+    kafka.create(&topic, 2, &[("retention.ms", "-1")]);
     assert_eq!(consume(&topic, &["-e"]), "");
     let record = |n: i32| format!(r#"{{"timestamp":179753040{n}000,"value":"{n}"}}"#);
     let records = [0, 1, 2, 3].map(record).concat();
@@ -63,6 +65,96 @@ fn consume_stops_after_a_marker_and_before_an_open_transaction() {
     );
     assert!(String::from_utf8_lossy(&output.stderr).contains("from offset 4 on"));
     assert_eq!(producer.end(false), code::NONE);
+}
+
+#[test]
+fn the_time_of_a_marker_does_not_stop_consume() {
+    let (topic, kafka) = (unique("until"), cluster::shared().kafka());
+    kafka.create(&topic, 1, &[("retention.ms", "-1")]);
+    let mut producer = Producer::start(&kafka, Protocol::One, &topic, 600_000);
+    for (value, timestamp, commit) in [
+        ("a", 1, Some(true)),
+        ("b", 9, Some(false)),
+        ("c", 3, Some(true)),
+        ("d", 4, Some(true)),
+        ("e", 5, None),
+    ] {
+        let mut batch = RawBatch::of(&[RawRecord::of(value)]);
+        batch.timestamp = timestamp;
+        assert_eq!(producer.produce_raw(&topic, batch), code::NONE);
+        if let Some(commit) = commit {
+            assert_eq!(producer.end(commit), code::NONE);
+        }
+    }
+    assert_eq!(consume(&topic, &["--until", "e@9"]), "a");
+    assert_eq!(consume(&topic, &["--until", "e@10"]), "abcde");
+    for (until, expected, warns) in [("e@4", "a\nc\n", false), ("e@6", "a\nc\nd\n", true)] {
+        let output = run(
+            &["consume", &topic, "--until", until, "--committed-only"],
+            b"",
+        );
+        assert!(output.status.success(), "{output:?}");
+        assert_eq!(output.stdout, expected.as_bytes());
+        let messages = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(messages.contains("from offset 8 on"), warns, "{messages}");
+    }
+    assert_eq!(producer.end(false), code::NONE);
+}
+
+#[test]
+fn a_group_does_not_commit_the_records_that_were_prefetched_beyond_the_end() {
+    let (topic, kafka) = (unique("until"), cluster::shared().kafka());
+    kafka.create(&topic, 1, &[("retention.ms", "-1")]);
+    let value = "x".repeat(600_000);
+    let record = |n: i32| format!(r#"{{"timestamp":179753040{n}000,"value":"{value}"}}"#);
+    let records: String = (0..5).map(record).collect();
+    stdout_of(&["produce", &topic, "--input=json"], records.as_bytes());
+    // A reader prefetches while it waits for its first commit. The order of the responses varies.
+    std::thread::scope(|scope| {
+        for _ in 0..12 {
+            scope.spawn(|| {
+                let group = unique("until");
+                let words = ["consume", &topic, "-g", &group, "-f", "%o", "--until"];
+                for (until, expected) in [("1797530401000", "0"), ("end", "1234")] {
+                    assert_eq!(stdout_of(&[&words[..], &[until]].concat(), b""), expected);
+                }
+            });
+        }
+    });
+}
+
+#[test]
+fn a_group_with_an_offset_beyond_the_log_reads_from_the_log_start() {
+    let (topic, kafka) = (unique("until"), cluster::shared().kafka());
+    kafka.create(&topic, 1, &[]);
+    stdout_of(&["produce", &topic], b"a\nb\n");
+    let mut producer = Producer::start(&kafka, Protocol::One, &topic, 600_000);
+    assert_eq!(producer.commit_offset(&topic, &topic, 3), code::NONE);
+    assert_eq!(producer.end(true), code::NONE);
+    for expected in ["ab", ""] {
+        assert_eq!(consume(&topic, &["-g", &topic, "-e"]), expected);
+    }
+}
+
+#[test]
+fn records_that_arrive_during_a_join_do_not_move_the_start() {
+    let (topic, kafka) = (unique("until"), cluster::shared().kafka());
+    kafka.create(&topic, 1, &[]);
+    stdout_of(&["produce", &topic], b"a\nb\nc\n");
+    // A pending offset holds the reader in its join.
+    let mut producer = Producer::start(&kafka, Protocol::One, &topic, 600_000);
+    assert_eq!(producer.commit_offset(&topic, &topic, 0), code::NONE);
+    std::thread::scope(|scope| {
+        let reader = scope.spawn(|| consume(&topic, &["-g", &topic, "--from", "-2", "-e"]));
+        eventually("the member", || {
+            let group = run(&["group", "describe", &topic, "--output=json"], b"").stdout;
+            let group: serde_json::Value = serde_json::from_slice(&group).ok()?;
+            (group["members"] == 1).then_some(())
+        });
+        stdout_of(&["produce", &topic], b"d\n");
+        assert_eq!(producer.end(false), code::NONE);
+        assert_eq!(reader.join().unwrap(), "bc");
+    });
 }
 
 #[test]

@@ -147,8 +147,7 @@ pub async fn run(mut args: ConsumeArgs) -> anyhow::Result<()> {
     // Joining may be slow, because it depends on the other members. A missing topic or coordinator
     // can be detected immediately.
     let findable = async {
-        reader.find_topics(&args.topics).await?;
-        reader.find_ends(&args).await?;
+        reader.prepare_join(&args).await?;
         let found = cluster.retry(cluster.retry_timeout(), || cluster.coordinator(group));
         Ok(found.await.map(drop)?)
     };
@@ -205,6 +204,7 @@ async fn print_records(
         tokio::select! {
             fetched = reader.next() => {
                 let (topic, fetched) = fetched?;
+                let Some(fetched) = reader.ends.limit(&topic, fetched) else { continue };
                 if may_hint && let Some(has_schema) = decode_hint::has_schema(&fetched) {
                     may_hint = false;
                     if has_schema {
@@ -257,6 +257,9 @@ async fn print_records(
         args.until.is_none() || printer.is_finished() || reader.stop_at_ends(),
         INCOMPLETE
     );
+    if !printer.is_finished() {
+        reader.ends.warn_of_open_transactions();
+    }
     let failures = decoding.map_or(0, |it| it.failures());
     ensure!(
         failures == 0,

@@ -28,8 +28,9 @@ pub(super) struct TopicReader {
     /// Index of the consumer that is polled first. Rotates, so that a busy topic does not block
     /// the others.
     first: usize,
-    /// With `--until`, the first offset of each partition that is not printed.
-    ends: ByTopic<BTreeMap<i32, i64>>,
+    /// With `--until`, a group's start position, which is resolved before the ends.
+    starts: ByTopic<BTreeMap<i32, i64>>,
+    pub(super) ends: until::Ends,
     /// Next offset of each partition.
     pub(super) offsets: ByTopic<BTreeMap<i32, i64>>,
 }
@@ -47,7 +48,8 @@ impl TopicReader {
             },
             consumers: Vec::new(),
             first: 0,
-            ends: BTreeMap::new(),
+            starts: BTreeMap::new(),
+            ends: until::Ends::default(),
             offsets: BTreeMap::new(),
         }
     }
@@ -65,42 +67,31 @@ impl TopicReader {
             }
             self.offsets.insert(topic.clone(), offsets);
         }
-        self.find_ends(args).await?;
+        self.ends = until::Ends::find(&self.cluster, args).await?;
         self.begin().await
-    }
-
-    /// Resolves `--until`, if it is given.
-    pub(super) async fn find_ends(&mut self, args: &ConsumeArgs) -> anyhow::Result<()> {
-        let Some(position) = args.until else {
-            return Ok(());
-        };
-        until::warn_of_future(position);
-        for topic in &args.topics {
-            let mut ends = position.offsets(&self.cluster, topic).await?;
-            ends.retain(|partition, _| args.partition.is_none_or(|it| it == *partition));
-            if args.committed_only {
-                until::exclude_open_transactions(&self.cluster, topic, &mut ends).await?;
-            }
-            self.ends.insert(topic.clone(), ends);
-        }
-        Ok(())
     }
 
     /// Stops reading the partitions that have reached `--until`. Returns whether all have.
     pub(super) fn stop_at_ends(&mut self) -> bool {
-        let ends = &self.ends;
+        let ends = &self.ends.offsets;
         self.consumers
             .retain(|(topic, it)| !ends.get(topic).is_some_and(|ends| it.stop_at(ends)));
         !ends.is_empty() && self.consumers.is_empty()
     }
 
-    /// Waits until the topics exist: a group assigns no partitions of a missing topic.
-    pub(super) async fn find_topics(&self, topics: &[String]) -> anyhow::Result<()> {
+    /// Waits until the topics exist, because a group assigns no partitions of a missing topic. With
+    /// `--until`, also resolves the range to read.
+    pub(super) async fn prepare_join(&mut self, args: &ConsumeArgs) -> anyhow::Result<()> {
         let cluster = &self.cluster;
-        for topic in topics {
+        for topic in &args.topics {
             let found = cluster.retry(cluster.retry_timeout(), || cluster.leaders(topic, false));
             found.await?;
+            if args.until.is_some() {
+                let start = self.start.offsets(cluster, topic).await?;
+                self.starts.insert(topic.clone(), start);
+            }
         }
+        self.ends = until::Ends::find(cluster, args).await?;
         Ok(())
     }
 
@@ -116,8 +107,14 @@ impl TopicReader {
         let shares = member.join().await?;
         for (topic, partitions) in shares.into_iter().filter(|(_, share)| !share.is_empty()) {
             let mut offsets = stable_offsets(&self.cluster, group, &topic, &partitions).await?;
+            if self.ends.offsets.contains_key(&topic) {
+                until::reset_offsets_beyond_log(&self.cluster, &topic, &mut offsets).await?;
+            }
             if offsets.len() < partitions.len() {
-                let mut start = self.start.offsets(&self.cluster, &topic).await?;
+                let mut start = match self.starts.get(&topic) {
+                    Some(start) => start.clone(),
+                    None => self.start.offsets(&self.cluster, &topic).await?,
+                };
                 start.retain(|partition, _| partitions.contains(partition));
                 start.extend(offsets);
                 offsets = start;
@@ -153,13 +150,7 @@ impl TopicReader {
         })
         .await;
         self.first = at + 1;
-        let (topic, mut fetched) = (self.consumers[at].0.clone(), fetched?);
-        if let Some(ends) = self.ends.get(&topic) {
-            // A partition without an end was added after the start of the command.
-            let end = ends.get(&fetched.partition).copied().unwrap_or(0);
-            fetched.next_offset = fetched.next_offset.min(end).max(fetched.from_offset);
-        }
-        Ok((topic, fetched))
+        Ok((self.consumers[at].0.clone(), fetched?))
     }
 
     /// Called after `waited` has passed without a record. Fails if a partition has not been read to
@@ -190,9 +181,12 @@ impl TopicReader {
             for (topic, read) in &self.offsets {
                 let mut ends = list_offsets(&self.cluster, topic, LATEST).await?;
                 ends.retain(|partition, _| read.contains_key(partition));
-                until::exclude_open_transactions(&self.cluster, topic, &mut ends).await?;
+                let open = until::open_transactions(&self.cluster, topic, &ends).await?;
+                for (partition, first) in open {
+                    until::warn_of_open_transaction(topic, partition, first);
+                }
             }
-            Ok::<(), ClientError>(())
+            anyhow::Ok(())
         };
         // The records are already printed, so a failed check does not fail the command.
         drop(tokio::time::timeout(CHECK_TIMEOUT, check).await);

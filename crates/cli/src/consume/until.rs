@@ -1,12 +1,13 @@
-//! `--until`: where `drave consume` stops. The offsets are listed once, when the command starts, so
-//! that it also stops on a topic whose producers are faster than the reader.
+//! `--until`: where `drave consume` stops. The log ends are listed once, when the command starts,
+//! so that it also stops on a topic whose producers are faster than the reader.
 
 use std::collections::BTreeMap;
 
 use drave_admin::inspect::times;
 use drave_base::utc;
-use drave_client::{ClientError, Cluster, last_stable_offsets};
+use drave_client::{ByTopic, Cluster, Fetched, last_stable_offsets};
 
+use super::ConsumeArgs;
 use crate::output::print_message;
 use crate::start_position::StartPosition;
 
@@ -19,34 +20,158 @@ pub(super) fn parse(text: &str) -> Result<StartPosition, String> {
     }
 }
 
-pub(super) fn warn_of_future(until: StartPosition) {
-    if let StartPosition::Time(time) = until
-        && time > utc::now_ms()
-    {
+/// Where each partition ends. Empty without `--until`.
+#[derive(Default)]
+pub(super) struct Ends {
+    /// The first offset of each partition that is not printed.
+    pub(super) offsets: ByTopic<BTreeMap<i32, i64>>,
+    /// A record at or after this time lowers its partition's end. ListOffsets cannot find that
+    /// record, because it also returns transaction markers, which have the time of their commit.
+    time: Option<i64>,
+    /// The ends at which an open transaction begins.
+    open_transactions: BTreeMap<(String, i32), i64>,
+}
+
+impl Ends {
+    pub(super) async fn find(cluster: &Cluster, args: &ConsumeArgs) -> anyhow::Result<Ends> {
+        let mut found = Ends::default();
+        let Some(position) = args.until else {
+            return Ok(found);
+        };
+        if let StartPosition::Time(time) = position {
+            warn_of_future(time);
+            found.time = Some(time);
+        }
+        for topic in &args.topics {
+            let mut ends = StartPosition::End.offsets(cluster, topic).await?;
+            ends.retain(|partition, _| args.partition.is_none_or(|it| it == *partition));
+            if args.committed_only {
+                for (partition, first) in open_transactions(cluster, topic, &ends).await? {
+                    ends.insert(partition, first);
+                    found
+                        .open_transactions
+                        .insert((topic.clone(), partition), first);
+                }
+            }
+            found.offsets.insert(topic.clone(), ends);
+        }
+        Ok(found)
+    }
+
+    /// Limits `fetched` to its partition's end. Returns `None` for batches that were prefetched
+    /// beyond the end, whose offsets must not be committed.
+    pub(super) fn limit(&mut self, topic: &str, mut fetched: Fetched) -> Option<Fetched> {
+        let Some(ends) = self.offsets.get_mut(topic) else {
+            return Some(fetched);
+        };
+        // A partition without an end was added after the start of the command.
+        let end = ends.get_mut(&fetched.partition)?;
+        if fetched.from_offset >= *end {
+            return None;
+        }
+        if let Some(first) = self.time.and_then(|time| first_offset_at(&fetched, time))
+            && first < *end
+        {
+            *end = first;
+            self.open_transactions
+                .remove(&(topic.to_owned(), fetched.partition));
+        }
+        fetched.next_offset = fetched.next_offset.min(*end);
+        Some(fetched)
+    }
+
+    pub(super) fn warn_of_open_transactions(&self) {
+        for ((topic, partition), first) in &self.open_transactions {
+            warn_of_open_transaction(topic, *partition, *first);
+        }
+    }
+}
+
+/// The offset of the first fetched record at or after `time`. The search ends at an invalid batch,
+/// which the printer reports.
+fn first_offset_at(fetched: &Fetched, time: i64) -> Option<i64> {
+    for batch in fetched.batches.iter().filter(|it| !it.is_control()) {
+        for record in batch.decompress().ok()?.records() {
+            let record = record.ok()?;
+            if record.offset >= fetched.from_offset && record.timestamp >= time {
+                return Some(record.offset);
+            }
+        }
+    }
+    None
+}
+
+fn warn_of_future(time: i64) {
+    if time > utc::now_ms() {
         let time = utc::text(time);
         let warning = format!("{time} is in the future, but --until does not wait for new records");
         print_message("warning", &warning);
     }
 }
 
-/// Lowers `ends` to the last stable offsets. Warns of each such change, because committed records
-/// may follow the first record of an open transaction.
-pub(super) async fn exclude_open_transactions(
+/// Moves the offsets beyond the log end to the log start. Without `--until`, a Fetch does that.
+pub(super) async fn reset_offsets_beyond_log(
     cluster: &Cluster,
     topic: &str,
-    ends: &mut BTreeMap<i32, i64>,
-) -> Result<(), ClientError> {
-    for (partition, stable) in last_stable_offsets(cluster, topic).await? {
-        if let Some(end) = ends.get_mut(&partition)
-            && stable < *end
+    offsets: &mut BTreeMap<i32, i64>,
+) -> anyhow::Result<()> {
+    let ends = StartPosition::End.offsets(cluster, topic).await?;
+    for (partition, first) in StartPosition::Beginning.offsets(cluster, topic).await? {
+        if let Some(offset) = offsets.get_mut(&partition)
+            && ends.get(&partition).is_some_and(|end| *offset > *end)
         {
-            *end = stable;
-            let warning = format!(
-                "{topic}-{partition} is not read from offset {stable} on, where an open \
-                 transaction begins: see `drave txn list`"
-            );
-            print_message("warning", &warning);
+            *offset = first;
         }
     }
     Ok(())
+}
+
+/// The last stable offsets that are below `ends`.
+pub(super) async fn open_transactions(
+    cluster: &Cluster,
+    topic: &str,
+    ends: &BTreeMap<i32, i64>,
+) -> anyhow::Result<BTreeMap<i32, i64>> {
+    let mut stable = last_stable_offsets(cluster, topic).await?;
+    stable.retain(|partition, first| ends.get(partition).is_some_and(|end| *first < *end));
+    Ok(stable)
+}
+
+/// Committed records may follow the first record of an open transaction.
+pub(super) fn warn_of_open_transaction(topic: &str, partition: i32, first: i64) {
+    let warning = format!(
+        "{topic}-{partition} is not read from offset {first} on, where an open transaction \
+         begins: see `drave txn list`"
+    );
+    print_message("warning", &warning);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_next_offset_never_passes_the_end() {
+        let mut ends = Ends::default();
+        ends.offsets.insert("orders".into(), [(0, 5)].into());
+        for (partition, offsets, expected) in [
+            (0, 0..4, Some(4)),
+            (0, 4..5, Some(5)),
+            (0, 4..6, Some(5)),
+            (0, 5..7, None),
+            (0, 6..7, None),
+            (1, 0..4, None),
+        ] {
+            let fetched = Fetched {
+                partition,
+                from_offset: offsets.start,
+                high_watermark: 7,
+                bytes: 0,
+                batches: Vec::new(),
+                next_offset: offsets.end,
+            };
+            let next = ends.limit("orders", fetched).map(|it| it.next_offset);
+            assert_eq!(next, expected, "{partition}: {offsets:?}");
+        }
+    }
 }
