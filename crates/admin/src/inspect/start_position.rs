@@ -96,15 +96,18 @@ impl StartPosition {
             }
             other => other,
         };
-        let wanted = match position {
+        let first = match position {
             StartPosition::Beginning => return list(EARLIEST).await,
             StartPosition::End => return list(LATEST).await,
+            _ => list(EARLIEST).await?,
+        };
+        // An end that is listed after the time could be beyond a record that has just arrived.
+        let end = list(LATEST).await?;
+        let wanted = match position {
             // Negative timestamps have special meanings in ListOffsets.
             StartPosition::Time(time) => Some(list(time.max(0)).await?),
-            StartPosition::Offset(_) | StartPosition::Last(_) => None,
+            _ => None,
         };
-        let first = list(EARLIEST).await?;
-        let end = list(LATEST).await?;
         let offset = |(partition, end): (i32, i64)| {
             let first = (*first.get(&partition)?).min(end);
             let offset = match position {
@@ -143,6 +146,25 @@ mod tests {
             assert_eq!(text.parse(), Ok(start));
         }
         assert!("soon".parse::<StartPosition>().is_err());
+    }
+
+    #[tokio::test]
+    async fn a_time_never_skips_a_record_that_arrives_between_the_requests() {
+        for arrival in 0..=3 {
+            let requests = std::cell::Cell::new(0);
+            let list = |timestamp: i64| {
+                let has_arrived = requests.replace(requests.get() + 1) >= arrival;
+                let offset = match timestamp {
+                    EARLIEST => 0,
+                    LATEST => 5 + i64::from(has_arrived),
+                    _ if has_arrived => 5,
+                    _ => -1,
+                };
+                std::future::ready(Ok(BTreeMap::from([(0, offset)])))
+            };
+            let offsets = StartPosition::Time(1).resolve(list).await.unwrap();
+            assert_eq!(offsets[&0], 5, "after {arrival} requests");
+        }
     }
 
     #[test]
