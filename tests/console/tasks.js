@@ -102,6 +102,10 @@ const TASKS = {
     for (const time of forms) await preview(time, 'skips 6');
     await page.getByText('is read as the time').waitFor();
     await lookTwice(page, 'reset');
+    for (const time of ['2200-01-01 09:00', String(Date.UTC(2200, 0))]) {
+      await preview(time, 'skips 24');
+      await page.getByText('2200-01-01 00:00:00 UTC is in the future: check the time zone').waitFor();
+    }
     await preview('end', 'skips 24');
     assert.equal(committed(), 0);
     drave('group reset-offsets billing --to-offset 4');
@@ -165,7 +169,7 @@ const TASKS = {
     await page.getByText('A tombstone needs').waitFor();
     await lookTwice(page, 'produce');
     await page.getByLabel('Tombstone').uncheck();
-    await button(page, 'Produce').click();
+    await button(page, 'Produce').dblclick({ delay: 200 });
     await page.getByText('offset 0').waitFor();
     await field(page, 'Key (optional)').fill('k');
     await page.getByLabel('Tombstone').check();
@@ -196,6 +200,11 @@ const TASKS = {
     await lookTwice(page, 'copy');
     await page.setViewportSize({ width: 390, height: 800 });
     assert.ok((await page.locator('.records').boundingBox()).width < 390, 'a long value widens the table');
+    const before = await page.locator('.records').boundingBox();
+    await button(page, 'Copy value').click();
+    await page.getByText('Copied', { exact: true }).waitFor();
+    await look(page, 'task-copied');
+    assert.equal((await page.locator('.records').boundingBox()).height, before.height, 'a status moves the next records');
   },
 
   async focus({ page, go, fill }) {

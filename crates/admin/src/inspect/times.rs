@@ -37,7 +37,7 @@ pub fn time(text: &str) -> Result<i64, String> {
 
 /// A warning if `time` is in the future. East of UTC, a local time without its zone often is.
 pub fn future_warning(time: i64) -> Option<String> {
-    let hint = "a time without a zone is read as UTC";
+    let hint = "check the time zone";
     (time > drave_base::utc::now_ms()).then(|| format!("{} is in the future: {hint}", utc(time)))
 }
 

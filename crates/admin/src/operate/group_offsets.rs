@@ -125,6 +125,7 @@ impl Plan {
                 let time = times::utc(*number);
                 self.warnings
                     .push(format!("{topic}: {number} is read as the time {time}"));
+                self.warnings.extend(times::future_warning(*number));
             }
         }
         for partition in partitions {

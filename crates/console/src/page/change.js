@@ -21,6 +21,11 @@ export const Field = ({ label, ...rest }) => html`<label>${label}<input autocomp
 /** A number that was typed, or nothing. */
 export const typed = (text) => (text === '' ? undefined : Number(text));
 
+/** The second click of a double click would send the form that the first one has cleared. */
+function ignoreRepeat(event) {
+  if (event.detail > 1) event.preventDefault();
+}
+
 /**
  * A form behind its title. `send` gets the fields. If it returns a message, the form is cleared.
  * `after` follows the button.
@@ -44,7 +49,7 @@ export function Change({ title, button, danger = false, send, after, children })
     <summary>${title}</summary>
     <form class="search" onSubmit=${submit}>
       ${children}
-      <button class=${danger ? 'danger' : ''} aria-disabled=${state.busy}>${button}</button>
+      <button class=${danger ? 'danger' : ''} aria-disabled=${state.busy} onClick=${ignoreRepeat}>${button}</button>
       ${after}
     </form>
     <${Problem} text=${state.problem} />
