@@ -90,5 +90,6 @@ mod transactions;
 mod upgrade;
 mod verify;
 mod versions;
+mod wrong_deployments;
 
 use drave_test_support as cluster;

@@ -1,0 +1,1 @@
+//! A wrong deployment names its cause and its remedy.
