@@ -45,9 +45,24 @@ impl Draft {
         });
         let mut settings = BTreeMap::new();
         let (mut topic_defaults, mut of_plugins) = (Vec::new(), Vec::new());
+        let mut seen: BTreeMap<(Source, String), Entry> = BTreeMap::new();
         for mut entry in entries {
             entry.value = units::plain(&entry.key, &entry.value);
-            match classify(&entry) {
+            let class = classify(&entry);
+            let key = (entry.source, canonical(&entry.key).to_lowercase());
+            // `choose` refuses a contradiction in the other settings. For these, that would stop
+            // brokers that earlier versions started.
+            if matches!(
+                class,
+                Classification::TopicDefault
+                    | Classification::OfListener
+                    | Classification::Checked(_)
+            ) && let Some(earlier) = seen.insert(key, entry.clone())
+                && earlier.value != entry.value
+            {
+                draft.warn(&entry, &set_twice(&earlier, &entry));
+            }
+            match class {
                 Classification::Setting(setting) => draft.choose(&mut settings, setting.key, entry),
                 Classification::TopicDefault => topic_defaults.push(entry),
                 Classification::OfListener => draft.apply_to_listener(entry),
@@ -95,7 +110,10 @@ impl Draft {
             // Earlier versions preferred `log.dir`, so that directory may contain the data.
             && (!is_log_dir(earlier) || self.has_data(Path::new(&earlier.value)))
         {
-            let text = format!("contradicts {}: remove one of them", earlier.name());
+            let text = format!(
+                "contradicts {}: remove one of them",
+                other_name(earlier, &entry)
+            );
             self.report.errors.push(entry.message(&text));
         }
         chosen.insert(key, entry);
@@ -182,6 +200,26 @@ impl Draft {
             .flatten()
             .map(|it| it.file_name());
         names.any(|name| name != "lost+found" && !name.as_encoded_bytes().starts_with(b"."))
+    }
+}
+
+fn set_twice(earlier: &Entry, entry: &Entry) -> String {
+    // Any other value can be a password.
+    let value = if TopicDefaults::has(&earlier.key) {
+        format!("the value {}", earlier.value)
+    } else {
+        "the value".to_owned()
+    };
+    let other = other_name(earlier, entry);
+    format!("is set twice, and {value} of {other} is ignored: remove one of them")
+}
+
+/// Names `earlier` in a message about `entry`. TOML has several notations for the same key.
+fn other_name<'a>(earlier: &'a Entry, entry: &Entry) -> &'a str {
+    if earlier.name() == entry.name() {
+        "the same key in another notation (dotted, quoted or in a table)"
+    } else {
+        earlier.name()
     }
 }
 

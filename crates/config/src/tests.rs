@@ -364,3 +364,36 @@ fn all_settings_can_be_written_in_one_file_without_quotes() {
         assert!(error.contains(line), "{error}");
     }
 }
+
+#[test]
+fn a_second_spelling_with_another_value_causes_a_warning() {
+    let variables = [("DRAVE_LOG_ROLL_MS", "1"), ("DRAVE_log_roll_ms", "2")];
+    for setup in [
+        Setup::toml("log.roll.ms = 1\nlog_roll_ms = 2"),
+        Setup::properties("log.roll.ms=1\nlog-roll-ms=2"),
+        Setup::new().env(&variables),
+    ] {
+        assert_messages(&setup.report().warnings, &["the value 1 of"]);
+        assert_eq!(setup.config().topic_defaults.get("log.roll.ms"), Some("2"));
+    }
+    for setup in [
+        Setup::toml("log.roll.ms = 1000\nlog_roll_ms = '1s'"),
+        Setup::toml("log.roll.ms = 2").env(&variables[..1]),
+    ] {
+        assert_messages(&setup.report().warnings, &[]);
+    }
+}
+
+#[test]
+fn the_warning_about_two_spellings_omits_passwords() {
+    let file = "listener.name.a.ssl.key.password=hunter2\nlistener.name.A.ssl.key.password=hunter3";
+    let warnings = Setup::properties(file).report().warnings;
+    assert_messages(&warnings, &["is set twice"]);
+    assert!(!warnings[0].contains("hunter"), "{warnings:?}");
+}
+
+#[test]
+fn a_table_that_contradicts_a_dotted_key_is_refused() {
+    let setup = Setup::toml("num.partitions = 1\n[num]\npartitions = 2");
+    assert_messages(&setup.report().errors, &["contradicts the same key"]);
+}
