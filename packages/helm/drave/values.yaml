@@ -104,6 +104,10 @@ ipFamilies: []
 # must set it to get the scale-down check.
 replicasBefore: 0
 
+# Warn in the notes of an upgrade if brokers share a node. Helm needs permission to list the pods of
+# the namespace.
+checkPlacement: true
+
 # Additional volumes, mounts and environment variables of the broker pods.
 volumes: []
 volumeMounts: []
