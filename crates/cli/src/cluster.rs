@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use drave_admin::inspect::health::{Health, health_of};
 use drave_admin::inspect::overview::{BrokerLine, load_free_disk_space, named, overview};
+use drave_admin::inspect::separate_clusters;
 use drave_client::Cluster;
 
 use super::Connect;
@@ -204,7 +205,13 @@ async fn status(cluster: &Cluster, output: OutputArgs) -> anyhow::Result<()> {
 async fn health(connect: &Connect, output: OutputArgs) -> anyhow::Result<ExitCode> {
     let result = connect.run(async |cluster| overview(cluster).await).await;
     let (health, reasons) = match result {
-        Ok(overview) => health_of(&overview),
+        Ok(overview) => {
+            let unpinned = connect.cluster().with_pinned_id(None);
+            match separate_clusters::find(&unpinned, &overview).await {
+                Some(reason) => (Health::NotAvailable, vec![reason]),
+                None => health_of(&overview),
+            }
+        }
         Err(error) => (Health::NotAvailable, vec![causes(&error)]),
     };
     match output.output {

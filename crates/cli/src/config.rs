@@ -2,8 +2,9 @@
 
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use anyhow::{Context, anyhow};
+use anyhow::Context;
 use clap::Subcommand;
 use drave_auth::accounts::Accounts;
 use drave_auth::kerberos::Kerberos;
@@ -14,7 +15,11 @@ use drave_config::{Config, ConfigError, Overrides, listeners};
 use drave_registry_client::{HttpTransport, basic_authorization};
 use drave_tls::StoreError;
 
+use super::deployment;
 use super::output::{causes, print_line, print_message};
+
+/// Time limit for resolving the host names of a configuration.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Subcommands of `drave config`.
 #[derive(Subcommand)]
@@ -48,11 +53,12 @@ async fn check(file: &Path) -> anyhow::Result<()> {
         .into_iter()
         .partition(is_inaccessible);
     local.extend(Kerberos::load(&config).await.err());
-    if config.data.exists() && !config.data.is_dir() {
-        local.push(anyhow!(
-            "data: {} is not a directory",
-            config.data.display()
-        ));
+    local.extend(deployment::check_writable(&config.data).err());
+    (report.warnings).extend(deployment::volatile_data(&config.data));
+    let resolving = tokio::task::spawn_blocking(move || deployment::unreachable_listeners(&config));
+    match tokio::time::timeout(RESOLVE_TIMEOUT, resolving).await {
+        Ok(warnings) => report.warnings.extend(warnings?),
+        Err(_) => print_message("note", "the addresses were not checked: DNS timed out"),
     }
     for error in &local {
         report

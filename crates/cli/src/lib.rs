@@ -16,6 +16,7 @@ mod configs;
 mod confirm;
 mod connect;
 pub mod consume;
+pub mod deployment;
 pub mod doctor;
 mod drain;
 mod erasure;

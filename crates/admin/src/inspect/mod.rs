@@ -16,6 +16,7 @@ pub mod overview;
 pub mod plural;
 pub mod reassignment_progress;
 pub mod remote;
+pub mod separate_clusters;
 pub mod sizes;
 pub mod start_position;
 pub mod times;

@@ -24,9 +24,10 @@ use drave_admin::inspect::health::health_of;
 use drave_admin::inspect::overview::{
     BrokerLine, Overview, State, load_free_disk_space, visible_overview,
 };
+use drave_admin::inspect::separate_clusters::{self, cluster_of};
 use drave_admin::inspect::{groups, next_steps};
 use drave_auth::sasl::ANY_MECHANISM;
-use drave_client::{ClientError, Cluster, Connection, metadata_request, str_bytes};
+use drave_client::{ClientError, Cluster, Connection, str_bytes};
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::{DescribeConfigsRequest, SaslHandshakeRequest};
 use serde::Serialize;
@@ -182,6 +183,9 @@ async fn examine(cluster: &Cluster) -> Examination {
             return found;
         }
     };
+    if let Some(advice) = separate_clusters::find(cluster, &overview).await {
+        found.note("bootstrap addresses", "separate clusters", Some(advice));
+    }
     examine_advertised(cluster, &overview, &mut found).await;
     found
 }
@@ -308,13 +312,6 @@ async fn examine_advertised(cluster: &Cluster, overview: &Overview, found: &mut 
         );
         found.note(format!("broker {id} at {address}"), other, Some(advice));
     }
-}
-
-/// Returns the cluster id of a broker.
-async fn cluster_of(connection: &Connection) -> Option<String> {
-    let request = metadata_request().with_topics(Some(Vec::new()));
-    let response = connection.call(&request, REQUEST_TIMEOUT).await.ok()?;
-    response.cluster_id.map(|id| id.to_string())
 }
 
 /// Identifies the connected broker, which returns broker configs only for its own id.
