@@ -16,11 +16,12 @@ use crate::replication::messages::{concat_payload, kind};
 use crate::transport::Message;
 use crate::transport::frames::{Frame, FrameType, WireError};
 use crate::transport::handshake::{
-    GUEST_TIMEOUT, HANDSHAKE_TIMEOUT, HandshakeError, HandshakeRefusal, Hello, HelloGeneration,
-    Identity, NO_DIRECTORY, PROTOCOL_VERSION, initiate,
+    GUEST_TIMEOUT, HandshakeError, HandshakeRefusal, Hello, HelloGeneration, Identity,
+    NO_DIRECTORY, PROTOCOL_VERSION, initiate,
 };
 use crate::transport::reader::FrameReader;
 use crate::transport::secured::{Channel, Security};
+use crate::transport::sockets::{TcpStream, connect};
 use crate::types::{Levels, ReplicaId};
 
 /// A process without a data directory that sends requests for its broker.
@@ -76,7 +77,8 @@ impl Guest {
         service: u8,
         request: Bytes,
     ) -> Result<Bytes, GuestError> {
-        let mut channel = timeout(HANDSHAKE_TIMEOUT, self.connect(peer))
+        let stream = connect(&peer.1).await.map_err(HandshakeError::from)?;
+        let mut channel = timeout(GUEST_TIMEOUT / 2, self.greet(stream, peer))
             .await
             .unwrap_or(Err(HandshakeError::TimedOut))?;
         let request_frame = Frame {
@@ -113,11 +115,12 @@ impl Guest {
         }
     }
 
-    async fn connect(
+    async fn greet(
         &self,
+        stream: TcpStream,
         (broker, address): &(u32, HostPort),
     ) -> Result<Channel, HandshakeError> {
-        let mut channel = Channel::dial(address, self.security.as_ref()).await?;
+        let mut channel = Channel::secure(stream, address, self.security.as_ref()).await?;
         let hello = Hello {
             version: PROTOCOL_VERSION,
             cluster_id: self.cluster_id,

@@ -41,6 +41,7 @@ fn the_lowest_crates_do_not_depend_on_raft_or_storage() {
         "drave-bench",
         "drave-client",
         "drave-config",
+        "drave-connector",
         "drave-object-store",
         "drave-planted-bugs",
         "drave-primitives",

@@ -68,9 +68,10 @@ const BROKER: [&str; 17] = [
 ];
 
 /// The source folders of the other crates.
-const LIBRARIES: [&str; 13] = [
+const LIBRARIES: [&str; 14] = [
     "crates/bench-harness/src",
     "crates/client/src",
+    "crates/connector/src",
     "crates/planted-bugs/src",
     "crates/primitives/src",
     "crates/protocol/src",

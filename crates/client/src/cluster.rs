@@ -1,7 +1,9 @@
 //! Connections to a cluster's brokers, and the newest metadata: addresses, leaders,
 //! coordinators.
 
-use std::collections::{BTreeMap, HashMap};
+mod connect;
+
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::future::Future;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -16,18 +18,18 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Request, StrBytes};
 
-use super::connection::Connection;
+use super::connection::{Connection, STEP_TIMEOUT};
 use super::error::{ClientError, check, check_topic};
 use super::pinned_id::PinnedId;
-use super::sasl::{AUTHENTICATION_FAILED, authenticate};
+use super::sasl::AUTHENTICATION_FAILED;
 use super::security::Security;
 use super::waits::{Wait, Waits};
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Default of [`Cluster::retry_timeout`].
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Brokers serve Metadata requests from memory; a broker that takes longer is skipped.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(3);
+const METADATA_DOUBLINGS_MAX: usize = 3;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Tag of an empty field in MetadataRequest. It signals that this client understands a response
 /// without brokers, which a drave broker returns just after it has started. Other brokers ignore
@@ -54,6 +56,10 @@ struct Inner {
     /// Broker addresses in the newest metadata, by broker id.
     brokers: Mutex<BTreeMap<i32, String>>,
     connections: Mutex<HashMap<String, Connection>>,
+    /// The addresses whose slow handshakes continue in the background.
+    late: Mutex<HashSet<String>>,
+    /// Timeouts of [`Cluster::call_briefly`] since its last quick response.
+    timeouts: AtomicUsize,
     /// Index of the address that [`Cluster::any`] tries first; incremented after a failed
     /// request.
     first: AtomicUsize,
@@ -100,6 +106,8 @@ impl Cluster {
             pinned_id: None,
             brokers: Mutex::new(BTreeMap::new()),
             connections: Mutex::new(HashMap::new()),
+            late: Mutex::default(),
+            timeouts: AtomicUsize::new(0),
             first: AtomicUsize::new(0),
             leaderless: Mutex::default(),
             retry_timeout,
@@ -170,6 +178,8 @@ impl Cluster {
             security: self.0.security.clone(),
             brokers: Mutex::new(self.0.brokers.lock().unpoisoned().clone()),
             connections: Mutex::new(HashMap::new()),
+            late: Mutex::default(),
+            timeouts: AtomicUsize::new(0),
             first: AtomicUsize::new(0),
             leaderless: Mutex::default(),
             retry_timeout: self.0.retry_timeout,
@@ -187,57 +197,24 @@ impl Cluster {
         self.connect(address).await
     }
 
-    /// Boxed, so that authentication is not compiled again in every crate that connects.
-    fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<Connection, ClientError>> {
-        Box::pin(self.connect_and_authenticate(address))
-    }
-
-    async fn connect_and_authenticate(&self, address: &str) -> Result<Connection, ClientError> {
-        let _wait = self.0.waits.begin(format!("connecting to {address}"));
-        let Inner {
-            client_id,
-            security,
-            waits,
-            ..
-        } = &*self.0;
-        let connecting =
-            Connection::connect(address, client_id, security, waits.clone(), CONNECT_TIMEOUT);
-        let connected = connecting.await;
-        let is_unreachable = connected.is_err();
-        self.0
-            .is_unreachable
-            .store(is_unreachable, Ordering::Relaxed);
-        let connection = connected?;
-        if let Some(sasl) = &security.sasl {
-            authenticate(&connection, sasl, CONNECT_TIMEOUT).await?;
+    /// Sends a request that brokers serve from memory. The time limit doubles whenever all brokers
+    /// could have missed it, so that a slow cluster or a large response does not fail every time.
+    async fn call_briefly<R: Request>(
+        &self,
+        connection: &Connection,
+        request: &R,
+    ) -> Result<R::Response, ClientError> {
+        let timeouts = &self.0.timeouts;
+        let rounds = timeouts.load(Ordering::Relaxed) / self.addresses().len().max(1);
+        let limit = METADATA_TIMEOUT * (1 << rounds.min(METADATA_DOUBLINGS_MAX));
+        let started = tokio::time::Instant::now();
+        let result = connection.call(request, limit).await;
+        match result {
+            Err(ClientError::TimedOut(_)) => drop(timeouts.fetch_add(1, Ordering::Relaxed)),
+            Ok(_) if started.elapsed() < METADATA_TIMEOUT => timeouts.store(0, Ordering::Relaxed),
+            _ => {}
         }
-        if self.check_cluster_id(&connection).await? {
-            let mut connections = self.0.connections.lock().unpoisoned();
-            connections.retain(|_, it| !it.is_lost());
-            connections.insert(address.to_owned(), connection.clone());
-        }
-        Ok(connection)
-    }
-
-    /// Fails unless the client may use a new connection. Returns whether it may also reuse it.
-    async fn check_cluster_id(&self, connection: &Connection) -> Result<bool, ClientError> {
-        let Some(pinned_id) = &self.0.pinned_id else {
-            return Ok(true);
-        };
-        let request = metadata_request().with_topics(Some(Vec::new()));
-        let response = match connection.call(&request, METADATA_TIMEOUT).await {
-            // The caller's request fails in the same way, for example without authentication.
-            Err(ClientError::Lost { .. }) => return Ok(false),
-            response => response?,
-        };
-        let address = connection.address();
-        match response.cluster_id {
-            Some(id) => pinned_id.check(address, &id).map(|()| true),
-            None if !response.brokers.is_empty() => Ok(true),
-            // A starting broker reports no id, but can explain to the operator what it waits for.
-            None if pinned_id.is_unknown() => Ok(false),
-            None => Err(ClientError::NotReady(address.to_owned())),
-        }
+        result.inspect_err(|_| self.prefer_another_broker())
     }
 
     /// Returns a connection to a broker of the newest metadata.
@@ -280,7 +257,7 @@ impl Cluster {
                 // Another broker may already know a new user, but each broker delays its rejection.
                 Err(error) if error.code() == Some(AUTHENTICATION_FAILED) => {
                     failure = Some(error);
-                    if started.elapsed() > CONNECT_TIMEOUT {
+                    if started.elapsed() > STEP_TIMEOUT {
                         self.prefer_another_broker();
                         break;
                     }
@@ -343,8 +320,7 @@ impl Cluster {
             .with_topics(topics.map(|topics| topics.iter().map(topic).collect()))
             .with_allow_auto_topic_creation(create);
         let connection = self.any().await?;
-        let result = connection.call(&request, METADATA_TIMEOUT).await;
-        let response = result.inspect_err(|_| self.prefer_another_broker())?;
+        let response = self.call_briefly(&connection, &request).await?;
         if response.brokers.is_empty() {
             self.prefer_another_broker();
             return Err(ClientError::NotReady(connection.address().to_owned()));
@@ -429,8 +405,7 @@ impl Cluster {
         let request = FindCoordinatorRequest::default()
             .with_key(str_bytes(key))
             .with_key_type(key_type);
-        let result = self.any().await?.call(&request, METADATA_TIMEOUT).await;
-        let response = result.inspect_err(|_| self.prefer_another_broker())?;
+        let response = self.call_briefly(&self.any().await?, &request).await?;
         let message = response
             .error_message
             .as_ref()
@@ -523,3 +498,6 @@ pub fn host_port(host: &str, port: i32) -> String {
         format!("{host}:{port}")
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -5,7 +5,6 @@
 //! pending requests fail at once, and the socket is closed.
 
 use std::collections::HashMap;
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -15,8 +14,7 @@ use drave_primitives::Unpoisoned;
 use futures_util::future::BoxFuture;
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse, RequestHeader};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
-use tokio::net::TcpStream;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use super::error::ClientError;
@@ -25,6 +23,8 @@ use super::security::{Security, handshake_failed};
 use super::socket::{InFlight, Outgoing, lost, serve};
 use super::waits::{Wait, Waits};
 
+/// How long a caller waits for the TCP connection, and for each step of the handshake.
+pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(3);
 /// Requests that may queue for the socket before `send` waits.
 const REQUESTS_QUEUED_MAX: usize = 64;
 /// Maximum version to use for each API key, if lower than the codec's maximum. Higher versions
@@ -93,54 +93,15 @@ impl<R: Decodable + HeaderVersion> PendingResponse<R> {
     }
 }
 
-async fn connect_socket(address: &str) -> Result<TcpStream, ClientError> {
-    let addresses: Vec<SocketAddr> = tokio::net::lookup_host(address)
-        .await
-        .map_err(|error| unreachable(address, error))?
-        .collect();
-    let socket = TcpStream::connect(addresses.as_slice())
-        .await
-        .map_err(|error| unreachable(address, error))?;
-    socket
-        .set_nodelay(true)
-        .map_err(|error| unreachable(address, error))?;
-    Ok(socket)
-}
-
 impl Connection {
-    /// Connects to `HOST:PORT` and requests the versions that the broker supports.
-    pub async fn connect(
+    /// Connects to `HOST:PORT` and requests the versions that the broker supports. Names each step
+    /// of the handshake in `step`; the caller limits their time.
+    pub(super) async fn connect(
         address: &str,
         client_id: &str,
         security: &Security,
         waits: Arc<Waits>,
-        timeout: Duration,
-    ) -> Result<Connection, ClientError> {
-        let established = Self::establish(address, client_id, security, waits, timeout);
-        match tokio::time::timeout(timeout, established).await {
-            Ok(connected) => connected,
-            Err(_) => Err(unreachable(address, "timed out")),
-        }
-    }
-
-    fn establish<'a>(
-        address: &'a str,
-        client_id: &'a str,
-        security: &'a Security,
-        waits: Arc<Waits>,
-        timeout: Duration,
-    ) -> BoxFuture<'a, Result<Connection, ClientError>> {
-        Box::pin(Self::open_socket(
-            address, client_id, security, waits, timeout,
-        ))
-    }
-
-    async fn open_socket(
-        address: &str,
-        client_id: &str,
-        security: &Security,
-        waits: Arc<Waits>,
-        timeout: Duration,
+        step: watch::Sender<&'static str>,
     ) -> Result<Connection, ClientError> {
         let (outgoing, queue) = mpsc::channel(REQUESTS_QUEUED_MAX);
         if let Some(restrictions) = &security.restrictions {
@@ -151,7 +112,9 @@ impl Connection {
             let stream = dial(address).map_err(|error| unreachable(address, error))?;
             serve(tokio::io::split(stream), queue, &waiting, address);
         } else {
-            let socket = connect_socket(address).await?;
+            let socket = drave_connector::connect(address, STEP_TIMEOUT).await;
+            let socket = socket.map_err(|error| unreachable(address, error))?;
+            step.send_replace("TLS handshake");
             let secured = security.secure(address, socket).await;
             match secured.map_err(|error| handshake_failed(address, &error))? {
                 Err(plain) => serve(plain.into_split(), queue, &waiting, address),
@@ -168,7 +131,8 @@ impl Connection {
             waits,
             replace_at: Mutex::new(None),
         };
-        inner.supported = inner.request_versions(timeout).await?;
+        step.send_replace("ApiVersions request");
+        inner.supported = inner.request_versions().await?;
         Ok(Connection(Arc::new(inner)))
     }
 
@@ -423,7 +387,7 @@ impl Inner {
     }
 
     /// Tries version 3 first; brokers older than Kafka 2.4 need version 0.
-    async fn request_versions(&self, timeout: Duration) -> Result<Supported, ClientError> {
+    async fn request_versions(&self) -> Result<Supported, ClientError> {
         for version in [3, 0] {
             let request = ApiVersionsRequest::default()
                 .with_client_software_name(StrBytes::from_static_str("drave"))
@@ -431,11 +395,7 @@ impl Inner {
             let correlation_id = self.correlation_id.fetch_add(1, Ordering::Relaxed);
             let frame = self.frame(&request, version, correlation_id)?;
             let response = self.enqueue(vec![frame], correlation_id).await?;
-            let response = tokio::time::timeout(timeout, response).await;
-            let bytes = match response {
-                Err(_) => return Err(unreachable(&self.address, "timed out")),
-                Ok(response) => response.unwrap_or_else(|_| Err(self.failure()))?,
-            };
+            let bytes = response.await.unwrap_or_else(|_| Err(self.failure()))?;
             // A broker that does not support the requested version responds with version 0 and
             // UNSUPPORTED_VERSION.
             let refused = bytes.len() >= 6 && bytes[4..6] == 35i16.to_be_bytes();
@@ -465,7 +425,7 @@ impl Inner {
     }
 }
 
-fn unreachable(address: &str, reason: impl ToString) -> ClientError {
+pub(super) fn unreachable(address: &str, reason: impl ToString) -> ClientError {
     ClientError::Unreachable {
         address: address.to_owned(),
         reason: reason.to_string(),

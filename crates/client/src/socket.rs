@@ -292,8 +292,9 @@ mod tests {
             let security = Security::dialed(Arc::new(move |_| {
                 Ok(own.lock().unpoisoned().take().unwrap())
             }));
-            let connected = Connection::connect("a:1", "test", &security, Arc::default(), LINGER);
-            assert!(connected.await.is_err());
+            let step = tokio::sync::watch::Sender::new("");
+            let connected = Connection::connect("a:1", "test", &security, Arc::default(), step);
+            assert!(tokio::time::timeout(LINGER, connected).await.is_err());
             all_tasks_exit().await;
             assert!(peer.write_all(b"x").await.is_err());
         }

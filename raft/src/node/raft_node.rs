@@ -472,7 +472,7 @@ impl RaftNode {
         self.inner.transport.fenced().await
     }
 
-    /// Waits until each known peer has been dialed once, for at most 2 s. Fails if this node's data
+    /// Waits until each known peer has been dialed once, for at most 16 s. Fails if this node's data
     /// directory is fenced by then.
     pub async fn first_handshakes(&self) -> Result<(), Fence> {
         self.inner.transport.first_handshakes().await
@@ -579,6 +579,7 @@ impl RaftNode {
     ) -> Result<Bytes, CallError> {
         if broker == self.inner.replica.broker {
             let response = self.inner.dispatch(self.inner.replica, service, request);
+            let timeout = self.inner.transport.extended(timeout);
             let response = tokio::time::timeout(timeout, response).await;
             let response = response.map_err(|_| CallError::TimedOut(broker))?;
             return response.ok_or(CallError::UnknownService(broker, service));

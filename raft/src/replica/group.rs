@@ -203,7 +203,7 @@ impl<M: StateMachine> Group<M> {
         timeout: Duration,
     ) -> Result<Proposed<M::Reply>, ProposeError> {
         let outcome = async { self.submit(command).await?.await };
-        tokio::time::timeout(timeout, outcome)
+        tokio::time::timeout(self.inner.transport.extended(timeout), outcome)
             .await
             .unwrap_or(Err(ProposeError::Unknown))
     }

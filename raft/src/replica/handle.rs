@@ -157,6 +157,7 @@ impl Replica {
     /// Returns when a quorum has confirmed that this replica still leads, and everything that was
     /// committed before the call is applied.
     pub async fn read_barrier(&self, timeout: Duration) -> Result<(), ProposeError> {
+        let timeout = self.inner.transport.extended(timeout);
         let confirmed = tokio::time::timeout(timeout, self.inner.confirm_quorum()).await;
         confirmed.unwrap_or(Err(ProposeError::Unknown))
     }

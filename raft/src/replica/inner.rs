@@ -177,7 +177,7 @@ impl ReplicaInner {
         let (flow, voters) = (&self.network.flow, self.network.voters.load());
         let fit = voters.iter().filter(|it| !self.is_unfit(**it, &voters));
         let latency = fit.map(|voter| flow.latency_of(voter.broker)).max();
-        latency.unwrap_or_default() * STEP_TIMEOUT_WRITES
+        (self.transport).extended(latency.unwrap_or_default() * STEP_TIMEOUT_WRITES)
     }
 
     pub(crate) fn distance(&self) -> Distance {

@@ -17,7 +17,7 @@ use tracing::{debug, warn};
 
 use super::connection::Evicted;
 use super::generations::until_changed;
-use super::handshake::{HANDSHAKE_TIMEOUT, HandshakeError, HandshakeRefusal, Hello, respond};
+use super::handshake::{HANDSHAKE_TIMEOUT_MAX, HandshakeError, HandshakeRefusal, Hello, respond};
 use super::secured::Channel;
 use super::sockets::{TcpListener, TcpStream};
 use super::{Shared, connection, lock};
@@ -107,7 +107,7 @@ async fn run_handshake(shared: &Shared, stream: TcpStream) -> Result<(Channel, H
         let hello = respond(&mut channel, shared.hello(0), check).await?;
         Ok((channel, hello))
     };
-    let greeted = timeout(HANDSHAKE_TIMEOUT, greeting).await;
+    let greeted = timeout(shared.extended(HANDSHAKE_TIMEOUT_MAX), greeting).await;
     greeted.unwrap_or(Err((None, HandshakeError::TimedOut)))
 }
 
@@ -126,7 +126,7 @@ async fn find_refusal(
     if !shared.recognises(&hello)? {
         return Ok(Some(HandshakeRefusal::Outdated));
     }
-    let dead_after_ms = shared.config.dead_after.as_millis() as u64;
+    let dead_after_ms = shared.dead_after().as_millis() as u64;
     let peer = shared.peer(hello.identity.replica.broker);
     let other =
         peer.and_then(|peer| peer.other_process(hello.identity, shared.now_ms(), dead_after_ms));

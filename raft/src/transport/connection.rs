@@ -186,7 +186,7 @@ async fn run_outgoing_split(
         () = link.outbox.closed() => Ok(()),
     };
     log_end(identity, end);
-    if !link.is_proven.load(Ordering::Acquire) && connected.elapsed() >= shared.config.dead_after {
+    if !link.is_proven.load(Ordering::Acquire) && connected.elapsed() >= shared.dead_after() {
         peer.on_probe_lost(shared.now_ms());
     }
     drop(attached);
@@ -227,7 +227,7 @@ async fn run_incoming_split(
     let mut reader = FrameReader::new(read);
     // A hello may be stale after a long wait in the listen backlog. The peer sends its first frame
     // after this node's response, so that frame is recent.
-    let first = tokio::time::timeout(HANDSHAKE_TIMEOUT, reader.next(&|| ()));
+    let first = tokio::time::timeout(shared.extended(HANDSHAKE_TIMEOUT), reader.next(&|| ()));
     let first = tokio::select! {
         first = first => first,
         () = evicted.wait() => return,

@@ -12,13 +12,16 @@ use std::time::Duration;
 use drave_primitives::HostPort;
 use drave_storage::generation::Fence;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use super::generations::until_changed;
-use super::handshake::{HANDSHAKE_TIMEOUT, HandshakeError, HandshakeRefusal, Hello, exchange};
+use super::handshake::{
+    HANDSHAKE_TIMEOUT, HANDSHAKE_TIMEOUT_MAX, HandshakeError, HandshakeRefusal, Hello, exchange,
+};
 use super::peer::{Peer, Rejected};
 use super::secured::Channel;
+use super::sockets::connect;
 use super::{Shared, connection, lock};
 
 const PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -51,6 +54,7 @@ pub(crate) async fn run(shared: Arc<Shared>, tasks: Weak<Mutex<JoinSet<()>>>) {
 async fn keep_dialing(shared: Arc<Shared>, peer: Arc<Peer>) {
     let mut pause = PAUSE_MIN;
     let mut failures = 0;
+    let mut limit = HANDSHAKE_TIMEOUT;
     let mut logged: Option<(String, Instant)> = None;
     // The peer may still consider this node's previous process alive, and refuse the new process
     // for a while.
@@ -62,7 +66,13 @@ async fn keep_dialing(shared: Arc<Shared>, peer: Arc<Peer>) {
             continue;
         };
         let changes = shared.fence.subscribe();
-        let dialed = dial(&shared, &peer, &address).await;
+        let dialed = dial(&shared, &peer, &address, limit).await;
+        limit = match dialed {
+            Err(HandshakeError::TimedOut) => (limit * 2).min(HANDSHAKE_TIMEOUT_MAX),
+            // An outdated address must not reset the limit of the address that is slow.
+            Err(_) if !is_likely => limit,
+            _ => HANDSHAKE_TIMEOUT,
+        };
         peer.tried.store(true, Ordering::Release);
         match dialed {
             Ok((channel, hello)) => {
@@ -135,7 +145,7 @@ fn note_refusal(
         Some((known, since)) if known == refusal => Some((known, since)),
         _ => Some((refusal, Instant::now())),
     };
-    let grace = PREDECESSOR_GONE + 3 * shared.config.dead_after;
+    let grace = shared.extended(PREDECESSOR_GONE + 3 * shared.config.dead_after);
     let is_in_use = in_use.is_some_and(|(_, since)| since.elapsed() > grace);
     *lock(&peer.rejected) = match refusal {
         HandshakeRefusal::OldBinary if by_peer => Some(Rejected::OldBinary),
@@ -153,9 +163,11 @@ async fn dial(
     shared: &Shared,
     peer: &Peer,
     address: &HostPort,
+    limit: Duration,
 ) -> Result<(Channel, Hello), HandshakeError> {
+    let stream = connect(address).await?;
     let handshake = async {
-        let mut channel = Channel::dial(address, shared.config.security.as_ref()).await?;
+        let mut channel = Channel::secure(stream, address, shared.config.security.as_ref()).await?;
         let hello = exchange(&mut channel, &shared.hello(peer.broker)).await?;
         // An outdated copy of a participant's directory is replaced like any other outdated one.
         let is_outdated = hello.subject == HandshakeRefusal::Outdated as u32;
@@ -177,9 +189,22 @@ async fn dial(
         shared.adopt_generation(&hello).await?;
         Ok((channel, hello))
     };
-    timeout(HANDSHAKE_TIMEOUT, handshake)
-        .await
-        .unwrap_or(Err(HandshakeError::TimedOut))
+    tokio::select! {
+        biased;
+        outcome = handshake => outcome,
+        () = sleep(shared.extended(limit)) => Err(HandshakeError::TimedOut),
+        () = until_superseded(shared, peer) => Err(HandshakeError::TimedOut),
+    }
+}
+
+/// Ends a long handshake if the peer has moved or has connected meanwhile. A machine that has lost
+/// its power never closes the connection.
+async fn until_superseded(shared: &Shared, peer: &Peer) {
+    let state = || (peer.address(0), peer.incoming().map(|link| link.identity));
+    let before = state();
+    while state() == before {
+        sleep(shared.extended(HANDSHAKE_TIMEOUT)).await;
+    }
 }
 
 fn is_refusal(error: &io::Error) -> bool {

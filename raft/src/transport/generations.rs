@@ -16,7 +16,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 use tracing::{error, info};
 
-use super::handshake::{HANDSHAKE_TIMEOUT, HandshakeError, HandshakeRefusal, Hello};
+use super::handshake::{HANDSHAKE_TIMEOUT_MAX, HandshakeError, HandshakeRefusal, Hello};
 use super::{Shared, Transport};
 
 const POLL: Duration = Duration::from_millis(5);
@@ -31,9 +31,9 @@ impl Transport {
         fence.expect("the transport owns the sender")
     }
 
-    /// Waits until each known peer has been dialed once, for at most one handshake timeout.
+    /// Waits until each known peer has been dialed once. The time limit allows for slow DNS.
     pub(crate) async fn first_handshakes(&self) -> Result<(), Fence> {
-        let (shared, deadline) = (&self.shared, Instant::now() + HANDSHAKE_TIMEOUT);
+        let (shared, deadline) = (&self.shared, Instant::now() + HANDSHAKE_TIMEOUT_MAX);
         let is_done = || (shared.peers.load().values()).all(|it| it.tried.load(Ordering::Acquire));
         while !is_done() && Instant::now() < deadline {
             sleep(POLL).await;

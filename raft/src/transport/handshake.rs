@@ -57,8 +57,10 @@ mod field {
 }
 /// Timeout for the response to a guest; see [`crate::guest`].
 pub(crate) const GUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time for the connection to open and for both hellos.
+/// The dialer's initial limit for TLS and both hellos. It doubles after each consecutive timeout.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The dialer's longest limit, and the limit of the accepting side.
+pub(crate) const HANDSHAKE_TIMEOUT_MAX: Duration = Duration::from_secs(16);
 
 /// Identifies one process of a replica. Liveness is tracked per process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -177,7 +179,7 @@ pub(crate) enum HandshakeError {
     RefusedWith(u32),
     #[error("{0}")]
     RefusedHere(HandshakeRefusal),
-    #[error("the handshake timed out")]
+    #[error("the TCP connection is open, but the handshake timed out")]
     TimedOut,
     #[error("too many handshakes are in progress")]
     Evicted,

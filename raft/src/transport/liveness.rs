@@ -13,7 +13,7 @@
 //! that it dialed, so heartbeats on the other one do not show that the two can replicate.
 //!
 //! Missed heartbeats count only while this node itself runs on time. After a local stall, peers get
-//! extra time before they are declared down.
+//! extra time before they are declared down. Repeated stalls [extend](super::starvation) the timeout.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -26,6 +26,7 @@ use tracing::{info, warn};
 use super::frames::Heartbeat;
 use super::handshake::Identity;
 use super::peer::{LivenessState, Peer};
+use super::starvation::Starvation;
 use super::{PeerEvent, Shared};
 use crate::node::clock::wall_clock_us;
 use crate::planted_bugs;
@@ -35,7 +36,7 @@ const STALL_MIN: Duration = Duration::from_millis(300);
 /// Connectivity is partial once the brokers' views have differed for this long. They also differ
 /// briefly whenever a broker starts or stops.
 const PARTIAL_AFTER: Duration = Duration::from_millis(500);
-/// Every Nth heartbeat is also sent on the connection that the peer dialed.
+/// Every Nth heartbeat, and each late one, is also sent on the connection that the peer dialed.
 const INCOMING_ROUNDS: u64 = 3;
 
 pub(crate) async fn run(shared: Arc<Shared>) {
@@ -46,8 +47,9 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     let mut complete_at = Instant::now();
     let mut grace_until = shared.now_ms();
     let (mut due, mut round) = (Instant::now(), 0u64);
+    let mut starvation = Starvation::default();
     loop {
-        let on_time = tokio::select! {
+        let is_due = tokio::select! {
             () = sleep_until(due) => true,
             () = shared.recheck.notified() => false,
         };
@@ -59,10 +61,13 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             );
             grace_until = shared.now_ms() + shared.config.dead_after.as_millis() as u64 / 2;
         }
-        if on_time {
+        if is_due {
             round += 1;
+            let extension_ms = starvation.record(late).as_millis() as u64;
+            shared.extension_ms.store(extension_ms, Ordering::Relaxed);
             shared.inbound.on_tick(shared.config.heartbeat_every);
-            send_heartbeats(&shared, round.is_multiple_of(INCOMING_ROUNDS));
+            let is_late = late >= shared.config.heartbeat_every;
+            send_heartbeats(&shared, is_late || round.is_multiple_of(INCOMING_ROUNDS));
             shared.scheduler.check_stall();
             if shared.now_ms() >= grace_until {
                 close_silent_links(&shared);
@@ -113,7 +118,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         for (peer, _) in disconnected.difference(&known_disconnected) {
             shared.inbound.on_resync_needed(*peer);
         }
-        let dead_after_ms = shared.config.dead_after.as_millis() as u64;
+        let dead_after_ms = shared.dead_after().as_millis() as u64;
         (peers.values()).for_each(|peer| peer.diagnose_link(shared.now_ms(), dead_after_ms));
         let is_seen_alike = |peer: &Arc<Peer>| peer.is_alive() || peer.present().is_none();
         if disconnected.is_empty() && peers.values().all(is_seen_alike) {
@@ -136,7 +141,7 @@ fn detect_change(
 ) -> Option<PeerEvent> {
     let now_ms = shared.now_ms();
     let silent_ms = now_ms.saturating_sub(state.received_ms);
-    let dead_after_ms = shared.config.dead_after.as_millis() as u64;
+    let dead_after_ms = shared.dead_after().as_millis() as u64;
     let has_traffic = state.received_ms > 0 && silent_ms < dead_after_ms;
     // A connection that was closed has this long to be dialed again.
     let mut works = has_traffic && now_ms.saturating_sub(connected_ms) < dead_after_ms;
@@ -199,7 +204,7 @@ fn send_heartbeats(shared: &Shared, on_both: bool) {
 fn close_silent_links(shared: &Shared) {
     // This exceeds the time after which a silent peer is declared down, which closes both
     // connections.
-    let silent = shared.config.dead_after + 2 * shared.config.heartbeat_every;
+    let silent = shared.dead_after() + 2 * shared.config.heartbeat_every;
     let since_ms = shared.now_ms().saturating_sub(silent.as_millis() as u64);
     for peer in shared.peers.load().values() {
         if peer.close_silent_links(since_ms) {

@@ -29,12 +29,13 @@ pub(crate) mod reader;
 pub(crate) mod secured;
 mod shared;
 pub(crate) mod sockets;
+mod starvation;
 #[cfg(test)]
 mod tests;
 
 use std::collections::HashMap;
 use std::future::{Future, poll_fn};
-use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -199,6 +200,8 @@ struct Shared {
     level: AtomicU16,
     /// Whether some live brokers reach a broker that others do not reach.
     is_partial: AtomicBool,
+    /// The time that [`starvation`] adds to each timeout.
+    extension_ms: AtomicU64,
     started: Instant,
     clock: Arc<Clock>,
     scheduler: Arc<Scheduler>,
@@ -233,6 +236,7 @@ impl Transport {
             config,
             level: AtomicU16::new(level.unwrap_or(0)),
             is_partial: AtomicBool::new(false),
+            extension_ms: AtomicU64::new(0),
             started: Instant::now(),
             clock: Arc::new(Clock::new()),
             scheduler: Scheduler::new(),
@@ -283,7 +287,7 @@ impl Transport {
         message: Message,
         timeout: Duration,
     ) -> impl Future<Output = Result<Message, TransportError>> + Send + use<> {
-        let link = self.outgoing(to);
+        let (link, timeout) = (self.outgoing(to), self.extended(timeout));
         reply(link.and_then(|link| link.request(message, None, timeout)))
     }
 
@@ -298,9 +302,17 @@ impl Transport {
         timeout: Duration,
     ) -> impl Future<Output = Result<Message, TransportError>> + Send + Unpin + use<> {
         reply(match self.outgoing(to) {
-            Ok(link) => link.request_bulk(message, credit, timeout).await,
+            Ok(link) => {
+                link.request_bulk(message, credit, self.extended(timeout))
+                    .await
+            }
             Err(error) => Err(error),
         })
+    }
+
+    /// Extends a timeout while this node is starved of CPU time.
+    pub(crate) fn extended(&self, timeout: Duration) -> Duration {
+        self.shared.extended(timeout)
     }
 
     fn outgoing(&self, to: u32) -> Result<Arc<Outgoing>, TransportError> {

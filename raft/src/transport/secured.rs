@@ -79,20 +79,20 @@ pub(crate) enum Channel {
 }
 
 impl Channel {
-    /// Connects to a peer. Falls back to plaintext only if that is allowed and the peer closes the
-    /// secured connection.
-    pub(crate) async fn dial(
+    /// Secures a new connection to `address`. Falls back to plaintext only if that is allowed and
+    /// the peer closes the secured connection.
+    pub(crate) async fn secure(
+        stream: TcpStream,
         address: &HostPort,
         security: Option<&Arc<dyn Security>>,
     ) -> io::Result<Channel> {
-        let stream = dial_tcp(address).await?;
         let Some(security) = security else {
             return Ok(Channel::Plain(stream));
         };
         match security.connect(stream).await {
             Ok(secured) => Ok(Channel::Secured(secured)),
             Err(error) if !is_closed(&error) => Err(error),
-            Err(_) if security.is_optional() => Ok(Channel::Plain(dial_tcp(address).await?)),
+            Err(_) if security.is_optional() => Ok(Channel::Plain(connect(address).await?)),
             Err(error) => {
                 let reason = "the peer closed the connection during the TLS handshake; \
                            check that it has TLS enabled";
@@ -155,12 +155,6 @@ pub async fn hang_up(stream: &mut (impl Duplex + ?Sized)) -> io::Result<()> {
     // The connection is closed whether or not the dialer has disconnected.
     timeout(DRAIN_TIMEOUT, drain).await.ok();
     Ok(())
-}
-
-async fn dial_tcp(address: &HostPort) -> io::Result<TcpStream> {
-    let stream = connect(address).await?;
-    stream.set_nodelay(true)?;
-    Ok(stream)
 }
 
 /// Whether the peer closed the connection, as a plaintext-only peer does on a secured handshake.

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use super::addresses::Addresses;
 use super::handshake::{Hello, HelloGeneration, Identity, PROTOCOL_VERSION};
@@ -43,6 +44,18 @@ impl Shared {
     /// Milliseconds since the start, never 0.
     pub(super) fn now_ms(&self) -> u64 {
         self.started.elapsed().as_millis() as u64 + 1
+    }
+
+    /// Extends a timeout while this node is [starved](super::starvation).
+    pub(super) fn extended(&self, timeout: Duration) -> Duration {
+        timeout.saturating_add(Duration::from_millis(
+            self.extension_ms.load(Ordering::Relaxed),
+        ))
+    }
+
+    /// The current time without traffic after which a peer is down.
+    pub(super) fn dead_after(&self) -> Duration {
+        self.extended(self.config.dead_after)
     }
 
     /// Closes connections to other clusters that were accepted before this node knew its cluster

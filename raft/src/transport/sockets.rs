@@ -2,6 +2,7 @@
 //! turmoil's simulated network, which have the same API.
 
 use std::io;
+use std::time::Duration;
 
 #[cfg(not(feature = "simulation"))]
 pub use tokio::net::TcpListener;
@@ -14,7 +15,17 @@ pub use turmoil::net::TcpStream;
 
 use drave_primitives::HostPort;
 
-/// Connects. A host name is resolved each time, and each of its addresses is tried.
+/// The kernel answers a connection attempt, so a slow process needs no longer limit. A new attempt
+/// also resets TCP's backoff.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[cfg(not(feature = "simulation"))]
 pub(crate) async fn connect(address: &HostPort) -> io::Result<TcpStream> {
-    TcpStream::connect((address.host.as_str(), address.port)).await
+    Ok(drave_connector::connect(&address.to_string(), CONNECT_TIMEOUT).await?)
+}
+
+#[cfg(feature = "simulation")]
+pub(crate) async fn connect(address: &HostPort) -> io::Result<TcpStream> {
+    let connecting = TcpStream::connect((address.host.as_str(), address.port));
+    tokio::time::timeout(CONNECT_TIMEOUT, connecting).await?
 }

@@ -10,7 +10,8 @@ use super::controller::REQUEST_TIMEOUT;
 use super::overview::Overview;
 
 /// Time limit if there are more bootstrap addresses than brokers, which suggests another cluster.
-const SURPLUS_TIMEOUT: Duration = Duration::from_secs(2);
+/// It allows for one silent name server.
+const SURPLUS_TIMEOUT: Duration = Duration::from_secs(7);
 /// Time limit otherwise. A silent address is then most likely an alias of a broker that is down.
 const ALIAS_TIMEOUT: Duration = Duration::from_millis(300);
 

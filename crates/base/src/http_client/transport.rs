@@ -2,7 +2,7 @@
 
 use std::error::Error;
 use std::io::{self, IoSlice};
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -40,7 +40,7 @@ impl Transport {
     /// Reads the proxy settings from the environment. Without `tls`, only `http://` URLs work.
     pub fn new(tls: Option<Connector>) -> Result<Transport, InvalidProxy> {
         let resolver = Resolver(Arc::new(|host| {
-            Box::pin(async { tokio::task::spawn_blocking(|| (host, 0).to_socket_addrs()).await? })
+            Box::pin(async { Ok(drave_connector::resolve(host).await?.into_iter()) })
         }));
         let proxies = Arc::new(Proxies::of(&|name| std::env::var(name).ok())?);
         Ok(Transport {
@@ -50,8 +50,9 @@ impl Transport {
         })
     }
 
-    /// Replaces the lookup of host names, which runs on tokio's blocking threads by default.
-    pub fn with_resolver(
+    /// Replaces the lookup of host names.
+    #[cfg(test)]
+    pub(super) fn with_resolver(
         self,
         resolve: impl Fn(String) -> Boxed<Addresses, io::Error> + Send + Sync + 'static,
     ) -> Transport {

@@ -5,12 +5,13 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use drave_connector::{ConnectError, connect};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
@@ -40,16 +41,16 @@ pub(super) enum Port {
 }
 
 pub(super) async fn probe(address: &str) -> Port {
-    let addresses: Vec<_> = match lookup_host(address).await {
-        Ok(found) => found.collect(),
-        Err(error) => return Port::NoName(error.to_string()),
-    };
-    let connect = || timeout(STEP, TcpStream::connect(addresses.as_slice()));
-    let mut socket = match connect().await {
-        Ok(Ok(socket)) => socket,
-        Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => return Port::Refused,
-        Ok(Err(error)) => return Port::Unreachable(error.to_string()),
-        Err(_) => return Port::Unreachable("connection timed out".to_owned()),
+    let mut socket = match connect(address, STEP).await {
+        Ok(socket) => socket,
+        Err(ConnectError::Lookup(error)) => return Port::NoName(error.to_string()),
+        Err(ConnectError::Tcp(error)) => {
+            return match error.kind() {
+                io::ErrorKind::ConnectionRefused => Port::Refused,
+                io::ErrorKind::TimedOut => Port::Unreachable("connection timed out".to_owned()),
+                _ => Port::Unreachable(error.to_string()),
+            };
+        }
     };
     let mut response = [0; NUMBER.end];
     let exchange = async {
@@ -64,8 +65,8 @@ pub(super) async fn probe(address: &str) -> Port {
             return Port::Http;
         }
     }
-    match connect().await {
-        Ok(Ok(socket)) => names_by_tls(socket).await.map_or(Port::Other, Port::Tls),
+    match connect(address, STEP).await {
+        Ok(socket) => names_by_tls(socket).await.map_or(Port::Other, Port::Tls),
         _ => Port::Other,
     }
 }

@@ -5,7 +5,6 @@
 
 use std::future::poll_fn;
 use std::io;
-use std::net::ToSocketAddrs;
 use std::pin::Pin;
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -105,12 +104,6 @@ impl Http {
         };
         let transport =
             Transport::new(Some(tls)).map_err(|it| StoreError::Invalid(it.to_string()))?;
-        let share = threads.clone();
-        let transport = transport.with_resolver(move |host| {
-            let share = share.clone();
-            let look_up = || (host, 0).to_socket_addrs();
-            Box::pin(async move { share.run(look_up).await.map_err(io::Error::other)? })
-        });
         Ok(Http {
             id: rand::random(),
             transport,

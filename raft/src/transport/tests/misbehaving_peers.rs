@@ -576,3 +576,25 @@ async fn a_guest_gets_a_response_and_is_not_considered_alive() {
     assert!(refused.contains("another process"), "{refused}");
     one.transport.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_peer_connects_although_each_of_its_handshakes_is_slow() {
+    let delay = super::super::handshake::HANDSHAKE_TIMEOUT * 5 / 4;
+    let (one, address, listener) = node_one(SOON).await;
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            tokio::spawn(async move {
+                sleep(delay).await;
+                let mut channel = Channel::Plain(stream);
+                drop(respond(&mut channel, hello(2, 5, 0), |_| ready(Ok(None))).await);
+                is_closed(&mut plain(channel)).await;
+            });
+        }
+    });
+    let mut channel = Channel::Plain(TcpStream::connect(address).await.expect("connects"));
+    sleep(delay).await;
+    let greeted = initiate(&mut channel, &hello(2, 5, 1)).await;
+    greeted.expect("node 1 waits for the hello");
+    let dialed = timeout(SOON, connected(&one, 2)).await;
+    dialed.expect("node 1 waits for the response");
+}
