@@ -9,11 +9,10 @@
 //! If corruption is found while the broker runs, the process stops immediately, as with `kill -9`.
 //! It re-executes its binary with a description of the corruption in [`CORRUPTION_FOUND`].
 
-use std::env;
-use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{env, io};
 
 use anyhow::bail;
 use drave_broker::restart::restart_process;
@@ -23,13 +22,16 @@ use drave_metadata::broker::redundancy;
 use drave_metadata::state::feature_level;
 use drave_raft::{Guest, Security};
 use drave_storage::{
-    DataDirectory, DiskSpace, Engine, EngineOptions, SharedStore, StorageError, UnusableDirectory,
+    DataDirectory, DiskSpace, Engine, EngineOptions, PinnedDirectory, SharedStore, StorageError,
+    UnusableDirectory,
 };
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-use crate::{copied_directory, stored_level};
+use crate::{cluster_id_file, copied_directory, stored_level};
+
+const PATH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 type Opened = (Arc<DataDirectory>, SharedStore);
 
@@ -57,6 +59,7 @@ pub(crate) async fn open(
             },
         },
     };
+    PinnedDirectory::check_latest()?;
     match quarantine(config, &damage, security).await {
         Ok(aside) => warn!(
             aside = %aside.display(),
@@ -71,6 +74,17 @@ pub(crate) async fn open(
     open_store(config.clone(), open_files_max, restart_process).await
 }
 
+/// Waits until the configured path no longer leads to the open data directory.
+pub(crate) async fn replaced() -> StorageError {
+    loop {
+        sleep(PATH_CHECK_INTERVAL).await;
+        if let Ok(Err(replaced)) = tokio::task::spawn_blocking(PinnedDirectory::check_latest).await
+        {
+            return replaced.into();
+        }
+    }
+}
+
 async fn open_store(
     config: Arc<Config>,
     open_files_max: usize,
@@ -79,6 +93,7 @@ async fn open_store(
     let opened = tokio::task::spawn_blocking(move || {
         let directory = DataDirectory::open_or_format(&config.data, config.node_id)?;
         stored_level::check(&directory)?;
+        cluster_id_file::check(&config, &directory)?;
         directory.check_store()?;
         let memory = Memory::of(&config);
         let options = EngineOptions {

@@ -4,11 +4,13 @@
 
 pub mod cli;
 mod client_listeners;
+mod cluster_id_file;
 mod copied_directory;
 mod data_directory;
 mod descriptors;
 mod divergence;
 mod http_listeners;
+mod log_writer;
 mod node;
 mod service_manager;
 mod shutdown;

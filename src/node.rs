@@ -29,6 +29,7 @@ use drave_broker::recovery;
 use drave_broker::scrub;
 use drave_broker::shutdown;
 use drave_broker::startup::{serve_clients, start_parts};
+use drave_cli::deployment;
 use drave_config::memory::Memory;
 use drave_config::{Config, HostPort, OnCorruption};
 use drave_http::http_server::serve_http;
@@ -49,6 +50,7 @@ use tracing::{info, warn};
 
 use crate::cli::recover;
 use crate::client_listeners::{ClientListeners, bind};
+use crate::cluster_id_file;
 use crate::data_directory;
 use crate::descriptors::{DescriptorBudget, Optional, raise_limit};
 use crate::divergence;
@@ -83,8 +85,13 @@ pub(crate) async fn run(config: Config, shutdown: impl Future<Output = ()>) -> a
         fence = running.broker.raft.fenced() => End::Unusable(fenced(&running.directory, fence)),
         error = stored_level::follow(&running.broker, &running.directory) => End::Unusable(error),
         reason = divergence::found(&running.broker, &running.directory) => End::Undecided(reason),
+        error = data_directory::replaced() => End::Replaced(error),
     };
-    info!("stopping");
+    match &end {
+        // The shutdown can abort before it returns the error, if the directory was deleted.
+        End::Replaced(error) => warn!(%error, "stopping"),
+        _ => info!("stopping"),
+    }
     service_manager::stopping();
     let raft = running.broker.raft.clone();
     with_deadlines(running.stop(&end), &raft, &data).await;
@@ -93,7 +100,7 @@ pub(crate) async fn run(config: Config, shutdown: impl Future<Output = ()>) -> a
     info!("stopped");
     match end {
         End::Shutdown => Ok(()),
-        End::Undecided(error) | End::Unusable(error) => Err(error.into()),
+        End::Undecided(error) | End::Unusable(error) | End::Replaced(error) => Err(error.into()),
         End::Rejected(Rejected::OtherCluster, by) => bail!(
             "data directory {data} belongs to another cluster, according to {}: set peers to the \
              brokers of its own cluster, or start with an empty directory",
@@ -129,6 +136,8 @@ enum End {
     Undecided(StorageError),
     /// The data directory is fenced, or has a feature level that this binary does not support.
     Unusable(StorageError),
+    /// The configured path leads to another directory. The open directory is still usable.
+    Replaced(StorageError),
 }
 
 fn fenced(directory: &DataDirectory, fence: Fence) -> StorageError {
@@ -185,6 +194,7 @@ async fn start(mut config: Config) -> anyhow::Result<Running> {
              use a different address"
         );
     }
+    warn_of_deployment(config.clone())?;
     log_shares(&config, &files);
     let ledger = store.ledger().context("the store has no space ledger")?;
     let disk = Disk::of(ledger.clone(), config.node_id);
@@ -214,10 +224,10 @@ async fn start(mut config: Config) -> anyhow::Result<Running> {
         return Err(fenced(&directory, fence).into());
     }
     let persist_cluster_id = {
-        let directory = directory.clone();
+        let (directory, config) = (directory.clone(), config.clone());
         Box::new(move |cluster_id: uuid::Uuid| {
             directory.set_cluster_id(cluster_id.as_u128())?;
-            Ok(())
+            cluster_id_file::record(&config, &directory)
         })
     };
     let (broker, mut tasks) = start_parts(
@@ -315,6 +325,17 @@ async fn start_packing(broker: Arc<Broker>) {
     if has_level.await.is_ok() && !interval.is_zero() {
         broker.store.start_packing(interval);
     }
+}
+
+/// Uses a detached thread, because slow DNS must delay neither the startup nor the shutdown.
+fn warn_of_deployment(config: Arc<Config>) -> std::io::Result<()> {
+    let check = move || {
+        let volatile = deployment::volatile_data(&config.data).into_iter();
+        for warning in volatile.chain(deployment::unreachable_listeners(&config)) {
+            warn!("{warning}");
+        }
+    };
+    std::thread::Builder::new().spawn(check).map(drop)
 }
 
 fn log_shares(config: &Config, shares: &DescriptorBudget) {

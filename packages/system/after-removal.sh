@@ -8,6 +8,8 @@ esac
 if [ -d /run/systemd/system ]; then
   systemctl daemon-reload
 fi
+# After a purge, a new installation may form a new cluster.
+[ "$1" != purge ] || rm -rf /var/lib/drave-cluster
 if [ -d /var/lib/drave ]; then
   echo "drave: records are kept in /var/lib/drave; delete the directory if you no longer need them"
 fi

@@ -24,6 +24,7 @@ use drave_cli::{
     producers, profile, quota, remote, schema, tenant, topic, transactions, unsafe_change, up,
     user,
 };
+use drave_storage::with_configured_paths;
 
 /// An event streaming broker that speaks Kafka's protocol.
 #[derive(Parser)]
@@ -157,7 +158,9 @@ pub fn main() -> ExitCode {
         Err(error) => {
             match error.downcast_ref() {
                 Some(error) => config::print_error(error),
-                None => output::print_message("error", &output::causes(&error)),
+                None => {
+                    output::print_message("error", &with_configured_paths(&output::causes(&error)))
+                }
             }
             if error.is::<unsafe_change::UnsafeChange>() {
                 ExitCode::from(unsafe_change::EXIT_CODE)

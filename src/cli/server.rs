@@ -9,11 +9,12 @@ use anyhow::Context;
 use clap::Args;
 use drave_auth::files;
 use drave_base::log_levels;
-use drave_base::log_tail::Log;
 use drave_cli::config::print_error;
 use drave_cli::output::printable;
 use drave_config::{Config, ConfigError, Overrides};
 use tokio::signal::unix::{Signal, SignalKind, signal};
+
+use crate::log_writer::LogWriter;
 
 /// Time limit for blocking tasks when the broker stops.
 const SHUTDOWN_MAX: Duration = Duration::from_secs(5);
@@ -97,7 +98,7 @@ fn serve(mut args: ServerArgs) -> anyhow::Result<()> {
     let levels = log_levels::with_defaults(&config.log);
     let log = tracing_subscriber::fmt()
         .with_env_filter(log_levels::parse_filter(&levels)?)
-        .with_writer(|| Log)
+        .with_writer(|| LogWriter)
         .with_ansi(std::io::stderr().is_terminal() && !plain)
         .with_filter_reloading();
     let filter = log.reload_handle();

@@ -20,7 +20,7 @@ pub mod unusable_directory;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
 use drave_primitives::Unpoisoned;
 use uuid::Uuid;
@@ -29,11 +29,14 @@ use crate::directory::generation::{DirectoryKey, Fence, Generation, Side};
 use crate::directory::generation_file::GenerationState;
 use crate::directory::identity::{IDENTITY, Identity, lost, refused};
 use crate::directory::incarnations::{Incarnations, start_number};
-use crate::directory::layout::{RECOVERED, RECOVERED_PARTITIONS, STORE, is_kept, lock};
+use crate::directory::layout::{
+    RECOVERED, RECOVERED_PARTITIONS, STORE, inaccessible, is_kept, lock, pin,
+};
 use crate::engine;
 use crate::error::StorageError;
 use crate::files::{replace_file, sync_directory};
 use crate::journal::is_out_of_space;
+use crate::pinned::PinnedDirectory;
 
 /// The error message for a directory whose newer incarnations are known to other brokers.
 const OUTDATED: &str = "\
@@ -45,7 +48,7 @@ const OUTDATED: &str = "\
 /// An opened data directory, locked until this is dropped.
 #[derive(Debug)]
 pub struct DataDirectory {
-    path: PathBuf,
+    pinned: Arc<PinnedDirectory>,
     /// A copy of the identity on disk. The lock is not held during disk writes.
     identity: Mutex<Identity>,
     generation: Mutex<GenerationState>,
@@ -73,13 +76,12 @@ impl DataDirectory {
     /// Like [`DataDirectory::open_or_format`], but also opens a directory that is outdated, is
     /// fenced or awaits an operator's decision.
     pub fn open_stopped(path: &Path, broker_id: u32) -> Result<DataDirectory, StorageError> {
-        let existed = path.exists();
-        if existed {
-            refuse_foreign(path)?;
-        } else {
-            fs::create_dir_all(path)
-                .map_err(|error| refused(path, format!("can't be created: {error}")))?;
+        if !path.exists() {
+            fs::create_dir_all(path).map_err(|error| inaccessible(path, "created", &error))?;
         }
+        let pinned = pin(path)?;
+        let path = pinned.path.as_path();
+        refuse_foreign(path)?;
         let lock = lock(path)?;
         let identity = match Identity::read(path)? {
             Some(identity) if identity.broker_id != broker_id => {
@@ -95,27 +97,27 @@ impl DataDirectory {
             None => {
                 let identity = Identity::new(broker_id);
                 identity.write(path)?;
-                sync_parent(path)?;
+                sync_parent(&pinned.configured)?;
                 identity
             }
         };
         Ok(DataDirectory {
-            path: path.to_owned(),
             identity: Mutex::new(identity),
             generation: Mutex::new(GenerationState::read(path)?),
             writing: Mutex::default(),
+            pinned,
             _lock: lock,
         })
     }
 
-    /// The path of the data directory.
+    /// The [pinned](crate::PinnedDirectory) path of the data directory, which is valid only in this process.
     pub fn path(&self) -> &Path {
-        &self.path
+        &self.pinned.path
     }
 
     /// The path of the directory's store; see [`crate::Engine::open`].
     pub fn store_path(&self) -> PathBuf {
-        self.path.join(STORE)
+        self.path().join(STORE)
     }
 
     /// Rejects a directory that was part of a cluster and has lost its store. The broker would
@@ -125,17 +127,17 @@ impl DataDirectory {
             return Ok(());
         }
         let store = self.store_path();
-        let unreadable = |error| refused(&self.path, format!("cannot read the store: {error}"));
+        let unreadable = |error| refused(self.path(), format!("cannot read the store: {error}"));
         if !engine::exists(&store).map_err(unreadable)? {
             let reason = format!(
                 "has lost its store; if all of its file systems are mounted, {}",
                 StorageError::RECOVERY_ADVICE
             );
-            return Err(refused(&self.path, reason));
+            return Err(refused(self.path(), reason));
         }
         if !engine::has_watermark(&store).map_err(unreadable)? {
             let reason = "has lost its watermark file, so data loss cannot be ruled out";
-            return Err(lost(&self.path, reason.to_owned()));
+            return Err(lost(self.path(), reason.to_owned()));
         }
         Ok(())
     }
@@ -163,7 +165,7 @@ impl DataDirectory {
             Ok(())
         } else {
             Err(refused(
-                &self.path,
+                self.path(),
                 format!("belongs to cluster {bound}, this is cluster {cluster_id}"),
             ))
         }
@@ -271,7 +273,7 @@ impl DataDirectory {
     /// error to report.
     pub fn mark_outdated(&self) -> StorageError {
         match self.change(|identity| identity.outdated = true) {
-            Ok(()) => lost(&self.path, OUTDATED.to_owned()),
+            Ok(()) => lost(self.path(), OUTDATED.to_owned()),
             Err(error) => error,
         }
     }
@@ -299,17 +301,17 @@ impl DataDirectory {
 
     /// Whether the directory has the mark of [`DataDirectory::mark_recovered`]. Blocks.
     pub fn is_recovered(&self) -> Result<bool, StorageError> {
-        fs::exists(self.path.join(RECOVERED)).map_err(recovery_mark_error)
+        fs::exists(self.path().join(RECOVERED)).map_err(recovery_mark_error)
     }
 
     /// Removes that mark, which can reappear after a power cut. Blocks.
     pub fn clear_recovered(&self) -> Result<(), StorageError> {
-        fs::remove_file(self.path.join(RECOVERED)).map_err(recovery_mark_error)
+        fs::remove_file(self.path().join(RECOVERED)).map_err(recovery_mark_error)
     }
 
     /// Reads the list of recovered partitions, if there is one. Blocks.
     pub fn recovered_partitions(&self) -> Result<Option<Vec<u8>>, StorageError> {
-        match fs::read(self.path.join(RECOVERED_PARTITIONS)) {
+        match fs::read(self.path().join(RECOVERED_PARTITIONS)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             read => read.map(Some).map_err(recovery_mark_error),
         }
@@ -317,11 +319,11 @@ impl DataDirectory {
 
     /// Durably replaces or removes the list of recovered partitions. Blocks.
     pub fn set_recovered_partitions(&self, list: Option<&[u8]>) -> Result<(), StorageError> {
-        let path = self.path.join(RECOVERED_PARTITIONS);
+        let path = self.path().join(RECOVERED_PARTITIONS);
         let changed = match list {
             Some(list) => replace_file(&path, list),
             None if !path.exists() => Ok(()),
-            None => fs::remove_file(&path).and_then(|()| sync_directory(&self.path)),
+            None => fs::remove_file(&path).and_then(|()| sync_directory(self.path())),
         };
         changed.map_err(recovery_mark_error)
     }
@@ -393,7 +395,7 @@ impl DataDirectory {
         let mut next = self.generation();
         let outcome = change(&mut next);
         if next != self.generation() {
-            self.write_with_ballast(|| next.write(&self.path))?;
+            self.write_with_ballast(|| next.write(self.path()))?;
             *self.generation.lock().unpoisoned() = next;
         }
         Ok(outcome)
@@ -422,7 +424,7 @@ impl DataDirectory {
         let outcome = change(&mut next);
         if next != before {
             let next = next.sealed();
-            self.write_with_ballast(|| next.write(&self.path))?;
+            self.write_with_ballast(|| next.write(self.path()))?;
             *self.identity() = next;
         }
         Ok(outcome)
@@ -443,7 +445,7 @@ fn recovery_mark_error(source: io::Error) -> StorageError {
 /// Refuses a directory that contains unrelated files. Formatting that was interrupted before the
 /// identity was written leaves only the lock file.
 fn refuse_foreign(path: &Path) -> Result<(), StorageError> {
-    let unreadable = |error: io::Error| refused(path, format!("can't be read: {error}"));
+    let unreadable = |error: io::Error| inaccessible(path, "read", &error);
     let names: Vec<_> = fs::read_dir(path)
         .map_err(unreadable)?
         .map(|file| file.map(|file| file.file_name()))

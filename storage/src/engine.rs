@@ -63,6 +63,7 @@ use crate::journal::{Ballast, Device, DirectWrites, FileSystem, Freeing, Journal
 use crate::legacy::blob_garbage::blob_bytes;
 use crate::limits::{FRAME_BUFFERS_BYTES_MAX, FRAME_BUFFERS_FRACTION};
 use crate::log::{Completion, SharedLog};
+use crate::pinned::with_configured_paths;
 use crate::scrub::cursor::{ScrubCursor, ScrubStep};
 use crate::space::ledger::Ledger;
 use crate::space::sizes::Sizes;
@@ -455,7 +456,8 @@ impl LogStore for Engine {
                 files.extend(Some(file?.path()).filter(is_blob));
             }
         }
-        Ok(files)
+        let configured = |path: &PathBuf| with_configured_paths(&path.display()).into();
+        Ok(files.iter().map(configured).collect())
     }
 
     fn take_corrupt_entries(&self) -> Vec<StorageError> {

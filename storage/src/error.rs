@@ -5,12 +5,13 @@ use std::io;
 use rustix::io::Errno;
 
 use crate::group_id::GroupId;
+use crate::pinned::{DirectoryReplaced, with_configured_paths as shown};
 
 /// An error that makes a store, or a part of it, unusable.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     /// The disk or the database failed. The store is not usable afterwards.
-    #[error("storage failed while {operation}: {source}")]
+    #[error("storage failed while {operation}: {}", shown(source))]
     Io {
         /// The operation that failed.
         operation: &'static str,
@@ -19,7 +20,11 @@ pub enum StorageError {
     },
     /// The payload of an entry is unreadable or corrupt. The rest of the log is intact;
     /// [`crate::Write::Repair`] replaces the payload.
-    #[error("{group} entry {index} is corrupt in {file}: {reason}")]
+    #[error(
+        "{group} entry {index} is corrupt in {}: {}",
+        shown(file),
+        shown(reason)
+    )]
     Corrupt {
         /// The group that owns the entry.
         group: GroupId,
@@ -32,7 +37,9 @@ pub enum StorageError {
     },
     /// The corruption is not limited to entry payloads: nothing in the database can be trusted.
     #[error(
-        "the database in {path} is corrupt: {reason}; {advice}",
+        "the database in {} is corrupt: {}; {advice}",
+        shown(path),
+        shown(reason),
         advice = StorageError::RECOVERY_ADVICE
     )]
     DatabaseCorrupt {
@@ -42,7 +49,12 @@ pub enum StorageError {
         reason: String,
     },
     /// The data directory is unusable because it has lost data.
-    #[error("data directory {path} {reason}; {advice}", advice = StorageError::RECOVERY_ADVICE)]
+    #[error(
+        "data directory {} {}; {advice}",
+        shown(path),
+        shown(reason),
+        advice = StorageError::RECOVERY_ADVICE
+    )]
     Lost {
         /// Path of the directory, or of the store in it.
         path: String,
@@ -50,13 +62,16 @@ pub enum StorageError {
         reason: String,
     },
     /// The data directory is in use, or belongs to another broker, cluster or a newer version.
-    #[error("data directory {path}: {reason}")]
+    #[error("data directory {}: {}", shown(path), shown(reason))]
     Directory {
         /// Path of the directory.
         path: String,
         /// The problem and its remedy.
         reason: String,
     },
+    /// The configured path leads to another directory.
+    #[error(transparent)]
+    Replaced(#[from] DirectoryReplaced),
     /// A record can't be decoded.
     #[error("{group}: unreadable {what} record")]
     Format {
@@ -94,6 +109,7 @@ impl StorageError {
             StorageError::Lost { path, reason } => Some(format!("data directory {path} {reason}")),
             _ => None,
         }
+        .map(|description| shown(&description))
     }
 }
 

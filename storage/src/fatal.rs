@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use drave_primitives::abort;
 
+use crate::pinned::with_configured_paths;
+
 /// Logs the error and aborts, because the state on disk is no longer known.
 pub(crate) fn fatal(operation: &'static str, error: &dyn Display) -> ! {
     // Several threads may fail for the same reason: the first one logs it and aborts.
@@ -12,6 +14,7 @@ pub(crate) fn fatal(operation: &'static str, error: &dyn Display) -> ! {
     while ABORTING.swap(true, Ordering::AcqRel) {
         std::thread::park();
     }
+    let error = with_configured_paths(error);
     abort(&format_args!("storage failed while {operation}: {error}"))
 }
 

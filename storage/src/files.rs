@@ -12,7 +12,7 @@ thread_local! {
 }
 
 /// Replaces a file, durably. After a crash, either the old or the new file is there, complete.
-pub(crate) fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
+pub fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     #[cfg(test)]
     if FULL_WHILE_EXISTS.with_borrow(|file| file.as_deref().is_some_and(Path::exists)) {
         return Err(io::ErrorKind::StorageFull.into());

@@ -55,9 +55,13 @@ fn entry_key() -> [u8; keys::ENTRY_KEY_BYTES] {
 
 /// Opens a data directory that has only this identity file.
 fn open_with(identity: &[u8]) -> Result<u32, String> {
-    let directory = tempfile::tempdir().expect("a directory");
-    fs::write(directory.path().join("identity.json"), identity).expect("written");
-    DataDirectory::open_or_format(directory.path(), 1)
+    thread_local! {
+        /// Reused, because each opened directory keeps a descriptor until the process exits.
+        static DIRECTORY: tempfile::TempDir = tempfile::tempdir().expect("a directory");
+    }
+    let path = DIRECTORY.with(|directory| directory.path().to_owned());
+    fs::write(path.join("identity.json"), identity).expect("written");
+    DataDirectory::open_or_format(&path, 1)
         .map(|directory| directory.broker_id())
         .map_err(|error| error.to_string())
 }

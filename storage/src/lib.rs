@@ -28,6 +28,7 @@ mod index;
 mod journal;
 mod limits;
 mod pack;
+mod pinned;
 mod scrub;
 #[cfg(test)]
 mod simulation;
@@ -43,6 +44,7 @@ pub use durations::{DurationCounts, DurationHistogram};
 pub use engine::{Engine, EngineOptions};
 pub use erasure::{Erasures, Unerased};
 pub use error::StorageError;
+pub use files::replace_file;
 pub use frame_buffers::{FRAME_BUFFERS, FrameBuffer, FrameBuffers};
 pub use group_id::GroupId;
 pub use limits::GENERATION_BYTES_MAX;
@@ -51,6 +53,7 @@ pub use log::{
     Write,
 };
 pub use memory::MemoryDisk;
+pub use pinned::{DirectoryReplaced, PinnedDirectory, with_configured_paths};
 pub use scrub::cursor::{ScrubCursor, ScrubStep};
 pub use space::disk_space::DiskSpace;
 pub use space::ledger::{Ledger, Priority, Reservation};

@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use drave_config::{CORRUPTION_FOUND, OnCorruption};
 use drave_metadata::state::stored_image::groups;
 use drave_raft::ReplicaId;
-use drave_storage::{EngineOptions, StorageError, Unpoisoned};
+use drave_storage::{EngineOptions, PinnedDirectory, StorageError, Unpoisoned, abort};
 use tracing::{error, warn};
 
 use crate::broker::Broker;
@@ -18,6 +18,10 @@ pub fn restart_process(error: &StorageError) {
     static STARTING: Mutex<()> = Mutex::new(());
     // Several threads may detect corruption; the first one replaces the process.
     let _only_once = STARTING.lock().unpoisoned();
+    // The new process would quarantine the directory that is now at the path.
+    if let Err(replaced) = PinnedDirectory::check_latest() {
+        abort(&replaced);
+    }
     if let Some(damage) = error.unrecoverable_corruption() {
         error!(
             damage,

@@ -88,6 +88,8 @@ pub(crate) async fn assemble(
         coordinator_groups: config.coordinator_groups as usize,
         default_replication_factor: config.default_replication_factor,
         partitions_max: config.partitions_max as usize,
+        former_cluster_file: (config.cluster_id_file.clone())
+            .filter(|file| std::fs::exists(file).unwrap_or(true)),
     };
     let metadata =
         Metadata::start(settings, raft.clone(), store.clone(), persist_cluster_id).await?;

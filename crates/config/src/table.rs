@@ -240,6 +240,9 @@ settings! {
     "peers" peers: Peers = Peers(Vec::new());
     /// Data directory. An empty directory is formatted at the first start.
     "data" data: PathBuf = PathBuf::from("drave-data");
+    /// A file outside the data disk in which the broker records its cluster. While it exists, the
+    /// broker forms no new cluster. The packaged service sets it.
+    "cluster.id.file" cluster_id_file: Option<String> = None;
     /// Free disk space below which producers get a retriable error; default: 1 GiB, or 5% of the
     /// disk if that is less.
     "disk.reserve.bytes" disk_reserve_bytes: Option<u64> = None;

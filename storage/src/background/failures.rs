@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 
 use drave_primitives::FailureTracker;
 
+use crate::pinned::with_configured_paths;
+
 /// The last error of each failing job.
 #[derive(Default)]
 pub(crate) struct Failures(FailureTracker<&'static str>);
@@ -40,6 +42,6 @@ impl Failures {
     /// Describes one of the failures.
     pub(crate) fn first(&self) -> Option<String> {
         let (job, failure) = self.0.current(Instant::now()).pop_first()?;
-        Some(format!("{job}: {}", failure.error))
+        Some(format!("{job}: {}", with_configured_paths(&failure.error)))
     }
 }

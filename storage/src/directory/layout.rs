@@ -2,10 +2,13 @@
 
 use std::ffi::OsStr;
 use std::fs::{File, TryLockError};
+use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use crate::directory::identity::refused;
 use crate::error::StorageError;
+use crate::pinned::PinnedDirectory;
 
 const LOCK: &str = "lock";
 /// Directory of the store.
@@ -18,6 +21,11 @@ pub(crate) const RECOVERED_PARTITIONS: &str = ".recovered-partitions";
 /// Name prefix of quarantined data within a data directory.
 pub(crate) const QUARANTINE_PREFIX: &str = "damaged-";
 
+/// Opens a data directory. All further access uses its pinned path.
+pub(crate) fn pin(path: &Path) -> Result<Arc<PinnedDirectory>, StorageError> {
+    PinnedDirectory::open(path).map_err(|error| inaccessible(path, "read", &error))
+}
+
 /// Locks a data directory until the returned file is dropped.
 pub(crate) fn lock(path: &Path) -> Result<File, StorageError> {
     let file = File::options()
@@ -25,13 +33,7 @@ pub(crate) fn lock(path: &Path) -> Result<File, StorageError> {
         .truncate(false)
         .write(true)
         .open(path.join(LOCK))
-        .map_err(|error| {
-            let user = rustix::process::geteuid().as_raw();
-            refused(
-                path,
-                format!("can't be written: {error}; the broker runs as user {user}"),
-            )
-        })?;
+        .map_err(|error| inaccessible(path, "written", &error))?;
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => {
@@ -39,6 +41,22 @@ pub(crate) fn lock(path: &Path) -> Result<File, StorageError> {
         }
         Err(TryLockError::Error(error)) => Err(refused(path, format!("can't be locked: {error}"))),
     }
+}
+
+/// The error for a data directory that can't be created, read or written.
+pub(crate) fn inaccessible(path: &Path, verb: &str, error: &io::Error) -> StorageError {
+    let remedy = match error.kind() {
+        io::ErrorKind::PermissionDenied => {
+            ": check that the disk is mounted, and make this user the directory's owner (chown -R)"
+        }
+        io::ErrorKind::ReadOnlyFilesystem => {
+            ": mount the disk read-write; under systemd, add the directory to ReadWritePaths="
+        }
+        _ => "",
+    };
+    let user = rustix::process::geteuid().as_raw();
+    let reason = format!("can't be {verb}: {error}; the broker runs as user {user}{remedy}");
+    refused(path, reason)
 }
 
 /// Whether a file stays in place when the directory is formatted or quarantined. Volumes have

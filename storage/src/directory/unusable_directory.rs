@@ -9,15 +9,19 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use crate::directory::identity::{IDENTITY, cluster_of, refused};
-use crate::directory::layout::{QUARANTINE_PREFIX, STORE, is_kept, lock};
+use crate::directory::layout::{QUARANTINE_PREFIX, STORE, is_kept, lock, pin};
 use crate::error::StorageError;
 use crate::files::sync_directory;
+use crate::pinned::PinnedDirectory;
 
 /// An unusable data directory. It stays locked against other processes until this is dropped.
 #[derive(Debug)]
 pub struct UnusableDirectory {
+    pinned: Arc<PinnedDirectory>,
+    /// The configured path, without symbolic links.
     path: PathBuf,
     cluster_id: Option<u128>,
     _lock: File,
@@ -26,12 +30,14 @@ pub struct UnusableDirectory {
 impl UnusableDirectory {
     /// Locks the directory of this broker. Fails if it is in use or belongs to another broker.
     pub fn lock(path: &Path, broker_id: u32) -> Result<UnusableDirectory, StorageError> {
-        let lock = lock(path)?;
-        let cluster_id = cluster_of(path, broker_id)?;
+        let pinned = pin(path)?;
+        let lock = lock(&pinned.path)?;
+        let cluster_id = cluster_of(&pinned.path, broker_id)?;
         // A symbolic link stays in place; its target is moved.
         let path = fs::canonicalize(path)
             .map_err(|error| refused(path, format!("can't be found: {error}")))?;
         Ok(UnusableDirectory {
+            pinned,
             path,
             cluster_id,
             _lock: lock,
@@ -45,11 +51,13 @@ impl UnusableDirectory {
 
     /// Bytes that the directory's store occupies on disk.
     pub fn bytes(&self) -> io::Result<u64> {
-        store_bytes(&self.path)
+        store_bytes(&self.pinned.path)
     }
 
     /// Quarantines the contents and durably leaves an empty directory. Returns the new path.
     pub fn quarantine(self, time: u64) -> Result<PathBuf, StorageError> {
+        // A directory can be renamed only by its path.
+        self.pinned.check()?;
         let moved = self.move_beside(time).or_else(|beside| {
             tracing::info!(error = %beside, "the data directory can't be renamed, moving its files instead");
             self.move_inside(time)
@@ -68,20 +76,21 @@ impl UnusableDirectory {
     }
 
     fn move_inside(&self, time: u64) -> io::Result<PathBuf> {
-        let inside = self.path.join(format!("{QUARANTINE_PREFIX}{time}"));
+        let (directory, folder) = (&self.pinned.path, format!("{QUARANTINE_PREFIX}{time}"));
+        let inside = directory.join(&folder);
         fs::create_dir(&inside)?;
-        let names = fs::read_dir(&self.path)?.map(|file| Ok(file?.file_name()));
+        let names = fs::read_dir(directory)?.map(|file| Ok(file?.file_name()));
         let mut names = names.collect::<io::Result<Vec<_>>>()?;
         names.retain(|name| !is_kept(name));
         // The identity moves last, so that after a crash the remaining files are still recognised
         // as this broker's.
         names.sort_by_key(|name| name == IDENTITY);
         for name in names {
-            fs::rename(self.path.join(&name), inside.join(&name))?;
+            fs::rename(directory.join(&name), inside.join(&name))?;
         }
         sync_directory(&inside)?;
-        sync_directory(&self.path)?;
-        Ok(inside)
+        sync_directory(directory)?;
+        Ok(self.path.join(folder))
     }
 }
 
@@ -187,6 +196,19 @@ mod tests {
             assert_eq!(kept.directory_id(), before);
             assert!(kept.store_path().join("synced").exists());
         }
+    }
+
+    #[test]
+    fn a_directory_that_has_replaced_the_locked_one_is_not_quarantined() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("data");
+        used_directory(&path);
+        let held = UnusableDirectory::lock(&path, 3).unwrap();
+        fs::rename(&path, folder.path().join("renamed")).unwrap();
+        let replacement = used_directory(&path);
+        let refusal = held.quarantine(4).unwrap_err();
+        assert!(refusal.to_string().contains("no longer"), "{refusal}");
+        assert_eq!(used_directory(&path), replacement);
     }
 
     #[test]

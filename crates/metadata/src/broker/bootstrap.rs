@@ -7,7 +7,8 @@
 //! place of the disk that it replaced.
 //!
 //! A majority of the initial voters is not enough. An empty disk may be new or a replacement, and
-//! an absent voter may have the state of an existing cluster.
+//! an absent voter may have the state of an existing cluster. An initial voter that has belonged to
+//! a cluster prevents a bootstrap, because its directory may be the mount point of a missing disk.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -47,6 +48,8 @@ enum InitialVoterStatus {
     Empty,
     NotEmpty,
     OtherInitialVoters,
+    /// Empty, but has belonged to a cluster. Releases up to 0.6.0 cannot decode this, and ask again.
+    FormerMember,
 }
 
 impl PeerRequest for InitialVoterRequest {
@@ -99,7 +102,14 @@ pub(crate) async fn open(
     serve(metadata, empty);
     let voters = initial_voters(metadata);
     let me = metadata.raft.replica();
-    let forms = empty && voters.first() == Some(&me.broker);
+    let is_former_member = metadata.settings.former_cluster_file.is_some();
+    if empty && is_former_member {
+        warn!(
+            "the data directory is empty, but this broker has belonged to a cluster: is the data \
+             disk mounted? The broker copies its replicas into this directory if it finds a cluster"
+        );
+    }
+    let forms = empty && !is_former_member && voters.first() == Some(&me.broker);
     let mut sender = Some(published);
     if !forms || voters.len() == 1 {
         let first_voters = if forms { vec![me] } else { Vec::new() };
@@ -166,6 +176,8 @@ fn serve(metadata: &Arc<Metadata>, empty_at_start: bool) {
         let is_untouched = status.last_index.is_none() && status.leadership.is_none();
         if !(empty_at_start && is_untouched) {
             InitialVoterStatus::NotEmpty
+        } else if metadata.settings.former_cluster_file.is_some() {
+            InitialVoterStatus::FormerMember
         } else if initial_voters(&metadata) == request.initial_voters {
             InitialVoterStatus::Empty
         } else {
@@ -182,7 +194,7 @@ async fn wait_for_initial_voters(metadata: &Metadata, initial_voters: &[u32]) ->
     let request = InitialVoterRequest {
         initial_voters: initial_voters.to_vec(),
     };
-    let mut warned = Vec::new();
+    let (mut warned, mut former_members) = (Vec::new(), BTreeSet::new());
     loop {
         let mut replicas = vec![me];
         let mut disagreeing = Vec::new();
@@ -203,6 +215,10 @@ async fn wait_for_initial_voters(metadata: &Metadata, initial_voters: &[u32]) ->
                 Ok(InitialVoterStatus::OtherInitialVoters) if initial_voters.contains(&broker) => {
                     disagreeing.push(broker)
                 }
+                Ok(InitialVoterStatus::FormerMember) if former_members.insert(broker) => warn!(
+                    broker,
+                    "this peer has belonged to a cluster, and does not form a new one; see its log"
+                ),
                 _ => {}
             }
         }
@@ -248,8 +264,9 @@ pub(crate) async fn announce_cluster(
         let Err(error) = stored.unwrap_or_else(|error| Err(error.into())) else {
             return retries.succeeded(STORE_TASK, None);
         };
+        let error = format!("{error:#}");
         if !retries.is_failing(STORE_TASK, None) {
-            error!(%error, "cannot store the cluster id, retrying");
+            error!(error, "cannot store the cluster id, retrying");
         }
         retries.failed(STORE_TASK, None, &error);
         sleep(STORE_PAUSE).await;
