@@ -5,15 +5,15 @@ SHELL := /bin/bash
 export CARGO_TARGET_DIR ?= $(HOME)/.cache/drave/target
 # The programs that scripts/install-tools takes from conda-forge.
 export PATH := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/drave/tools/bin:$(PATH)
-# If rustup's default toolchain is the version that rust-toolchain.toml pins, no download is needed.
-DEFAULT_RUST := $(word 2,$(shell cd / && rustc --version 2>/dev/null))
-ifeq ($(DEFAULT_RUST),$(shell sed -n 's/^channel = "\(.*\)"/\1/p' rust-toolchain.toml))
-export RUSTUP_TOOLCHAIN ?= $(firstword $(shell rustup default 2>/dev/null))
-endif
+# Lints and releases need the pinned Rust. The other targets also accept a newer one.
+PINNED := $(filter lint test-extended release-check nightly dist,$(MAKECMDGOALS))
+export RUSTUP_TOOLCHAIN := $(shell scripts/toolchain $(if $(PINNED),--pinned))
 # What `drave --version` names.
 export BUILD_COMMIT := $(shell git describe --exclude '*' --always --dirty --abbrev=12 2>/dev/null)
 export BUILD_COMMIT_DATE := $(shell git log -1 --format=%cs 2>/dev/null)
-DRAVE := $(CARGO_TARGET_DIR)/release/drave
+# This checkout's binary in a target directory. A build in another checkout does not replace it.
+binary_in = $(shell CARGO_TARGET_DIR='$(1)' scripts/build-dir)/release/drave
+DRAVE = $(call binary_in,$(CARGO_TARGET_DIR))
 DATA ?= data
 NODES ?= 3
 PACKAGES ?= target/packages
@@ -26,8 +26,8 @@ up: build
 	@$(DRAVE) up --nodes $(NODES) --data $(DATA)
 
 build: tools
-	@[ -e '$(DRAVE)' ] || echo 'The first build also compiles RocksDB, and takes much longer than later builds, which reuse $(CARGO_TARGET_DIR).'
-	cargo build --release --locked
+	@[ -e '$(CARGO_TARGET_DIR)/release/drave' ] || echo 'The first build also compiles RocksDB, and takes much longer than later builds, which reuse $(CARGO_TARGET_DIR).'
+	scripts/cargo build --release --locked
 
 # TOOLS=--bench and the other options of the script add further tools.
 tools:
@@ -115,7 +115,7 @@ lint:
 	@scripts/test lint
 
 docs: tools
-	RUSTDOCFLAGS="-D warnings -A rustdoc::private_intra_doc_links" cargo doc --release --workspace --no-deps --locked
+	RUSTDOCFLAGS="-D warnings -A rustdoc::private_intra_doc_links" scripts/cargo doc --release --workspace --no-deps --locked
 
 # Compares drave with Apache Kafka, and writes docs/PERFORMANCE.md and the README's table. BENCH=--help lists the options.
 bench: build
@@ -124,7 +124,7 @@ bench: build
 
 # sudo replaces HOME and PATH. Unless root has its own build, it installs the invoking user's build.
 SUDO_HOME := $(if $(SUDO_USER),$(shell getent passwd "$$SUDO_USER" | cut -d : -f 6))
-SUDO_BUILD := $(if $(wildcard $(DRAVE)),,$(wildcard $(SUDO_HOME:%=%/.cache/drave/target/release/drave)))
+SUDO_BUILD := $(if $(SUDO_HOME),$(if $(wildcard $(DRAVE)),,$(wildcard $(call binary_in,$(SUDO_HOME)/.cache/drave/target))))
 BIN = $(or $(DESTDIR),$(shell [ -w /usr/local/bin ] && echo /usr/local/bin),$(HOME)/.local/bin)
 
 # Keeps the function names, for profiles and backtraces. The rename replaces a running binary too.

@@ -3,7 +3,6 @@
 import os
 import re
 import subprocess
-import tempfile
 import tomllib
 import unittest
 from pathlib import Path
@@ -81,12 +80,3 @@ class Workarounds(unittest.TestCase):
             code = "".join(path.read_text() for path in (ROOT / folder / "src").rglob("*.rs"))
             is_boxed = re.search(rf"-> \w*BoxFuture<'\w+, [\w:]*Result<{output}", code)
             self.assertTrue(is_boxed, f"{folder}: no function returns a boxed future of {output}")
-
-    def test_the_compiler_wrapper_disables_optimization_only_for_tests(self) -> None:
-        folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
-        command = [str(ROOT / "scripts/rustc-wrapper"), "echo", "--crate-name", "a", "--out-dir", str(folder)]
-        variables = os.environ | {"DRAVE_TEST_CHECKOUT": "here", "DRAVE_TEST_RUSTC_WRAPPER": ""}
-        self.assertNotIn("opt-level", subprocess.check_output(command, env=variables, text=True))
-        command += ["--test", "-C", "extra-filename=-1"]
-        self.assertIn("opt-level=0", subprocess.check_output(command, env=variables, text=True))
-        self.assertEqual((folder / "a-1.d").read_text(), "# env-dep:DRAVE_TEST_CHECKOUT=here\n")

@@ -36,7 +36,8 @@ class Checkout(unittest.TestCase):
             "MAKEFLAGS": "",
             "PATH": f"{self.tree}/bin:{os.environ['PATH']}",
         }
-        shutil.copytree(ROOT / "packages/pgo", self.tree / "packages/pgo")
+        for name in ["packages/pgo", "scripts", ".cargo"]:
+            shutil.copytree(ROOT / name, self.tree / name)
         for name in ["Makefile", "rust-toolchain.toml"]:
             shutil.copy(ROOT / name, self.tree)
         self.fake("scripts/install-tools", "true")
@@ -108,8 +109,10 @@ class Publish(Checkout):
 class Install(Checkout):
     def test_sudo_installs_the_build_of_the_invoking_user(self) -> None:
         home = Path(self.enterContext(tempfile.TemporaryDirectory()))
-        (home / ".cache/drave/target/release").mkdir(parents=True)
-        shutil.copy("/bin/true", home / ".cache/drave/target/release/drave")
+        self.fake("bin/cargo", 'install -D /bin/true "$CARGO_TARGET_DIR/release/drave"')
+        self.call(0, "make", "build", f"CARGO_TARGET_DIR={home}/.cache/drave/target")
+        # The later build of another checkout.
+        self.call(0, "install", "/bin/false", f"{home}/.cache/drave/target/release/drave")
         self.fake("bin/getent", f"echo user:x:1000:1000::{home}:/bin/sh")
         self.fake("bin/cargo", "false")
         self.variables |= {"SUDO_USER": "user", "CARGO_TARGET_DIR": str(home / "root")}
@@ -146,6 +149,7 @@ class Build(Checkout):
         self.assertEqual(("drave_raft::add" in symbols, "__llvm_profile" in symbols), (True, False))
         self.assertIn("attempt to add with overflow", self.call(101, drave, "argument").stderr)
         self.assertFalse((self.tree / "target").exists())
+        self.call(0, "cmp", drave, "cache/drave/dist/pgo/drave")
 
     def test_a_failed_training_leaves_no_binary(self) -> None:
         self.write("cache/drave/dist/pgo/drave", "an earlier build")

@@ -89,8 +89,10 @@ class ReleaseCheck(unittest.TestCase):
         self.assertEqual(self.ran(), ["a", "own", "own", "changed"])
 
     def test_another_binary_has_its_own_results_and_needs_no_build(self) -> None:
-        (self.home / "release").mkdir()
-        (self.home / "release/drave").write_text("built\n")
+        command = ["env", f"CARGO_TARGET_DIR={self.home}", str(RUNNER.with_name("build-dir"))]
+        release = Path(subprocess.check_output(command, cwd=self.tree, text=True).strip(), "release")
+        release.mkdir(parents=True)
+        (release / "drave").write_text("built\n")
         self.check(0, "binary")
         (self.home / "broken").touch()
         for content in ["first\n", "first\n", "second\n"]:

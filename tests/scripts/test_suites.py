@@ -1,6 +1,5 @@
 """Checks that scripts/release-suites.toml omits no test."""
 
-import os
 import re
 import runpy
 import subprocess
@@ -10,7 +9,7 @@ from pathlib import Path
 
 TESTS = Path(__file__).resolve().parents[1]
 SUITES = tomllib.loads((TESTS.parent / "scripts/release-suites.toml").read_text())["suites"]
-DRAVE = Path(os.environ.get("CARGO_TARGET_DIR", Path.home() / ".cache/drave/target"), "release/drave")
+DRAVE = Path(subprocess.check_output(["scripts/build-dir"], cwd=TESTS.parent, text=True).strip(), "release/drave")
 
 
 def modules(directory: str, pattern: str = r"#\[(tokio::)?test") -> set[str]:

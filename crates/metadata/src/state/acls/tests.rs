@@ -234,7 +234,7 @@ fn authorization_stays_fast_with_10000_acls() {
     }
     let each = fastest.iter().sum::<Duration>() / 10_000;
     println!("{each:?} for a decision among 10,000 ACLs");
-    let is_unoptimized = cfg!(debug_assertions) || option_env!("DRAVE_TEST_CHECKOUT").is_some();
+    let is_unoptimized = cfg!(debug_assertions) || option_env!("DRAVE_TEST_UNOPTIMIZED").is_some();
     let micros_max = if is_unoptimized { 100 } else { 10 };
     assert!(each <= Duration::from_micros(micros_max), "{each:?}");
 }
