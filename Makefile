@@ -20,7 +20,7 @@ PACKAGES ?= target/packages
 DIST ?= target/dist
 ENGINE ?= docker
 
-.PHONY: up build tools test test-extended release-check nightly test-long compat kafka-suite differential side-by-side soak ageing programs migration remote trials console monitoring lint docs bench install fresh packages container dist publish promote
+.PHONY: up build tools test test-extended release-check nightly test-long compat kafka-suite differential side-by-side soak ageing machines programs migration remote trials console monitoring lint docs bench install fresh packages container dist publish promote
 
 up: build
 	@$(DRAVE) up --nodes $(NODES) --data $(DATA)
@@ -34,7 +34,7 @@ tools:
 	@scripts/install-tools $(TOOLS)
 
 test:
-	@scripts/install-tools --tests
+	@scripts/install-tools --tests --or-skip
 	@scripts/test quick
 
 # What CI runs after `make test`: other clients, fault tests, planted bugs and the lints.
@@ -82,6 +82,10 @@ soak: build
 # An hour of retention, compaction and faults on small disks; requires root. MINUTES= and SEED= change duration and seed.
 ageing: build
 	$(DRAVE) bench durability --scenario ageing --ageing-seconds $$((60 * $(or $(MINUTES),60))) $(if $(SEED),--seed $(SEED)) --report target/ageing
+
+# Installs the package on three qemu machines, then reboots, cuts and freezes them; requires root.
+machines: build
+	@DRAVE=$(DRAVE) tests/machines/run $(MACHINES)
 
 # Kafka Streams, Connect, Flink and others, unmodified; brokers are killed meanwhile with PROGRAMS=--kill-brokers.
 programs: build
@@ -141,11 +145,9 @@ packages: build
 	@packages/build $(DRAVE) $(PACKAGES)
 
 # The container images `drave` and `drave-testcontainers:8.0.0`, by docker, or podman as ENGINE=.
-container: packages
-	cp -r packages/container/run packages/container/confluent $(PACKAGES)/
-	BUILDAH_FORMAT=docker $(ENGINE) build --tag drave-testcontainers:8.0.0 --target testcontainers \
-	  --file packages/container/Containerfile $(PACKAGES)
-	BUILDAH_FORMAT=docker $(ENGINE) build --tag drave --file packages/container/Containerfile $(PACKAGES)
+# drave is compiled in a container, unless BINARY= names a binary that runs on Debian 12.
+container:
+	@ENGINE='$(ENGINE)' packages/container/build $(PACKAGES) $(BINARY)
 
 # Checks the prerequisites on a minimal Debian 12.
 fresh: build

@@ -29,6 +29,7 @@ class Versions(unittest.TestCase):
     def test_the_pinned_toolchain_is_the_oldest_supported_one(self) -> None:
         channel = tomllib.loads((ROOT / "rust-toolchain.toml").read_text())["toolchain"]["channel"]
         self.assertEqual(channel.rpartition(".")[0], MANIFEST["workspace"]["package"]["rust-version"])
+        self.assertIn(f"/rust:{channel}-", (ROOT / "packages/container/compile.Containerfile").read_text())
 
 
 class Workarounds(unittest.TestCase):
