@@ -82,6 +82,7 @@ mod slow_link;
 mod stale_metadata;
 mod stalls;
 mod startup;
+mod starvation;
 mod steps;
 mod streams_groups;
 mod temporary;
