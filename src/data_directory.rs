@@ -91,9 +91,10 @@ async fn open_store(
     on_corruption: fn(&StorageError),
 ) -> anyhow::Result<Opened> {
     let opened = tokio::task::spawn_blocking(move || {
+        cluster_id_file::check_mount(&config)?;
         let directory = DataDirectory::open_or_format(&config.data, config.node_id)?;
         stored_level::check(&directory)?;
-        cluster_id_file::check(&config, &directory)?;
+        cluster_id_file::check_cluster(&config, &directory)?;
         directory.check_store()?;
         let memory = Memory::of(&config);
         let options = EngineOptions {
@@ -108,7 +109,7 @@ async fn open_store(
             on_corruption,
             ..EngineOptions::default()
         };
-        let engine: SharedStore = Engine::open(&directory.store_path(), options)?;
+        let engine: SharedStore = Engine::open(directory.pin_store()?, options)?;
         copied_directory::discard_stale_peers(&config, &directory, &engine)?;
         anyhow::Ok((Arc::new(directory), engine))
     });

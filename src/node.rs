@@ -330,8 +330,8 @@ async fn start_packing(broker: Arc<Broker>) {
 /// Uses a detached thread, because slow DNS must delay neither the startup nor the shutdown.
 fn warn_of_deployment(config: Arc<Config>) -> std::io::Result<()> {
     let check = move || {
-        let volatile = deployment::volatile_data(&config.data).into_iter();
-        for warning in volatile.chain(deployment::unreachable_listeners(&config)) {
+        let misplaced = deployment::misplaced_files(&config).into_iter();
+        for warning in misplaced.chain(deployment::unreachable_listeners(&config)) {
             warn!("{warning}");
         }
     };

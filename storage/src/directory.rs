@@ -20,7 +20,7 @@ pub mod unusable_directory;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use drave_primitives::Unpoisoned;
 use uuid::Uuid;
@@ -49,6 +49,7 @@ const OUTDATED: &str = "\
 #[derive(Debug)]
 pub struct DataDirectory {
     pinned: Arc<PinnedDirectory>,
+    store: OnceLock<Arc<PinnedDirectory>>,
     /// A copy of the identity on disk. The lock is not held during disk writes.
     identity: Mutex<Identity>,
     generation: Mutex<GenerationState>,
@@ -106,6 +107,7 @@ impl DataDirectory {
             generation: Mutex::new(GenerationState::read(path)?),
             writing: Mutex::default(),
             pinned,
+            store: OnceLock::new(),
             _lock: lock,
         })
     }
@@ -115,9 +117,19 @@ impl DataDirectory {
         &self.pinned.path
     }
 
-    /// The path of the directory's store; see [`crate::Engine::open`].
+    /// The path of the directory's store.
     pub fn store_path(&self) -> PathBuf {
-        self.path().join(STORE)
+        (self.store.get()).map_or_else(|| self.path().join(STORE), |store| store.path.clone())
+    }
+
+    /// Creates and pins the store's directory. Returns the path for [`crate::Engine::open`].
+    pub fn pin_store(&self) -> Result<&Path, StorageError> {
+        let path = self.store_path();
+        let store = fs::create_dir_all(&path)
+            .and_then(|()| sync_directory(self.path()))
+            .and_then(|()| self.pinned.child(STORE))
+            .map_err(|error| inaccessible(&path, "opened", &error))?;
+        Ok(&self.store.get_or_init(|| store).path)
     }
 
     /// Rejects a directory that was part of a cluster and has lost its store. The broker would

@@ -186,9 +186,7 @@ impl Parts {
         let (db, families) = opening::open(&database, synced, options, &sizes, compacts)?;
         run_table::delete_leftovers(&database).map_err(io("deleting unfinished tables"))?;
         // The new directory entries must survive a power cut too.
-        for directory in [Some(path), path.parent()].into_iter().flatten() {
-            files::sync_directory(directory).map_err(io("syncing the store's directory"))?;
-        }
+        files::sync_directory(path).map_err(io("syncing the store's directory"))?;
         let open_max = options.open_files_max.map_or(usize::MAX, |max| max / 2);
         let recovered = recovery::recover(db, synced, || {
             let folder = path.join(JOURNAL);
@@ -272,7 +270,11 @@ impl Engine {
     /// Opens the store in `path`, and creates it if it does not exist.
     pub fn open(path: &Path, mut options: EngineOptions) -> Result<Arc<Engine>, StorageError> {
         let io = |operation| move |source: io::Error| StorageError::Io { operation, source };
-        fs::create_dir_all(path).map_err(io("creating the store's directory"))?;
+        if !path.exists() {
+            fs::create_dir_all(path)
+                .and_then(|()| files::sync_directory(&path.join("..")))
+                .map_err(io("creating the store's directory"))?;
+        }
         let device = Arc::new(FileSystem(path.to_owned()));
         let disk_bytes = match device.space().map_err(io("measuring disk space"))?.total {
             0 => UNKNOWN_DISK_BYTES,

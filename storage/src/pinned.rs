@@ -18,8 +18,8 @@ use drave_primitives::Unpoisoned;
 
 const PREFIX: &str = "/proc/self/fd/";
 
-/// All pinned directories, with the most recently opened one last. A broker has one, or two after a
-/// quarantine. The lock is not held during disk I/O.
+/// All pinned directories, with the most recently opened one last. A broker pins its data
+/// directory and its store. The lock is not held during disk I/O.
 static PINNED: Mutex<Vec<Arc<PinnedDirectory>>> = Mutex::new(Vec::new());
 
 /// An open directory.
@@ -32,6 +32,7 @@ pub struct PinnedDirectory {
     pub(crate) configured: PathBuf,
     /// A relative path would miss a mount over the working directory.
     absolute: PathBuf,
+    parent: Option<Arc<PinnedDirectory>>,
 }
 
 /// The path of a data directory has changed its target.
@@ -45,8 +46,22 @@ pub struct DirectoryReplaced(PathBuf);
 
 impl PinnedDirectory {
     pub(crate) fn open(configured: &Path) -> io::Result<Arc<PinnedDirectory>> {
+        PinnedDirectory::open_at(configured, configured, None)
+    }
+
+    /// Pins a subdirectory, which can be a mount point or a link too.
+    pub(crate) fn child(self: &Arc<Self>, name: &str) -> io::Result<Arc<PinnedDirectory>> {
+        let (at, configured) = (self.path.join(name), self.configured.join(name));
+        PinnedDirectory::open_at(&at, &configured, Some(self.clone()))
+    }
+
+    fn open_at(
+        at: &Path,
+        configured: &Path,
+        parent: Option<Arc<PinnedDirectory>>,
+    ) -> io::Result<Arc<PinnedDirectory>> {
         let mut options = File::options();
-        let file = (options.read(true).custom_flags(libc::O_DIRECTORY)).open(configured)?;
+        let file = (options.read(true).custom_flags(libc::O_DIRECTORY)).open(at)?;
         let mut path = PathBuf::from(format!("{PREFIX}{}", file.as_raw_fd()));
         if !leads_to(&path, &file).unwrap_or(false) {
             tracing::warn!(
@@ -63,6 +78,7 @@ impl PinnedDirectory {
             path,
             configured: configured.to_owned(),
             absolute: path::absolute(configured)?,
+            parent,
         }));
         let mut all = PINNED.lock().unpoisoned();
         all.retain(|it| !Arc::ptr_eq(it, &pinned));
@@ -73,6 +89,7 @@ impl PinnedDirectory {
     /// Fails if the configured path leads to another directory, or to none. Other errors, such as
     /// those of a failing disk, do not show a change. Blocks.
     pub fn check(&self) -> Result<(), DirectoryReplaced> {
+        self.parent.as_ref().map_or(Ok(()), |it| it.check())?;
         match leads_to(&self.absolute, &self.file).map_err(|error| error.kind()) {
             Ok(false) | Err(ErrorKind::NotFound | ErrorKind::NotADirectory) => {
                 Err(DirectoryReplaced(self.configured.clone()))

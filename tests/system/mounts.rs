@@ -257,3 +257,60 @@ fn the_directory_of_another_cluster_is_refused_until_the_id_file_is_deleted() {
     fs::remove_file(id_file(node)).unwrap();
     assert_has_order(&cluster.start_all());
 }
+
+#[test]
+fn a_broker_stops_if_only_its_store_is_replaced() {
+    let mut cluster = Cluster::start_with(1, FLAGS);
+    write_order(&cluster);
+    let (own, store) = (
+        cluster.dir().join("own"),
+        cluster.node(1).data().join("store"),
+    );
+    fs::rename(&store, &own).unwrap();
+    fs::create_dir(&store).unwrap();
+    assert_eq!(cluster.node_mut(1).wait().code(), Some(1));
+    assert!(log(cluster.node(1)).contains(&format!("{} {REPLACED}", store.display())));
+    fs::remove_dir(&store).expect("the new directory is still empty");
+    symlink(own, store).unwrap();
+    assert_has_order(&cluster.start_all());
+}
+
+/// A link to another file system stands for the mount, and needs no root.
+#[test]
+fn a_broker_refuses_whatever_lies_below_the_mount_point_of_its_disk() {
+    let (mut cluster, disk) = (packaged(1), tempfile::tempdir_in("/dev/shm").unwrap());
+    let node = cluster.node_mut(1);
+    let (data, hidden) = (node.data(), node.data().with_file_name("hidden"));
+    node.kill();
+    let (mut copy, before) = (Command::new("cp"), fs::read(id_file(node)).unwrap());
+    assert!(
+        copy.arg("-aT")
+            .args([&data, disk.path()])
+            .status()
+            .unwrap()
+            .success()
+    );
+    fs::rename(&data, &hidden).unwrap();
+    symlink(disk.path(), &data).unwrap();
+    node.start();
+    eventually("the new mount point", || {
+        fs::read(id_file(node)).ok().filter(|it| *it != before)
+    });
+    node.kill();
+
+    fs::remove_file(&data).unwrap();
+    for refusals in 1..=2 {
+        node.start();
+        assert_eq!(node.wait().code(), Some(1));
+        assert_eq!(
+            log(node).matches("nothing is mounted there").count(),
+            refusals
+        );
+        if refusals == 1 {
+            assert!(!data.exists());
+            fs::rename(&hidden, &data).unwrap();
+        }
+    }
+    fs::remove_file(id_file(node)).unwrap();
+    assert_has_order(&cluster.start_all());
+}

@@ -166,3 +166,15 @@ fn a_setting_in_two_spellings_is_reported() {
         );
     }
 }
+
+#[test]
+fn a_cluster_id_file_in_the_data_directory_or_in_a_missing_directory_is_reported() {
+    for (file, is_wrong) in [
+        ("/var/lib/id", true),
+        ("/missing/id", true),
+        ("/var/id", false),
+    ] {
+        let printed = check(&format!("data = '/var/lib'\ncluster.id.file = '{file}'"));
+        assert_eq!(printed.contains("cannot reveal"), is_wrong, "{printed}");
+    }
+}

@@ -54,7 +54,7 @@ async fn check(file: &Path) -> anyhow::Result<()> {
         .partition(is_inaccessible);
     local.extend(Kerberos::load(&config).await.err());
     local.extend(deployment::check_writable(&config.data).err());
-    (report.warnings).extend(deployment::volatile_data(&config.data));
+    (report.warnings).extend(deployment::misplaced_files(&config));
     let resolving = tokio::task::spawn_blocking(move || deployment::unreachable_listeners(&config));
     match tokio::time::timeout(RESOLVE_TIMEOUT, resolving).await {
         Ok(warnings) => report.warnings.extend(warnings?),

@@ -13,8 +13,22 @@ use rustix::fs::{Access, access, statfs};
 /// The file systems that keep their files in memory, by their type in statfs(2).
 const VOLATILE: [(u32, &str); 2] = [(0x0102_1994, "tmpfs"), (0x8584_58f6, "ramfs")];
 
+/// Warns of files that are in the wrong place.
+pub fn misplaced_files(config: &Config) -> Vec<String> {
+    let warnings = [volatile_data(&config.data), misplaced_id_file(config)];
+    warnings.into_iter().flatten().collect()
+}
+
+fn misplaced_id_file(config: &Config) -> Option<String> {
+    let file = std::path::absolute(config.cluster_id_file.as_ref()?).ok()?;
+    let is_with_data = file.starts_with(std::path::absolute(&config.data).ok()?);
+    let warning = "cluster.id.file cannot reveal a missing data disk: set it to a path in an \
+                   existing directory outside that disk";
+    (is_with_data || !file.parent()?.is_dir()).then(|| warning.to_owned())
+}
+
 /// Warns if a reboot would delete the data directory.
-pub fn volatile_data(data: &Path) -> Option<String> {
+fn volatile_data(data: &Path) -> Option<String> {
     let kind = statfs(nearest_existing(data)?).ok()?.f_type as u32;
     let (_, name) = VOLATILE.iter().find(|it| it.0 == kind)?;
     Some(format!(

@@ -108,7 +108,7 @@ fn open_any(config: &Config) -> anyhow::Result<(DataDirectory, SharedStore)> {
     let directory = DataDirectory::open_stopped(&config.data, config.node_id)?;
     crate::stored_level::check(&directory)?;
     directory.check_store()?;
-    let store = Engine::open(&directory.store_path(), EngineOptions::default())?;
+    let store = Engine::open(directory.pin_store()?, EngineOptions::default())?;
     Ok((directory, store))
 }
 

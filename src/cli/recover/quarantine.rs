@@ -37,7 +37,7 @@ fn is_only_survivor(config: &Config) -> Option<bool> {
         on_corruption: |_| {},
         ..EngineOptions::default()
     };
-    let store: SharedStore = Engine::open(&directory.store_path(), options).ok()?;
+    let store: SharedStore = Engine::open(directory.pin_store().ok()?, options).ok()?;
     let metadata = restoration::read(&store, METADATA_GROUP).ok()??;
     let voters = metadata.quorums.iter().flatten().map(|it| it.broker);
     Some(voters.eq([config.node_id]))
