@@ -55,12 +55,16 @@ def freeze(cluster: Cluster, load: Load) -> None:
 
 
 def no_disks(cluster: Cluster, load: Load) -> None:
-    """Boots all machines without their data disks, and mounts the disks under the running brokers."""
+    """Boots all machines without their data disks, and mounts the disks later."""
+    # Without its record, the last broker starts below the mount point. The others refuse to start.
+    *guarded, unguarded = cluster.machines
+    unguarded.ssh("sudo rm /var/lib/drave-cluster/id")
     # While fstab lists the disk, systemd does not start the broker without it, even with `nofail`.
     on_each(cluster.machines, lambda it: it.ssh("sudo truncate --size=0 /etc/fstab"))
     on_each(cluster.machines, lambda it: it.reboot(has_disk=False))
     acknowledged = len(load.acknowledged)
-    on_each(cluster.machines, lambda it: wait_for_log(it, "is the data disk mounted"))
+    on_each(guarded, lambda it: wait_for_log(it, "is the data disk mounted"))
+    wait_for_log(unguarded, "bootstrapping the cluster requires")
     on_each(cluster.machines, Machine.attach_disk)
     # Brokers that only logged the warning would form a cluster in this time.
     time.sleep(10)
@@ -68,11 +72,10 @@ def no_disks(cluster: Cluster, load: Load) -> None:
     expect(len(load.acknowledged) == acknowledged, "the brokers acknowledged records without their disks")
 
     def repair(machine: Machine) -> None:
-        expect("drave.service: Main process exited" not in machine.log(), f"the broker on {machine.name} did not wait for its cluster")
         mount_disk(machine)
         if machine is cluster.machines[0]:
             machine.ssh("sudo systemctl restart drave")
-        else:
+        elif machine is unguarded:
             wait_for_log(machine, "is no longer the directory that this broker opened")
             wait_for_log(machine, "drave.service: Main process exited, code=exited, status=1/")
 
