@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{env, io};
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use drave_broker::restart::restart_process;
 use drave_config::memory::Memory;
 use drave_config::{CORRUPTION_FOUND, Config, OnCorruption};
@@ -92,6 +92,11 @@ async fn open_store(
 ) -> anyhow::Result<Opened> {
     let opened = tokio::task::spawn_blocking(move || {
         cluster_id_file::check_mount(&config)?;
+        ensure!(
+            !config.data.is_symlink() || config.data.try_exists().unwrap_or(true),
+            "data directory {} is a link without a target: is the data disk mounted?",
+            config.data.display()
+        );
         let directory = DataDirectory::open_or_format(&config.data, config.node_id)?;
         stored_level::check(&directory)?;
         cluster_id_file::check_cluster(&config, &directory)?;

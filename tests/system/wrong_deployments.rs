@@ -128,7 +128,7 @@ fn data_on_tmpfs_is_reported_and_the_broker_starts() {
 #[test]
 fn an_unwritable_data_directory_is_reported() {
     let folder = tempfile::tempdir().unwrap();
-    let disk = folder.path().join("disk");
+    let disk = folder.path().join("store");
     fs::create_dir(&disk).unwrap();
     fs::set_permissions(&disk, fs::Permissions::from_mode(0o500)).unwrap();
     let file = folder.path().join("node.toml").display().to_string();
@@ -154,6 +154,25 @@ fn an_unwritable_data_directory_is_reported() {
         let started = unprivileged(&["server", "--config", file.as_str()]);
         assert_mentions(&fails(&started), &expected);
     }
+
+    // Only the store is not writable, as after `chown` without `-R`.
+    fs::write(&file, format!("data = {:?}", folder.path())).unwrap();
+    let checked = unprivileged(&["config", "check", file.as_str()]);
+    assert_mentions(&warnings(&checked), &["/store: Permission denied"]);
+}
+
+#[test]
+fn a_link_to_an_absent_disk_is_reported() {
+    let mut cluster = Cluster::prepared(1, &[]);
+    let link = cluster.dir().join("link");
+    std::os::unix::fs::symlink("absent", &link).unwrap();
+    let expected = ["is a link without a target", "mounted"];
+    assert_mentions(&check(&format!("data = {link:?}")), &expected);
+    let node = cluster.node_mut(1);
+    node.set_flag("data", link.to_str().unwrap());
+    node.start();
+    assert_eq!(node.wait().code(), Some(1));
+    assert_mentions(&fs::read_to_string(node.log()).unwrap(), &expected);
 }
 
 #[test]

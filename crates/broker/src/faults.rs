@@ -77,7 +77,8 @@ fn describe_link(here: u32, peer: u32, fault: LinkFault) -> String {
     let cannot_dial = |from: u32, to: u32| {
         format!(
             "broker {from} cannot connect to broker {to}, but the opposite direction works: check \
-             the firewall, and the peer address of broker {to}"
+             DNS, the firewall, and the peer address of broker {to}; the log of broker {from} names \
+             the step that fails"
         )
     };
     match fault {

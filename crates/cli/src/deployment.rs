@@ -24,7 +24,7 @@ fn misplaced_id_file(config: &Config) -> Option<String> {
     let is_with_data = file.starts_with(std::path::absolute(&config.data).ok()?);
     let warning = "cluster.id.file cannot reveal a missing data disk: set it to a path in an \
                    existing directory outside that disk";
-    (is_with_data || !file.parent()?.is_dir()).then(|| warning.to_owned())
+    (is_with_data || file.is_dir() || !file.parent()?.is_dir()).then(|| warning.to_owned())
 }
 
 /// Warns if a reboot would delete the data directory.
@@ -37,12 +37,21 @@ fn volatile_data(data: &Path) -> Option<String> {
     ))
 }
 
-/// Fails if this user can neither write nor create the data directory.
+/// Fails if this user can neither write nor create the data directory and its store.
 pub(crate) fn check_writable(data: &Path) -> anyhow::Result<()> {
+    check_directory(data)?;
+    check_directory(&data.join("store"))
+}
+
+fn check_directory(data: &Path) -> anyhow::Result<()> {
     let Some(existing) = nearest_existing(data) else {
         return Ok(());
     };
     let path = existing.display();
+    ensure!(
+        !matches!(existing.try_exists(), Ok(false)),
+        "data: {path} is a link without a target: check that the disk is mounted"
+    );
     ensure!(existing.is_dir(), "data: {path} is not a directory");
     access(existing.as_path(), Access::WRITE_OK | Access::EXEC_OK).map_err(|error| {
         anyhow!(
@@ -56,7 +65,9 @@ pub(crate) fn check_writable(data: &Path) -> anyhow::Result<()> {
 
 fn nearest_existing(path: &Path) -> Option<PathBuf> {
     let path = std::path::absolute(path).ok()?;
-    path.ancestors().find(|it| it.exists()).map(Path::to_owned)
+    path.ancestors()
+        .find(|it| it.symlink_metadata().is_ok())
+        .map(Path::to_owned)
 }
 
 /// Warns of listeners that other machines cannot reach. Blocks while it resolves host names.
