@@ -54,6 +54,17 @@ def freeze(cluster: Cluster, load: Load) -> None:
         cluster.wait_until("degraded")
 
 
+def unmount(cluster: Cluster, _: Load) -> None:
+    """Unmounts the disk of a running broker, which must stop."""
+    machine = cluster.machines[0]
+    expect("busy" in machine.ssh(f"sudo umount {DATA}", status=32), "the broker does not keep its disk mounted")
+    machine.ssh(f"sudo umount --lazy {DATA}")
+    wait_for_log(machine, "is no longer the directory that this broker opened")
+    wait_for_log(machine, "drave.service: Main process exited, code=exited, status=1/")
+    # systemd may have mounted the disk for the restart.
+    machine.ssh(f"sudo mount {DATA} || findmnt {DATA}")
+
+
 def no_disks(cluster: Cluster, load: Load) -> None:
     """Boots all machines without their data disks, and mounts the disks later."""
     # Without its record, the last broker starts below the mount point. The others refuse to start.
@@ -82,7 +93,7 @@ def no_disks(cluster: Cluster, load: Load) -> None:
     on_each(cluster.machines, repair)
 
 
-FAULTS = {it.__name__.replace("_", "-"): it for it in (reboot, cut_one, cut_all, freeze, no_disks)}
+FAULTS = {it.__name__.replace("_", "-"): it for it in (reboot, cut_one, cut_all, freeze, unmount, no_disks)}
 
 
 def survive(fault: str, cluster: Cluster, load: Load) -> None:
