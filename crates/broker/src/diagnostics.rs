@@ -14,14 +14,19 @@ use drave_base::limits::{REPORT_FILE_BYTES_MAX, REPORT_GROUPS_MAX};
 use drave_base::log_tail;
 use drave_base::version;
 use drave_config::SETTINGS;
+use drave_metadata::peer_calls;
 use drave_metadata::state::stored_image::groups;
 use drave_metadata::state::topic_configs::effective_config;
 use drave_protocol::report::Files;
+use futures_util::future::join_all;
+use tokio::time::Instant;
 
 use crate::broker::Broker;
+use crate::unreadable_tables::HasUnreadableTable;
 
 /// The duration for which threads are sampled.
 const WATCHED: Duration = Duration::from_secs(1);
+const ROUND_TRIP_SAMPLES: u32 = 5;
 
 /// Collects the files. Takes about 1 s, during which the threads are sampled.
 pub(crate) async fn of(broker: &Arc<Broker>) -> Files {
@@ -33,7 +38,7 @@ pub(crate) async fn of(broker: &Arc<Broker>) -> Files {
         busy_threads(&before, &threads())
     };
     let profile = tokio::task::spawn_blocking(|| profile::of(WATCHED));
-    let (busy, profile) = tokio::join!(busy, profile);
+    let (busy, profile, round_trips) = tokio::join!(busy, profile, round_trips(broker));
     let metrics = match broker.metrics_text.get() {
         Some(scrape) => scrape(broker.clone()).await,
         None => None,
@@ -46,6 +51,7 @@ pub(crate) async fn of(broker: &Arc<Broker>) -> Files {
         ("threads.txt", busy),
         ("profile.txt", profile.unwrap_or_default()),
         ("raft.txt", raft(broker)),
+        ("round-trips.txt", round_trips),
     ];
     files
         .map(|(name, text)| (name.to_owned(), end_of(text)))
@@ -85,6 +91,23 @@ fn raft(broker: &Broker) -> String {
         writeln!(text, "{name}: {status:?}").expect("writing to a String cannot fail");
     }
     text
+}
+
+/// One line for each peer that responds, with the shortest time of a request that it serves from
+/// memory.
+async fn round_trips(broker: &Broker) -> String {
+    let lines = broker.raft.peers().into_iter().map(|peer| async move {
+        let mut shortest = Duration::MAX;
+        for _ in 0..ROUND_TRIP_SAMPLES {
+            let sent = Instant::now();
+            let call = peer_calls::call(&broker.raft, peer.broker, &HasUnreadableTable, WATCHED);
+            call.await.ok()?;
+            shortest = shortest.min(sent.elapsed());
+        }
+        let ms = shortest.as_secs_f64() * 1e3;
+        Some(format!("{ms:.2} ms to broker {}\n", peer.broker))
+    });
+    join_all(lines).await.into_iter().flatten().collect()
 }
 
 /// The name and CPU time of each thread, in units of 10 ms.

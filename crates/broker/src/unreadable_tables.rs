@@ -38,7 +38,7 @@ const LAG_ENTRIES_MAX: u64 = 16;
 
 /// Queries whether a broker has an unreadable or corrupt table. Sent between brokers.
 #[derive(Serialize, Deserialize)]
-struct HasUnreadableTable;
+pub(crate) struct HasUnreadableTable;
 
 impl PeerRequest for HasUnreadableTable {
     type Response = bool;

@@ -26,7 +26,10 @@ use super::waits::Wait;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const REFRESH_PAUSE: Duration = Duration::from_millis(100);
 const OFFSET_OUT_OF_RANGE: i16 = 1;
+const NOT_LEADER_OR_FOLLOWER: i16 = 6;
 const KAFKA_STORAGE_ERROR: i16 = 56;
+/// The version of Fetch that the followers of both drave and Kafka serve without a rack.
+const FOLLOWER_VERSION: i16 = 11;
 
 /// Fetch settings.
 #[derive(Clone, Debug)]
@@ -41,6 +44,7 @@ pub struct ConsumerConfig {
     /// the last stable offset.
     pub read_committed: bool,
     /// Fetches all partitions from this broker, whether it is their leader or a follower (KIP-392).
+    /// NOT_LEADER_OR_FOLLOWER is then returned to the caller.
     pub only_from: Option<i32>,
 }
 
@@ -258,13 +262,18 @@ impl Shared {
                     for position in self.positions.lock().unpoisoned().values_mut() {
                         position.at_end &= position.leader != broker;
                     }
-                    if !error.is_retriable() {
+                    if !self.retries(&error) {
                         drop(queue.send(Err(error)).await);
                     }
                     return broker;
                 }
             }
         }
+    }
+
+    fn retries(&self, error: &ClientError) -> bool {
+        let is_refusal = error.code() == Some(NOT_LEADER_OR_FOLLOWER);
+        error.is_retriable() && !(is_refusal && self.config.only_from.is_some())
     }
 
     /// Queues batches, unless another task has already queued them. `Err`: the consumer was
@@ -329,8 +338,9 @@ impl Shared {
             .with_session_epoch(-1)
             .with_topics(vec![topic]);
         let connection = self.cluster.broker(broker).await?;
+        let version_max = self.config.only_from.map_or(i16::MAX, |_| FOLLOWER_VERSION);
         let response = connection
-            .call(&request, self.config.wait + REQUEST_TIMEOUT)
+            .call_up_to(&request, version_max, self.config.wait + REQUEST_TIMEOUT)
             .await?;
         check(
             response.error_code,
@@ -356,7 +366,7 @@ impl Shared {
                         .await?;
                     continue;
                 }
-                Err(error) if error.is_retriable() => {
+                Err(error) if self.retries(&error) => {
                     if error.code() == Some(KAFKA_STORAGE_ERROR) {
                         let begin = || self.cluster.waits().begin(error);
                         self.unreadable

@@ -35,6 +35,7 @@ broker-ID/
   log.txt            recent log lines
   metrics.txt        metrics: requests, partitions, storage, Raft
   raft.txt           replicas: leaders, voters, log positions
+  round-trips.txt    round trips to the other brokers
   threads.txt        CPU time by thread
   profile.txt        CPU time by function
 ";
@@ -96,7 +97,7 @@ pub(super) async fn write(
     Ok(missing)
 }
 
-async fn fetch_report(cluster: &Cluster, broker: &BrokerLine) -> anyhow::Result<Files> {
+pub(crate) async fn fetch_report(cluster: &Cluster, broker: &BrokerLine) -> anyhow::Result<Files> {
     let mut request = DescribeClusterRequest::default().with_endpoint_type(1);
     let fields = &mut request.unknown_tagged_fields;
     fields.insert(report::TAG, report::request_payload());

@@ -6,7 +6,7 @@
 
 mod advice;
 mod anonymize;
-mod bundle;
+pub(crate) mod bundle;
 mod exposure;
 mod hosts;
 mod mirrors;
