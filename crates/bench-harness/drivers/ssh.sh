@@ -11,7 +11,7 @@ done
 script() {
   echo "verb='$verb' name='${DRIVER_NAME:-}' port='${DRIVER_PORT:-0}' peers='${DRIVER_PEERS:-}'"
   echo "seconds='${DRIVER_SECONDS:-120}' benchmark_boot='$(cat /proc/sys/kernel/random/boot_id)'"
-  cat <<'END'
+  cat <<'REMOTE'
 set -eu
 unit=${name:-drave}
 fail() { echo "$*" >&2; exit 1; }
@@ -100,7 +100,7 @@ isolate) systemctl set-property --runtime "$unit" "IPAddressDeny=$({ peer_addres
 reset) arm 1 'echo b >/proc/sysrq-trigger' ;;
 *) sh -ec "$repair"; disarm ;;
 esac
-END
+REMOTE
 }
 
 # A repair waits for a machine that is unreachable, for which ssh exits with status 255.
