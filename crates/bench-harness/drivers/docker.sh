@@ -25,7 +25,7 @@ find_containers() {
   running=$("$engine" ps --quiet) || fail "cannot list the containers: check your access to $engine"
   # shellcheck disable=SC2086 # a list of ids
   [ -z "$running" ] || "$engine" container inspect --format '{{$id := .ID}}{{range .NetworkSettings.Networks}}
-    {{$id}} own {{.IPAddress}} {{.GlobalIPv6Address}}{{end}}{{range .NetworkSettings.Ports}}{{range .}}
+    {{$id}} own {{.IPAddress}} {{.GlobalIPv6Address}}{{end}}{{range $bindings := .NetworkSettings.Ports}}{{range $bindings}}
     {{$id}} {{.HostPort}} {{.HostIP}}{{end}}{{end}}' $running |
     TARGETS=$(resolve "$host") MACHINE=$machine awk -v here="$here" '
       BEGIN { split(ENVIRON["TARGETS"], targets); split(ENVIRON["MACHINE"], list); for (i in list) machine[list[i]] }
