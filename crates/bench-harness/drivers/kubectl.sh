@@ -64,15 +64,15 @@ check() {
     "isolate: a NetworkPolicy does not reliably interrupt open connections" "reset: a pod shares the page cache of its node"
 }
 
-# Kubernetes restarts the broker, but the delay doubles with each kill. A new pod has no delay.
+# Kubernetes restarts a killed broker at once, but delays later restarts by 10 to 300 s
+# (CrashLoopBackOff). Replacing the pod ends the delay.
 start() {
   deadline=$(($(date +%s) + 280))
   while [ "$(date +%s)" -lt "$deadline" ]; do
-    case $(get '{{if .metadata.deletionTimestamp}}gone{{else}}{{range .status.containerStatuses}}{{.state}}{{end}}{{end}}' || echo gone) in
-      *gone) ;;
-      *CrashLoopBackOff* | *terminated:*) if delete; then state=keep:${state#*:}; fi ;;
-      *running:*) if inside '[ -n "$pid" ]'; then return; fi ;;
-    esac
+    status=$(get '{{if .metadata.deletionTimestamp}}gone{{else}}{{range .status.containerStatuses}}
+      {{- if and .restartCount (not .state.running)}}delayed{{end}}{{end}}{{end}}') || status=gone
+    if [ "$status" != gone ] && inside '[ -n "$pid" ]'; then return; fi
+    case $status in delayed*) if delete; then state=keep:${state#*:}; fi ;; esac
     sleep 1
   done
   fail "the broker in pod $name did not start: see kubectl describe pod"
