@@ -211,7 +211,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Acl(command) => client(acl::run(command)),
         Command::Cert(command) => cert::run(command),
         Command::Producers(args) => client(producers::run(args)),
-        Command::Bench(command) => bench::run(command),
+        Command::Bench(command) => return bench::run(command),
         Command::Version => output::print_line(Cli::command().render_version().trim_end()),
         Command::Completion { shell } => {
             let mut script = Vec::new();

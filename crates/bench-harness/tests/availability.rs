@@ -63,6 +63,7 @@ fn fault(history: &mut History, from_ms: u64, until_ms: u64) {
         name: format!("kill at {from_ms} ms"),
         from_us: from_ms * MS,
         until_us: until_ms * MS,
+        ..Fault::default()
     });
 }
 
@@ -384,7 +385,7 @@ proptest! {
         for (from_us, length_us) in faults {
             let from_us = from_us >> scale;
             let name = "fault".to_owned();
-            history.faults.push(Fault { name, from_us, until_us: from_us + length_us });
+            history.faults.push(Fault { name, from_us, until_us: from_us + length_us, ..Fault::default() });
         }
         let availability = measured(&history);
         let acknowledged: u64 = availability.partitions.iter().map(|it| it.acknowledged).sum();

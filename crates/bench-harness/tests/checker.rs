@@ -110,6 +110,7 @@ fn a_failed_record_may_or_may_not_be_in_the_log() {
         let expected = Verdict {
             violations: Vec::new(),
             tolerated: Vec::new(),
+            inconclusive: Vec::new(),
             bounds: Vec::new(),
             counts: Counts {
                 sent: 4,

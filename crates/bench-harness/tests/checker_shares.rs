@@ -169,6 +169,7 @@ fn a_lost_fetch_cannot_count_as_a_much_later_delivery() {
         name: "a cut".to_owned(),
         from_us: 5_000,
         until_us: 9_000_000,
+        ..Fault::default()
     });
     assert_found(&history, &[]);
 }

@@ -40,6 +40,8 @@ struct ConnectArgs {
 #[derive(Clone)]
 pub struct Connect {
     bootstrap: String,
+    /// Whether `--bootstrap` is on the command line.
+    pub(crate) has_bootstrap_flag: bool,
     security: Security,
     /// Shared by all clients of the command.
     pinned_id: PinnedId,
@@ -65,6 +67,7 @@ impl FromArgMatches for Connect {
         Ok(Connect {
             bootstrap: bootstrap.unwrap_or(args.bootstrap),
             security: security.or(args.command_config).unwrap_or_default(),
+            has_bootstrap_flag: matches.value_source("bootstrap") == Some(ValueSource::CommandLine),
             pinned_id: PinnedId::default(),
             timeout: args.timeout,
         })
@@ -95,6 +98,10 @@ pub(crate) fn seconds(text: &str) -> Result<Duration, String> {
 }
 
 impl Connect {
+    pub(crate) fn bootstrap(&self) -> &str {
+        &self.bootstrap
+    }
+
     pub(crate) fn cluster(&self) -> Cluster {
         // The command must time out before the client does, because only the command's error
         // reports what it was waiting for. The client stops up to one pause before its timeout.

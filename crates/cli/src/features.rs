@@ -10,15 +10,15 @@ use serde::Serialize;
 use super::output::{OutputArgs, print_list};
 
 #[derive(Default, Serialize)]
-struct Feature {
-    name: String,
+pub(crate) struct Feature {
+    pub(crate) name: String,
     /// Levels that the responding broker supports.
     supported: Option<(i16, i16)>,
     /// Level of the cluster; `None` if the feature is not in use.
-    level: Option<i16>,
+    pub(crate) level: Option<i16>,
 }
 
-pub(crate) async fn run(cluster: &Cluster, output: OutputArgs) -> anyhow::Result<()> {
+pub(crate) async fn of(cluster: &Cluster) -> anyhow::Result<Vec<Feature>> {
     let request = ApiVersionsRequest::default()
         .with_client_software_name(StrBytes::from_static_str("drave"))
         .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
@@ -33,10 +33,14 @@ pub(crate) async fn run(cluster: &Cluster, output: OutputArgs) -> anyhow::Result
         let feature = features.entry(known.name.to_string()).or_default();
         feature.level = Some(known.max_version_level);
     }
-    let lines: Vec<Feature> = features
+    Ok(features
         .into_iter()
         .map(|(name, feature)| Feature { name, ..feature })
-        .collect();
+        .collect())
+}
+
+pub(crate) async fn run(cluster: &Cluster, output: OutputArgs) -> anyhow::Result<()> {
+    let lines = of(cluster).await?;
     print_list(output, &lines, &["FEATURE", "SUPPORTED", "LEVEL"], |line| {
         let supported = line.supported.map(|(min, max)| format!("{min}-{max}"));
         let level = line.level.map(|level| level.to_string());

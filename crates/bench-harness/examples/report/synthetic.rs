@@ -55,6 +55,7 @@ pub(crate) fn report() -> Report {
         scenarios: plans.iter().map(scenario).collect(),
     };
     Report {
+        result: drave_bench::report::RunResult::Violated,
         version: FORMAT_VERSION,
         title: "Durability of drave and Kafka".to_owned(),
         started: "2026-11-23 06:10:00 UTC".to_owned(),
@@ -199,6 +200,7 @@ fn scenario(plan: &Plan) -> ScenarioReport {
         Some(_) => (Verdict::default(), Availability::default()),
     };
     ScenarioReport {
+        unread_replicas: Vec::new(),
         name: plan.name.to_owned(),
         description: plan.description.to_owned(),
         verdict,
@@ -382,6 +384,7 @@ impl SyntheticFault {
             name: self.name.to_owned(),
             from_us: self.at_us,
             until_us: self.at_us + self.duration_us,
+            ..Fault::default()
         }
     }
 }

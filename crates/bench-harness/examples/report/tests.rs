@@ -327,6 +327,7 @@ fn empty_and_extreme_reports_render_valid_pages() {
             name: format!("fault {number}"),
             from_us: number * 60_000,
             until_us: u64::MAX,
+            ..Fault::default()
         })
         .collect();
     scenario.availability.faults = (scenario.faults.iter())

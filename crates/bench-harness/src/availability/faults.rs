@@ -11,6 +11,9 @@ pub const INTERRUPTION_US_MIN: u64 = 100_000;
 /// An interruption lasts longer than this many times the mean time between acknowledgements.
 pub const INTERRUPTION_PACES: u64 = 5;
 
+/// A shorter outage is noise if the fault did not hit the partition's leader.
+const BYSTANDER_US_MIN: u64 = 1_000_000;
+
 /// Gaps that begin within this time after a fault are attributed to it.
 pub const AFTERMATH_US: u64 = 1_000_000;
 
@@ -74,7 +77,8 @@ fn partition_impact(
     // `max_by_key` returns the last maximum, so iterate in reverse to get the first.
     let gap = *open.iter().rev().max_by_key(|gap| outage_us(gap))?;
     let outage_us = outage_us(&gap);
-    let interrupted = outage_us > interruption_us;
+    let interrupted = outage_us > interruption_us
+        && (fault.hit_leader_of(partition) || outage_us > BYSTANDER_US_MIN);
     let recovered = if interrupted { gap } else { gaps[first] };
     Some(PartitionImpact {
         partition,

@@ -13,6 +13,7 @@
 //! outage exceeds both [`INTERRUPTION_US_MIN`] and [`INTERRUPTION_PACES`] times the mean interval
 //! between acknowledgements before the first fault. Otherwise, the recovery is the time to the
 //! first acknowledgement after the start of the fault. Overlapping faults share their gaps.
+//! A partition whose leader was no victim is interrupted only by an outage of over a second.
 //!
 //! Sorting the acknowledgements dominates the run time. Memory use is about 40 bytes per
 //! acknowledgement.

@@ -100,7 +100,7 @@ mod visibility;
 
 use std::collections::{HashMap, HashSet};
 
-use crate::history::{Ending, History, Outcome, Write};
+use crate::history::{Ending, Explains, History, Outcome, Write};
 use crate::operation::OperationResult;
 use crate::record::RecordId;
 use index::{Index, SentRecord, describe_record};
@@ -150,10 +150,19 @@ pub fn check_history(history: &History) -> Verdict {
     case.report_corrupted();
     case.check_operations();
     let counts = case.counts();
-    Verdict {
+    let mut verdict = Verdict {
         bounds: case.check_bounds(),
         ..case.findings.verdict(counts)
+    };
+    for doubt in &history.doubts {
+        verdict.violations.retain(|it| match it.kind {
+            FindingKind::ReadableTooLate => doubt.explains == Explains::Nothing,
+            FindingKind::Unreadable => doubt.explains != Explains::FailedReads,
+            _ => true,
+        });
+        verdict.inconclusive.push(doubt.reason.clone());
     }
+    verdict
 }
 
 /// The checker's state for one history.

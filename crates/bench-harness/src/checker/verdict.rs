@@ -17,6 +17,9 @@ pub struct Verdict {
     pub violations: Vec<Finding>,
     /// Anomalies that violate no guarantee.
     pub tolerated: Vec<Finding>,
+    /// Reasons why the absence of violations proves too little.
+    #[serde(default)]
+    pub inconclusive: Vec<String>,
     /// The measurement for each availability bound, whether exceeded or not.
     #[serde(default)]
     pub bounds: Vec<Timing>,
@@ -128,8 +131,8 @@ impl Findings {
         Verdict {
             violations: findings(violations),
             tolerated: findings(tolerated),
-            bounds: Vec::new(),
             counts,
+            ..Verdict::default()
         }
     }
 }

@@ -156,9 +156,9 @@ fn is_unknown(code: i16) -> bool {
         || code == ResponseError::UnknownTopicId.code()
 }
 
-/// Deletes the topics that still exist.
+/// Deletes a scenario's topic, and those of its admin clients.
 pub(super) async fn remove(cluster: &Cluster, topic: &str) -> Result<(), ClientError> {
-    let request = deletion(&names(topic));
+    let request = deletion(&[names(topic), vec![topic.to_owned()]].concat());
     let attempt = || async {
         let answer = cluster.call(&request).await?;
         for gone in answer.responses {

@@ -28,7 +28,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Broker processes of one scenario. Dropping this kills them.
 #[derive(Debug)]
 pub(super) struct Brokers {
-    implementation: Implementation,
+    pub(super) implementation: Implementation,
     configs: Vec<BrokerConfig>,
     children: Vec<Option<Child>>,
     _ports: Ports,

@@ -8,7 +8,7 @@ use drave_client::{ClientError, Cluster, Producer, ProducerConfig};
 use futures_util::future::try_join_all;
 use tokio::task::JoinSet;
 
-use super::consumers::read_back;
+use super::final_reads::read_once;
 use crate::record::{self, RecordId};
 
 pub(super) const TOPIC: &str = "bulk";
@@ -74,7 +74,7 @@ pub(super) async fn fill(cluster: &Cluster, records: u64) -> anyhow::Result<()> 
 /// Fails unless each partition has exactly the records that [`fill`] wrote.
 pub(super) async fn verify(cluster: &Cluster, partitions: u32, records: u64) -> anyhow::Result<()> {
     let ends = vec![records as i64; partitions as usize];
-    for read in read_back(cluster, TOPIC, "the leader", None, &ends).await {
+    for read in read_once(cluster, TOPIC, "the leader", None, &ends).await {
         let partition = read.partition as usize;
         let seen = (read.seen).map_err(|why| anyhow!("cannot read {TOPIC}-{partition}: {why}"))?;
         let written = (0..records).map(|at| (at as i64, Ok(record_id(partition, at))));

@@ -2,9 +2,10 @@
 //! committed offsets. They start and stop together.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::history::{Compaction, History, LiveRead, Shares};
+use crate::history::{Compaction, Doubt, Explains, History, LiveRead, Shares};
 use crate::operation::Operation;
 use anyhow::{Context, ensure};
 use tokio::sync::watch;
@@ -15,7 +16,7 @@ use super::operation_client::OperationClient;
 use super::producers::{self, Counters, ProducerHistory, ProducerTask};
 use super::share_consumers::{self, ShareConsumerTask, ShareGroup};
 use super::{admins, committers, consumers, transactions, transformers};
-use drave_client::{Cluster, delete_group};
+use drave_client::Cluster;
 
 /// Clients that create and delete topics.
 const ADMINS: u32 = 2;
@@ -24,6 +25,12 @@ const COMMITTERS: u32 = 3;
 /// Replication factor of the created topics: less than the number of brokers, so that topics
 /// can be created while one is down.
 const REPLICAS_MAX: usize = 2;
+/// Configs of a topic that keeps all records of a scenario, whatever the cluster's defaults are.
+const RETAINED: [(&str, &str); 3] = [
+    ("cleanup.policy", "delete"),
+    ("retention.ms", "604800000"),
+    ("retention.bytes", "-1"),
+];
 /// Configs of a topic that is compacted as soon as it has new records.
 const COMPACTED: [(&str, &str); 4] = [
     ("cleanup.policy", "compact"),
@@ -129,7 +136,11 @@ impl Load {
     }
 
     pub(super) fn topic_configs(&self) -> &'static [(&'static str, &'static str)] {
-        if self.compacted { &COMPACTED } else { &[] }
+        if self.compacted {
+            &COMPACTED
+        } else {
+            &RETAINED
+        }
     }
 
     /// An empty history.
@@ -292,16 +303,20 @@ impl Clients {
         }
     }
 
-    /// Stops the producers, then the consumers, and adds their records to the history. Adds a
-    /// note for the report if topics or groups can't be deleted.
+    /// Makes the producers send no new records.
+    pub(super) fn stop_producing(&self) {
+        self.stop_producers.send_replace(true);
+    }
+
+    /// Waits for the stopped producers, stops the consumers, and adds their records to the history.
+    /// The consumers first get time to finish if the scenario `is_complete`.
     pub(super) async fn stop(
         mut self,
         clock: Clock,
+        is_complete: bool,
         history: &mut History,
         notes: &mut Vec<String>,
     ) -> anyhow::Result<()> {
-        self.stop_producers.send_replace(true);
-        history.stopped_us = clock.now_us();
         while let Some(ended) = self.producers.join_next().await {
             let produced = ended.context("a producer task failed")?;
             history.producers.extend(produced.kinds);
@@ -332,22 +347,20 @@ impl Clients {
         history
             .operations
             .sort_by_key(|operation| (operation.called_us, operation.client));
-        if let Err(error) = admins::remove(&self.admin, &self.topic).await {
-            notes.push(format!(
-                "topics of the benchmark could not be deleted: {error}"
-            ));
-        }
-        if let Err(error) = committers::remove(&self.admin, &self.topic).await {
-            notes.push(format!(
-                "groups of the benchmark could not be deleted: {error}"
-            ));
-        }
-        if !self.consumers.is_empty() {
+        if is_complete && !self.consumers.is_empty() {
             consumers::wait_read(&self.admin, &self.topic, &self.counters).await;
         }
         history.read_until_us = clock.now_us();
         let group = self.share_group;
-        group.wait_settled(&self.counters, clock).await;
+        history.shares.had_time = is_complete && group.wait_settled(&self.counters, clock).await;
+        if is_complete && !history.shares.had_time {
+            let reason = "the share consumers still had a backlog; lower --rate";
+            history.doubts.push(Doubt::new(reason, Explains::Nothing));
+        }
+        if self.counters.had_backlog.load(Ordering::Relaxed) {
+            let reason = "the consumers were slower than the producers; lower --rate";
+            (history.doubts).push(Doubt::new(reason, Explains::LateReads));
+        }
         self.stop_consumers.send_replace(true);
         while let Some(ended) = self.consumers.join_next().await {
             history
@@ -364,10 +377,6 @@ impl Clients {
         }
         history.shares.sort();
         history.shares.deliveries_max = group.deliveries_max;
-        let group_id = share_consumers::group(&self.topic);
-        if let Err(error) = delete_group(&self.admin, &group_id, committers::REMOVE_TIMEOUT).await {
-            notes.push(format!("group {group_id} could not be deleted: {error}"));
-        }
         Ok(())
     }
 }

@@ -15,8 +15,7 @@ use kafka_protocol::messages::{
 use rand::RngExt;
 
 use super::operation_client::{OperationClient, RESPONSE_TIMEOUT, missing_result};
-use super::transformers;
-use drave_client::{ClientError, Cluster, Connection, check, delete_group, str_bytes, topic_name};
+use drave_client::{ClientError, Cluster, Connection, check, str_bytes, topic_name};
 
 /// Number of groups that clients contend for.
 const GROUPS: usize = 2;
@@ -29,11 +28,9 @@ const OPERATIONS_PER_SEARCH: u32 = 8;
 const CLIENTS_MAX: i64 = 1_000;
 /// Time limit for creating the coordinators, which some clusters do on first use.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(60);
-/// Time limit for deleting the groups after the scenario.
-pub(super) const REMOVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Group ids, derived from the topic.
-fn groups(topic: &str) -> Vec<String> {
+pub(super) fn groups(topic: &str) -> Vec<String> {
     (1..=GROUPS)
         .map(|n| format!("{topic}-readers-{n}"))
         .collect()
@@ -160,17 +157,6 @@ pub(super) async fn prepare(cluster: &Cluster, topic: &str) -> Result<(), Client
     for group in groups(topic) {
         let attempt = || async { cluster.coordinator(&group).await.map(drop) };
         cluster.retry(COORDINATOR_TIMEOUT, attempt).await?;
-    }
-    Ok(())
-}
-
-/// Deletes the groups, including the group of the transformers.
-pub(super) async fn remove(cluster: &Cluster, topic: &str) -> Result<(), ClientError> {
-    for group in groups(topic)
-        .into_iter()
-        .chain([transformers::group(topic)])
-    {
-        delete_group(cluster, &group, REMOVE_TIMEOUT).await?;
     }
     Ok(())
 }

@@ -109,12 +109,6 @@ impl Implementation {
         }
     }
 
-    /// Whether consumers can read from followers (KIP-392), so that each replica can be read
-    /// directly.
-    pub(super) fn followers_serve(&self) -> bool {
-        matches!(self, Implementation::Kafka { .. })
-    }
-
     /// Whether the brokers can accept records over HTTP, which older versions of drave cannot.
     pub(super) fn has_rest(&self) -> bool {
         let Implementation::Drave { program } = self else {

@@ -40,7 +40,7 @@ const FETCH: ShareFetchConfig = ShareFetchConfig {
     bytes_max: 1 << 20,
     records_max: 20,
 };
-/// Time limit for the group to settle all records after the last fault.
+/// Time limit for the group to settle its next record after the last fault.
 const SETTLED_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The producer and the workers of the queue.
@@ -107,17 +107,12 @@ impl JobQueue {
         if let Some(ended) = self.tasks.join_next().await {
             ended??;
         }
-        let deadline = Instant::now() + SETTLED_TIMEOUT;
-        let is_settled = || {
-            shared
-                .history
-                .lock()
-                .unpoisoned()
-                .unsettled()
-                .next()
-                .is_none()
-        };
-        while !is_settled() && Instant::now() < deadline {
+        let (mut fewest, mut progressed) = (usize::MAX, Instant::now());
+        while fewest > 0 && progressed.elapsed() < SETTLED_TIMEOUT {
+            let unsettled = shared.history.lock().unpoisoned().unsettled().count();
+            if unsettled < fewest {
+                (fewest, progressed) = (unsettled, Instant::now());
+            }
             sleep(PAUSE).await;
         }
         shared.is_working.store(false, Ordering::Relaxed);

@@ -1,9 +1,9 @@
 //! The durability benchmark, `drave bench durability`. It puts load on a cluster, injects and
 //! repairs faults, and reads all data back. [`crate::checker`] then verifies the recorded history.
 //!
-//! Each [`Scenario`] runs on a new cluster of drave or Apache Kafka processes (`brokers`), with
-//! simulated networks, disks and clocks where the scenario needs them. [`ExistingCluster`] tests a
-//! running cluster into which the user injects faults. [`Ageing`] has its own load and checker.
+//! Each [`Scenario`] injects its faults through a `driver`, and the `observer` confirms them. The
+//! cluster is a [`Deployment`], or consists of new drave or Apache Kafka processes (`brokers`) with
+//! simulated networks, disks and clocks. [`Ageing`] has its own load and checker.
 //!
 //! The clients record what they write and read: `producers`, `transactions`,
 //! `transformers` (consume-transform-produce), `share_consumers` and `consumers`. `admins` contend
@@ -18,10 +18,14 @@ mod clients;
 mod clock;
 mod committers;
 mod consumers;
-mod existing_cluster;
+mod deployment;
+mod driver;
+mod final_reads;
+mod flipped_bits;
 mod implementation;
 mod job_queue;
 pub mod memory;
+mod observer;
 mod operation_client;
 mod ports;
 mod producers;
@@ -33,13 +37,14 @@ mod testbed;
 mod topics;
 mod transactions;
 mod transformers;
+mod verb;
 mod wall_clock;
 
 pub use ageing::Ageing;
 pub use chaos::{Application, Chaos, ChaosOutcome};
 pub use clients::Load;
-pub use existing_cluster::ExistingCluster;
+pub use deployment::{Deployment, Faults, HealthCheck, Program, shell_word};
 pub use implementation::Implementation;
 pub use progress::Progress;
-pub use runner::{Runner, ScenarioOutcome};
+pub use runner::{LocalCluster, Runner, ScenarioOutcome};
 pub use scenario::Scenario;

@@ -3,7 +3,7 @@
 pub(super) mod http;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -41,8 +41,12 @@ pub(super) struct Counters {
     pub(super) worst_gap_us: AtomicU64,
     /// Highest offset that a consumer has reached in each partition.
     pub(super) read_to: Vec<AtomicI64>,
-    /// When a share consumer last received records or failed to fetch, in microseconds.
+    /// When a share consumer last had records or could not fetch, in microseconds.
     pub(super) last_shared_us: AtomicU64,
+    /// When a share consumer last received records, in microseconds.
+    pub(super) last_delivery_us: AtomicU64,
+    /// Whether a consumer was far behind the readable records, although it kept receiving some.
+    pub(super) had_backlog: AtomicBool,
     pub(super) http_requests: Mutex<Requests>,
     next_producer: AtomicU32,
     pub(super) next_transaction: AtomicU32,
@@ -56,6 +60,8 @@ impl Counters {
             worst_gap_us: AtomicU64::new(0),
             read_to: (0..partitions).map(|_| AtomicI64::new(0)).collect(),
             last_shared_us: AtomicU64::new(0),
+            last_delivery_us: AtomicU64::new(0),
+            had_backlog: AtomicBool::new(false),
             http_requests: Mutex::default(),
             next_producer: AtomicU32::new(0),
             next_transaction: AtomicU32::new(0),

@@ -1,8 +1,9 @@
 //! Progress display of the durability benchmark.
 
+use std::io::Write;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
 
@@ -11,9 +12,11 @@ use crate::poison::Unpoisoned;
 
 /// Time between updates.
 const TICK: Duration = Duration::from_millis(250);
+/// Time between two messages about one wait.
+const REMINDER: Duration = Duration::from_secs(15);
 
 /// A status line: scenario, current fault, rate, longest gap. If standard error is not a
-/// terminal, only results are printed.
+/// terminal, each step is printed on its own line.
 pub struct Progress {
     bar: ProgressBar,
     now: Arc<Mutex<Now>>,
@@ -24,6 +27,8 @@ struct Now {
     scenario: String,
     fault: String,
     counters: Option<Arc<Counters>>,
+    /// When the current wait began, or was last reported.
+    waiting_since: Option<Instant>,
 }
 
 impl Progress {
@@ -54,24 +59,44 @@ impl Progress {
     pub(super) fn scenario(&self, name: &str, counters: &Arc<Counters>) {
         *self.now.lock().unpoisoned() = Now {
             scenario: name.to_owned(),
-            fault: String::new(),
             counters: Some(counters.clone()),
+            ..Now::default()
         };
+        if self.bar.is_hidden() {
+            let (done, all) = (self.bar.position(), self.bar.length().unwrap_or(0));
+            self.print(&format!("[{}/{all}] {name}", done + 1));
+        }
     }
 
     /// Shows the current fault; an empty name means no fault.
     pub(super) fn fault(&self, name: &str) {
-        self.now.lock().unpoisoned().fault = name.to_owned();
+        let mut now = self.now.lock().unpoisoned();
+        (now.fault, now.waiting_since) = (name.to_owned(), None);
+        if self.bar.is_hidden() && !name.is_empty() {
+            self.print(&format!("  {name}"));
+        }
+    }
+
+    /// Prints the reason for a long wait at intervals.
+    pub(super) fn waiting(&self, reason: &str) {
+        let since = &mut self.now.lock().unpoisoned().waiting_since;
+        if since.get_or_insert_with(Instant::now).elapsed() > REMINDER {
+            *since = None;
+            self.print(&format!("  waiting for a healthy cluster: {reason}"));
+        }
+    }
+
+    /// Prints a line above the status line. A closed terminal must not prevent a repair.
+    pub fn print(&self, line: &str) {
+        let line = line.replace(char::is_control, " ");
+        self.bar
+            .suspend(|| writeln!(std::io::stderr(), "{line}").ok());
     }
 
     /// Ends a scenario and prints its result.
     pub fn done(&self, line: &str) {
         self.bar.inc(1);
-        if self.bar.is_hidden() {
-            eprintln!("{line}");
-        } else {
-            self.bar.println(line);
-        }
+        self.print(line);
     }
 
     /// Removes the line.

@@ -1,12 +1,11 @@
-//! Runs one scenario, from an empty cluster to the recorded history.
+//! Runs one scenario, from a new topic to the recorded history.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::disk::{NamesPolicy, Options, Torn};
-use crate::history::{self, History};
-use anyhow::{Context, ensure};
+use anyhow::Context;
+use drave_client::{Cluster, ProducerConfig};
 use futures_util::future::LocalBoxFuture;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -16,42 +15,49 @@ use super::ageing::Ageing;
 use super::brokers::{BROKERS, Brokers, FaultInjection};
 use super::clients::{Clients, Load};
 use super::clock::Clock;
-use super::committers;
-use super::consumers::{read_back, read_back_settled};
+use super::deployment::Deployment;
+use super::driver::Driver;
 use super::implementation::Implementation;
 use super::job_queue::JobQueue;
-use super::memory;
 use super::producers::Counters;
 use super::progress::Progress;
 use super::scenario::Scenario;
 use super::share_consumers::ShareGroup;
 use super::testbed::Testbed;
 use super::topics::create_topic;
+use super::{admins, committers, final_reads, memory};
 use crate::checker::Verdict;
+use crate::disk::{NamesPolicy, Options, Torn};
+use crate::history::{Bound, History};
 use crate::load::{self, ProduceLoad};
 use crate::poison::Unpoisoned;
-use drave_client::{Cluster, ProducerConfig};
 
 /// Time without faults before the first fault and after the last.
 pub(super) const TIME_WITHOUT_FAULTS: Duration = Duration::from_secs(3);
 const TOPIC: &str = "durability";
 const WARM_UP_TOPIC: &str = "warm-up";
 
-/// Runs scenarios on new clusters of one implementation.
+/// Runs scenarios.
 pub struct Runner {
-    /// The broker implementation to start.
-    pub implementation: Implementation,
     /// Load during each scenario.
     pub load: Load,
     /// How often a scenario repeats its fault.
     pub rounds: u32,
     /// Seed for the choice and timing of faults.
     pub seed: u64,
+    /// A longer time without acknowledgements in a partition is a violation, except in `ageing`.
+    pub outage_max: Option<Duration>,
+}
+
+/// The cluster that is started on this machine for each scenario.
+pub struct LocalCluster {
+    /// The broker implementation to start.
+    pub implementation: Implementation,
     /// The effect of a power cut on unsynced bytes.
     pub torn: Torn,
     /// The effect of a power cut on unsynced directory entries.
     pub names: NamesPolicy,
-    /// Size of the `ageing` scenario, which ignores `load` and `rounds`.
+    /// Size of the `ageing` scenario, which ignores the runner's load and rounds.
     pub ageing: Ageing,
 }
 
@@ -70,24 +76,61 @@ pub struct ScenarioOutcome {
 
 impl Runner {
     /// Runs a scenario on a new cluster below `folder`. Fails if the cluster can't be started.
-    pub fn run<'a>(
+    pub fn run_local<'a>(
         &'a self,
         scenario: Scenario,
+        local: &'a LocalCluster,
         folder: &'a Path,
         progress: &'a Progress,
     ) -> LocalBoxFuture<'a, anyhow::Result<ScenarioOutcome>> {
-        Box::pin(self.run_scenario(scenario, folder, progress))
+        Box::pin(async move {
+            let folder = folder.join(scenario.name());
+            let seed = self.seed ^ scenario as u64;
+            let (torn, names) = (local.torn, local.names);
+            let mut fault_injection = scenario.fault_injection(Options { seed, torn, names });
+            if scenario == Scenario::Ageing {
+                return (self.run_ageing(local, fault_injection, seed, &folder, progress)).await;
+            }
+            fault_injection.cleaning = self.load_of(scenario).compacted;
+            // The records of HTTP producers have no keys.
+            fault_injection.rest &= !fault_injection.cleaning;
+            let mut brokers =
+                Brokers::start(&local.implementation, &folder, fault_injection).await?;
+            let cluster = Cluster::new(&brokers.bootstrap(), "drave-bench");
+            let driver = Driver::Local(&mut brokers);
+            self.run(scenario, driver, cluster, TOPIC, progress).await
+        })
     }
 
-    async fn run_scenario(
-        &self,
+    /// Runs a scenario on a new topic of a deployed cluster. Fails if the load can't be started.
+    /// [`Deployment::clean_up`] must follow the last scenario, even if it was cancelled.
+    pub fn run_deployed<'a>(
+        &'a self,
         scenario: Scenario,
-        folder: &Path,
-        progress: &Progress,
-    ) -> anyhow::Result<ScenarioOutcome> {
-        let folder = folder.join(scenario.name());
-        let seed = self.seed ^ scenario as u64;
-        let load = match scenario {
+        deployment: &'a Deployment,
+        progress: &'a Progress,
+    ) -> LocalBoxFuture<'a, anyhow::Result<ScenarioOutcome>> {
+        Box::pin(async move {
+            let (cluster, topic) = (
+                deployment.cluster.with_own_connections(),
+                deployment.new_topic(),
+            );
+            let driver = Driver::Deployed(deployment);
+            let outcome = self
+                .run(scenario, driver, cluster, &topic, progress)
+                .await?;
+            if outcome.broken_off.is_none() {
+                // This frees the space early. The cleanup reports a failure.
+                admins::remove(&deployment.cluster.with_own_connections(), &topic)
+                    .await
+                    .ok();
+            }
+            Ok(outcome)
+        })
+    }
+
+    fn load_of(&self, scenario: Scenario) -> Load {
+        match scenario {
             Scenario::Compaction => self.load.compacted(),
             Scenario::Snapshots | Scenario::JobQueue => self.load.without_groups(),
             Scenario::SaturatedKill | Scenario::SlowDisk | Scenario::DistantRebuild => {
@@ -99,41 +142,46 @@ impl Runner {
                 ..self.load.clone()
             },
             _ => self.load.clone(),
-        };
-        let mut fault_injection = scenario.fault_injection(Options {
-            seed,
-            torn: self.torn,
-            names: self.names,
-        });
-        if scenario == Scenario::Ageing {
-            return self
-                .run_ageing(fault_injection, seed, &folder, progress)
-                .await;
         }
-        fault_injection.cleaning = load.compacted;
-        // The records of HTTP producers have no keys.
-        fault_injection.rest &= !load.compacted;
-        let mut brokers = Brokers::start(&self.implementation, &folder, fault_injection).await?;
-        let bootstrap = brokers.bootstrap();
-        let cluster = || Cluster::new(&bootstrap, "drave-bench");
-        let (replicas, mut configs) = (scenario.replicas(), load.topic_configs().to_vec());
+    }
+
+    async fn run(
+        &self,
+        scenario: Scenario,
+        mut driver: Driver<'_>,
+        admin: Cluster,
+        topic: &str,
+        progress: &Progress,
+    ) -> anyhow::Result<ScenarioOutcome> {
+        let (seed, load) = (self.seed ^ scenario as u64, self.load_of(scenario));
+        let counters = Arc::new(Counters::new(load.partitions));
+        progress.scenario(&scenario.name(), &counters);
+        let cluster = || admin.with_own_connections();
+        let brokers = driver.addresses().len();
+        let replicas = scenario.replicas().min(brokers as u32);
+        let mut configs = load.topic_configs().to_vec();
         if replicas < BROKERS {
             configs.push(("min.insync.replicas", "1"));
         }
-        create_topic(&cluster(), TOPIC, load.partitions, replicas, &configs).await?;
-        let (load, note) = load.prepare(TOPIC, &cluster()).await?;
+        create_topic(&admin, topic, load.partitions, replicas, &configs).await?;
+        let (load, note) = load.prepare(topic, &cluster()).await?;
         let mut notes: Vec<String> = note.into_iter().collect();
         if load.rate != self.load.rate {
             notes.push(format!("the load was reduced to {} records/s", load.rate));
         }
         let share_group =
-            ShareGroup::prepare(&cluster(), TOPIC, load.share_consumers, &mut notes).await?;
-        committers::prepare(&cluster(), TOPIC).await?;
-        self.warm_up(&cluster()).await?;
-        brokers.sync_disks()?;
-        let is_drave = matches!(self.implementation, Implementation::Drave { .. });
+            ShareGroup::prepare(&cluster(), topic, load.share_consumers, &mut notes).await?;
+        committers::prepare(&cluster(), topic).await?;
+        let (mut is_local_drave, mut rest_addresses) = (false, Vec::new());
+        if let Ok(local) = driver.local() {
+            self.warm_up(&cluster(), local.implementation.warm_up())
+                .await?;
+            local.sync_disks()?;
+            is_local_drave = matches!(local.implementation, Implementation::Drave { .. });
+            rest_addresses = local.rest_addresses();
+        }
         let job_queue = match scenario {
-            Scenario::JobQueue if is_drave => Some(JobQueue::start(&cluster(), seed).await?),
+            Scenario::JobQueue if is_local_drave => Some(JobQueue::start(&cluster(), seed).await?),
             Scenario::JobQueue => {
                 notes.push("no job queue was run: the target lacks its group configs".to_owned());
                 None
@@ -141,47 +189,26 @@ impl Runner {
             _ => None,
         };
         let clock = Clock::start();
-        let counters = Arc::new(Counters::new(self.load.partitions));
-        progress.scenario(&scenario.name(), &counters);
         let mut clients = Clients::start(
             &load,
             share_group,
-            TOPIC,
-            BROKERS as usize,
+            topic,
+            brokers,
             &cluster,
             clock,
             &counters,
         );
-        let rest_addresses = brokers.rest_addresses();
         clients.start_http(&load, &rest_addresses, clock);
-        sleep(TIME_WITHOUT_FAULTS).await;
-        let mut testbed = Testbed {
-            brokers: &mut brokers,
-            cluster: cluster(),
-            topic: TOPIC,
-            clock,
-            rng: StdRng::seed_from_u64(seed),
-            progress,
-            counters: &counters,
-            faults: Vec::new(),
-            bounds: Vec::new(),
-            notes,
-            flipped: Vec::new(),
-            rollback: None,
-        };
-        let completed = scenario.run(&mut testbed, self.rounds).await;
-        sleep(TIME_WITHOUT_FAULTS).await;
+        let rng = StdRng::seed_from_u64(seed);
+        let mut testbed = Testbed::new(driver, cluster(), topic, clock, rng, progress, &counters);
+        testbed.notes = notes;
         let mut history = load.history();
-        history.rollback = testbed.rollback;
-        history.bounds = std::mem::take(&mut testbed.bounds);
-        if let Some(compaction) = history
-            .compaction
-            .as_mut()
-            .filter(|_| fault_injection.clocks)
-        {
-            compaction.delete_retention_ms = 0;
-        }
-        let mut stopped = clients.stop(clock, &mut history, &mut testbed.notes).await;
+        let completed = self
+            .inject(scenario, &mut testbed, &clients, &mut history)
+            .await;
+        progress.fault("waiting for the consumers");
+        let mut stopped =
+            (clients.stop(clock, completed.is_ok(), &mut history, &mut testbed.notes)).await;
         if let Some(job_queue) = job_queue {
             stopped = stopped.and(job_queue.stop().await.map(|it| history.queues.push(it)));
         }
@@ -192,27 +219,12 @@ impl Runner {
                 ..ScenarioOutcome::default()
             });
         }
-        history.shares.had_time = completed.is_ok();
-        history.shares.has_approximate_counts = !is_drave;
+        history.shares.has_approximate_counts = !is_local_drave;
         progress.fault("reading all records back");
-        let mut read = match completed {
-            Ok(()) => {
-                self.read_replicas(&mut testbed, &mut history, &cluster)
-                    .await
-            }
-            Err(error) => {
-                // The fault was not repaired. Check the data that is still readable.
-                if let Some(fault) = testbed.faults.last_mut() {
-                    fault.until_us = history.stopped_us;
-                }
-                let from = "what is left of the cluster";
-                history.finals =
-                    read_back(&cluster(), TOPIC, from, None, &expected_ends(&history)).await;
-                Err(error)
-            }
-        };
-        if scenario.is_overload() && is_drave {
-            let peak_bytes = testbed.brokers.peak_bytes();
+        let mut read =
+            final_reads::read_back(&mut testbed, &mut history, completed, is_local_drave).await;
+        if scenario.is_overload() && is_local_drave {
+            let peak_bytes = testbed.local()?.peak_bytes();
             let replicas = load.partitions.into();
             read = read.and(memory::check(peak_bytes, replicas, &mut testbed.notes));
         }
@@ -220,32 +232,79 @@ impl Runner {
             let requests = counters.http_requests.lock().unpoisoned();
             read = read.and(requests.check(scenario == Scenario::KillRolling, &mut testbed.notes));
         }
-        testbed.note_flipped_bits();
-        history.faults = std::mem::take(&mut testbed.faults);
+        testbed.note_flipped_bits()?;
         progress.fault("");
         Ok(ScenarioOutcome {
             history,
             verdict: None,
-            notes: std::mem::take(&mut testbed.notes),
+            notes: testbed.notes,
             broken_off: read.err().map(|error| format!("{error:#}")),
         })
     }
 
+    /// Injects the faults, adds them to the history, and stops the producers. A deployed cluster
+    /// is repaired at once if the scenario ends early.
+    async fn inject(
+        &self,
+        scenario: Scenario,
+        testbed: &mut Testbed<'_>,
+        clients: &Clients,
+        history: &mut History,
+    ) -> anyhow::Result<()> {
+        let (deployment, counters) = (testbed.deployment(), testbed.counters);
+        let aborted = async { Some(deployment?.aborted(counters, self.load.value_bytes).await) };
+        let faults = async {
+            sleep(TIME_WITHOUT_FAULTS).await;
+            scenario.run(testbed, self.rounds).await?;
+            sleep(TIME_WITHOUT_FAULTS).await;
+            Ok(())
+        };
+        let completed = tokio::select! {
+            biased;
+            Some(error) = aborted => Err(error),
+            completed = faults => completed,
+        };
+        clients.stop_producing();
+        history.stopped_us = testbed.clock.now_us();
+        testbed.close_fault();
+        if let Some(deployment) = deployment {
+            deployment.open_faults.repair_all().await;
+        }
+        history.faults = std::mem::take(&mut testbed.faults);
+        history.doubts = std::mem::take(&mut testbed.doubts);
+        history.rollback = testbed.rollback;
+        history.bounds = std::mem::take(&mut testbed.bounds);
+        // The clients connect during the first seconds.
+        history
+            .bounds
+            .extend(self.outage_max.map(|limit| Bound::Writable {
+                during_us: TIME_WITHOUT_FAULTS.as_micros() as u64..history.stopped_us,
+                limit_us: limit.as_micros() as u64,
+            }));
+        if let Some(compaction) = &mut history.compaction
+            && scenario.fault_injection(Options::default()).clocks
+        {
+            compaction.delete_retention_ms = 0;
+        }
+        completed
+    }
+
     async fn run_ageing(
         &self,
+        local: &LocalCluster,
         mut fault_injection: FaultInjection,
         seed: u64,
         folder: &Path,
         progress: &Progress,
     ) -> anyhow::Result<ScenarioOutcome> {
         fault_injection.cleaning = true;
-        let mut ageing = self.ageing;
+        let mut ageing = local.ageing;
         // Kafka needs a plugin for remote storage.
-        ageing.remote_storage &= matches!(self.implementation, Implementation::Drave { .. });
+        ageing.remote_storage &= matches!(local.implementation, Implementation::Drave { .. });
         fault_injection.remote_storage = ageing.remote_storage;
         fault_injection.disk_bytes = Some(ageing.disk_bytes);
         fault_injection.without_holes = self.seed.is_multiple_of(3).then_some(BROKERS);
-        let mut brokers = Brokers::start(&self.implementation, folder, fault_injection).await?;
+        let mut brokers = Brokers::start(&local.implementation, folder, fault_injection).await?;
         let mut aged = ageing.run(&mut brokers, seed, progress).await?;
         let note = |id| format!("the disk of broker {id} does not support hole punching");
         aged.notes.extend(fault_injection.without_holes.map(note));
@@ -258,8 +317,7 @@ impl Runner {
     }
 
     /// Produces to a separate topic for [`Implementation::warm_up`].
-    async fn warm_up(&self, cluster: &Cluster) -> anyhow::Result<()> {
-        let time = self.implementation.warm_up();
+    async fn warm_up(&self, cluster: &Cluster, time: Duration) -> anyhow::Result<()> {
         if time.is_zero() {
             return Ok(());
         }
@@ -278,89 +336,4 @@ impl Runner {
         let warmed = load::produce(cluster, &load, &mut |_| {}).await;
         warmed.map(|_| ()).context("the warm-up failed")
     }
-
-    /// Reads every replica: directly from its broker if followers serve consumers, or else with
-    /// each broker stopped in turn, so that every replica leads at least once.
-    async fn read_replicas(
-        &self,
-        testbed: &mut Testbed<'_>,
-        history: &mut History,
-        cluster: &dyn Fn() -> Cluster,
-    ) -> anyhow::Result<()> {
-        testbed.wait_in_sync().await?;
-        let expected = expected_ends(history);
-        let is_compacted = history.compaction.is_some();
-        let read = async |from: &str, only_from| {
-            if is_compacted {
-                read_back_settled(&cluster(), TOPIC, from, only_from, &expected).await
-            } else {
-                read_back(&cluster(), TOPIC, from, only_from, &expected).await
-            }
-        };
-        history.finals = read("all brokers", None).await;
-        for id in testbed.replicas().await? {
-            if self.implementation.followers_serve() {
-                let from = format!("broker {id}");
-                history.finals.extend(read(&from, Some(id)).await);
-                continue;
-            }
-            let from = format!("all but broker {id}");
-            let mut corruptions_max = testbed.flipped.len();
-            loop {
-                if let Err(error) = testbed.brokers.stop(id).await {
-                    testbed.notes.push(format!("{error:#}"));
-                }
-                let finals = read(&from, None).await;
-                testbed.brokers.start_process(id)?;
-                let has_corruption = testbed.restart_corrupted()?;
-                testbed.brokers.wait_ready().await?;
-                testbed.wait_in_sync().await?;
-                if !has_corruption {
-                    history.finals.extend(finals);
-                    break;
-                }
-                ensure!(
-                    corruptions_max > 0,
-                    "brokers detected more corruptions than were injected"
-                );
-                corruptions_max -= 1;
-            }
-        }
-        Ok(())
-    }
-}
-
-/// For each partition, the offset after the last record that must exist: acknowledged with
-/// `acks=all`, and not in a transaction that may have been aborted.
-pub(super) fn expected_ends(history: &History) -> Vec<i64> {
-    let mut ends = vec![0; history.partitions as usize];
-    let durable = |producer: u32| {
-        let kind = history
-            .producers
-            .iter()
-            .find(|kind| kind.producer == producer);
-        kind.is_some_and(|kind| kind.acks == -1)
-    };
-    let committed = |number: u32| {
-        let transactions = &history.transactions;
-        let position = transactions.binary_search_by_key(&number, |it| it.number);
-        position.is_ok_and(|position| {
-            matches!(
-                transactions[position].ending,
-                history::Ending::Committed { .. }
-            )
-        })
-    };
-    for write in &history.writes {
-        if let history::Outcome::Acknowledged {
-            offset: Some(offset),
-        } = write.outcome
-            && durable(write.id.producer)
-            && write.transaction.is_none_or(committed)
-        {
-            let end = &mut ends[write.partition as usize];
-            *end = (*end).max(offset + 1);
-        }
-    }
-    ends
 }

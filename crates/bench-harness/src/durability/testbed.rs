@@ -1,12 +1,11 @@
 //! The interface between a scenario and the cluster under test: the brokers, the faults so far, and
 //! methods to inject new faults.
 
-use std::collections::BTreeSet;
-use std::io;
-use std::path::{Path, PathBuf};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::history::{Bound, Fault, Rollback};
+use crate::history::{Bound, Doubt, Fault, Rollback};
 use anyhow::{Context, ensure};
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use rand::RngExt;
@@ -16,19 +15,26 @@ use tokio::time::{Instant, sleep};
 
 use super::brokers::Brokers;
 use super::clock::Clock;
+use super::deployment::Deployment;
+use super::driver::Driver;
+use super::observer::Observer;
 use super::producers::Counters;
 use super::progress::Progress;
+use super::verb::Verb;
 use drave_client::Cluster;
 
 /// Time limit for the replicas to catch up after a fault.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(180);
 /// Time limit for the election of a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time limit for the effect of a fault. Kafka removes a replica from the ISR within 45 s.
+const EFFECT_TIMEOUT: Duration = Duration::from_secs(45);
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// A cluster under load, in which a scenario injects faults.
 pub(super) struct Testbed<'a> {
-    pub(super) brokers: &'a mut Brokers,
+    pub(super) driver: Driver<'a>,
+    pub(super) observer: Observer,
     /// A client whose connections are not shared with other clients.
     pub(super) cluster: Cluster,
     pub(super) topic: &'a str,
@@ -38,6 +44,9 @@ pub(super) struct Testbed<'a> {
     pub(super) progress: &'a Progress,
     pub(super) counters: &'a Counters,
     pub(super) faults: Vec<Fault>,
+    /// Whether the last fault has not ended.
+    is_in_fault: bool,
+    pub(super) doubts: Vec<Doubt>,
     /// Availability that the checker will require.
     pub(super) bounds: Vec<Bound>,
     /// Notes for the report.
@@ -51,41 +60,167 @@ pub(super) struct Testbed<'a> {
 pub(super) struct FlippedBit {
     pub(super) broker: u32,
     /// Path below the broker's data directory.
-    file: PathBuf,
+    pub(super) file: PathBuf,
     /// Position of the changed byte.
-    at: usize,
+    pub(super) at: usize,
     /// Length of the broker's log file when the bit was flipped.
-    log_bytes: usize,
+    pub(super) log_bytes: usize,
 }
 
-impl Testbed<'_> {
+impl<'a> Testbed<'a> {
+    pub(super) fn new(
+        driver: Driver<'a>,
+        cluster: Cluster,
+        topic: &'a str,
+        clock: Clock,
+        rng: StdRng,
+        progress: &'a Progress,
+        counters: &'a Counters,
+    ) -> Testbed<'a> {
+        Testbed {
+            observer: Observer::start(&cluster, topic, driver.addresses()),
+            driver,
+            cluster,
+            topic,
+            clock,
+            rng,
+            progress,
+            counters,
+            faults: Vec::new(),
+            is_in_fault: false,
+            doubts: Vec::new(),
+            bounds: Vec::new(),
+            notes: Vec::new(),
+            flipped: Vec::new(),
+            rollback: None,
+        }
+    }
+
+    /// See [`Driver::local`].
+    pub(super) fn local(&mut self) -> anyhow::Result<&mut Brokers> {
+        self.driver.local()
+    }
+
+    pub(super) fn deployment(&self) -> Option<&'a Deployment> {
+        match self.driver {
+            Driver::Local(_) => None,
+            Driver::Deployed(deployment) => Some(deployment),
+        }
+    }
+
+    /// Waits until all local brokers run, or until the whole deployed cluster is healthy.
+    pub(super) async fn wait_ready(&mut self) -> anyhow::Result<()> {
+        match &mut self.driver {
+            Driver::Local(brokers) => brokers.wait_ready().await,
+            Driver::Deployed(it) => it.wait_healthy(SYNC_TIMEOUT, self.progress).await,
+        }
+    }
+
+    /// Waits until the cluster can tolerate a fault, and the observer would notice it.
+    pub(super) async fn wait_until_safe(&mut self) -> anyhow::Result<()> {
+        if let Some(deployment) = self.deployment() {
+            deployment.ensure_alone().await?;
+        }
+        let deadline = Instant::now() + SYNC_TIMEOUT;
+        self.wait_ready().await?;
+        while !self.observer.all_respond() {
+            ensure!(Instant::now() < deadline, "a broker does not respond");
+            sleep(5 * PAUSE).await;
+            self.wait_ready().await?;
+        }
+        Ok(())
+    }
+
+    /// Begins a fault of these brokers, once that is safe.
+    pub(super) async fn inject(
+        &mut self,
+        name: String,
+        verb: Verb,
+        ids: &[u32],
+    ) -> anyhow::Result<()> {
+        self.wait_until_safe().await?;
+        self.begin_fault(name);
+        self.driver.inject(verb, ids, &mut self.notes).await
+    }
+
+    /// Waits until the fault has had an effect on each of these brokers.
+    pub(super) async fn confirm(&self, verb: Verb, ids: &[u32]) -> anyhow::Result<()> {
+        let observer = &self.observer;
+        for &id in ids {
+            let is_hit = || match verb {
+                Verb::Isolate => observer.victims().contains(&id),
+                _ => observer.was_lost(id),
+            };
+            // The driver may have hit another broker.
+            let is_missed = || {
+                (observer.victims().iter()).any(|it| observer.was_lost(*it) && !ids.contains(it))
+            };
+            holds_within(EFFECT_TIMEOUT, || is_hit() || is_missed()).await;
+            ensure!(
+                is_hit(),
+                "`{}` had no observed effect on broker {id}",
+                verb.names()[0]
+            );
+        }
+        Ok(())
+    }
+
+    /// Repairs the fault of [`Testbed::inject`] once it has had an effect, and ends it.
+    pub(super) async fn repair(&mut self, verb: Verb, ids: &[u32]) -> anyhow::Result<()> {
+        self.confirm(verb, ids).await?;
+        self.driver.repair(verb, ids).await?;
+        self.recover().await?;
+        self.pause(500, 1_500).await;
+        Ok(())
+    }
+
     /// Records the beginning of a fault, which lasts until [`Testbed::end_fault`].
     pub(super) fn begin_fault(&mut self, name: String) {
+        self.observer.reset();
+        self.record_fault(name, self.clock.now_us());
+    }
+
+    /// Records a fault that began earlier.
+    pub(super) fn record_fault(&mut self, name: String, from_us: u64) {
         self.progress.fault(&name);
-        let now = self.clock.now_us();
+        self.is_in_fault = true;
         self.faults.push(Fault {
             name,
-            from_us: now,
-            until_us: now,
+            from_us,
+            until_us: from_us,
+            ..Fault::default()
         });
     }
 
     /// Ends the current fault without waiting, and begins the next.
     pub(super) fn next_fault(&mut self, name: String) {
-        if let Some(fault) = self.faults.last_mut() {
-            fault.until_us = self.clock.now_us();
-        }
+        self.close_fault();
         self.begin_fault(name);
+    }
+
+    /// Records the end of the current fault, if any, and its effects.
+    pub(super) fn close_fault(&mut self) {
+        if let (true, Some(fault)) = (
+            std::mem::take(&mut self.is_in_fault),
+            self.faults.last_mut(),
+        ) {
+            fault.until_us = self.clock.now_us();
+            self.observer.describe(fault);
+        }
     }
 
     /// Waits until all replicas are in sync, and records the end of the fault.
     pub(super) async fn end_fault(&mut self) -> anyhow::Result<()> {
         self.wait_in_sync().await?;
-        if let Some(fault) = self.faults.last_mut() {
-            fault.until_us = self.clock.now_us();
-        }
+        self.close_fault();
         self.progress.fault("");
         Ok(())
+    }
+
+    /// Like [`Testbed::end_fault`], after [`Testbed::wait_ready`].
+    pub(super) async fn recover(&mut self) -> anyhow::Result<()> {
+        self.wait_ready().await?;
+        self.end_fault().await
     }
 
     /// Returns the leader of partition 0; waits for one if necessary.
@@ -103,7 +238,7 @@ impl Testbed<'_> {
         let deadline = Instant::now() + LEADER_TIMEOUT;
         loop {
             if let Ok(leaders) = self.cluster.leaders(self.topic, false).await
-                && let Some(leader) = choose(&leaders).filter(|leader| **leader > 0)
+                && let Some(leader) = choose(&leaders).filter(|leader| **leader >= 0)
             {
                 return Ok(*leader as u32);
             }
@@ -120,15 +255,22 @@ impl Testbed<'_> {
         Ok(there.collect())
     }
 
-    /// The brokers that have replicas.
-    pub(super) async fn replicas(&self) -> anyhow::Result<BTreeSet<u32>> {
+    /// The brokers that have replicas, with their partitions.
+    pub(super) async fn replicas(&self) -> anyhow::Result<BTreeMap<u32, Vec<u32>>> {
         let metadata = self
             .cluster
             .metadata_with_retry(Some(&[self.topic]))
             .await?;
         let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
-        let replicas = partitions.flat_map(|partition| &partition.replica_nodes);
-        Ok(replicas.map(|id| id.0 as u32).collect())
+        let mut replicas: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
+        for partition in partitions {
+            for id in &partition.replica_nodes {
+                let indexes = replicas.entry(id.0 as u32).or_default();
+                indexes.push(partition.partition_index as u32);
+            }
+        }
+        ensure!(!replicas.is_empty(), "topic {} has disappeared", self.topic);
+        Ok(replicas)
     }
 
     /// Returns the controller; waits for one if necessary.
@@ -136,7 +278,7 @@ impl Testbed<'_> {
         let deadline = Instant::now() + LEADER_TIMEOUT;
         loop {
             if let Ok(metadata) = self.cluster.metadata(None, false).await
-                && let Ok(controller @ 1..) = u32::try_from(metadata.controller_id.0)
+                && let Ok(controller) = u32::try_from(metadata.controller_id.0)
             {
                 return Ok(controller);
             }
@@ -145,11 +287,12 @@ impl Testbed<'_> {
         }
     }
 
-    /// A broker that does not lead partition 0.
+    /// A follower of partition 0.
     pub(super) async fn follower(&mut self) -> anyhow::Result<u32> {
         let leader = self.leader().await?;
-        let others: Vec<u32> = self.brokers.ids().filter(|id| *id != leader).collect();
-        others
+        let mut others = self.replicas().await?;
+        others.retain(|id, partitions| *id != leader && partitions.contains(&0));
+        Vec::from_iter(others.into_keys())
             .choose(&mut self.rng)
             .copied()
             .context("the cluster has no other broker")
@@ -157,7 +300,7 @@ impl Testbed<'_> {
 
     /// All brokers in random order.
     pub(super) fn shuffled(&mut self) -> Vec<u32> {
-        let mut all: Vec<u32> = self.brokers.ids().collect();
+        let mut all = Vec::from_iter(self.driver.addresses().iter().map(|it| it.0));
         all.shuffle(&mut self.rng);
         all
     }
@@ -172,71 +315,15 @@ impl Testbed<'_> {
     pub(super) async fn wait_in_sync(&self) -> anyhow::Result<()> {
         wait_in_sync(&self.cluster, self.topic).await
     }
-
-    /// Flips one bit in each of up to three files of a stopped broker.
-    pub(super) fn flip_bits(&mut self, id: u32) -> anyhow::Result<()> {
-        let mut files = Vec::new();
-        list(self.brokers.data_dir(id), &mut files)
-            .context("cannot list the broker's data files")?;
-        files.sort();
-        files.shuffle(&mut self.rng);
-        for path in files.iter().take(3) {
-            let mut bytes = std::fs::read(path)?;
-            let at = self.rng.random_range(0..bytes.len());
-            bytes[at] ^= 1 << self.rng.random_range(0..8u32);
-            std::fs::write(path, bytes).with_context(|| format!("{}", path.display()))?;
-            let name = path.strip_prefix(self.brokers.data_dir(id)).unwrap_or(path);
-            self.flipped.push(FlippedBit {
-                broker: id,
-                file: name.to_owned(),
-                at,
-                log_bytes: self.brokers.log(id).len(),
-            });
-        }
-        Ok(())
-    }
-
-    /// Restarts the brokers that exited because they detected a flipped bit late, while too few
-    /// other brokers were up to repair it. Returns whether any was restarted. Each bit is detected
-    /// only once.
-    pub(super) fn restart_corrupted(&mut self) -> anyhow::Result<bool> {
-        let mut has_corruption = false;
-        for id in self.brokers.ids() {
-            let may_be_corrupt = self.flipped.iter().any(|bit| bit.broker == id);
-            if may_be_corrupt && let Some(why) = self.brokers.exit_reason(id) {
-                self.notes.push(format!(
-                    "broker {id} detected corruption while another broker was down, {why}"
-                ));
-                self.brokers.start_process(id)?;
-                has_corruption = true;
-            }
-        }
-        Ok(has_corruption)
-    }
-
-    /// Adds a note for each flipped bit, with the broker's log line about the file.
-    pub(super) fn note_flipped_bits(&mut self) {
-        for bit in std::mem::take(&mut self.flipped) {
-            let (broker, file, at) = (bit.broker, bit.file.display(), bit.at);
-            let logged = match bit.log_line(&self.brokers.log(broker)) {
-                Some(line) => format!("the broker logged: {line}"),
-                None => "the broker logged nothing about it".to_owned(),
-            };
-            self.notes.push(format!(
-                "broker {broker}: a bit was flipped in {file} at byte {at}; {logged}"
-            ));
-        }
-    }
 }
 
-impl FlippedBit {
-    /// Finds the first line about the file that the broker logged after the bit was flipped.
-    fn log_line(&self, log: &str) -> Option<String> {
-        let name = self.file.file_name()?.to_string_lossy().into_owned();
-        let since = log.get(self.log_bytes..)?;
-        let line = since.lines().find(|line| line.contains(&name))?;
-        Some(line.trim().to_owned())
+/// Waits for a condition. Returns whether it holds.
+pub(super) async fn holds_within(limit: Duration, condition: impl Fn() -> bool) -> bool {
+    let deadline = Instant::now() + limit;
+    while !condition() && Instant::now() < deadline {
+        sleep(PAUSE).await;
     }
+    condition()
 }
 
 /// Waits until all partitions of `topic` and the internal topics have a leader and a full ISR.
@@ -274,18 +361,4 @@ pub(super) async fn wait_topics_in_sync(
         );
         sleep(PAUSE).await;
     }
-}
-
-/// Lists all non-empty files in a folder and its subfolders.
-fn list(folder: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
-    for entry in std::fs::read_dir(folder)? {
-        let entry = entry?;
-        let metadata = entry.metadata()?;
-        if metadata.is_dir() {
-            list(&entry.path(), files)?;
-        } else if metadata.is_file() && metadata.len() > 0 {
-            files.push(entry.path());
-        }
-    }
-    Ok(())
 }

@@ -69,13 +69,17 @@ async fn create(
         .retry(TOPIC_TIMEOUT, || cluster.call(&request))
         .await?;
     for made in &answer.topics {
-        check(made.error_code, || format!("topic {name}"), None)?;
+        check(
+            made.error_code,
+            || format!("topic {name}"),
+            made.error_message.as_deref(),
+        )?;
     }
     let deadline = Instant::now() + TOPIC_TIMEOUT;
     loop {
         if let Ok(leaders) = cluster.leaders(name, false).await
             && leaders.len() == partitions as usize
-            && leaders.iter().all(|leader| *leader > 0)
+            && leaders.iter().all(|leader| *leader >= 0)
         {
             return Ok(());
         }

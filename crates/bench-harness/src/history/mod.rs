@@ -4,6 +4,7 @@
 //! Times are in microseconds since the scenario began.
 
 mod bounds;
+mod faults;
 mod keys;
 mod rollback;
 mod shares;
@@ -18,6 +19,7 @@ use crate::operation::Operation;
 use crate::record::RecordId;
 
 pub use bounds::{Bound, Timing};
+pub use faults::{Doubt, Explains, Fault};
 pub use keys::{Key, decode};
 pub use rollback::Rollback;
 pub use shares::{
@@ -47,6 +49,9 @@ pub struct History {
     pub live: Vec<LiveRead>,
     /// All partitions, read to their ends after the last fault.
     pub finals: Vec<FinalRead>,
+    /// The brokers whose replicas are not among the final reads, each with the reason.
+    #[serde(default)]
+    pub unread_replicas: Vec<String>,
     /// Operations on topics and committed offsets.
     #[serde(default)]
     pub operations: Vec<Operation>,
@@ -61,6 +66,9 @@ pub struct History {
     pub queues: Vec<QueueHistory>,
     /// Injected faults, in order.
     pub faults: Vec<Fault>,
+    /// Reasons why the scenario cannot pass.
+    #[serde(default)]
+    pub doubts: Vec<Doubt>,
     /// Availability that the scenario requires during its faults.
     #[serde(default)]
     pub bounds: Vec<Bound>,
@@ -195,15 +203,4 @@ pub struct FinalRead {
     pub partition: u32,
     /// All records in order, or why the partition can't be read.
     pub seen: Result<Vec<Seen>, String>,
-}
-
-/// An injected fault.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Fault {
-    /// Description, such as `kill -9 of broker 2`.
-    pub name: String,
-    /// When the fault began.
-    pub from_us: u64,
-    /// When the fault was repaired and the replicas were in sync again.
-    pub until_us: u64,
 }

@@ -23,7 +23,7 @@ use crate::file::{self, ReadError};
 use crate::history::Fault;
 
 pub use page::html;
-pub use summary::ScenarioResult;
+pub use summary::{RunResult, ScenarioResult};
 pub use table::{TABLE_HEADER, table};
 
 /// Version of the JSON format; other versions are refused.
@@ -40,6 +40,9 @@ pub type Environment = Vec<(String, String)>;
 pub struct Report {
     /// [`FORMAT_VERSION`] of the binary that wrote the report.
     pub version: u32,
+    /// The verdict on the whole run.
+    #[serde(default)]
+    pub result: RunResult,
     /// Heading of the page.
     pub title: String,
     /// Date and time of the start, in UTC.
@@ -78,6 +81,9 @@ pub struct ScenarioReport {
     pub availability: Availability,
     /// Injected faults, in order.
     pub faults: Vec<Fault>,
+    /// The brokers whose replicas were not read, each with the reason.
+    #[serde(default)]
+    pub unread_replicas: Vec<String>,
     /// Additional facts for the reader.
     pub notes: Vec<String>,
     /// Why the scenario was not run. If set, the verdict is empty.

@@ -27,7 +27,7 @@ pub fn html(report: &Report) -> String {
             }
             body {
                 header {
-                    h1 { (report.title) }
+                    h1 { (report.title) ": " (report.result.word()) }
                     (headlines(report))
                     (facts(report))
                 }
@@ -154,14 +154,14 @@ fn legend() -> Markup {
                     strong { "OK" }
                         ": every record acknowledged with acks=all is in the log exactly once, in \
                          order and at the "
-                    "acknowledged offset, and all replicas and consumers agree on it."
+                    "acknowledged offset, and all replicas that were read and all consumers agree on it."
                 }
                 li { strong { "Longest gap" } ": the longest time for which a partition under load acknowledged no records." }
                 li {
                     strong { "Failover" }
-                        ": the time for which a partition acknowledged no records because of a \
-                         fault; median and worst of "
-                    "all interrupted partitions and all faults of the scenario. " em { "None" } ": no partition was interrupted."
+                        ": the time for which a partition acknowledged no records because a \
+                         fault hit its leader; median and worst of "
+                    "all such partitions and all faults of the scenario. " em { "None" } ": no such partition was interrupted."
                 }
                 li { strong { "Over" } ": the outage was still in progress when the producers stopped." }
             }

@@ -323,6 +323,7 @@ mod tests {
             name: "kill -9 of a broker".to_owned(),
             from_us,
             until_us: from_us + 500_000,
+            ..Fault::default()
         };
         let far = [fault(1_000_000), fault(6_000_000)];
         let svg = names(time, &far).into_string();

@@ -54,7 +54,7 @@ fn details(run: &ScenarioReport, scale: &Scale) -> Markup {
         (plots(run, scale))
         (findings(run))
         (bounds(run))
-        (faults(&run.availability.faults))
+        (faults(run))
         (latencies(&run.availability))
         (errors(&run.availability))
     }
@@ -118,6 +118,9 @@ fn counts(run: &ScenarioReport) -> Markup {
 
 fn notes(run: &ScenarioReport) -> Markup {
     html! {
+        @for unread in &run.unread_replicas {
+            p { "Not read: " (unread) "." }
+        }
         @if !run.notes.is_empty() {
             ul class="quiet" {
                 @for note in &run.notes {
@@ -205,7 +208,8 @@ fn plots(run: &ScenarioReport, scale: &Scale) -> Markup {
     }
 }
 
-fn faults(faults: &[FaultImpact]) -> Markup {
+fn faults(run: &ScenarioReport) -> Markup {
+    let faults = &run.availability.faults;
     html! {
         @if !faults.is_empty() {
             h4 { "Faults" }
@@ -222,10 +226,15 @@ fn faults(faults: &[FaultImpact]) -> Markup {
                         }
                     }
                     tbody {
-                        @for (number, fault) in (1..).zip(faults) {
+                        @for (number, fault) in (1_usize..).zip(faults) {
                             tr {
                                 td class="number" { (number) }
-                                th scope="row" { (fault.name) }
+                                th scope="row" {
+                                    (fault.name)
+                                    @if let Some(effect) = run.faults.get(number - 1).and_then(|it| it.effect.as_ref()) {
+                                        div class="quiet" { "observed: " (effect) }
+                                    }
+                                }
                                 td class="number" { (units::moment(fault.from_us)) ", " (units::moment(fault.until_us)) }
                                 td class="number" { (interrupted(fault)) }
                                 td class="number" { (outage(fault)) }

@@ -2,10 +2,36 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use serde::{Deserialize, Serialize};
+
 use super::{Report, ScenarioReport, TargetReport};
 use crate::availability::{Gap, Spread};
 use crate::checker::FindingKind;
 use crate::units;
+
+/// The verdict on a run. The values are exit statuses.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum RunResult {
+    /// Every planned scenario ran, and all guarantees held.
+    Passed = 0,
+    /// At least one guarantee was violated.
+    Violated = 1,
+    /// No violation was found, but the run did not test what it should.
+    #[default]
+    Inconclusive = 3,
+}
+
+impl RunResult {
+    /// The verdict in text.
+    pub fn word(self) -> &'static str {
+        match self {
+            RunResult::Passed => "passed",
+            RunResult::Violated => "violated",
+            RunResult::Inconclusive => "inconclusive",
+        }
+    }
+}
 
 /// Result of a scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,7 +42,7 @@ pub enum ScenarioResult {
     Violated,
     /// No guarantee was violated, but the scenario was aborted.
     BrokenOff,
-    /// No record was acknowledged, so nothing was tested.
+    /// No record was acknowledged, or the history has a [`crate::history::Doubt`].
     Unproven,
     /// The cluster could not be started.
     NotStarted,
@@ -35,10 +61,19 @@ impl ScenarioReport {
             ScenarioResult::Violated
         } else if self.broken_off.is_some() {
             ScenarioResult::BrokenOff
-        } else if self.verdict.counts.acknowledged == 0 {
+        } else if self.doubt().is_some() {
             ScenarioResult::Unproven
         } else {
             ScenarioResult::Held
+        }
+    }
+
+    /// Why the absence of violations proves too little.
+    pub fn doubt(&self) -> Option<String> {
+        match &self.verdict.inconclusive[..] {
+            [] if self.verdict.counts.acknowledged > 0 => None,
+            [] => Some("no records were acknowledged".to_owned()),
+            reasons => Some(reasons.join("; ")),
         }
     }
 
@@ -56,16 +91,19 @@ impl ScenarioReport {
         findings.fold(0, |sum, finding| sum.saturating_add(finding.count))
     }
 
-    /// Outages of all interrupted partitions, over all faults. `None`: no partition was
-    /// interrupted.
+    /// Outages of the interrupted partitions whose leader was a victim, over all faults. `None`:
+    /// there was no such outage.
     pub fn failover(&self) -> Option<Spread> {
         spread(self.outages())
     }
 
-    /// Duration of each outage, for each interrupted partition and fault.
+    /// Duration of each outage, for each fault and each partition that failed over.
     fn outages(&self) -> impl Iterator<Item = u64> {
-        let impacts = self.availability.faults.iter();
-        let impacts = impacts.flat_map(|fault| &fault.partitions);
+        let impacts = self.availability.faults.iter().enumerate();
+        let impacts = impacts.flat_map(|(number, impact)| {
+            let (fault, partitions) = (self.faults.get(number), impact.partitions.iter());
+            partitions.filter(move |it| fault.is_none_or(|fault| fault.hit_leader_of(it.partition)))
+        });
         let interrupted = impacts.filter(|impact| impact.interrupted);
         interrupted.map(|impact| impact.outage_us)
     }
@@ -79,6 +117,18 @@ impl ScenarioReport {
 }
 
 impl Report {
+    /// The verdict on the scenarios of this report. `is_complete`: no planned scenario is missing.
+    pub fn conclude(&self, is_complete: bool) -> RunResult {
+        let mut scenarios = self.targets.iter().flat_map(|target| &target.scenarios);
+        if scenarios.any(|it| it.result() == ScenarioResult::Violated) {
+            RunResult::Violated
+        } else if is_complete && self.holds() {
+            RunResult::Passed
+        } else {
+            RunResult::Inconclusive
+        }
+    }
+
     /// Whether at least one scenario was run and all guarantees held.
     pub fn holds(&self) -> bool {
         let scenarios = self.targets.iter().flat_map(|target| &target.scenarios);
@@ -131,7 +181,7 @@ pub(super) fn verdict(run: Option<&ScenarioReport>) -> String {
         ScenarioResult::Skipped => format!("skipped: {}", reason(&run.skipped)),
         ScenarioResult::NotStarted => format!("did not start: {}", reason(&run.not_started)),
         ScenarioResult::BrokenOff => format!("aborted: {}", reason(&run.broken_off)),
-        ScenarioResult::Unproven => "inconclusive: no records were acknowledged".to_owned(),
+        ScenarioResult::Unproven => format!("inconclusive: {}", reason(&run.doubt())),
         ScenarioResult::Violated => {
             let broken_off = (run.broken_off.as_ref()).map(|why| format!("; aborted: {why}"));
             format!(
@@ -141,7 +191,8 @@ pub(super) fn verdict(run: Option<&ScenarioReport>) -> String {
                 broken_off.unwrap_or_default()
             )
         }
-        ScenarioResult::Held => "OK".to_owned(),
+        ScenarioResult::Held if run.unread_replicas.is_empty() => "OK".to_owned(),
+        ScenarioResult::Held => "OK, but not every replica was read".to_owned(),
     }
 }
 
@@ -199,9 +250,7 @@ pub(super) fn headline(target: &TargetReport) -> (ScenarioResult, String) {
             "the cluster did not start, so the result is inconclusive".to_owned()
         }
         (0, _) => "no scenario was run".to_owned(),
-        (_, 0) if unproven == run => {
-            "no records were acknowledged, so the result is inconclusive".to_owned()
-        }
+        (_, 0) if unproven == run => "the result is inconclusive".to_owned(),
         (1, 0) if held == 1 => "all guarantees held in the only scenario that was run".to_owned(),
         (_, 0) => format!(
             "all guarantees held in {}",
@@ -218,10 +267,7 @@ pub(super) fn headline(target: &TargetReport) -> (ScenarioResult, String) {
         sentence += &format!(", {} aborted", units::counted(broken_off, "scenario"));
     }
     if unproven > 0 && unproven < run {
-        sentence += &format!(
-            ", no records were acknowledged in {}",
-            units::counted(unproven, "scenario")
-        );
+        sentence += &format!(", {} inconclusive", units::counted(unproven, "scenario"));
     }
     if not_started > 0 && run > 0 {
         sentence += &format!(
@@ -342,6 +388,7 @@ mod tests {
         ScenarioReport {
             name: name.to_owned(),
             description: String::new(),
+            unread_replicas: Vec::new(),
             verdict: Verdict {
                 counts: Counts {
                     acknowledged,
@@ -411,7 +458,7 @@ mod tests {
             (
                 vec![silent.clone()],
                 ScenarioResult::Unproven,
-                "no records were acknowledged, so the result is inconclusive.",
+                "the result is inconclusive.",
             ),
             (
                 vec![not_started(silent.clone())],
@@ -433,7 +480,7 @@ mod tests {
             (
                 vec![kill.clone(), stop.clone(), silent, skipped(kill)],
                 ScenarioResult::Unproven,
-                "all guarantees held in 2 scenarios, no records were acknowledged in 1 scenario, \
+                "all guarantees held in 2 scenarios, 1 scenario inconclusive, \
                  1 skipped; longest gap 1.20 s (stop); worst failover 1.20 s.",
             ),
             (
@@ -484,6 +531,7 @@ mod tests {
             scenarios: names.iter().map(|name| scenario(name, 1, &[])).collect(),
         };
         let report = Report {
+            result: RunResult::Passed,
             version: crate::report::FORMAT_VERSION,
             title: String::new(),
             started: String::new(),

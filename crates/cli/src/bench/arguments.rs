@@ -3,33 +3,27 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use anyhow::ensure;
 use clap::{Args, ValueEnum};
 use drave_base::units::Unit;
 use drave_bench::disk::{NamesPolicy, Torn};
-use drave_bench::durability::{Ageing, Implementation, Load, Runner, Scenario};
+use drave_bench::durability::{Ageing, Implementation, Load, LocalCluster, Runner, Scenario};
 
+use crate::connect::{Connect, seconds};
 use crate::output::OutputArgs;
-use crate::profile::addresses;
 use crate::units;
 
 /// Arguments of `drave bench durability`.
 #[derive(Args)]
+#[command(after_help = "\
+With --bootstrap, --driver or --on-fault, the benchmark tests a deployed cluster. Otherwise it \
+starts its own brokers.\n\nExit status: 0 passed, 1 violated, 3 inconclusive.")]
 pub struct DurabilityArgs {
     /// The brokers to test; may be repeated to compare them in one report
-    #[arg(
-        long,
-        value_enum,
-        default_value = "drave",
-        conflicts_with = "bootstrap"
-    )]
+    #[arg(long, value_enum, default_value = "drave")]
     pub(super) target: Vec<Target>,
     /// Binary to run for the `drave` target, such as an earlier version [default: this binary]
-    #[arg(
-        long,
-        alias = "program",
-        value_name = "FILE",
-        conflicts_with = "bootstrap"
-    )]
+    #[arg(long, alias = "program", value_name = "FILE")]
     binary: Option<PathBuf>,
     /// Directory with Apache Kafka's JAR files
     #[arg(
@@ -39,32 +33,45 @@ pub struct DurabilityArgs {
         default_value = "/opt/kafka/libs"
     )]
     kafka_libs: PathBuf,
-    /// The scenarios to run; may be repeated [default: all that this machine supports]
-    #[arg(long, value_enum, conflicts_with = "bootstrap")]
+    /// The scenarios to run; may be repeated [default: all that are supported and safe]
+    #[arg(long, value_enum)]
     pub(super) scenario: Vec<Scenario>,
-    /// Test a running cluster instead, given as a comma-separated list of HOST:PORT
-    #[arg(long, value_name = "HOST:PORT", value_parser = addresses)]
-    pub(super) bootstrap: Option<String>,
-    /// Shell command that injects a fault into the cluster of --bootstrap when DRAVE_FAULT is
-    /// `begin`, and repairs it when it is `end`
-    #[arg(long, value_name = "COMMAND", requires = "bootstrap")]
+    #[command(flatten)]
+    pub(super) connect: Connect,
+    /// Injects the faults into a deployed cluster: ssh, docker, kubectl, or the path of a program
+    #[arg(long)]
+    pub(super) driver: Option<String>,
+    /// The driver's host for all brokers or for one; {id} and {host} are replaced; may be repeated
+    /// [default: the advertised host]
+    #[arg(long, value_name = "[ID=]HOST", requires = "driver")]
+    pub(super) driver_host: Vec<String>,
+    /// The systemd unit, the container or the NAMESPACE/POD, in the form of --driver-host
+    #[arg(long, value_name = "[ID=]NAME", requires = "driver")]
+    pub(super) driver_name: Vec<String>,
+    /// Shell command that injects a fault into a deployed cluster when DRAVE_FAULT is `begin`, and
+    /// repairs it when it is `end`
+    #[arg(long, value_name = "COMMAND", conflicts_with_all = ["driver", "scenario"])]
     pub(super) on_fault: Option<String>,
-    /// Number of times each fault is injected
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]
-    pub(super) rounds: u32,
+    /// Check the access to the brokers, print the plan, and stop
+    #[arg(long)]
+    pub(super) dry_run: bool,
+    /// Let the driver inject faults although the cluster has other topics
+    #[arg(long)]
+    pub(super) yes: bool,
+    /// Report a violation if a partition acknowledges no record for longer, except in `ageing`
+    #[arg(long, value_name = "SECONDS", value_parser = seconds)]
+    max_outage: Option<Duration>,
+    /// Number of times each fault is injected [default: 3, or 1 with --driver]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    rounds: Option<u32>,
     /// Seed for the choice and timing of faults [default: random]
     #[arg(long)]
     pub(super) seed: Option<u64>,
     /// Which unsynced data survives a power cut
-    #[arg(
-        long,
-        value_enum,
-        default_value = "pages",
-        conflicts_with = "bootstrap"
-    )]
+    #[arg(long, value_enum, default_value = "pages")]
     torn: TornWrites,
     /// Power cuts also undo directory changes (create, rename, unlink) that were not synced
-    #[arg(long, alias = "lose-names", conflicts_with = "bootstrap")]
+    #[arg(long, alias = "lose-names")]
     lose_directory_changes: bool,
     /// Partitions of the topic
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u32).range(1..=10_000))]
@@ -148,6 +155,38 @@ enum TornWrites {
 }
 
 impl DurabilityArgs {
+    /// A profile or a variable alone never directs the load to a deployed cluster.
+    pub(super) fn is_deployed(&self) -> bool {
+        self.connect.has_bootstrap_flag || self.driver.is_some() || self.on_fault.is_some()
+    }
+
+    pub(super) fn validate(&self) -> anyhow::Result<()> {
+        let load = self.load();
+        ensure!(
+            load.all_producers() > 0,
+            "the load needs at least one producer"
+        );
+        let has_local_options = self.target != [Target::Drave]
+            || self.binary.is_some()
+            || self.torn != TornWrites::Pages
+            || self.lose_directory_changes;
+        ensure!(
+            !(self.is_deployed() && has_local_options),
+            "--target, --binary, --torn and --lose-directory-changes do not apply to a deployed \
+             cluster"
+        );
+        // Each producer writes to the partitions in turn.
+        let pace =
+            f64::from(load.partitions) * f64::from(load.all_producers()) / f64::from(load.rate);
+        let is_steady = load.producers + load.plain_producers > 0;
+        ensure!(
+            self.max_outage
+                .is_none_or(|limit| is_steady && 2.0 * pace < limit.as_secs_f64()),
+            "the load itself has longer gaps than --max-outage: raise --rate or --producers"
+        );
+        Ok(())
+    }
+
     pub(super) fn load(&self) -> Load {
         let load = Load {
             partitions: self.partitions,
@@ -170,13 +209,20 @@ impl DurabilityArgs {
         }
     }
 
-    /// Runs the scenarios on brokers of this kind.
-    pub(super) fn runner(&self, target: Target, seed: u64) -> Runner {
+    pub(super) fn runner(&self, seed: u64) -> Runner {
         Runner {
-            implementation: self.implementation(target),
             load: self.load(),
-            rounds: self.rounds,
+            rounds: self
+                .rounds
+                .unwrap_or(if self.driver.is_some() { 1 } else { 3 }),
             seed,
+            outage_max: self.max_outage,
+        }
+    }
+
+    pub(super) fn local_cluster(&self, target: Target) -> LocalCluster {
+        LocalCluster {
+            implementation: self.implementation(target),
             torn: match self.torn {
                 TornWrites::Lost => Torn::No,
                 TornWrites::Pages => Torn::Pages,
@@ -211,6 +257,7 @@ impl DurabilityArgs {
     /// Returns the selected scenarios, or all scenarios if none was selected.
     pub(super) fn scenarios(&self) -> &[Scenario] {
         match self.scenario.as_slice() {
+            [] if self.is_deployed() && self.driver.is_none() => &[Scenario::Given],
             [] => Scenario::all(),
             chosen => chosen,
         }

@@ -7,10 +7,10 @@ use anyhow::Context;
 use clap::Args;
 use drave_bench::durability::ScenarioOutcome;
 use drave_bench::history_file::Saved;
-use drave_bench::report::{FORMAT_VERSION, Report};
+use drave_bench::report::{FORMAT_VERSION, Report, RunResult};
 use drave_bench::report::{TABLE_HEADER, TargetReport, table as rows};
 
-use super::scenario_report::{checked_report, is_ok};
+use super::scenario_report::checked_report;
 use crate::output::{Output, OutputArgs, print_json, print_line, table};
 
 /// Arguments of `drave bench check`.
@@ -23,10 +23,11 @@ pub struct CheckHistoryArgs {
     output: OutputArgs,
 }
 
-/// Checks all files and prints the results. Returns how many scenarios failed.
-pub(super) fn run(args: &CheckHistoryArgs) -> anyhow::Result<usize> {
+/// Checks all files and prints the results.
+pub(super) fn run(args: &CheckHistoryArgs) -> anyhow::Result<RunResult> {
     let mut report = Report {
         version: FORMAT_VERSION,
+        result: RunResult::Inconclusive,
         title: "Recheck of saved histories".to_owned(),
         started: String::new(),
         seed: 0,
@@ -51,12 +52,12 @@ pub(super) fn run(args: &CheckHistoryArgs) -> anyhow::Result<usize> {
             }),
         }
     }
+    report.result = report.conclude(true);
     match args.output.output {
         Output::Json => print_json(&report)?,
         Output::Table => print_line(&table(&TABLE_HEADER, rows(&report)).trim_fmt())?,
     }
-    let all = report.targets.iter().flat_map(|target| &target.scenarios);
-    Ok(all.filter(|scenario| !is_ok(scenario)).count())
+    Ok(report.result)
 }
 
 fn open(path: &Path) -> anyhow::Result<Saved> {

@@ -36,7 +36,7 @@ fn after(text: &str, name: &str) -> String {
     found.map_or(UNKNOWN, |(_, value)| value.trim()).to_owned()
 }
 
-fn sentence(load: &Load) -> String {
+pub(super) fn sentence(load: &Load) -> String {
     let producers = [
         (load.producers, "idempotent"),
         (load.plain_producers, "plain"),

@@ -3,13 +3,20 @@
 mod arguments;
 mod chaos;
 mod check;
+mod deployed;
 mod durability;
 mod environment;
 mod load;
+mod plan;
+mod report_files;
 mod scenario_report;
 
-use anyhow::{bail, ensure};
+use std::process::ExitCode;
+
+use anyhow::bail;
 use clap::Subcommand;
+use drave_bench::report::RunResult;
+use tokio::runtime::Runtime;
 
 use self::arguments::DurabilityArgs;
 use self::chaos::{ChaosArgs, CopyArgs};
@@ -17,6 +24,7 @@ use self::check::CheckHistoryArgs;
 use self::load::{ConsumeBenchArgs, LatencyBenchArgs, ProduceBenchArgs, ShareBenchArgs};
 use super::cancellation::Signals;
 use super::client;
+use super::output::{causes, print_message};
 
 const INTERRUPTED: &str = "interrupted; all processes of the benchmark were stopped";
 
@@ -43,34 +51,40 @@ pub enum BenchCommand {
     Check(CheckHistoryArgs),
 }
 
-/// Runs a `drave bench` subcommand.
-pub fn run(command: BenchCommand) -> anyhow::Result<()> {
-    let bad = match command {
+/// Runs a `drave bench` subcommand, and returns the exit status of the process.
+pub fn run(command: BenchCommand) -> anyhow::Result<ExitCode> {
+    let done = match command {
         // On a single thread, so that the load uses at most one core.
-        BenchCommand::Produce(args) => return client(load::produce(args)),
-        BenchCommand::Consume(args) => return client(load::consume(args)),
-        BenchCommand::Share(args) => return client(load::share(args)),
-        BenchCommand::Latency(args) => return client(load::latency(args)),
-        BenchCommand::Copy(args) => return client(chaos::copy(args)),
-        BenchCommand::Chaos(args) => return until_signal(chaos::run(&args)),
-        BenchCommand::Durability(args) => until_signal(durability::run(&args))?,
-        BenchCommand::Check(args) => check::run(&args)?,
+        BenchCommand::Produce(args) => client(load::produce(args)),
+        BenchCommand::Consume(args) => client(load::consume(args)),
+        BenchCommand::Share(args) => client(load::share(args)),
+        BenchCommand::Latency(args) => client(load::latency(args)),
+        BenchCommand::Copy(args) => client(chaos::copy(args)),
+        BenchCommand::Chaos(args) => until_signal(chaos::run(&args)),
+        BenchCommand::Durability(args) => {
+            let result = runtime()?.block_on(durability::run(&args));
+            // The usual status of an error would report a violation.
+            let result = result.inspect_err(|error| print_message("error", &causes(error)));
+            return Ok(ExitCode::from(
+                result.unwrap_or(RunResult::Inconclusive) as u8
+            ));
+        }
+        BenchCommand::Check(args) => return Ok(ExitCode::from(check::run(&args)? as u8)),
     };
-    ensure!(
-        bad == 0,
-        "{bad} scenarios violated a guarantee or did not complete"
-    );
-    Ok(())
+    done.map(|()| ExitCode::SUCCESS)
+}
+
+/// Two threads, so that work of the fault injection does not delay the load.
+fn runtime() -> std::io::Result<Runtime> {
+    tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .build()
 }
 
 /// Runs a benchmark that starts processes, until it ends or a signal arrives.
 fn until_signal<T>(run: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
-    // Two threads, so that work of the fault injection does not delay the load.
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build()?;
-    runtime.block_on(async {
+    runtime()?.block_on(async {
         let mut signals = Signals::for_supervisor()?;
         // Dropping the future stops all processes and removes the simulated disks and networks.
         tokio::select! {

@@ -3,12 +3,12 @@
 use drave_bench::availability::measure;
 use drave_bench::checker::check_history;
 use drave_bench::durability::ScenarioOutcome;
-use drave_bench::report::{ScenarioReport, ScenarioResult};
+use drave_bench::report::ScenarioReport;
 
 /// A period without acknowledgements that is longer than this is reported as an outage.
 const OUTAGE_US: u64 = 500_000;
 
-/// Reports a scenario that can't run on this machine.
+/// Reports a scenario that was not run.
 pub(super) fn skipped(name: &str, description: &str, why: String) -> ScenarioReport {
     ScenarioReport {
         skipped: Some(why),
@@ -37,6 +37,7 @@ pub(super) fn checked_report(
         verdict: outcome.verdict.unwrap_or_else(|| check_history(&history)),
         availability: measure(&history, OUTAGE_US),
         faults: history.faults,
+        unread_replicas: history.unread_replicas,
         notes: outcome.notes,
         skipped: None,
         not_started: None,
@@ -47,9 +48,6 @@ pub(super) fn checked_report(
 /// Returns the summary line that is printed when a scenario ends.
 pub(super) fn summary(target: &str, report: &ScenarioReport) -> String {
     let name = &report.name;
-    if let Some(why) = &report.skipped {
-        return format!("{target}: {name}: {why}");
-    }
     if let Some(why) = &report.not_started {
         return format!("{target}: {name}: failed to start: {why}");
     }
@@ -63,12 +61,17 @@ pub(super) fn summary(target: &str, report: &ScenarioReport) -> String {
         .map(|finding| format!("{} {}", finding.count, finding.kind.label()))
         .collect();
     let mut verdict = match violations.as_slice() {
-        [] if counts.acknowledged == 0 => "inconclusive, no record was acknowledged".to_owned(),
-        [] => "nothing lost".to_owned(),
+        [] if report.broken_off.is_some() => "inconclusive".to_owned(),
+        [] => (report.doubt()).map_or("nothing lost".to_owned(), |why| {
+            format!("inconclusive, {why}")
+        }),
         some => some.join(", "),
     };
     for timing in &report.verdict.bounds {
         verdict += &format!("; {timing}");
+    }
+    for unread in &report.unread_replicas {
+        verdict += &format!("; not read: {unread}");
     }
     if let Some(why) = &report.broken_off {
         verdict += &format!("; aborted: {why}");
@@ -76,14 +79,6 @@ pub(super) fn summary(target: &str, report: &ScenarioReport) -> String {
     format!(
         "{target}: {name}: {verdict}; {} records acknowledged, longest gap {gap_ms} ms",
         counts.acknowledged
-    )
-}
-
-/// Whether the scenario passed, or was skipped because it can't run on this machine.
-pub(super) fn is_ok(report: &ScenarioReport) -> bool {
-    matches!(
-        report.result(),
-        ScenarioResult::Held | ScenarioResult::Skipped
     )
 }
 
@@ -98,7 +93,10 @@ mod tests {
             summary("Kafka", &report),
             "Kafka: kill: failed to start: no Java here"
         );
-        assert!(!is_ok(&report));
+        assert_eq!(
+            report.result(),
+            drave_bench::report::ScenarioResult::NotStarted
+        );
         let silent = checked_report("kill", "", ScenarioOutcome::default());
         assert!(summary("Kafka", &silent).contains("inconclusive"));
     }

@@ -34,6 +34,7 @@ use self::topics::{STEADY, STEADY_PARTITIONS};
 use self::writer::Writer;
 use super::brokers::{BROKERS, Brokers};
 use super::clock::Clock;
+use super::driver::Driver;
 use super::producers::Counters;
 use super::progress::Progress;
 use super::scenario::Scenario;
@@ -87,20 +88,8 @@ impl Ageing {
         let writers = try_join_all(writers).await?;
         brokers.sync_disks()?;
         progress.scenario(&Scenario::Ageing.name(), &state.counters);
-        let mut testbed = Testbed {
-            brokers,
-            cluster,
-            topic: STEADY,
-            clock: state.clock,
-            rng,
-            progress,
-            counters: &state.counters,
-            faults: Vec::new(),
-            bounds: Vec::new(),
-            notes: Vec::new(),
-            flipped: Vec::new(),
-            rollback: None,
-        };
+        let (driver, clock, counters) = (Driver::Local(brokers), state.clock, &state.counters);
+        let mut testbed = Testbed::new(driver, cluster, STEADY, clock, rng, progress, counters);
         let (writers, stopped_us) = self.age(&mut testbed, &state, writers).await?;
         progress.fault("reading every replica");
         if let Err(error) = verify(&mut testbed, &state, writers).await {
@@ -168,7 +157,7 @@ impl Ageing {
         state: &State,
         stopped_us: u64,
     ) -> anyhow::Result<Aged> {
-        report_exited(&mut testbed, state);
+        report_exited(testbed.local()?, state);
         let mut results = std::mem::take(&mut *state.results.lock().unpoisoned());
         for ledger in results.topics.iter().flat_map(|topic| &topic.ledgers) {
             ledger
@@ -178,9 +167,9 @@ impl Ageing {
         }
         let mut counts = results.counts;
         counts.given_up = counts.sent - counts.acknowledged;
-        let mut notes = testbed.notes;
-        for id in testbed.brokers.ids() {
-            let written = testbed.brokers.disk(id)?.stats().bytes_written;
+        let mut notes = std::mem::take(&mut testbed.notes);
+        for id in testbed.local()?.ids() {
+            let written = testbed.local()?.disk(id)?.stats().bytes_written;
             let (mib, times) = (
                 self.disk_bytes >> 20,
                 written as f64 / self.disk_bytes as f64,
@@ -217,7 +206,7 @@ impl Ageing {
 /// Injects one fault, and waits until all replicas of all topics are in sync again.
 async fn inject_fault(testbed: &mut Testbed<'_>, state: &State) -> anyhow::Result<()> {
     if restart_exited(testbed, state)? {
-        testbed.brokers.wait_ready().await?;
+        testbed.wait_ready().await?;
     }
     Scenario::Ageing.run(testbed, 1).await?;
     wait_topics_in_sync(&testbed.cluster, |_| true).await
@@ -229,18 +218,18 @@ async fn verify(
     state: &State,
     mut writers: Vec<(Writer, bool)>,
 ) -> anyhow::Result<()> {
-    let exited = report_exited(testbed, state);
-    for id in testbed.brokers.ids() {
+    let exited = report_exited(testbed.local()?, state);
+    for id in testbed.local()?.ids() {
         if !exited.contains(&id)
-            && let Err(error) = testbed.brokers.stop(id).await
+            && let Err(error) = testbed.local()?.stop(id).await
         {
             testbed.notes.push(format!("{error:#}"));
         }
     }
-    for id in testbed.brokers.ids() {
-        testbed.brokers.start_process(id)?;
+    for id in testbed.local()?.ids() {
+        testbed.local()?.start_process(id)?;
     }
-    testbed.brokers.wait_ready().await?;
+    testbed.wait_ready().await?;
     for broker in 1..=BROKERS as i32 {
         let reads = writers.iter().map(async |(writer, _)| {
             let cluster = testbed.cluster.with_own_connections();
@@ -264,10 +253,10 @@ fn report_writer(state: &State, writer: &Writer, result: anyhow::Result<()>) -> 
 }
 
 /// Reports the brokers that have exited without a fault, and returns their ids.
-fn report_exited(testbed: &mut Testbed<'_>, state: &State) -> Vec<u32> {
+fn report_exited(brokers: &mut Brokers, state: &State) -> Vec<u32> {
     let mut exited = Vec::new();
-    for id in testbed.brokers.ids() {
-        if let Some(why) = testbed.brokers.exit_reason(id) {
+    for id in brokers.ids() {
+        if let Some(why) = brokers.exit_reason(id) {
             let sample = || format!("broker {id}, {why}");
             state
                 .results
@@ -284,9 +273,9 @@ fn report_exited(testbed: &mut Testbed<'_>, state: &State) -> Vec<u32> {
 /// Reports and restarts the brokers that have exited without a fault. Returns whether any broker
 /// has exited.
 fn restart_exited(testbed: &mut Testbed<'_>, state: &State) -> anyhow::Result<bool> {
-    let exited = report_exited(testbed, state);
+    let exited = report_exited(testbed.local()?, state);
     for id in &exited {
-        testbed.brokers.start_process(*id)?;
+        testbed.local()?.start_process(*id)?;
     }
     Ok(!exited.is_empty())
 }

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::brokers::{BROKERS, Brokers, FaultInjection};
-use super::consumers::read_back;
+use super::final_reads::read_once;
 use super::implementation::Implementation;
 use super::testbed::wait_in_sync;
 use super::topics::create_topic;
@@ -289,7 +289,7 @@ async fn wait_copied(cluster: &Cluster) -> anyhow::Result<()> {
 /// Number of copies of each record in a topic.
 async fn read(cluster: &Cluster, topic: &str) -> anyhow::Result<HashMap<RecordId, u32>> {
     let mut found = HashMap::new();
-    for read in read_back(
+    for read in read_once(
         cluster,
         topic,
         "the cluster",

@@ -19,22 +19,22 @@ pub(super) async fn random_fault(testbed: &mut Testbed<'_>) -> anyhow::Result<()
         4 => power_cut(testbed, &all, "all").await,
         5 => {
             testbed.begin_fault(format!("graceful restart of broker {id}"));
-            testbed.brokers.stop(id).await?;
+            testbed.local()?.stop(id).await?;
             restart(testbed, &[id]).await
         }
         6 => {
             // The outage is long enough for leaders to delete records that this broker has not
             // received.
             testbed.begin_fault(format!("broker {id} is down for 15 to 25 s"));
-            testbed.brokers.kill(id);
+            testbed.local()?.kill(id);
             testbed.pause(15_000, 25_000).await;
             restart(testbed, &[id]).await
         }
         _ => {
             testbed.begin_fault(format!("SIGSTOP of broker {id} for 1 to 10 s"));
-            testbed.brokers.signal(id, Signal::STOP)?;
+            testbed.local()?.signal(id, Signal::STOP)?;
             testbed.pause(1_000, 10_000).await;
-            testbed.brokers.signal(id, Signal::CONT)?;
+            testbed.local()?.signal(id, Signal::CONT)?;
             restart(testbed, &[]).await
         }
     }

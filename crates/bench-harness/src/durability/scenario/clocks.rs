@@ -15,7 +15,7 @@ pub(super) async fn clock_jump(testbed: &mut Testbed<'_>) -> anyhow::Result<()> 
         "the clock of broker {leader}, the leader, jumps an hour ahead, then two hours back"
     ));
     for ahead in [JUMP, -JUMP, 0] {
-        testbed.brokers.set_clock(leader, ahead)?;
+        testbed.local()?.set_clock(leader, ahead)?;
         sleep(Duration::from_secs(4)).await;
     }
     testbed.end_fault().await

@@ -44,14 +44,14 @@ pub(super) async fn saturated_kill(testbed: &mut Testbed<'_>) -> anyhow::Result<
     create_topic(&testbed.cluster, bulk::TOPIC, bulk::PRODUCERS, BROKERS, &[]).await?;
     let megabytes = SATURATED_DISK.bytes_per_second / 1_000_000;
     testbed.begin_fault(format!("producers saturate disks of {megabytes} MB/s"));
-    for disk in testbed.brokers.disks() {
+    for disk in testbed.local()?.disks() {
         disk.set_rate(Some(SATURATED_DISK));
     }
-    let saturation = Saturation::start(&testbed.brokers.bootstrap()).await?;
+    let saturation = Saturation::start(&testbed.local()?.bootstrap()).await?;
     wait_saturated(testbed).await?;
     let leader = kill_leader(testbed, SATURATED_LIMIT).await?;
     let stopped = saturation.stop();
-    for disk in testbed.brokers.disks() {
+    for disk in testbed.local()?.disks() {
         disk.set_rate(None);
     }
     restart(testbed, &[leader]).await.and(stopped)
@@ -60,7 +60,7 @@ pub(super) async fn saturated_kill(testbed: &mut Testbed<'_>) -> anyhow::Result<
 /// Waits until the disks have been busy for most of [`LEAD_TIME`]. A failover on idle disks would
 /// prove nothing.
 async fn wait_saturated(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
-    let disks = testbed.brokers.disks();
+    let disks = testbed.driver.local()?.disks();
     let written = || -> u64 { disks.iter().map(|disk| disk.stats().bytes_written).sum() };
     let mut rate = 0;
     let is_busy = async || {
@@ -78,12 +78,12 @@ async fn wait_saturated(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
 
 pub(super) async fn slow_disk(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
     testbed.begin_fault(format!("every sync takes {} ms", SLOW_SYNC.as_millis()));
-    for disk in testbed.brokers.disks() {
+    for disk in testbed.local()?.disks() {
         disk.set_sync_delay(SLOW_SYNC);
     }
     sleep(LEAD_TIME).await;
     let leader = kill_leader(testbed, SLOW_DISK_LIMIT).await?;
-    for disk in testbed.brokers.disks() {
+    for disk in testbed.local()?.disks() {
         disk.set_sync_delay(Duration::ZERO);
     }
     restart(testbed, &[leader]).await
@@ -95,12 +95,12 @@ async fn kill_leader(testbed: &mut Testbed<'_>, limit: Duration) -> anyhow::Resu
     testbed.next_fault(format!("kill -9 of broker {leader} (the leader)"));
     let stopwatch = Stopwatch::start(testbed.clock);
     // The process exits only after its pending sync, so it is reaped later.
-    testbed.brokers.signal(leader, Signal::KILL)?;
+    testbed.local()?.signal(leader, Signal::KILL)?;
     stopwatch
         .wait(async || has_failed_over(testbed, leader).await)
         .await;
     bound_outage(testbed, stopwatch, limit).await;
-    testbed.brokers.kill(leader);
+    testbed.local()?.kill(leader);
     Ok(leader)
 }
 
@@ -108,14 +108,14 @@ pub(super) async fn hung_disk(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
     let leader = testbed.leader().await?;
     testbed.begin_fault(format!("the disk of broker {leader}, the leader, hangs"));
     let stopwatch = Stopwatch::start(testbed.clock);
-    testbed.brokers.disk(leader)?.set_hung(true);
+    testbed.local()?.disk(leader)?.set_hung(true);
     let is_done = async || has_failed_over(testbed, leader).await;
     let failover = stopwatch
         .time("leader change", HUNG_DISK_LIMIT, is_done)
         .await;
     testbed.bounds.push(Bound::Recovery(failover));
     bound_outage(testbed, stopwatch, HUNG_DISK_LIMIT).await;
-    testbed.brokers.disk(leader)?.set_hung(false);
+    testbed.local()?.disk(leader)?.set_hung(false);
     // A broker that is exiting because of the hang can finish only after its disk requests return.
     sleep(Duration::from_secs(1)).await;
     restart_exited_brokers(testbed, &[leader])?;
@@ -123,14 +123,14 @@ pub(super) async fn hung_disk(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
 }
 
 pub(super) async fn stalled_connection(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
-    let stalled = busiest_connection(testbed.brokers.network()?).await?;
+    let stalled = busiest_connection(testbed.local()?.network()?).await?;
     let Connection { client, server } = stalled;
     testbed.begin_fault(format!(
         "one connection from broker {} to broker {} stalls",
         client.broker, server.broker
     ));
     let stopwatch = Stopwatch::start(testbed.clock);
-    let network = testbed.brokers.network()?;
+    let network = testbed.driver.local()?.network()?;
     let before = network.connections();
     network.set_stalled(Some(stalled));
     let is_replacement = |it: &Connection| {
@@ -144,7 +144,7 @@ pub(super) async fn stalled_connection(testbed: &mut Testbed<'_>) -> anyhow::Res
     let reconnection = stopwatch.time("reconnection", STALL_LIMIT, is_done).await;
     testbed.bounds.push(Bound::Recovery(reconnection));
     bound_outage(testbed, stopwatch, STALL_LIMIT).await;
-    testbed.brokers.network()?.set_stalled(None);
+    testbed.local()?.network()?.set_stalled(None);
     testbed.end_fault().await
 }
 
@@ -161,7 +161,8 @@ async fn busiest_connection(network: &Network) -> anyhow::Result<Connection> {
 
 /// Whether a healthy broker reports that all partitions have a leader other than `failed`.
 async fn has_failed_over(testbed: &Testbed<'_>, failed: u32) -> bool {
-    let healthy = Cluster::new(testbed.brokers.address(failed % BROKERS + 1), "drave-bench");
+    let (_, address) = &testbed.driver.addresses()[(failed % BROKERS) as usize];
+    let healthy = Cluster::new(address, "drave-bench");
     let leaders = timeout(METADATA_TIMEOUT, healthy.leaders(testbed.topic, false)).await;
     let is_healthy = |leader: &i32| *leader > 0 && *leader != failed as i32;
     matches!(leaders, Ok(Ok(leaders)) if leaders.iter().all(is_healthy))

@@ -11,6 +11,7 @@ use tokio::time::sleep;
 use super::processes::{join_ids, restart};
 use crate::durability::brokers::BROKERS;
 use crate::durability::testbed::Testbed;
+use crate::durability::verb::Verb;
 
 /// Capacity that makes a disk full: every broker has already written more than this.
 const FULL_BYTES: u64 = 1 << 20;
@@ -24,8 +25,8 @@ pub(super) async fn wiped_disk(testbed: &mut Testbed<'_>) -> anyhow::Result<()> 
 }
 
 async fn replace_disk(testbed: &mut Testbed<'_>, id: u32) -> anyhow::Result<()> {
-    testbed.brokers.kill(id);
-    std::fs::remove_dir_all(testbed.brokers.data_dir(id))?;
+    testbed.local()?.kill(id);
+    std::fs::remove_dir_all(testbed.local()?.data_dir(id))?;
     restart(testbed, &[id]).await
 }
 
@@ -36,26 +37,26 @@ pub(super) async fn restored_disk(testbed: &mut Testbed<'_>) -> anyhow::Result<(
     let [restored, behind, knowing] = all[..] else {
         bail!("the scenario requires three brokers");
     };
-    let data = testbed.brokers.data_dir(restored).to_owned();
+    let data = testbed.local()?.data_dir(restored).to_owned();
     let kept = data.with_extension("kept");
     testbed.begin_fault(format!("the disk of broker {restored} is backed up"));
-    testbed.brokers.stop(restored).await?;
+    testbed.local()?.stop(restored).await?;
     copy(&data, &kept)?;
     restart(testbed, &[restored]).await?;
     testbed.begin_fault(format!("broker {behind} is stopped"));
-    testbed.brokers.stop(behind).await?;
+    testbed.local()?.stop(behind).await?;
     testbed.pause(2_000, 4_000).await;
     testbed.next_fault(format!(
         "the disk of broker {restored} is restored from the backup; broker {knowing} restarts last"
     ));
-    testbed.brokers.kill(knowing);
-    testbed.brokers.kill(restored);
+    testbed.local()?.kill(knowing);
+    testbed.local()?.kill(restored);
     std::fs::remove_dir_all(&data)?;
     std::fs::rename(&kept, &data)?;
-    testbed.brokers.start_process(behind)?;
-    testbed.brokers.start_process(restored)?;
+    testbed.local()?.start_process(behind)?;
+    testbed.local()?.start_process(restored)?;
     testbed.pause(4_000, 6_000).await;
-    testbed.brokers.start_process(knowing)?;
+    testbed.local()?.start_process(knowing)?;
     start_or_wipe(testbed, restored).await?;
     testbed.end_fault().await
 }
@@ -85,23 +86,23 @@ pub(super) async fn flipped_bits(testbed: &mut Testbed<'_>) -> anyhow::Result<()
     }
     let id = testbed.leader().await?;
     testbed.begin_fault(format!("bits are flipped in the files of broker {id}"));
-    testbed.brokers.stop(id).await?;
+    testbed.local()?.stop(id).await?;
     testbed.flip_bits(id)?;
-    testbed.brokers.start_process(id)?;
+    testbed.local()?.start_process(id)?;
     start_or_wipe(testbed, id).await?;
     testbed.end_fault().await
 }
 
 /// Waits until all brokers run. If broker `id` refuses to start, it gets an empty disk.
 async fn start_or_wipe(testbed: &mut Testbed<'_>, id: u32) -> anyhow::Result<()> {
-    if let Err(error) = testbed.brokers.wait_ready().await {
+    if let Err(error) = testbed.wait_ready().await {
         testbed
             .notes
             .push(format!("{error:#}; the broker's disk was wiped"));
-        testbed.brokers.kill(id);
-        std::fs::remove_dir_all(testbed.brokers.data_dir(id))?;
-        testbed.brokers.start_process(id)?;
-        testbed.brokers.wait_ready().await?;
+        testbed.local()?.kill(id);
+        std::fs::remove_dir_all(testbed.local()?.data_dir(id))?;
+        testbed.local()?.start_process(id)?;
+        testbed.wait_ready().await?;
     }
     Ok(())
 }
@@ -116,28 +117,15 @@ pub(super) async fn power_cut_all(testbed: &mut Testbed<'_>) -> anyhow::Result<(
     power_cut(testbed, &all, "all").await
 }
 
-/// Kills the processes before the disks lose power, so that nothing is synced in between.
 pub(super) async fn power_cut(
     testbed: &mut Testbed<'_>,
     ids: &[u32],
     who: &str,
 ) -> anyhow::Result<()> {
-    testbed.begin_fault(format!("power cut of broker {} ({who})", join_ids(ids)));
-    for id in ids {
-        testbed.brokers.kill(*id);
-    }
-    for id in ids {
-        let loss = testbed.brokers.disk(*id)?.power_cut()?;
-        testbed.notes.push(format!(
-            "broker {id} lost unsynced data: {} bytes in {} files, and {} directory entries",
-            loss.bytes, loss.files, loss.names
-        ));
-    }
+    let name = format!("power cut of broker {} ({who})", join_ids(ids));
+    testbed.inject(name, Verb::Reset, ids).await?;
     testbed.pause(1_000, 3_000).await;
-    for id in ids {
-        testbed.brokers.disk(*id)?.power_on()?;
-    }
-    restart(testbed, ids).await
+    testbed.repair(Verb::Reset, ids).await
 }
 
 pub(super) async fn slow_sync(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
@@ -146,44 +134,45 @@ pub(super) async fn slow_sync(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
         "each sync of broker {leader}, the leader, takes {} ms longer",
         SLOWER.as_millis()
     ));
-    testbed.brokers.disk(leader)?.set_sync_delay(SLOWER);
+    testbed.local()?.disk(leader)?.set_sync_delay(SLOWER);
     sleep(Duration::from_secs(10)).await;
-    testbed.brokers.disk(leader)?.set_sync_delay(Duration::ZERO);
+    testbed
+        .local()?
+        .disk(leader)?
+        .set_sync_delay(Duration::ZERO);
     testbed.end_fault().await
 }
 
 pub(super) async fn failing_sync(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
     let leader = testbed.leader().await?;
     testbed.begin_fault(format!("syncs of broker {leader}, the leader, fail"));
-    testbed.brokers.disk(leader)?.fail_syncs(true);
+    testbed.local()?.disk(leader)?.fail_syncs(true);
     sleep(Duration::from_secs(5)).await;
-    testbed.brokers.disk(leader)?.fail_syncs(false);
+    testbed.local()?.disk(leader)?.fail_syncs(false);
     restart_exited_brokers(testbed, &[leader])?;
-    testbed.brokers.wait_ready().await?;
-    testbed.end_fault().await
+    testbed.recover().await
 }
 
 pub(super) async fn full_disk(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
     testbed.begin_fault("all disks are full".to_owned());
     let all: Vec<u32> = (1..=BROKERS).collect();
     for id in &all {
-        testbed.brokers.disk(*id)?.set_capacity(Some(FULL_BYTES));
+        testbed.local()?.disk(*id)?.set_capacity(Some(FULL_BYTES));
     }
     sleep(Duration::from_secs(10)).await;
     for id in &all {
-        testbed.brokers.disk(*id)?.set_capacity(None);
+        testbed.local()?.disk(*id)?.set_capacity(None);
     }
     restart_exited_brokers(testbed, &all)?;
-    testbed.brokers.wait_ready().await?;
-    testbed.end_fault().await
+    testbed.recover().await
 }
 
 /// Restarts the brokers that exited because of disk errors.
 pub(super) fn restart_exited_brokers(testbed: &mut Testbed<'_>, ids: &[u32]) -> anyhow::Result<()> {
     for id in ids {
-        if let Some(why) = testbed.brokers.exit_reason(*id) {
+        if let Some(why) = testbed.local()?.exit_reason(*id) {
             testbed.notes.push(format!("broker {id} exited, {why}"));
-            testbed.brokers.start_process(*id)?;
+            testbed.local()?.start_process(*id)?;
         }
     }
     Ok(())

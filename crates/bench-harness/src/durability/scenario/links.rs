@@ -1,4 +1,4 @@
-//! Network faults between brokers. Clients can always reach all brokers.
+//! Network faults between brokers. Clients can always reach all local brokers.
 
 use std::time::Duration;
 
@@ -8,13 +8,19 @@ use tokio::time::sleep;
 use super::processes::join_ids;
 use crate::durability::brokers::BROKERS;
 use crate::durability::testbed::Testbed;
+use crate::durability::verb::Verb;
 
 pub(super) async fn isolate_leader(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
     let leader = testbed.leader().await?;
-    let others = (1..=BROKERS).filter(|id| *id != leader);
-    let lost: Vec<_> = others.flat_map(|id| both_ways(leader, id)).collect();
+    isolate(testbed, leader).await?;
+    testbed.repair(Verb::Isolate, &[leader]).await
+}
+
+async fn isolate(testbed: &mut Testbed<'_>, leader: u32) -> anyhow::Result<()> {
     let name = format!("broker {leader}, the leader, is isolated from its peers");
-    cut(testbed, name, &lost).await
+    testbed.inject(name, Verb::Isolate, &[leader]).await?;
+    testbed.pause(8_000, 12_000).await;
+    Ok(())
 }
 
 /// Isolates a leader. The other two brokers elect a new leader, acknowledge records and crash. They
@@ -25,27 +31,23 @@ pub(super) async fn old_leader_returns(testbed: &mut Testbed<'_>) -> anyhow::Res
     let old = testbed.last_leader().await?;
     let mut others = testbed.shuffled();
     others.retain(|id| *id != old);
-    let lost = others.iter().flat_map(|id| both_ways(old, *id));
-    let lost: Vec<_> = lost.collect();
-    testbed.begin_fault(format!(
-        "broker {old}, the leader, is isolated from its peers"
-    ));
-    set(testbed, &lost, Link::CUT)?;
-    testbed.pause(8_000, 12_000).await;
+    isolate(testbed, old).await?;
+    testbed.confirm(Verb::Isolate, &[old]).await?;
     testbed.next_fault(format!(
         "kill -9 of brokers {}, which then rejoin broker {old} one at a time",
         join_ids(&others)
     ));
-    for id in &others {
-        testbed.brokers.kill(*id);
-    }
-    set(testbed, &lost, Link::default())?;
-    for id in &others {
-        testbed.brokers.start_process(*id)?;
+    (testbed
+        .driver
+        .inject(Verb::Kill, &others, &mut testbed.notes))
+    .await?;
+    testbed.confirm(Verb::Kill, &others).await?;
+    testbed.driver.repair(Verb::Isolate, &[old]).await?;
+    for id in others {
+        testbed.driver.repair(Verb::Kill, &[id]).await?;
         testbed.pause(8_000, 12_000).await;
     }
-    testbed.brokers.wait_ready().await?;
-    testbed.end_fault().await
+    testbed.recover().await
 }
 
 /// Cuts the link between two brokers, so that each still reaches a majority, but not the same one.
@@ -109,11 +111,11 @@ pub(super) async fn slow(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
 /// Degrades all links for 10 s, and adds a note with the packet counts.
 async fn degrade(testbed: &mut Testbed<'_>, name: String, link: Link) -> anyhow::Result<()> {
     testbed.begin_fault(name);
-    let before = testbed.brokers.network()?.all_traffic();
-    testbed.brokers.network()?.set_all(link);
+    let before = testbed.local()?.network()?.all_traffic();
+    testbed.local()?.network()?.set_all(link);
     sleep(Duration::from_secs(10)).await;
-    let after = testbed.brokers.network()?.all_traffic();
-    testbed.brokers.network()?.set_all(Link::default());
+    let after = testbed.local()?.network()?.all_traffic();
+    testbed.local()?.network()?.set_all(Link::default());
     testbed.notes.push(format!(
         "packets between brokers: {} delivered, {} lost, {} dropped by full queues",
         after.passed - before.passed,
@@ -137,8 +139,8 @@ fn both_ways(one: u32, other: u32) -> [(u32, u32); 2] {
 }
 
 /// Changes the links in these (from, to) directions.
-fn set(testbed: &Testbed<'_>, pairs: &[(u32, u32)], link: Link) -> anyhow::Result<()> {
-    let network = testbed.brokers.network()?;
+fn set(testbed: &mut Testbed<'_>, pairs: &[(u32, u32)], link: Link) -> anyhow::Result<()> {
+    let network = testbed.local()?.network()?;
     for (from, to) in pairs {
         network.set(*from, *to, link);
     }

@@ -47,14 +47,12 @@ pub(super) async fn mix(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
     }
     let all: Vec<u32> = (1..=BROKERS).collect();
     restart_exited_brokers(testbed, &all)?;
-    testbed.brokers.wait_ready().await?;
-    testbed.end_fault().await?;
-    requests::note(testbed);
-    Ok(())
+    testbed.recover().await?;
+    requests::note(testbed)
 }
 
 fn begin(testbed: &mut Testbed<'_>, fault: Fault) -> anyhow::Result<()> {
-    let brokers = &mut *testbed.brokers;
+    let brokers = testbed.local()?;
     match fault {
         Fault::Killed(id) => brokers.kill(id),
         // The broker may have exited on its own, which is reported at the end.
@@ -74,7 +72,7 @@ fn begin(testbed: &mut Testbed<'_>, fault: Fault) -> anyhow::Result<()> {
 }
 
 fn end(testbed: &mut Testbed<'_>, fault: Fault) -> anyhow::Result<()> {
-    let brokers = &mut *testbed.brokers;
+    let brokers = testbed.local()?;
     match fault {
         Fault::Killed(id) => brokers.start_process(id)?,
         Fault::Paused(id) => drop(brokers.signal(id, Signal::CONT)),

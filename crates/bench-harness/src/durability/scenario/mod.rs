@@ -2,8 +2,10 @@
 
 mod ageing;
 mod clocks;
+mod coverage;
 mod degraded;
 mod disks;
+mod given;
 mod links;
 mod mix;
 mod plan;
@@ -43,7 +45,7 @@ pub enum Scenario {
     PauseLeader,
     /// Graceful restart of each broker in turn
     RollingRestart,
-    /// The leader is isolated from the other brokers, but clients can still reach it
+    /// The leader is isolated from the other brokers; clients still reach it if the driver allows
     IsolateLeader,
     /// Two brokers can't reach each other; the third one reaches both
     Bridge,
@@ -103,6 +105,9 @@ pub enum Scenario {
     /// kill -9 of each broker in turn under a share group with backoff, order by key and scheduled
     /// delivery
     JobQueue,
+    /// The scenario of a deployed cluster without a driver.
+    #[value(skip)]
+    Given,
 }
 
 impl Scenario {
@@ -113,21 +118,18 @@ impl Scenario {
 
     /// Name on the command line and in reports.
     pub fn name(self) -> String {
-        let value = self
-            .to_possible_value()
-            .expect("no scenario is skipped by clap");
-        value.get_name().to_owned()
+        let value = self.to_possible_value();
+        value
+            .as_ref()
+            .map_or("given", |it| it.get_name())
+            .to_owned()
     }
 
     /// One sentence for reports.
     pub fn description(self) -> String {
-        let value = self
-            .to_possible_value()
-            .expect("no scenario is skipped by clap");
-        value
-            .get_help()
-            .map(ToString::to_string)
-            .unwrap_or_default()
+        let value = self.to_possible_value();
+        let help = value.and_then(|it| it.get_help().map(ToString::to_string));
+        help.unwrap_or_else(|| "Faults injected by the user".to_owned())
     }
 
     /// Returns the simulated components that the scenario needs.
@@ -223,6 +225,7 @@ impl Scenario {
         for _ in 0..if self.is_repeated() { rounds } else { 1 } {
             match self {
                 Scenario::Calm => sleep(Duration::from_secs(10)).await,
+                Scenario::Given => given::inject(testbed, rounds).await?,
                 Scenario::KillLeader => processes::kill_leader(testbed).await?,
                 Scenario::KillFollower => processes::kill_follower(testbed).await?,
                 Scenario::KillAll => processes::kill_all(testbed).await?,

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use rustix::process::Signal;
 use tokio::time::sleep;
 
 use crate::durability::testbed::Testbed;
+use crate::durability::verb::Verb;
 
 pub(super) async fn kill_leader(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
     let leader = testbed.leader().await?;
@@ -30,40 +30,35 @@ pub(super) async fn kill_rolling(testbed: &mut Testbed<'_>) -> anyhow::Result<()
 }
 
 pub(super) async fn kill(testbed: &mut Testbed<'_>, ids: &[u32], who: &str) -> anyhow::Result<()> {
-    testbed.begin_fault(format!("kill -9 of broker {} ({who})", join_ids(ids)));
-    for id in ids {
-        testbed.brokers.kill(*id);
-    }
+    let name = format!("kill -9 of broker {} ({who})", join_ids(ids));
+    testbed.inject(name, Verb::Kill, ids).await?;
     testbed.pause(1_000, 3_000).await;
-    restart(testbed, ids).await
+    testbed.repair(Verb::Kill, ids).await
 }
 
 pub(super) async fn pause_leader(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
     let leader = testbed.leader().await?;
-    testbed.begin_fault(format!("SIGSTOP of broker {leader}, the leader, for 10 s"));
-    testbed.brokers.signal(leader, Signal::STOP)?;
+    let name = format!("SIGSTOP of broker {leader}, the leader, for 10 s");
+    testbed.inject(name, Verb::Pause, &[leader]).await?;
     sleep(Duration::from_secs(10)).await;
-    testbed.brokers.signal(leader, Signal::CONT)?;
-    testbed.brokers.wait_ready().await?;
-    testbed.end_fault().await
+    testbed.repair(Verb::Pause, &[leader]).await
 }
 
 pub(super) async fn rolling_restart(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
     for id in testbed.shuffled() {
-        testbed.begin_fault(format!("graceful restart of broker {id}"));
-        testbed.brokers.stop(id).await?;
-        restart(testbed, &[id]).await?;
+        let name = format!("graceful restart of broker {id}");
+        testbed.inject(name, Verb::Stop, &[id]).await?;
+        testbed.repair(Verb::Stop, &[id]).await?;
     }
     Ok(())
 }
 
-/// Starts brokers and ends the fault when all replicas are in sync.
+/// Starts local brokers and ends the fault when all replicas are in sync.
 pub(super) async fn restart(testbed: &mut Testbed<'_>, ids: &[u32]) -> anyhow::Result<()> {
     for id in ids {
-        testbed.brokers.start_process(*id)?;
+        testbed.local()?.start_process(*id)?;
     }
-    testbed.brokers.wait_ready().await?;
-    testbed.end_fault().await?;
+    testbed.recover().await?;
     testbed.pause(500, 1_500).await;
     Ok(())
 }

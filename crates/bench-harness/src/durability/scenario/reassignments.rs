@@ -64,9 +64,9 @@ pub(super) async fn with_kills(testbed: &mut Testbed<'_>) -> anyhow::Result<()> 
         testbed.begin_fault(name);
         start(testbed, side, 3).await?;
         testbed.pause(0, 400).await;
-        testbed.brokers.kill(id);
+        testbed.local()?.kill(id);
         testbed.pause(500, 3_000).await;
-        testbed.brokers.start_process(id)?;
+        testbed.local()?.start_process(id)?;
         wait_reassigned(testbed).await?;
         restart(testbed, &[]).await?;
     }

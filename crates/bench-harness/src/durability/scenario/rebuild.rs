@@ -44,7 +44,7 @@ pub(super) async fn distant_rebuild(testbed: &mut Testbed<'_>) -> anyhow::Result
     // Let these writes settle, so that they don't distort the baseline.
     sleep(Duration::from_secs(1)).await;
 
-    let network = testbed.brokers.network()?;
+    let network = testbed.driver.local()?.network()?;
     let sent_bytes = || network.traffic(SOURCE, TARGET).passed_bytes;
     let (baseline, before) = (Stopwatch::start(testbed.clock), sent_bytes());
     sleep(BASELINE).await;
@@ -70,7 +70,7 @@ pub(super) async fn distant_rebuild(testbed: &mut Testbed<'_>) -> anyhow::Result
     };
     testbed.bounds.extend([rebuild, latency]);
 
-    testbed.brokers.network()?.set_all(Link::default());
+    testbed.local()?.network()?.set_all(Link::default());
     wait_reassigned(testbed).await?;
     testbed.end_fault().await?;
     bulk::verify(&cluster, PARTITIONS, RECORDS_PER_PARTITION).await

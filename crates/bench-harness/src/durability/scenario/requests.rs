@@ -50,20 +50,20 @@ pub(super) async fn inject(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
     ];
     for (faults, name) in kinds {
         testbed.begin_fault(name.to_owned());
-        testbed.brokers.set_requests(faults);
+        testbed.local()?.set_requests(faults);
         sleep(TIME).await;
-        testbed.brokers.set_requests(RequestFaults::default());
+        testbed.local()?.set_requests(RequestFaults::default());
         testbed.end_fault().await?;
     }
-    note(testbed);
-    Ok(())
+    note(testbed)
 }
 
 /// Adds a note with the number of affected requests so far.
-pub(super) fn note(testbed: &mut Testbed<'_>) {
-    let affected = testbed.brokers.affected_requests();
+pub(super) fn note(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
+    let affected = testbed.local()?.affected_requests();
     testbed.notes.push(format!(
         "client requests: {} delayed, {} with a dropped response, {} duplicated",
         affected.delayed, affected.lost, affected.twice
     ));
+    Ok(())
 }

@@ -64,12 +64,12 @@ pub(super) async fn reassign_with_restart(
         start(testbed, home, 1).await?;
         testbed.pause(2_000, 4_000).await;
         match ending {
-            Ending::Stopped => testbed.brokers.stop(id).await?,
-            Ending::Killed => testbed.brokers.kill(id),
+            Ending::Stopped => testbed.local()?.stop(id).await?,
+            Ending::Killed => testbed.local()?.kill(id),
         }
         testbed.pause(500, 1_500).await;
-        testbed.brokers.start_process(id)?;
-        testbed.brokers.wait_ready().await?;
+        testbed.local()?.start_process(id)?;
+        testbed.wait_ready().await?;
         set_replication_throttle(testbed, FAST).await?;
         wait_reassigned(testbed).await?;
         restart(testbed, &[]).await?;

@@ -29,10 +29,10 @@ pub(super) async fn restore_all(testbed: &mut Testbed<'_>) -> anyhow::Result<()>
     let from_us = testbed.clock.now_us();
     testbed.begin_fault(format!("snapshots of brokers {}", join_ids(&all)));
     for id in &all {
-        let data = testbed.brokers.data_dir(*id).to_owned();
-        testbed.brokers.signal(*id, Signal::STOP)?;
+        let data = testbed.local()?.data_dir(*id).to_owned();
+        testbed.local()?.signal(*id, Signal::STOP)?;
         let copied = copy(&data, &data.with_extension("snapshot"));
-        testbed.brokers.signal(*id, Signal::CONT)?;
+        testbed.local()?.signal(*id, Signal::CONT)?;
         copied?;
         testbed.pause(2_000, 4_000).await;
     }
@@ -41,23 +41,23 @@ pub(super) async fn restore_all(testbed: &mut Testbed<'_>) -> anyhow::Result<()>
          broker {newest}"
     ));
     for id in &all {
-        testbed.brokers.kill(*id);
+        testbed.local()?.kill(*id);
     }
     for id in &all {
-        let data = testbed.brokers.data_dir(*id).to_owned();
+        let data = testbed.local()?.data_dir(*id).to_owned();
         std::fs::remove_dir_all(&data)?;
         std::fs::rename(data.with_extension("snapshot"), &data)?;
     }
-    testbed.brokers.start_process(first)?;
-    testbed.brokers.start_process(second)?;
+    testbed.local()?.start_process(first)?;
+    testbed.local()?.start_process(second)?;
     testbed.pause(4_000, 6_000).await;
-    testbed.brokers.start_process(newest)?;
+    testbed.local()?.start_process(newest)?;
     if let Some(refusal) = refusal(testbed, newest).await {
         testbed
             .notes
             .push(format!("broker {newest} exited, {refusal}"));
         for _ in 0..STARTS_AGAIN {
-            testbed.brokers.start_process(newest)?;
+            testbed.local()?.start_process(newest)?;
             let again = self::refusal(testbed, newest).await;
             ensure!(
                 again.is_some(),
@@ -67,15 +67,15 @@ pub(super) async fn restore_all(testbed: &mut Testbed<'_>) -> anyhow::Result<()>
         }
     }
     for id in &all {
-        testbed.brokers.kill(*id);
+        testbed.local()?.kill(*id);
     }
-    if let Some(printed) = testbed.brokers.restore()? {
+    if let Some(printed) = testbed.local()?.restore()? {
         testbed.notes.push(printed);
     }
     for id in &all {
-        testbed.brokers.start_process(*id)?;
+        testbed.local()?.start_process(*id)?;
     }
-    testbed.brokers.wait_ready().await?;
+    testbed.wait_ready().await?;
     testbed.rollback = Some(Rollback {
         from_us,
         until_us: testbed.clock.now_us(),
@@ -87,7 +87,7 @@ pub(super) async fn restore_all(testbed: &mut Testbed<'_>) -> anyhow::Result<()>
 async fn refusal(testbed: &mut Testbed<'_>, id: u32) -> Option<String> {
     let until = Instant::now() + REFUSAL_MAX;
     while Instant::now() < until {
-        if let Some(why) = testbed.brokers.exit_reason(id) {
+        if let Some(why) = testbed.local().ok()?.exit_reason(id) {
             return Some(why);
         }
         sleep(Duration::from_millis(50)).await;

@@ -64,7 +64,10 @@ impl ActionPicker {
     /// stopped.
     pub(super) fn next(&mut self, has_stopped: bool) -> Action {
         let mut after = |range| Duration::from_millis(self.rng.random_range(range));
-        if has_stopped || Instant::now() < self.until {
+        if has_stopped {
+            return Action::Works(Duration::ZERO);
+        }
+        if Instant::now() < self.until {
             return Action::Works(after(WORK_MS));
         }
         let beyond_lock = after(BEYOND_LOCK_MS);

@@ -1,22 +1,28 @@
 //! Configures the benchmark's share group, and waits until the group has no records left to
 //! deliver.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use kafka_protocol::messages::IncrementalAlterConfigsRequest;
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use tokio::time::{Instant, sleep};
 
 use crate::durability::clock::Clock;
 use crate::durability::producers::{Counters, PAUSE};
-use drave_client::{ClientError, Cluster, ShareMember, set_group_config};
+use drave_client::{ClientError, Cluster, ShareMember, set_group_config, str_bytes};
 
 /// Group configs that the checker's rules depend on.
 const CONFIGS: [(&str, &str); 2] = [
     ("share.auto.offset.reset", "earliest"),
     ("share.isolation.level", "read_committed"),
 ];
-/// The acquisition lock duration, short enough that a member's pause can exceed it.
-const LOCK: (&str, Duration) = ("share.record.lock.duration.ms", Duration::from_secs(3));
+const LOCK: &str = "share.record.lock.duration.ms";
+/// The first accepted lock duration is used. A member's pause can exceed the first one. The second
+/// is the minimum of a broker with default settings.
+const LOCKS: [Duration; 2] = [Duration::from_secs(3), Duration::from_secs(15)];
 /// The delivery count limit, high enough that faults alone don't exhaust it.
 const DELIVERIES_MAX: (&str, u16) = ("share.delivery.count.limit", 10);
 /// Kafka's defaults, for clusters that reject the configs above.
@@ -27,9 +33,12 @@ const FEATURE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for the group's first assignment.
 const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(90);
 /// The group has finished all records if it receives none for the lock duration plus this time.
-const QUIET: Duration = Duration::from_secs(2);
-/// Time limit for the group to finish all records after the last fault.
-const SETTLED_TIMEOUT: Duration = Duration::from_secs(90);
+/// A paused member resumes earlier.
+const QUIET: Duration = Duration::from_secs(3);
+/// A group whose fetches fail for this long after the last fault is stuck.
+const SETTLED_US: u64 = 90_000_000;
+const GROUP_RESOURCE: i8 = 32;
+const DELETE_CONFIG: i8 = 1;
 
 /// The share group that reads a topic.
 #[derive(Clone, Copy, Debug)]
@@ -73,13 +82,15 @@ impl ShareGroup {
         for (name, value) in CONFIGS {
             set_group_config(cluster, &group, name, value).await?;
         }
-        let (name, lock) = LOCK;
-        let lock_ms = lock.as_millis().to_string();
-        if set_group_config(cluster, &group, name, &lock_ms)
-            .await
-            .is_ok()
-        {
-            prepared.lock = lock;
+        for lock in LOCKS {
+            let lock_ms = lock.as_millis().to_string();
+            if set_group_config(cluster, &group, LOCK, &lock_ms)
+                .await
+                .is_ok()
+            {
+                prepared.lock = lock;
+                break;
+            }
         }
         let (name, limit) = DELIVERIES_MAX;
         let set = set_group_config(cluster, &group, name, &limit.to_string()).await;
@@ -88,18 +99,46 @@ impl ShareGroup {
         Ok(prepared)
     }
 
-    /// Waits until deliveries stop, or until the time limit for finishing all records has passed.
-    pub(in crate::durability) async fn wait_settled(self, counters: &Counters, clock: Clock) {
-        let deadline = Instant::now() + SETTLED_TIMEOUT;
-        let quiet_us = (self.lock + QUIET).as_micros() as u64;
+    /// Waits until deliveries stop. Returns `false` if they continue at the time limit, which grows
+    /// with the duration of the load.
+    pub(in crate::durability) async fn wait_settled(
+        self,
+        counters: &Counters,
+        clock: Clock,
+    ) -> bool {
         let began_us = clock.now_us();
-        while self.members > 0 && Instant::now() < deadline {
-            let last_us = counters.last_shared_us.load(Ordering::Relaxed);
-            if clock.now_us() >= last_us.max(began_us) + quiet_us {
-                break;
+        let deadline_us = began_us + SETTLED_US.max(3 * began_us);
+        let quiet_us = (self.lock + QUIET).as_micros() as u64;
+        let since_us = |last_us: &AtomicU64| {
+            (clock.now_us()).saturating_sub(last_us.load(Ordering::Relaxed).max(began_us))
+        };
+        while self.members > 0
+            && since_us(&counters.last_shared_us) < quiet_us
+            && since_us(&counters.last_delivery_us) < SETTLED_US
+        {
+            if counters.last_delivery_us.load(Ordering::Relaxed) > deadline_us {
+                return false;
             }
             sleep(PAUSE).await;
         }
+        true
+    }
+}
+
+/// Deletes the group's configs, which outlast the group.
+pub(in crate::durability) async fn remove_configs(cluster: &Cluster, topic: &str) {
+    let configs = [CONFIGS[0].0, CONFIGS[1].0, LOCK, DELIVERIES_MAX.0].map(|name| {
+        let config = AlterableConfig::default().with_name(str_bytes(name));
+        config.with_config_operation(DELETE_CONFIG)
+    });
+    // One request each, because a cluster refuses a request with a config that it does not know.
+    for config in configs {
+        let resource = AlterConfigsResource::default()
+            .with_resource_type(GROUP_RESOURCE)
+            .with_resource_name(str_bytes(&group(topic)))
+            .with_configs(vec![config]);
+        let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+        cluster.call(&request).await.ok();
     }
 }
 

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::actions::{Action, ActionPicker};
-pub(super) use self::group::{ShareGroup, group};
+pub(super) use self::group::{ShareGroup, group, remove_configs};
 use super::clock::Clock;
 use super::consumers;
 use super::producers::{Counters, PAUSE};
@@ -34,9 +34,10 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// The error code that proves that an acknowledgement had no effect.
 pub(super) const INVALID_RECORD_STATE: i16 = 121;
 
-fn config() -> ShareFetchConfig {
+/// Once the producers have stopped, a broker without records must not delay the others' backlog.
+fn config(has_stopped: bool) -> ShareFetchConfig {
     ShareFetchConfig {
-        wait: Duration::from_millis(100),
+        wait: Duration::from_millis(if has_stopped { 20 } else { 100 }),
         timeout: RESPONSE_TIMEOUT,
         bytes_max: 1 << 20,
         records_max: 500,
@@ -75,6 +76,7 @@ pub(super) async fn share(
             consumer.beat().await;
         }
         if consumer.leaders.is_empty() {
+            consumer.note_activity();
             sleep(PAUSE).await;
         }
         for (broker, partitions) in consumer.leaders.clone() {
@@ -207,7 +209,8 @@ impl ShareConsumer {
     ) -> Result<Option<AcquiredRecords>, ClientError> {
         let sent_us = self.task.clock.now_us();
         let none = BTreeMap::new();
-        let fetched = open.session.fetch(partitions, &none, &config()).await;
+        let config = config(*self.task.has_stopped.borrow());
+        let fetched = open.session.fetch(partitions, &none, &config).await;
         let arrived_us = self.task.clock.now_us();
         let ShareFetched { lock, acquired, .. } = match fetched {
             Ok(fetched) => fetched,
@@ -227,6 +230,7 @@ impl ShareConsumer {
             return Ok(None);
         }
         self.note_activity();
+        (self.task.counters.last_delivery_us).fetch_max(arrived_us, Ordering::Relaxed);
         // The acquired records are recorded even if the request for the leader epochs fails.
         let now = self.epochs(&open.session, partitions).await;
         let before = std::mem::replace(&mut open.epochs, now.unwrap_or_default());

@@ -1,0 +1,260 @@
+//! A cluster that the user has deployed, and that can hold real data. The benchmark injects a
+//! fault only while it is healthy, repairs every fault, and deletes only what it has created.
+
+mod calls;
+mod program;
+
+use std::cell::RefCell;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, bail, ensure};
+use drave_client::{Cluster, delete_group};
+use futures_util::future::{LocalBoxFuture, join_all, try_join_all};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+pub use self::calls::shell_word;
+use self::calls::{Call, OpenFaults};
+pub use self::program::Program;
+use super::producers::Counters;
+use super::progress::Progress;
+use super::verb::Verb;
+use super::{admins, committers, share_consumers, transformers};
+
+/// The prefix of the benchmark's topics, groups and transactional ids.
+const PREFIX: &str = "drave-durability-";
+/// Time limit for the command of `--on-fault`.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(600);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Time limit for the recovery after a scenario was aborted.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time limit for deleting a group. The session of a crashed member lasts 45 s by default.
+const GROUP_TIMEOUT: Duration = Duration::from_secs(50);
+/// A scenario may write one in this many of the free bytes of the fullest disk.
+const FREE_SPACE_SHARE: u64 = 10;
+/// An estimate of the bytes that a record takes on a disk in addition to its value.
+const RECORD_OVERHEAD_BYTES: u64 = 200;
+
+/// Who injects the faults.
+pub enum Faults {
+    /// A driver runs the scenarios.
+    Driver(Program),
+    /// A shell command begins and ends each fault.
+    Command(String),
+    /// The user does.
+    ByHand,
+}
+
+/// Fails with the reasons unless the whole cluster is healthy.
+pub type HealthCheck = Box<dyn Fn() -> LocalBoxFuture<'static, anyhow::Result<()>>>;
+
+/// A deployed cluster of any implementation.
+pub struct Deployment {
+    pub(super) cluster: Cluster,
+    /// The id and the advertised address of each broker.
+    pub(super) brokers: Vec<(u32, String)>,
+    pub(super) faults: Faults,
+    pub(super) open_faults: OpenFaults,
+    health: HealthCheck,
+    /// The free space of the fullest disk before the run.
+    free_bytes: u64,
+    /// The prefix of this run's names.
+    prefix: String,
+    /// The topic of each scenario so far, until its cleanup has succeeded.
+    topics: RefCell<Vec<String>>,
+    interrupted: watch::Sender<bool>,
+}
+
+impl Deployment {
+    /// Describes a cluster. Changes nothing.
+    pub fn new(
+        cluster: Cluster,
+        brokers: Vec<(u32, String)>,
+        faults: Faults,
+        health: HealthCheck,
+        free_bytes: u64,
+    ) -> Deployment {
+        Deployment {
+            cluster,
+            brokers,
+            faults,
+            open_faults: OpenFaults::default(),
+            health,
+            free_bytes,
+            prefix: format!("{PREFIX}{:016x}-", rand::random::<u64>()),
+            topics: RefCell::default(),
+            interrupted: watch::Sender::new(false),
+        }
+    }
+
+    /// Fails if another run may be injecting faults. Two runs could stop a majority together.
+    pub async fn ensure_alone(&self) -> anyhow::Result<()> {
+        let metadata = self.cluster.metadata_with_retry(None).await?;
+        let mut names = metadata.topics.iter().filter_map(|it| it.name.as_ref());
+        let has_other = names.any(|it| it.starts_with(PREFIX) && !it.starts_with(&self.prefix));
+        ensure!(
+            !has_other || !matches!(self.faults, Faults::Driver(_)),
+            "another run of the benchmark has topics in this cluster; if it has ended, run \
+             `drave topic delete '{PREFIX}*'`"
+        );
+        Ok(())
+    }
+
+    /// Returns the name for the topic of a new scenario.
+    pub(super) fn new_topic(&self) -> String {
+        let mut topics = self.topics.borrow_mut();
+        let topic = format!("{}{}", self.prefix, topics.len() + 1);
+        topics.push(topic.clone());
+        topic
+    }
+
+    pub(super) async fn wait_healthy(
+        &self,
+        within: Duration,
+        progress: &Progress,
+    ) -> anyhow::Result<()> {
+        let deadline = Instant::now() + within;
+        while let Err(error) = (self.health)().await {
+            if Instant::now() > deadline {
+                bail!(
+                    "the cluster is not healthy after {} s: {error:#}",
+                    within.as_secs()
+                );
+            }
+            progress.waiting(&format!("{error:#}"));
+            sleep(POLL_INTERVAL).await;
+        }
+        self.open_faults.recovered();
+        Ok(())
+    }
+
+    pub(super) async fn inject(&self, verb: Verb, ids: &[u32]) -> anyhow::Result<()> {
+        let calls = ids.iter().map(async |id| {
+            let result = self.open_faults.inject(self.calls(verb, *id)?).await;
+            result.with_context(|| format!("the driver could not {} broker {id}", verb.names()[0]))
+        });
+        try_join_all(calls).await.map(drop)
+    }
+
+    pub(super) async fn repair(&self, verb: Verb, ids: &[u32]) -> anyhow::Result<()> {
+        let calls = ids.iter().map(async |id| {
+            let [_, repair] = self.calls(verb, *id)?;
+            let result = self.open_faults.run(repair).await;
+            result.with_context(|| format!("the driver could not {} broker {id}", verb.names()[1]))
+        });
+        try_join_all(calls).await.map(drop)
+    }
+
+    fn calls(&self, verb: Verb, id: u32) -> anyhow::Result<[Call; 2]> {
+        match &self.faults {
+            Faults::Driver(program) if self.brokers.iter().any(|it| it.0 == id) => {
+                Ok(verb.names().map(|verb| program.call(verb, id)))
+            }
+            _ => bail!("broker {id} has joined the cluster during the run"),
+        }
+    }
+
+    /// Begins a fault with the user's shell command, and ends it after `duration`.
+    pub(super) async fn run_command(
+        &self,
+        command: &str,
+        round: usize,
+        topic: &str,
+        duration: Duration,
+    ) -> anyhow::Result<()> {
+        let call = |phase: &str| Call {
+            variables: vec![
+                ("DRAVE_FAULT", phase.to_owned()),
+                ("DRAVE_ROUND", round.to_string()),
+                ("DRAVE_TOPIC", topic.to_owned()),
+            ],
+            words: ["sh", "-c", command].map(String::from).to_vec(),
+            has_terminal: true,
+            timeout: COMMAND_TIMEOUT,
+        };
+        let begun = self.open_faults.inject(["begin", "end"].map(call)).await;
+        begun.with_context(|| format!("`{command}` could not begin the fault"))?;
+        sleep(duration).await;
+        let ended = self.open_faults.run(call("end")).await;
+        ended.with_context(|| format!("`{command}` could not end the fault"))
+    }
+
+    /// Makes the current scenario repair its fault and end.
+    pub fn interrupt(&self) {
+        self.interrupted.send_replace(true);
+    }
+
+    /// Resolves after [`Deployment::interrupt`].
+    pub async fn interrupted(&self) {
+        self.interrupted.subscribe().wait_for(|it| *it).await.ok();
+    }
+
+    /// Resolves with the reason once a scenario must end early.
+    pub(super) async fn aborted(&self, counters: &Counters, value_bytes: usize) -> anyhow::Error {
+        let record_bytes = value_bytes as u64 + RECORD_OVERHEAD_BYTES;
+        let records_max = self.free_bytes / FREE_SPACE_SHARE / record_bytes;
+        while counters.acknowledged.load(Ordering::Relaxed) < records_max {
+            tokio::select! {
+                () = self.interrupted() => return anyhow!("interrupted"),
+                () = sleep(POLL_INTERVAL / 10) => {}
+            }
+        }
+        anyhow!("the load has used a tenth of the free space of a disk: lower --rate")
+    }
+
+    /// Whether the cluster has failed to recover although a driver has repaired all faults.
+    pub(super) fn has_failed_to_recover(&self) -> bool {
+        let repairs = self.open_faults.repairs();
+        let are_done = !repairs.is_empty() && repairs.iter().all(|(_, is_done)| *is_done);
+        are_done && matches!(self.faults, Faults::Driver(_)) && !*self.interrupted.borrow()
+    }
+
+    /// Repairs the open faults, and deletes the benchmark's topics and groups.
+    pub async fn clean_up(&self, progress: &Progress) {
+        progress.fault("cleaning up");
+        self.open_faults.repair_all().await;
+        // A failure is among the leftovers.
+        self.wait_healthy(RECOVERY_TIMEOUT, progress).await.ok();
+        let topics = self.topics.borrow().clone();
+        join_all(topics.iter().map(async |topic| {
+            let cluster = &self.cluster.with_own_connections();
+            admins::remove(cluster, topic).await?;
+            for group in groups(topic) {
+                delete_group(cluster, &group, GROUP_TIMEOUT).await?;
+            }
+            share_consumers::remove_configs(cluster, topic).await;
+            self.topics.borrow_mut().retain(|it| it != topic);
+            anyhow::Ok(())
+        }))
+        .await;
+    }
+
+    /// What is not repaired or deleted, each with the command that does it.
+    pub fn leftovers(&self) -> Vec<String> {
+        let repairs = self.open_faults.repairs().into_iter();
+        let mut all = Vec::from_iter(repairs.map(|(command, is_done)| {
+            if is_done {
+                format!("the cluster has not recovered yet; repeat the repair with: {command}")
+            } else {
+                format!("a fault is not repaired; repair it with: {command}")
+            }
+        }));
+        let groups = Vec::from_iter(self.topics.borrow().iter().flat_map(|it| groups(it)));
+        all.extend((!groups.is_empty()).then(|| {
+            format!(
+                "topics and groups may remain; delete them with: drave topic delete '{}*'; drave \
+                 group delete {}",
+                self.prefix,
+                groups.join(" ")
+            )
+        }));
+        all
+    }
+}
+
+fn groups(topic: &str) -> Vec<String> {
+    let mut groups = committers::groups(topic);
+    groups.extend([transformers::group(topic), share_consumers::group(topic)]);
+    groups
+}

@@ -1,0 +1,174 @@
+//! Observes the effects of faults through the Kafka protocol, independently of the driver.
+//!
+//! Each broker is polled over its own connection. Only a change between two polls is an effect, so
+//! a broker with stale metadata cannot attribute an earlier fault to the current one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use drave_client::{Cluster, metadata_request, topic_name};
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::metadata_response::MetadataResponsePartition;
+use kafka_protocol::messages::{BrokerId, MetadataResponse};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use crate::history::Fault;
+use crate::poison::Unpoisoned;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// A busy broker responds within this time. It is shorter than the pause of `pause-leader`.
+const SILENCE: Duration = Duration::from_secs(6);
+
+/// Polls the brokers until it is dropped.
+pub(super) struct Observer {
+    state: Arc<Mutex<State>>,
+    tasks: JoinSet<()>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The latest metadata of each broker that responds.
+    views: BTreeMap<u32, MetadataResponse>,
+    /// The brokers that have stopped responding since the last reset.
+    lost: BTreeSet<u32>,
+    /// The brokers that have left the cluster, an ISR or a preferred leadership, each with the
+    /// brokers that reported it.
+    replaced: BTreeMap<u32, BTreeSet<u32>>,
+    /// Brokers with the partitions that they led before they were lost or replaced.
+    led: BTreeSet<(u32, u32)>,
+}
+
+impl Observer {
+    pub(super) fn start(cluster: &Cluster, topic: &str, brokers: Vec<(u32, String)>) -> Observer {
+        let topic = MetadataRequestTopic::default().with_name(Some(topic_name(topic)));
+        let request = metadata_request()
+            .with_topics(Some(vec![topic]))
+            .with_allow_auto_topic_creation(false);
+        let (state, mut tasks) = (Arc::<Mutex<State>>::default(), JoinSet::new());
+        for (id, address) in brokers {
+            let (state, cluster, request) = (state.clone(), cluster.clone(), request.clone());
+            tasks.spawn(async move {
+                loop {
+                    let cluster = cluster.with_own_connections();
+                    while let Ok(connection) = cluster.connection(&address).await
+                        && let Ok(view) = connection.call(&request, SILENCE).await
+                    {
+                        state.lock().unpoisoned().responded(id, view);
+                        sleep(POLL_INTERVAL).await;
+                        if connection.is_lost() {
+                            break;
+                        }
+                    }
+                    state.lock().unpoisoned().failed(id);
+                    sleep(POLL_INTERVAL).await;
+                }
+            });
+        }
+        Observer { state, tasks }
+    }
+
+    pub(super) fn all_respond(&self) -> bool {
+        self.state.lock().unpoisoned().views.len() == self.tasks.len()
+    }
+
+    /// Forgets the effects so far.
+    pub(super) fn reset(&self) {
+        let mut state = self.state.lock().unpoisoned();
+        for (id, view) in std::mem::take(&mut *state).views {
+            state.responded(id, view);
+        }
+    }
+
+    pub(super) fn was_lost(&self, id: u32) -> bool {
+        self.state.lock().unpoisoned().lost.contains(&id)
+    }
+
+    pub(super) fn victims(&self) -> BTreeSet<u32> {
+        self.state.lock().unpoisoned().victims()
+    }
+
+    /// Adds the effects since the last reset to a fault.
+    pub(super) fn describe(&self, fault: &mut Fault) {
+        let state = self.state.lock().unpoisoned();
+        let victims = state.victims();
+        let effects = victims.iter().map(|id| {
+            if state.lost.contains(id) {
+                format!("broker {id} stopped responding")
+            } else {
+                format!("broker {id} left the ISR or lost its leadership")
+            }
+        });
+        fault.effect = effects.reduce(|all, next| format!("{all}, {next}"));
+        let led = state.led.iter().filter(|(id, _)| victims.contains(id));
+        fault.led = Some(Vec::from_iter(BTreeSet::from_iter(led.map(|it| it.1))));
+        fault.victims = Vec::from_iter(victims);
+    }
+}
+
+impl State {
+    fn failed(&mut self, id: u32) {
+        self.lost.extend(self.views.remove(&id).map(|_| id));
+    }
+
+    fn responded(&mut self, id: u32, view: MetadataResponse) {
+        if let Some(before) = self.views.get(&id) {
+            for (victim, _) in roles(before).difference(&roles(&view)) {
+                self.replaced.entry(*victim).or_default().insert(id);
+            }
+        }
+        for partition in partitions(&view) {
+            if let Ok(leader) = u32::try_from(*partition.leader_id)
+                && !self.lost.contains(&leader)
+                && !self.replaced.contains_key(&leader)
+            {
+                self.led.insert((leader, partition.partition_index as u32));
+            }
+        }
+        self.views.insert(id, view);
+    }
+
+    /// The lost brokers, or else those that a majority reports as replaced. An isolated broker
+    /// alone reports all others.
+    fn victims(&self) -> BTreeSet<u32> {
+        if !self.lost.is_empty() {
+            return self.lost.clone();
+        }
+        let replaced = self.replaced.iter();
+        let agreed = replaced.filter(|(_, reporters)| 2 * reporters.len() > self.views.len());
+        agreed.map(|(id, _)| *id).collect()
+    }
+}
+
+/// A role that a broker keeps in a healthy cluster. Other leaderships move without a fault.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Role {
+    Alive,
+    InSync(i32),
+    PreferredLeader(i32),
+}
+
+fn roles(view: &MetadataResponse) -> BTreeSet<(u32, Role)> {
+    let mut roles = BTreeSet::new();
+    let mut add = |id: &BrokerId, role| roles.insert((id.0 as u32, role));
+    for broker in &view.brokers {
+        add(&broker.node_id, Role::Alive);
+    }
+    for it in partitions(view) {
+        for id in &it.isr_nodes {
+            add(id, Role::InSync(it.partition_index));
+        }
+        if it.replica_nodes.first() == Some(&it.leader_id) {
+            add(&it.leader_id, Role::PreferredLeader(it.partition_index));
+        }
+    }
+    roles
+}
+
+fn partitions(view: &MetadataResponse) -> impl Iterator<Item = &MetadataResponsePartition> {
+    view.topics.iter().flat_map(|topic| &topic.partitions)
+}
+
+#[cfg(test)]
+mod tests;

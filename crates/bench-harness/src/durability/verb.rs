@@ -1,0 +1,25 @@
+//! The faults that a driver can inject.
+
+/// A fault of one broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verb {
+    Kill,
+    Stop,
+    Pause,
+    Isolate,
+    /// A loss of power.
+    Reset,
+}
+
+impl Verb {
+    /// The arguments with which a driver program injects and repairs the fault.
+    pub(super) fn names(self) -> [&'static str; 2] {
+        match self {
+            Verb::Kill => ["kill", "start"],
+            Verb::Stop => ["stop", "start"],
+            Verb::Pause => ["pause", "resume"],
+            Verb::Isolate => ["isolate", "heal"],
+            Verb::Reset => ["reset", "start"],
+        }
+    }
+}

@@ -1,0 +1,31 @@
+//! Writes the report and the histories of `drave bench durability`.
+
+use std::fs::File;
+use std::io::BufWriter;
+use std::path::Path;
+
+use anyhow::Context;
+use drave_bench::history_file::Saved;
+use drave_bench::report::{Report, html};
+
+/// The zstd level. Histories are mostly ascending numbers, which compress well.
+const COMPRESSION_LEVEL: i32 = 3;
+
+pub(super) fn write_report(report: &Report, folder: &Path) -> anyhow::Result<()> {
+    let json = folder.join("report.json");
+    let file = File::create(&json).with_context(|| format!("{}", json.display()))?;
+    report.to_writer(&mut BufWriter::new(file))?;
+    let page = folder.join("report.html");
+    std::fs::write(&page, html(report)).with_context(|| format!("{}", page.display()))
+}
+
+pub(super) fn write_history(saved: &Saved, path: &Path) -> anyhow::Result<()> {
+    if let Some(folder) = path.parent() {
+        std::fs::create_dir_all(folder)?;
+    }
+    let file = BufWriter::new(File::create(path)?);
+    let mut compressed = zstd::Encoder::new(file, COMPRESSION_LEVEL)?;
+    saved.to_writer(&mut compressed)?;
+    compressed.finish()?.into_inner()?.sync_all()?;
+    Ok(())
+}
