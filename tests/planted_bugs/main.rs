@@ -67,6 +67,7 @@ fn run(bug: Option<&str>, scenario: &str, load: &[&str]) -> Option<(Option<i32>,
     for field in ["not_started", "broken_off", "notes"] {
         println!("{field}: {}", played[field]);
     }
+    println!("inconclusive: {}", played["verdict"]["inconclusive"]);
     let kinds = violations.expect("a verdict").iter().map(|found| {
         let kind = found["kind"].as_str();
         kind.expect("a kind").to_owned()
@@ -79,6 +80,27 @@ fn acknowledging_before_the_sync_loses_records_in_a_power_cut() {
     let found = ["acknowledged-and-lost"];
     let load = ["--rounds=1", "--rate=500"];
     assert_found("acknowledge-before-sync", "power-cut-all", &load, &found);
+}
+
+#[test]
+fn a_driver_finds_the_records_that_were_acknowledged_before_the_sync() {
+    for bug in [Some("acknowledge-before-sync"), None] {
+        let mut cluster = cluster::Cluster::prepared(3, &[]);
+        for node in cluster.nodes_mut() {
+            node.set_planted_bug(bug);
+        }
+        let mut cluster = cluster.start_all();
+        let flags = [
+            "--driver=./driver",
+            "--scenario=kill-all",
+            "--rate=500",
+            "--rounds=2",
+        ];
+        let run = cluster::driven::run(&mut cluster, &flags, |mut call| call.obey());
+        assert_eq!(run.status, Some(i32::from(bug.is_some())));
+        let violations = run.scenario(0)["verdict"]["violations"].to_string();
+        assert_eq!(violations.contains("acknowledged-and-lost"), bug.is_some());
+    }
 }
 
 #[test]

@@ -182,6 +182,7 @@ fn a_bundle_has_diagnostics_of_every_broker_and_can_be_anonymized() {
             "log.txt",
             "metrics.txt",
             "raft.txt",
+            "round-trips.txt",
             "threads.txt",
             "profile.txt",
         ] {

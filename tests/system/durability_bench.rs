@@ -7,10 +7,9 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::cli;
+use crate::cluster;
 use crate::cluster::kafka::eventually;
 use crate::cluster::latency::assert_failover;
-use crate::cluster::{self, Cluster};
 use crate::security::succeeds;
 
 fn bench(folder: &Path, arguments: &[&str]) -> Output {
@@ -127,6 +126,7 @@ fn the_report_shows_no_loss_after_a_leader_is_killed() {
     assert!(count("transactions_aborted") > 0, "{counts}");
     assert!(count("shared") > 1_000, "{counts}");
     assert!(count("shared_again") > 0, "{counts}");
+    assert_eq!(scenario["unread_replicas"], serde_json::json!([]));
     assert_eq!(report["seed"], 7);
     assert_eq!(brokers(folder.path()), 0);
     let history = folder
@@ -142,7 +142,7 @@ fn the_report_shows_no_loss_after_a_leader_is_killed() {
     let whole = std::fs::read(&history).expect("the history");
     std::fs::write(&history, &whole[..whole.len() / 2]).expect("half of it");
     let judged = judged_again(&history);
-    assert_eq!(judged.status.code(), Some(1), "{judged:?}");
+    assert_eq!(judged.status.code(), Some(3), "{judged:?}");
 }
 
 #[test]
@@ -212,35 +212,9 @@ fn sigint_stops_all_processes_of_the_benchmark() {
     });
     cluster::signal("INT", process.id());
     let status = process.wait().expect("an exit status");
-    assert_eq!(status.code(), Some(1));
+    assert_eq!(status.code(), Some(3));
+    assert!(folder.path().join("report/report.html").exists());
     assert_eq!(brokers(folder.path()), 0);
-}
-
-#[test]
-fn an_external_cluster_is_loaded_checked_and_left_unchanged() {
-    let cluster = Cluster::start();
-    let folder = tempfile::tempdir().expect("a folder");
-    let calls = folder.path().join("calls");
-    let hook = format!("echo $DRAVE_FAULT $DRAVE_ROUND >> {}", calls.display());
-    let bootstrap = format!("--bootstrap={}", cluster.bootstrap());
-    let output = command(
-        folder.path(),
-        &[&bootstrap, "--rounds=1", "--on-fault", &hook],
-    )
-    .output()
-    .expect("the built binary");
-    let report = report(folder.path(), &output);
-    succeeds(&output);
-    let scenario = &report["targets"][0]["scenarios"][0];
-    assert_eq!(scenario["verdict"]["violations"], serde_json::json!([]));
-    assert_eq!(
-        std::fs::read_to_string(calls).expect("the calls"),
-        "begin 1\nend 1\n"
-    );
-    let listed = cli::run_at(&cluster.bootstrap(), &["topic", "list", "--output=json"]);
-    assert!(listed.status.success());
-    let listed = String::from_utf8_lossy(&listed.stdout);
-    assert!(!listed.contains("drave-durability"), "{listed}");
 }
 
 #[test]
@@ -254,5 +228,6 @@ fn a_named_scenario_that_is_skipped_fails_the_command() {
         .expect("the built binary");
     let report = report(folder.path(), &output);
     assert!(report["targets"][0]["scenarios"][0]["skipped"].is_string());
-    assert_eq!(output.status.code(), Some(1));
+    assert_eq!(output.status.code(), Some(3));
+    assert!(output.stderr.starts_with(b"not tested: "));
 }

@@ -32,6 +32,7 @@ mod disk_reads;
 mod distance;
 mod doctor;
 mod durability_bench;
+mod durability_drivers;
 mod erasure;
 mod examples;
 mod failover;

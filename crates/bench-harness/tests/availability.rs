@@ -499,3 +499,19 @@ fn a_transfer_is_a_violation_only_if_it_does_not_finish() {
         assert_eq!(found, timed_out, "{measured}");
     }
 }
+
+#[test]
+fn a_short_gap_is_noise_unless_the_fault_hit_the_leader() {
+    let mut history = run(3, 6_000);
+    steady(&mut history, 0, &[(2_000, 2_400)]);
+    steady(&mut history, 1, &[(2_000, 2_400)]);
+    steady(&mut history, 2, &[(2_000, 4_000)]);
+    fault(&mut history, 2_000, 4_000);
+    history.faults[0].led = Some(vec![0]);
+    let measured = measure(&history, 500 * MS);
+    let interrupted = measured.faults[0]
+        .partitions
+        .iter()
+        .map(|it| it.interrupted);
+    assert_eq!(Vec::from_iter(interrupted), [true, false, true]);
+}

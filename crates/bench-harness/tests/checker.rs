@@ -570,3 +570,19 @@ fn a_verdict_round_trips_through_json_with_readable_kind_names() {
         assert!(kind.description().ends_with('.') && !kind.label().is_empty());
     }
 }
+
+#[test]
+fn a_doubt_can_explain_a_failed_read_but_never_a_loss() {
+    use drave_bench::history::{Doubt, Explains};
+    for (explains, count) in [(Explains::LateReads, 2), (Explains::FailedReads, 1)] {
+        let mut history = history(IDEMPOTENT, &ACKED, &[(0, 0), (1, 1)]);
+        history.finals.push(history.finals[0].clone());
+        history.finals[0].seen = Err("timed out".to_owned());
+        let reason = "interrupted".to_owned();
+        history.doubts.push(Doubt { reason, explains });
+        let verdict = check_history(&history);
+        assert_eq!(verdict.violations[0].kind, FindingKind::AcknowledgedAndLost);
+        assert_eq!(verdict.violations.len(), count);
+        assert_eq!(verdict.inconclusive, ["interrupted"]);
+    }
+}

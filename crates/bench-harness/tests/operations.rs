@@ -549,12 +549,9 @@ fn an_undecided_check_is_a_violation() {
     let fetched = OperationResult::Offset(Some(99));
     operations.push((64, OperationKind::FetchOffset, 10, 11, fetched));
     let verdict = check_history(&about(&offset(), &operations));
-    let expected = Finding {
-        kind: FindingKind::Undecided,
-        count: 1,
-        samples: vec!["offset of group g in partition 3: 65 operations".to_owned()],
-    };
-    assert_eq!(verdict.violations, [expected]);
+    let expected = "linearizability is undecided: offset of group g in partition 3: 65 operations";
+    assert_eq!(verdict.inconclusive, [expected]);
+    assert!(verdict.is_clean());
 }
 
 #[test]

@@ -40,8 +40,8 @@ struct ConnectArgs {
 #[derive(Clone)]
 pub struct Connect {
     bootstrap: String,
-    /// Whether `--bootstrap` is on the command line.
-    pub(crate) has_bootstrap_flag: bool,
+    /// Whether `--bootstrap` or `--command-config` is on the command line.
+    pub(crate) is_explicit: bool,
     security: Security,
     /// Shared by all clients of the command.
     pinned_id: PinnedId,
@@ -67,7 +67,9 @@ impl FromArgMatches for Connect {
         Ok(Connect {
             bootstrap: bootstrap.unwrap_or(args.bootstrap),
             security: security.or(args.command_config).unwrap_or_default(),
-            has_bootstrap_flag: matches.value_source("bootstrap") == Some(ValueSource::CommandLine),
+            is_explicit: ["bootstrap", "command_config"]
+                .iter()
+                .any(|id| matches.value_source(id) == Some(ValueSource::CommandLine)),
             pinned_id: PinnedId::default(),
             timeout: args.timeout,
         })

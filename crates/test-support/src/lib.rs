@@ -11,6 +11,7 @@
 
 pub mod batch;
 pub mod corruption;
+pub mod driven;
 pub mod faulty_disk;
 pub mod filler;
 pub mod groups;

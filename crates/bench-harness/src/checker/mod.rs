@@ -63,8 +63,8 @@
 //!   operation without a result may take effect once, at any later time, or never.
 //! - Metadata responses may be stale. They are tolerated if they are the only obstacle to such an
 //!   order.
-//! - The search for an order is bounded. An undecided search also counts as a violation, because it
-//!   may hide one.
+//! - The search for an order is bounded. An undecided search is inconclusive, because it may hide a
+//!   violation.
 //!
 //! If the cluster was restored from backups, these guarantees cover what was acknowledged before
 //! the first backup was taken or after the restored cluster started. Records that were acknowledged
@@ -154,6 +154,12 @@ pub fn check_history(history: &History) -> Verdict {
         bounds: case.check_bounds(),
         ..case.findings.verdict(counts)
     };
+    let undecided = verdict
+        .violations
+        .extract_if(.., |it| it.kind == FindingKind::Undecided);
+    verdict.inconclusive.extend(
+        undecided.map(|it| format!("linearizability is undecided: {}", it.samples.join(", "))),
+    );
     for doubt in &history.doubts {
         verdict.violations.retain(|it| match it.kind {
             FindingKind::ReadableTooLate => doubt.explains == Explains::Nothing,

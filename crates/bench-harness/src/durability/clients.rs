@@ -32,10 +32,9 @@ const RETAINED: [(&str, &str); 3] = [
     ("retention.bytes", "-1"),
 ];
 /// Configs of a topic that is compacted as soon as it has new records.
-const COMPACTED: [(&str, &str); 4] = [
+const COMPACTED: [(&str, &str); 3] = [
     ("cleanup.policy", "compact"),
     ("min.cleanable.dirty.ratio", "0.01"),
-    ("segment.ms", "100"),
     ("delete.retention.ms", "3000"),
 ];
 /// `delete.retention.ms` of [`COMPACTED`]. Tombstones expire during the scenario, but only after

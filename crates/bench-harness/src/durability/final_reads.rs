@@ -57,11 +57,13 @@ pub(super) async fn read_back(
     let Err(error) = all.await else {
         return Ok(());
     };
+    // A broker that does not respond may still be booting, or the client's network may be down.
+    let is_excused = (testbed.deployment())
+        .is_some_and(|it| !(it.has_failed_to_recover() && testbed.observer.all_respond()));
     if history.finals.is_empty() {
         history.finals = read(testbed, history, "what is left of the cluster", None).await;
     }
     (history.unread_replicas).push("the followers, because the scenario was aborted".to_owned());
-    let is_excused = (testbed.deployment()).is_some_and(|it| !it.has_failed_to_recover());
     let explains = if is_excused {
         Explains::FailedReads
     } else {
@@ -87,6 +89,14 @@ async fn read_replicas(testbed: &Testbed<'_>, history: &mut History) -> anyhow::
         .await
     });
     let reads = join_all(reads).await;
+    // A setting or an old version affects all followers. Otherwise the cause can be corruption.
+    let all: usize = replicas.values().map(Vec::len).sum();
+    if ![all, history.partitions as usize].contains(&reads.iter().map(Vec::len).sum()) {
+        (history.doubts).push(Doubt::new(
+            "some followers refused fetches",
+            Explains::Nothing,
+        ));
+    }
     for ((id, mut unread), finals) in replicas.into_iter().zip(reads) {
         unread.retain(|index| !finals.iter().any(|it| it.partition == *index));
         history
@@ -263,7 +273,11 @@ async fn read_partition(
         };
         if let Err(error) = attempt.await {
             let is_refused = error.code() == Some(ResponseError::NotLeaderOrFollower.code());
-            if is_refused && only_from.is_some() && progressed.elapsed() > REFUSAL_TIMEOUT {
+            if is_refused
+                && only_from.is_some()
+                && position == 0
+                && progressed.elapsed() > REFUSAL_TIMEOUT
+            {
                 return None;
             }
             why = error.to_string();

@@ -163,6 +163,17 @@ impl Runner {
         if replicas < BROKERS {
             configs.push(("min.insync.replicas", "1"));
         }
+        if load.compacted {
+            // The cleaner of a deployed Kafka runs rarely, and each segment is an open file.
+            configs.push((
+                "segment.ms",
+                if driver.local().is_ok() {
+                    "100"
+                } else {
+                    "2000"
+                },
+            ));
+        }
         create_topic(&admin, topic, load.partitions, replicas, &configs).await?;
         let (load, note) = load.prepare(topic, &cluster()).await?;
         let mut notes: Vec<String> = note.into_iter().collect();
@@ -257,6 +268,9 @@ impl Runner {
             sleep(TIME_WITHOUT_FAULTS).await;
             scenario.run(testbed, self.rounds).await?;
             sleep(TIME_WITHOUT_FAULTS).await;
+            if scenario != Scenario::Given {
+                testbed.ensure_no_bystander()?;
+            }
             Ok(())
         };
         let completed = tokio::select! {

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::history::{Bound, Doubt, Fault, Rollback};
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -46,6 +46,8 @@ pub(super) struct Testbed<'a> {
     pub(super) faults: Vec<Fault>,
     /// Whether the last fault has not ended.
     is_in_fault: bool,
+    /// The brokers that the driver's last fault is meant to hit.
+    pub(super) targets: Vec<u32>,
     pub(super) doubts: Vec<Doubt>,
     /// Availability that the checker will require.
     pub(super) bounds: Vec<Bound>,
@@ -88,6 +90,7 @@ impl<'a> Testbed<'a> {
             counters,
             faults: Vec::new(),
             is_in_fault: false,
+            targets: Vec::new(),
             doubts: Vec::new(),
             bounds: Vec::new(),
             notes: Vec::new(),
@@ -139,8 +142,24 @@ impl<'a> Testbed<'a> {
         ids: &[u32],
     ) -> anyhow::Result<()> {
         self.wait_until_safe().await?;
+        self.ensure_no_bystander()?;
+        self.targets = ids.to_vec();
         self.begin_fault(name);
         self.driver.inject(verb, ids, &mut self.notes).await
+    }
+
+    /// A broker that has stopped responding, although the driver's fault was not meant for it.
+    fn bystander(&self) -> Option<u32> {
+        let mut victims = self.observer.victims().into_iter();
+        victims.find(|id| self.observer.was_lost(*id) && !self.targets.contains(id))
+    }
+
+    /// A platform restarts a broker that has crashed, which would hide the crash.
+    pub(super) fn ensure_no_bystander(&self) -> anyhow::Result<()> {
+        match self.deployment().and(self.bystander()) {
+            Some(id) => bail!("broker {id} stopped responding without a fault of its own"),
+            None => Ok(()),
+        }
     }
 
     /// Waits until the fault has had an effect on each of these brokers.
@@ -152,9 +171,7 @@ impl<'a> Testbed<'a> {
                 _ => observer.was_lost(id),
             };
             // The driver may have hit another broker.
-            let is_missed = || {
-                (observer.victims().iter()).any(|it| observer.was_lost(*it) && !ids.contains(it))
-            };
+            let is_missed = || self.ensure_no_bystander().is_err();
             holds_within(EFFECT_TIMEOUT, || is_hit() || is_missed()).await;
             ensure!(
                 is_hit(),

@@ -157,7 +157,7 @@ enum TornWrites {
 impl DurabilityArgs {
     /// A profile or a variable alone never directs the load to a deployed cluster.
     pub(super) fn is_deployed(&self) -> bool {
-        self.connect.has_bootstrap_flag || self.driver.is_some() || self.on_fault.is_some()
+        self.connect.is_explicit || self.driver.is_some() || self.on_fault.is_some()
     }
 
     pub(super) fn validate(&self) -> anyhow::Result<()> {

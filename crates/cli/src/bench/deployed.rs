@@ -2,17 +2,21 @@
 //! topics that a fault would stop.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use drave_admin::inspect::health::{Health, health_of};
+use drave_admin::inspect::health::health_of;
 use drave_admin::inspect::overview::{BrokerLine, Overview, load_free_disk_space, overview};
 use drave_admin::inspect::plural::count;
 use drave_bench::durability::{Deployment, Faults, HealthCheck, Program};
 use drave_bench::report::Environment;
-use drave_client::{Cluster, check, str_bytes};
+use drave_client::{Cluster, check, str_bytes, topic_name};
 use futures_util::future::join_all;
-use kafka_protocol::messages::DescribeConfigsRequest;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
+use kafka_protocol::messages::{DescribeConfigsRequest, DescribeQuorumRequest};
+use tokio::time::{Instant, sleep};
 
 use super::arguments::DurabilityArgs;
 use crate::doctor::bundle::fetch_report;
@@ -21,11 +25,16 @@ use crate::features;
 const TOPIC_RESOURCE: i8 = 2;
 const MIN_ISR: &str = "min.insync.replicas";
 const TOPICS_PER_REQUEST: usize = 500;
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Kafka's default `controller.quorum.fetch.timeout.ms`.
+const VOTER_LAG_MS_MAX: i64 = 2_000;
 
 /// A healthy cluster whose brokers the client and the driver can access.
 pub(super) struct Deployed {
     pub(super) deployment: Deployment,
-    pub(super) overview: Overview,
+    pub(super) overview: Rc<Overview>,
+    /// The number of brokers, or of metadata voters if that is lower.
+    pub(super) voters: usize,
     /// The lines of the plan about the brokers and the other topics.
     pub(super) plan: Vec<String>,
     cluster: Cluster,
@@ -34,14 +43,25 @@ pub(super) struct Deployed {
 impl Deployed {
     /// Changes nothing in the cluster.
     pub(super) async fn examine(args: &DurabilityArgs) -> anyhow::Result<Deployed> {
-        let found = args.connect.run(async |cluster| {
+        let first = args.connect.run(async |cluster| {
             cluster.metadata_with_retry(Some(&[])).await?;
-            let mut overview = overview(cluster).await?;
-            load_free_disk_space(cluster, &mut overview.brokers).await;
-            Ok(overview)
+            Ok((cluster.clone(), overview(cluster).await?))
         });
-        let overview = found.await?;
-        ensure_healthy(&overview, &[]).context("the cluster is not healthy")?;
+        let (cluster, first) = first.await?;
+        let deadline = Instant::now() + args.connect.timeout;
+        let mut overview = loop {
+            match healthy_overview(&cluster, &first).await {
+                Err(_) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
+                result => break result.context("the cluster is not healthy")?,
+            }
+        };
+        load_free_disk_space(&cluster, &mut overview.brokers).await;
+        let overview = Rc::new(overview);
+        let voters = voters(&cluster, &overview).await?;
+        // The faults do not affect dedicated controllers.
+        let has_voter = overview.brokers.iter().any(|it| voters.contains(&it.id));
+        let voters =
+            (overview.brokers.len()).min(if has_voter { voters.len() } else { usize::MAX });
         let brokers = overview
             .brokers
             .iter()
@@ -89,13 +109,15 @@ impl Deployed {
         if free.is_none() {
             plan.push("the free disk space is unknown, and does not limit the load".to_owned());
         }
-        let health = health_check(&cluster, overview.brokers.iter().map(|it| it.id).collect());
+        plan.extend(overview.weak_points.iter().flatten().cloned());
+        let health = health_check(cluster.with_own_connections(), overview.clone());
         let free = free.unwrap_or(u64::MAX);
         let deployment = Deployment::new(cluster.clone(), brokers, faults, health, free);
         deployment.ensure_alone().await?;
         Ok(Deployed {
             deployment,
             overview,
+            voters,
             plan,
             cluster,
         })
@@ -134,28 +156,65 @@ fn is_drave(overview: &Overview) -> bool {
     !overview.voters.is_empty()
 }
 
-fn health_check(cluster: &Cluster, ids: Vec<i32>) -> HealthCheck {
-    let cluster = cluster.with_own_connections();
+fn health_check(cluster: Cluster, first: Rc<Overview>) -> HealthCheck {
     Box::new(move || {
-        let (cluster, ids) = (cluster.clone(), ids.clone());
-        Box::pin(async move { ensure_healthy(&overview(&cluster).await?, &ids) })
+        let (cluster, first) = (cluster.clone(), first.clone());
+        Box::pin(async move { healthy_overview(&cluster, &first).await.map(drop) })
     })
 }
 
-/// The rule of `drave cluster health`. In addition, the `expected` brokers must be present, because
-/// Kafka omits those that are down, and each drave broker must know the state of its replicas.
-fn ensure_healthy(overview: &Overview, expected: &[i32]) -> anyhow::Result<()> {
-    let (health, reasons) = health_of(overview);
-    ensure!(health == Health::Healthy, reasons.join("; "));
-    for id in expected {
-        let broker = overview.brokers.iter().find(|it| it.id == *id);
+/// Applies the rule of `drave cluster health`, but tolerates the single points of failure of the
+/// `first` overview. All its brokers must be present, because Kafka omits those that are down.
+async fn healthy_overview(cluster: &Cluster, first: &Overview) -> anyhow::Result<Overview> {
+    let now = overview(cluster).await?;
+    let (_, mut reasons) = health_of(&now);
+    reasons.retain(|reason| !first.weak_points.iter().flatten().any(|it| it == reason));
+    ensure!(reasons.is_empty(), reasons.join("; "));
+    for BrokerLine { id, .. } in &first.brokers {
+        let broker = now.brokers.iter().find(|it| it.id == *id);
         let broker = broker.with_context(|| format!("broker {id} is down"))?;
         ensure!(
-            broker.catching_up.is_some() || !is_drave(overview),
+            broker.catching_up.is_some() || !is_drave(first),
             "broker {id} is starting"
         );
     }
-    Ok(())
+    voters(cluster, &now).await?;
+    Ok(now)
+}
+
+/// The voters of the metadata quorum, if the cluster reveals them. Fails if one of Kafka's lags.
+async fn voters(cluster: &Cluster, overview: &Overview) -> anyhow::Result<Vec<i32>> {
+    if is_drave(overview) || !cluster.any().await?.supports::<DescribeQuorumRequest>(1) {
+        return Ok(overview.voters.iter().map(|id| *id as i32).collect());
+    }
+    let topic = TopicData::default()
+        .with_topic_name(topic_name("__cluster_metadata"))
+        .with_partitions(vec![PartitionData::default()]);
+    let response = cluster
+        .call(&DescribeQuorumRequest::default().with_topics(vec![topic]))
+        .await?;
+    let about = || "the controller quorum".to_owned();
+    check(response.error_code, about, None)?;
+    let quorum = response
+        .topics
+        .iter()
+        .flat_map(|it| &it.partitions)
+        .next()
+        .with_context(about)?;
+    check(quorum.error_code, about, None)?;
+    let voters = quorum
+        .current_voters
+        .iter()
+        .map(|it| (*it.replica_id, it.last_caught_up_timestamp));
+    let now_ms = voters.clone().map(|it| it.1).max().unwrap_or(0);
+    let checked = voters.map(|(id, caught_up_ms)| {
+        ensure!(
+            now_ms.saturating_sub(caught_up_ms) < VOTER_LAG_MS_MAX,
+            "controller {id} is behind"
+        );
+        Ok(id)
+    });
+    checked.collect()
 }
 
 /// The topics that refuse records with `acks=all` while one of their brokers is missing.

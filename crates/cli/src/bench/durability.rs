@@ -11,6 +11,7 @@ use drave_bench::report::{
     FORMAT_VERSION, Report, RunResult, ScenarioReport, ScenarioResult, TABLE_HEADER, TargetReport,
     table as rows,
 };
+use futures_util::FutureExt;
 use tokio::time::{Instant, timeout};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
@@ -18,7 +19,7 @@ use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use super::arguments::{DurabilityArgs, Target};
 use super::deployed::Deployed;
 use super::plan::{Plan, confirm_faults, untested};
-use super::report_files::{write_history, write_report};
+use super::report_files::{retire_report, write_history, write_report};
 use super::scenario_report::{checked_report, not_started, skipped, summary};
 use super::{INTERRUPTED, environment};
 use crate::cancellation::Signals;
@@ -33,6 +34,9 @@ const SIGNAL_ECHO: Duration = Duration::from_secs(2);
 pub(super) async fn run(args: &DurabilityArgs) -> anyhow::Result<RunResult> {
     args.validate()?;
     std::fs::create_dir_all(&args.report).with_context(|| format!("{}", args.report.display()))?;
+    if !args.dry_run {
+        retire_report(&args.report);
+    }
     let deployed = if args.is_deployed() {
         Some(Deployed::examine(args).await?)
     } else {
@@ -68,7 +72,6 @@ pub(super) async fn run(args: &DurabilityArgs) -> anyhow::Result<RunResult> {
             targets: Vec::new(),
         },
     };
-    // An earlier run's report must not pass for this one's.
     write_report(&benchmark.report, &args.report)?;
     let mut signals = Signals::for_supervisor()?;
     let drawing = benchmark.progress.draw();
@@ -163,6 +166,13 @@ impl Benchmark<'_> {
     /// Stops after a violation or an error, because further faults could harm the user's data.
     async fn test_deployed(&mut self, deployment: &Deployment) -> anyhow::Result<()> {
         for (at, scenario) in self.begin(self.args.connect.bootstrap().to_owned(), String::new()) {
+            ensure!(
+                deployment.interrupted().now_or_never().is_none(),
+                "interrupted"
+            );
+            // This stays in the report if the scenario is cancelled.
+            let pending = &mut self.report.targets[0].scenarios[at];
+            (pending.skipped, pending.broken_off) = (None, Some("interrupted".to_owned()));
             let outcome = self
                 .runner
                 .run_deployed(scenario, deployment, self.progress)

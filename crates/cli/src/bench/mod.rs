@@ -62,16 +62,17 @@ pub fn run(command: BenchCommand) -> anyhow::Result<ExitCode> {
         BenchCommand::Copy(args) => client(chaos::copy(args)),
         BenchCommand::Chaos(args) => until_signal(chaos::run(&args)),
         BenchCommand::Durability(args) => {
-            let result = runtime()?.block_on(durability::run(&args));
-            // The usual status of an error would report a violation.
-            let result = result.inspect_err(|error| print_message("error", &causes(error)));
-            return Ok(ExitCode::from(
-                result.unwrap_or(RunResult::Inconclusive) as u8
-            ));
+            return Ok(exit_status(runtime()?.block_on(durability::run(&args))));
         }
-        BenchCommand::Check(args) => return Ok(ExitCode::from(check::run(&args)? as u8)),
+        BenchCommand::Check(args) => return Ok(exit_status(check::run(&args))),
     };
     done.map(|()| ExitCode::SUCCESS)
+}
+
+/// The usual status of an error would report a violation.
+fn exit_status(result: anyhow::Result<RunResult>) -> ExitCode {
+    let result = result.inspect_err(|error| print_message("error", &causes(error)));
+    ExitCode::from(result.unwrap_or(RunResult::Inconclusive) as u8)
 }
 
 /// Two threads, so that work of the fault injection does not delay the load.

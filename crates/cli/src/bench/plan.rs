@@ -18,7 +18,7 @@ impl Plan {
     pub(super) fn new(args: &DurabilityArgs, deployed: Option<&Deployed>) -> Plan {
         let are_named = !args.scenario.is_empty();
         let reason = |scenario: Scenario| match deployed {
-            Some(it) => scenario.skipped_on(&it.deployment, are_named),
+            Some(it) => scenario.skipped_on(&it.deployment, it.voters, are_named),
             None => scenario.unavailable_reason(),
         };
         Plan(
@@ -81,7 +81,7 @@ impl Plan {
             print_message("plan", line);
         }
         for scenario in runnable {
-            if let Some(harm) = scenario.harm(deployed.overview.brokers.len()) {
+            if let Some(harm) = scenario.harm(deployed.voters) {
                 print_message("plan", &format!("{} {harm}", scenario.name()));
             }
         }

@@ -11,6 +11,13 @@ use drave_bench::report::{Report, html};
 /// The zstd level. Histories are mostly ascending numbers, which compress well.
 const COMPRESSION_LEVEL: i32 = 3;
 
+/// Renames an earlier run's report, which must not pass for that of a run that fails to start.
+pub(super) fn retire_report(folder: &Path) {
+    for name in ["report.json", "report.html"] {
+        std::fs::rename(folder.join(name), folder.join(format!("previous-{name}"))).ok();
+    }
+}
+
 pub(super) fn write_report(report: &Report, folder: &Path) -> anyhow::Result<()> {
     let json = folder.join("report.json");
     let file = File::create(&json).with_context(|| format!("{}", json.display()))?;

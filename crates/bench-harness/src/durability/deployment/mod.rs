@@ -6,9 +6,9 @@ mod program;
 
 use std::cell::RefCell;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{Context, anyhow, bail};
 use drave_client::{Cluster, delete_group};
 use futures_util::future::{LocalBoxFuture, join_all, try_join_all};
 use tokio::sync::watch;
@@ -82,7 +82,7 @@ impl Deployment {
             open_faults: OpenFaults::default(),
             health,
             free_bytes,
-            prefix: format!("{PREFIX}{:016x}-", rand::random::<u64>()),
+            prefix: prefix(rand::random()),
             topics: RefCell::default(),
             interrupted: watch::Sender::new(false),
         }
@@ -91,14 +91,21 @@ impl Deployment {
     /// Fails if another run may be injecting faults. Two runs could stop a majority together.
     pub async fn ensure_alone(&self) -> anyhow::Result<()> {
         let metadata = self.cluster.metadata_with_retry(None).await?;
-        let mut names = metadata.topics.iter().filter_map(|it| it.name.as_ref());
-        let has_other = names.any(|it| it.starts_with(PREFIX) && !it.starts_with(&self.prefix));
-        ensure!(
-            !has_other || !matches!(self.faults, Faults::Driver(_)),
-            "another run of the benchmark has topics in this cluster; if it has ended, run \
-             `drave topic delete '{PREFIX}*'`"
-        );
-        Ok(())
+        let mut prefixes = metadata.topics.iter().filter_map(|topic| {
+            let (run, _) = topic.name.as_ref()?.strip_prefix(PREFIX)?.split_once('-')?;
+            Some(prefix(
+                u64::from_str_radix(run, 16)
+                    .ok()
+                    .filter(|_| run.len() == 16)?,
+            ))
+        });
+        match (prefixes.find(|it| *it != self.prefix), &self.faults) {
+            (Some(other), Faults::Driver(_)) => bail!(
+                "another run of the benchmark has topics in this cluster; if it has ended, run \
+                 `drave topic delete '{other}*'` with this cluster's connection options"
+            ),
+            _ => Ok(()),
+        }
     }
 
     /// Returns the name for the topic of a new scenario.
@@ -130,8 +137,13 @@ impl Deployment {
     }
 
     pub(super) async fn inject(&self, verb: Verb, ids: &[u32]) -> anyhow::Result<()> {
+        let now = UNIX_EPOCH.elapsed()?.as_secs();
         let calls = ids.iter().map(async |id| {
-            let result = self.open_faults.inject(self.calls(verb, *id)?).await;
+            let mut calls = self.calls(verb, *id)?;
+            calls[0]
+                .variables
+                .extend((ids.len() > 1).then(|| ("DRIVER_TIME", now.to_string())));
+            let result = self.open_faults.inject(calls).await;
             result.with_context(|| format!("the driver could not {} broker {id}", verb.names()[0]))
         });
         try_join_all(calls).await.map(drop)
@@ -243,14 +255,18 @@ impl Deployment {
         let groups = Vec::from_iter(self.topics.borrow().iter().flat_map(|it| groups(it)));
         all.extend((!groups.is_empty()).then(|| {
             format!(
-                "topics and groups may remain; delete them with: drave topic delete '{}*'; drave \
-                 group delete {}",
+                "topics and groups may remain; with this cluster's connection options, run: drave \
+                 topic delete '{}*'; drave group delete {}",
                 self.prefix,
                 groups.join(" ")
             )
         }));
         all
     }
+}
+
+fn prefix(run: u64) -> String {
+    format!("{PREFIX}{run:016x}-")
 }
 
 fn groups(topic: &str) -> Vec<String> {

@@ -1,4 +1,4 @@
-//! Driver programs, which are called as `DRIVER VERB ID HOST` (`docs/DURABILITY.md`). The shipped
+//! Driver programs, which are called as `DRIVER VERB ID HOST` (`docs/ACCEPTANCE.md`). The shipped
 //! drivers are shell scripts with the same interface as a user's program.
 
 use std::collections::BTreeMap;

@@ -40,7 +40,12 @@ impl Scenario {
     }
 
     /// The reason why the scenario is skipped on a deployed cluster, if any.
-    pub fn skipped_on(self, deployment: &Deployment, is_named: bool) -> Option<String> {
+    pub fn skipped_on(
+        self,
+        deployment: &Deployment,
+        voters: usize,
+        is_named: bool,
+    ) -> Option<String> {
         let verbs = match self.verbs() {
             Ok([]) => return None,
             Ok(verbs) => verbs,
@@ -49,7 +54,7 @@ impl Scenario {
         let Faults::Driver(program) = &deployment.faults else {
             return Some("it needs --driver".to_owned());
         };
-        let harm = self.harm(deployment.brokers.len()).filter(|_| !is_named);
+        let harm = self.harm(voters).filter(|_| !is_named);
         let harm = harm.map(|harm| format!("it {harm}, so it runs only if --scenario names it"));
         verbs.iter().find_map(|it| program.refusal(*it)).or(harm)
     }
@@ -73,16 +78,16 @@ impl Scenario {
         }
     }
 
-    /// The harm that the scenario does to a cluster of this size, beyond one missing broker.
-    pub fn harm(self, brokers: usize) -> Option<&'static str> {
+    /// The harm that the scenario does to a cluster with this many voters, beyond one missing broker.
+    pub fn harm(self, voters: usize) -> Option<&'static str> {
         use Scenario::*;
-        let majority = "stops a majority of the brokers";
+        let majority = "stops a majority";
         match self {
             Calm | Given => None,
             PowerCut => Some("resets a machine"),
             PowerCutAll => Some("resets all machines"),
             KillAll | OldLeaderReturns => Some(majority),
-            _ => (brokers < BROKERS as usize).then_some(majority),
+            _ => (voters < BROKERS as usize).then_some(majority),
         }
     }
 }
