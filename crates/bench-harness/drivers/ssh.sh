@@ -4,13 +4,13 @@
 set -euf
 verb=$1 host=$3
 # Names come from the cluster, and reach ssh's ProxyCommand, systemctl's patterns and a root shell.
-for text in "$@" "${DRIVER_NAME:-}" "${DRIVER_PORT:-}" "${DRIVER_SECONDS:-}" ${DRIVER_PEERS:-}; do
+for text in "$@" "${DRIVER_NAME:-}" "${DRIVER_PORT:-}" "${DRIVER_SECONDS:-}" "${DRIVER_TIME:-}" ${DRIVER_PEERS:-}; do
   case $text in -* | *[!A-Za-z0-9_.:@%/-]*) printf 'invalid host or unit name: %s\n' "$text" >&2 && exit 1 ;; esac
 done
 
 script() {
   echo "verb='$verb' name='${DRIVER_NAME:-}' port='${DRIVER_PORT:-0}' peers='${DRIVER_PEERS:-}'"
-  echo "seconds='${DRIVER_SECONDS:-120}' benchmark_boot='$(cat /proc/sys/kernel/random/boot_id)'"
+  echo "seconds='${DRIVER_SECONDS:-120}' began='${DRIVER_TIME:-0}' benchmark_boot='$(cat /proc/sys/kernel/random/boot_id)'"
   cat <<'REMOTE'
 set -eu
 unit=${name:-drave}
@@ -29,7 +29,7 @@ sockets() {
 peer_addresses() { for peer in $peers; do getent ahosts "$peer" | awk '/STREAM/ {print $1}'; done; }
 # Brokers and controllers can use a network that is not advertised. Outgoing connections reveal it.
 dialed_addresses() {
-  sockets | awk '$5 == "0A" {listens[$2]} $5 == "01" && $1 "" != $3 {port[NR] = $2; to[NR] = $3}
+  sockets | awk '$5 == "0A" {listens[$2]} $5 != "0A" && $1 "" != $3 {port[NR] = $2; to[NR] = $3}
     END {for (row in to) if (!(port[row] in listens)) print to[row]}' | sort -u |
     sed -E 's/^0{16}FFFF0000//; s/^(..)(..)(..)(..)$/0x\4 0x\3 0x\2 0x\1/' | while read -r a b c d; do
       if [ "$b" ]; then printf '%d.%d.%d.%d\n' "$a" "$b" "$c" "$d"; else echo "$a" | sed -E 's/(..)(..)(..)(..)/\4\3:\2\1:/g; s/:$//'; fi
@@ -68,9 +68,10 @@ kill | stop | reset | start) timer=start repair='
   if [ "$(systemctl show -p SubState "$unit")" = SubState=exited ]; then job=restart; else job=start; fi
   systemctl --no-block "$job" "$unit"' ;;
 pause | resume) timer=resume repair='systemctl kill -s CONT "$unit" || systemctl --no-block start "$unit"' ;;
-# The filter is opened first, because removing its settings may leave it attached.
+# The reserved address 192.0.2.99 marks the driver's filter. The filter is opened first, because
+# removing its settings may leave it attached.
 isolate | heal) timer=heal repair='folder="/run/systemd/system.control/$unit.d"
-  [ -e "$folder/50-IPAddressDeny.conf" ] || exit 0
+  grep -qsF =192.0.2.99/32 "$folder/50-IPAddressDeny.conf" || exit 0
   systemctl set-property --runtime "$unit" IPAddressAllow=any
   rm "$folder/50-IPAddressAllow.conf" "$folder/50-IPAddressDeny.conf"
   rmdir --ignore-fail-on-non-empty "$folder"
@@ -95,9 +96,11 @@ kill)
 stop) systemctl stop "$unit" ;;
 pause) systemctl kill -s STOP "$unit" ;;
 # The filter applies only to the unit's sockets, so ssh and the firewall are unaffected.
-isolate) systemctl set-property --runtime "$unit" "IPAddressDeny=$({ peer_addresses; dialed_addresses; } | xargs)" ;;
-# The delay lets ssh return.
-reset) arm 1 'echo b >/proc/sysrq-trigger' ;;
+isolate) systemctl set-property --runtime "$unit" "IPAddressDeny=192.0.2.99 $({ peer_addresses; dialed_addresses; } | xargs)" ;;
+# The delay lets ssh return, and lets several machines reset at the same moment.
+reset)
+  ms=$(((began + 10) * 1000 - $(date +%s%3N)))
+  arm $((ms < 1000 ? 1000 : ms > 15000 ? 15000 : ms))ms 'echo b >/proc/sysrq-trigger' ;;
 *) sh -ec "$repair"; disarm ;;
 esac
 REMOTE
@@ -113,4 +116,3 @@ until script | ssh -T -o BatchMode=yes -o ConnectTimeout=20 -o ServerAliveInterv
   esac
   exit 1
 done
-[ "$verb" != reset ] || sleep 1
