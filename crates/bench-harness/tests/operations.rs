@@ -533,7 +533,7 @@ fn each_object_is_checked_independently() {
 }
 
 #[test]
-fn an_undecided_check_is_a_violation() {
+fn an_undecided_check_is_inconclusive() {
     let mut operations: Vec<_> = (0..64)
         .map(|n| {
             (

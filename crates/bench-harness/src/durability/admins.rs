@@ -1,5 +1,7 @@
 //! Admin clients that concurrently create, delete and look up the same few topics.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::operation::{Object, Operation, OperationKind, OperationResult};
@@ -11,6 +13,7 @@ use kafka_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest, Metadat
 use rand::RngExt;
 
 use super::operation_client::{OperationClient, missing_result};
+use super::producers::Counters;
 use drave_client::{ClientError, Cluster, Connection, check, topic_name};
 
 /// Number of topic names that clients contend for.
@@ -30,9 +33,13 @@ pub(super) async fn administer(
     mut caller: OperationClient,
     topic: String,
     replicas: i16,
+    counters: Arc<Counters>,
 ) -> Vec<Operation> {
     let names = names(&topic);
     while caller.next_turn().await {
+        if counters.are_admins_paused.load(Ordering::Relaxed) {
+            continue;
+        }
         let name = &names[caller.rng.random_range(0..names.len())];
         let what = caller.rng.random_range(0..3);
         // Without a connection no request was sent, so there is nothing to record.

@@ -279,11 +279,11 @@ impl Clients {
         }
         for client in 0..ADMINS + COMMITTERS {
             let stop = clients.stop_producers.subscribe();
-            let caller = OperationClient::new(client, cluster(), clock, stop);
+            let caller = OperationClient::new(client, cluster(), clock, load.rate, stop);
             let topic = topic.to_owned();
             if client < ADMINS {
                 let replicas = brokers.min(REPLICAS_MAX) as i16;
-                let task = admins::administer(caller, topic, replicas);
+                let task = admins::administer(caller, topic, replicas, counters.clone());
                 clients.callers.spawn(task);
             } else {
                 clients.callers.spawn(committers::commit(caller, topic));
@@ -351,7 +351,11 @@ impl Clients {
         }
         history.read_until_us = clock.now_us();
         let group = self.share_group;
-        history.shares.had_time = is_complete && group.wait_settled(&self.counters, clock).await;
+        history.shares.had_time = is_complete
+            && tokio::select! {
+                had_time = group.wait_settled(&self.counters, clock) => had_time,
+                () = share_consumers::reached_ends(&self.admin, &self.topic) => true,
+            };
         if is_complete && !history.shares.had_time {
             let reason = "the share consumers still had a backlog; lower --rate";
             history.doubts.push(Doubt::new(reason, Explains::Nothing));

@@ -163,3 +163,6 @@ pub(super) fn collect(fetched: &Fetched, position: &mut i64, mut add: impl FnMut
     }
     *position = fetched.next_offset.max(*position);
 }
+
+#[cfg(test)]
+mod tests;

@@ -20,6 +20,8 @@ use drave_client::{ClientError, Cluster, Connection};
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// Time between a client's operations.
 const PACE: Duration = Duration::from_millis(250);
+/// Below this many records per second, the operations are rarer too.
+const FULL_PACE_RATE: u32 = 200;
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Sends requests to randomly chosen brokers and records the operations.
@@ -41,9 +43,10 @@ impl OperationClient {
         client: u32,
         cluster: Cluster,
         clock: Clock,
+        rate: u32,
         stop: watch::Receiver<bool>,
     ) -> OperationClient {
-        let mut ticks = interval(PACE);
+        let mut ticks = interval(PACE * (FULL_PACE_RATE / rate).clamp(1, 10));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         OperationClient {
             client,

@@ -53,7 +53,7 @@ pub(super) fn summary(target: &str, report: &ScenarioReport) -> String {
     }
     let counts = &report.verdict.counts;
     let gap = report.availability.longest_gap();
-    let gap_ms = gap.map_or(0, |(_, gap)| gap.length_us() / 1_000);
+    let gap_ms = gap.map_or(0, |(_, gap)| (gap.length_us() + 500) / 1_000);
     let violations: Vec<String> = report
         .verdict
         .violations

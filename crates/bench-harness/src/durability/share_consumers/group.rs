@@ -1,18 +1,22 @@
 //! Configures the benchmark's share group, and waits until the group has no records left to
 //! deliver.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use kafka_protocol::messages::IncrementalAlterConfigsRequest;
+use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
+use kafka_protocol::messages::{DescribeShareGroupOffsetsRequest, IncrementalAlterConfigsRequest};
 use tokio::time::{Instant, sleep};
 
 use crate::durability::clock::Clock;
 use crate::durability::producers::{Counters, PAUSE};
-use drave_client::{ClientError, Cluster, ShareMember, set_group_config, str_bytes};
+use drave_client::{
+    ClientError, Cluster, LATEST, ShareMember, list_offsets, set_group_config, str_bytes,
+};
 
 /// Group configs that the checker's rules depend on.
 const CONFIGS: [(&str, &str); 2] = [
@@ -125,6 +129,30 @@ impl ShareGroup {
     }
 }
 
+/// Resolves once the group's start offsets have reached the log ends. That is much earlier than
+/// [`ShareGroup::wait_settled`], but a broker need not advance them past aborted records.
+pub(in crate::durability) async fn reached_ends(cluster: &Cluster, topic: &str) {
+    let group = group(topic);
+    let wanted = DescribeShareGroupOffsetsRequestGroup::default()
+        .with_group_id(str_bytes(&group).into())
+        .with_topics(None);
+    let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![wanted]);
+    let is_done = async || {
+        let coordinator = cluster.coordinator(&group).await?;
+        let groups = coordinator.call(&request, QUIET).await?.groups;
+        let partitions = groups
+            .iter()
+            .flat_map(|it| &it.topics)
+            .flat_map(|it| &it.partitions);
+        let starts =
+            BTreeMap::from_iter(partitions.map(|it| (it.partition_index, it.start_offset)));
+        Ok::<_, ClientError>(starts == list_offsets(cluster, topic, LATEST).await?)
+    };
+    while !is_done().await.unwrap_or(false) {
+        sleep(5 * PAUSE).await;
+    }
+}
+
 /// Deletes the group's configs, which outlast the group.
 pub(in crate::durability) async fn remove_configs(cluster: &Cluster, topic: &str) {
     let configs = [CONFIGS[0].0, CONFIGS[1].0, LOCK, DELIVERIES_MAX.0].map(|name| {
@@ -171,3 +199,6 @@ async fn are_supported(cluster: &Cluster) -> Result<bool, ClientError> {
         sleep(PAUSE).await;
     }
 }
+
+#[cfg(test)]
+mod tests;

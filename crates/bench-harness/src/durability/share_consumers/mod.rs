@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::actions::{Action, ActionPicker};
-pub(super) use self::group::{ShareGroup, group, remove_configs};
+pub(super) use self::group::{ShareGroup, group, reached_ends, remove_configs};
 use super::clock::Clock;
 use super::consumers;
 use super::producers::{Counters, PAUSE};
