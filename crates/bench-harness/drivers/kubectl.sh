@@ -10,7 +10,7 @@ advice="check kubectl's context (${state#*:}), or name the pod of broker $id wit
 fail() { printf '%s\n' "$*" >&2 && exit 1; }
 kube() { kubectl --context="${state#*:}" --namespace="$(printf %s "$name" | sed -n 's,/.*,,p')" "$@"; }
 get() { kube get "pod/${name#*/}" --output "go-template=$1"; }
-delete() { [ "${state%%:*}" = replace ] && kube delete "pod/${name#*/}" --wait=false; }
+delete() { [ "${state%%:*}" = replace ] && kube delete "pod/${name#*/}" --timeout=240s; }
 # Runs a script in the pod. A broker holds a lock file in each data directory: $data has lines of
 # "PID DIRECTORY".
 inside() {
