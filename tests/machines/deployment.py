@@ -20,6 +20,7 @@ from manual import example, for_machine, merged
 
 DATA = "/var/lib/drave"
 TOPIC, PARTITIONS = "orders", 3
+BENCHMARK_PREFIX = "drave-durability-"
 # The exit statuses of `drave cluster health`.
 HEALTH = {"healthy": 0, "degraded": 1, "not available": 2}
 # sudoedit replaces the file's content with the uploaded file.
@@ -32,10 +33,10 @@ def mount_disk(machine: Machine) -> None:
 
 
 class Cluster:
-    def __init__(self, machines: list[Machine], drave: Path, folder: Path) -> None:
-        self.machines, self.binary, self.folder = machines, drave, folder
+    def __init__(self, machines: list[Machine], drave: Path, folder: Path, logs: Path) -> None:
+        self.machines, self.binary, self.folder, self.logs = machines, drave, folder, logs
         self.bootstrap = ",".join(f"{it.host}:9092" for it in machines)
-        self.passwords = {user: secrets.token_hex() for user in ("admin", "alice", "bob")}
+        self.passwords = {user: secrets.token_hex() for user in ("admin", "alice", "bob", "bench")}
         self.ca = folder / "certs/ca.pem"
         self.settings = example("DEPLOYING", "A cluster of three machines", "node_id = ")
         self.properties = folder / "admin.properties"
@@ -47,6 +48,10 @@ class Cluster:
     def wait_until(self, health: str) -> None:
         wait_for(f"a {health} cluster", lambda: health in self.drave("cluster", "health", "--timeout=10", status=HEALTH[health]), pause_seconds=2)
         say(f"the cluster is {health}")
+
+    def is_degraded_without(self, isolated: Machine) -> bool:
+        other = next(it for it in self.machines if it is not isolated)
+        return "degraded" in run(self.binary, "cluster", "health", "--bootstrap", f"{other.host}:9092", "--command-config", self.properties, status=HEALTH["degraded"])
 
     def install(self, package: Path) -> None:
         def install_on(machine: Machine) -> None:
@@ -107,3 +112,15 @@ class Cluster:
         output = machine.ssh(as_admin + acls, status=1)
         expect("denied: no ACL allows it" in output, f"`drave acl check` did not deny the read:\n{output}")
         say("created the topic, the users and the ACLs")
+
+    def admit_benchmark(self) -> None:
+        """Creates the user bench, with only the ACLs that the durability benchmark needs."""
+        password = self.folder / "bench.txt"
+        password.write_text(self.passwords["bench"])
+        self.drave("user", "add", "bench", f"--password-file={password}")
+        for kind in "topic", "group", "transactional-id":
+            self.drave("acl", "allow", "bench", "all", f"{kind}:{BENCHMARK_PREFIX}*")
+        for resource in "cluster", "topic:*":
+            self.drave("acl", "allow", "bench", "describe,describe-configs", resource)
+        client = self.properties.read_text().replace('"admin"', '"bench"').replace(self.passwords["admin"], self.passwords["bench"])
+        (self.folder / "bench.properties").write_text(client)

@@ -2,14 +2,20 @@
 
 import time
 
+from benchmark import POWER, benchmark, power_switch
 from deployment import DATA, HEALTH, Cluster, mount_disk
 from lab import Failure, Machine, expect, on_each, say, wait_for
 from load import Load, RecordsLost
+from ssh_driver import ssh_orphan, ssh_reset, ssh_run, ssh_verbs
 
 
-def cut(machine: Machine) -> None:
-    lost, unflushed = machine.cut()
-    say(f"cut {machine.name} ({machine.file_system}), which lost {lost} of {unflushed} unflushed blocks")
+def stall_flushes(machines: list[Machine]) -> None:
+    for machine in machines:
+        machine.disk.stalls_next_flush = True
+    wait_for("a flush of cached blocks", lambda: all(it.disk.is_flushing for it in machines), pause_seconds=0.1)
+    say(f"a flush is in flight on {', '.join(it.name for it in machines)}")
+    # A broker that does not wait for its flush would acknowledge records now.
+    time.sleep(1)
 
 
 def wait_for_log(machine: Machine, text: str) -> None:
@@ -25,24 +31,20 @@ def reboot(cluster: Cluster, _: Load) -> None:
 
 
 def cut_one(cluster: Cluster, load: Load) -> None:
-    """Cuts the power of a leader. Writes must continue without it."""
-    machine = load.a_leader()
-    cut(machine)
-    load.wait_for_progress()
-    cluster.wait_until("degraded")
-    machine.boot()
+    """Has the benchmark cut the power of a leader during a flush. Writes must continue without it."""
+
+    def while_off(_: Machine) -> None:
+        load.wait_for_progress()
+        cluster.wait_until("degraded")
+
+    with power_switch(cluster, 1, lambda it: stall_flushes([it]), while_off):
+        benchmark(cluster, "cut-one", POWER, "power-cut")
 
 
 def cut_all(cluster: Cluster, _: Load) -> None:
-    """Cuts the power of all machines while each disk is flushing."""
-    for machine in cluster.machines:
-        machine.disk.stalls_next_flush = True
-    wait_for("a flush of cached blocks on every disk", lambda: all(it.disk.is_flushing for it in cluster.machines), pause_seconds=0.1)
-    say("every disk has a flush in flight")
-    # A broker that does not wait for its flush would acknowledge records now.
-    time.sleep(1)
-    on_each(cluster.machines, cut)
-    on_each(cluster.machines, Machine.boot)
+    """Has the benchmark cut the power of all machines while each disk is flushing."""
+    with power_switch(cluster, len(cluster.machines), lambda _: stall_flushes(cluster.machines)):
+        benchmark(cluster, "cut-all", POWER, "power-cut-all")
 
 
 def freeze(cluster: Cluster, load: Load) -> None:
@@ -93,7 +95,7 @@ def no_disks(cluster: Cluster, load: Load) -> None:
     on_each(cluster.machines, repair)
 
 
-FAULTS = {it.__name__.replace("_", "-"): it for it in (reboot, cut_one, cut_all, freeze, unmount, no_disks)}
+FAULTS = {it.__name__.replace("_", "-"): it for it in (reboot, cut_one, cut_all, freeze, unmount, no_disks, ssh_run, ssh_reset, ssh_verbs, ssh_orphan)}
 
 
 def survive(fault: str, cluster: Cluster, load: Load) -> None:
@@ -106,13 +108,18 @@ def survive(fault: str, cluster: Cluster, load: Load) -> None:
 
 
 def control(cluster: Cluster, load: Load) -> None:
-    """Cuts the power of disks that ignore flushes. The check that follows each fault must find a loss."""
-    with load.running():
+    """Cuts the power of disks that ignore flushes. The benchmark and the suite's own check must find a loss."""
+
+    def ignore_flushes(_: Machine) -> None:
         for machine in cluster.machines:
             machine.disk.ignores_flushes = True
-        load.wait_for_progress()
-        on_each(cluster.machines, cut)
-    on_each(cluster.machines, Machine.boot)
+        with load.running():
+            load.wait_for_progress()
+
+    with power_switch(cluster, len(cluster.machines), ignore_flushes):
+        (scenario,) = benchmark(cluster, "control", POWER, "power-cut-all", result="violated")
+    kinds = {it["kind"] for it in scenario["verdict"]["violations"]}
+    expect("acknowledged-and-lost" in kinds, f"the benchmark found no lost record, but {kinds}")
     cluster.wait_until("healthy")
     try:
         load.verify()

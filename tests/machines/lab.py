@@ -1,11 +1,12 @@
 """Emulated machines with their network, disks and ssh. This module does not depend on drave.
 
 Machine N has the manual's address 10.0.0.N and name kafka-N.example.com. Both exist only in the
-namespaces that `run` creates. Any program there can use `ssh -F FOLDER/ssh_config HOST`, and sudo.
+namespaces that `run` creates. Any program there can use `ssh HOST`, and sudo.
 """
 
 import contextlib
 import os
+import shutil
 import signal
 import socket
 import subprocess
@@ -122,6 +123,10 @@ class Machine:
     def is_on(self) -> bool:
         return self.qemu is not None and self.qemu.poll() is None
 
+    def has_reset(self) -> bool:
+        """qemu exits when its machine resets itself."""
+        return self.qemu is not None and self.qemu.poll() == 0
+
     def reboot(self, has_disk: bool = True) -> None:
         """Shuts down through systemd, and boots. The disk loses power in between."""
         # The shutdown can close the connection before the command returns.
@@ -140,7 +145,7 @@ class Machine:
             self.disk_server.join()
         # The shared ssh connection gets no reset, so it would hang.
         with contextlib.suppress(Failure):
-            run("ssh", "-F", self.folder / "ssh_config", "-O", "exit", self.host)
+            run("ssh", "-O", "exit", self.host)
         return self.disk.cut()
 
     @contextlib.contextmanager
@@ -158,7 +163,7 @@ class Machine:
         self.ssh(f"udevadm wait --timeout={TIMEOUT_SECONDS} {DATA_DEVICE}")
 
     def ssh(self, script: str, stdin: bytes = b"", status: int = 0) -> str:
-        return run("ssh", "-F", self.folder / "ssh_config", self.host, f"set -e; {script}", stdin=stdin, status=status)
+        return run("ssh", self.host, f"set -e; {script}", stdin=stdin, status=status)
 
     def upload(self, name: str, content: bytes) -> None:
         self.ssh(f"umask 077; cat >{name}", content)
@@ -186,6 +191,8 @@ def lab(file_systems: list[str], image: Path, folder: Path, logs: Path) -> Itera
     run("ip", "link", "set", "lo", "up")
     run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", folder / "key")
     (folder / "ssh_config").write_text(SSH_CONFIG.format(folder=folder))
+    run("install", "-D", "/dev/stdin", folder / "bin/ssh", stdin=f'#!/bin/sh\nexec {shutil.which("ssh")} -F {folder}/ssh_config "$@"\n'.encode())
+    os.environ["PATH"] = f"{folder}/bin:{os.environ['PATH']}"
     machines = [Machine(number, it, image, folder, logs) for number, it in enumerate(file_systems, 1)]
     hosts = "127.0.0.1 localhost\n" + "".join(f"{it.address} {it.host} {it.name}\n" for it in machines)
     (folder / "hosts").write_text(hosts)
