@@ -201,6 +201,8 @@ mod faults {
             );
             assert_eq!(scenario["unread_replicas"], json!([]));
         }
+        let first = run.report["circumstances"][1].to_string();
+        assert!(!first.contains("to broker 1"), "{first}");
         let facts = run.report["circumstances"].to_string();
         for fact in [
             "rack one",

@@ -96,7 +96,9 @@ fn raft(broker: &Broker) -> String {
 /// One line for each peer that responds, with the shortest time of a request that it serves from
 /// memory.
 async fn round_trips(broker: &Broker) -> String {
-    let lines = broker.raft.peers().into_iter().map(|peer| async move {
+    let mut peers = broker.raft.peers();
+    peers.retain(|peer| peer.broker != broker.raft.replica().broker);
+    let lines = peers.into_iter().map(|peer| async move {
         let mut shortest = Duration::MAX;
         for _ in 0..ROUND_TRIP_SAMPLES {
             let sent = Instant::now();

@@ -150,8 +150,8 @@ impl<'a> Testbed<'a> {
     ) -> anyhow::Result<()> {
         self.wait_until_safe().await?;
         self.ensure_no_bystander()?;
-        self.targets = ids.to_vec();
         self.begin_fault(name);
+        self.targets = ids.to_vec();
         self.driver.inject(verb, ids, &mut self.notes).await
     }
 
@@ -201,6 +201,7 @@ impl<'a> Testbed<'a> {
     /// Records the beginning of a fault, which lasts until [`Testbed::end_fault`].
     pub(super) fn begin_fault(&mut self, name: String) {
         self.observer.reset();
+        self.targets.clear();
         self.record_fault(name, self.clock.now_us());
     }
 
@@ -229,7 +230,7 @@ impl<'a> Testbed<'a> {
             self.faults.last_mut(),
         ) {
             fault.until_us = self.clock.now_us();
-            self.observer.describe(fault);
+            self.observer.describe(fault, &self.targets);
         }
     }
 

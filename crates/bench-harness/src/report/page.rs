@@ -16,7 +16,8 @@ const SCRIPT: &str = include_str!("page.js");
 
 /// Renders the report as a single HTML file without external resources.
 pub fn html(report: &Report) -> String {
-    let rows = summary::rows(report);
+    let mut rows = summary::rows(report);
+    rows.sort_by_key(|row| row.runs.iter().flatten().all(|it| it.skipped.is_some()));
     let page = html! {
         (PreEscaped("<!DOCTYPE html>\n"))
         html lang="en" {

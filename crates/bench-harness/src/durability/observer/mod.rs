@@ -89,10 +89,12 @@ impl Observer {
         self.state.lock().unpoisoned().victims()
     }
 
-    /// Adds the effects since the last reset to a fault.
-    pub(super) fn describe(&self, fault: &mut Fault) {
+    /// Adds the effects since the last reset to a fault. If its `targets` are known, the elections
+    /// that it causes among other brokers are omitted.
+    pub(super) fn describe(&self, fault: &mut Fault, targets: &[u32]) {
         let state = self.state.lock().unpoisoned();
-        let victims = state.victims();
+        let mut victims = state.victims();
+        victims.retain(|id| targets.is_empty() || targets.contains(id) || state.lost.contains(id));
         let effects = victims.iter().map(|id| {
             if state.lost.contains(id) {
                 format!("broker {id} stopped responding")

@@ -33,11 +33,11 @@ pub(super) async fn old_leader_returns(testbed: &mut Testbed<'_>) -> anyhow::Res
     others.retain(|id| *id != old);
     isolate(testbed, old).await?;
     testbed.confirm(Verb::Isolate, &[old]).await?;
-    testbed.targets.extend(&others);
     testbed.next_fault(format!(
         "kill -9 of brokers {}, which then rejoin broker {old} one at a time",
         join_ids(&others)
     ));
+    testbed.targets = [&others[..], &[old]].concat();
     (testbed
         .driver
         .inject(Verb::Kill, &others, &mut testbed.notes))
