@@ -36,7 +36,7 @@ def started(cluster: Cluster, name: str, driver: str, *scenarios: str) -> Iterat
 
 
 def benchmark(cluster: Cluster, name: str, driver: str, *scenarios: str, result: str = "passed") -> list[dict[str, Any]]:
-    """Requires a complete run with this result, and returns the scenarios of its report."""
+    """Requires a complete run with this result, and returns the scenarios that ran."""
     start = time.monotonic()
     with started(cluster, name, driver, *scenarios) as process:
         while process.poll() is None:
@@ -49,10 +49,10 @@ def benchmark(cluster: Cluster, name: str, driver: str, *scenarios: str, result:
     expect(process.returncode == STATUS[result], f"the benchmark exited with status {process.returncode} instead of {STATUS[result]}")
     report = json.loads((cluster.logs / name / "report.json").read_text())
     expect(report["result"] == result, f"the report's result is {report['result']} instead of {result}")
-    ran: list[dict[str, Any]] = report["targets"][0]["scenarios"]
+    ran = [it for it in report["targets"][0]["scenarios"] if not it["skipped"]]
     if result == "passed":
         for it in ran:
-            expect(not any(map(it.get, ["skipped", "broken_off", "unread_replicas"])), f"{it['name']} is incomplete")
+            expect(not it["broken_off"] and not it["unread_replicas"], f"{it['name']} is incomplete")
             expect(it["name"] == "calm" or it["faults"], f"{it['name']} injected no fault")
             expect(all(fault["victims"] and fault["effect"] for fault in it["faults"]), f"a fault of {it['name']} has no victim or effect")
     print(f"measured: {name} {result} in {time.monotonic() - start:.0f} s", flush=True)

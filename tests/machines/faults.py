@@ -34,7 +34,7 @@ def cut_one(cluster: Cluster, load: Load) -> None:
     """Has the benchmark cut the power of a leader during a flush. Writes must continue without it."""
 
     def while_off(_: Machine) -> None:
-        load.wait_for_progress()
+        write_some(load)
         cluster.wait_until("degraded")
 
     with power_switch(cluster, 1, lambda it: stall_flushes([it]), while_off):
@@ -95,14 +95,27 @@ def no_disks(cluster: Cluster, load: Load) -> None:
     on_each(cluster.machines, repair)
 
 
-FAULTS = {it.__name__.replace("_", "-"): it for it in (reboot, cut_one, cut_all, freeze, unmount, no_disks, ssh_run, ssh_reset, ssh_verbs, ssh_orphan)}
+UNDER_LOAD = reboot, freeze, unmount, no_disks
+# The benchmark has its own clients, and the machines are too slow for both loads.
+WITH_BENCHMARK = cut_one, cut_all, ssh_run, ssh_reset, ssh_verbs, ssh_orphan
+FAULTS = {it.__name__.replace("_", "-"): it for it in (*UNDER_LOAD, *WITH_BENCHMARK)}
+
+
+def write_some(load: Load) -> None:
+    with load.running():
+        load.wait_for_progress()
 
 
 def survive(fault: str, cluster: Cluster, load: Load) -> None:
-    with load.running():
+    if FAULTS[fault] in UNDER_LOAD:
+        with load.running():
+            FAULTS[fault](cluster, load)
+            cluster.wait_until("healthy")
+            load.wait_for_progress()
+    else:
+        write_some(load)
         FAULTS[fault](cluster, load)
         cluster.wait_until("healthy")
-        load.wait_for_progress()
     load.verify()
     on_each(cluster.machines, lambda it: it.ssh(f"findmnt --types {it.file_system} {DATA}"))
 
@@ -113,8 +126,7 @@ def control(cluster: Cluster, load: Load) -> None:
     def ignore_flushes(_: Machine) -> None:
         for machine in cluster.machines:
             machine.disk.ignores_flushes = True
-        with load.running():
-            load.wait_for_progress()
+        write_some(load)
 
     with power_switch(cluster, len(cluster.machines), ignore_flushes):
         (scenario,) = benchmark(cluster, "control", POWER, "power-cut-all", result="violated")
