@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from benchmark import SSH, benchmark, leftovers, started
-from deployment import Cluster
+from deployment import BENCHMARK_PREFIX, Cluster
 from lab import Machine, expect, on_each, run, say, wait_for
 from load import Load
 
@@ -66,6 +66,9 @@ def ssh_orphan(cluster: Cluster, _: Load) -> None:
     say(f"killed the benchmark while {victim.name} is isolated")
     wait_for("a degraded cluster", lambda: cluster.is_degraded_without(victim))
     wait_for("the timer's repair", lambda: not traces(victim), pause_seconds=5)
+    # The next run would refuse to start beside these topics.
+    cluster.wait_until("healthy")
+    cluster.drave("topic", "delete", f"{BENCHMARK_PREFIX}*", "--yes")
 
 
 def ssh_verbs(cluster: Cluster, _: Load) -> None:
