@@ -172,13 +172,10 @@ mod faults {
 
     #[test]
     fn a_driver_runs_scenarios_and_only_the_benchmarks_topics_are_deleted() {
-        // These defaults would delete the benchmark's records.
-        let flags = [
-            "--log-retention-ms=1000",
-            "--log-retention-check-interval-ms=500",
-            "--rack=one",
-        ];
+        let flags = ["--log-retention-check-interval-ms=500", "--rack=one"];
         let mut cluster = Cluster::start_with(3, &flags);
+        // This default would delete the benchmark's records.
+        succeeds(&cluster.cli(1, "cluster config -c log.retention.ms=1000"));
         succeeds(&cluster.cli(1, "topic create drave-durability-1"));
         wait_healthy(&cluster);
         let flags = [
@@ -340,7 +337,8 @@ mod faults {
     #[test]
     fn a_long_outage_is_a_violation_and_unread_replicas_are_listed() {
         // Writes need every replica, and followers serve no consumers.
-        let mut cluster = Cluster::start_with(3, &["--min-insync-replicas=3"]);
+        let mut cluster = Cluster::start();
+        succeeds(&cluster.cli(1, "cluster config -c min.insync.replicas=3"));
         let run = run(
             &mut cluster,
             &[DRIVER, "--scenario=pause-leader", "--max-outage=5s"],
