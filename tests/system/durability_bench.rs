@@ -80,7 +80,7 @@ fn succeeds_unless_skipped(output: &Output, report: &Value) {
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.success(), skipped == 0, "{errors}");
     assert!(
-        skipped == 0 || errors.contains(&format!("{skipped} scenarios")),
+        skipped == 0 || errors.contains(&format!("{skipped} of the named")),
         "{errors}"
     );
 }

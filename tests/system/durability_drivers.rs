@@ -79,7 +79,15 @@ fn nothing_happens_without_a_plan_a_confirmation_and_a_healthy_cluster() {
     };
     for (flags, reason) in [
         (&[DRIVER][..], "pass --yes"),
-        (&[DRIVER, "--yes", "--scenario=wiped-disk"], "would wipe"),
+        (
+            &[
+                DRIVER,
+                "--yes",
+                "--scenario=kill-leader",
+                "--scenario=wiped-disk",
+            ],
+            "would wipe",
+        ),
         (&[DRIVER, "--driver-name=7=x"], "no broker 7"),
         (&["--driver=/bin/false"], "no access to broker"),
         (
@@ -156,6 +164,8 @@ fn a_signal_during_a_fault_is_followed_by_the_repair_the_cleanup_and_the_report(
         if call.verb == "kill" {
             signal("HUP", call.benchmark_pid);
             signal("INT", call.benchmark_pid);
+            signal("TSTP", call.benchmark_pid);
+            signal("QUIT", call.benchmark_pid);
             std::thread::sleep(Duration::from_secs(1));
         }
         call.obey()
@@ -246,6 +256,33 @@ mod faults {
     }
 
     #[test]
+    fn a_stall_of_the_benchmark_is_no_outage() {
+        let mut cluster = Cluster::start();
+        let flags = [DRIVER, "--scenario=kill-leader", "--max-outage=4"];
+        let run = run(&mut cluster, &flags, |mut call| {
+            if call.verb == "kill" {
+                signal("STOP", call.benchmark_pid);
+                std::thread::sleep(Duration::from_secs(5));
+                signal("CONT", call.benchmark_pid);
+            }
+            call.obey()
+        });
+        assert!(run.status == Some(3) && run.errors.contains("own process was stopped"));
+    }
+
+    #[test]
+    fn a_victim_without_a_replica_does_not_count() {
+        let mut cluster = Cluster::start_with(4, &[]);
+        wait_healthy(&cluster);
+        succeeds(&cluster.cli(1, "cluster drain 4"));
+        let run = run(&mut cluster, &[ON_FAULT, "--rounds=1"], |mut call| {
+            call.id = 4;
+            call.obey()
+        });
+        assert!(run.status == Some(3) && run.errors.contains("had no observed effect"));
+    }
+
+    #[test]
     fn the_load_stops_before_it_fills_a_disk() {
         let cluster = Cluster::prepared(1, &[]);
         let Some(disk) = SmallDisk::under(cluster.node(1), FileSystem::Tmpfs(512 * MIB)) else {
@@ -285,7 +322,7 @@ mod faults {
     }
 
     #[test]
-    fn no_fault_is_injected_while_a_broker_without_the_benchmarks_replicas_is_missing() {
+    fn no_fault_is_injected_while_any_broker_is_missing() {
         let mut cluster = Cluster::start_with(4, &[]);
         let absence = Duration::from_secs(15);
         let mut paused = None;

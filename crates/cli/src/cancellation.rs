@@ -11,6 +11,7 @@ use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::future::select_all;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -26,40 +27,44 @@ const MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
 static IS_HANDLED: AtomicBool = AtomicBool::new(false);
 
 /// The signals that stop a command. Their default action stays disabled until the process exits.
-pub(crate) struct Signals {
-    interrupt: Signal,
-    terminate: Signal,
-    hangup: Option<Signal>,
-}
+pub(crate) struct Signals(Vec<(SignalKind, Signal)>);
 
 impl Signals {
     /// Also handles SIGHUP, so that a command stops its child processes when the terminal closes.
     pub(crate) fn for_supervisor() -> io::Result<Signals> {
-        let mut signals = Signals::without_hangup()?;
-        signals.hangup = Some(signal(SignalKind::hangup())?);
         IS_HANDLED.store(true, Ordering::Relaxed);
-        Ok(signals)
+        Signals::with(&[SignalKind::hangup()])
+    }
+
+    /// Also handles Ctrl-\ and Ctrl-Z, which would leave a fault in place, and SIGHUP unless
+    /// `nohup` has disabled it.
+    pub(crate) fn for_faults() -> io::Result<Signals> {
+        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+        let ignored = status.lines().find_map(|it| it.strip_prefix("SigIgn:"));
+        let ignored = ignored.and_then(|it| u64::from_str_radix(it.trim(), 16).ok());
+        let suspend = SignalKind::from_raw(rustix::process::Signal::TSTP.as_raw());
+        let mut more = vec![SignalKind::quit(), suspend];
+        // The lowest bit stands for SIGHUP.
+        more.extend((ignored.unwrap_or(0) & 1 == 0).then(SignalKind::hangup));
+        IS_HANDLED.store(true, Ordering::Relaxed);
+        Signals::with(&more)
     }
 
     /// Does not handle SIGHUP, so that `nohup` works.
     fn without_hangup() -> io::Result<Signals> {
-        Ok(Signals {
-            interrupt: signal(SignalKind::interrupt())?,
-            terminate: signal(SignalKind::terminate())?,
-            hangup: None,
-        })
+        Signals::with(&[])
+    }
+
+    fn with(more: &[SignalKind]) -> io::Result<Signals> {
+        let kinds = [&[SignalKind::interrupt(), SignalKind::terminate()], more].concat();
+        let handled = kinds.into_iter().map(|kind| Ok((kind, signal(kind)?)));
+        handled.collect::<io::Result<_>>().map(Signals)
     }
 
     /// Waits for the next signal, and returns the exit status that a shell reports for it.
     pub(crate) async fn any(&mut self) -> i32 {
-        let hangup = &mut self.hangup;
-        let hangup = async move { hangup.as_mut()?.recv().await };
-        let kind = tokio::select! {
-            _ = self.interrupt.recv() => SignalKind::interrupt(),
-            _ = self.terminate.recv() => SignalKind::terminate(),
-            Some(()) = hangup => SignalKind::hangup(),
-        };
-        128 + kind.as_raw_value()
+        let (_, index, _) = select_all(self.0.iter_mut().map(|it| Box::pin(it.1.recv()))).await;
+        128 + self.0[index].0.as_raw_value()
     }
 }
 

@@ -22,9 +22,6 @@ use drave_client::Cluster;
 const ADMINS: u32 = 2;
 /// Clients that commit offsets.
 const COMMITTERS: u32 = 3;
-/// Replication factor of the created topics: less than the number of brokers, so that topics
-/// can be created while one is down.
-const REPLICAS_MAX: usize = 2;
 /// Configs of a topic that keeps all records of a scenario, whatever the cluster's defaults are.
 const RETAINED: [(&str, &str); 3] = [
     ("cleanup.policy", "delete"),
@@ -216,7 +213,7 @@ impl Clients {
         load: &Load,
         share_group: ShareGroup,
         topic: &str,
-        brokers: usize,
+        admin_replicas: i16,
         cluster: &dyn Fn() -> Cluster,
         clock: Clock,
         counters: &Arc<Counters>,
@@ -282,8 +279,7 @@ impl Clients {
             let caller = OperationClient::new(client, cluster(), clock, load.rate, stop);
             let topic = topic.to_owned();
             if client < ADMINS {
-                let replicas = brokers.min(REPLICAS_MAX) as i16;
-                let task = admins::administer(caller, topic, replicas, counters.clone());
+                let task = admins::administer(caller, topic, admin_replicas, counters.clone());
                 clients.callers.spawn(task);
             } else {
                 clients.callers.spawn(committers::commit(caller, topic));

@@ -15,7 +15,7 @@ use super::ageing::Ageing;
 use super::brokers::{BROKERS, Brokers, FaultInjection};
 use super::clients::{Clients, Load};
 use super::clock::Clock;
-use super::deployment::Deployment;
+use super::deployment::{Deployment, Stalled};
 use super::driver::Driver;
 use super::implementation::Implementation;
 use super::job_queue::JobQueue;
@@ -199,12 +199,19 @@ impl Runner {
             }
             _ => None,
         };
+        // Topics with two replicas can be created while a broker is down. In a deployed cluster,
+        // they would raise alerts about offline partitions.
+        let admin_replicas = if driver.local().is_ok() {
+            2
+        } else {
+            replicas as i16
+        };
         let clock = Clock::start();
         let mut clients = Clients::start(
             &load,
             share_group,
             topic,
-            brokers,
+            admin_replicas,
             &cluster,
             clock,
             &counters,
@@ -288,10 +295,12 @@ impl Runner {
         history.doubts = std::mem::take(&mut testbed.doubts);
         history.rollback = testbed.rollback;
         history.bounds = std::mem::take(&mut testbed.bounds);
+        let has_stalled = completed.as_ref().is_err_and(|it| it.is::<Stalled>());
+        let outage_max = self.outage_max.filter(|_| !has_stalled);
         // The clients connect during the first seconds.
         history
             .bounds
-            .extend(self.outage_max.map(|limit| Bound::Writable {
+            .extend(outage_max.map(|limit| Bound::Writable {
                 during_us: TIME_WITHOUT_FAULTS.as_micros() as u64..history.stopped_us,
                 limit_us: limit.as_micros() as u64,
             }));

@@ -73,7 +73,10 @@ pub(super) async fn run(args: &DurabilityArgs) -> anyhow::Result<RunResult> {
         },
     };
     write_report(&benchmark.report, &args.report)?;
-    let mut signals = Signals::for_supervisor()?;
+    let mut signals = match deployed {
+        Some(_) => Signals::for_faults()?,
+        None => Signals::for_supervisor()?,
+    };
     let drawing = benchmark.progress.draw();
     let ended = match &deployed {
         Some(it) => {
@@ -166,6 +169,8 @@ impl Benchmark<'_> {
     /// Stops after a violation or an error, because further faults could harm the user's data.
     async fn test_deployed(&mut self, deployment: &Deployment) -> anyhow::Result<()> {
         for (at, scenario) in self.begin(self.args.connect.bootstrap().to_owned(), String::new()) {
+            // No fault is worth injecting if the run cannot pass.
+            self.plan.ensure_complete(self.args)?;
             ensure!(
                 deployment.interrupted().now_or_never().is_none(),
                 "interrupted"

@@ -44,7 +44,7 @@ impl Plan {
                 "no scenario with a fault can run"
             );
         } else {
-            ensure!(skipped == 0, "{skipped} scenarios of --scenario cannot run");
+            ensure!(skipped == 0, "{skipped} of the named scenarios cannot run");
         }
         Ok(())
     }

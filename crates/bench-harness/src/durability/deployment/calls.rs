@@ -19,7 +19,8 @@ use crate::poison::Unpoisoned;
 const REPAIR_ATTEMPTS: u32 = 3;
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
 /// Only this much of the end of a command's output is read.
-const OUTPUT_BYTES_MAX: u64 = 8 << 10;
+const OUTPUT_BYTES_MAX: u64 = 1 << 20;
+const ERRORS_BYTES_MAX: u64 = 2 << 10;
 
 /// Quotes a word for a POSIX shell, if necessary.
 pub fn shell_word(word: &str) -> String {
@@ -69,22 +70,27 @@ impl Call {
                 kill_process_group(group, Signal::KILL).ok();
             }
             child.kill().await.ok();
-            bail!("no result after {} s", self.timeout.as_secs());
+            bail!(
+                "no result after {} s; is it waiting for a password?",
+                self.timeout.as_secs()
+            );
         };
         let status = status?;
         ensure!(
             status.success(),
-            format!("{} ({status})", end_of(errors)?).trim().to_owned()
+            format!("{} ({status})", end_of(errors, ERRORS_BYTES_MAX)?)
+                .trim()
+                .to_owned()
         );
-        end_of(output)
+        end_of(output, OUTPUT_BYTES_MAX)
     }
 }
 
-fn end_of(mut file: File) -> anyhow::Result<String> {
-    let from = file.metadata()?.len().saturating_sub(OUTPUT_BYTES_MAX);
+fn end_of(mut file: File, bytes_max: u64) -> anyhow::Result<String> {
+    let from = file.metadata()?.len().saturating_sub(bytes_max);
     file.seek(SeekFrom::Start(from))?;
     let mut bytes = Vec::new();
-    file.take(OUTPUT_BYTES_MAX).read_to_end(&mut bytes)?;
+    file.take(bytes_max).read_to_end(&mut bytes)?;
     Ok(String::from_utf8_lossy(&bytes).trim().to_owned())
 }
 

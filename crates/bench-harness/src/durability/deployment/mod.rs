@@ -36,6 +36,13 @@ const FREE_SPACE_SHARE: u64 = 10;
 /// An estimate of the bytes that a record takes on a disk in addition to its value.
 const RECORD_OVERHEAD_BYTES: u64 = 200;
 
+/// A longer stall of this process would look like an outage of the cluster.
+const STALL_MAX: Duration = Duration::from_secs(3);
+
+#[derive(Debug, thiserror::Error)]
+#[error("the benchmark's own process was stopped or starved")]
+pub(super) struct Stalled;
+
 /// Who injects the faults.
 pub enum Faults {
     /// A driver runs the scenarios.
@@ -137,6 +144,10 @@ impl Deployment {
     }
 
     pub(super) async fn inject(&self, verb: Verb, ids: &[u32]) -> anyhow::Result<()> {
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "other machines compare it with their clocks"
+        )]
         let now = UNIX_EPOCH.elapsed()?.as_secs();
         let calls = ids.iter().map(async |id| {
             let mut calls = self.calls(verb, *id)?;
@@ -207,9 +218,13 @@ impl Deployment {
         let record_bytes = value_bytes as u64 + RECORD_OVERHEAD_BYTES;
         let records_max = self.free_bytes / FREE_SPACE_SHARE / record_bytes;
         while counters.acknowledged.load(Ordering::Relaxed) < records_max {
+            let slept = Instant::now();
             tokio::select! {
                 () = self.interrupted() => return anyhow!("interrupted"),
                 () = sleep(POLL_INTERVAL / 10) => {}
+            }
+            if slept.elapsed() > STALL_MAX {
+                return Stalled.into();
             }
         }
         anyhow!("the load has used a tenth of the free space of a disk: lower --rate")

@@ -18,6 +18,7 @@ const SHIPPED: [(&str, &str); 3] = [
 ];
 /// Time limit for a call, which can include the boot of a machine.
 const TIMEOUT: Duration = Duration::from_secs(300);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(60);
 /// A driver should end a fault by itself after this time. No scenario holds a fault as long.
 const FAULT_SECONDS_MAX: u32 = 120;
 
@@ -157,7 +158,11 @@ impl Program {
             ],
             words: [&self.words[..], &arguments].concat(),
             has_terminal: false,
-            timeout: TIMEOUT,
+            timeout: if verb == "check" {
+                CHECK_TIMEOUT
+            } else {
+                TIMEOUT
+            },
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Faults that the user injects into a deployed cluster, with a command or by hand.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::bail;
@@ -17,16 +18,17 @@ pub(super) async fn inject(testbed: &mut Testbed<'_>, rounds: u32) -> anyhow::Re
     let Driver::Deployed(deployment) = testbed.driver else {
         bail!("this scenario runs only on a deployed cluster");
     };
+    let replicas = BTreeSet::from_iter(testbed.replicas().await?.into_keys());
     let Faults::Command(command) = &deployment.faults else {
-        return by_hand(testbed, rounds).await;
+        return by_hand(testbed, rounds, &replicas).await;
     };
     for round in 1..=rounds as usize {
         testbed.wait_until_safe().await?;
         testbed.begin_fault(format!("fault {round}"));
         (deployment.run_command(command, round, testbed.topic, ROUND)).await?;
         testbed.recover().await?;
-        if testbed.observer.victims().is_empty() {
-            let reason = format!("fault {round} had no observed effect");
+        if testbed.observer.victims().is_disjoint(&replicas) {
+            let reason = format!("fault {round} had no observed effect on the topic's brokers");
             testbed.doubts.push(Doubt::new(&reason, Explains::Nothing));
         }
         tokio::time::sleep(TIME_WITHOUT_FAULTS).await;
@@ -36,12 +38,16 @@ pub(super) async fn inject(testbed: &mut Testbed<'_>, rounds: u32) -> anyhow::Re
 
 /// The start of such a fault is unknown, so it is dated to the start of its round. The first
 /// round includes the time since the load began.
-async fn by_hand(testbed: &mut Testbed<'_>, rounds: u32) -> anyhow::Result<()> {
+async fn by_hand(
+    testbed: &mut Testbed<'_>,
+    rounds: u32,
+    replicas: &BTreeSet<u32>,
+) -> anyhow::Result<()> {
     let mut from_us = 0;
     for round in 1..=rounds {
         (testbed.progress).fault(&format!("round {round} of {rounds}: inject a fault now"));
         let began_us = testbed.clock.now_us();
-        if holds_within(ROUND, || !testbed.observer.victims().is_empty()).await {
+        if holds_within(ROUND, || !testbed.observer.victims().is_disjoint(replicas)).await {
             testbed.record_fault(format!("fault {}", testbed.faults.len() + 1), from_us);
             testbed.recover().await?;
             testbed.observer.reset();
