@@ -229,5 +229,5 @@ fn a_named_scenario_that_is_skipped_fails_the_command() {
     let report = report(folder.path(), &output);
     assert!(report["targets"][0]["scenarios"][0]["skipped"].is_string());
     assert_eq!(output.status.code(), Some(3));
-    assert!(output.stderr.starts_with(b"not tested: "));
+    assert!(output.stderr.starts_with(br#"{"not tested":"#));
 }

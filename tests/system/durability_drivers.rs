@@ -256,6 +256,24 @@ mod faults {
     }
 
     #[test]
+    fn brokers_that_return_as_a_new_cluster_have_lost_all_records() {
+        let mut cluster = Cluster::start();
+        let run = run(
+            &mut cluster,
+            &[DRIVER, "--scenario=kill-all"],
+            |mut call| {
+                call.obey();
+                if call.verb == "kill" {
+                    std::fs::remove_dir_all(call.cluster.node(call.id).data()).unwrap();
+                }
+                0
+            },
+        );
+        assert!(run.status == Some(1) && run.errors.contains("belong to a new cluster"));
+        assert_eq!(run.scenario(0)["verdict"]["violations"][0]["kind"], "lost");
+    }
+
+    #[test]
     fn a_stall_of_the_benchmark_is_no_outage() {
         let mut cluster = Cluster::start();
         let flags = [DRIVER, "--scenario=kill-leader", "--max-outage=4"];

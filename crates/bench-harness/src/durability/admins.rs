@@ -1,7 +1,5 @@
 //! Admin clients that concurrently create, delete and look up the same few topics.
 
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::operation::{Object, Operation, OperationKind, OperationResult};
@@ -13,14 +11,15 @@ use kafka_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest, Metadat
 use rand::RngExt;
 
 use super::operation_client::{OperationClient, missing_result};
-use super::producers::Counters;
 use drave_client::{ClientError, Cluster, Connection, check, topic_name};
 
 /// Number of topic names that clients contend for.
 const NAMES: usize = 3;
+/// Topics with two replicas can be created while a broker is down.
+const REPLICAS: i16 = 2;
 /// `timeout_ms` of CreateTopics and DeleteTopics.
 const TIMEOUT_MS: i32 = 2_000;
-/// Time limit for deleting the topics after the scenario.
+/// Time limit for deleting the topic after the scenario.
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Topic names, derived from the topic that records are written to.
@@ -29,17 +28,9 @@ fn names(topic: &str) -> Vec<String> {
 }
 
 /// Creates, deletes and looks up random topics until the scenario stops.
-pub(super) async fn administer(
-    mut caller: OperationClient,
-    topic: String,
-    replicas: i16,
-    counters: Arc<Counters>,
-) -> Vec<Operation> {
+pub(super) async fn administer(mut caller: OperationClient, topic: String) -> Vec<Operation> {
     let names = names(&topic);
     while caller.next_turn().await {
-        if counters.are_admins_paused.load(Ordering::Relaxed) {
-            continue;
-        }
         let name = &names[caller.rng.random_range(0..names.len())];
         let what = caller.rng.random_range(0..3);
         // Without a connection no request was sent, so there is nothing to record.
@@ -47,7 +38,7 @@ pub(super) async fn administer(
             continue;
         };
         match what {
-            0 => create(&mut caller, &connection, name, replicas).await,
+            0 => create(&mut caller, &connection, name).await,
             1 => delete(&mut caller, &connection, name).await,
             _ => look_up(&mut caller, &connection, name, broker).await,
         };
@@ -59,12 +50,11 @@ async fn create(
     caller: &mut OperationClient,
     connection: &Connection,
     name: &str,
-    replicas: i16,
 ) -> OperationResult {
     let topic = CreatableTopic::default()
         .with_name(topic_name(name))
         .with_num_partitions(1)
-        .with_replication_factor(replicas);
+        .with_replication_factor(REPLICAS);
     let request = CreateTopicsRequest::default()
         .with_topics(vec![topic])
         .with_timeout_ms(TIMEOUT_MS);
@@ -163,9 +153,9 @@ fn is_unknown(code: i16) -> bool {
         || code == ResponseError::UnknownTopicId.code()
 }
 
-/// Deletes a scenario's topic, and those of its admin clients.
+/// Deletes a scenario's topic.
 pub(super) async fn remove(cluster: &Cluster, topic: &str) -> Result<(), ClientError> {
-    let request = deletion(&[names(topic), vec![topic.to_owned()]].concat());
+    let request = deletion(&[topic.to_owned()]);
     let attempt = || async {
         let answer = cluster.call(&request).await?;
         for gone in answer.responses {

@@ -213,7 +213,7 @@ impl Clients {
         load: &Load,
         share_group: ShareGroup,
         topic: &str,
-        admin_replicas: i16,
+        has_admins: bool,
         cluster: &dyn Fn() -> Cluster,
         clock: Clock,
         counters: &Arc<Counters>,
@@ -274,13 +274,12 @@ impl Clients {
                 .share_consumers
                 .spawn(share_consumers::share(task, number, stop));
         }
-        for client in 0..ADMINS + COMMITTERS {
+        for client in (0..ADMINS + COMMITTERS).filter(|it| has_admins || *it >= ADMINS) {
             let stop = clients.stop_producers.subscribe();
             let caller = OperationClient::new(client, cluster(), clock, load.rate, stop);
             let topic = topic.to_owned();
             if client < ADMINS {
-                let task = admins::administer(caller, topic, admin_replicas, counters.clone());
-                clients.callers.spawn(task);
+                clients.callers.spawn(admins::administer(caller, topic));
             } else {
                 clients.callers.spawn(committers::commit(caller, topic));
             }

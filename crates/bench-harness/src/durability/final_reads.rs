@@ -13,6 +13,7 @@ use kafka_protocol::ResponseError;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::consumers::{collect, config};
+use super::deployment::Replaced;
 use super::producers::PAUSE;
 use super::testbed::Testbed;
 use crate::history::{self, Doubt, Explains, FinalRead, History, Seen};
@@ -57,6 +58,14 @@ pub(super) async fn read_back(
     let Err(error) = all.await else {
         return Ok(());
     };
+    if error.is::<Replaced>() {
+        history.finals = Vec::from_iter((0..history.partitions).map(|partition| FinalRead {
+            from: "the new cluster".to_owned(),
+            partition,
+            seen: Ok(Vec::new()),
+        }));
+        return Err(error);
+    }
     // A broker that does not respond may still be booting, or the client's network may be down.
     let is_excused = (testbed.deployment())
         .is_some_and(|it| !(it.has_failed_to_recover() && testbed.observer.all_respond()));

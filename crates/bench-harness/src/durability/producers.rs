@@ -47,8 +47,6 @@ pub(super) struct Counters {
     pub(super) last_delivery_us: AtomicU64,
     /// Whether a consumer was far behind the readable records, although it kept receiving some.
     pub(super) had_backlog: AtomicBool,
-    /// Whether the admin clients pause, because their new topics would fail a health check.
-    pub(super) are_admins_paused: AtomicBool,
     pub(super) http_requests: Mutex<Requests>,
     next_producer: AtomicU32,
     pub(super) next_transaction: AtomicU32,
@@ -64,7 +62,6 @@ impl Counters {
             last_shared_us: AtomicU64::new(0),
             last_delivery_us: AtomicU64::new(0),
             had_backlog: AtomicBool::new(false),
-            are_admins_paused: AtomicBool::new(false),
             http_requests: Mutex::default(),
             next_producer: AtomicU32::new(0),
             next_transaction: AtomicU32::new(0),

@@ -199,19 +199,14 @@ impl Runner {
             }
             _ => None,
         };
-        // Topics with two replicas can be created while a broker is down. In a deployed cluster,
-        // they would raise alerts about offline partitions.
-        let admin_replicas = if driver.local().is_ok() {
-            2
-        } else {
-            replicas as i16
-        };
+        // In a deployed cluster, the admin clients' short-lived topics would raise alerts.
+        let has_admins = driver.local().is_ok();
         let clock = Clock::start();
         let mut clients = Clients::start(
             &load,
             share_group,
             topic,
-            admin_replicas,
+            has_admins,
             &cluster,
             clock,
             &counters,

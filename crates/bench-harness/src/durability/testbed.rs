@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::history::{Bound, Doubt, Fault, Rollback};
@@ -116,13 +115,7 @@ impl<'a> Testbed<'a> {
     pub(super) async fn wait_ready(&mut self) -> anyhow::Result<()> {
         match &mut self.driver {
             Driver::Local(brokers) => brokers.wait_ready().await,
-            Driver::Deployed(it) => {
-                let are_paused = &self.counters.are_admins_paused;
-                are_paused.store(true, Ordering::Relaxed);
-                it.wait_healthy(SYNC_TIMEOUT, self.progress).await?;
-                are_paused.store(false, Ordering::Relaxed);
-                Ok(())
-            }
+            Driver::Deployed(it) => it.wait_healthy(SYNC_TIMEOUT, self.progress).await,
         }
     }
 

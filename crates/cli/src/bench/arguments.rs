@@ -61,7 +61,7 @@ pub struct DurabilityArgs {
     /// Report a violation if a partition acknowledges no record for longer, except in `ageing`
     #[arg(long, value_name = "SECONDS", value_parser = seconds)]
     max_outage: Option<Duration>,
-    /// Number of times each fault is injected [default: 3, or 1 with --driver]
+    /// Number of rounds in the scenarios that repeat their fault [default: 3, or 1 with --driver]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: Option<u32>,
     /// Seed for the choice and timing of faults [default: random]

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, anyhow, bail};
-use drave_client::{Cluster, delete_group};
+use drave_client::{ClientError, Cluster, delete_group};
 use futures_util::future::{LocalBoxFuture, join_all, try_join_all};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -42,6 +42,10 @@ const STALL_MAX: Duration = Duration::from_secs(3);
 #[derive(Debug, thiserror::Error)]
 #[error("the benchmark's own process was stopped or starved")]
 pub(super) struct Stalled;
+
+#[derive(Debug, thiserror::Error)]
+#[error("all brokers have lost their data, and belong to a new cluster")]
+pub(super) struct Replaced;
 
 /// Who injects the faults.
 pub enum Faults {
@@ -109,7 +113,8 @@ impl Deployment {
         match (prefixes.find(|it| *it != self.prefix), &self.faults) {
             (Some(other), Faults::Driver(_)) => bail!(
                 "another run of the benchmark has topics in this cluster; if it has ended, run \
-                 `drave topic delete '{other}*'` with this cluster's connection options"
+                 `drave topic delete '{other}*'` with this cluster's connection options, and \
+                 delete the groups with that prefix"
             ),
             _ => Ok(()),
         }
@@ -130,6 +135,9 @@ impl Deployment {
     ) -> anyhow::Result<()> {
         let deadline = Instant::now() + within;
         while let Err(error) = (self.health)().await {
+            if is_other_cluster(error.downcast_ref()) && self.is_replaced().await {
+                bail!(Replaced);
+            }
             if Instant::now() > deadline {
                 bail!(
                     "the cluster is not healthy after {} s: {error:#}",
@@ -141,6 +149,13 @@ impl Deployment {
         }
         self.open_faults.recovered();
         Ok(())
+    }
+
+    async fn is_replaced(&self) -> bool {
+        let attempts = join_all(self.brokers.iter().map(|it| self.cluster.connection(&it.1))).await;
+        attempts
+            .iter()
+            .all(|it| is_other_cluster(it.as_ref().err()))
     }
 
     pub(super) async fn inject(&self, verb: Verb, ids: &[u32]) -> anyhow::Result<()> {
@@ -242,7 +257,11 @@ impl Deployment {
         progress.fault("cleaning up");
         self.open_faults.repair_all().await;
         // A failure is among the leftovers.
-        self.wait_healthy(RECOVERY_TIMEOUT, progress).await.ok();
+        let recovered = self.wait_healthy(RECOVERY_TIMEOUT, progress).await;
+        if recovered.is_err_and(|it| it.is::<Replaced>()) {
+            self.open_faults.recovered();
+            self.topics.borrow_mut().clear();
+        }
         let topics = self.topics.borrow().clone();
         join_all(topics.iter().map(async |topic| {
             let cluster = &self.cluster.with_own_connections();
@@ -278,6 +297,10 @@ impl Deployment {
         }));
         all
     }
+}
+
+fn is_other_cluster(error: Option<&ClientError>) -> bool {
+    matches!(error, Some(ClientError::OtherCluster { .. }))
 }
 
 fn prefix(run: u64) -> String {
