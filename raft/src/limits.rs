@@ -1,6 +1,8 @@
 //! All fixed limits of this crate on bytes and counts, with assertions for the limits that depend
 //! on each other. Timeouts and intervals are defined where they are used.
 
+use std::time::Duration;
+
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
 
@@ -81,6 +83,8 @@ pub(crate) const APPEND_BYTES_MIN: usize = APPEND_BYTES_MAX / 32;
 pub(crate) const FLOW_BUDGET_BYTES_DEFAULT: usize = 256 * APPEND_BYTES_MAX;
 /// Maximum committed bytes that one replication stream may send as live traffic in a burst.
 pub(crate) const LIVE_ALLOWANCE_BYTES_MAX: usize = 32 * APPEND_BYTES_MAX;
+/// A replica has caught up if it has all entries that were committed this long ago.
+pub(crate) const CAUGHT_UP_LAG: Duration = Duration::from_secs(1);
 /// Smaller commands, such as transaction markers and deletions, are proposed without credit.
 pub(crate) const CONTROL_COMMAND_BYTES_MAX: usize = APPEND_BYTES_MAX / 64;
 /// A write is a sample of the unloaded latency if at most this many bytes were queued with it.

@@ -33,8 +33,6 @@ const TRANSFER_AFTER: u64 = 3;
 const REPLACE_AFTER: u64 = 30;
 const TIMEOUT: Duration = Duration::from_secs(1);
 const TRANSFERS_MAX: usize = 64;
-/// A follower that lags by more entries than this is not chosen as the new leader.
-const LAG_ENTRIES_MAX: u64 = 16;
 
 /// Queries whether a broker has an unreadable or corrupt table. Sent between brokers.
 #[derive(Serialize, Deserialize)]
@@ -140,13 +138,12 @@ async fn transfer_leadership(raft: &RaftNode) {
 /// Chooses a voter on one of `brokers` that has caught up and has disk space.
 fn successor(raft: &RaftNode, group: GroupId, brokers: &[u32]) -> Option<ReplicaId> {
     let status = raft.group(group)?.status();
-    let mut candidates = status.matched;
-    candidates.retain(|(replica, matched)| {
+    let mut candidates = status.caught_up;
+    candidates.retain(|replica| {
         status.voters.contains(replica)
             && brokers.contains(&replica.broker)
             && !raft.avoids_leadership_on(group, replica.broker)
-            && matched.map(|index| index + LAG_ENTRIES_MAX) >= status.last_index
     });
     let place = (group.0 as usize).checked_rem(candidates.len())?;
-    Some(candidates[place].0)
+    Some(candidates[place])
 }

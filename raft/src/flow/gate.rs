@@ -11,6 +11,7 @@ use drave_storage::{Entry, GroupId, SharedLog, Unpoisoned};
 use tokio::sync::Notify;
 
 use super::Flow;
+use super::pace::{Paces, Position, Stream};
 use super::peer::{Class, PeerFlow};
 use super::throttle::Tokens;
 use super::window::Credit;
@@ -49,6 +50,7 @@ pub(crate) struct Route {
     pub(crate) group: GroupId,
     pub(crate) target: ReplicaId,
     pub(crate) voters: Arc<Voters>,
+    pub(crate) paces: Arc<Paces>,
     /// Whether the log holds records. If not, all its appends use the control class.
     pub(crate) has_records: bool,
 }
@@ -123,11 +125,19 @@ pub(crate) struct Gate {
     /// Entries before this index are not read, because the follower may already have them.
     skips_before: u64,
     state: Mutex<State>,
+    stream: Arc<Stream>,
+}
+
+impl Drop for Gate {
+    fn drop(&mut self) {
+        self.route.paces.remove(&self.stream);
+    }
 }
 
 impl Gate {
     pub(crate) fn new(route: Arc<Route>, skips_before: u64) -> Arc<Gate> {
         Arc::new(Gate {
+            stream: route.paces.add(route.peer.window(Class::Live).clone()),
             route,
             skips_before,
             state: Mutex::default(),
@@ -182,8 +192,10 @@ impl Gate {
             let bytes = route.peer.window(class).append_bytes();
             let bytes = read.peek(bytes).map_or(bytes, |(cached, _)| cached);
             let replica = (route.group, route.target.broker);
+            self.stream.pace().next_index = None;
             tokens = Some(Box::pin(route.flow.throttles.admit(replica, bytes)).await);
         }
+        self.stream.pace().next_index = (class == Class::Live).then_some(read.from);
         let mut bytes_max = tokens.as_ref().map_or(APPEND_BYTES_MAX, |it| it.bytes);
         let credit = match route.peer.window(class).try_acquire(None) {
             Some(credit) => credit,
@@ -241,6 +253,14 @@ impl Gate {
             state.allowance_bytes = state.allowance_bytes.saturating_sub(bytes);
         }
         state.credit = (bytes > 0).then_some(admitted.credit);
+    }
+
+    /// Lets producers continue at the pace of the entries that were read.
+    pub(crate) fn sent(&self, from: Position, entries: usize, bytes: usize) {
+        self.stream.pace().sent(from, entries, bytes);
+        if !from.lag.is_zero() {
+            self.route.paces.advanced.notify_waiters();
+        }
     }
 
     /// Takes the credit of the most recently read entries.

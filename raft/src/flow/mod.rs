@@ -11,6 +11,7 @@
 
 pub(crate) mod disk;
 pub(crate) mod gate;
+pub(crate) mod pace;
 pub(crate) mod peer;
 pub(crate) mod report;
 mod stall;

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use drave_storage::Entry;
 use tokio::time::Instant;
 
+use crate::log::commit_times::CommitTimes;
 use crate::log::entry::{EntryId, LogEntry, entry_id};
 use crate::log::term_history::TermHistory;
 use crate::replication::messages::RaftVote;
@@ -14,6 +15,7 @@ use crate::types::ReplicaId;
 pub(super) struct Head {
     /// Index after the last entry that is known to be committed.
     pub(super) committed_end: u64,
+    pub(super) commit_times: CommitTimes,
     /// Index after the last entry that openraft has observed as committed since this process
     /// started. Entries in the initial checkpoint count too.
     pub(super) applied_end: u64,

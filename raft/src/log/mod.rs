@@ -2,6 +2,7 @@
 
 pub(crate) mod activity;
 pub(crate) mod commit_index;
+mod commit_times;
 pub(crate) mod entry;
 pub(crate) mod error;
 mod head;

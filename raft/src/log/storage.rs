@@ -18,6 +18,7 @@ use tracing::error;
 use crate::blocking;
 use crate::config::Types;
 use crate::flow::Flow;
+use crate::flow::pace::Position;
 use crate::log::activity::{Activity, ActivityReporter};
 use crate::log::commit_index::{self, CommitIndexWriter, PendingCommitIndex};
 use crate::log::entry::{EntryId, LogEntry, TAG_MEMBERSHIP, entry_id};
@@ -131,6 +132,21 @@ impl LogStorage {
         (head.committed_end, head.term_history.clone())
     }
 
+    /// The position of a follower whose first missing entry is at `index`.
+    pub(crate) fn position(&self, index: u64) -> Position {
+        let head = self.head();
+        let age = (index < head.committed_end).then(|| head.commit_times.age(index));
+        Position {
+            lag: age.unwrap_or_default(),
+            appended_bytes: head.appended_bytes,
+        }
+    }
+
+    /// Frees the memory that only an active log needs.
+    pub(crate) fn parked(&self) {
+        self.head().commit_times = Default::default();
+    }
+
     /// Runs a blocking read of the log in the store.
     pub(crate) async fn read_stored<T: Send + 'static>(
         &self,
@@ -216,7 +232,10 @@ impl RaftLogStorage<Types> for LogStorage {
             return Ok(());
         };
         let mut head = self.head();
-        head.committed_end = head.committed_end.max(index + 1);
+        if head.committed_end <= index {
+            let first = std::mem::replace(&mut head.committed_end, index + 1);
+            head.commit_times.record(first);
+        }
         head.applied_end = head.applied_end.max(index + 1);
         drop(head);
         self.commit_index_writer.add(&self.pending_commit, index);

@@ -28,8 +28,6 @@ use crate::types::ReplicaId;
 const BALANCE_EVERY: Duration = Duration::from_secs(5);
 /// Minimum uptime of the preferred leader's process before a transfer.
 const BALANCE_UPTIME_MIN: Duration = Duration::from_secs(5);
-/// A preferred leader that lacks more entries than this has to catch up first.
-const BALANCE_LAG_ENTRIES: u64 = 16;
 /// How long a stopping node waits for other leaders.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a stopping node checks whether a voter is still available as its successor.
@@ -136,7 +134,8 @@ async fn transfer(
             |it| it == to && node.is_replica_alive(it) && !is_avoided(node, group, it.broker);
         let again = group.successor(is_usable).filter(|_| attempts_left > 0);
         // The log no longer grows, so a voter that still lags may never catch up.
-        let next = again.or_else(|| successor_within(node, group, 0));
+        let has_all = |voter| group.raft.slowest_follower(|it| it == voter).is_none();
+        let next = again.or_else(|| successor_if(node, group, has_all));
         actions = group.step(Event::TransferTimedOut(next));
         if actions.iter().any(is_attempt) {
             node.repairs
@@ -176,16 +175,20 @@ pub(crate) fn is_avoided(node: &NodeInner, group: &ReplicaInner, broker: u32) ->
 /// The live voter with the longest log. A voter that lacks disk space is skipped if another voter
 /// has caught up.
 pub(crate) fn successor(node: &NodeInner, group: &ReplicaInner) -> Option<ReplicaId> {
-    successor_within(node, group, BALANCE_LAG_ENTRIES)
+    successor_if(node, group, |it| group.has_caught_up(it))
 }
 
-/// Like [`successor`], but a voter counts as caught up if it lacks at most `lag_max` entries.
-fn successor_within(node: &NodeInner, group: &ReplicaInner, lag_max: u64) -> Option<ReplicaId> {
+/// Like [`successor`], but the other voter must pass `is_ready`.
+fn successor_if(
+    node: &NodeInner,
+    group: &ReplicaInner,
+    is_ready: impl Fn(ReplicaId) -> bool,
+) -> Option<ReplicaId> {
     let is_alive = |replica| node.is_replica_alive(replica);
     let has_space = |it: ReplicaId| is_alive(it) && !is_avoided(node, group, it.broker);
     let with_space = group.successor(has_space);
     with_space
-        .filter(|it| group.raft.lag_entries(*it) <= lag_max)
+        .filter(|it| is_ready(*it))
         .or_else(|| group.successor(|it| is_alive(it) && !node.flow.is_stalled(it.broker)))
         .or_else(|| group.successor(is_alive))
 }
@@ -244,17 +247,15 @@ fn transfer_blocked(node: &Arc<NodeInner>) {
     for group in node.blocked_leaders() {
         let successor = group.successor(|it| node.has_been_up_for(it, BALANCE_UPTIME_MIN));
         let serves = group.leadership.ready_term().is_some();
-        if let Some(successor) = successor.filter(|it| !serves || has_caught_up(node, &group, *it))
-        {
+        if let Some(successor) = successor.filter(|it| !serves || can_lead(node, &group, *it)) {
             warn!(group = %group.id, %successor, "transferring leadership away from a corrupt entry");
             tokio::spawn(transfer_leadership(node.clone(), group, successor));
         }
     }
 }
 
-fn has_caught_up(node: &NodeInner, group: &ReplicaInner, replica: ReplicaId) -> bool {
-    node.has_been_up_for(replica, BALANCE_UPTIME_MIN)
-        && group.raft.lag_entries(replica) <= BALANCE_LAG_ENTRIES
+fn can_lead(node: &NodeInner, group: &ReplicaInner, replica: ReplicaId) -> bool {
+    node.has_been_up_for(replica, BALANCE_UPTIME_MIN) && group.has_caught_up(replica)
 }
 
 /// The replica that should take over a group with records from this node, whose disk is full.
@@ -265,7 +266,7 @@ fn leader_with_space(node: &NodeInner, group: &ReplicaInner) -> Option<ReplicaId
     let successors = node.disk_states.successors(&group.raft.view().voters);
     let placement = group.leadership.lock().placement().to_vec();
     let mut placed = placement.into_iter();
-    placed.find(|it| successors.contains(it) && has_caught_up(node, group, *it))
+    placed.find(|it| successors.contains(it) && can_lead(node, group, *it))
 }
 
 /// Returns the preferred leader of a group that this node leads, if leadership should be
@@ -280,7 +281,7 @@ fn preferred_leader(node: &NodeInner, group: &ReplicaInner) -> Option<ReplicaId>
     }
     let report = node.flow.peer(preferred.broker).report();
     let is_ready = !report.is_some_and(|it| it.is_stopping)
-        && has_caught_up(node, group, preferred)
+        && can_lead(node, group, preferred)
         && !is_avoided(node, group, preferred.broker);
     let actions = is_ready.then(|| group.step(Event::CaughtUp(preferred)));
     let hands_back = |action| match action {

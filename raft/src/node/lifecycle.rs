@@ -185,6 +185,7 @@ async fn open(
         streams: Streams::default(),
         replay: Replay::default(),
         voters: Arc::default(),
+        paces: Arc::default(),
         votes: Votes::default(),
         lifecycle: lifecycle.clone(),
         resyncs: inner.resyncs.clone(),

@@ -109,6 +109,7 @@ async fn park(node: Arc<NodeInner>, group: Arc<ReplicaInner>, is_stuck: bool) {
         .park(|it| is_quiet(&node, &group, it, is_stuck))
         .await
     {
+        group.network.log.parked();
         // openraft does not report whether its last commit notice has arrived.
         let followers = group.raft.follower_ends().into_iter();
         (node.resyncs.unacknowledged()).extend(followers.map(|(it, _)| (group.id, it.broker)));

@@ -319,6 +319,11 @@ impl RaftNode {
         self.inner.leadership(group)
     }
 
+    /// The last leader that has served a group. It may have stepped down or exited since.
+    pub fn last_leadership(&self, group: GroupId) -> Option<Leadership> {
+        self.inner.leaders.get(group).map(|it| it.leadership())
+    }
+
     /// Like [`RaftNode::leadership`], for a caller that cannot continue without the leader. A group
     /// without a leader then holds its election ahead of the idle groups.
     pub fn need_leader(&self, group: GroupId) -> Option<Leadership> {

@@ -77,8 +77,8 @@ impl<M: StateMachine> Group<M> {
         network.flow.queue_advanced_at(&network.voters.load())
     }
 
-    /// Waits for credit to write about `bytes` of records to this node's disk. Fails if the
-    /// leadership changes meanwhile.
+    /// Waits for the followers' pace, and for credit to write about `bytes` of records to this
+    /// node's disk. Fails if the leadership changes meanwhile.
     pub async fn admit(&self, bytes: usize) -> Result<Credit, ProposeError> {
         let inner = &self.replica.inner;
         let term = self.ready_term();
@@ -91,9 +91,14 @@ impl<M: StateMachine> Group<M> {
                 }
             }
         };
+        let admitted = async {
+            let network = &inner.network;
+            network.paces.wait(|it| network.log.position(it)).await;
+            network.flow.admit_proposal(bytes).await
+        };
         tokio::select! {
             biased;
-            credit = inner.network.flow.admit_proposal(bytes) => {
+            credit = admitted => {
                 let is_same = term.is_none() || self.ready_term() == term;
                 is_same.then_some(credit).ok_or_else(|| inner.not_leader())
             }

@@ -41,6 +41,9 @@ pub struct GroupStatus {
     pub learners: Vec<ReplicaId>,
     /// Last index known to be stored by each replica. Set only on the leader.
     pub matched: Vec<(ReplicaId, Option<u64>)>,
+    /// The leader, and the replicas that could take part in a commit within about a second if their
+    /// brokers are up. Set only on the leader.
+    pub caught_up: Vec<ReplicaId>,
 }
 
 /// A handle to a replica, cheap to clone. [`crate::Group`] can also propose.
@@ -62,7 +65,7 @@ impl Replica {
 
     /// Returns the current status without waiting.
     pub fn status(&self) -> GroupStatus {
-        self.inner.raft.instance.metrics(|metrics| {
+        let mut status = self.inner.raft.instance.metrics(|metrics| {
             let membership = metrics.membership_config.membership();
             let matched = metrics.replication.iter().flatten();
             let next_voters = match membership.get_joint_config().as_slice() {
@@ -83,8 +86,16 @@ impl Replica {
                 matched: matched
                     .map(|(replica, id)| (*replica, id.as_ref().map(|id| id.index())))
                     .collect(),
+                caught_up: Vec::new(),
             }
-        })
+        });
+        for &(replica, last) in &status.matched {
+            if replica == self.replica() || last.is_some_and(|it| self.inner.is_recent_end(it + 1))
+            {
+                status.caught_up.push(replica);
+            }
+        }
+        status
     }
 
     /// Whether this replica is the only voter on its broker. A voter on a lost disk counts towards

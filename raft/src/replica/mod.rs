@@ -1,5 +1,6 @@
 //! One replica of one group: its leadership state and its public operations.
 
+mod caught_up;
 pub(crate) mod group;
 pub(crate) mod handle;
 pub(crate) mod inner;

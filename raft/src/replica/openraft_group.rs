@@ -282,16 +282,6 @@ impl OpenraftGroup {
         })
     }
 
-    /// Number of entries that a replica lacks, according to its leader.
-    pub(crate) fn lag_entries(&self, replica: ReplicaId) -> u64 {
-        self.instance.metrics(|metrics| {
-            let matched = metrics.replication.as_ref();
-            let matched = matched.and_then(|matched| matched.get(&replica).cloned().flatten());
-            let end = metrics.last_log_index.map_or(0, |index| index + 1);
-            end.saturating_sub(matched.map_or(0, |id| id.index() + 1))
-        })
-    }
-
     /// Returns the next index of the live replica that lags furthest behind this leader, or `None`
     /// if no replica lags.
     pub(crate) fn slowest_follower(&self, is_alive: impl Fn(ReplicaId) -> bool) -> Option<u64> {

@@ -201,14 +201,12 @@ async fn lead(
         if images.wait_for(|it| it.entries >= before).await.is_err() {
             return;
         }
-        let mut recent_end = 0;
         while let Some(status) = leader_term.status() {
             let placement = cluster.placements.at(group.id().0, images.borrow().entries);
-            let end = std::mem::replace(&mut recent_end, status.applied.map_or(0, |it| it + 1));
-            if take_step(&raft, &group, &leader_term, &placement, &status, end).await
+            if take_step(&raft, &group, &leader_term, &placement, &status).await
                 && let Some(since) = placement.moving
                 && let Ok(confirmed) = leader_term.confirmed_status(CHANGE_TIMEOUT).await
-                && take_step(&raft, &group, &leader_term, &placement, &confirmed, end).await
+                && take_step(&raft, &group, &leader_term, &placement, &confirmed).await
             {
                 sleep(cluster.random_ms(0, 100)).await;
                 cluster.placements.end_move(group.id().0, since);
@@ -218,15 +216,13 @@ async fn lead(
     }
 }
 
-/// Changes the members by one step. Returns whether they are confirmed to match the placement. A
-/// learner has caught up if it has the entries before `recent_end`.
+/// Changes the members by one step. Returns whether they are confirmed to match the placement.
 async fn take_step(
     raft: &RaftNode,
     group: &Replica,
     leader_term: &LeaderTerm,
     placement: &Placement,
     status: &GroupStatus,
-    recent_end: u64,
 ) -> bool {
     let peers = raft.peers();
     let is_alive = |replica: &ReplicaId| peers.iter().any(|peer| peer.has_live(*replica));
@@ -234,11 +230,7 @@ async fn take_step(
     let is_voter = |replica: &ReplicaId| status.voters.contains(replica);
     let is_member = |replica: &ReplicaId| is_voter(replica) || status.learners.contains(replica);
     let is_ready = |replica: &ReplicaId| {
-        let mut matched = status.matched.iter();
-        let matched = matched.find(|(known, _)| known == replica);
-        let stored = matched.and_then(|(_, stored)| *stored);
-        is_voter(replica)
-            || is_alive(replica) && stored.is_some_and(|index| index + 1 >= recent_end)
+        is_voter(replica) || is_alive(replica) && status.caught_up.contains(replica)
     };
     let new = placed
         .iter()

@@ -1,16 +1,16 @@
 //! Finds the out-of-sync followers of the groups that this broker leads.
 //!
-//! A follower *lags* if it has not reached the position where the leader's log ended
-//! `replica.lag.time.max.ms` ago. A follower that was down or has restarted lags until it has
-//! caught up.
+//! A follower is out of sync if it has not [caught up](drave_raft::GroupStatus::caught_up), so any
+//! broker can be stopped while the ISR is full. Two delays keep the ISR from flapping.
+//!
+//! A follower also *lags* if it was down, or has not reached the position where the leader's log
+//! ended `replica.lag.time.max.ms` ago. It then lags until it has caught up. Only a lagging follower
+//! makes `min.insync.replicas` refuse records.
 //!
 //! A new leader knows nothing about its followers, so each is also out of sync until it has reached
 //! the log end at the election. Produce requests are not rejected for that reason alone, because
 //! every failover would then cause errors. `min.insync.replicas` still delays each acknowledgement
 //! until enough replicas have the records.
-//!
-//! A replica that a reassignment adds has *caught up* once it has reached a recent log end, and for
-//! as long as it keeps up like any other follower.
 //!
 //! One task checks the groups, and [`crate::broker::in_sync`] publishes the result. Caught-up
 //! followers of an idle log stay in sync, so most checks skip them.
@@ -41,13 +41,39 @@ const ELECTION_DELAY: Duration = Duration::from_millis(50);
 /// replicas restarts.
 const INTERVAL_PER_REPLICA: Duration = Duration::from_micros(25);
 
+/// A follower leaves the ISR if it has not caught up for this long.
+const LEAVES_AFTER: Duration = Duration::from_secs(1);
+/// It returns when it has kept up for this long.
+const RETURNS_AFTER: Duration = Duration::from_secs(5);
+
 /// A follower that lacks entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Behind {
     /// The log end at `since`, which the follower must reach.
     end: u64,
     since: Instant,
-    out_of_sync: bool,
+    lags: bool,
+}
+
+/// The first and the last check at which a follower had not caught up.
+#[derive(Clone, Copy)]
+struct Slow {
+    first: Instant,
+    last: Instant,
+}
+
+impl Slow {
+    fn check(known: Option<Slow>, has_caught_up: bool, now: Instant) -> Option<Slow> {
+        if has_caught_up {
+            return known.filter(|it| it.is_out_of_sync() && now < it.last + RETURNS_AFTER);
+        }
+        let first = known.map_or(now, |it| it.first);
+        Some(Slow { first, last: now })
+    }
+
+    fn is_out_of_sync(self) -> bool {
+        self.last >= self.first + LEAVES_AFTER
+    }
 }
 
 /// State of a follower's broker between two checks.
@@ -75,6 +101,7 @@ impl Presence {
 fn check(
     known: Option<Behind>,
     (stored_end, log_end): (u64, u64),
+    has_caught_up: bool,
     presence: Presence,
     now: Instant,
     lag_max: Duration,
@@ -83,34 +110,19 @@ fn check(
     if alive && stored_end >= log_end {
         return None;
     }
-    // A returning follower may have reached `behind.end` before it went down, so ignore that.
-    let reached = |behind: &Behind| presence == Presence::Up && stored_end >= behind.end;
-    Some(match known.filter(|behind| !reached(behind)) {
-        Some(behind) => {
-            let late = now.duration_since(behind.since) >= lag_max;
-            let out_of_sync = behind.out_of_sync || !alive || late;
-            // To rejoin the ISR, the follower must reach the current log end.
-            let end = if out_of_sync { log_end } else { behind.end };
-            Behind {
-                end,
-                out_of_sync,
-                ..behind
-            }
+    let lags = match known {
+        Some(known) if presence == Presence::Up && stored_end < known.end => {
+            let lags = known.lags || now.duration_since(known.since) >= lag_max;
+            return Some(Behind { lags, ..known });
         }
-        None => Behind {
-            end: log_end,
-            since: now,
-            out_of_sync: !alive,
-        },
-    })
-}
-
-/// Whether an adding replica has caught up, given its lag at the last and the current check. A new
-/// replica gets no grace period: it must first reach a log end.
-fn has_caught_up(had_caught_up: bool, known: Option<Behind>, lag: Option<Behind>) -> bool {
-    lag.is_none_or(|lag| {
-        let has_reached_end = known.is_some_and(|known| known.end < lag.end);
-        !lag.out_of_sync && (had_caught_up || has_reached_end)
+        Some(known) if presence == Presence::Up => known.lags && !has_caught_up,
+        // A returning follower may have reached `known.end` before it went down.
+        _ => !alive || known.is_some_and(|it| it.lags),
+    };
+    Some(Behind {
+        end: log_end,
+        since: now,
+        lags,
     })
 }
 
@@ -168,7 +180,7 @@ pub async fn run(metadata: Arc<Metadata>, lag_max: Duration) {
         let nodes = &followers.nodes;
         let is_catching_up = |(_, replica): &(u64, ReplicaId)| process_of(nodes, replica).is_some();
         next = Instant::now()
-            + if checked.out_of_sync.iter().any(is_catching_up) {
+            + if checked.out_of_sync.iter().any(is_catching_up) || !followers.slow.is_empty() {
                 pause.min(CATCH_UP_INTERVAL_MAX)
             } else {
                 pause
@@ -209,7 +221,7 @@ fn process_of(nodes: &Nodes, replica: &ReplicaId) -> Option<u64> {
 struct Checked {
     /// Replicas that lag, or are not voters yet.
     lagging: BTreeSet<(u64, ReplicaId)>,
-    /// The lagging replicas, and the followers that have not reached their new leader's log end.
+    /// The lagging and slow replicas, and those that have not reached their new leader's log end.
     out_of_sync: BTreeSet<(u64, ReplicaId)>,
     /// Live followers that lack entries, with the ends of their logs.
     incomplete: Vec<(Follower, u64)>,
@@ -223,6 +235,7 @@ struct Followers {
     nodes: Nodes,
     led: HashSet<GroupId>,
     behind: HashMap<Follower, Behind>,
+    slow: HashMap<Follower, Slow>,
     /// Groups with a replica that is out of sync.
     unsettled: HashSet<GroupId>,
     /// The adding replicas that have caught up.
@@ -245,7 +258,7 @@ impl Followers {
         groups.add(self.caught_up.iter().map(|(group, _)| GroupId(*group)));
         let mut led = self.led.clone();
         led.retain(|group| !groups.contains(*group));
-        let mut behind = HashMap::new();
+        let (mut behind, mut slow) = (HashMap::new(), HashMap::new());
         let mut caught_up = BTreeSet::new();
         let mut checked = Checked::default();
         let placed = image.placements().map(|it| (GroupId(it.group), Some(it)));
@@ -269,14 +282,15 @@ impl Followers {
             for (replica, stored) in followers {
                 let follower = (id, *replica);
                 let ends @ (stored_end, log_end) = (end(*stored), end(status.last_index));
+                let (has_caught_up, key) = (status.caught_up.contains(replica), (id.0, *replica));
                 let known = self.behind.get(&follower).copied().or_else(|| {
                     // The former leader's findings still apply.
                     let is_inherited =
                         !self.led.contains(&id) && metadata.in_sync.was_behind(id, *replica);
-                    is_inherited.then_some(Behind {
+                    (is_inherited && !has_caught_up).then_some(Behind {
                         end: log_end,
                         since: now,
-                        out_of_sync: true,
+                        lags: true,
                     })
                 });
                 let presence = Presence::of(
@@ -286,15 +300,25 @@ impl Followers {
                 if presence != Presence::Down && stored_end < log_end {
                     checked.incomplete.push((follower, stored_end));
                 }
-                let (lag, key) = (check(known, ends, presence, now, lag_max), (id.0, *replica));
-                if placement.is_some_and(|it| it.adding().any(|it| it == replica))
-                    && has_caught_up(self.caught_up.contains(&key), known, lag)
-                {
-                    caught_up.insert(key);
+                let lag = check(known, ends, has_caught_up, presence, now, lag_max);
+                behind.extend(lag.map(|it| (follower, it)));
+                if lag.is_some_and(|it| it.lags) {
+                    checked.lagging.insert(key);
+                    continue;
                 }
-                if let Some(lag) = lag {
-                    behind.insert(follower, lag);
-                    (checked.lagging).extend(lag.out_of_sync.then_some(key));
+                // Only a member of the ISR gets time to catch up.
+                let was_listed = self.caught_up.contains(&key)
+                    || !checked.lagging.contains(&key)
+                        && !checked.out_of_sync.contains(&key)
+                        && !metadata.in_sync.is_behind(id, *replica);
+                let known = self.slow.get(&follower).copied();
+                let state = Slow::check(known, has_caught_up, now);
+                let state = state.filter(|_| was_listed || known.is_some());
+                slow.extend(state.map(|it| (follower, it)));
+                if state.map_or(!has_caught_up, Slow::is_out_of_sync) {
+                    checked.out_of_sync.insert(key);
+                } else if placement.is_some_and(|it| it.adding().any(|it| it == replica)) {
+                    caught_up.insert(key);
                 }
             }
         }
@@ -304,6 +328,7 @@ impl Followers {
             nodes,
             led,
             behind,
+            slow,
             unsettled: unsettled.collect(),
             caught_up,
         };
@@ -325,59 +350,54 @@ mod tests {
         for second in 0..40 {
             let now = start + Duration::from_secs(second);
             let end = 1_000 * (second + 2);
-            keeps = check(keeps, (end - 1_000, end), Up, now, MAX);
-            stands = check(stands, (500, end), Up, now, MAX);
-            assert!(keeps.is_some_and(|behind| !behind.out_of_sync));
-            let out = stands.is_some_and(|behind| behind.out_of_sync);
+            keeps = check(keeps, (end - 1_000, end), true, Up, now, MAX);
+            stands = check(stands, (500, end), true, Up, now, MAX);
+            assert!(keeps.is_some_and(|behind| !behind.lags));
+            let out = stands.is_some_and(|behind| behind.lags);
             assert_eq!(out, second >= 30, "after {second} s");
         }
-        // The follower resumes, and is in sync once it reaches the log end of the last check.
+        // The follower resumes, and is in sync once it has caught up.
         let now = start + Duration::from_secs(41);
-        stands = check(stands, (30_000, 42_000), Up, now, MAX);
-        assert!(stands.is_some_and(|behind| behind.out_of_sync));
-        stands = check(stands, (42_000, 43_000), Up, now, MAX);
-        assert!(stands.is_some_and(|behind| !behind.out_of_sync));
-        assert_eq!(check(stands, (43_000, 43_000), Up, now, MAX), None);
+        stands = check(stands, (30_000, 42_000), false, Up, now, MAX);
+        assert!(stands.is_some_and(|behind| behind.lags));
+        stands = check(stands, (42_000, 43_000), true, Up, now, MAX);
+        assert!(stands.is_some_and(|behind| !behind.lags));
+        assert_eq!(check(stands, (43_000, 43_000), true, Up, now, MAX), None);
     }
 
     #[test]
-    fn an_adding_replica_has_caught_up_only_while_it_reaches_recent_log_ends() {
-        let start = Instant::now();
-        let (mut known, mut is_caught_up) = (None, false);
-        for (second, ends, expected) in [
-            (0, (0, 100), false),
-            (1, (99, 110), false),
-            (2, (100, 120), true),
-            (3, (100, 130), true),
-            (32, (100, 140), false),
-            (33, (139, 150), false),
-            (34, (150, 150), true),
-        ] {
-            let lag = check(known, ends, Up, start + Duration::from_secs(second), MAX);
-            is_caught_up = has_caught_up(is_caught_up, known, lag);
-            known = lag;
-            assert_eq!(is_caught_up, expected, "after {second} s");
-        }
+    fn a_short_delay_keeps_a_follower_in_sync_and_repeated_bursts_remove_it_once() {
+        let (start, mut known) = (Instant::now(), None);
+        // One letter for each second: `x` if the follower has not caught up, or is out of sync.
+        let out = (0..).zip(".x.x.xx...x......".chars()).map(|(second, it)| {
+            known = Slow::check(known, it == '.', start + Duration::from_secs(second));
+            if known.is_some_and(Slow::is_out_of_sync) {
+                'x'
+            } else {
+                '.'
+            }
+        });
+        assert_eq!(String::from_iter(out), "......xxxxxxxxx..");
     }
 
     #[test]
     fn a_dead_follower_is_out_of_sync_until_it_has_caught_up() {
         let now = Instant::now();
-        let dead = check(None, (10, 10), Down, now, MAX);
-        assert!(dead.is_some_and(|behind| behind.out_of_sync));
-        let back = check(dead, (5, 20), Up, now, MAX);
-        assert!(back.is_some_and(|behind| behind.out_of_sync));
-        assert_eq!(check(back, (20, 20), Up, now, MAX), None);
+        let dead = check(None, (10, 10), true, Down, now, MAX);
+        assert!(dead.is_some_and(|behind| behind.lags));
+        let back = check(dead, (5, 20), true, Up, now, MAX);
+        assert!(back.is_some_and(|behind| behind.lags));
+        assert_eq!(check(back, (20, 20), true, Up, now, MAX), None);
     }
 
     #[test]
     fn a_reconnected_follower_is_out_of_sync_until_it_catches_up() {
         let now = Instant::now();
-        let dead = check(None, (10, 10), Down, now, MAX);
-        let back = check(dead, (10, 20), Returned, now, MAX);
-        assert!(back.is_some_and(|behind| behind.out_of_sync));
-        let later = check(back, (10, 20), Up, now, MAX);
-        assert!(later.is_some_and(|behind| behind.out_of_sync));
-        assert_eq!(check(dead, (20, 20), Returned, now, MAX), None);
+        let dead = check(None, (10, 10), true, Down, now, MAX);
+        let back = check(dead, (10, 20), true, Returned, now, MAX);
+        assert!(back.is_some_and(|behind| behind.lags));
+        let later = check(back, (10, 20), true, Up, now, MAX);
+        assert!(later.is_some_and(|behind| behind.lags));
+        assert_eq!(check(dead, (20, 20), true, Returned, now, MAX), None);
     }
 }

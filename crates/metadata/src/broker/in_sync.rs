@@ -83,7 +83,7 @@ impl AddingReport {
 #[derive(Default)]
 pub(crate) struct InSync {
     here: ArcSwap<Findings>,
-    /// The out-of-sync replicas in `here`, except those that are only behind after an election.
+    /// The out-of-sync replicas in `here`, except those that are only slow, or behind a new leader.
     lagging: ArcSwap<BTreeSet<(u64, ReplicaId)>>,
     /// The last report of each broker, with the sender's incarnation.
     reports: ArcSwap<BTreeMap<u32, (u64, Arc<IsrReport>)>>,

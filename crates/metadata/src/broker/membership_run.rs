@@ -10,7 +10,6 @@
 //!   reassignment began.
 //!
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -21,7 +20,7 @@ use tracing::{debug, warn};
 
 use crate::Metadata;
 use crate::broker::confirmation::{Confirmed, Decision, Premise};
-use crate::broker::replacement::{Step, log_end, next_step};
+use crate::broker::replacement::{Step, next_step};
 use crate::state::command::{Command, Reply};
 use crate::state::image::{Place, Placement};
 
@@ -29,12 +28,6 @@ use crate::state::image::{Place, Placement};
 pub(super) const RETRY: Duration = Duration::from_secs(1);
 /// How often to check whether a replica has caught up.
 const POLL: Duration = Duration::from_millis(50);
-/// A learner may become a voter if it lags the committed log by at most this time. The promotion
-/// can delay producers by about as much.
-const CAUGHT_UP_LAG: Duration = Duration::from_millis(200);
-/// On slow disks a learner never gets within `CAUGHT_UP_LAG`. The maximum lag therefore grows to
-/// the elapsed time of the membership change divided by this number.
-const CAUGHT_UP_LAG_DIVISOR: u32 = 10;
 /// A group yields to other groups if its learners' lag has not decreased for this long.
 const TURN_MAX: Duration = Duration::from_secs(30);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -94,12 +87,8 @@ impl MembershipRun {
         leader_term: &LeaderTerm,
         target: &Confirmed<Placement>,
     ) -> RunOutcome {
-        let began = Instant::now();
-        let (mut turn_ends, mut closest) = (began + TURN_MAX, u64::MAX);
+        let (mut turn_ends, mut closest) = (Instant::now() + TURN_MAX, u64::MAX);
         let (group, raft) = (&self.group, &self.metadata.raft);
-        // Samples of the committed log end, with their times. Uncommitted entries are excluded,
-        // because their number grows with the disk load.
-        let mut ends = VecDeque::new();
         loop {
             let Some(status) = leader_term.status() else {
                 return RunOutcome::Blocked;
@@ -109,14 +98,8 @@ impl MembershipRun {
             if lag < closest {
                 (turn_ends, closest) = (now + TURN_MAX, lag);
             }
-            ends.push_back((now, status.applied.map_or(0, |index| index + 1)));
-            let lag_max = CAUGHT_UP_LAG.max((now - began) / CAUGHT_UP_LAG_DIVISOR);
-            while ends.get(1).is_some_and(|(at, _)| now - *at >= lag_max) {
-                ends.pop_front();
-            }
-            let recent_end = ends[0].1;
             let here = group.replica();
-            let step = next_step(target.action(), here, &raft.peers(), &status, recent_end);
+            let step = next_step(target.action(), here, &raft.peers(), &status);
             if !matches!(step, Step::CatchUp) {
                 debug!(group = %group.id(), ?step, "changing a group's members");
             }
@@ -167,7 +150,7 @@ impl MembershipRun {
         };
         let (here, peers) = (self.group.replica(), self.metadata.raft.peers());
         let confirmed = leader_term.confirmed_status(CHANGE_TIMEOUT).await;
-        let step = confirmed.map(|it| next_step(placement, here, &peers, &it, log_end(&it)));
+        let step = confirmed.map(|it| next_step(placement, here, &peers, &it));
         if !matches!(step, Ok(Step::Complete)) {
             return RunOutcome::Retry;
         }

@@ -32,7 +32,7 @@ use tracing::{error, info};
 
 use crate::Metadata;
 use crate::broker::membership_run::{MembershipRun, RETRY, RunOutcome};
-use crate::broker::replacement::{Step, is_lost, log_end, next_step};
+use crate::broker::replacement::{Step, is_lost, next_step};
 use crate::broker::throttle;
 use crate::state::image::{Image, Place, Placement};
 
@@ -178,7 +178,7 @@ impl Reconciler {
         let open = self.metadata.raft.group(GroupId(placement.group));
         let led = open.filter(|it| it.ready_term().is_some());
         led.is_some_and(|it| {
-            next_step(placement, it.replica(), &[], &it.status(), 0) != Step::Complete
+            next_step(placement, it.replica(), &[], &it.status()) != Step::Complete
         })
     }
 
@@ -264,7 +264,7 @@ impl Reconciler {
                 }
                 continue;
             }
-            match next_step(placement, open.replica(), &peers, &status, log_end(&status)) {
+            match next_step(placement, open.replica(), &peers, &status) {
                 Step::Complete if placement.moving.is_none() => {}
                 Step::ReplicaDown => {}
                 _ => {

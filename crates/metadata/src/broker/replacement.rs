@@ -8,9 +8,6 @@ use drave_raft::{GroupStatus, PeerStatus, ReplicaId};
 use crate::placement::majority;
 use crate::state::image::{Brokers, Placement};
 
-/// A learner of the metadata group that lacks at most this many entries may become a voter.
-const CAUGHT_UP_LAG_ENTRIES: u64 = 100;
-
 /// Next change of a group's members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
@@ -27,14 +24,12 @@ pub(crate) enum Step {
     RemoveLearners(Vec<ReplicaId>),
 }
 
-/// Returns the next step. `status` and `peers` come from the group's leader, `here`. A learner has
-/// caught up once it has all entries before `recent_end`, a recent log end of the leader.
+/// Returns the next step. `status` and `peers` come from the group's leader, `here`.
 pub(crate) fn next_step(
     placement: &Placement,
     here: ReplicaId,
     peers: &[PeerStatus],
     status: &GroupStatus,
-    recent_end: u64,
 ) -> Step {
     let is_alive = |replica: &ReplicaId| {
         let mut peers = peers.iter();
@@ -49,11 +44,19 @@ pub(crate) fn next_step(
     if !new.is_empty() {
         return Step::AddLearners(new);
     }
-    let is_ready = |replica: &ReplicaId| {
-        voters.contains(replica) || is_alive(replica) && has_reached(replica, status, recent_end)
-    };
+    let keeps_up = |replica: &ReplicaId| is_alive(replica) && status.caught_up.contains(replica);
+    let lags = |replica: &ReplicaId| is_alive(replica) && !keeps_up(replica);
+    let is_ready = |replica: &ReplicaId| voters.contains(replica) || keeps_up(replica);
     let absent = absent_replicas(placement, status, is_alive);
     let mut next = next_voters(placement, status, &absent, is_ready);
+    // Removing a voter must not make the commits wait for another voter that lags.
+    if status.next_voters.is_none()
+        && voters.iter().any(|it| keeps_up(it) && !next.contains(it))
+        && next.iter().any(lags)
+        && next.iter().filter(|it| keeps_up(it)).count() < majority(next.len())
+    {
+        return Step::CatchUp;
+    }
     let leaves = !next.is_empty() && !next.contains(&here);
     if leaves {
         // The leader stays a voter, because a group accepts no records during an election.
@@ -66,7 +69,7 @@ pub(crate) fn next_step(
     if !next.is_empty() && (is_half_done || !is_set(voters)) {
         return Step::ChangeVoters(next.into_iter().collect());
     }
-    if leaves && let Some(successor) = placed.iter().find(|it| is_alive(it)) {
+    if leaves && let Some(successor) = placed.iter().find(|it| keeps_up(it)) {
         return Step::Transfer(*successor);
     }
     let old: Vec<_> = (learners.iter().filter(|learner| !placed.contains(learner)))
@@ -84,7 +87,7 @@ pub(crate) fn next_step(
             Step::Complete
         };
     }
-    if to_come.any(|replica| is_alive(replica) && !has_reached(replica, status, recent_end)) {
+    if to_come.any(lags) {
         Step::CatchUp
     } else {
         Step::ReplicaDown
@@ -167,24 +170,6 @@ fn next_voters(
     voters
 }
 
-/// Whether a replica is at most [`CAUGHT_UP_LAG_ENTRIES`] entries behind the leader.
-pub(crate) fn has_caught_up(replica: &ReplicaId, status: &GroupStatus) -> bool {
-    let end = log_end(status).saturating_sub(CAUGHT_UP_LAG_ENTRIES);
-    has_reached(replica, status, end)
-}
-
-/// Whether a replica's log is not empty and has all entries before `end`.
-fn has_reached(replica: &ReplicaId, status: &GroupStatus, end: u64) -> bool {
-    let mut matched = status.matched.iter();
-    let matched = matched.find(|(known, _)| known == replica);
-    matched.is_some_and(|(_, stored)| stored.is_some_and(|index| index + 1 >= end))
-}
-
-/// Index after the last entry.
-pub(crate) fn log_end(status: &GroupStatus) -> u64 {
-    status.last_index.map_or(0, |index| index + 1)
-}
-
 /// Whether too many voters have lost their disks for the group to elect a leader.
 pub(crate) fn is_lost(placement: &Placement, status: &GroupStatus, brokers: &Brokers) -> bool {
     let voters = match status.voters.as_slice() {
@@ -231,13 +216,7 @@ pub(crate) mod tests {
     }
 
     fn step_of(placed: &[ReplicaId], peers: &[PeerStatus], status: &GroupStatus) -> Step {
-        next_step(
-            &Placement::new(1, placed.to_vec()),
-            B,
-            peers,
-            status,
-            log_end(status),
-        )
+        next_step(&Placement::new(1, placed.to_vec()), B, peers, status)
     }
 
     fn status(voters: &[ReplicaId], learners: &[ReplicaId]) -> GroupStatus {
@@ -246,7 +225,7 @@ pub(crate) mod tests {
             last_index: Some(1_000),
             voters: voters.to_vec(),
             learners: learners.to_vec(),
-            matched: members.map(|member| (*member, Some(1_000))).collect(),
+            caught_up: members.copied().collect(),
             members_committed: true,
             ..GroupStatus::default()
         }
@@ -262,11 +241,7 @@ pub(crate) mod tests {
             Step::AddLearners(vec![NEW])
         );
         let mut learning = status(&[OLD, B, C], &[NEW]);
-        for (member, matched) in &mut learning.matched {
-            if *member == NEW {
-                *matched = None;
-            }
-        }
+        learning.caught_up.retain(|it| *it != NEW);
         assert_eq!(step(&learning), Step::CatchUp);
         let voters = Step::ChangeVoters(vec![NEW, B, C]);
         assert_eq!(step(&status(&[OLD, B, C], &[NEW])), voters);
@@ -299,7 +274,7 @@ pub(crate) mod tests {
         // until the third replica has caught up.
         let mut both = status(&[OLD, NEW, B, C], &[placed[0]]);
         assert_eq!(step(&both), Step::ChangeVoters(placed.to_vec()));
-        both.matched.clear();
+        both.caught_up.clear();
         assert_eq!(step(&both), Step::CatchUp);
     }
 
@@ -314,15 +289,14 @@ pub(crate) mod tests {
             origin: Some(old.to_vec()),
         });
         let all = peers(&[old, new].concat());
-        let step =
-            |here, status: &GroupStatus| next_step(&placed, here, &all, status, log_end(status));
+        let step = |here, status: &GroupStatus| next_step(&placed, here, &all, status);
         let add = Step::AddLearners(new.to_vec());
         assert_eq!(step(old[0], &status(&old, &[])), add);
         let mut learning = status(&old, &new);
-        learning.matched[5].1 = Some(3);
+        learning.caught_up.remove(5);
         assert_eq!(step(old[0], &learning), Step::CatchUp);
         let dead = peers(&[old.as_slice(), &new[..2]].concat());
-        let waits = next_step(&placed, old[0], &dead, &learning, 900);
+        let waits = next_step(&placed, old[0], &dead, &learning);
         assert_eq!(waits, Step::ReplicaDown);
         // The leader stays a voter until it has transferred its leadership.
         let both = [&new[..], &old[..1]].concat();
@@ -353,14 +327,13 @@ pub(crate) mod tests {
             origin: None,
         });
         let all = peers(&[old, new].concat());
-        let step =
-            |here, status: &GroupStatus| next_step(&placed, here, &all, status, log_end(status));
+        let step = |here, status: &GroupStatus| next_step(&placed, here, &all, status);
         let learners = status(&old, &new);
         assert_eq!(step(old[0], &learners), Step::RemoveLearners(new.to_vec()));
         let moved = status(&new, &[]);
         assert_eq!(step(new[0], &moved), Step::AddLearners(old.to_vec()));
         let mut back = status(&new, &old);
-        back.matched[4].1 = None;
+        back.caught_up.remove(4);
         assert_eq!(step(new[0], &back), Step::CatchUp);
         let mut joint = status(&[old, new].concat(), &[]);
         joint.next_voters = Some(new.to_vec());
@@ -379,7 +352,7 @@ pub(crate) mod tests {
                 is_rebalance: false,
             });
             let alive = peers(&[one, four, five]);
-            next_step(&placed, one, &alive, status, log_end(status))
+            next_step(&placed, one, &alive, status)
         };
         let target = [one, four, three];
         let promote = Step::ChangeVoters(vec![one, four]);
@@ -392,6 +365,21 @@ pub(crate) mod tests {
         assert_eq!(step(&target, &former_leader), promote);
         let minority = step(&[one, three], &status(&[one], &[]));
         assert_eq!(minority, Step::ReplicaDown);
+    }
+
+    #[test]
+    fn a_voter_stays_while_the_remaining_majority_lags() {
+        let (there, mut status) = (peers(&[OLD, B, C]), status(&[OLD, B, C], &[]));
+        assert_eq!(
+            step_of(&[B, C], &there, &status),
+            Step::ChangeVoters(vec![B, C])
+        );
+        status.caught_up = vec![OLD, B];
+        assert_eq!(step_of(&[B, C], &there, &status), Step::CatchUp);
+        assert_eq!(
+            step_of(&[OLD, B], &there, &status),
+            Step::ChangeVoters(vec![OLD, B])
+        );
     }
 
     #[test]

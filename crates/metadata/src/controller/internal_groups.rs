@@ -19,7 +19,6 @@ use tracing::{info, warn};
 
 use self::plan::{Host, Presence, STEADY_AFTER};
 pub use self::single_points_of_failure::describe_shared_address;
-use crate::broker::replacement::has_caught_up;
 use crate::controller::placement::replication_factor_default;
 use crate::controller::planning::planned_from;
 use crate::controller::propose::catch_up;
@@ -168,7 +167,7 @@ async fn follow_with_voters(metadata: &Metadata, group: &Group<MetadataMachine>,
     if !wanted.contains(&metadata.raft.replica().broker) {
         // The next controller continues the change, so it should be a voter that stays.
         let mut staying = (status.voters.iter().copied()).filter(|it| wanted.contains(&it.broker));
-        let next = staying.find(|voter| is_alive(voter) && has_caught_up(voter, &status));
+        let next = staying.find(|voter| is_alive(voter) && status.caught_up.contains(voter));
         let raft = &metadata.raft;
         (raft.transfer_group_leadership(METADATA_GROUP, next, CHANGE_TIMEOUT)).await;
         return;
@@ -176,7 +175,7 @@ async fn follow_with_voters(metadata: &Metadata, group: &Group<MetadataMachine>,
     let replica = |broker: &u32| {
         let mut peers = peers.iter().filter(|peer| peer.alive);
         let replica = peers.find(|peer| peer.broker == *broker)?.replica?;
-        has_caught_up(&replica, &status).then_some(replica)
+        status.caught_up.contains(&replica).then_some(replica)
     };
     let new = wanted.iter().filter(|broker| !present.contains(broker));
     let Some(new) = new.map(replica).collect::<Option<Vec<ReplicaId>>>() else {

@@ -12,7 +12,6 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::info;
 
 use crate::Metadata;
-use crate::broker::replacement::has_caught_up;
 use crate::controller::propose::{catch_up, propose};
 use crate::controller::request::{MemberChange, Response};
 use crate::controller::voter_selection;
@@ -139,7 +138,7 @@ impl Members<'_> {
         leader_term
             .add_learners(vec![replica], self.time_left())
             .await?;
-        while !has_caught_up(&replica, &self.group.status()) {
+        while !self.group.status().caught_up.contains(&replica) {
             if self.time_left().is_zero() {
                 return refuse(
                     ResponseError::PolicyViolation,
