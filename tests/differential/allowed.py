@@ -79,9 +79,6 @@ ALLOWED: dict[str, list[tuple[str, str, str]]] = {
         ("Configs: subtract every cleanup.policy", "NONE", "INVALID_CONFIG"),
     ],
     "small-segments": [("Configs: set segment.bytes='1048575'", "INVALID_CONFIG", "NONE")],
-    "unclean-election": [
-        ("Configs: set unclean.leader.election.enable='true'", "NONE", "INVALID_CONFIG")
-    ],
 }
 
 

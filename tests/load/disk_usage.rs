@@ -48,7 +48,7 @@ fn quiet_topics_do_not_pin_the_disk_space_of_busy_topics() {
     kafka.create(
         "busy",
         BUSY_PARTITIONS as i32,
-        &[("retention.bytes", &retained)],
+        &[("retention.bytes", &retained), ("segment.bytes", "4194304")],
     );
     kafka.create("quiet", QUIET_PARTITIONS, &[("retention.ms", "-1")]);
     // Both writers finish at about the same time, so that every journal file has records of both.

@@ -51,7 +51,14 @@ fn retention_frees_space_as_fast_as_records_are_written() {
     let mut cluster = Cluster::start();
     let kafka = cluster.kafka();
     let retention = RETENTION_BYTES.to_string();
-    kafka.create(TOPIC, PARTITIONS, &[("retention.bytes", &retention)]);
+    kafka.create(
+        TOPIC,
+        PARTITIONS,
+        &[
+            ("retention.bytes", &retention),
+            ("segment.bytes", "4194304"),
+        ],
+    );
 
     let stop = Arc::new(AtomicBool::new(false));
     let latencies: Arc<Mutex<Vec<Duration>>> = Arc::default();

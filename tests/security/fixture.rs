@@ -244,7 +244,7 @@ impl Admin {
         let deadline = Instant::now() + RESPONSE_TIMEOUT;
         while {
             let topic = self.metadata(&[topic]).topics.remove(0);
-            let mut leaders = topic.partitions.iter().map(|it| it.leader_id.0);
+            let mut leaders = topic.partitions.iter().map(|it| it.leader_epoch);
             topic.partitions.len() < partitions as usize || leaders.any(|leader| leader < 0)
         } {
             assert!(Instant::now() < deadline, "{topic} has no leaders");

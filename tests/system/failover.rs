@@ -111,7 +111,11 @@ fn writes_succeed_with_two_of_three_brokers_but_not_with_one() {
         }
     }
     assert!(
-        lone.metadata(&[TOPIC]).is_ok(),
+        lone.any(
+            12,
+            &kafka_protocol::messages::MetadataRequest::default().with_topics(None)
+        )
+        .is_ok(),
         "the broker still returns its metadata"
     );
     cluster.start_and_wait([2, 3]);

@@ -239,7 +239,6 @@ fn topic_configs_table() -> String {
         let does = match config.support {
             Support::Acts => config.doc.to_owned(),
             Support::NoEffect(why) => format!("Accepted, changes nothing: {why}."),
-            Support::OnlyDefault(why) => format!("Refused unless the default: {why}."),
         };
         let default = match config.default {
             "" => String::new(),

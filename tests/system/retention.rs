@@ -158,7 +158,7 @@ fn retention_limits_the_log_size_and_a_replica_that_was_down_catches_up() {
         let start = kafka.offset(topic, 0, EARLIEST).offset;
         let bytes = (RECORDS - start) as u64 * VALUE_BYTES as u64;
         // Above this size, retention would advance the log start offset during the reads below.
-        (bytes <= KEPT_BYTES + KEPT_BYTES / 32).then_some(start)
+        (bytes <= KEPT_BYTES + KEPT_BYTES / 4).then_some(start)
     });
     assert!((RECORDS - start) as u64 * VALUE_BYTES as u64 >= KEPT_BYTES - VALUE_BYTES as u64);
     assert_eq!(

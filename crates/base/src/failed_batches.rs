@@ -99,7 +99,7 @@ pub struct Turn {
 }
 
 /// Whether `sequence` comes before `other`. Sequence numbers wrap to 0.
-fn precedes(sequence: i32, other: i32) -> bool {
+pub fn precedes(sequence: i32, other: i32) -> bool {
     (1..=i32::MAX / 2).contains(&(other.wrapping_sub(sequence) & i32::MAX))
 }
 
@@ -107,6 +107,15 @@ impl Turn {
     /// Producer id of the batch.
     pub fn producer_id(&self) -> i64 {
         self.stream.producer_id
+    }
+
+    /// The producer id, epoch and first sequence number, which a repeated batch keeps.
+    pub fn batch_id(&self) -> (i64, i16, i32) {
+        (
+            self.producer_id(),
+            self.stream.producer_epoch,
+            self.sequence,
+        )
     }
 
     /// Whether the batch is the first of its producer epoch.

@@ -19,6 +19,7 @@ mod log_targets;
 pub mod pattern;
 pub mod planted_bugs;
 pub mod request_charge;
+pub mod response_budget;
 pub mod spelling;
 pub mod text;
 pub mod units;

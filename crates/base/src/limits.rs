@@ -77,11 +77,13 @@ pub const UNCHARGED_RESPONSE_BYTES_MAX: usize = 256 * KIB;
 pub const CONNECTION_RESPONSE_BYTES_MAX: usize = 4 * MIB;
 /// Maximum chunks per vectored write.
 pub const WRITE_CHUNKS_MAX: usize = 64;
+/// Batches up to this size never wait for memory behind larger ones.
+pub const SMALL_BATCH_BYTES_MAX: usize = 64 * KIB;
 /// Maximum record bytes of one Fetch response, as Kafka's `fetch.max.bytes`.
 pub const FETCH_BYTES_MAX: usize = 55 * MIB;
 /// A client that reads no response bytes for this long is disconnected.
 pub const WRITE_STALLED_MS_MAX: u64 = 60_000;
-/// Replaces [`WRITE_STALLED_MS_MAX`] while the memory for responses is exhausted.
+/// Replaces [`WRITE_STALLED_MS_MAX`] while the memory for responses is nearly exhausted.
 pub const WRITE_STALLED_CROWDED_MS_MAX: u64 = 2_000;
 
 // The whole broker, its metadata and consumer groups.
@@ -535,6 +537,6 @@ const _: () = assert!(APPENDS_IN_FLIGHT_PROMPT_BUSY <= APPENDS_IN_FLIGHT_PROMPT)
 const _: () = assert!(APPENDS_IN_FLIGHT_PROMPT <= APPENDS_IN_FLIGHT_MAX);
 const _: () = assert!(APPEND_ENTRY_BYTES_FULL <= APPEND_ENTRY_BYTES_MAX);
 const _: () = assert!(APPEND_ENTRY_BYTES_MAX < CONNECTION_BACKLOG_BYTES_MAX);
-// `max.message.bytes` goes up to FETCH_BYTES_MAX: the largest batch fits the queue.
+// `max.message.bytes` acts up to FETCH_BYTES_MAX: the largest batch fits the queue.
 const _: () = assert!(FETCH_BYTES_MAX <= QUEUE_BUDGET_BYTES_MIN);
 const _: () = assert!(PARTITION_PRODUCERS_MIN <= PRODUCERS_MAX_DEFAULT);

@@ -99,6 +99,9 @@ pub const IGNORE_RESYNC: PlantedBug = PlantedBug::named("ignore-resync");
 pub const READ_OFFSETS_IN_PAUSE: PlantedBug = PlantedBug::named("read-offsets-in-pause");
 /// A snapshot of group offsets includes the commits that follow it.
 pub const LEAK_INTO_SNAPSHOT: PlantedBug = PlantedBug::named("leak-into-snapshot");
+/// Retention deletes records up to a step before they expire.
+pub const EXPIRE_A_STEP_EARLY: PlantedBug = PlantedBug::named("expire-a-step-early");
+
 /// Retention deletes records that a backup has pinned for its consistent point.
 pub const EXPIRE_PINNED: PlantedBug = PlantedBug::named("expire-pinned");
 /// The account of a restore omits the records that groups read again after a rewind.
@@ -200,6 +203,7 @@ pub fn check(others: &[PlantedBug]) -> anyhow::Result<()> {
         IGNORE_REWINDS,
         SKIP_COMMIT_PAUSE,
         EXPIRE_RESTORED_INPUT,
+        EXPIRE_A_STEP_EARLY,
         IGNORE_SILENT_GROUPS,
         TRUST_LISTING,
     ];

@@ -13,6 +13,9 @@ pub trait RequestCharge: Debug + Send + Sync {
 
     /// Whether the request's connection reads no further request until it has returned some bytes.
     fn blocks_connection(&self) -> bool;
+
+    /// Whether the client has disconnected, and this or an earlier request has waited long.
+    fn is_abandoned(&self) -> bool;
 }
 
 /// A charge that lasts until the last batch of its request has left its queue.

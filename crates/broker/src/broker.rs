@@ -22,7 +22,7 @@ use drave_storage::SharedStore;
 use futures_util::future::BoxFuture;
 
 use crate::collectors::Collectors;
-use crate::new_partitions::NewPartitions;
+use crate::elections::Elections;
 use crate::schema_registry::validation::SchemaValidator;
 use crate::transactions::Transactions;
 
@@ -41,8 +41,7 @@ pub struct Broker {
     pub metadata: Arc<Metadata>,
     /// Partitions with a replica on this broker.
     pub partitions: Arc<Partitions>,
-    /// The partitions whose first leaders a Metadata response waits for.
-    pub(crate) new_partitions: NewPartitions,
+    pub(crate) elections: Elections,
     /// Consumer groups, including those that other brokers coordinate.
     pub groups: Arc<Groups>,
     /// The transaction coordinator, and this broker's role as a transaction participant.

@@ -146,7 +146,11 @@ impl SimulatedBroker {
         let (broker, tasks) = started.await?;
         let handlers = Arc::new(Handlers(broker.clone()));
         Ok(SimulatedBroker {
-            server: SimulatedServer::new(handlers, Options::of(&broker.config)),
+            server: SimulatedServer::new(
+                handlers,
+                Options::of(&broker.config),
+                broker.partitions.response_budget.clone(),
+            ),
             broker,
             tasks,
         })

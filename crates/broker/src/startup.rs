@@ -162,6 +162,7 @@ pub(crate) async fn assemble(
         tasks.push(tokio::spawn(provider.watch(raft.retries().clone())));
     }
     let broker = Arc::new(Broker {
+        elections: Default::default(),
         config,
         raft,
         store,
@@ -178,7 +179,6 @@ pub(crate) async fn assemble(
         kerberos,
         authorizer,
         audit,
-        new_partitions: Default::default(),
         is_stopping: Default::default(),
         http_stopping: Default::default(),
         quotas: Arc::default(),
@@ -194,11 +194,6 @@ pub(crate) async fn assemble(
     crate::holding_offsets::serve(&broker);
     crate::rest_records::serve(&broker);
     crate::handlers::records::rest_reads::serve(&broker);
-    let parts = broker.clone();
-    tasks.push(tokio::spawn(async move {
-        let new = &parts.new_partitions;
-        new.follow(&parts.metadata, &parts.raft).await;
-    }));
     tasks.push(dead_letters::start(&broker));
     tasks.extend(crate::audit_writer::start(&broker));
     Ok((broker, tasks))
@@ -216,5 +211,9 @@ pub fn serve_clients(
         quotas: broker.quotas.clone(),
     });
     let quotas = tokio::spawn(broker.quotas.clone().follow(broker.metadata.watch()));
-    Ok((Server::start(listeners, handlers, options)?, quotas))
+    let responses = broker.partitions.response_budget.clone();
+    Ok((
+        Server::start(listeners, handlers, options, responses)?,
+        quotas,
+    ))
 }

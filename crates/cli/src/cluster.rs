@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use drave_admin::inspect::health::{Health, health_of};
+use drave_admin::inspect::health::{Health, health_of, two_replicas_warning};
 use drave_admin::inspect::overview::{BrokerLine, load_free_disk_space, named, overview};
 use drave_admin::inspect::separate_clusters;
 use drave_client::Cluster;
@@ -204,6 +204,7 @@ async fn status(cluster: &Cluster, output: OutputArgs) -> anyhow::Result<()> {
 /// Runs `drave cluster health`. A failed request counts as not available.
 async fn health(connect: &Connect, output: OutputArgs) -> anyhow::Result<ExitCode> {
     let result = connect.run(async |cluster| overview(cluster).await).await;
+    let warnings = Vec::from_iter(result.as_ref().ok().and_then(two_replicas_warning));
     let (health, reasons) = match result {
         Ok(overview) => {
             let unpinned = connect.cluster().with_pinned_id(None);
@@ -215,7 +216,9 @@ async fn health(connect: &Connect, output: OutputArgs) -> anyhow::Result<ExitCod
         Err(error) => (Health::NotAvailable, vec![causes(&error)]),
     };
     match output.output {
-        Output::Json => print_json(&serde_json::json!({ "health": health, "reasons": reasons }))?,
+        Output::Json => print_json(
+            &serde_json::json!({ "health": health, "reasons": reasons, "warnings": warnings }),
+        )?,
         Output::Table => {
             print_line(match health {
                 Health::Healthy => "healthy",
@@ -224,6 +227,9 @@ async fn health(connect: &Connect, output: OutputArgs) -> anyhow::Result<ExitCod
             })?;
             for reason in reasons {
                 print_line(&format!("  {reason}"))?;
+            }
+            for warning in warnings {
+                print_line(&format!("  warning: {warning}"))?;
             }
         }
     }

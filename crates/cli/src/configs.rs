@@ -53,6 +53,7 @@ pub(crate) async fn run(args: ConfigArgs) -> anyhow::Result<()> {
         alter(cluster, owner, &args.config, &args.delete_config)
             .await
             .inspect_err(|error| hints::print_config(client_error(error), owner, &args.config))?;
+        hints::print_caveats(&args.config);
         let done = json!({ "broker": args.broker });
         print_done(
             args.output,

@@ -23,6 +23,15 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 const UNREACHABLE_FOR: Duration = Duration::from_millis(500);
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
+/// Warns of the values that drave limits or ignores.
+pub(crate) fn print_caveats(configs: &[(String, String)]) {
+    for (name, value) in configs {
+        if let Some(caveat) = drave_config::dynamic::caveat(name, value) {
+            print_message("warning", &format!("{name}={value} {caveat}"));
+        }
+    }
+}
+
 /// Prints a hint for the error. Each kind of hint is printed at most once per process, because one
 /// fault may fail several steps of a command.
 pub(crate) async fn print(cluster: &Cluster, error: &anyhow::Error) {

@@ -223,6 +223,7 @@ async fn create_one(cluster: &Cluster, name: &str, args: &CreateArgs) -> anyhow:
             hints::print_config(Some(error), configs::Owner::Topic(name), &args.config);
         })?,
     };
+    hints::print_caveats(&args.config);
     let partitions = operate::topics::wait_for_leaders(cluster, name).await?;
     // Read the replication factor from the metadata, because it may be the brokers' default.
     if !exists && let Ok(metadata) = cluster.metadata(Some(&[name]), false).await {
@@ -408,6 +409,7 @@ async fn alter_one(cluster: &Cluster, name: &str, args: &AlterArgs) -> anyhow::R
         operate::configs::alter(cluster, of, &args.config, &args.delete_config)
             .await
             .inspect_err(|error| hints::print_config(client_error(error), of, &args.config))?;
+        hints::print_caveats(&args.config);
     }
     if let Some(partitions) = args.partitions {
         operate::topics::add_partitions(cluster, name, partitions).await?;

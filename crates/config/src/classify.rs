@@ -33,11 +33,6 @@ pub(crate) fn classify(entry: &Entry) -> Classification {
         }
         return unknown(entry);
     }
-    if source.is_kafkas()
-        && let Some(reason) = kafka_settings::ignored_value(key, &entry.value)
-    {
-        return Classification::Warning(entry.message(&format!("is ignored: {reason}")));
-    }
     if canonical(key) == "replica_selector_class"
         && !["", RACK_AWARE_SELECTOR].contains(&entry.value.trim())
     {

@@ -62,6 +62,13 @@ impl Draft {
             {
                 draft.warn(&entry, &set_twice(&earlier, &entry));
             }
+            if matches!(
+                class,
+                Classification::Setting(_) | Classification::TopicDefault
+            ) && let Some(caveat) = crate::dynamic::caveat(&entry.key, &entry.value)
+            {
+                draft.warn(&entry, &caveat);
+            }
             match class {
                 Classification::Setting(setting) => draft.choose(&mut settings, setting.key, entry),
                 Classification::TopicDefault => topic_defaults.push(entry),

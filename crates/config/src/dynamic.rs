@@ -100,8 +100,27 @@ pub enum Support {
     Acts,
     /// Stored and shown, but has no effect. Holds the reason.
     NoEffect(&'static str),
-    /// Any value but the default is refused. Holds the reason.
-    OnlyDefault(&'static str),
+}
+
+const NO_UNCLEAN_LEADERS: &str =
+    "a replica that lacks acknowledged records is never elected leader";
+
+/// How an accepted value of a topic or broker config acts differently than in Kafka, if it does. The
+/// text follows the config's name.
+pub fn caveat(name: &str, value: &str) -> Option<String> {
+    let (value, number) = (value.trim(), value.trim().parse::<usize>().unwrap_or(0));
+    match &*crate::canonical(name) {
+        "unclean_leader_election_enable" if value.eq_ignore_ascii_case("true") => {
+            Some(format!("is ignored: {NO_UNCLEAN_LEADERS}"))
+        }
+        "max_message_bytes" | "message_max_bytes" if number > FETCH_BYTES_MAX => Some(format!(
+            "acts as {FETCH_BYTES_MAX}, which is the size limit of a batch"
+        )),
+        "default_replication_factor" if number == 2 => Some(
+            "is 2, so new topics stop while either of their brokers restarts: use 3".to_owned(),
+        ),
+        _ => None,
+    }
 }
 
 /// A row of [`TOPIC_CONFIGS`].
@@ -285,10 +304,10 @@ pub const TOPIC_CONFIGS: &[TopicConfig] = {
             "Maximum time that a record remains uncompacted, regardless of the dirty ratio."),
         row("max.decompressed.message.bytes", "max.decompressed.message.bytes", Int(1, 2_147_483_639),
             "2147483639", Acts, "Maximum decompressed size of a record in a compressed batch."),
-        row("max.message.bytes", "message.max.bytes", Int(0, FETCH_BYTES_MAX as i64), "1048588",
+        row("max.message.bytes", "message.max.bytes", Int(0, i64::MAX), "1048588",
             Acts,
             "Maximum size of a record batch after compression, both as sent and as stored with \
-             compression.type."),
+             compression.type. Values above 55 MiB act as 55 MiB."),
         row("message.timestamp.after.max.ms", "log.message.timestamp.after.max.ms",
             Long(0, i64::MAX), "3600000", Acts,
             "How far a record's timestamp may be ahead of the broker's clock. Ignored with \
@@ -333,18 +352,18 @@ pub const TOPIC_CONFIGS: &[TopicConfig] = {
         row("retention.ms", "log.retention.ms", Long(-1, i64::MAX), "604800000", Acts,
             "How long records are retained. -1 means no limit."),
         row("segment.bytes", "log.segment.bytes", Int(14, i64::MAX), "1073741824", Acts,
-            "Amount of new data that makes a compacted log eligible for compaction, regardless of \
-             its age. Values above 16 MiB act as 16 MiB."),
+            "Size of a step of retention, up to 25% of retention.bytes. This amount of new data, or \
+             16 MiB if that is less, also makes a compacted log eligible for compaction."),
         row("segment.index.bytes", "log.index.size.max.bytes", Int(4, i64::MAX), "10485760",
             NoEffect(NO_FILES), "Size of an index file."),
         row("segment.jitter.ms", "log.roll.jitter.ms", Long(0, i64::MAX), "0",
             NoEffect(NO_FILES),
             "Maximum random jitter of the time at which a new segment is rolled."),
         row("segment.ms", "log.roll.ms", Long(1, i64::MAX), "604800000", Acts,
-            "Age of the oldest new record that makes a compacted log eligible for compaction, \
-             regardless of the amount of new data. Values above 10 minutes act as 10 minutes."),
+            "Duration of a step of retention, up to 25% of retention.ms. A new record of this age, or \
+             of 10 minutes if that is less, also makes a compacted log eligible for compaction."),
         row("unclean.leader.election.enable", "unclean.leader.election.enable", Boolean, "false",
-            OnlyDefault("a replica that lacks acknowledged records is never elected leader"),
+            NoEffect(NO_UNCLEAN_LEADERS),
             "Whether a replica that lacks acknowledged records may be elected leader."),
     ]
 };

@@ -198,13 +198,6 @@ const IMAGE_VARIABLES: &[KafkaSettings] = &[
          skip.kraft.storage.init tls.type tools.log4j.* version"),
 ];
 
-/// Values that Kafka accepts for an honoured setting, and that drave replaces with its default.
-const IGNORED_VALUES: [(&str, &str, &str); 1] = [(
-    "unclean.leader.election.enable",
-    "true",
-    "a replica that lacks acknowledged records never becomes the leader",
-)];
-
 /// Settings that earlier releases ignored. An invalid value in a file or a variable causes only a
 /// warning, so that a broker still starts after an upgrade.
 pub(crate) const FORMERLY_IGNORED: &[&str] = &[
@@ -296,13 +289,6 @@ pub(crate) fn find(key: &str) -> Option<Match> {
 /// Classifies a `KAFKA_*` variable that is not a setting of Kafka.
 pub(crate) fn find_image_variable(key: &str) -> Option<Match> {
     search(IMAGE_VARIABLES, key)
-}
-
-/// Returns the reason if drave ignores this value of an otherwise supported setting.
-pub(crate) fn ignored_value(key: &str, value: &str) -> Option<&'static str> {
-    let mut rows = IGNORED_VALUES.into_iter();
-    let found = rows.find(|row| canonical(row.0) == canonical(key) && is_one_of(value, row.1));
-    found.map(|(.., reason)| reason)
 }
 
 pub(crate) fn names() -> impl Iterator<Item = &'static str> {

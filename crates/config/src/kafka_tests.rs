@@ -60,6 +60,17 @@ fn replica_selectors_other_than_the_rack_aware_selector_are_ignored() {
 }
 
 #[test]
+fn values_that_act_differently_than_in_kafka_cause_a_warning() {
+    let report =
+        Setup::properties("default.replication.factor=2\nmessage.max.bytes=2147483647").report();
+    assert_messages(
+        &report.warnings,
+        &["either of their brokers restarts", "acts as 57671680"],
+    );
+    assert_messages(&report.errors, &[]);
+}
+
+#[test]
 fn kafka_settings_are_reported_as_irrelevant_ignored_or_unsupported() {
     let report = Setup::properties(
         "num.io.threads=8\nlog.flush.interval.ms=1\nlog.cleaner.enable=TRUE\nreplica.selector.class=a.B\n\
@@ -73,6 +84,7 @@ fn kafka_settings_are_reported_as_irrelevant_ignored_or_unsupported() {
         "num.io.threads",
         "log.cleaner.enable",
         "log.flush.interval.ms",
+        "unclean.leader.election.enable",
     ];
     assert_eq!(report.irrelevant, irrelevant);
     let warnings = [

@@ -36,8 +36,6 @@ pub struct Memory {
     pub requests: usize,
     /// The memory of queued batches that `requests` does not cover.
     pub queued: usize,
-    /// Records in responses that are not sent yet.
-    pub fetched: usize,
     /// Records that are read ahead for consumers of old data.
     pub read_ahead: usize,
     /// Blocks and index pages from remote storage; 0 without remote storage.
@@ -48,7 +46,7 @@ pub struct Memory {
     pub remote_collector: usize,
     /// The object that a repack builds; 0 without remote storage.
     pub remote_repack: usize,
-    /// All responses that are not sent yet.
+    /// All responses, from when their records are read until they are sent.
     pub responses: usize,
     /// Records in flight to this broker's disk, and those in flight to its followers.
     pub in_flight: usize,
@@ -95,10 +93,9 @@ impl Memory {
             requests: (set(config.request_bytes_in_flight_max)).unwrap_or(share(4).max(largest)),
             queued: (share(4) - remote_uploads - remote_collector - remote_repack)
                 .max(QUEUE_BUDGET_BYTES_MIN),
-            // `read_ahead` is subtracted twice: for the store's slabs, and for prefetching.
-            fetched: (share(4) - 2 * share(32) - remote_cache).max(FETCH_BYTES_MAX + 1024),
             read_ahead: share(32),
-            responses: share(2).max(2 * FETCH_BYTES_MAX),
+            // `read_ahead` is subtracted twice: for the store's slabs, and for prefetching.
+            responses: (share(2) - 2 * share(32) - remote_cache).max(2 * FETCH_BYTES_MAX),
             in_flight: share(4),
             running_replicas: share(4),
             store_queue: share(4).max(QUEUE_BUDGET_BYTES_MIN),
@@ -253,6 +250,6 @@ mod tests {
         config.memory_max_bytes = Some(BYTES_MIN);
         let memory = Memory::of(&config);
         assert!(memory.requests >= config.socket_request_max_bytes as usize);
-        assert!(memory.fetched > FETCH_BYTES_MAX && memory.responses >= memory.fetched);
+        assert!(memory.responses > FETCH_BYTES_MAX);
     }
 }

@@ -276,7 +276,8 @@ settings! {
     /// Maximum number of partitions in the cluster. Each partition uses memory on every broker with
     /// a replica.
     "partitions_max" partitions_max: u32 = 20_000, min 1;
-    /// Largest record batch accepted, unless the topic sets max.message.bytes. At most 57671680 (55 MiB).
+    /// Largest record batch accepted, unless the topic sets max.message.bytes. Values above 55 MiB
+    /// act as 55 MiB.
     "message.max.bytes" message_max_bytes: u32 = 1_048_588;
     /// Whether compressed batches are decompressed and validated before they are accepted.
     "record.validation.enable" record_validation_enable: bool = true;
@@ -312,7 +313,8 @@ settings! {
     "max.incremental.fetch.session.cache.slots" max_incremental_fetch_session_cache_slots: Option<u64> = None;
     /// Time without heartbeats after which a broker is considered down.
     "peer_dead_after_ms" peer_dead_after_ms: u64 = 1_000, min 100;
-    /// A replica that has not reached the end of its leader's log for this long is out of sync.
+    /// A replica that has not reached the end of its leader's log for this long no longer counts
+    /// toward min.insync.replicas. A replica that lacks committed records leaves the ISR sooner.
     "replica.lag.time.max.ms" replica_lag_time_max_ms: u64 = 30_000, min 1;
     /// A partition replica without writes for this long is parked: it releases its Raft instance
     /// until the next write. It is parked sooner if the instances exceed 1/4 of memory.max.bytes.

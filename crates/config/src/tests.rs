@@ -314,7 +314,7 @@ fn a_value_outside_its_dynamic_config_range_is_refused_at_startup() {
     let config = load(None, &["--message-max-bytes", "57671680"]).unwrap();
     assert_eq!(config.message_max_bytes, 57_671_680);
     for (flag, value, limit) in [
-        ("--message-max-bytes", "57671681", "at most 57671680"),
+        ("--message-max-bytes", "2147483648", "2147483647"),
         ("--log-cleaner-threads", "2147483648", "at most 2147483647"),
     ] {
         assert_messages(

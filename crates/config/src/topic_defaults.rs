@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::value::InvalidValue;
-use crate::dynamic::{Kind, Support, TOPIC_CONFIGS, TopicConfig, sets_topic_switch};
+use crate::dynamic::{Kind, TOPIC_CONFIGS, TopicConfig, sets_topic_switch};
 
 /// Kafka's time settings with coarser units: the name, the equivalent `.ms` setting, and the unit
 /// in milliseconds. A finer unit takes precedence.
@@ -75,14 +75,6 @@ impl TopicDefaults {
         if let Some(fault) = row.kind.fault(&value) {
             return Err(fault);
         }
-        if let Support::OnlyDefault(reason) = row.support
-            && !value.eq_ignore_ascii_case(row.default)
-        {
-            return Err(format!(
-                "the only supported value is {}: {reason}",
-                row.default
-            ));
-        }
         let known = self.values.get(row.broker_name);
         if known.is_none_or(|(known_ms, _)| unit_ms <= *known_ms) {
             self.values.insert(row.broker_name, (unit_ms, value));
@@ -126,7 +118,6 @@ mod tests {
         for (line, reason) in [
             ("min.insync.replicas = 0", "at least 1"),
             ("log.retention.hours = \"x\"", "not an integer"),
-            ("unclean.leader.election.enable = true", "acknowledged"),
             ("leader.replication.throttled.replicas = \"*\"", "per topic"),
         ] {
             let error = load(Some(line), &[]).unwrap_err().to_string();

@@ -214,7 +214,11 @@ impl Config {
                     .to_owned(),
             );
         }
-        if self.message_max_bytes > self.socket_request_max_bytes {
+        if self
+            .message_max_bytes
+            .min(drave_base::limits::FETCH_BYTES_MAX as u32)
+            > self.socket_request_max_bytes
+        {
             problems.push("message.max.bytes is larger than socket.request.max.bytes".to_owned());
         }
         if (self.memory_max_bytes).is_some_and(|bytes| bytes < BYTES_MIN) {

@@ -22,6 +22,8 @@ pub(crate) struct Backlog {
     bytes: AtomicUsize,
     is_blocked: AtomicBool,
     is_slow: AtomicBool,
+    pub(crate) is_disconnected: AtomicBool,
+    is_abandoned: AtomicBool,
     shrunk: Notify,
 }
 
@@ -68,6 +70,17 @@ impl Backlog {
 }
 
 impl BacklogEntry {
+    /// Once a request is abandoned, all later ones are too, so that none overtakes it.
+    pub(crate) fn is_abandoned(&self) -> bool {
+        self.backlog.is_disconnected.load(Ordering::Relaxed) && {
+            let is_slow = self.queued_at.is_some_and(|at| at.elapsed() >= SLOW_AFTER);
+            self.backlog
+                .is_abandoned
+                .fetch_or(is_slow, Ordering::Relaxed)
+                || is_slow
+        }
+    }
+
     /// Whether a later request of the connection waits in [`Backlog::admit`].
     pub(crate) fn blocks_connection(&self) -> bool {
         self.backlog.is_blocked.load(Ordering::Relaxed)

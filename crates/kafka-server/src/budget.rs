@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use drave_base::limits::{FRAME_STEP_BYTES, LOGIN_BYTES_MAX};
 use drave_base::request_charge::RequestCharge;
+use drave_base::response_budget::ResponseBudget;
 use tokio::sync::Semaphore;
 
 use super::backlog::BacklogEntry;
 use super::overlap::EarlyStarts;
 use super::pool::{Charge, Pool, crowded_bytes};
 use super::principal_shares::Shares;
-use super::response_queue::UnsentBytes;
 
 #[derive(Debug, Clone)]
 pub struct Budget {
@@ -28,14 +28,14 @@ pub struct Budget {
     pub(crate) early_starts: EarlyStarts,
     /// A separate pool for unauthenticated clients, so that they can't delay other clients.
     pub logins: Pool,
-    pub(crate) unsent_responses: UnsentBytes,
+    pub(crate) responses: ResponseBudget,
     /// Per-principal limits on `requests`, if a listener authenticates clients.
     pub shares: Option<Arc<Shares>>,
 }
 
 impl Budget {
-    /// Creates a budget of `bytes` for requests and `response_bytes` for unsent responses.
-    pub(crate) fn new(bytes: usize, response_bytes: usize) -> Self {
+    /// Creates a budget of `bytes` for requests.
+    pub(crate) fn new(bytes: usize, responses: ResponseBudget) -> Self {
         Self {
             requests: Pool::new(bytes),
             slow_producers: Pool::new(bytes / 4),
@@ -43,7 +43,7 @@ impl Budget {
             preallocations: Arc::new(Semaphore::new(crowded_bytes(bytes))),
             early_starts: EarlyStarts::new(),
             logins: Pool::new(LOGIN_BYTES_MAX),
-            unsent_responses: UnsentBytes::new(response_bytes),
+            responses,
             shares: None,
         }
     }
@@ -112,6 +112,10 @@ impl RequestCharge for Charges {
                 .chain(&self.slow)
                 .chain(&self.large)
                 .any(Charge::is_scarce)
+    }
+
+    fn is_abandoned(&self) -> bool {
+        self.backlog.is_abandoned()
     }
 
     fn blocks_connection(&self) -> bool {

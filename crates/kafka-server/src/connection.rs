@@ -22,11 +22,11 @@ use drave_auth::sasl::{Login, Rule};
 use drave_base::failed_batches::FailedBatches;
 use drave_base::limits::{
     CONNECTION_REQUESTS_IN_FLIGHT_MAX, CONNECTION_REQUESTS_QUEUED_MAX,
-    CONNECTION_RESPONSE_BYTES_MAX, RESPONSE_MEMORY_POLL_MS, WRITE_STALLED_CROWDED_MS_MAX,
-    WRITE_STALLED_MS_MAX,
+    CONNECTION_RESPONSE_BYTES_MAX, WRITE_STALLED_CROWDED_MS_MAX, WRITE_STALLED_MS_MAX,
 };
 use drave_base::log_message_rate;
 use drave_base::request_charge::SharedCharge;
+use drave_base::response_budget::ResponseBudget;
 use drave_config::protocol::ClientListener;
 use drave_protocol::header;
 use drave_storage::Unpoisoned;
@@ -42,7 +42,7 @@ use super::fetch_pace::FetchPace;
 use super::frame::{FrameError, FrameReader, LENGTH_BYTES};
 use super::mute::Mute;
 use super::overlap::{self, EarlyStarts, Overlap};
-use super::response_queue::{ResponseQueue, UnsentBytes};
+use super::response_queue::ResponseQueue;
 use super::{CloseConnection, CompletedRequest, Dispatch, Dispatched, Options, Outcome, Request};
 
 /// Time limit for a client to authenticate.
@@ -165,17 +165,17 @@ pub(crate) async fn serve<R, W>(
     R: AsyncRead + Unpin,
     W: AsyncWrite + Unpin,
 {
-    let responses = ResponseQueue::new(budget.unsent_responses.clone());
+    let responses = ResponseQueue::new(budget.responses.clone());
     let early_starts = budget.early_starts.clone();
     let (queue, received) = mpsc::channel(CONNECTION_REQUESTS_QUEUED_MAX);
     let frames = FrameReader::new(reader, budget, options.request_bytes_max, options.pace);
     let client = connection.clone();
     let frames = frames.owned_by(move || client.login.authenticated_principal());
     let reading = {
-        let connection = connection.clone();
+        let (connection, dispatch) = (connection.clone(), dispatch.clone());
         async move {
             tokio::select! {
-                end = read(frames, &connection, queue, options.idle) => log_read_end(&connection, &end),
+                end = read(frames, &connection, queue, options.idle) => report_read_end(&connection, &*dispatch, &end),
                 () = login_overdue(&connection, login_permit) => log_close(&connection, "login", &"the client did not authenticate in time"),
                 _ = stop.wait_for(|stop| *stop) => {}
             }
@@ -234,7 +234,7 @@ enum ReadEnd {
     WorkerStopped,
 }
 
-fn log_read_end(connection: &Connection, end: &ReadEnd) {
+fn report_read_end(connection: &Connection, dispatch: &dyn Dispatch, end: &ReadEnd) {
     let peer = connection.peer;
     match end {
         ReadEnd::WorkerStopped | ReadEnd::Frame(FrameError::Closed) => {}
@@ -247,6 +247,14 @@ fn log_read_end(connection: &Connection, end: &ReadEnd) {
             let reason = "the client sent a Kerberos (GSSAPI) token without SaslHandshake: \
                           upgrade the client, for example sarama to 1.46.1 or later";
             log_close(connection, "kerberos without handshake", &reason);
+        }
+        ReadEnd::Header(header::HeaderError::UnsupportedVersion(reason)) => {
+            if let Some(withheld) = log_message_rate::pass("unsupported version") {
+                warn!(%peer, client_id = reason.client_id, %reason, withheld, "closing a client's connection");
+            }
+            if !connection.login.is_missing() {
+                dispatch.unsupported(connection, reason);
+            }
         }
         ReadEnd::Header(error) => log_close(connection, "header", error),
     }
@@ -274,7 +282,13 @@ async fn read<R: AsyncRead + Unpin>(
             Err(FrameError::Idle) if connection.pending_requests.load(Ordering::Relaxed) > 0 => {
                 continue;
             }
-            Err(error) => return ReadEnd::Frame(error),
+            Err(error) => {
+                frames
+                    .backlog
+                    .is_disconnected
+                    .store(true, Ordering::Relaxed);
+                return ReadEnd::Frame(error);
+            }
         };
         let is_raw_token = connection.login.uses_raw_tokens();
         let decoded = if is_raw_token {
@@ -411,7 +425,7 @@ impl<W: AsyncWrite + Unpin> Worker<W> {
         // The response to a lookup can be far larger than its request.
         let has_space = self.responses.is_empty()
             || (self.responses.bytes() <= CONNECTION_RESPONSE_BYTES_MAX
-                && !self.responses.unsent().is_full());
+                && !self.responses.budget.is_full());
         let may_complete = in_flight.front().is_some_and(|oldest| {
             has_space || Overlap::of(oldest.api_key) != Some(Overlap::OffsetLookup)
         });
@@ -423,12 +437,12 @@ impl<W: AsyncWrite + Unpin> Worker<W> {
                 self.next = received;
                 Event::Received
             }
-            () = wait_for_capacity(self.responses.unsent()), if in_flight.is_empty() && self.next.is_some() => Event::ResponseCapacity,
+            () = self.responses.budget.wait_while(ResponseBudget::is_full), if in_flight.is_empty() && self.next.is_some() => Event::ResponseCapacity,
         }
     }
 
     fn start_next(&mut self) {
-        if self.responses.unsent().is_full() {
+        if self.responses.budget.is_full() {
             return;
         }
         let mut early_start = None;
@@ -509,13 +523,6 @@ fn poll_in_flight(in_flight: &mut VecDeque<InFlight>, context: &mut Context<'_>)
     }
 }
 
-/// Waits until `unsent` is below its limit.
-async fn wait_for_capacity(unsent: &UnsentBytes) {
-    while unsent.is_full() {
-        tokio::time::sleep(Duration::from_millis(RESPONSE_MEMORY_POLL_MS)).await;
-    }
-}
-
 /// Writes some of the queued bytes, or flushes if there are none.
 async fn send<W: AsyncWrite + Unpin>(writer: &mut W, responses: &ResponseQueue) -> Event {
     if responses.is_empty() {
@@ -535,7 +542,7 @@ async fn send<W: AsyncWrite + Unpin>(writer: &mut W, responses: &ResponseQueue) 
 
 /// Writes some of the queued bytes. Fails with `TimedOut` when the client reads nothing for
 /// [`WRITE_STALLED_MS_MAX`], or for [`WRITE_STALLED_CROWDED_MS_MAX`] while unsent responses keep
-/// other clients' requests from starting.
+/// other clients from fetching.
 async fn write<W: AsyncWrite + Unpin>(
     writer: &mut W,
     responses: &ResponseQueue,
@@ -545,7 +552,7 @@ async fn write<W: AsyncWrite + Unpin>(
     for _ in 0..WRITE_STALLED_MS_MAX / WRITE_STALLED_CROWDED_MS_MAX {
         match tokio::time::timeout(step, &mut writing).await {
             Ok(written) => return written,
-            Err(_) if responses.unsent().is_full() => break,
+            Err(_) if responses.budget.is_crowded() => break,
             Err(_) => {}
         }
     }

@@ -122,7 +122,7 @@ pub(crate) struct FrameReader<R> {
     scratch_bytes: usize,
     buffers: &'static FrameBuffers,
     budget: Budget,
-    backlog: Arc<Backlog>,
+    pub(crate) backlog: Arc<Backlog>,
     bytes_max: usize,
     pace: Pace,
     /// Returns the client's principal once it has authenticated.
@@ -342,7 +342,10 @@ mod tests {
             .map(|(byte, length)| vec![byte; length]);
         let framed = |it: &Vec<u8>| [&(it.len() as u32).to_be_bytes()[..], it].concat();
         let stream = requests.each_ref().map(framed).concat();
-        let budget = Budget::new(4 << 20, usize::MAX);
+        let budget = Budget::new(
+            4 << 20,
+            drave_base::response_budget::ResponseBudget::new(usize::MAX),
+        );
         let mut frames = FrameReader::new(&stream[..], budget, 4 << 20, Pace::default());
         frames.buffers = &BUFFERS;
         for request in requests {

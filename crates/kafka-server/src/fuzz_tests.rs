@@ -17,7 +17,10 @@ const FRAME_BYTES_MAX: usize = 1 << 20;
 fn read_all(bytes: &[u8], bytes_max: usize) -> (usize, FrameError) {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_time().build().expect("a runtime");
-    let budget = Budget::new(bytes_max, usize::MAX);
+    let budget = Budget::new(
+        bytes_max,
+        drave_base::response_budget::ResponseBudget::new(usize::MAX),
+    );
     let mut frames = FrameReader::new(bytes, budget, bytes_max, Pace::default());
     let mut count = 0;
     loop {

@@ -17,6 +17,7 @@ use bytes::Bytes;
 use drave_config::Config;
 use drave_config::memory::Memory;
 use drave_protocol::header::Request;
+use drave_protocol::header::UnsupportedVersion;
 
 mod backlog;
 pub(crate) mod budget;
@@ -31,6 +32,7 @@ mod overlap;
 pub(crate) mod pace;
 mod pool;
 mod principal_shares;
+pub mod refused_clients;
 pub mod request_metrics;
 mod response_queue;
 #[cfg(feature = "simulation")]
@@ -87,6 +89,9 @@ pub trait Dispatch: Send + Sync + 'static {
     /// Called when a request is complete, for metrics.
     fn completed(&self, _request: &CompletedRequest) {}
 
+    /// Called when a client has sent a request version that is not served.
+    fn unsupported(&self, _connection: &Connection, _request: &UnsupportedVersion) {}
+
     /// Called when a connection is closed.
     fn closed(&self, _connection: &Connection) {}
 
@@ -122,8 +127,6 @@ pub struct Options {
     pub request_bytes_max: usize,
     /// Maximum total size of the requests that are being read or handled.
     pub in_flight_bytes_max: usize,
-    /// Total size of unsent responses above which no request starts.
-    pub response_bytes_max: usize,
     /// Maximum number of open connections (`max.connections`).
     pub connections_max: usize,
     /// Connections from one client address.
@@ -141,7 +144,6 @@ impl Options {
         Self {
             request_bytes_max: config.socket_request_max_bytes.min(i32::MAX as u32) as usize,
             in_flight_bytes_max: (memory.requests).min(tokio::sync::Semaphore::MAX_PERMITS),
-            response_bytes_max: memory.responses,
             connections_max: config.max_connections as usize,
             connections_per_address_max: config.max_connections_per_ip as usize,
             idle: Duration::from_millis(config.connections_max_idle_ms),

@@ -17,6 +17,7 @@ use drave_base::limits::{
     UNAUTHENTICATED_CONNECTIONS_MAX, UNAUTHENTICATED_PER_ADDRESS_MAX,
 };
 use drave_base::log_message_rate;
+use drave_base::response_budget::ResponseBudget;
 use drave_config::protocol::ClientListener;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -77,6 +78,7 @@ impl Server {
         listeners: Vec<(TcpListener, Access)>,
         dispatch: Arc<dyn Dispatch>,
         options: Options,
+        responses: ResponseBudget,
     ) -> io::Result<Self> {
         for (listener, access) in &listeners {
             let (address, through) = (listener.local_addr()?, &access.listener);
@@ -87,7 +89,7 @@ impl Server {
         let addresses = addresses.collect::<Result<_, _>>()?;
         let (stop, stopped) = watch::channel(false);
         let request_bytes = options.in_flight_bytes_max.max(options.request_bytes_max);
-        let budget = Budget::new(request_bytes, options.response_bytes_max);
+        let budget = Budget::new(request_bytes, responses);
         let budget = if listeners
             .iter()
             .any(|(_, access)| access.authenticates_clients())

@@ -11,6 +11,7 @@ use drave_storage::{DurationCounts, DurationHistogram};
 
 use super::CompletedRequest;
 use super::error_counts::ErrorCounts;
+use super::refused_clients::RefusedClients;
 
 #[derive(Debug, Default)]
 struct Counters {
@@ -26,6 +27,8 @@ pub struct RequestMetrics {
     counters: Vec<Counters>,
     /// Error codes in responses.
     pub errors: ErrorCounts,
+    /// The clients that have sent an unsupported request version.
+    pub refused_clients: RefusedClients,
 }
 
 /// Totals of one API since the broker started.
@@ -46,6 +49,7 @@ impl Default for RequestMetrics {
         RequestMetrics {
             counters: APIS.iter().map(|_| Counters::default()).collect(),
             errors: ErrorCounts::default(),
+            refused_clients: RefusedClients::default(),
         }
     }
 }

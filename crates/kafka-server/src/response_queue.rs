@@ -2,62 +2,29 @@
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::{Buf, Bytes};
 use drave_base::limits::WRITE_CHUNKS_MAX;
+use drave_base::response_budget::{BudgetPermit, ResponseBudget};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 
 use super::Response;
-
-/// Total size of the unsent responses of all connections. Clones share the count.
-#[derive(Debug, Clone)]
-pub(crate) struct UnsentBytes {
-    bytes: Arc<AtomicUsize>,
-    bytes_max: usize,
-}
-
-impl UnsentBytes {
-    /// `bytes_max` is checked before a request starts, so its response may exceed it.
-    pub(crate) fn new(bytes_max: usize) -> Self {
-        Self {
-            bytes: Arc::default(),
-            bytes_max,
-        }
-    }
-
-    pub(crate) fn is_full(&self) -> bool {
-        self.bytes.load(Ordering::Relaxed) >= self.bytes_max
-    }
-}
 
 /// The unsent responses of one connection.
 #[derive(Debug)]
 pub(crate) struct ResponseQueue {
     chunks: VecDeque<Bytes>,
-    bytes: usize,
-    unsent: UnsentBytes,
-}
-
-impl Drop for ResponseQueue {
-    fn drop(&mut self) {
-        self.unsent.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
-    }
+    permit: BudgetPermit,
+    pub(crate) budget: ResponseBudget,
 }
 
 impl ResponseQueue {
-    /// Creates an empty queue whose bytes are counted in `unsent`.
-    pub(crate) fn new(unsent: UnsentBytes) -> Self {
+    pub(crate) fn new(budget: ResponseBudget) -> Self {
         Self {
             chunks: VecDeque::new(),
-            bytes: 0,
-            unsent,
+            permit: budget.take(0),
+            budget,
         }
-    }
-
-    pub(crate) fn unsent(&self) -> &UnsentBytes {
-        &self.unsent
     }
 
     /// Appends the length of a response and the response.
@@ -72,12 +39,11 @@ impl ResponseQueue {
                 .into_iter()
                 .filter(|chunk| !chunk.is_empty()),
         );
-        self.bytes += 4 + bytes;
-        self.unsent.bytes.fetch_add(4 + bytes, Ordering::Relaxed);
+        self.permit.merge(self.budget.take(4 + bytes));
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.bytes
+        self.permit.bytes()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -103,8 +69,7 @@ impl ResponseQueue {
 
     /// Removes `written` bytes from the front.
     pub(crate) fn advance(&mut self, mut written: usize) {
-        self.bytes -= written;
-        self.unsent.bytes.fetch_sub(written, Ordering::Relaxed);
+        self.permit.release(written);
         while written > 0 {
             let front = self
                 .chunks

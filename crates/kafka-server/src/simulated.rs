@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use drave_base::response_budget::ResponseBudget;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 
@@ -20,11 +21,15 @@ pub struct SimulatedServer {
 
 impl SimulatedServer {
     /// Creates a server that passes requests to `dispatch`.
-    pub fn new(dispatch: Arc<dyn Dispatch>, options: Options) -> SimulatedServer {
+    pub fn new(
+        dispatch: Arc<dyn Dispatch>,
+        options: Options,
+        responses: ResponseBudget,
+    ) -> SimulatedServer {
         SimulatedServer {
             dispatch,
             options,
-            budget: Budget::new(options.in_flight_bytes_max, options.response_bytes_max),
+            budget: Budget::new(options.in_flight_bytes_max, responses),
             stop: watch::Sender::new(false),
         }
     }

@@ -79,7 +79,6 @@ fn options() -> Options {
     Options {
         request_bytes_max: 1 << 20,
         in_flight_bytes_max: 4 << 20,
-        response_bytes_max: 64 << 20,
         connections_max: 3,
         connections_per_address_max: 3,
         idle: Duration::from_secs(60),
@@ -110,7 +109,13 @@ fn start_on(options: Options, listeners: &[Access]) -> (Server, Arc<Echo>) {
     let socket = || bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let listeners = listeners.iter().map(|access| (socket(), access.clone()));
     (
-        Server::start(listeners.collect(), Arc::new(echo.clone()), options).unwrap(),
+        Server::start(
+            listeners.collect(),
+            Arc::new(echo.clone()),
+            options,
+            drave_base::response_budget::ResponseBudget::new(64 << 20),
+        )
+        .unwrap(),
         echo,
     )
 }
@@ -250,11 +255,8 @@ async fn in_flight_requests_are_limited_per_connection() {
 
 #[tokio::test]
 async fn a_stalled_reader_is_disconnected_when_it_blocks_other_clients() {
-    let options = Options {
-        response_bytes_max: 1 << 20,
-        ..options()
-    };
-    let (server, echo) = start(options).await;
+    let (server, echo) = start(options()).await;
+    let _records_being_read = server.budget().responses.take(63 << 20);
     let mut deaf = TcpStream::connect(server.address()).await.unwrap();
     let deaf = tokio::spawn(async move {
         let large = frame(METADATA, 1, &[7; 900_000]);

@@ -9,6 +9,7 @@ use drave_broker::collectors::{ListenerMetrics, RestMetrics, ScrubMetrics};
 use drave_broker::lag::Lag;
 use drave_config::memory::Memory;
 use drave_groups::rebalances::Count;
+use drave_kafka_server::refused_clients::RefusedClient;
 use drave_kafka_server::request_metrics::ApiRequestMetrics;
 use drave_metadata::broker::progress;
 use drave_metadata::broker::view::PartitionInfo;
@@ -56,6 +57,8 @@ pub(crate) struct Snapshot {
     pub open_listeners: usize,
     /// Errors in responses by (API key, error code).
     pub errors: BTreeMap<(i16, i16), u64>,
+    /// The clients that have sent an unsupported request version.
+    pub refused_clients: Vec<RefusedClient>,
     /// Users that quotas have throttled.
     pub throttled: Vec<ThrottledUser>,
     /// Lag of the groups that this broker coordinates.
@@ -221,6 +224,7 @@ impl Snapshot {
             leaderships_won: broker.raft.leaderships_won(),
             metadata_age_ms: broker.metadata.age_ms(),
             errors: broker.request_metrics.errors.by_api_and_code(),
+            refused_clients: broker.request_metrics.refused_clients.all(),
             throttled: broker.quotas.throttled.by_user(),
             lags: named(&broker.metadata.image(), lags),
             rebalances: broker.groups.rebalance_counts().rebalances(),

@@ -208,7 +208,7 @@ fn followed(described: &DescribeConfigsResult) -> Result<Configs, Problem> {
                     "change the config in the source",
                 ));
             }
-            // Skips a value that this cluster rejects, such as unclean.leader.election.enable=true.
+            // Skips a value that this cluster rejects.
             Some(Err(_)) => {}
             _ => configs.push((name.to_owned(), value)),
         }

@@ -31,6 +31,7 @@ use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use drave_base::limits::STORE_READS_MAX;
+use drave_base::response_budget::ResponseBudget;
 use drave_config::Config;
 use drave_config::memory::Memory;
 use drave_metadata::Metadata;
@@ -43,14 +44,13 @@ use self::replica::compaction::throttle::Pace;
 use self::replica::disk::Disk;
 use self::replica::share::queue::QueueMemory;
 use self::replica::share::undeliverable::DeadLetterCounts;
-use self::requests::fetch_budget::FetchBudget;
 use self::requests::fetch_sessions::FetchSessions;
 use self::requests::share::sessions::ShareSessions;
 
 pub use self::replica::{Partition, append, backup_pin, disk, lag, traffic, verifications};
 pub use self::requests::{
-    Partitions, batch_error, delayed_fetch, fetch_budget, fetch_context, fetch_sessions,
-    follower_fetch, holds, incoming, irreversible, prefetch, registry,
+    Partitions, batch_error, delayed_fetch, fetch_context, fetch_sessions, follower_fetch, holds,
+    incoming, irreversible, prefetch, registry,
 };
 pub use self::state::{isolation, log, producers, view};
 
@@ -104,7 +104,7 @@ impl Partitions {
             ),
             share_queues: QueueMemory::new(memory.share_queues),
             dead_letters: DeadLetterCounts::default(),
-            fetch_budget: FetchBudget::new(memory.fetched),
+            response_budget: ResponseBudget::new(memory.responses),
             prefetcher: prefetch::Prefetcher::new(memory.read_ahead, store.never_blocks()),
             registry: ArcSwap::default(),
             holding_offsets: holds::offsets::SharedRead::default(),

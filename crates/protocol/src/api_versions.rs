@@ -115,11 +115,12 @@ impl Api {
 
     /// Lowest advertised version. Produce advertises 0 but serves only 3 and later, because
     /// librdkafka 2.0 otherwise silently sends gzip, snappy and lz4 batches uncompressed.
+    /// [`crate::header::decode`] translates OffsetCommit 1.
     pub fn advertised_min(&self) -> i16 {
-        if self.key == ApiKey::Produce {
-            0
-        } else {
-            self.min
+        match self.key {
+            ApiKey::Produce => 0,
+            ApiKey::OffsetCommit => 1,
+            _ => self.min,
         }
     }
 
@@ -190,9 +191,10 @@ mod tests {
     fn the_docs_list_every_supported_version() {
         let document = include_str!("../../../docs/PROTOCOL.md");
         for api in APIS {
+            let min = api.min - i16::from(api.key == ApiKey::OffsetCommit);
             let row = format!(
                 "| {:?} | {} | {}-{} |",
-                api.key, api.key as i16, api.min, api.max
+                api.key, api.key as i16, min, api.max
             );
             assert!(document.contains(&row), "docs/PROTOCOL.md lacks {row}");
         }

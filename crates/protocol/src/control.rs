@@ -191,9 +191,9 @@ pub fn decode<Req: ControlRequest>(request: &Request) -> Result<Req, ControlErro
         version,
         why,
     };
-    request_guard::check(api, version, &request.body)
+    let body = request_guard::check(api, version, &request.body)
         .map_err(|error| malformed(error.to_string()))?;
-    Req::read(request.body.clone(), version).map_err(|CodecError(why)| malformed(why))
+    Req::read(body, version).map_err(|CodecError(why)| malformed(why))
 }
 
 /// Encodes the response to the request with `header` as chunks, without the length prefix.

@@ -20,6 +20,8 @@ pub(crate) enum Kind {
     String,
     /// A non-nullable string for which the decoder wrongly accepts null in some versions.
     Name,
+    /// A nullable string whose invalid UTF-8 is replaced, because clients put binary data into it.
+    Text,
     Bytes,
     /// A topic name, which a topic id replaces from this version on.
     Topic(i16),
@@ -63,6 +65,7 @@ pub(crate) const I64: Field = of(Kind::Fixed(8));
 pub(crate) const UUID: Field = of(Kind::Fixed(16));
 pub(crate) const STRING: Field = of(Kind::String);
 pub(crate) const NAME: Field = of(Kind::Name);
+pub(crate) const TEXT: Field = of(Kind::Text);
 pub(crate) const BYTES: Field = of(Kind::Bytes);
 pub(crate) const STRINGS: Field = of(Kind::Scalars(&STRING));
 pub(crate) const I8S: Field = of(Kind::Scalars(&I8));
@@ -93,6 +96,7 @@ pub(crate) fn step(reader: &mut Reader, field: &Field, version: i16) -> Result<(
         Kind::Fixed(bytes) => reader.skip(bytes),
         Kind::String => reader.skip_string(),
         Kind::Name => reader.string().map(drop),
+        Kind::Text => reader.nullable_text().map(drop),
         Kind::Bytes => reader.skip_bytes(),
         Kind::Topic(ids) if version >= ids => reader.skip(16),
         Kind::Topic(_) => reader.skip_string(),

@@ -5,6 +5,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::api_key::ApiKey;
 use super::api_versions::{self, Api};
+use super::offset_commit_v1::to_version_2;
 use super::wire::{Malformed, Reader, Writer};
 
 /// Fields of a request's header that the broker acts on.
@@ -32,16 +33,31 @@ pub struct Request {
 /// Why a frame is refused. The connection is closed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HeaderError {
-    /// The frame is shorter than a header, or its client id is invalid.
+    /// The frame is shorter than a header.
     #[error("malformed request header: {0}")]
     Malformed(#[from] Malformed),
     /// An unknown API, or one that is not served.
     #[error("unsupported API key {0}")]
     UnsupportedApi(i16),
     /// The API is served, but not in this version.
-    #[error("unsupported version {1} of {0:?}")]
-    UnsupportedVersion(ApiKey, i16),
+    #[error(transparent)]
+    UnsupportedVersion(UnsupportedVersion),
 }
+
+/// A request for a version that is not served.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("unsupported version {version} of {api:?}")]
+pub struct UnsupportedVersion {
+    /// The request's API.
+    pub api: ApiKey,
+    /// The request's version.
+    pub version: i16,
+    /// The beginning of the client's `client.id`, without control characters.
+    pub client_id: String,
+}
+
+/// The characters of a client id that [`UnsupportedVersion`] keeps.
+const CLIENT_ID_CHARS_MAX: usize = 100;
 
 /// Splits a frame into header and body. ApiVersions is accepted in any version, so that newer
 /// clients can learn the supported versions. Its body is empty if the version is unknown.
@@ -57,17 +73,29 @@ pub fn decode(frame: &Bytes) -> Result<Request, HeaderError> {
         correlation_id,
         client_id,
     };
-    if !api.serves(api_version) {
-        return if api.key == ApiKey::ApiVersions {
-            Ok(Request {
-                header: header(None),
-                body: Bytes::new(),
-            })
-        } else {
-            Err(HeaderError::UnsupportedVersion(api.key, api_version))
-        };
+    if !api.serves(api_version) && api.key == ApiKey::ApiVersions {
+        return Ok(Request {
+            header: header(None),
+            body: Bytes::new(),
+        });
     }
-    let client_id = reader.nullable_string()?;
+    let client_id = reader.nullable_text()?;
+    if (api.key, api_version) == (ApiKey::OffsetCommit, 1) {
+        let (mut header, body) = (header(client_id), to_version_2(&mut reader)?);
+        header.api_version = 2;
+        return Ok(Request { header, body });
+    }
+    if !api.serves(api_version) {
+        let client_id = client_id.as_deref().unwrap_or_default().chars();
+        return Err(HeaderError::UnsupportedVersion(UnsupportedVersion {
+            api: api.key,
+            version: api_version,
+            client_id: client_id
+                .filter(|it| !it.is_control())
+                .take(CLIENT_ID_CHARS_MAX)
+                .collect(),
+        }));
+    }
     reader.set_flexible(api.is_flexible(api_version));
     reader.skip_tags()?;
     Ok(Request {

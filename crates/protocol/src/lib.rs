@@ -27,6 +27,7 @@ pub mod marker;
 mod message_codec;
 pub mod new_batch;
 pub mod newer_versions;
+mod offset_commit_v1;
 pub mod produce;
 pub mod recompress;
 pub mod record_batch;

@@ -3,7 +3,7 @@
 //! kafka-protocol allocates an array from its count before it reads the elements, so a few bytes
 //! could exhaust the process's memory. [`check`] traverses a request with a table of its fields. It
 //! rejects the request if a count, a length or a tagged field exceeds the request's size. The check
-//! allocates nothing.
+//! allocates nothing, unless it replaces invalid text.
 
 use bytes::Bytes;
 
@@ -61,7 +61,7 @@ const TABLES: &[(ApiKey, &[Field])] = &[
             until(4, I64),
             array(&[
                 topic_by_id_since(10),
-                array(&[I32, I64, since(6, I32), STRING]),
+                array(&[I32, I64, since(6, I32), TEXT]),
             ]),
         ],
     ),
@@ -284,7 +284,7 @@ const TABLES: &[(ApiKey, &[Field])] = &[
             since(3, STRING),
             array(&[
                 topic_by_id_since(6),
-                array(&[I32, I64, since(2, I32), STRING]),
+                array(&[I32, I64, since(2, I32), TEXT]),
             ]),
         ],
     ),
@@ -423,11 +423,13 @@ pub(crate) fn knows(key: ApiKey) -> bool {
 }
 
 /// Fails if a count, length or tagged field exceeds the size of `body`, or if `body` has more than
-/// [`REQUEST_ELEMENTS_MAX`](crate::limits::REQUEST_ELEMENTS_MAX) elements.
-pub(crate) fn check(api: &Api, version: i16, body: &Bytes) -> Result<(), Malformed> {
+/// [`REQUEST_ELEMENTS_MAX`](crate::limits::REQUEST_ELEMENTS_MAX) elements. Returns the body with valid
+/// text.
+pub(crate) fn check(api: &Api, version: i16, body: &Bytes) -> Result<Bytes, Malformed> {
     let fields = fields(api.key).ok_or(Malformed::NoSchema)?;
     let mut reader = Reader::new(body, api.is_flexible(version));
-    walk(&mut reader, fields, version)
+    walk(&mut reader, fields, version)?;
+    Ok(reader.repaired())
 }
 
 #[cfg(test)]

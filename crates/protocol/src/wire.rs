@@ -85,6 +85,8 @@ pub(crate) struct Reader<'a> {
     flexible: bool,
     elements: usize,
     elements_max: usize,
+    /// The positions and replacements of the invalid strings of [`Reader::nullable_text`].
+    repairs: Vec<(usize, String)>,
 }
 
 impl<'a> Reader<'a> {
@@ -97,6 +99,7 @@ impl<'a> Reader<'a> {
             flexible,
             elements: 0,
             elements_max: REQUEST_ELEMENTS_MAX,
+            repairs: Vec::new(),
         }
     }
 
@@ -217,6 +220,36 @@ impl<'a> Reader<'a> {
                 Ok(Some(text))
             }
         }
+    }
+
+    /// Like [`Reader::nullable_string`], but replaces each invalid byte with `?`.
+    pub(crate) fn nullable_text(&mut self) -> Result<Option<StrBytes>, Malformed> {
+        let Some(length) = self.length(true)? else {
+            return Ok(None);
+        };
+        let range = self.at..self.at + length;
+        Ok(Some(
+            StrBytes::from_utf8(self.slice(length)).unwrap_or_else(|_| {
+                let chunks = self.frame[range.clone()].utf8_chunks();
+                let text = String::from_iter(
+                    chunks.flat_map(|it| [it.valid(), &"???"[..it.invalid().len()]]),
+                );
+                self.repairs.push((range.start, text.clone()));
+                StrBytes::from_string(text)
+            }),
+        ))
+    }
+
+    /// The frame with the replacements of [`Reader::nullable_text`].
+    pub(crate) fn repaired(self) -> Bytes {
+        if self.repairs.is_empty() {
+            return self.frame.clone();
+        }
+        let mut frame = self.frame.to_vec();
+        for (at, text) in self.repairs {
+            frame[at..][..text.len()].copy_from_slice(text.as_bytes());
+        }
+        frame.into()
     }
 
     pub(crate) fn string(&mut self) -> Result<StrBytes, Malformed> {

@@ -33,8 +33,6 @@ const ROUND_INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_ROUNDS: u64 = 16;
 /// Maximum delay between startup and the first check of time-based retention.
 const TIME_CHECK_DELAY_MAX: Duration = Duration::from_secs(30);
-/// A log may exceed `retention.bytes` by 1/N between the periodic checks.
-const EXCESS_FRACTION: u64 = 32;
 const TRIM_TIMEOUT: Duration = Duration::from_secs(10);
 /// A log is purged in steps of this size, so headroom cannot keep the log within a smaller limit.
 const PURGE_STEP_BYTES: i64 = 16 << 20;
@@ -248,12 +246,28 @@ impl Check {
         let is_tier_deleted = settings.remote == RemoteStorage::Deleted;
         let mut due = Due::nothing(self.now_ms);
         if !is_tier_deleted && !partitions.is_retention_suspended(&self.topic, replica) {
+            let (start, step) = (
+                manifest.start_offset,
+                partitions.retention_step(&self.topic, replica),
+            );
             if let Some((now_ms, ms)) = self.now_ms.zip(settings.retention_ms) {
                 let cutoff = now_ms.saturating_sub(ms);
-                due.by_time = self.end_of_expired(&manifest, cutoff).await;
+                let end = self.end_of_expired(&manifest, cutoff).await;
+                if end >= replica.view.high_watermark()
+                    || manifest.stable.bytes_from(start)
+                        >= manifest.stable.bytes_from(end) + step.bytes
+                    || self
+                        .end_of_expired(&manifest, cutoff.saturating_sub(step.ms))
+                        .await
+                        > start
+                {
+                    due.by_time = end;
+                }
             }
-            if let Some(bytes) = settings.retention_bytes {
-                due.by_size = self.end_of_excess(&manifest, bytes.cast_unsigned()).await?;
+            if let Some(bytes) = settings.retention_bytes.map(i64::cast_unsigned)
+                && self.end_of_excess(&manifest, bytes + step.bytes).await? > start
+            {
+                due.by_size = self.end_of_excess(&manifest, bytes).await?;
             }
         }
         let offset = if is_tier_deleted {
@@ -322,9 +336,9 @@ impl Check {
             .partitions
             .run_blocking(move || log.bytes_after(end))
             .await?;
-        // Between the periodic checks, pages are read only for a clear excess.
+        // Between the periodic checks, pages are read only for an estimated excess.
         let estimate = kept + manifest.stable.bytes_from(manifest.start_offset);
-        if self.now_ms.is_none() && estimate <= bytes + bytes / EXCESS_FRACTION {
+        if self.now_ms.is_none() && estimate <= bytes {
             return Ok(manifest.start_offset);
         }
         let mut stack = manifest.stable.nodes.clone();

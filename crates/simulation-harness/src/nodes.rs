@@ -104,7 +104,7 @@ impl Nodes {
     pub fn connect<'a>(&self, seed: u64) -> Sim<'a> {
         let sim = Builder::new()
             .rng_seed(seed)
-            .simulation_duration(Duration::from_secs(3600))
+            .simulation_duration(Duration::from_secs(3 * 3600))
             .min_message_latency(Duration::ZERO)
             .max_message_latency(Duration::from_millis(self.shape.latency_ms))
             .tcp_capacity(4096)

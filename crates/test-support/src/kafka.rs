@@ -131,18 +131,28 @@ impl Kafka {
         Err(last)
     }
 
-    /// Requests the metadata of the brokers and the named topics. Does not create topics.
+    /// Requests the metadata of the brokers and the named topics. Does not create topics. As for
+    /// drave's own client, a partition has no leader during its election.
     pub fn metadata(&self, topics: &[&str]) -> io::Result<MetadataResponse> {
         let topics = topics
             .iter()
             .map(|name| MetadataRequestTopic::default().with_name(Some(topic_name(name))))
             .collect();
-        self.any(
+        let request = MetadataRequest::default()
+            .with_topics(Some(topics))
+            .with_allow_auto_topic_creation(false);
+        let exact = self.any(
             12,
-            &MetadataRequest::default()
-                .with_topics(Some(topics))
-                .with_allow_auto_topic_creation(false),
-        )
+            &request
+                .clone()
+                .with_unknown_tagged_field(7_287, Bytes::new()),
+        )?;
+        // A starting broker lets only other clients wait.
+        if exact.brokers.is_empty() {
+            self.any(12, &request)
+        } else {
+            Ok(exact)
+        }
     }
 
     /// Creates a topic, waits until all partitions have leaders, and returns its id.

@@ -11,7 +11,7 @@ use crate::cluster::kafka::code;
 #[test]
 fn retention_by_time_first_evicts_and_then_deletes() {
     let site = Site::start(&[]);
-    let topic = site.tiered("orders", &[]);
+    let topic = site.tiered("orders", &[("segment.ms", "1")]);
     let mut written = Vec::new();
     for days in [6, 4, 2, 0] {
         written.extend(topic.write_with(2, 20, now_ms() - days * DAY_MS));
@@ -27,6 +27,28 @@ fn retention_by_time_first_evicts_and_then_deletes() {
         assert_eq!(topic.fetch(start - 1, 1), Err(code::OFFSET_OUT_OF_RANGE));
         site.bucket.wait_deleted(&topic.key(start - 1));
         assert_eq!(topic.log(), written[start as usize / 2..]);
+    }
+}
+
+#[test]
+fn remote_records_expire_in_steps() {
+    let site = Site::start(&[]);
+    let limits = [
+        ("retention.ms", [DAY_MS * 11 / 2, DAY_MS * 9 / 2]),
+        ("retention.bytes", [48_000, 38_000]),
+    ];
+    for (config, [within, beyond]) in limits {
+        let topic = site.tiered(config, &[]);
+        for days in (1..=6).rev() {
+            topic.write_with(1, 10_000, now_ms() - days * DAY_MS);
+            topic.wait_uploaded();
+        }
+        topic.evict();
+        topic.set(config, &within.to_string());
+        site.wait_round();
+        assert_eq!(topic.offset(EARLIEST), 0, "{config}");
+        topic.set(config, &beyond.to_string());
+        topic.wait_offset(EARLIEST, 2);
     }
 }
 
@@ -47,7 +69,13 @@ fn a_timestamp_in_the_future_delays_neither_the_upload_nor_the_eviction() {
 #[test]
 fn retention_by_size_counts_each_offset_once() {
     let site = Site::start(&[NO_BACKUP]);
-    let topic = site.tiered("orders", &[("local.retention.bytes", "25000")]);
+    let topic = site.tiered(
+        "orders",
+        &[
+            ("local.retention.bytes", "25000"),
+            ("segment.bytes", "1000"),
+        ],
+    );
     let mut written = Vec::new();
     for _ in 0..6 {
         written.extend(topic.write_batches(1, 10_000));
@@ -70,7 +98,10 @@ fn retention_by_size_counts_each_offset_once() {
 fn a_log_of_many_small_uploads_supports_timestamp_lookups_retention_and_object_deletion() {
     let mut site = Site::start(&[]);
     // Recent blocks are merged. Old blocks stay separate, and are listed in an index page.
-    let (merged, paged) = (site.tiered("merged", &[]), site.tiered("paged", &[]));
+    let (merged, paged) = (
+        site.tiered("merged", &[]),
+        site.tiered("paged", &[("segment.ms", "1")]),
+    );
     let (mut recent, mut old, epoch) = (Vec::new(), Vec::new(), now_ms() - 6 * DAY_MS);
     let time = |offset: i64| epoch + offset * DAY_MS / 10;
     for offset in 0..50 {

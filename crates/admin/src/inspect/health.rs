@@ -120,6 +120,19 @@ pub fn health_of(overview: &Overview) -> (Health, Vec<String>) {
     (worst.unwrap_or(Health::Healthy), reasons)
 }
 
+/// Names the topics that a restart would stop, although it would not in Kafka.
+pub fn two_replicas_warning(overview: &Overview) -> Option<String> {
+    let topics = &overview.two_replicas;
+    // Only drave reports its voters.
+    (!topics.is_empty() && !overview.voters.is_empty()).then(|| {
+        format!(
+            "topics with 2 replicas stop while either broker restarts: {}; add a third replica \
+             with `drave topic reassign`",
+            named(topics, topics.len())
+        )
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -5,6 +5,7 @@ pub mod all_brokers;
 mod compaction;
 pub mod configs;
 pub mod controller;
+pub(crate) mod expiry;
 pub mod groups;
 pub mod health;
 pub mod holds;

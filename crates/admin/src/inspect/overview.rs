@@ -11,6 +11,7 @@ use anyhow::Context;
 use drave_base::utc;
 use drave_client::{ClientError, Cluster, Connection, PinnedId, host_port, metadata_request};
 use drave_metadata::state::internal_topic::OFFSETS_TOPIC;
+use drave_protocol::extensions::REFUSED_CLIENTS;
 use drave_protocol::extensions::erasure_status::{self, ErasureStatus};
 use drave_protocol::internal_groups::{self, InternalGroups};
 use drave_protocol::machine::{self, Machine};
@@ -60,6 +61,9 @@ pub struct Overview {
     pub under_replicated: usize,
     /// Names of topics with a partition below the default replication factor.
     pub fewer_replicas: Vec<String>,
+    /// Names of topics with a partition that has 2 replicas.
+    #[serde(skip)]
+    pub(crate) two_replicas: Vec<String>,
     /// The default replication factor; `None` if unknown.
     pub default_replicas: Option<u32>,
     /// Brokers that get no new replicas.
@@ -128,6 +132,9 @@ pub struct BrokerLine {
     pub catching_up: Option<u32>,
     /// The reasons why the broker rejects records, one sentence each.
     pub refuses_because: Vec<String>,
+    /// See [`REFUSED_CLIENTS`].
+    #[serde(skip)]
+    pub refused_clients: Vec<String>,
     /// Whether the broker rejects records because its disk is full.
     #[serde(skip)]
     pub is_disk_full: bool,
@@ -419,6 +426,7 @@ pub async fn visible_overview(cluster: &Cluster) -> anyhow::Result<Overview> {
             broker.no_answer_because = failures.remove(id);
         }
         broker.refuses_because = response.map_or_else(Vec::new, BrokerResponses::refusals);
+        broker.refused_clients = response.map_or_else(Vec::new, |it| it.sentences(REFUSED_CLIENTS));
         let described = response.and_then(|it| it.described.as_ref());
         broker.erasure = described.and_then(|it| {
             ErasureStatus::decode(it.unknown_tagged_fields.get(&erasure_status::TAG)?)
@@ -563,6 +571,9 @@ fn count_partitions(
         overview.has_internal_topics |= topic.is_internal;
         let mut replicas = topic.partitions.iter().map(|it| it.replica_nodes.len());
         let default = overview.default_replicas.map_or(0, |count| count as usize);
+        if replicas.clone().any(|count| count == 2) {
+            overview.two_replicas.push(name.to_owned());
+        }
         if replicas.any(|count| count < default) {
             overview.fewer_replicas.push(name.to_owned());
         }

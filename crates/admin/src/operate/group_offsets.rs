@@ -15,6 +15,7 @@ use serde::Serialize;
 
 use super::group_pause;
 use super::records::NoPartition;
+use crate::inspect::expiry::count_expiring;
 use crate::inspect::groups::{GROUP_ID_NOT_FOUND, fetch_offsets, members, share};
 use crate::inspect::plural::count;
 use crate::inspect::start_position::StartPosition;
@@ -108,7 +109,7 @@ impl Plan {
         cluster: &Cluster,
         (topic, partitions): (&str, &[i32]),
         to: &To,
-        before: &Offsets,
+        group: &GroupOffsets,
     ) -> anyhow::Result<()> {
         let list = |timestamp: i64| list_offsets_of(cluster, topic, partitions, timestamp);
         let resolved = match to {
@@ -128,11 +129,12 @@ impl Plan {
                 self.warnings.extend(times::future_warning(*number));
             }
         }
+        let mut unread = BTreeMap::new();
         for partition in partitions {
             let of = |offsets: &Offsets| offsets.get(topic)?.get(partition).copied();
             let wanted = match to {
                 To::Start(_) => exact.or(resolved.get(partition).copied()),
-                To::Shifted(by) => of(before).map(|it| it.saturating_add(*by)),
+                To::Shifted(by) => of(&group.before).map(|it| it.saturating_add(*by)),
                 To::Offset(offset) => Some(*offset),
                 To::Offsets(offsets) => of(offsets),
             };
@@ -150,6 +152,20 @@ impl Plan {
             }
             let after = self.after.entry(topic.to_owned()).or_default();
             after.insert(*partition, offset);
+            // A share group continues at the log start offset.
+            if offset < *end && !group.is_share {
+                unread.insert(*partition, (offset, *first..*end));
+            }
+        }
+        // The reset itself does not need the permissions for this estimate.
+        if !unread.is_empty()
+            && let Ok(expiring @ 1..) = count_expiring(cluster, (&group.name, topic), &unread).await
+        {
+            self.warnings.push(format!(
+                "{topic}: retention may soon delete the new offset of {}. A consumer then skips \
+                 to the end of the log, unless it has auto.offset.reset=earliest",
+                count(expiring, "partition")
+            ));
         }
         Ok(())
     }
@@ -223,7 +239,7 @@ impl GroupOffsets {
         for (topic, partitions) in selected {
             let partitions: Vec<i32> = partitions.into_iter().collect();
             let selection = (topic.as_str(), partitions.as_slice());
-            plan.add(cluster, selection, to, &self.before).await?;
+            plan.add(cluster, selection, to, self).await?;
         }
         Ok(plan)
     }

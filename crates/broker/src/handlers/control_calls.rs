@@ -7,7 +7,6 @@ use std::sync::Arc;
 use drave_kafka_server::error_counts::ErrorCodes;
 use drave_kafka_server::request_metrics::RequestMetrics;
 use drave_kafka_server::{CloseConnection, Outcome, Pending, Response};
-use drave_partition::fetch_budget::BudgetPermit;
 use drave_protocol::control::{self, ControlRequest};
 use drave_protocol::header::{Request, RequestHeader};
 
@@ -15,24 +14,16 @@ use super::authorization::{Authorize, Completion, Verdict};
 use super::bulk;
 use super::changes::{Mutating, Operator, refuse};
 use super::context::Context;
-use super::records::record_reads::keep_until_sent;
 use crate::broker::Broker;
 
-/// A response, with the permit that is released when it is sent.
-type Handled<T> = Result<(T, Option<BudgetPermit>), CloseConnection>;
+type Handled<T> = Result<T, CloseConnection>;
 
-/// A handler's result: a response, a response with a budget permit, or a closed connection.
+/// A handler's result: a response, or a closed connection.
 pub(crate) trait IntoHandled<T> {
     fn into_handled(self) -> Handled<T>;
 }
 
 impl<T> IntoHandled<T> for T {
-    fn into_handled(self) -> Handled<T> {
-        Ok((self, None))
-    }
-}
-
-impl<T> IntoHandled<T> for (T, Option<BudgetPermit>) {
     fn into_handled(self) -> Handled<T> {
         Ok(self)
     }
@@ -40,14 +31,13 @@ impl<T> IntoHandled<T> for (T, Option<BudgetPermit>) {
 
 impl<T> IntoHandled<T> for Result<T, CloseConnection> {
     fn into_handled(self) -> Handled<T> {
-        self.map(|response| (response, None))
+        self
     }
 }
 
 /// A handler's response, before it is amended by the authorization check and encoded.
 struct Reply<Req: ControlRequest> {
     response: Req::Response,
-    permit: Option<BudgetPermit>,
     complete: Option<Completion<Req::Response>>,
     header: RequestHeader,
     metrics: Arc<RequestMetrics>,
@@ -60,11 +50,7 @@ impl<Req: ControlRequest<Response: ErrorCodes>> Reply<Req> {
         }
         let api_key = self.header.api_key;
         self.metrics.errors.count(api_key, &self.response);
-        let mut encoded = encode::<Req>(&self.header, &self.response);
-        if let Ok(Some(response)) = &mut encoded {
-            keep_until_sent(&mut response.chunks, self.permit);
-        }
-        encoded
+        encode::<Req>(&self.header, &self.response)
     }
 }
 
@@ -147,10 +133,9 @@ impl Call {
         let handled = handler(part.clone(), self.context, body);
         Box::pin(async move {
             let encoded = {
-                let (response, permit) = handled.await.into_handled()?;
+                let response = handled.await.into_handled()?;
                 finish(Reply {
                     response,
-                    permit,
                     complete,
                     header: self.request.header,
                     metrics: self.metrics,
@@ -203,7 +188,7 @@ impl Call {
                 Ok(changes) => changes,
                 Err(refusal) => return reply(refuse(&body, refusal)),
             };
-            let (mut response, _) = handler(part, context, body).await.into_handled()?;
+            let mut response = handler(part, context, body).await.into_handled()?;
             if !changes.is_empty() {
                 let mut codes = Vec::new();
                 response.error_codes(&mut codes);
@@ -243,43 +228,4 @@ pub(super) fn encode<Req: ControlRequest>(
 ) -> Outcome {
     let chunks = control::encode::<Req>(header, response).map_err(CloseConnection::because)?;
     Ok(Some(Response { chunks }))
-}
-
-#[cfg(test)]
-mod tests {
-    use bytes::BytesMut;
-    use drave_auth::authorizer::Permissions;
-    use drave_kafka_server::Connection;
-    use kafka_protocol::messages::{ApiKey, ShareFetchRequest, ShareFetchResponse};
-    use kafka_protocol::protocol::Encodable;
-    use tokio::sync::Semaphore;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn response_records_hold_their_budget_permit_until_sent() {
-        let mut body = BytesMut::new();
-        ShareFetchRequest::default()
-            .encode(&mut body, 1)
-            .expect("a request");
-        let header = RequestHeader {
-            api_key: ApiKey::ShareFetch as i16,
-            api_version: 1,
-            correlation_id: 7,
-            client_id: None,
-        };
-        let body = body.freeze();
-        let connection = Connection::new(([127, 0, 0, 1], 9).into());
-        let context = Context::of(&connection, &header, Permissions::unrestricted());
-        let call = Call::new(context, Request { header, body }, Arc::default());
-        let budget = Arc::new(Semaphore::new(5));
-        let responded = call.on(&budget, |budget, _, _: ShareFetchRequest| async {
-            let permit = budget.acquire_many_owned(3).await.ok();
-            (ShareFetchResponse::default(), permit)
-        });
-        let response = responded.await.expect("no error").expect("a response");
-        assert_eq!(budget.available_permits(), 2);
-        drop(response);
-        assert_eq!(budget.available_permits(), 5);
-    }
 }

@@ -13,6 +13,7 @@ use drave_kafka_server::{
 use drave_protocol::api_key::ApiKey;
 use drave_protocol::control::api;
 use drave_protocol::header::Request;
+use drave_protocol::header::UnsupportedVersion;
 use drave_protocol::produce::ProduceResponse;
 
 use super::admin::metadata::wait_caught_up;
@@ -95,6 +96,11 @@ impl Dispatch for Handlers {
 
     fn completed(&self, request: &CompletedRequest) {
         self.0.request_metrics.count(request);
+    }
+
+    fn unsupported(&self, connection: &Connection, request: &UnsupportedVersion) {
+        let refused = &self.0.request_metrics.refused_clients;
+        refused.add(request.clone(), connection.peer.ip());
     }
 
     fn closed(&self, connection: &Connection) {

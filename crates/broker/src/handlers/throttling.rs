@@ -15,6 +15,7 @@ use drave_kafka_server::{
 };
 use drave_metadata::state::command::Refusal;
 use drave_protocol::api_key::ApiKey;
+use drave_protocol::header::UnsupportedVersion;
 use drave_protocol::header::{Request, RequestHeader};
 use drave_protocol::throttle_time;
 use kafka_protocol::ResponseError;
@@ -92,6 +93,10 @@ impl<D: Dispatch> Dispatch for Throttling<D> {
 
     fn completed(&self, request: &CompletedRequest) {
         self.handlers.completed(request);
+    }
+
+    fn unsupported(&self, connection: &Connection, request: &UnsupportedVersion) {
+        self.handlers.unsupported(connection, request);
     }
 
     fn closed(&self, connection: &Connection) {

@@ -84,6 +84,7 @@ pub(super) struct KnownNames {
     pub(super) user: Option<String>,
     pub(super) mirrors: Vec<String>,
     pub(super) groups: Vec<String>,
+    pub(super) clients: Vec<String>,
 }
 
 pub(super) fn anonymize(files: &mut Files, known: &KnownNames) {
@@ -137,7 +138,13 @@ fn names(files: &Files, known: &KnownNames) -> HashMap<String, String> {
     let user = known.user.iter().map(|user| (user, "user"));
     let mirrors = known.mirrors.iter().map(|mirror| (mirror, "mirror"));
     let groups = known.groups.iter().map(|group| (group, "group"));
-    for (value, kind) in hosts.chain(user).chain(mirrors).chain(groups) {
+    let clients = known.clients.iter().map(|client| (client, "client"));
+    for (value, kind) in hosts
+        .chain(user)
+        .chain(mirrors)
+        .chain(groups)
+        .chain(clients)
+    {
         if let Some(name) = name_in(value, true) {
             // JSON files contain the escaped form.
             found.insert((name.replace('\\', "\\\\").replace('"', "\\\""), kind));

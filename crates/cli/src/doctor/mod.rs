@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use clap::Args;
 use drave_admin::inspect::controller::REQUEST_TIMEOUT;
-use drave_admin::inspect::health::health_of;
+use drave_admin::inspect::health::{health_of, two_replicas_warning};
 use drave_admin::inspect::overview::{
     BrokerLine, Overview, State, load_free_disk_space, visible_overview,
 };
@@ -68,6 +68,8 @@ pub struct DoctorArgs {
 struct Check {
     check: String,
     ok: bool,
+    /// Whether the finding needs attention, although it does not affect the exit status.
+    warning: bool,
     found: String,
 }
 
@@ -87,9 +89,15 @@ impl Examination {
         self.checks.push(Check {
             check: check.into(),
             ok: advice.is_none(),
+            warning: false,
             found: found.into(),
         });
         self.advice = self.advice.take().or(advice);
+    }
+
+    fn warn(&mut self, check: &str, found: String) {
+        self.note(check, found, None);
+        self.checks.last_mut().expect("a check was added").warning = true;
     }
 }
 
@@ -125,13 +133,19 @@ pub async fn run(args: DoctorArgs) -> anyhow::Result<ExitCode> {
         return Ok(code);
     }
     let rows = found.checks.iter().map(|it| {
-        let mark = if it.ok { "ok" } else { "FAILED" };
+        let mark = match (it.ok, it.warning) {
+            (false, _) => "FAILED",
+            (true, true) => "WARNING",
+            (true, false) => "ok",
+        };
         vec![it.check.clone(), mark.to_owned(), it.found.clone()]
     });
     print_line(&table(&["CHECK", "", "FOUND"], rows).trim_fmt())?;
     let advice = found.advice;
+    let has_warnings = found.checks.iter().any(|it| it.warning);
+    let other = if has_warnings { "other " } else { "" };
     print_line(&advice.map_or_else(
-        || "\nNo problems found.".to_owned(),
+        || format!("\nNo {other}problems found."),
         |advice| format!("\n{}.", capitalized(&advice)),
     ))?;
     Ok(code)
@@ -397,5 +411,25 @@ async fn examine_health(cluster: &Cluster, found: &mut Examination) -> Vec<Broke
         _ => reasons.join("; "),
     };
     found.note("health", summary, worst);
+    if let Some(warning) = two_replicas_warning(&overview) {
+        found.warn("replication factor", warning);
+    }
+    for BrokerLine {
+        id,
+        refused_clients,
+        ..
+    } in &overview.brokers
+    {
+        for [client, finding] in refused_clients.as_chunks().0 {
+            found.warn(
+                client,
+                format!("{finding}, to broker {id}: upgrade the client"),
+            );
+            found
+                .names
+                .clients
+                .extend(client.strip_prefix("client ").map(str::to_owned));
+        }
+    }
     overview.brokers
 }

@@ -7,7 +7,9 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use drave_base::limits::{REST_IN_FLIGHT_BYTES_MAX, REST_RECORD_OVERHEAD_BYTES};
+use drave_base::limits::{
+    REST_IN_FLIGHT_BYTES_MAX, REST_RECORD_OVERHEAD_BYTES, SMALL_BATCH_BYTES_MAX,
+};
 use drave_broker::broker::Broker;
 use drave_broker::broker_records::Target;
 use drave_broker::rest_records::{Request, Verdict};
@@ -38,7 +40,7 @@ pub(super) struct Delivery {
     /// By topic id and partition. A batch in flight takes its producer out.
     producers: Mutex<HashMap<(Uuid, i32), Producer>>,
     /// The bytes that may still be sent to each leader.
-    windows: Mutex<HashMap<u32, Arc<Semaphore>>>,
+    windows: Mutex<HashMap<(u32, bool), Arc<Semaphore>>>,
     stopping_since: OnceLock<Instant>,
 }
 
@@ -161,7 +163,7 @@ impl Delivery {
             format!("broker {leader} has not responded")
         };
         let bytes: usize = records.iter().map(|it| it.bytes()).sum();
-        let window = self.window(leader);
+        let window = self.window(leader, bytes <= SMALL_BATCH_BYTES_MAX);
         let _permit = tokio::select! {
             biased;
             permit = window.acquire_many(bytes.min(REST_IN_FLIGHT_BYTES_MAX) as u32) => permit,
@@ -185,9 +187,17 @@ impl Delivery {
         }
     }
 
-    fn window(&self, leader: u32) -> Arc<Semaphore> {
-        let new = || Arc::new(Semaphore::new(REST_IN_FLIGHT_BYTES_MAX));
+    /// Small batches have their own window, so that they do not wait behind large ones.
+    fn window(&self, leader: u32, is_small: bool) -> Arc<Semaphore> {
+        let new = || {
+            Arc::new(Semaphore::new(
+                REST_IN_FLIGHT_BYTES_MAX / if is_small { 4 } else { 1 },
+            ))
+        };
         let mut windows = self.windows.lock().unpoisoned();
-        windows.entry(leader).or_insert_with(new).clone()
+        windows
+            .entry((leader, is_small))
+            .or_insert_with(new)
+            .clone()
     }
 }

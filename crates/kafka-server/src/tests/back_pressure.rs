@@ -93,7 +93,10 @@ async fn all_connections_share_one_limit_on_early_commits() {
 /// The test runs without sockets, so that a busy machine cannot make a sender slow.
 #[tokio::test]
 async fn large_produce_requests_are_read_whole_and_leave_memory_for_small_ones() {
-    let budget = budget::Budget::new(4 << 20, usize::MAX);
+    let budget = budget::Budget::new(
+        4 << 20,
+        drave_base::response_budget::ResponseBudget::new(usize::MAX),
+    );
     let read = |bytes: usize, sent: usize| {
         let (budget, request) = (budget.clone(), frame(PRODUCE, 1, &vec![7; bytes]));
         tokio::spawn(async move {

@@ -43,6 +43,7 @@ impl Metadata {
         for (name, value) in wanted {
             let value = value.trim();
             topic_configs::check_topic_config(&name, value)?;
+            topic_configs::log_caveat(&name, value);
             let checked = topic_configs::check_level(&name, value, image.feature_level);
             if image.coordinators.is_empty() {
                 // A new cluster has no feature level yet. Clients retry, as they do without a

@@ -131,6 +131,38 @@ impl<'a> ClusterView<'a> {
         }
     }
 
+    /// Whether a majority of the metadata voters is alive.
+    pub fn can_elect_controller(&self) -> bool {
+        (self.raft.group(METADATA_GROUP)).is_some_and(|it| self.can_elect(&it.voters()))
+    }
+
+    fn can_elect(&self, voters: &[ReplicaId]) -> bool {
+        voters.iter().filter(|it| self.is_alive(it)).count() >= majority(voters.len())
+    }
+
+    /// The leader that Kafka clients see during a partition's election; `None` without a majority.
+    /// This is the last leader if it is still alive. Otherwise it is a live replica without an
+    /// epoch, because no epoch may have two leaders.
+    pub fn interim_leader(&self, placement: &Placement) -> Option<(u32, i32)> {
+        let group = GroupId(placement.group);
+        let last = self.raft.last_leadership(group);
+        let known = self.raft.group(group).map(|it| it.voters());
+        let voters = match known.as_deref() {
+            Some(voters @ [_, ..]) => voters,
+            _ => placement.origin().unwrap_or(&placement.replicas),
+        };
+        let last = last.filter(|it| self.is_alive(&it.leader) && placement.is_on(it.leader.broker));
+        let last = last.map(|it| (it.leader.broker, it.term as i32));
+        let live = || Some((placement.holders().find(|it| self.is_alive(it))?.broker, -1));
+        last.or_else(live).filter(|_| self.can_elect(voters))
+    }
+
+    /// The epoch of the partition's last known leader, or -1.
+    pub fn last_epoch(&self, placement: &Placement) -> i32 {
+        let last = self.raft.last_leadership(GroupId(placement.group));
+        last.map_or(-1, |it| it.term as i32)
+    }
+
     /// Whether a replica that a reassignment adds is alive and has caught up with the leader.
     fn has_caught_up(&self, placement: &Placement, leader: u32, replica: &ReplicaId) -> bool {
         let (here, group) = (self.raft.replica().broker, GroupId(placement.group));

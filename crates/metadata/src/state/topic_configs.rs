@@ -1,11 +1,10 @@
 //! Kafka's topic configs: their valid values, drave's support for them, and a topic's effective
 //! settings.
 //!
-//! A config is handled in one of three ways:
+//! A config is handled in one of two ways:
 //!
 //! - It behaves as in Kafka.
 //! - It has no meaning in drave and is accepted without effect. The table gives the reason.
-//! - Only one value describes drave's behaviour, and any other value is rejected.
 //!
 //! Unknown names are rejected. Configs are validated before a change is proposed, never in `apply`.
 
@@ -29,7 +28,8 @@ use drave_protocol::conditional_append;
 use kafka_protocol::ResponseError;
 
 pub use self::settings::{
-    Compaction, RemoteStorage, SubjectStrategy, Tiering, TimestampType, TopicSettings,
+    Compaction, RemoteStorage, RetentionStep, SubjectStrategy, Tiering, TimestampType,
+    TopicSettings,
 };
 use crate::schemas_topic::is_registry;
 use crate::state::command::Refusal;
@@ -70,6 +70,15 @@ pub fn check_topic_config(name: &str, value: &str) -> Result<(), Refusal> {
     match topic_config(name) {
         Some(row) => check(row, name, value),
         None => Err(invalid(format!("Unknown topic config name: {name}"))),
+    }
+}
+
+/// Logs the [`drave_config::dynamic::caveat`] of a value that a client sets.
+pub fn log_caveat(name: &str, value: &str) {
+    if let Some(caveat) = drave_config::dynamic::caveat(name, value)
+        && let Some(withheld) = drave_base::log_message_rate::pass("config caveat")
+    {
+        tracing::warn!(withheld, "a client has set {name}={value}, which {caveat}");
     }
 }
 
@@ -196,15 +205,7 @@ fn check(row: &TopicConfig, name: &str, value: &str) -> Result<(), Refusal> {
             "Invalid value {value} for configuration {name}: {fault}"
         )));
     }
-    match row.support {
-        Support::OnlyDefault(reason) if !value.eq_ignore_ascii_case(row.default) => {
-            Err(invalid(format!(
-                "Configuration {name} can only be '{}' in drave, not '{value}': {reason}",
-                row.default
-            )))
-        }
-        _ => Ok(()),
-    }
+    Ok(())
 }
 
 fn invalid(message: String) -> Refusal {

@@ -1,6 +1,7 @@
 //! The metrics of client requests, quotas and security.
 
 use drave_kafka_server::error_counts;
+use drave_kafka_server::refused_clients::RefusedClient;
 use prometheus_client::metrics::MetricType;
 
 use crate::samples::{api_name, counters, one, per_api, per_throttled};
@@ -26,6 +27,24 @@ pub(super) const SERIES: &[Series] = &[
                 value: Value::Counter(*count),
             };
             now.errors.iter().map(sample).collect()
+        },
+    },
+    Series {
+        name: "unsupported_requests",
+        kind: MetricType::Counter,
+        labels: &["api", "version", "client_id"],
+        help: "Requests with an unsupported version, which close their connection. Only the 32 most \
+               recent series are kept.",
+        samples: |now| {
+            let sample = |RefusedClient { request, count, .. }: &RefusedClient| Sample {
+                labels: vec![
+                    api_name(request.api as i16),
+                    request.version.to_string().into(),
+                    request.client_id.clone().into(),
+                ],
+                value: Value::Counter(*count),
+            };
+            now.refused_clients.iter().map(sample).collect()
         },
     },
     Series {

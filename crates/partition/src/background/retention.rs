@@ -7,8 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use drave_base::planted_bugs::EXPIRE_A_STEP_EARLY;
 use drave_metadata::broker::confirmation::Decision;
 use drave_metadata::state::image::Image;
+use drave_metadata::state::topic_configs::RetentionStep;
 use drave_raft::Selection;
 use drave_storage::Unpoisoned;
 use tokio::task::JoinSet;
@@ -90,11 +92,15 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
     let interval = Duration::from_millis(partitions.config.log_retention_check_interval_ms);
     let mut time_checks = TimeChecks::new(interval, Instant::now());
     let mut swept_at = Instant::now();
+    let mut low_disks = 0;
     for round in 1u64.. {
         sleep(ROUND_INTERVAL).await;
         while trims.try_join_next().is_some() {}
         let is_full = swept_at.elapsed() >= partitions.raft.sweep_interval();
-        let round = Round::new(round, time_checks.take(Instant::now()), is_full);
+        // A disk that has become low does not wait for the next check by time.
+        let before = std::mem::replace(&mut low_disks, partitions.brokers_under_pressure().len());
+        let by_time = time_checks.take(Instant::now()) || low_disks > before;
+        let round = Round::new(round, by_time, is_full);
         // The configs of an idle partition may have changed, or a reader may have released its log.
         if round.is_full {
             swept_at = Instant::now();
@@ -154,9 +160,13 @@ async fn check(
     if start == end || !(round.by_size || by_time) || replica.serving_epoch().is_none() {
         return Ok(None);
     }
-    let is_under_pressure = partitions.disk.is_under_pressure();
+    let step = partitions.retention_step(topic, replica);
     let size = (settings.retention_bytes)
-        .map(|bytes| SizeCheck::new(end, bytes as u64, is_under_pressure))
+        .map(|bytes| SizeCheck {
+            high_watermark: end,
+            bytes: bytes as u64,
+            step_bytes: step.bytes,
+        })
         .filter(|size| Some(*size) != *progress.size_checked.lock().unpoisoned());
     // Remote records can have later timestamps than local ones, and must expire first.
     let is_local = replica.view.log_start_offset() >= start;
@@ -166,7 +176,7 @@ async fn check(
     }
     let checked = Arc::clone(replica);
     let due = partitions
-        .run_blocking(move || find_due(&checked, start, size, ms))
+        .run_blocking(move || find_due(&checked, start, size, ms, step))
         .await;
     // A successful check by size does not show that a check by time would succeed.
     if due.is_err() || by_time {
@@ -210,24 +220,40 @@ async fn commit(partitions: &Partitions, replica: &Partition, decision: Decision
     }
 }
 
-/// Finds the records from `start` on that exceed `size` or `retention_ms`. Blocks.
+/// Finds the records from `start` on that exceed `size` or `retention_ms`, if they amount to a
+/// `step`. An unreadable first batch does not postpone the step. Blocks.
 fn find_due(
     replica: &Partition,
     start: i64,
     size: Option<SizeCheck>,
     retention_ms: Option<i64>,
+    step: RetentionStep,
 ) -> Result<Option<Due>, ReadError> {
     let (log, progress) = (&replica.log, &replica.retention);
     let now_ms = replica.clock.now_ms();
     let mut due = Due::nothing(retention_ms.map(|_| now_ms));
     if let Some(ms) = retention_ms {
-        let expired = log.end_of_expired(now_ms.saturating_sub(ms))?;
+        let early_ms = step.ms * i64::from(EXPIRE_A_STEP_EARLY.is_planted());
+        let cutoff = now_ms.saturating_sub(ms - early_ms);
+        let expired = log.end_of_expired(cutoff)?;
         (progress.is_expiring).store(!expired.is_complete, Ordering::Relaxed);
-        due.by_time = expired.end;
+        if expired.end > start
+            && (expired.end >= replica.view.high_watermark()
+                || log
+                    .starts_before(cutoff.saturating_sub(step.ms))
+                    .unwrap_or(true)
+                || log.bytes_from(start)? >= log.bytes_from(expired.end)? + step.bytes)
+        {
+            due.by_time = expired.end;
+        }
     }
     if let Some(size) = size {
-        if log.bytes_from(start)? > size.bytes + size.excess_max {
-            due.by_size = log.start_of_newest(size.bytes, size.excess_max)?;
+        // The first size needs only the index, and can include deleted records.
+        let bytes_max = size.bytes + step.bytes;
+        if log.bytes_from(start)? > bytes_max
+            && log.bytes_after(start).unwrap_or(u64::MAX) > bytes_max
+        {
+            due.by_size = log.start_of_newest(size.bytes, step.bytes / 8)?;
         }
         if due.by_size <= start {
             *progress.size_checked.lock().unpoisoned() = Some(size);

@@ -13,19 +13,20 @@
 //! reads it back from disk if its commit takes long. A queue has no limit of its own: each batch
 //! brings [its memory](super::queue_memory), and only a [stalled](stalls) partition refuses it.
 
+mod entries;
 mod stalls;
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use drave_base::failed_batches::Turn;
 use drave_base::limits::{
-    APPEND_COPIED_BYTES_MAX, APPEND_ENTRY_BYTES_FULL, APPEND_ENTRY_BYTES_MAX,
-    APPEND_ROUND_TRIP_MS_PER_ENTRY, APPENDS_IN_FLIGHT_MAX, APPENDS_IN_FLIGHT_PROMPT,
-    APPENDS_IN_FLIGHT_PROMPT_BUSY, PARTITIONS_BUSY_MIN, QUEUED_BATCH_BYTES_MIN,
+    APPEND_ENTRY_BYTES_FULL, APPEND_ENTRY_BYTES_MAX, APPEND_ROUND_TRIP_MS_PER_ENTRY,
+    APPENDS_IN_FLIGHT_MAX, APPENDS_IN_FLIGHT_PROMPT, APPENDS_IN_FLIGHT_PROMPT_BUSY,
+    PARTITIONS_BUSY_MIN, QUEUED_BATCH_BYTES_MIN,
 };
 use drave_base::planted_bugs;
 use drave_raft::{Credit, Group, PendingProposal, ProposeError, Proposed};
@@ -35,7 +36,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::appenders::Appenders;
 use super::min_insync::MinInsync;
-use super::producer_order::{self, Order, UnknownEpochs};
+use super::producer_order::UnknownEpochs;
 use super::queue_memory::BatchMemory;
 use crate::state::command::Command;
 use crate::state::machine::{BatchOutcome, PartitionMachine, Reply};
@@ -54,8 +55,8 @@ const COMMIT_LATE_AFTER: Duration = Duration::from_secs(1);
 pub struct AppendedBatch {
     /// Offset of the batch's first record.
     pub base_offset: i64,
-    /// Set for a duplicate: the greatest timestamp of the batch when it was first appended.
-    pub duplicate_timestamp: Option<i64>,
+    /// The batch's greatest timestamp in the log, if it is a duplicate or its time was raised.
+    pub stored_timestamp: Option<i64>,
     /// The partition's log start offset, for the Produce response.
     pub log_start_offset: i64,
 }
@@ -103,6 +104,8 @@ struct QueuedBatch {
     memory: BatchMemory,
     queued_at: Instant,
     expected_offset: Option<i64>,
+    /// Replaces a LogAppendTime that is earlier than that of a preceding batch.
+    raised_time: Option<i64>,
     /// Set for an idempotent producer. Released only when the batch is appended.
     turn: Option<Turn>,
     responder: Responder,
@@ -119,9 +122,14 @@ impl QueuedBatch {
     }
 
     fn is_abandoned(&self) -> bool {
+        // A producer that times out disconnects, and sends the batch again. Without idempotence,
+        // both copies would be appended.
+        let has_timed_out = || self.turn.is_none() && self.memory.is_abandoned();
         match &self.responder {
             Responder::Never => false,
-            Responder::Committed(reply) | Responder::InSync(reply) => reply.is_closed(),
+            Responder::Committed(reply) | Responder::InSync(reply) => {
+                reply.is_closed() || has_timed_out()
+            }
         }
     }
 
@@ -148,6 +156,8 @@ struct Queue {
     /// The number of batches at the front that wait for an entry in flight.
     held: usize,
     unknown_epochs: UnknownEpochs,
+    /// The LogAppendTime of the last proposed batch that has one.
+    append_time: i64,
     in_flight: usize,
     /// The result of [`in_flight_prompt`] when `in_flight` was set.
     in_flight_prompt: usize,
@@ -256,6 +266,7 @@ impl Appender {
             memory,
             queued_at: Instant::now(),
             expected_offset,
+            raised_time: None,
             turn,
             responder,
         };
@@ -347,17 +358,16 @@ impl Appender {
 
     /// Proposes the first queued batches, if any are left.
     async fn send(&self, credit: Credit, in_flight: &VecDeque<InFlight>) -> Option<InFlight> {
+        if !self.min_insync.prepare() {
+            self.fail_queued(AppendError::NotLeader);
+            return None;
+        }
         // On a slow disk, a large entry would delay the other partitions.
         let bytes_max = credit.append_bytes().min(APPEND_ENTRY_BYTES_MAX);
         let mut batches = self.take_batches(bytes_max, in_flight);
         let queued_at = batches.first()?.queued_at;
-        let submitted = if self.min_insync.prepare() {
-            let command = Self::command_of(&batches);
-            self.group.submit_admitted(command, credit).await
-        } else {
-            Err(ProposeError::NotLeader { leadership: None })
-        };
-        match submitted {
+        let command = entries::command_of(&mut batches);
+        match self.group.submit_admitted(command, credit).await {
             Ok(proposal) => {
                 // The credit covers the records until they are on disk.
                 for proposed in &mut batches {
@@ -428,65 +438,6 @@ impl Appender {
         Next::Send(queue.bytes.min(APPEND_ENTRY_BYTES_MAX))
     }
 
-    /// Takes the batches of the next entry from the queue. This is the only way into the log, so it
-    /// enforces [each producer's order](producer_order).
-    fn take_batches(&self, bytes_max: usize, in_flight: &VecDeque<InFlight>) -> Vec<QueuedBatch> {
-        let applied = self.view.read();
-        let mut queue = self.lock();
-        let (mut taken, mut bytes) = (Vec::<QueuedBatch>::new(), 0);
-        let (mut held, mut held_producers) = (Vec::new(), HashSet::new());
-        // The producers with a batch in flight or in `taken`. Rarely needed.
-        let mut pending: Option<HashSet<i64>> = None;
-        while let Some(next) = (queue.batches)
-            .pop_front_if(|next| taken.is_empty() || bytes + next.batch.len() <= bytes_max)
-        {
-            let order = match &next.turn {
-                _ if next.is_abandoned() => None,
-                None => Some(Order::Propose),
-                Some(turn) if held_producers.contains(&turn.producer_id()) => Some(Order::Hold),
-                Some(turn) => {
-                    let sent = in_flight.iter().flat_map(|it| &it.batches).chain(&taken);
-                    let producers = || sent.filter_map(QueuedBatch::producer_id).collect();
-                    let has_pending =
-                        || (pending.get_or_insert_with(producers)).contains(&turn.producer_id());
-                    let (batch, producers) = (&next.batch, &applied.producers);
-                    let unknown = &mut queue.unknown_epochs;
-                    Some(producer_order::decide(
-                        turn,
-                        batch,
-                        producers,
-                        unknown,
-                        has_pending,
-                    ))
-                }
-            };
-            if order != Some(Order::Hold) {
-                queue.bytes -= next.batch.len();
-                self.shared.dequeued(next.weight());
-            }
-            match order {
-                Some(Order::Propose) => {
-                    next.turn.iter().for_each(Turn::begin);
-                    (pending.iter_mut()).for_each(|it| it.extend(next.producer_id()));
-                    bytes += next.batch.len();
-                    taken.push(next);
-                }
-                Some(Order::Hold) => {
-                    held_producers.extend(next.producer_id());
-                    held.push(next);
-                }
-                Some(Order::Gap) => {
-                    next.fail(AppendError::Refused(BatchRefusal::OutOfOrderSequence))
-                }
-                Some(Order::Resend) => next.fail(AppendError::Resend),
-                None => next.discard(),
-            }
-        }
-        queue.held = held.len();
-        (held.into_iter().rev()).for_each(|batch| queue.batches.push_front(batch));
-        taken
-    }
-
     fn complete(&self, batches: Vec<QueuedBatch>, outcome: Result<Proposed<Reply>, ProposeError>) {
         let proposed = match outcome {
             Ok(proposed) => proposed,
@@ -498,7 +449,9 @@ impl Appender {
         let mut outcomes = appended.outcomes.iter();
         for batch in batches {
             let result = match outcomes.next() {
-                Some(BatchOutcome::Appended { base_offset }) => Ok((*base_offset, None)),
+                Some(BatchOutcome::Appended { base_offset }) => {
+                    Ok((*base_offset, batch.raised_time))
+                }
                 Some(BatchOutcome::Duplicate {
                     base_offset,
                     timestamp,
@@ -520,9 +473,9 @@ impl Appender {
                 turn.release();
             }
             let log_start_offset = appended.log_start_offset;
-            let result = result.map(|(base_offset, duplicate_timestamp)| AppendedBatch {
+            let result = result.map(|(base_offset, stored_timestamp)| AppendedBatch {
                 base_offset,
-                duplicate_timestamp,
+                stored_timestamp,
                 log_start_offset,
             });
             // The error for a failed condition waits too. It must not report a log end offset above
@@ -555,32 +508,6 @@ impl Appender {
             batch.fail(error);
         }
         self.fail_queued(error);
-    }
-
-    fn command_of(batches: &[QueuedBatch]) -> Command {
-        let payload = match batches {
-            // Copy the batch, since a cached slice would keep the whole request in memory.
-            [only] if only.batch.len() <= APPEND_COPIED_BYTES_MAX => {
-                Bytes::copy_from_slice(&only.batch)
-            }
-            [only] => only.batch.clone(),
-            several => {
-                let bytes = several.iter().map(|queued| queued.batch.len()).sum();
-                let mut payload = BytesMut::with_capacity(bytes);
-                for queued in several {
-                    payload.extend_from_slice(&queued.batch);
-                }
-                payload.freeze()
-            }
-        };
-        let expected_offsets = batches.iter().map(|queued| queued.expected_offset);
-        if expected_offsets.clone().all(|offset| offset.is_none()) {
-            return Command::Append(payload);
-        }
-        Command::AppendConditionally {
-            batches: payload,
-            expected_offsets: expected_offsets.collect(),
-        }
     }
 }
 

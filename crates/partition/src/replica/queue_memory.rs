@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use drave_base::limits::QUEUED_BATCH_BYTES_MIN;
+use drave_base::limits::{QUEUED_BATCH_BYTES_MIN, SMALL_BATCH_BYTES_MAX};
 use drave_base::request_charge::{SharedCharge, is_scarce};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -38,6 +38,11 @@ impl BatchMemory {
             })
     }
 
+    /// Whether the batch's client has stopped waiting for it.
+    pub(super) fn is_abandoned(&self) -> bool {
+        (self.request.as_ref()).is_some_and(|it| it.is_abandoned())
+    }
+
     /// Whether later requests of the batch's connection wait for memory that the connection holds.
     pub(super) fn blocks_connection(&self) -> bool {
         (self.request.as_ref()).is_some_and(|it| it.blocks_connection())
@@ -62,6 +67,7 @@ impl Lane {
 /// Shared by all append queues of a broker. Small batches never wait behind large batches.
 pub(crate) struct QueueBudget {
     small: Lane,
+    medium: Lane,
     large: Lane,
 }
 
@@ -69,7 +75,8 @@ impl QueueBudget {
     pub(crate) fn new(bytes: usize) -> QueueBudget {
         QueueBudget {
             small: Lane::new(bytes / 4),
-            large: Lane::new(bytes - bytes / 4),
+            medium: Lane::new(bytes / 8),
+            large: Lane::new(bytes - bytes / 4 - bytes / 8),
         }
     }
 
@@ -90,6 +97,7 @@ impl QueueBudget {
         let lane = match bytes {
             0 => return memory,
             1..=QUEUED_BATCH_BYTES_MIN => &self.small,
+            _ if bytes <= SMALL_BATCH_BYTES_MAX => &self.medium,
             _ => &self.large,
         };
         // A waiting batch takes all free bytes, so stalled partitions find the lane scarce.
@@ -100,5 +108,23 @@ impl QueueBudget {
         };
         memory.queue = Some((permit.expect("the budget is never closed"), lane.bytes_max));
         memory
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn small_batches_overtake_a_large_waiter() {
+        let budget = QueueBudget::new(64 << 20);
+        let _queued = budget.reserve(None, 0, 30 << 20).await;
+        let mut large = Box::pin(budget.reserve(None, 0, 30 << 20));
+        assert!(large.as_mut().now_or_never().is_none());
+        for bytes in [1, 1 << 10, SMALL_BATCH_BYTES_MAX] {
+            assert!(budget.reserve(None, 0, bytes).now_or_never().is_some());
+        }
     }
 }

@@ -3,12 +3,6 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicI64};
 
-/// Unless the disk is under pressure, retention by size tolerates an excess of this fraction of
-/// `retention.bytes`.
-const EXCESS_FRACTION: u64 = 32;
-/// Upper limit of the tolerated excess, in bytes.
-const EXCESS_MAX: u64 = 16 << 20;
-
 /// Progress of retention on a replica.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
@@ -30,16 +24,5 @@ pub(crate) struct SizeCheck {
     pub(crate) high_watermark: i64,
     /// `retention.bytes`.
     pub(crate) bytes: u64,
-    pub(crate) excess_max: u64,
-}
-
-impl SizeCheck {
-    pub(crate) fn new(high_watermark: i64, bytes: u64, is_under_pressure: bool) -> SizeCheck {
-        let tolerated = (bytes / EXCESS_FRACTION).min(EXCESS_MAX);
-        SizeCheck {
-            high_watermark,
-            bytes,
-            excess_max: if is_under_pressure { 0 } else { tolerated },
-        }
-    }
+    pub(crate) step_bytes: u64,
 }

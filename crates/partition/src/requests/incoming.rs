@@ -517,11 +517,8 @@ impl Queued {
         let appended = appended?;
         Ok(Appended {
             base_offset: appended.base_offset,
-            log_append_time: match (self.log_append_time, appended.duplicate_timestamp) {
-                (Some(_), Some(first_time)) => first_time,
-                (Some(now), None) => now,
-                (None, _) => -1,
-            },
+            log_append_time: (self.log_append_time)
+                .map_or(-1, |it| appended.stored_timestamp.unwrap_or(it)),
             log_start_offset: appended.log_start_offset,
         })
     }

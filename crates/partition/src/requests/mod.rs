@@ -6,7 +6,6 @@
 pub mod batch_error;
 pub mod delayed_fetch;
 pub(crate) mod erasure;
-pub mod fetch_budget;
 pub mod fetch_context;
 pub mod fetch_sessions;
 pub mod follower_fetch;
@@ -24,6 +23,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
+use drave_base::response_budget::ResponseBudget;
 use drave_config::Config;
 use drave_metadata::Metadata;
 use drave_metadata::state::image::Image;
@@ -36,7 +36,6 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 
-use self::fetch_budget::FetchBudget;
 use self::fetch_sessions::FetchSessions;
 use self::registry::{PartitionSlot, Registry};
 use self::share::sessions::{SessionKey, ShareSessions, TopicPartition};
@@ -76,7 +75,7 @@ pub struct Partitions {
     /// Disk with the replicas.
     pub disk: Arc<Disk>,
     /// Limits the memory of fetched records.
-    pub fetch_budget: FetchBudget,
+    pub response_budget: ResponseBudget,
     /// Reads ahead for consumers of old data.
     pub prefetcher: prefetch::Prefetcher,
     pub(crate) peers: watch::Receiver<Vec<PeerStatus>>,

@@ -10,12 +10,12 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use drave_base::limits::{PREFETCH_THREADS_MAX, PREFETCHED_READS_MAX};
+use drave_base::response_budget::{BudgetPermit, ResponseBudget};
 use drave_storage::Unpoisoned;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
 
 use crate::replica::Partition;
-use crate::requests::fetch_budget::{BudgetPermit, FetchBudget};
 use crate::state::isolation::Isolation;
 use crate::state::log::ReadError;
 use crate::state::log::prefix::Prefix;
@@ -88,7 +88,7 @@ impl Read {
 
     /// Like [`Read::run`], but for records that no fetch is waiting for. Acquires extra budget if
     /// the first batch exceeds the read's limit.
-    fn run_ahead(mut self, budget: &FetchBudget) -> Option<(Read, Records)> {
+    fn run_ahead(mut self, budget: &ResponseBudget) -> Option<(Read, Records)> {
         let records = self.run()?;
         let excess = records.bytes.saturating_sub(self.range.bytes_max);
         self.permit.merge(budget.try_take(excess)?);
@@ -117,8 +117,8 @@ struct State {
 
 /// The result of [`Prefetcher::take`].
 pub enum Prefetched {
-    /// The records, and the budget permit that is held until they are sent.
-    Records(Records, BudgetPermit),
+    /// The records, which no longer count against the prefetch budget.
+    Records(Records),
     /// The records may not fit into this response, and stay cached for the next response.
     TooLarge,
     /// The caller must read the records.
@@ -129,7 +129,7 @@ pub enum Prefetched {
 #[derive(Clone)]
 pub struct Prefetcher {
     state: Arc<Mutex<State>>,
-    budget: FetchBudget,
+    budget: ResponseBudget,
     threads: Arc<Semaphore>,
     /// See [`drave_storage::LogStore::never_blocks`].
     never_blocks: bool,
@@ -139,7 +139,7 @@ impl Prefetcher {
     pub(crate) fn new(bytes_max: usize, never_blocks: bool) -> Prefetcher {
         Prefetcher {
             state: Arc::default(),
-            budget: FetchBudget::new(bytes_max),
+            budget: ResponseBudget::new(bytes_max),
             threads: Arc::new(Semaphore::new(PREFETCH_THREADS_MAX)),
             never_blocks,
         }
@@ -271,7 +271,7 @@ impl Prefetcher {
             // The read stopped at the end of the log, and the log has grown since then.
             return Prefetched::Missing;
         }
-        Prefetched::Records(records, permit)
+        Prefetched::Records(records)
     }
 }
 

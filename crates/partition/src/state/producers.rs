@@ -10,6 +10,7 @@ pub(crate) mod rewind;
 
 use std::collections::BTreeMap;
 
+use drave_base::failed_batches::precedes;
 use drave_base::limits::{OPEN_TRANSACTIONS_MAX, PRODUCERS_MAX_DEFAULT};
 use drave_base::planted_bugs;
 use drave_protocol::batches::Batch;
@@ -198,6 +199,14 @@ impl Producers {
         // With LogAppendTime, each attempt has a different timestamp.
         earlier
             .is_some_and(|it| batch.is_log_append_time() || it.timestamp == batch.timestamp_max())
+    }
+
+    /// Whether the producer has already used the batch's first sequence number in the same epoch.
+    pub(crate) fn has_passed(&self, batch: &Batch<'_>) -> bool {
+        self.by_id.get(&batch.producer_id()).is_some_and(|it| {
+            it.epoch == batch.producer_epoch()
+                && precedes(batch.sequence_first(), it.recent.next_sequence())
+        })
     }
 
     /// Checks a batch by its producer's epoch, sequence numbers and transaction.

@@ -62,7 +62,7 @@ impl Maker {
                 let last = self.next(2) as u8;
                 self.body.put_u8(last);
             }
-            Kind::String | Kind::Name => self.text(true),
+            Kind::String | Kind::Name | Kind::Text => self.text(true),
             Kind::Bytes => self.text(false),
             Kind::Topic(ids) if self.version >= ids => self.body.put_bytes(7, 16),
             Kind::Topic(_) => self.text(true),
@@ -140,7 +140,10 @@ fn a_request_above_the_element_limit_is_refused() {
 #[test]
 fn the_guard_accepts_a_null_array() {
     let metadata = find(ApiKey::Metadata as i16).unwrap();
-    assert_eq!(check(metadata, 1, &Bytes::from_static(&[0xff; 4])), Ok(()));
+    assert_eq!(
+        check(metadata, 1, &Bytes::from_static(&[0xff; 4])).map(drop),
+        Ok(())
+    );
 }
 
 proptest! {
@@ -148,7 +151,7 @@ proptest! {
     fn requests_generated_from_the_field_tables_decode_completely(seed: u64) {
         for (api, version) in guarded() {
             let body = make(api, version, seed);
-            prop_assert_eq!(check(api, version, &body), Ok(()), "{:?} v{}", api.key, version);
+            prop_assert_eq!(check(api, version, &body), Ok(body.clone()), "{:?} v{}", api.key, version);
             let again = read_and_write(api.key, body.clone(), version);
             prop_assert_eq!(again, Ok(body), "{:?} v{}", api.key, version);
         }

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use drave_base::limits::SMALL_BATCH_BYTES_MAX;
 use drave_partition::tiers::chain::Extent;
 use drave_storage::Unpoisoned;
 use futures_util::future::{BoxFuture, select_all};
@@ -121,6 +122,8 @@ pub(super) struct Cache<T> {
     /// The semaphore's permits are the bytes that are available for pinned entries.
     memory: Arc<Semaphore>,
     pinned_bytes_max: usize,
+    /// One permit for each small entry that may be pinned without waiting behind large entries.
+    reserve: Arc<Semaphore>,
 }
 
 impl<T: Send + Sync + 'static> Cache<T> {
@@ -134,6 +137,7 @@ impl<T: Send + Sync + 'static> Cache<T> {
             }),
             memory: Arc::new(Semaphore::new(pinned_bytes_max)),
             pinned_bytes_max,
+            reserve: Arc::new(Semaphore::new(bytes / 16 / SMALL_BATCH_BYTES_MAX)),
         })
     }
 
@@ -200,7 +204,14 @@ impl<T: Send + Sync + 'static> Cache<T> {
         loaded: watch::Sender<()>,
     ) {
         if permit.is_none() {
-            let queued = self.memory.clone().acquire_many_owned(self.permits(key));
+            let is_small = size_of_entry(key) <= SMALL_BATCH_BYTES_MAX;
+            let queued = async {
+                tokio::select! {
+                    biased;
+                    permit = self.memory.clone().acquire_many_owned(self.permits(key)) => permit,
+                    permit = self.reserve.clone().acquire_owned(), if is_small => permit,
+                }
+            };
             permit = timeout(QUEUE_TIME_MAX, queued)
                 .await
                 .ok()
@@ -241,6 +252,24 @@ mod tests {
     use futures_util::future::join_all;
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_small_entry_overtakes_a_large_waiter() {
+        let cache = Cache::<()>::new(16 << 20);
+        let [_pinned, large, small] = [8 << 20, 8 << 20, 1_000].map(|length| {
+            let extent = Extent {
+                object: ObjectId::random(1, 0),
+                position: 0,
+                length,
+                crc: 0,
+            };
+            cache
+                .get((extent, 0, false), || Box::pin(async { Ok(()) }))
+                .unwrap()
+        });
+        small.take().await.unwrap();
+        assert!(large.content().is_err(), "the large entry still waits");
+    }
 
     #[tokio::test]
     async fn many_readers_all_get_their_entries_within_the_memory_limit() {

@@ -121,6 +121,18 @@ pub(crate) async fn describe_cluster(
             drave_protocol::extensions::FAULTS,
             refusals::encode(&faults),
         );
+        let refused = broker.request_metrics.refused_clients.all().into_iter();
+        let refused = refused
+            .filter(|it| it.at.elapsed().as_secs() < 86_400)
+            .flat_map(|it| {
+                let (address, minutes) = (it.address, it.at.elapsed().as_secs() / 60);
+                let finding = format!("sent the {} from {address}, {minutes} min ago", it.request);
+                [format!("client {}", it.request.client_id), finding]
+            });
+        fields.insert(
+            drave_protocol::extensions::REFUSED_CLIENTS,
+            refusals::encode(&Vec::from_iter(refused)),
+        );
         if let Some(progress) = progress::of_this_broker(&view.image, &broker.raft) {
             fields.insert(replica_progress::TAG, progress.encode());
         }

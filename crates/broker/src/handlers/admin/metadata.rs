@@ -14,7 +14,7 @@ use drave_metadata::broker::view::{ClusterView, PartitionInfo};
 use drave_metadata::protected_topics::is_protected;
 use drave_metadata::state::acls::Operation;
 use drave_metadata::state::feature_level::LISTENERS;
-use drave_metadata::state::image::{BrokerRegistration, Image, Topic};
+use drave_metadata::state::image::{BrokerRegistration, Topic};
 use drave_metadata::state::names::kafka_uuid;
 use drave_protocol::starting_broker;
 use drave_raft::GroupId;
@@ -55,6 +55,13 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 /// less.
 const REDIRECT_AFTER_MS: u64 = 3_000;
 
+/// How long a Metadata request waits for running elections.
+const ELECTION_WAIT: Duration = Duration::from_millis(250);
+
+fn is_cut_off(broker: &Broker) -> bool {
+    (broker.metadata.age_ms()).is_some_and(|age| age >= REDIRECT_AFTER_MS)
+}
+
 fn broker_ids(ids: &[i32]) -> Vec<BrokerId> {
     ids.iter().map(|&id| BrokerId(id)).collect()
 }
@@ -89,11 +96,12 @@ fn offline(view: &ClusterView<'_>, context: &Context, partition: &PartitionInfo)
     replicas.filter(is_offline).map(BrokerId).collect()
 }
 
-/// The controller, or this broker if the controller has no endpoint for the client. Every broker
-/// accepts metadata changes.
+/// The controller, or this broker during an election or if the controller has no endpoint for the
+/// client. Every broker accepts metadata changes.
 pub(crate) fn controller(view: &ClusterView<'_>, context: &Context, here: u32) -> BrokerId {
     BrokerId(match view.controller() {
         known @ 0.. if !has_endpoint(view, context, known as u32) => here as i32,
+        ..0 if view.can_elect_controller() => here as i32,
         known => known,
     })
 }
@@ -111,6 +119,7 @@ pub(crate) fn check_listener(broker: &Broker, context: &Context) -> Result<(), C
     )))
 }
 
+#[derive(Clone)]
 enum RequestedTopic {
     Name(TopicName),
     Id(Uuid),
@@ -177,19 +186,34 @@ pub(crate) async fn metadata(
             refused = create(&broker, &operator, &context, &missing).await;
         }
     }
-    let names = Vec::from_iter(requested.iter().filter_map(|it| match it {
-        RequestedTopic::Name(name) => Some(name.as_str()),
-        RequestedTopic::Id(_) => None,
-    }));
-    let names = (!all).then_some(&*names);
-    let image = (broker.new_partitions)
-        .wait_for_leaders(&broker.metadata, &broker.raft, names)
-        .await;
-    let (partitions, requested) = (broker.partitions.clone(), (!all).then_some(requested));
-    let count = (requested.as_ref()).map_or(image.topics.len(), Vec::len);
-    let describe =
-        move || describe_metadata(&broker, image, &context, &request, requested, &refused);
-    bulk::run(&partitions, count, describe).await?
+    let count = if all {
+        broker.metadata.image().topics.len()
+    } else {
+        requested.len()
+    };
+    let query = Arc::new((context, request, (!all).then_some(requested), refused));
+    let describe = || {
+        let (owner, query) = (broker.clone(), query.clone());
+        bulk::run(&broker.partitions, count, move || {
+            let (context, request, requested, refused) = &*query;
+            describe_metadata(&owner, context, request, requested.as_deref(), refused)
+        })
+    };
+    let (mut response, elections) = describe().await?;
+    if !elections.is_empty() {
+        let elected = async {
+            for group in elections {
+                broker.raft.wait_for_leader(group).await;
+            }
+        };
+        drop(tokio::time::timeout(ELECTION_WAIT, elected).await);
+        (response, _) = describe().await?;
+    }
+    let (context, request, ..) = &*query;
+    if !is_own_client(request) && !broker.metadata.is_current() {
+        redirect_if_stale(&broker, context, &response.topics)?;
+    }
+    Ok(response)
 }
 
 fn is_own_client(request: &MetadataRequest) -> bool {
@@ -197,28 +221,31 @@ fn is_own_client(request: &MetadataRequest) -> bool {
 }
 
 /// Describes the `requested` topics, or all topics. `refused` has the error codes of the topics
-/// that could not be created.
+/// that could not be created. Also returns the groups that are electing a leader.
 fn describe_metadata(
     broker: &Broker,
-    image: Arc<Image>,
     context: &Context,
     request: &MetadataRequest,
-    requested: Option<Vec<RequestedTopic>>,
+    requested: Option<&[RequestedTopic]>,
     refused: &BTreeMap<String, i16>,
-) -> Result<MetadataResponse, CloseConnection> {
+) -> (MetadataResponse, Vec<GroupId>) {
     let all = requested.is_none();
-    let mut view = broker.metadata.view();
-    view.image = image;
+    let (view, is_exact) = (broker.metadata.view(), is_own_client(request));
     let operations = request.include_topic_authorized_operations;
-    let describe = |topic: &Topic| {
-        let described = describe_topic(&view, context, topic, operations);
-        if !all {
-            let partitions = topic.partitions.iter().zip(&described.partitions);
-            for (placement, _) in partitions.filter(|(_, it)| it.leader_id.0 < 0) {
-                broker.raft.need_leader(GroupId(placement.group));
+    let mut elections = Vec::new();
+    let mut describe = |topic: &Topic| {
+        let partitions = topic.partitions.iter().map(|placement| {
+            let (partition, group) = (view.partition(placement), GroupId(placement.group));
+            if !all && partition.leader.is_none() {
+                broker.raft.need_leader(group);
             }
-        }
-        described.with_is_internal(is_internal(broker, topic))
+            let interim = (broker.elections.interim(&view, placement, &partition))
+                .filter(|_| !is_cut_off(broker));
+            elections.extend(interim.is_some().then_some(group));
+            interim.filter(|_| !is_exact).unwrap_or(partition)
+        });
+        describe_topic(&view, context, topic, partitions, operations)
+            .with_is_internal(is_internal(broker, topic))
     };
     let topics: Vec<MetadataResponseTopic> = if all {
         // Authorization would drop the other topics. Filtering first makes the cost proportional to
@@ -230,7 +257,7 @@ fn describe_metadata(
             .map(|topic| describe(topic))
             .collect()
     } else {
-        (requested.into_iter().flatten())
+        (requested.into_iter().flatten().cloned())
             .map(|requested| match requested {
                 RequestedTopic::Name(name) => match view.image.topic(&name) {
                     Some(topic) => describe(topic),
@@ -256,9 +283,6 @@ fn describe_metadata(
             })
             .collect()
     };
-    if !is_own_client(request) && !broker.metadata.is_current() {
-        redirect_if_stale(broker, context, &topics)?;
-    }
     let brokers = view.brokers();
     let brokers = brokers.filter_map(|it| describe_broker(it, &context.listener));
     let mut response = MetadataResponse::default()
@@ -271,7 +295,10 @@ fn describe_metadata(
     if request.include_cluster_authorized_operations && (8..=10).contains(&context.version) {
         response.cluster_authorized_operations = CLUSTER_OPERATIONS;
     }
-    Ok(response)
+    if is_exact && view.controller() < 0 {
+        response.controller_id = BrokerId(-1);
+    }
+    (response, elections)
 }
 
 /// Closes the connection of a client that would be served better by another broker, because this
@@ -286,7 +313,7 @@ fn redirect_if_stale(
     let unavailable = ResponseError::LeaderNotAvailable.code();
     let is_incomplete =
         leaders().any(|id| id < 0) || topics.iter().any(|it| it.error_code == unavailable);
-    let is_lasting = (broker.metadata.age_ms()).is_some_and(|age| age >= REDIRECT_AFTER_MS);
+    let is_lasting = is_cut_off(broker);
     let is_stale = if broker.metadata.controller().is_some() {
         !topics.is_empty() && (is_lasting || broker.raft.disk_stall().is_some())
     } else {
@@ -384,11 +411,11 @@ fn describe_topic(
     view: &ClusterView<'_>,
     context: &Context,
     topic: &Topic,
+    partitions: impl Iterator<Item = PartitionInfo>,
     operations: bool,
 ) -> MetadataResponseTopic {
-    let partitions = (topic.partitions.iter().enumerate())
-        .map(|(index, placement)| {
-            let partition = view.partition(placement);
+    let partitions = (partitions.enumerate())
+        .map(|(index, partition)| {
             let (error, leader, epoch) = leader_fields(view, context, &partition);
             let mut described = MetadataResponsePartition::default()
                 .with_error_code(error)
@@ -484,7 +511,10 @@ pub(crate) async fn describe_topic_partitions(
             .skip(start)
             .take(left)
             .map(|(index, placement)| {
-                describe_partition(&view, &context, index, &view.partition(placement))
+                let partition = view.partition(placement);
+                let interim = (broker.elections.interim(&view, placement, &partition))
+                    .filter(|_| !is_cut_off(&broker));
+                describe_partition(&view, &context, index, &interim.unwrap_or(partition))
             })
             .collect();
         left -= partitions.len();

@@ -450,8 +450,5 @@ fn doc(row: &TopicConfig) -> String {
     match row.support {
         Support::Acts => row.doc.to_owned(),
         Support::NoEffect(reason) => format!("{} Has no effect in drave: {reason}.", row.doc),
-        Support::OnlyDefault(reason) => {
-            format!("{} Always '{}' in drave: {reason}.", row.doc, row.default)
-        }
     }
 }

@@ -128,6 +128,7 @@ pub(super) fn change(
     } else {
         topic_configs::check_broker_config(name, &value)?
     }
+    topic_configs::log_caveat(name, &value);
     Ok(Some(value))
 }
 

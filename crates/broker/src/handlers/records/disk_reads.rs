@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use drave_base::limits::{FETCH_BYTES_MAX, PREFETCHED_BYTES_MAX};
-use drave_partition::fetch_budget::BudgetPermit;
 use drave_partition::log::ReadError;
 use drave_partition::log::read::{ReadRange, Records};
 use drave_partition::prefetch::{Prefetched, is_worthwhile};
@@ -62,7 +61,7 @@ impl DiskReads {
         partitions: &Arc<Partitions>,
         replica: &Arc<Partition>,
         wanted: ReadRange,
-    ) -> Result<(Records, Option<BudgetPermit>), ReadError> {
+    ) -> Result<Records, ReadError> {
         let is_remainder = wanted.bytes_max == 0 || self.has_large_read && !wanted.is_large();
         if !wanted.at_least_one && (self.is_exhausted() || is_remainder) {
             self.has_skipped |= wanted.bytes_max > 0;
@@ -74,7 +73,8 @@ impl DiskReads {
             ..wanted
         };
         self.has_large_read |= limited.is_large();
-        if self.is_single && limited.is_large() && may_prefetch(self.bytes_max, limited) {
+        if self.is_single && limited.is_large() && may_prefetch(partitions, self.bytes_max, limited)
+        {
             partitions.prefetcher.start_two(replica, limited);
         }
         let prefetched = if self.is_sequential {
@@ -82,8 +82,8 @@ impl DiskReads {
         } else {
             Prefetched::Missing
         };
-        let (records, permit) = match prefetched {
-            Prefetched::Records(records, permit) => (records, Some(permit)),
+        let records = match prefetched {
+            Prefetched::Records(records) => records,
             Prefetched::TooLarge => Default::default(),
             Prefetched::Missing => self.read_now(partitions, replica, limited).await?,
         };
@@ -100,8 +100,7 @@ impl DiskReads {
         } else {
             records.bytes
         };
-
-        Ok((records, permit))
+        Ok(records)
     }
 
     async fn read_now(
@@ -109,11 +108,8 @@ impl DiskReads {
         partitions: &Arc<Partitions>,
         replica: &Arc<Partition>,
         wanted: ReadRange,
-    ) -> Result<(Records, Option<BudgetPermit>), ReadError> {
-        let budget = &partitions.fetch_budget;
-        let Some(permit) = budget.take(wanted.bytes_max, wanted.at_least_one).await else {
-            return Ok(Default::default());
-        };
+    ) -> Result<Records, ReadError> {
+        let _permit = partitions.response_budget.take(wanted.bytes_max);
         let (log, is_sequential) = (Arc::clone(&replica.log), self.is_sequential);
         let read = move || {
             if is_sequential {
@@ -122,14 +118,17 @@ impl DiskReads {
                 log.read(wanted)
             }
         };
-        Ok((partitions.run_blocking(read).await?, Some(permit)))
+        partitions.run_blocking(read).await
     }
 }
 
 /// Whether to prefetch. A `disk_bytes` above the maximum response size indicates a slow consumer,
-/// which would hold the prefetch budget for a long time and gain little.
-fn may_prefetch(disk_bytes: usize, range: ReadRange) -> bool {
-    disk_bytes <= FETCH_BYTES_MAX && range.bytes_max <= PREFETCHED_BYTES_MAX
+/// which would hold the prefetch budget for a long time and gain little. A response that lacks
+/// memory could not use the records.
+fn may_prefetch(partitions: &Partitions, disk_bytes: usize, range: ReadRange) -> bool {
+    disk_bytes <= FETCH_BYTES_MAX
+        && range.bytes_max <= PREFETCHED_BYTES_MAX
+        && range.bytes_max < partitions.response_budget.response_bytes()
 }
 
 /// Prefetches the next responses. Each response contains at most `bytes_max`, of which about
@@ -143,7 +142,7 @@ pub(super) fn prefetch<'a>(
     let bytes_max = bytes_max.min(disk_bytes);
     let mut next = next.filter_map(|(replica, mut range)| {
         range.bytes_max = range.bytes_max.min(bytes_max);
-        (may_prefetch(disk_bytes, range) && is_worthwhile(replica, range))
+        (may_prefetch(partitions, disk_bytes, range) && is_worthwhile(replica, range))
             .then_some((replica, range))
     });
     let mut bytes_left = PREFETCHED_BYTES_MAX;

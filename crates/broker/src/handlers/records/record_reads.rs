@@ -3,8 +3,7 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-use drave_partition::fetch_budget::BudgetPermit;
+use drave_base::response_budget::{BudgetPermit, ResponseBudget};
 use drave_partition::log::ReadError;
 use drave_partition::log::read::{ReadRange, Records};
 use drave_partition::{Partition, Partitions};
@@ -36,7 +35,7 @@ impl RemoteReads<'_> {
 }
 
 /// Reads from memory, the disk or remote storage. Never waits for remote storage.
-/// The permit belongs to the records until they are sent: see [`keep_until_sent`].
+/// The permit covers the records until the connection charges their response.
 pub(crate) async fn read(
     partitions: &Arc<Partitions>,
     replica: &Arc<Partition>,
@@ -44,9 +43,38 @@ pub(crate) async fn read(
     disk: &mut DiskReads,
     remote: &mut RemoteReads<'_>,
 ) -> Result<(Records, Option<BudgetPermit>), ResponseError> {
+    let budget = &partitions.response_budget;
+    loop {
+        let allowed = budget.response_bytes();
+        let range = ReadRange {
+            bytes_max: wanted.bytes_max.min(allowed),
+            ..wanted
+        };
+        let records = read_any_tier(partitions, replica, range, disk, remote).await?;
+        if records.bytes <= allowed || !wanted.at_least_one || !budget.is_crowded() {
+            let permit = (records.bytes > 0).then(|| budget.take(records.bytes));
+            return Ok((records, permit));
+        }
+        // Only a response without records waits, so no two responses wait for each other.
+        drop(records);
+        budget.wait_while(ResponseBudget::is_crowded).await;
+    }
+}
+
+async fn read_any_tier(
+    partitions: &Arc<Partitions>,
+    replica: &Arc<Partition>,
+    wanted: ReadRange,
+    disk: &mut DiskReads,
+    remote: &mut RemoteReads<'_>,
+) -> Result<Records, ResponseError> {
     // Try the local log first: eviction can move records to remote storage at any time, never back.
-    let error = match read_local(partitions, replica, wanted, disk).await {
-        Ok(read) => return Ok(read),
+    let local = match replica.log.read_cached(wanted) {
+        Err(ReadError::NotInMemory) => disk.read(partitions, replica, wanted).await,
+        cached => cached,
+    };
+    let error = match local {
+        Ok(records) => return Ok(records),
         Err(error) => error,
     };
     match remote
@@ -54,69 +82,15 @@ pub(crate) async fn read(
         .read(replica, wanted, !remote.loading.is_full())
     {
         None => Err(code_of(replica, &error)),
-        Some(Ok(records)) => Ok(take_budget(partitions, records, wanted.at_least_one).await),
+        Some(Ok(records)) => Ok(records),
         Some(Err(Miss::Failed(error))) => {
             remote.has_failed = true;
             Err(code_of_remote(replica, &error))
         }
         Some(Err(Miss::Loading(loading))) => {
             remote.loading.extend(loading);
-            Ok((Records::default(), None))
+            Ok(Records::default())
         }
-    }
-}
-
-async fn read_local(
-    partitions: &Arc<Partitions>,
-    replica: &Arc<Partition>,
-    wanted: ReadRange,
-    disk: &mut DiskReads,
-) -> Result<(Records, Option<BudgetPermit>), ReadError> {
-    match replica.log.read_cached(wanted) {
-        Ok(records) => Ok(take_budget(partitions, records, wanted.at_least_one).await),
-        Err(ReadError::NotInMemory) => disk.read(partitions, replica, wanted).await,
-        Err(error) => Err(error),
-    }
-}
-
-/// Acquires budget for `records`. If the budget is exhausted, waits if they are the `first` records
-/// of the response, and otherwise returns no records.
-async fn take_budget(
-    partitions: &Partitions,
-    records: Records,
-    first: bool,
-) -> (Records, Option<BudgetPermit>) {
-    if records.bytes == 0 {
-        return (records, None);
-    }
-    match partitions.fetch_budget.take(records.bytes, first).await {
-        Some(permit) => (records, Some(permit)),
-        None => (Records::default(), None),
-    }
-}
-
-/// Bytes that return their permit to the budget when they are dropped after sending.
-struct BudgetedBytes {
-    bytes: Bytes,
-    _permit: BudgetPermit,
-}
-
-impl AsRef<[u8]> for BudgetedBytes {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
-    }
-}
-
-/// Attaches the permit to the last chunk, which is sent last.
-pub(crate) fn keep_until_sent(chunks: &mut [Bytes], permit: Option<BudgetPermit>) {
-    if let Some(permit) = permit
-        && let Some(last) = chunks.last_mut()
-    {
-        let bytes = std::mem::take(last);
-        *last = Bytes::from_owner(BudgetedBytes {
-            bytes,
-            _permit: permit,
-        });
     }
 }
 

@@ -9,7 +9,6 @@ use drave_base::limits::FETCH_BYTES_MAX;
 use drave_metadata::state::acls::Operation;
 use drave_partition::Partitions;
 use drave_partition::delayed_fetch::DelayedFetch;
-use drave_partition::fetch_budget::BudgetPermit;
 use drave_partition::share::sessions::{FINAL, INITIAL, SessionChange, TopicPartition};
 use drave_protocol::newer_versions::{fetch_renews, has_record_limit};
 use drave_remote::read::Reader;
@@ -44,15 +43,12 @@ pub(crate) async fn share_fetch(
     broker: Arc<Broker>,
     context: Context,
     request: ShareFetchRequest,
-) -> (ShareFetchResponse, Option<BudgetPermit>) {
+) -> ShareFetchResponse {
     match handle_request(&broker, &context, request).await {
         Ok(response) => response,
-        Err(error) => {
-            let response = ShareFetchResponse::default()
-                .with_error_code(error.code())
-                .with_error_message(None);
-            (response, None)
-        }
+        Err(error) => ShareFetchResponse::default()
+            .with_error_code(error.code())
+            .with_error_message(None),
     }
 }
 
@@ -60,7 +56,7 @@ async fn handle_request(
     broker: &Broker,
     context: &Context,
     request: ShareFetchRequest,
-) -> Result<(ShareFetchResponse, Option<BudgetPermit>), ResponseError> {
+) -> Result<ShareFetchResponse, ResponseError> {
     let partitions = &broker.partitions;
     let epoch = request.share_session_epoch;
     let (key, settings) = begin(partitions, &request.group_id, &request.member_id)?;
@@ -90,7 +86,7 @@ async fn handle_request(
             Fetched::new(),
             &[],
         );
-        return Ok((response, None));
+        return Ok(response);
     }
     let change = session_change(&request);
     let sessions = &partitions.share_sessions;
@@ -116,7 +112,8 @@ async fn handle_request(
     let wait = Duration::from_millis(request.max_wait_ms.max(0) as u64).min(WAIT_MAX);
     let bytes_max = usize::try_from(request.max_bytes)
         .unwrap_or(0)
-        .min(FETCH_BYTES_MAX);
+        .min(FETCH_BYTES_MAX)
+        .min(partitions.response_budget.response_bytes());
     let mut fetched = if request.max_records > 0 {
         fetch(
             partitions,
@@ -132,20 +129,20 @@ async fn handle_request(
     };
     let denied = denied.into_iter();
     fetched.extend(denied.map(|at| (at, Err(ResponseError::TopicAuthorizationFailed))));
-    let delivered = fetched.values_mut().flatten();
-    let permits = delivered.filter_map(Delivered::take_permit);
-    let permit = permits.reduce(|mut all, more| {
-        all.merge(more);
-        all
-    });
     // A session's first response lists all partitions. Later responses list only the partitions
     // with results.
     let named = match epoch {
         INITIAL => &wanted[..],
         _ => &[],
     };
-    let response = respond(partitions, context, response, acknowledged, fetched, named);
-    Ok((response, permit))
+    Ok(respond(
+        partitions,
+        context,
+        response,
+        acknowledged,
+        fetched,
+        named,
+    ))
 }
 
 /// Returns the partitions that a request adds to and removes from its session.

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drave_base::limits::{SHARE_READ_BYTES_MAX, SHARE_READ_BYTES_MIN};
-use drave_partition::fetch_budget::BudgetPermit;
+use drave_base::response_budget::BudgetPermit;
 use drave_partition::log::read::ReadRange;
 use drave_partition::share::Sharing;
 use drave_partition::share::acquisitions::{AcquiredRange, AcquisitionLimits, FetchedBatch};
@@ -45,7 +45,7 @@ pub(crate) struct Delivered {
     pub acquired: Vec<AcquiredRange>,
     replica: Arc<Partition>,
     sharing: Arc<Sharing>,
-    permit: Option<BudgetPermit>,
+    _permit: Option<BudgetPermit>,
 }
 
 impl Delivered {
@@ -64,11 +64,6 @@ impl Delivered {
     pub(crate) fn take_back(&self, member: &Member) {
         let (shares, acquired) = (&self.replica.shares, &self.acquired);
         shares.take_back(&self.sharing, &member.id, acquired);
-    }
-
-    /// Takes the records' permit from the budget for unsent records.
-    pub(crate) fn take_permit(&mut self) -> Option<BudgetPermit> {
-        self.permit.take()
     }
 
     pub(crate) fn count(&self) -> i64 {
@@ -204,7 +199,7 @@ pub(crate) async fn deliver(
                 acquired,
                 replica,
                 sharing: Arc::clone(&sharing),
-                permit,
+                _permit: permit,
             }));
         }
         if !had_unreadable {

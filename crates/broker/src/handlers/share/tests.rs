@@ -143,8 +143,7 @@ impl Group {
             .with_member_id(Some(name()))
             .with_max_records(1)
             .with_topics(vec![topic]);
-        let (response, _) =
-            share_fetch::share_fetch(self.broker.clone(), context(1), request).await;
+        let response = share_fetch::share_fetch(self.broker.clone(), context(1), request).await;
         assert_eq!(response.responses[0].partitions[0].error_code, 0);
     }
 

@@ -53,7 +53,13 @@ fn start(quotas: Arc<ClientQuotas>) -> Server {
         listener: Arc::default(),
     };
     let options = Options::of(&Config::default());
-    Server::start(vec![(listener, access)], handlers, options).unwrap()
+    Server::start(
+        vec![(listener, access)],
+        handlers,
+        options,
+        drave_base::response_budget::ResponseBudget::new(usize::MAX),
+    )
+    .unwrap()
 }
 
 /// A request with a body of the given size.

@@ -61,6 +61,40 @@ pub(super) fn retention_time(lab: &mut Lab) -> Result<()> {
     Ok(())
 }
 
+/// Under steady writes, each record stays for the retention time and at most a step longer.
+pub(super) fn retention_steps(lab: &mut Lab) -> Result<()> {
+    const STEP_MS: u64 = RETENTION_MS / 4;
+    (lab.cluster.retention_check_ms).store(200, Ordering::Relaxed);
+    let topic = create_expiring(lab)?;
+    let (mut times, mut starts, end_ms) = (Vec::new(), vec![0], now_ms() + 3 * RETENTION_MS);
+    while now_ms() < end_ms {
+        times.push(now_ms());
+        write(lab, topic, now_ms())?;
+        lab.run_for(lab.cluster.random(10..300))?;
+        let leader = lab.cluster.broker(0).context("no broker")?;
+        let start = leader
+            .log_start_offset(topic.name, 0)
+            .context("no replica")? as usize;
+        let is_expired = |time: &u64| now_ms() >= time + RETENTION_MS;
+        ensure!(
+            times[..start].iter().all(is_expired),
+            "offset {} is deleted too early",
+            start - 1
+        );
+        ensure!(
+            !is_expired(&(times[start] + STEP_MS + 1_000)),
+            "offset {start} is deleted too late"
+        );
+        starts.push(start);
+    }
+    starts.dedup();
+    ensure!(
+        starts.len() as u64 <= 1 + 2 * RETENTION_MS / STEP_MS,
+        "too many steps: {starts:?}"
+    );
+    Ok(())
+}
+
 /// A backfill writes records with old timestamps. They stay until the next retention check, so that
 /// consumers have time to read them.
 pub(super) fn backfill(lab: &mut Lab) -> Result<()> {

@@ -1,5 +1,6 @@
 //! Effective configs of a topic.
 
+use drave_base::limits::FETCH_BYTES_MAX;
 use drave_config::Config;
 use drave_config::dynamic::{
     ERASURE_LAG, ERASURE_LAG_MS_MIN, KEY_SCHEMA_VALIDATION, KEY_SUBJECT_STRATEGY,
@@ -59,6 +60,18 @@ pub struct Compaction {
     pub segment_bytes: u64,
     /// `segment.ms`
     pub segment_ms: i64,
+}
+
+/// How far a log may exceed its retention before the excess is deleted.
+///
+/// Kafka deletes whole segments. If the log start offset moved continuously, a consumer that was
+/// reset to it would find its offset deleted, and by default skip to the end of the log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RetentionStep {
+    /// `segment.ms`, up to a quarter of `retention.ms`.
+    pub ms: i64,
+    /// `segment.bytes`, up to a quarter of `retention.bytes`.
+    pub bytes: u64,
 }
 
 /// Configs of a topic whose records are copied to remote storage. `None` means no limit.
@@ -147,6 +160,8 @@ pub struct TopicSettings {
     pub retention_ms: Option<i64>,
     /// Size of a partition above which records are deleted; `None` for no limit.
     pub retention_bytes: Option<i64>,
+    /// The steps in which retention deletes records.
+    pub retention_step: RetentionStep,
     /// The holds that delay retention.
     pub holds: Holds,
     /// `min.insync.replicas`
@@ -215,6 +230,7 @@ impl TopicSettings {
             segment_ms: number("segment.ms"),
         });
         let limit = |name| Some(number(name)).filter(|limit| *limit >= 0 && has("delete"));
+        let step = |segment, total| number(segment).min(limit(total).unwrap_or(i64::MAX) / 4);
         let flag =
             |name| text(name).is_some_and(|(_, value, _)| value.eq_ignore_ascii_case("true"));
         let remote = match flag("remote.storage.enable") {
@@ -233,7 +249,7 @@ impl TopicSettings {
             has_conditional_append: flag(conditional_append::TOPIC_CONFIG),
             key_schemas: schemas(KEY_SCHEMA_VALIDATION, KEY_SUBJECT_STRATEGY),
             value_schemas: schemas(VALUE_SCHEMA_VALIDATION, VALUE_SUBJECT_STRATEGY),
-            max_message_bytes: number("max.message.bytes") as usize,
+            max_message_bytes: FETCH_BYTES_MAX.min(number("max.message.bytes") as usize),
             max_decompressed_record_bytes: number("max.decompressed.message.bytes") as u64,
             compression,
             timestamp_type: if append_time {
@@ -254,6 +270,10 @@ impl TopicSettings {
             deletes: has("delete"),
             retention_ms: limit("retention.ms"),
             retention_bytes: limit("retention.bytes"),
+            retention_step: RetentionStep {
+                ms: step("segment.ms", "retention.ms"),
+                bytes: step("segment.bytes", "retention.bytes") as u64,
+            },
             holds: Holds::of(&topic.configs),
             min_insync_replicas: number("min.insync.replicas") as usize,
         }

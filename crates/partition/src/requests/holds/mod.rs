@@ -17,6 +17,7 @@ use std::sync::Arc;
 use drave_base::planted_bugs::IGNORE_SILENT_GROUPS;
 use drave_metadata::broker::confirmation::{Decision, Premise};
 use drave_metadata::state::image::Image;
+use drave_metadata::state::topic_configs::RetentionStep;
 use drave_raft::Selection;
 
 use self::offsets::{Offsets, Query};
@@ -110,6 +111,14 @@ impl Partitions {
         let placement = &topic.topic.partitions[replica.index as usize];
         let mut brokers = self.brokers_under_pressure().into_iter();
         brokers.any(|broker| placement.is_on(broker))
+    }
+
+    /// The topic's step of retention, or none while a replica's disk is low.
+    pub fn retention_step(&self, topic: &TopicHandle, replica: &Partition) -> RetentionStep {
+        if self.has_low_disk(topic, replica) {
+            return RetentionStep::default();
+        }
+        topic.settings.retention_step
     }
 
     /// Decides to delete the `due` records that no hold keeps, if there are any. The topic's

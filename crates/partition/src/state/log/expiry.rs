@@ -36,6 +36,7 @@ pub(crate) struct Expired {
 #[derive(Debug, Default)]
 pub(super) struct Searches {
     retention: Mutex<Option<Search>>,
+    overdue: Mutex<Option<Search>>,
     local_retention: Mutex<Option<Search>>,
     copy_lag: Mutex<Option<Search>>,
     compaction_lag: Mutex<Option<Search>>,
@@ -126,6 +127,13 @@ impl<R: RaftLog> PartitionLog<R> {
             end: search.end.0,
             is_complete: search.is_complete(),
         })
+    }
+
+    /// Whether the first retained batch is older than `cutoff`. Blocks.
+    pub(crate) fn starts_before(&self, cutoff: i64) -> Result<bool, ReadError> {
+        let start = Offset(self.view.local_start_offset());
+        let search = self.search(&self.searches.overdue, start, cutoff, Age::Timestamp, 1)?;
+        Ok(search.end > start)
     }
 
     /// Finds the end of the records that have exceeded `local.retention.ms`, with no byte limit.

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use drave_base::planted_bugs::READ_UNCOMMITTED;
+use drave_base::response_budget::BudgetPermit;
 use drave_metadata::state::acls::Operation;
 use drave_partition::Partitions;
 use drave_partition::fetch_context::Revision;
@@ -14,7 +15,6 @@ use drave_partition::isolation::Isolation;
 use drave_partition::log::read::{ReadRange, Records};
 use drave_partition::registry::{PartitionSlot, Registry, TopicHandle};
 use drave_partition::view::{Offsets, PartitionView};
-use drave_protocol::compress::Compression;
 use drave_protocol::fetch::{EpochEndOffset, FetchPartition};
 use drave_protocol::wire::TopicRef;
 use kafka_protocol::ResponseError;
@@ -25,8 +25,6 @@ use crate::handlers::lookup::{self, Readable};
 use crate::handlers::records::disk_reads::DiskReads;
 use crate::handlers::records::record_reads::{self, RemoteReads};
 
-/// First version whose clients support zstd.
-const ZSTD_SINCE: i16 = 10;
 /// Kafka's followers serve consumers since this version, which kafkajs uses. kafkajs rejoins its
 /// group after NOT_LEADER_OR_FOLLOWER. The clients of later versions merely find the new leader.
 pub(super) const STAYS_WITH_FOLLOWER: i16 = 11;
@@ -66,6 +64,7 @@ pub(super) struct PartitionRead {
     /// The end offset for this reader, taken before the records were read.
     pub end_offset: i64,
     pub records: Records,
+    _permit: Option<BudgetPermit>,
     /// Set if the client's log diverges from the leader's.
     pub diverging: Option<EpochEndOffset>,
     /// Nothing was read, because a follower is about to accept or decline its lease.
@@ -80,6 +79,7 @@ impl PartitionRead {
             end_offset: from.view.end_offset(isolation),
             from,
             records: Records::default(),
+            _permit: None,
             diverging: None,
             awaits_lease: false,
         }
@@ -139,11 +139,6 @@ impl PartitionReader<'_> {
             return self.read_follower(slot, requested, limit).await;
         }
         let mut read = PartitionRead::empty(from?, self.isolation);
-        if context.version < ZSTD_SINCE
-            && matches!(topic.settings.compression, Some(Compression::Zstd(_)))
-        {
-            return Err(ResponseError::UnsupportedCompressionType.into());
-        }
         if let Some(rack) = self.rack
             && partitions.has_follower_fetch()
             && requested.fetch_offset >= read.from.view.local_start_offset()
@@ -235,10 +230,8 @@ impl PartitionReader<'_> {
             isolation: self.isolation,
         };
         let (disk, remote) = (&mut limit.disk, &mut limit.remote);
-        let (records, permit) =
+        (read.records, read._permit) =
             record_reads::read(self.partitions, replica, wanted, disk, remote).await?;
-        read.records = records;
-        record_reads::keep_until_sent(&mut read.records.chunks, permit);
         Ok(())
     }
 }

@@ -36,7 +36,7 @@ pub(super) struct Pass {
     pub requests_lease: bool,
     /// The position of the last partition with records. The session's next fetch starts after it.
     pub last: usize,
-    /// The position of the first omitted partition, if a read from disk was skipped.
+    /// The position of the first omitted partition, if a limit of the broker has omitted any.
     pub skipped: Option<usize>,
     pub has_disk_reads: bool,
 }
@@ -104,6 +104,7 @@ pub(super) async fn read_all(
     let mut left_out = None;
     // Consecutive partitions of a topic share its lookup and authorization.
     let mut previous = None;
+    let mut lacks_memory = false;
     for &place in rotated(due, reading.first, |place| *place) {
         let requested = reading.partition(place);
         let topic = match previous {
@@ -121,7 +122,7 @@ pub(super) async fn read_all(
         if !limit.at_least_one && is_behind && read.is_some_and(|it| it.records.bytes == 0) {
             left_out.get_or_insert(place);
         }
-        if limit.disk.has_skipped {
+        if limit.disk.has_skipped || (lacks_memory && left_out.is_some()) {
             pass.skipped.get_or_insert(left_out.unwrap_or(place));
         }
         match &result {
@@ -132,6 +133,10 @@ pub(super) async fn read_all(
                     pass.bytes += read.records.bytes;
                     pass.last = place;
                     limit.bytes_max = limit.bytes_max.saturating_sub(read.records.bytes);
+                    let allowed = reader.partitions.response_budget.response_bytes();
+                    let left = allowed.saturating_sub(pass.bytes);
+                    lacks_memory |= left < limit.bytes_max;
+                    limit.bytes_max = limit.bytes_max.min(left);
                     limit.at_least_one = false;
                 }
             }

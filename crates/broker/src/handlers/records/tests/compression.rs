@@ -142,12 +142,12 @@ async fn bad_compressed_data_is_corrupt_if_the_topic_recompresses_or_compacts() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn consumers_without_zstd_support_get_unsupported_compression_type() {
+async fn every_fetch_version_reads_a_zstd_topic() {
     let cluster = Cluster::start().await;
     cluster
         .create("orders", 1, &[("compression.type", "zstd")])
         .await;
-    for (version, error) in [(9, UnsupportedCompressionType.code()), (10, 0)] {
+    for version in [4, 9, 10] {
         let response = fetch::fetch(
             &cluster.partitions,
             &no_remote(),
@@ -155,7 +155,7 @@ async fn consumers_without_zstd_support_get_unsupported_compression_type() {
             from("orders", 0, 0),
         )
         .await;
-        assert_eq!(response.topics[0].partitions[0].error_code, error);
+        assert_eq!(response.topics[0].partitions[0].error_code, 0);
     }
     cluster.raft.shutdown().await;
 }

@@ -182,7 +182,7 @@ fn skipped_partitions_are_prefetched_and_unused_prefetches_expire() {
             prefetcher.take(&third, committed).await,
             Prefetched::Missing
         ));
-        let Prefetched::Records(records, _) = prefetcher.take(&third, first_mib()).await else {
+        let Prefetched::Records(records) = prefetcher.take(&third, first_mib()).await else {
             panic!("the records are not prefetched");
         };
         let expected = third.log.read(first_mib()).expect("readable");

@@ -86,13 +86,10 @@ pub(super) async fn deliver(
         }
     };
     let records = Bytes::from(selected.finish());
-    let permit = partitions.fetch_budget.take(records.len(), is_first).await;
-    let acquired = match permit {
-        Some(_) => queue.acquire(&demand, &offsets),
-        None => Vec::new(),
-    };
+    let permit = Some(partitions.response_budget.take(records.len()));
+    let acquired = queue.acquire(&demand, &offsets);
     if acquired.is_empty() {
-        // Either the response is full, or the planned records were deleted.
+        // The planned records were deleted.
         return Ok(Outcome::wait(Some(Duration::ZERO), None));
     }
     replica.traffic.sent(records.len());
@@ -101,7 +98,7 @@ pub(super) async fn deliver(
         acquired,
         replica: Arc::clone(replica),
         sharing: Arc::clone(sharing),
-        permit,
+        _permit: permit,
     }))
 }
 
