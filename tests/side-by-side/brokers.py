@@ -40,8 +40,8 @@ class Site:
     """The differences from three neighbouring brokers with default settings."""
 
     settings: dict[str, int] = field(default_factory=dict)
-    # Limits only syncs. Kafka acknowledges records from the page cache.
-    disk_mb_s: int = 0
+    # By broker. Limits only syncs. Kafka acknowledges records from the page cache.
+    disk_mb_s: dict[int, int] = field(default_factory=dict)
     # Between broker 3 and everything else, including the clients.
     round_trip_ms: int = 0
 
@@ -51,8 +51,9 @@ class Brokers(Cluster):
         super().__init__(type(self).__name__, directory, {it: it * 1000 + 18092 for it in (*NODES, 4)})
         self.site = site
         self.hosts = dict.fromkeys(self.ports, NEAR if site.round_trip_ms else "127.0.0.1")
-        slow_disk = ["env", f"LD_PRELOAD={os.environ['BUILT']}/slow_disk.so", f"SLOW_DISK_MB_S={site.disk_mb_s}"]
-        self.wrappers = {it: [*EXIT_WITH_PARENT, *(slow_disk if site.disk_mb_s else [])] for it in self.ports}
+        self.wrappers = {it: [*EXIT_WITH_PARENT] for it in self.ports}
+        for node, rate in site.disk_mb_s.items():
+            self.wrappers[node] += ["env", f"LD_PRELOAD={os.environ['BUILT']}/slow_disk.so", f"SLOW_DISK_MB_S={rate}"]
         if site.round_trip_ms:
             self.move_away(3, cleanup)
         self.bootstrap = ",".join(map(self.address, NODES))
@@ -108,6 +109,11 @@ class Brokers(Cluster):
         del self.pids[node]
 
     def await_in_sync(self, *topics: str) -> None:
+        wait_for("the brokers to be ready", lambda: all(map(self.is_ready, self.pids)))
+        self.admin = AdminClient(self.client_config())
+        self.await_full_isr(*topics)
+
+    def await_full_isr(self, *topics: str) -> None:
         def is_in_sync() -> bool:
             with suppress(KafkaException):
                 metadata = self.admin.list_topics(timeout=5)
@@ -116,8 +122,6 @@ class Brokers(Cluster):
                 return is_complete and all(it.leader > 0 and len(it.isrs) == len(it.replicas) for it in partitions)
             return False
 
-        wait_for("the brokers to be ready", lambda: all(map(self.is_ready, self.pids)))
-        self.admin = AdminClient(self.client_config())
         wait_for("all replicas to be in sync", is_in_sync)
 
     def restart(self, node: int) -> None:
@@ -132,10 +136,10 @@ class Brokers(Cluster):
     def elect_preferred_leaders(self) -> None:
         """drave does this automatically."""
 
-    def create(self, topic: str, partitions: int, replicas: list[int] | None = None) -> None:
+    def create(self, topic: str, partitions: int, replicas: list[int] | None, config: dict[str, str]) -> None:
         """Both clusters get the same placement, so that a reassignment moves the same leaders."""
         placement = [replicas or [*NODES[it % 3 :], *NODES[: it % 3]] for it in range(partitions)]
-        self.admin.create_topics([NewTopic(topic, partitions, replica_assignment=placement)])[topic].result()
+        self.admin.create_topics([NewTopic(topic, partitions, replica_assignment=placement, config=config)])[topic].result()
         self.await_in_sync(topic)
 
     def reassign(self, topic: str, nodes: str) -> None:

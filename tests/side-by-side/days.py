@@ -5,6 +5,8 @@ import time
 from collections.abc import Callable
 
 from brokers import NODES, Site
+from clusters import wait_for
+from confluent_kafka import Producer
 from programs import (
     ConsoleConsumer,
     Day,
@@ -12,7 +14,9 @@ from programs import (
     HttpProducers,
     NewShareGroup,
     Producers,
+    Replay,
     ShareGroup,
+    SlowConsumers,
     Streams,
     Topic,
     TransactionalProducers,
@@ -226,9 +230,86 @@ def many_partitions(day: Day) -> None:
         time.sleep(2)
 
 
+def many_writers(day: Day) -> None:
+    """kafka-go fails a record without a retry if its cached metadata has no leader for the partition."""
+    topic = Topic(day, "out", 48)
+    Producers(topic, "kafka-go", "all", workers=100).send(10)
+    day.flush()
+    with day.steady_load(topic):
+        for node in NODES:
+            day.brokers.restart(node)
+            time.sleep(5)
+
+
+def slow_consumers(day: Day) -> None:
+    """Each slow consumer leaves a large response unread while it processes the previous one."""
+    backlog, live = Topic(day, "backlog", 4, replicas=[1, 2, 3]), Topic(day, "live", 12)
+    Producers(backlog, "librdkafka").send(1000, 100_000)
+    Producers(live, "java").send(100)
+    for client in ("java", "librdkafka"):
+        Group(live, client)
+    day.settle()
+    day.catch_up()
+    with day.steady_load(live):
+        slow = SlowConsumers(backlog, "java", str(10 << 20), workers=16, process="slow")
+        day.wait([slow], "catch up", lambda it: it.has_caught_up())
+
+
+def fill_week(topic: Topic, expiry: float) -> None:
+    """Writes a batch for each hour of the default retention. The oldest expires at `expiry`."""
+    producer = Producer(topic.day.brokers.client_config() | {"linger.ms": 0, "batch.num.messages": 1, "enable.idempotence": True})
+    hours = 7 * 24
+    for hour in range(hours):
+        producer.produce(topic.name, key=f"history:{hour}", timestamp=int(1000 * (expiry - 3600 * (hours - hour))))
+    producer.flush()
+    topic.read_to_end()
+    assert len(topic.records) == hours, f"{topic.name} has {len(topic.records)} of {hours} records"
+
+
+def replay(day: Day) -> None:
+    """Groups are reset to the earliest offset, which passes the retention limit before they start."""
+    by_size = Topic(day, "by-size", 1, config={"retention.bytes": "32000000", "segment.bytes": "8000000"})
+    by_time = Topic(day, "by-time", 1)
+    writer = Producers(by_size, "java")
+    Producers(by_time, "java")
+    # The topic's own consumer must see the first records before they are deleted.
+    for count in (3000, 1200):
+        writer.send(count, 10_000)
+        day.catch_up()
+    wait_for("retention to delete the first segment", by_size.log_start)
+    expiry = time.time() + 10
+    fill_week(by_time, expiry)
+    groups = [Replay(topic, client, workers=0) for topic in (by_size, by_time) for client in ("java", "librdkafka")]
+    assert time.time() < expiry, "the oldest record expired before the resets"
+    writer.send(300, 10_000)
+    day.flush()
+    time.sleep(max(0, expiry - time.time()) + 4)
+    for it in groups:
+        it.start()
+    day.settle()
+    with day.steady_load(by_size, by_time):
+        time.sleep(1)
+
+
+def uneven_disks(day: Day) -> None:
+    """The load exceeds the rate of broker 3's disk. The other follower stops while the ISR is full."""
+    topic = Topic(day, "out", 1)
+    for client in ("java", "librdkafka"):
+        Producers(topic, client).send(10)
+    day.flush()
+    # The bulk producer is not part of the steady load, because a cluster may slow it down.
+    with day.steady_load(topic), Producers(topic, "franz-go").bulk_load(mb_s=4):
+        time.sleep(35)
+        day.brokers.await_full_isr()
+        day.brokers.kill(2, signal.SIGTERM)
+        time.sleep(12)
+    day.brokers.start(2)
+    day.brokers.await_in_sync()
+
+
 DAYS: dict[str, tuple[Callable[[Day], None], Site]] = {
     # The requests of the HTTP producers exceed their share of this memory.
-    "flood": (flood, Site({"memory.max.bytes": 512 << 20}, disk_mb_s=20)),
+    "flood": (flood, Site({"memory.max.bytes": 512 << 20}, disk_mb_s=dict.fromkeys(NODES, 20))),
     "rolling-restart": (rolling_restart, Site()),
     "workers-change": (workers_change, Site()),
     "share-groups": (share_groups, Site(GROUP_TIMERS_MS)),
@@ -238,4 +319,9 @@ DAYS: dict[str, tuple[Callable[[Day], None], Site]] = {
     "stopped-reader": (stopped_reader, Site()),
     "idle-hour": (idle_hour, Site({name: value // SPEEDUP for name, value in TIMERS_MS.items()})),
     "many-partitions": (many_partitions, Site()),
+    "many-writers": (many_writers, Site()),
+    # The default of the Helm chart.
+    "slow-consumers": (slow_consumers, Site({"memory.max.bytes": 512 << 20})),
+    "replay": (replay, Site({"log.retention.check.interval.ms": 1000})),
+    "uneven-disks": (uneven_disks, Site(disk_mb_s={1: 5, 2: 5, 3: 3})),
 }

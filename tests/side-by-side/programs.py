@@ -12,6 +12,7 @@ from typing import TypeVar
 from brokers import Brokers
 from clusters import log
 from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
+from confluent_kafka.admin import OffsetSpec
 from verdict import Outcomes, Results, tally
 from workers import Driver, Worker
 
@@ -25,12 +26,19 @@ P = TypeVar("P", bound="Program")
 class Topic:
     """A new topic. Its own consumer finds out which records the cluster has stored."""
 
-    def __init__(self, day: "Day", name: str, partitions: int, replicas: list[int] | None = None) -> None:
+    def __init__(
+        self, day: "Day", name: str, partitions: int, replicas: list[int] | None = None, config: dict[str, str] | None = None
+    ) -> None:
         self.day, self.name, self.partitions = day, name, partitions
         self.records: list[tuple[int, str]] = []
         self.keys: set[str] = set()
         self.next_offsets = [0] * partitions
-        day.brokers.create(name, partitions, replicas)
+        day.brokers.create(name, partitions, replicas, config or {})
+
+    def log_start(self) -> int:
+        """Of the first partition."""
+        first = TopicPartition(self.name, 0)
+        return int(self.day.brokers.admin.list_offsets({first: OffsetSpec.earliest()})[first].result().offset)
 
     def read_to_end(self) -> bool:
         """Returns whether there were new committed records."""
@@ -101,6 +109,25 @@ class Producers(Program):
         for it in self.active:
             it.send(count, size)
 
+    @contextmanager
+    def bulk_load(self, mb_s: int) -> Iterator[None]:
+        """Each worker sends at this rate, but pauses while 2 MB are unacknowledged."""
+        is_over = threading.Event()
+
+        def send() -> None:
+            while not is_over.wait(0.05):
+                for it in self.active:
+                    if it.unanswered() < 40:
+                        it.send(mb_s, 50_000)
+
+        with ThreadPoolExecutor() as pool:
+            sender = pool.submit(send)
+            try:
+                yield
+            finally:
+                is_over.set()
+            sender.result()
+
     def outcomes(self) -> Outcomes:
         acked = [(at, f"{it.name}:{sequence}") for it in self.workers for at, sequence in it.acked]
         stored = [it for it in self.topic.records if it[1].startswith(f"{self.name}.")]
@@ -118,6 +145,19 @@ class HttpProducers(Producers):
 
     # Some requests must be in flight at each leader change.
     speed = 10
+
+
+class SlowConsumers(Program):
+    """Each worker reads the whole topic, without a group. The option is `max.partition.fetch.bytes`."""
+
+    role = "slow"
+
+    def has_caught_up(self) -> bool:
+        return all(len(it.reads) >= len(self.topic.records) for it in self.workers)
+
+    def outcomes(self) -> Outcomes:
+        counts = [tally(self.topic.keys, (read[1:] for read in it.reads)) for it in self.workers]
+        return super().outcomes() | {name: sum(it[name] for it in counts) for name in counts[0]}
 
 
 class Group(Program):
@@ -183,6 +223,27 @@ class ConsoleConsumer(Group):
         listed = self.day.brokers.admin.list_consumer_groups().result()
         assert not listed.errors, listed.errors
         return super().outcomes() | {"leftover_groups": sum(it.group_id == self.name for it in listed.valid)}
+
+
+class Replay(Group):
+    """Is reset to the earliest offset of a single partition, and has the default `auto.offset.reset`."""
+
+    role = "replay"
+
+    def prepare(self) -> None:
+        self.first_offset = self.topic.log_start()
+        self.day.brokers.run("group", "reset-offsets", self.name, "--topic", self.topic.name, "--to-earliest")
+
+    def start(self) -> None:
+        self.started_at = time.monotonic()
+        self.add(1)
+
+    def expected(self) -> set[str]:
+        return {key for _, key in self.topic.records[self.first_offset :]}
+
+    def has_caught_up(self) -> bool:
+        """Skipped records will never arrive."""
+        return self.topic.records[-1] in self.received()
 
 
 class Transactions(Group):

@@ -35,6 +35,7 @@ DRIVERS = {
     "librdkafka": PYTHON,
     "franz-go": GO,
     "sarama": GO,
+    "kafka-go": GO,
     "kafkajs": [f"{os.environ['NODE_PATH']}/.bin/node", f"{SOURCES}/driver.cjs"],
     "aiokafka": PYTHON,
     "http": PYTHON,

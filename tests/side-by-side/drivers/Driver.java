@@ -17,6 +17,8 @@ import org.apache.kafka.streams.state.Stores;
 /** The workers of the Java client. ../workers.py describes the commands and events. */
 class Driver extends Thread implements ConsumerRebalanceListener, StateRestoreListener {
     private static final Duration POLL = Duration.ofMillis(200);
+    // A slow consumer finishes at full speed after SLOW_MS, which shortens the day.
+    private static final long SLOW_MS_PER_RECORD = 150, SLOW_MS = 35_000;
     private static String bootstrap;
 
     private final String role, topic, group, option;
@@ -55,8 +57,9 @@ class Driver extends Thread implements ConsumerRebalanceListener, StateRestoreLi
         try {
             switch (role) {
                 case "produce" -> produce();
-                case "consume" -> consume("default");
+                case "consume", "replay" -> consume("default");
                 case "browse" -> consume("false");
+                case "slow" -> consumeSlowly();
                 case "copy" -> repeat(this::copy);
                 case "share" -> share();
                 case "streams" -> streams();
@@ -114,7 +117,7 @@ class Driver extends Thread implements ConsumerRebalanceListener, StateRestoreLi
 
     private Consumer<String, String> subscribe(String... pairs) {
         var config = config(pairs);
-        config.putAll(Map.of("group.id", group, "auto.offset.reset", "earliest"));
+        config.putAll(Map.of("group.id", group, "auto.offset.reset", role.equals("replay") ? "latest" : "earliest"));
         var consumer = new KafkaConsumer<>(config, new StringDeserializer(), new StringDeserializer());
         consumer.subscribe(List.of(topic), this);
         return consumer;
@@ -136,6 +139,18 @@ class Driver extends Thread implements ConsumerRebalanceListener, StateRestoreLi
     private void consume(String commits) throws InterruptedException {
         try (var consumer = subscribe("group.protocol", option, "enable.auto.commit", commits)) {
             repeat(() -> reportRead(consumer.poll(POLL)));
+        }
+    }
+
+    /** Without a group, no heartbeat thread reads the next response while the records are processed. */
+    private void consumeSlowly() throws InterruptedException {
+        var config = config("max.partition.fetch.bytes", option, "auto.offset.reset", "earliest");
+        try (var consumer = new KafkaConsumer<>(config, new StringDeserializer(), new StringDeserializer())) {
+            consumer.assign(consumer.partitionsFor(topic).stream().map(it -> new TopicPartition(topic, it.partition())).toList());
+            for (long end = System.currentTimeMillis() + SLOW_MS; isRunning; ) {
+                long work = SLOW_MS_PER_RECORD * reportRead(consumer.poll(POLL)).count();
+                sleep(Math.max(0, Math.min(work, end - System.currentTimeMillis())));
+            }
         }
     }
 

@@ -1,4 +1,4 @@
-// The workers of franz-go and sarama. ../workers.py describes the commands and events.
+// The workers of franz-go, sarama and kafka-go. ../workers.py describes the commands and events.
 package main
 
 import (
@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/IBM/sarama"
+	"github.com/segmentio/kafka-go"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
@@ -153,10 +154,33 @@ func (w *worker) ConsumeClaim(session sarama.ConsumerGroupSession, claim sarama.
 	return nil
 }
 
+// Each writer has its own metadata cache, as in a separate process. With the default lifetime of
+// 6 s, few writers would see a leader change in progress, and others would run out of retries.
+func kafkaGoProduce(w *worker) {
+	writer := &kafka.Writer{
+		Addr: kafka.TCP(seeds...), Topic: w.topic, Async: true,
+		RequiredAcks: map[string]kafka.RequiredAcks{"1": kafka.RequireOne, "all": kafka.RequireAll}[w.option],
+		Transport:    &kafka.Transport{ClientID: w.name, MetadataTTL: time.Second},
+		Balancer:     &kafka.Hash{},
+		Completion: func(records []kafka.Message, err error) {
+			for _, it := range records {
+				w.delivered(it.WriterData, err)
+			}
+		},
+	}
+	defer writer.Close()
+	w.eachRecord(func(sequence int64, key, value []byte) {
+		if err := writer.WriteMessages(w.running, kafka.Message{Key: key, Value: value, WriterData: sequence}); err != nil {
+			w.delivered(sequence, err)
+		}
+	})
+}
+
 func main() {
 	roles := map[string]map[string]func(*worker){
 		"franz-go": {"produce": franzProduce, "consume": franzConsume},
 		"sarama":   {"produce": saramaProduce, "consume": saramaConsume},
+		"kafka-go": {"produce": kafkaGoProduce},
 	}[os.Args[1]]
 	workers := map[string]*worker{}
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {

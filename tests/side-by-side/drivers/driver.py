@@ -105,8 +105,11 @@ class Librdkafka(Worker):
                 self.report_read(record.partition(), record.key())
                 yield record
 
-    def consume(self) -> None:
-        consumer = self.subscribe({})
+    def replay(self) -> None:
+        self.consume("latest")
+
+    def consume(self, reset: str = "earliest") -> None:
+        consumer = self.subscribe({"auto.offset.reset": reset})
         while self.is_running:
             list(self.poll(consumer))
         consumer.close()
