@@ -5,13 +5,14 @@
 //! [`Gate::enter`], and the reader finds the gate with [`Gate::current`].
 
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
 use drave_storage::{Entry, GroupId, SharedLog, Unpoisoned};
 use tokio::sync::Notify;
 
 use super::Flow;
-use super::pace::{Paces, Position, Stream};
+use super::pace::Pacers;
 use super::peer::{Class, PeerFlow};
 use super::throttle::Tokens;
 use super::window::Credit;
@@ -50,7 +51,7 @@ pub(crate) struct Route {
     pub(crate) group: GroupId,
     pub(crate) target: ReplicaId,
     pub(crate) voters: Arc<Voters>,
-    pub(crate) paces: Arc<Paces>,
+    pub(crate) pacers: Arc<Pacers>,
     /// Whether the log holds records. If not, all its appends use the control class.
     pub(crate) has_records: bool,
 }
@@ -125,19 +126,18 @@ pub(crate) struct Gate {
     /// Entries before this index are not read, because the follower may already have them.
     skips_before: u64,
     state: Mutex<State>,
-    stream: Arc<Stream>,
 }
 
 impl Drop for Gate {
     fn drop(&mut self) {
-        self.route.paces.remove(&self.stream);
+        self.route.pacers.remove(self.route.target.broker);
     }
 }
 
 impl Gate {
     pub(crate) fn new(route: Arc<Route>, skips_before: u64) -> Arc<Gate> {
+        route.pacers.add(route.target.broker, route.peer.pacer.clone());
         Arc::new(Gate {
-            stream: route.paces.add(route.peer.window(Class::Live).clone()),
             route,
             skips_before,
             state: Mutex::default(),
@@ -192,10 +192,8 @@ impl Gate {
             let bytes = route.peer.window(class).append_bytes();
             let bytes = read.peek(bytes).map_or(bytes, |(cached, _)| cached);
             let replica = (route.group, route.target.broker);
-            self.stream.pace().next_index = None;
             tokens = Some(Box::pin(route.flow.throttles.admit(replica, bytes)).await);
         }
-        self.stream.pace().next_index = (class == Class::Live).then_some(read.from);
         let mut bytes_max = tokens.as_ref().map_or(APPEND_BYTES_MAX, |it| it.bytes);
         let credit = match route.peer.window(class).try_acquire(None) {
             Some(credit) => credit,
@@ -239,8 +237,9 @@ impl Gate {
         }
     }
 
-    /// Charges the `bytes` that were read, and keeps their credit for [`Gate::take_credit`].
-    pub(crate) async fn charge(&self, mut admitted: Admitted, bytes: usize) {
+    /// Charges the `bytes` that were read, and keeps their credit for [`Gate::take_credit`]. The
+    /// first entry was committed `lag` ago.
+    pub(crate) async fn charge(&self, mut admitted: Admitted, bytes: usize, lag: Duration) {
         admitted.credit.resize(bytes);
         if let Some(tokens) = admitted.tokens {
             tokens.settle(bytes);
@@ -250,17 +249,10 @@ impl Gate {
         }
         let mut state = self.lock();
         if admitted.class == Class::Live {
+            self.route.peer.pacer.sent(lag, bytes);
             state.allowance_bytes = state.allowance_bytes.saturating_sub(bytes);
         }
         state.credit = (bytes > 0).then_some(admitted.credit);
-    }
-
-    /// Lets producers continue at the pace of the entries that were read.
-    pub(crate) fn sent(&self, from: Position, entries: usize, bytes: usize) {
-        self.stream.pace().sent(from, entries, bytes);
-        if !from.lag.is_zero() {
-            self.route.paces.advanced.notify_waiters();
-        }
     }
 
     /// Takes the credit of the most recently read entries.

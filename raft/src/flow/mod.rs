@@ -256,8 +256,10 @@ impl Flow {
         let window_bytes = self.budget_bytes.load(Ordering::Relaxed) / windows;
         self.window_bytes.store(window_bytes, Ordering::Relaxed);
         self.proposals.configure(mode, 2 * window_bytes);
-        for peer in peers.values() {
+        for (broker, peer) in &peers {
             peer.configure(window_bytes, produce_rate);
+            let is_healthy = peer.is_alive() && !stalled.contains(broker);
+            peer.pacer.tick(step, peer.window(Class::Live), is_healthy);
         }
         if *self.stalled.borrow() != stalled {
             self.stalled.send_replace(stalled);

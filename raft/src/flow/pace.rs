@@ -1,170 +1,177 @@
-//! Slows a group's producers down to the rate of a follower that would otherwise fall behind.
+//! [`Pacer`]: slows producers down to the rate of a follower that would otherwise fall behind.
 //!
 //! A majority commits without its slowest follower. If that follower fell behind without a bound,
-//! the next restart of another broker would stop all commits until it had caught up. While a
-//! follower's disk or link is saturated, producers may therefore append only [`SHARE`] of the bytes
-//! that it is sent.
+//! the next restart of another broker would stop all commits until it had caught up. While the live
+//! traffic to a broker is saturated and late, the producers of its partitions may therefore propose
+//! only the bytes that it is sent.
 //!
-//! A follower that is down, hung, throttled or much slower than the producers sets no pace. It
-//! leaves the ISR instead.
+//! A broker that is down, stalled or much slower than the producers sets no pace. Its replicas leave
+//! the ISR instead.
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use drave_storage::Unpoisoned;
 use tokio::sync::Notify;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
-use super::window::Window;
-use crate::limits::{APPEND_BYTES_MAX, CAUGHT_UP_LAG};
+use super::window::{Credit, Shape, Window};
+use crate::limits::CAUGHT_UP_LAG;
 use crate::planted_bugs;
 
-const SHARE: f64 = 0.75;
-/// Pacing begins at this lag. The lag still grows by the ratio of the two rates, so a follower with
-/// less than about a third of the producers' rate exceeds [`CAUGHT_UP_LAG`].
-const LAG_MIN: Duration = Duration::from_millis(250);
-/// Such a follower stays in the ISR for about this long, and sets the pace meanwhile.
-const LISTED_FOR: Duration = Duration::from_millis(2_500);
-/// It is then compared with the unpaced producers for this long.
-const MEASURED_FOR: Duration = Duration::from_secs(2);
-/// It sets the pace again for this long, unless the producers are over [`SLOWDOWN_MAX`] times faster.
-const PACED_FOR: Duration = Duration::from_secs(30);
+/// An append is late if its first entry was committed this long ago.
+const LATE_AFTER: Duration = Duration::from_millis(250);
+/// The producers get this share of a late append's bytes. The rest shortens the backlog.
+const LATE_SHARE: f64 = 0.75;
+/// The producers' rate is averaged over about this time, which precedes the first late append.
+const RATE_PERIOD: Duration = Duration::from_millis(200);
+/// The follower's rate is measured over this time.
+const PERIOD: Duration = Duration::from_secs(2);
+/// A follower sets no pace for producers that would be this many times faster.
 const SLOWDOWN_MAX: f64 = 3.0;
-/// Producers are charged for at most this many bytes that they have appended ahead of their pace.
-const DEBT_BYTES_MAX: u64 = 8 * APPEND_BYTES_MAX as u64;
-/// Half of the time within which a partition must commit.
-const WAIT_MAX: Duration = Duration::from_secs(5);
-const POLL: Duration = Duration::from_millis(100);
+/// A follower that has not caught up after so many periods is compared with its producers again.
+const PACED_PERIODS_MAX: u32 = 15;
 
-/// A log, as seen from one of its entries.
-#[derive(Clone, Copy)]
-pub(crate) struct Position {
-    /// How long ago the entry was committed; zero if it is not committed.
-    pub(crate) lag: Duration,
-    /// Bytes that were appended to the log since it was opened.
-    pub(crate) appended_bytes: u64,
+/// A [`PERIOD`] in which appends are late.
+struct Period {
+    since: Instant,
+    proposed_bytes: usize,
+    sent_bytes: usize,
+    /// The bytes per second of the producers before they were paced; `None` unless they are.
+    demand: Option<f64>,
+    /// The number of earlier periods with this demand.
+    number: u32,
 }
 
-#[derive(Default)]
-enum Phase {
-    #[default]
-    New,
-    Measured {
-        since: Instant,
-        appended_bytes: u64,
-        sent_bytes: usize,
-    },
-    PacedUntil(Instant),
-}
-
-/// The pace of one replication stream.
-#[derive(Default)]
-pub(super) struct Pace {
-    /// The first unsent entry, unless a throttle or a lower class holds the stream back.
-    pub(super) next_index: Option<u64>,
-    /// Producers wait while [`Position::appended_bytes`] is higher.
-    limit_bytes: u64,
-    phase: Phase,
-}
-
-impl Pace {
-    fn applies(&self, lag: Duration) -> bool {
-        let is_paced = || matches!(self.phase, Phase::PacedUntil(until) if Instant::now() < until);
-        lag >= LAG_MIN && (lag <= CAUGHT_UP_LAG || is_paced())
+impl Period {
+    fn new(demand: Option<f64>, number: u32) -> Period {
+        Period { since: Instant::now(), proposed_bytes: 0, sent_bytes: 0, demand, number }
     }
 
-    /// Records an append that begins at `from`.
-    pub(super) fn sent(&mut self, from: Position, entries: usize, bytes: usize) {
-        let (appended, now) = (from.appended_bytes, Instant::now());
-        self.next_index = self.next_index.map(|index| index + entries as u64);
-        let is_paced = self.next_index.is_some() && self.applies(from.lag);
-        let debt_max = if is_paced { DEBT_BYTES_MAX } else { 0 };
-        self.limit_bytes = (self.limit_bytes).clamp(appended.saturating_sub(debt_max), appended)
-            + (bytes as f64 * SHARE) as u64;
-        let measure = || Phase::Measured {
-            since: now,
-            appended_bytes: appended,
-            sent_bytes: 0,
-        };
-        self.phase = match &mut self.phase {
-            _ if from.lag <= CAUGHT_UP_LAG => Phase::PacedUntil(now + LISTED_FOR),
-            Phase::PacedUntil(until) if now < *until => return,
-            Phase::New | Phase::PacedUntil(_) => measure(),
-            Phase::Measured {
-                since,
-                appended_bytes,
-                sent_bytes,
-            } => {
-                *sent_bytes += bytes;
-                let ratio = (appended - *appended_bytes) as f64 / *sent_bytes as f64;
-                if since.elapsed() < MEASURED_FOR {
-                    return;
-                } else if (SHARE..SLOWDOWN_MAX).contains(&ratio) {
-                    Phase::PacedUntil(now + PACED_FOR)
-                } else {
-                    measure()
-                }
+    fn next(&self, lag: Duration) -> Period {
+        let rate = |bytes| bytes as f64 / self.since.elapsed().as_secs_f64();
+        let demand = self.demand.unwrap_or(rate(self.proposed_bytes));
+        let is_stale = self.number >= PACED_PERIODS_MAX && lag > CAUGHT_UP_LAG;
+        if is_stale || demand > SLOWDOWN_MAX * rate(self.sent_bytes) {
+            return Period::new(None, 0);
+        }
+        Period::new(Some(demand), self.number + 1)
+    }
+}
+
+#[derive(Default)]
+struct State {
+    /// The moving average of the proposed bytes per second.
+    rate: f64,
+    /// The time and the lag of the last late append.
+    late: Option<(Instant, Duration)>,
+    period: Option<Period>,
+    /// Paced producers wait while this is positive.
+    debt_bytes: f64,
+}
+
+/// The pace of one broker, for the groups that this node leads.
+pub(crate) struct Pacer {
+    is_pacing: AtomicBool,
+    /// The bytes that were proposed since the last tick.
+    proposed_bytes: AtomicUsize,
+    /// Admits one waiting group at a time, and small proposals first.
+    turns: Arc<Window>,
+    repaid: Notify,
+    state: Mutex<State>,
+}
+
+impl Default for Pacer {
+    fn default() -> Pacer {
+        Pacer {
+            is_pacing: false.into(),
+            proposed_bytes: 0.into(),
+            turns: Window::new(Shape { bytes_min: 0, bytes_initial: 0, credits_min: 1, appends: 1 }),
+            repaid: Notify::new(),
+            state: Mutex::default(),
+        }
+    }
+}
+
+impl Pacer {
+    /// Records an append of live traffic, whose first entry was committed `lag` ago.
+    pub(super) fn sent(&self, lag: Duration, bytes: usize) {
+        let (mut state, is_late) = (self.state.lock().unpoisoned(), lag >= LATE_AFTER);
+        if is_late {
+            state.late = Some((Instant::now(), lag));
+        }
+        if let Some(period) = &mut state.period {
+            period.sent_bytes += bytes;
+            state.debt_bytes -= bytes as f64 * if is_late { LATE_SHARE } else { 1.0 };
+            self.repaid.notify_one();
+        }
+    }
+
+    /// Decides whether producers are paced. `step` is the time since the last call.
+    pub(super) fn tick(&self, step: Duration, live: &Window, is_healthy: bool) {
+        let (mut state, bytes) = (self.state.lock().unpoisoned(), self.proposed_bytes.swap(0, Relaxed));
+        state.rate += (bytes as f64 - state.rate * step.as_secs_f64()) / RATE_PERIOD.max(step).as_secs_f64();
+        state.late.take_if(|(at, _)| at.elapsed() > PERIOD);
+        state.period = state.late.map(|(_, lag)| {
+            let mut period = state.period.take().unwrap_or(Period::new(Some(state.rate), 0));
+            period.proposed_bytes += bytes;
+            if period.since.elapsed() < PERIOD { period } else { period.next(lag) }
+        });
+        let patience = if live.has_waiters() { CAUGHT_UP_LAG } else { step };
+        let is_pacing = is_healthy
+            && state.period.as_ref().is_some_and(|it| it.demand.is_some())
+            && live.advanced_at().is_some_and(|at| at.elapsed() < patience)
+            && !planted_bugs::OUTRUN_FOLLOWERS.is_planted();
+        if self.is_pacing.swap(is_pacing, Relaxed) != is_pacing {
+            state.debt_bytes = 0.0;
+            self.repaid.notify_one();
+        }
+    }
+
+    async fn wait(&self, bytes: usize) -> Credit {
+        let turn = self.turns.acquire(Some(bytes)).await;
+        while self.is_pacing.load(Relaxed) && self.state.lock().unpoisoned().debt_bytes > 0.0 {
+            self.repaid.notified().await;
+        }
+        turn
+    }
+}
+
+/// The pacers of the followers to which a group replicates, in the order of their broker ids.
+#[derive(Default)]
+pub(crate) struct Pacers(Mutex<Vec<(u32, Arc<Pacer>)>>);
+
+impl Pacers {
+    pub(super) fn add(&self, broker: u32, pacer: Arc<Pacer>) {
+        let mut all = self.0.lock().unpoisoned();
+        all.push((broker, pacer));
+        all.sort_by_key(|it| it.0);
+    }
+
+    pub(super) fn remove(&self, broker: u32) {
+        self.0.lock().unpoisoned().extract_if(.., |it| it.0 == broker).next();
+    }
+
+    /// Waits until about `bytes` may be proposed. Other groups wait while the result exists.
+    pub(crate) async fn wait(&self, bytes: usize) -> Vec<Credit> {
+        let is_pacing = |it: &&(u32, Arc<Pacer>)| it.1.is_pacing.load(Relaxed);
+        let mut pacing = Vec::from_iter(self.0.lock().unpoisoned().iter().filter(is_pacing).cloned());
+        // Every group takes each turn once and in the same order, which prevents a deadlock.
+        pacing.dedup_by_key(|it| it.0);
+        let mut turns = Vec::new();
+        for (_, pacer) in pacing {
+            turns.push(Box::pin(pacer.wait(bytes)).await);
+        }
+        turns
+    }
+
+    pub(crate) fn count_proposal(&self, bytes: usize) {
+        for (_, pacer) in &*self.0.lock().unpoisoned() {
+            pacer.proposed_bytes.fetch_add(bytes, Relaxed);
+            if pacer.is_pacing.load(Relaxed) {
+                pacer.state.lock().unpoisoned().debt_bytes += bytes as f64;
             }
-        };
-    }
-}
-
-/// A replication stream, with the window of its live traffic.
-pub(super) struct Stream {
-    window: Arc<Window>,
-    pace: Mutex<Pace>,
-}
-
-impl Stream {
-    pub(super) fn pace(&self) -> MutexGuard<'_, Pace> {
-        self.pace.lock().unpoisoned()
-    }
-
-    fn holds_producers(&self, position_of: impl Fn(u64) -> Position) -> bool {
-        let pace = self.pace();
-        pace.next_index.map(position_of).is_some_and(|next| {
-            // The follower is saturated, and has stored something since it fell behind.
-            let is_recent = |at: Instant| at.elapsed() + POLL < next.lag.min(CAUGHT_UP_LAG);
-            pace.applies(next.lag)
-                && next.appended_bytes > pace.limit_bytes
-                && self.window.advanced_at().is_some_and(is_recent)
-        })
-    }
-}
-
-/// The replication streams of one group.
-#[derive(Default)]
-pub(crate) struct Paces {
-    streams: Mutex<Vec<Arc<Stream>>>,
-    /// Notified when a stream has sent committed entries.
-    pub(super) advanced: Notify,
-}
-
-impl Paces {
-    pub(super) fn add(&self, window: Arc<Window>) -> Arc<Stream> {
-        let pace = Mutex::default();
-        let stream = Arc::new(Stream { window, pace });
-        self.streams.lock().unpoisoned().push(stream.clone());
-        stream
-    }
-
-    pub(super) fn remove(&self, stream: &Arc<Stream>) {
-        (self.streams.lock().unpoisoned()).retain(|it| !Arc::ptr_eq(it, stream));
-    }
-
-    /// Waits until producers may append.
-    pub(crate) async fn wait(&self, position_of: impl Fn(u64) -> Position) {
-        let is_held = || {
-            let streams = self.streams.lock().unpoisoned();
-            streams.iter().any(|it| it.holds_producers(&position_of))
-        };
-        if is_held() && !planted_bugs::OUTRUN_FOLLOWERS.is_planted() {
-            let released = async {
-                while let (advanced, true) = (self.advanced.notified(), is_held()) {
-                    drop(timeout(POLL, advanced).await);
-                }
-            };
-            drop(Box::pin(timeout(WAIT_MAX, released)).await);
         }
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use drave_storage::Unpoisoned;
 
+use super::pace::Pacer;
 use super::report::Report;
 use super::stall::GAP_MAX;
 use super::window::{Mode, Shape, Window};
@@ -109,6 +110,7 @@ impl State {
 /// The flow of appends to one broker.
 pub(crate) struct PeerFlow {
     windows: [Arc<Window>; Class::ALL.len()],
+    pub(super) pacer: Arc<Pacer>,
     state: Mutex<State>,
 }
 
@@ -116,6 +118,7 @@ impl Default for PeerFlow {
     fn default() -> PeerFlow {
         PeerFlow {
             windows: Class::ALL.map(|class| Window::new(class.shape())),
+            pacer: Arc::default(),
             state: Mutex::default(),
         }
     }

@@ -324,7 +324,7 @@ async fn a_learner_that_becomes_a_voter_stops_waiting_for_the_throttle() {
         directory: 1,
     });
     let route = Arc::new(Route {
-        paces: Arc::default(),
+        pacers: Arc::default(),
         flow: flow.clone(),
         peer: flow.peer(2),
         group: REPLICA.0,

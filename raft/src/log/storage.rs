@@ -7,6 +7,7 @@ mod reader;
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use drave_storage::{Entry, GroupId, GroupState, SharedLog, StorageError, Unpoisoned, Write};
 use openraft::OptionalSend;
@@ -18,7 +19,6 @@ use tracing::error;
 use crate::blocking;
 use crate::config::Types;
 use crate::flow::Flow;
-use crate::flow::pace::Position;
 use crate::log::activity::{Activity, ActivityReporter};
 use crate::log::commit_index::{self, CommitIndexWriter, PendingCommitIndex};
 use crate::log::entry::{EntryId, LogEntry, TAG_MEMBERSHIP, entry_id};
@@ -132,14 +132,11 @@ impl LogStorage {
         (head.committed_end, head.term_history.clone())
     }
 
-    /// The position of a follower whose first missing entry is at `index`.
-    pub(crate) fn position(&self, index: u64) -> Position {
+    /// How long ago the entry at `index` was committed; zero if it is not committed.
+    pub(crate) fn lag(&self, index: u64) -> Duration {
         let head = self.head();
         let age = (index < head.committed_end).then(|| head.commit_times.age(index));
-        Position {
-            lag: age.unwrap_or_default(),
-            appended_bytes: head.appended_bytes,
-        }
+        age.unwrap_or_default()
     }
 
     /// Frees the memory that only an active log needs.

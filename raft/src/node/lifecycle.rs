@@ -185,7 +185,7 @@ async fn open(
         streams: Streams::default(),
         replay: Replay::default(),
         voters: Arc::default(),
-        paces: Arc::default(),
+        pacers: Arc::default(),
         votes: Votes::default(),
         lifecycle: lifecycle.clone(),
         resyncs: inner.resyncs.clone(),

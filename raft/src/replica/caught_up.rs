@@ -17,7 +17,7 @@ impl ReplicaInner {
     /// Whether a log that ends before the index `end` lacks only recently committed entries.
     /// Uncommitted entries do not count, because their number grows with the load.
     pub(super) fn is_recent_end(&self, end: u64) -> bool {
-        let lag = self.network.log.position(end).lag;
+        let lag = self.network.log.lag(end);
         let lag_max = || {
             self.transport
                 .extended(CAUGHT_UP_LAG + self.commit_latency())

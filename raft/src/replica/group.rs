@@ -93,7 +93,7 @@ impl<M: StateMachine> Group<M> {
         };
         let admitted = async {
             let network = &inner.network;
-            network.paces.wait(|it| network.log.position(it)).await;
+            let _turns = network.pacers.wait(bytes).await;
             network.flow.admit_proposal(bytes).await
         };
         tokio::select! {
@@ -153,6 +153,7 @@ impl<M: StateMachine> Group<M> {
         }
         if credit.is_some() {
             inner.network.flow.count_proposal(payload.len());
+            inner.network.pacers.count_proposal(payload.len());
         }
         // Registered before the quorum is checked, so that no loss in between is missed.
         let lost_quorum = Box::pin(inner.leadership.lost_quorum());

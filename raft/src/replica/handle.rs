@@ -65,6 +65,7 @@ impl Replica {
 
     /// Returns the current status without waiting.
     pub fn status(&self) -> GroupStatus {
+        let mut members_index = None;
         let mut status = self.inner.raft.instance.metrics(|metrics| {
             let membership = metrics.membership_config.membership();
             let matched = metrics.replication.iter().flatten();
@@ -74,6 +75,7 @@ impl Replica {
             };
             let applied = self.inner.progress.applied();
             let members_at = metrics.membership_config.log_id().as_ref();
+            members_index = members_at.map(|id| id.index());
             GroupStatus {
                 leadership: self.inner.leadership.published(),
                 ready: self.inner.leadership.ready_term().is_some(),
@@ -81,7 +83,7 @@ impl Replica {
                 applied,
                 voters: membership.voter_ids().collect(),
                 next_voters,
-                members_committed: members_at.map(|id| id.index()) <= applied,
+                members_committed: members_index <= applied,
                 learners: membership.non_write_voter_ids().collect(),
                 matched: matched
                     .map(|(replica, id)| (*replica, id.as_ref().map(|id| id.index())))
@@ -90,6 +92,8 @@ impl Replica {
             }
         });
         for &(replica, last) in &status.matched {
+            // A learner's rate is unproven until it has copied the entries from before it was added.
+            let last = last.filter(|_| last >= members_index || status.voters.contains(&replica));
             if replica == self.replica() || last.is_some_and(|it| self.inner.is_recent_end(it + 1))
             {
                 status.caught_up.push(replica);

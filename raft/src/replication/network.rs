@@ -27,7 +27,7 @@ use crate::codec;
 use crate::config::Types;
 use crate::flow::Flow;
 use crate::flow::gate::{Route, Voters};
-use crate::flow::pace::Paces;
+use crate::flow::pace::Pacers;
 use crate::limits::{
     FRAME_BYTES_MAX, SNAPSHOT_INSTALL_BYTES_PER_SECOND_MIN, SNAPSHOT_PIECE_BYTES,
     SNAPSHOT_PIECES_IN_FLIGHT_MAX,
@@ -66,7 +66,7 @@ pub(crate) struct Network {
     pub(crate) streams: Streams,
     pub(crate) replay: Replay,
     pub(crate) voters: Arc<Voters>,
-    pub(crate) paces: Arc<Paces>,
+    pub(crate) pacers: Arc<Pacers>,
     pub(crate) votes: Votes,
     pub(crate) lifecycle: Lifecycle,
     pub(crate) resyncs: Arc<Resyncs>,
@@ -83,7 +83,7 @@ impl Network {
                 group: self.group,
                 target,
                 voters: self.voters.clone(),
-                paces: self.paces.clone(),
+                pacers: self.pacers.clone(),
                 has_records: self.has_records,
             }),
             purpose,

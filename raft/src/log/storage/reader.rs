@@ -72,12 +72,7 @@ impl LogStorage {
             let admitted = gate.admit(read).await;
             let read = self.try_read(from, to, admitted.bytes_max).await?;
             let bytes = read.iter().flatten().map(LogEntry::weight).sum();
-            gate.charge(admitted, bytes).await;
-            gate.sent(
-                self.position(from),
-                read.as_ref().map_or(0, Vec::len),
-                bytes,
-            );
+            gate.charge(admitted, bytes, self.lag(from)).await;
             match read {
                 Ok(entries) => return Ok(entries),
                 Err(error) => Box::pin(self.recover(error)).await?,
