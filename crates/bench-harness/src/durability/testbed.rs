@@ -148,16 +148,11 @@ impl<'a> Testbed<'a> {
         self.driver.inject(verb, ids, &mut self.notes).await
     }
 
-    /// A broker that has stopped responding, although the driver's fault was not meant for it.
-    fn bystander(&self) -> Option<u32> {
-        let mut victims = self.observer.victims().into_iter();
-        victims.find(|id| self.observer.was_lost(*id) && !self.targets.contains(id))
-    }
-
     /// A platform restarts a broker that has crashed, which would hide the crash.
     pub(super) fn ensure_no_bystander(&self) -> anyhow::Result<()> {
-        match self.deployment().and(self.bystander()) {
-            Some(id) => bail!("broker {id} stopped responding without a fault of its own"),
+        let failure = self.observer.other_failure(&self.targets);
+        match self.deployment().and(failure) {
+            Some(failure) => bail!("{failure} without a fault of its own"),
             None => Ok(()),
         }
     }
@@ -167,7 +162,7 @@ impl<'a> Testbed<'a> {
         let observer = &self.observer;
         for &id in ids {
             let is_hit = || match verb {
-                Verb::Isolate => observer.victims().contains(&id),
+                Verb::Isolate => observer.is_isolated(id),
                 _ => observer.was_lost(id),
             };
             // The driver may have hit another broker.
@@ -231,6 +226,7 @@ impl<'a> Testbed<'a> {
     pub(super) async fn end_fault(&mut self) -> anyhow::Result<()> {
         self.wait_in_sync().await?;
         self.close_fault();
+        (self.targets.drain(..)).for_each(|id| self.observer.forget(id));
         self.progress.fault("");
         Ok(())
     }
@@ -253,6 +249,10 @@ impl<'a> Testbed<'a> {
     }
 
     async fn leader_of(&self, choose: fn(&[i32]) -> Option<&i32>) -> anyhow::Result<u32> {
+        // Leaderships move while the next fault waits for a healthy cluster.
+        if let Some(deployment) = self.deployment().filter(|_| !self.is_in_fault) {
+            deployment.wait_healthy(SYNC_TIMEOUT, self.progress).await?;
+        }
         let deadline = Instant::now() + LEADER_TIMEOUT;
         loop {
             if let Ok(leaders) = self.cluster.leaders(self.topic, false).await

@@ -12,7 +12,7 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::MetadataResponsePartition;
 use kafka_protocol::messages::{BrokerId, MetadataResponse};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::history::Fault;
 use crate::poison::Unpoisoned;
@@ -20,6 +20,8 @@ use crate::poison::Unpoisoned;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A busy broker responds within this time. It is shorter than the pause of `pause-leader`.
 const SILENCE: Duration = Duration::from_secs(6);
+/// A busy broker is missing from its peers' metadata for a shorter time.
+const CUT_OFF_AFTER: Duration = Duration::from_secs(3);
 
 /// Polls the brokers until it is dropped.
 pub(super) struct Observer {
@@ -38,6 +40,10 @@ struct State {
     replaced: BTreeMap<u32, BTreeSet<u32>>,
     /// Brokers with the partitions that they led before they were lost or replaced.
     led: BTreeSet<(u32, u32)>,
+    /// Since when the first broker has omitted the second, although both respond.
+    omitted: BTreeMap<[u32; 2], Instant>,
+    /// The pairs of brokers for which that has lasted.
+    cut_off: BTreeSet<[u32; 2]>,
 }
 
 impl Observer {
@@ -81,6 +87,20 @@ impl Observer {
         }
     }
 
+    /// Forgets the effects on a broker that has recovered, so that its next failure is noticed.
+    pub(super) fn forget(&self, id: u32) {
+        self.state.lock().unpoisoned().forget(id);
+    }
+
+    /// Describes a failure of other brokers than the `targets`.
+    pub(super) fn other_failure(&self, targets: &[u32]) -> Option<String> {
+        self.state.lock().unpoisoned().other_failure(targets)
+    }
+
+    pub(super) fn is_isolated(&self, id: u32) -> bool {
+        self.state.lock().unpoisoned().is_isolated(id)
+    }
+
     pub(super) fn was_lost(&self, id: u32) -> bool {
         self.state.lock().unpoisoned().lost.contains(&id)
     }
@@ -110,6 +130,12 @@ impl Observer {
 }
 
 impl State {
+    fn forget(&mut self, id: u32) {
+        self.lost.remove(&id);
+        self.omitted.retain(|pair, _| !pair.contains(&id));
+        self.cut_off.retain(|pair| !pair.contains(&id));
+    }
+
     fn failed(&mut self, id: u32) {
         self.lost.extend(self.views.remove(&id).map(|_| id));
     }
@@ -118,6 +144,14 @@ impl State {
         if let Some(before) = self.views.get(&id) {
             for (victim, _) in roles(before).difference(&roles(&view)) {
                 self.replaced.entry(*victim).or_default().insert(id);
+            }
+        }
+        for &other in self.views.keys() {
+            if view.brokers.iter().any(|it| *it.node_id == other as i32) {
+                self.omitted.remove(&[id, other]);
+            } else {
+                let since = self.omitted.entry([id, other]).or_insert_with(Instant::now);
+                (self.cut_off).extend((since.elapsed() >= CUT_OFF_AFTER).then_some([id, other]));
             }
         }
         for partition in partitions(&view) {
@@ -129,6 +163,22 @@ impl State {
             }
         }
         self.views.insert(id, view);
+    }
+
+    fn other_failure(&self, targets: &[u32]) -> Option<String> {
+        let is_other = |id: &u32| !targets.contains(id);
+        if let Some(id) = self.lost.iter().find(|id| is_other(id)) {
+            return Some(format!("broker {id} stopped responding"));
+        }
+        let [id, other] = self.cut_off.iter().find(|it| it.iter().all(is_other))?;
+        Some(format!("broker {id} lost contact with broker {other}"))
+    }
+
+    /// A leader that loses only some of its links leaves an ISR, but can keep its leaderships.
+    fn is_isolated(&self, id: u32) -> bool {
+        let leads = |view| partitions(view).any(|it| *it.leader_id == id as i32);
+        let deposed = self.views.values().filter(|view| !leads(view)).count();
+        self.victims().contains(&id) && (self.lost.contains(&id) || 2 * deposed > self.views.len())
     }
 
     /// The lost brokers, or else those that a majority reports as replaced. An isolated broker

@@ -1,6 +1,6 @@
 //! Which changes of the brokers' metadata count as effects of a fault.
 
-use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
+use kafka_protocol::messages::metadata_response::{MetadataResponseBroker, MetadataResponseTopic};
 
 use super::*;
 
@@ -38,4 +38,50 @@ fn the_peers_of_an_isolated_broker_are_no_victims() {
     assert_eq!(state.victims(), BTreeSet::new());
     report(&mut state, &[1, 2], 1, &[1, 2]);
     assert_eq!(state.victims(), [0].into());
+}
+
+#[test]
+fn a_leader_is_isolated_only_once_a_majority_has_replaced_it() {
+    let mut state = State::default();
+    report(&mut state, &[0, 1, 2], 0, &[0, 1, 2]);
+    report(&mut state, &[0, 1], 0, &[1, 2]);
+    assert!(state.victims().contains(&0) && !state.is_isolated(0));
+    report(&mut state, &[1, 2], 1, &[1, 2]);
+    assert!(state.is_isolated(0));
+}
+
+#[test]
+fn a_lasting_cut_between_other_brokers_than_the_target_is_a_failure() {
+    let mut state = State::default();
+    let mut poll = |seconds, listed: [&[i32]; 3]| {
+        for _ in 0..=seconds {
+            for (id, listed) in (0..).zip(listed) {
+                let broker = |id| MetadataResponseBroker::default().with_node_id(BrokerId(id));
+                let brokers = listed.iter().copied().map(broker).collect();
+                state.responded(id, MetadataResponse::default().with_brokers(brokers));
+            }
+            (state.omitted.values_mut()).for_each(|since| *since -= Duration::from_secs(1));
+        }
+        state.other_failure(&[0]).is_some()
+    };
+    for (seconds, listed, has_failed) in [
+        (9, [&[0][..], &[1, 2], &[1, 2]], false),
+        (1, [&[0], &[1], &[2]], false),
+        (0, [&[0], &[1, 2], &[1, 2]], false),
+        (3, [&[0], &[1], &[2]], true),
+    ] {
+        assert_eq!(poll(seconds, listed), has_failed);
+    }
+}
+
+#[test]
+fn a_recovered_target_can_fail_again() {
+    let mut state = State::default();
+    report(&mut state, &[0, 1, 2], 0, &[0, 1, 2]);
+    state.failed(0);
+    report(&mut state, &[0], 1, &[0, 1, 2]);
+    state.forget(0);
+    assert_eq!(state.other_failure(&[]), None);
+    state.failed(0);
+    assert!(state.other_failure(&[]).is_some());
 }
