@@ -16,7 +16,7 @@ use super::pace::Pacers;
 use super::peer::{Class, PeerFlow};
 use super::throttle::Tokens;
 use super::window::Credit;
-use crate::limits::{APPEND_BYTES_MAX, LIVE_ALLOWANCE_BYTES_MAX};
+use crate::limits::{APPEND_BYTES_MAX, CAUGHT_UP_LAG, LIVE_ALLOWANCE_BYTES_MAX};
 use crate::machine::state_machine::COMMAND_TAG_MIN;
 use crate::types::ReplicaId;
 
@@ -119,6 +119,8 @@ struct State {
     /// The credit of the entries that were read and not sent yet.
     credit: Option<Credit>,
     has_skipped: bool,
+    /// Whether the follower's broker paces the group's producers.
+    paces: bool,
 }
 
 pub(crate) struct Gate {
@@ -130,18 +132,28 @@ pub(crate) struct Gate {
 
 impl Drop for Gate {
     fn drop(&mut self) {
-        self.route.pacers.remove(self.route.target.broker);
+        self.set_paces(&mut self.lock(), false);
     }
 }
 
 impl Gate {
     pub(crate) fn new(route: Arc<Route>, skips_before: u64) -> Arc<Gate> {
-        route.pacers.add(route.target.broker, route.peer.pacer.clone());
-        Arc::new(Gate {
+        let gate = Arc::new(Gate {
             route,
             skips_before,
             state: Mutex::default(),
-        })
+        });
+        gate.set_paces(&mut gate.lock(), !gate.route.is_learner());
+        gate
+    }
+
+    fn set_paces(&self, state: &mut State, paces: bool) {
+        let (route, broker) = (&self.route, self.route.target.broker);
+        match (std::mem::replace(&mut state.paces, paces), paces) {
+            (false, true) => route.pacers.add(broker, route.peer.pacer.clone()),
+            (true, false) => route.pacers.remove(broker),
+            _ => {}
+        }
     }
 
     /// Runs `poll` with this gate as the current gate.
@@ -241,15 +253,23 @@ impl Gate {
     /// first entry was committed `lag` ago.
     pub(crate) async fn charge(&self, mut admitted: Admitted, bytes: usize, lag: Duration) {
         admitted.credit.resize(bytes);
+        // A throttled learner cannot repay the bytes of its producers.
+        let paces = admitted.tokens.as_ref().is_none_or(|it| !it.is_throttled);
         if let Some(tokens) = admitted.tokens {
             tokens.settle(bytes);
         }
         if admitted.class.is_paced() {
             Box::pin(admitted.credit.pace()).await;
         }
+        if lag > CAUGHT_UP_LAG && admitted.class != Class::Control && !self.route.is_learner() {
+            self.route.peer.set_catching_up();
+        }
         let mut state = self.lock();
+        self.set_paces(&mut state, paces);
         if admitted.class == Class::Live {
-            self.route.peer.pacer.sent(lag, bytes);
+            if paces {
+                self.route.peer.pacer.sent(lag, bytes);
+            }
             state.allowance_bytes = state.allowance_bytes.saturating_sub(bytes);
         }
         state.credit = (bytes > 0).then_some(admitted.credit);

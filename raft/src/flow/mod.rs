@@ -259,7 +259,8 @@ impl Flow {
         for (broker, peer) in &peers {
             peer.configure(window_bytes, produce_rate);
             let is_healthy = peer.is_alive() && !stalled.contains(broker);
-            peer.pacer.tick(step, peer.window(Class::Live), is_healthy);
+            let disks = [own, peer.report().unwrap_or_default().disk];
+            (peer.pacer).tick(step, peer.window(Class::Live), disks, is_healthy);
         }
         if *self.stalled.borrow() != stalled {
             self.stalled.send_replace(stalled);

@@ -16,8 +16,9 @@ use drave_storage::Unpoisoned;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::disk::DiskTimes;
 use super::window::{Credit, Shape, Window};
-use crate::limits::CAUGHT_UP_LAG;
+use crate::limits::{APPEND_BYTES_MAX, CAUGHT_UP_LAG};
 use crate::planted_bugs;
 
 /// An append is late if its first entry was committed this long ago.
@@ -30,10 +31,12 @@ const RATE_PERIOD: Duration = Duration::from_millis(200);
 const PERIOD: Duration = Duration::from_secs(2);
 /// A follower sets no pace for producers that would be this many times faster.
 const SLOWDOWN_MAX: f64 = 3.0;
+/// A lower share of the follower's disk than one in this many indicates a slow link.
+const LEADERS_MAX: f64 = 4.0;
 /// A follower that has not caught up after so many periods is compared with its producers again.
 const PACED_PERIODS_MAX: u32 = 15;
 
-/// A [`PERIOD`] in which appends are late.
+/// A [`PERIOD`] in which appends are late, or would be without the pace.
 struct Period {
     since: Instant,
     proposed_bytes: usize,
@@ -46,14 +49,24 @@ struct Period {
 
 impl Period {
     fn new(demand: Option<f64>, number: u32) -> Period {
-        Period { since: Instant::now(), proposed_bytes: 0, sent_bytes: 0, demand, number }
+        Period {
+            since: Instant::now(),
+            proposed_bytes: 0,
+            sent_bytes: 0,
+            demand,
+            number,
+        }
     }
 
-    fn next(&self, lag: Duration) -> Period {
+    fn next(&self, lag: Duration, follower: &DiskTimes) -> Period {
         let rate = |bytes| bytes as f64 / self.since.elapsed().as_secs_f64();
         let demand = self.demand.unwrap_or(rate(self.proposed_bytes));
         let is_stale = self.number >= PACED_PERIODS_MAX && lag > CAUGHT_UP_LAG;
-        if is_stale || demand > SLOWDOWN_MAX * rate(self.sent_bytes) {
+        // This node gets only a share of a disk that several leaders saturate.
+        let disk_rate = follower.bytes_per_second * u64::from(follower.has_backlog());
+        let sent = rate(self.sent_bytes);
+        let capacity = (disk_rate as f64).min(LEADERS_MAX * sent).max(sent);
+        if is_stale || demand > SLOWDOWN_MAX * capacity {
             return Period::new(None, 0);
         }
         Period::new(Some(demand), self.number + 1)
@@ -87,7 +100,12 @@ impl Default for Pacer {
         Pacer {
             is_pacing: false.into(),
             proposed_bytes: 0.into(),
-            turns: Window::new(Shape { bytes_min: 0, bytes_initial: 0, credits_min: 1, appends: 1 }),
+            turns: Window::new(Shape {
+                bytes_min: 0,
+                bytes_initial: 0,
+                credits_min: 1,
+                appends: 1,
+            }),
             repaid: Notify::new(),
             state: Mutex::default(),
         }
@@ -103,38 +121,67 @@ impl Pacer {
         }
         if let Some(period) = &mut state.period {
             period.sent_bytes += bytes;
-            state.debt_bytes -= bytes as f64 * if is_late { LATE_SHARE } else { 1.0 };
+            let repaid = bytes as f64 * if is_late { LATE_SHARE } else { 1.0 };
+            // Producers below the pace must not save up for a burst.
+            state.debt_bytes = (state.debt_bytes - repaid).max(-(APPEND_BYTES_MAX as f64));
             self.repaid.notify_one();
         }
     }
 
-    /// Decides whether producers are paced. `step` is the time since the last call.
-    pub(super) fn tick(&self, step: Duration, live: &Window, is_healthy: bool) {
-        let (mut state, bytes) = (self.state.lock().unpoisoned(), self.proposed_bytes.swap(0, Relaxed));
-        state.rate += (bytes as f64 - state.rate * step.as_secs_f64()) / RATE_PERIOD.max(step).as_secs_f64();
-        state.late.take_if(|(at, _)| at.elapsed() > PERIOD);
+    /// Decides whether producers are paced. `step` is the time since the last call. `disks` are this
+    /// node's and the follower's.
+    pub(super) fn tick(
+        &self,
+        step: Duration,
+        live: &Window,
+        disks: [DiskTimes; 2],
+        is_healthy: bool,
+    ) {
+        let [own, follower] = disks;
+        let (mut state, bytes) = (
+            self.state.lock().unpoisoned(),
+            self.proposed_bytes.swap(0, Relaxed),
+        );
+        state.rate +=
+            (bytes as f64 - state.rate * step.as_secs_f64()) / RATE_PERIOD.max(step).as_secs_f64();
+        state
+            .late
+            .take_if(|(at, _)| at.elapsed() > PERIOD && !self.is_pacing.load(Relaxed));
         state.period = state.late.map(|(_, lag)| {
-            let mut period = state.period.take().unwrap_or(Period::new(Some(state.rate), 0));
+            // A burst can exceed what this node's disk sustains.
+            let demand = Some(state.rate.min(own.bytes_per_second as f64));
+            let mut period = state.period.take().unwrap_or(Period::new(demand, 0));
             period.proposed_bytes += bytes;
-            if period.since.elapsed() < PERIOD { period } else { period.next(lag) }
+            if period.since.elapsed() < PERIOD {
+                period
+            } else {
+                period.next(lag, &follower)
+            }
         });
-        let patience = if live.has_waiters() { CAUGHT_UP_LAG } else { step };
+        let patience = if live.has_waiters() {
+            CAUGHT_UP_LAG
+        } else {
+            step
+        };
         let is_pacing = is_healthy
             && state.period.as_ref().is_some_and(|it| it.demand.is_some())
             && live.advanced_at().is_some_and(|at| at.elapsed() < patience)
             && !planted_bugs::OUTRUN_FOLLOWERS.is_planted();
+        // Larger entries than the follower's appends would keep the other groups waiting for long.
+        self.turns.set_append_bytes_min(live.append_bytes());
         if self.is_pacing.swap(is_pacing, Relaxed) != is_pacing {
             state.debt_bytes = 0.0;
             self.repaid.notify_one();
         }
     }
 
-    async fn wait(&self, bytes: usize) -> Credit {
+    async fn wait(&self, bytes: usize) -> Option<Credit> {
         let turn = self.turns.acquire(Some(bytes)).await;
         while self.is_pacing.load(Relaxed) && self.state.lock().unpoisoned().debt_bytes > 0.0 {
             self.repaid.notified().await;
         }
-        turn
+        // Without a pace, the waiting groups must not queue for the disk one after the other.
+        self.is_pacing.load(Relaxed).then_some(turn)
     }
 }
 
@@ -150,18 +197,24 @@ impl Pacers {
     }
 
     pub(super) fn remove(&self, broker: u32) {
-        self.0.lock().unpoisoned().extract_if(.., |it| it.0 == broker).next();
+        self.0
+            .lock()
+            .unpoisoned()
+            .extract_if(.., |it| it.0 == broker)
+            .next();
     }
 
-    /// Waits until about `bytes` may be proposed. Other groups wait while the result exists.
+    /// Waits until about `bytes` may be proposed. Other groups wait while the result exists,
+    /// and its credits limit the size of the entry.
     pub(crate) async fn wait(&self, bytes: usize) -> Vec<Credit> {
         let is_pacing = |it: &&(u32, Arc<Pacer>)| it.1.is_pacing.load(Relaxed);
-        let mut pacing = Vec::from_iter(self.0.lock().unpoisoned().iter().filter(is_pacing).cloned());
+        let mut pacing =
+            Vec::from_iter(self.0.lock().unpoisoned().iter().filter(is_pacing).cloned());
         // Every group takes each turn once and in the same order, which prevents a deadlock.
         pacing.dedup_by_key(|it| it.0);
         let mut turns = Vec::new();
         for (_, pacer) in pacing {
-            turns.push(Box::pin(pacer.wait(bytes)).await);
+            turns.extend(Box::pin(pacer.wait(bytes)).await);
         }
         turns
     }

@@ -5,12 +5,13 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use drave_storage::Unpoisoned;
+use tokio::time::Instant;
 
 use super::pace::Pacer;
 use super::report::Report;
 use super::stall::GAP_MAX;
 use super::window::{Mode, Shape, Window};
-use crate::limits::APPEND_BYTES_MAX;
+use crate::limits::{APPEND_BYTES_MAX, CAUGHT_UP_LAG};
 
 /// The round-trip time is the lowest of this many samples.
 const ROUND_TRIP_SAMPLES: usize = 5;
@@ -99,6 +100,8 @@ struct State {
     round_trips: VecDeque<Duration>,
     /// This node's clock when a report last showed a slow sync.
     slow_sync_at: Option<Duration>,
+    /// When a voter on the peer was last sent entries that it needs to catch up.
+    catching_up_at: Option<Instant>,
 }
 
 impl State {
@@ -136,6 +139,15 @@ impl PeerFlow {
     /// Whether appends of any class wait for credit.
     pub(crate) fn has_waiters(&self) -> bool {
         self.windows.iter().any(|window| window.has_waiters())
+    }
+
+    pub(super) fn set_catching_up(&self) {
+        self.lock().catching_up_at = Some(Instant::now());
+    }
+
+    /// Whether any voter on the peer is receiving its backlog from this node.
+    pub(crate) fn is_catching_up(&self) -> bool {
+        (self.lock().catching_up_at).is_some_and(|at| at.elapsed() < CAUGHT_UP_LAG)
     }
 
     /// Records which process of the broker is alive, if any.

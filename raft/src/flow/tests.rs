@@ -348,6 +348,49 @@ async fn a_learner_that_becomes_a_voter_stops_waiting_for_the_throttle() {
     assert!(waiting.now_or_never().is_some());
 }
 
+#[tokio::test]
+async fn a_learner_paces_producers_unless_it_waits_for_its_throttle() {
+    for (rate, paces) in [(MIB as u64, false), (1 << 40, true)] {
+        let flow = node_with(&[]);
+        flow.throttles.set(throttle(Some(rate), None));
+        flow.throttles.admit(REPLICA, MIB).await.settle(MIB);
+        if paces {
+            tokio::time::sleep(ms(1)).await;
+        }
+        let route = Arc::new(Route {
+            pacers: Arc::default(),
+            flow: flow.clone(),
+            peer: flow.peer(2),
+            group: REPLICA.0,
+            target: ReplicaId {
+                broker: 2,
+                directory: 1,
+            },
+            voters: Arc::default(),
+            has_records: true,
+        });
+        let gate = Gate::new(route.clone(), 0);
+        let read = Read {
+            log: &MemoryDisk::new(Sync::Always).log(REPLICA.0).unwrap(),
+            from: 0,
+            to: 1,
+            is_committed: false,
+            appended_bytes: 0,
+        };
+        gate.charge(gate.admit(read).await, 100, ms(5_000)).await;
+        // The follower's window is saturated.
+        let live = window(TICK);
+        let (first, mut second) = (live.acquire(Some(MIB)).await, Box::pin(live.acquire(None)));
+        assert!((&mut second).now_or_never().is_none());
+        first.complete(TICK);
+        let disks = Default::default();
+        route.peer.pacer.tick(ms(60_000), &live, disks, true);
+        route.pacers.count_proposal(MIB);
+        route.peer.pacer.tick(ms(60_000), &live, disks, true);
+        assert_eq!(route.pacers.wait(1).now_or_never().is_none(), paces);
+    }
+}
+
 #[test]
 fn a_peer_without_reports_counts_as_faster_only_than_a_hung_disk() {
     for (at_ms, is_faster) in [(6_000, false), (9_000, true)] {

@@ -259,6 +259,10 @@ impl Credit {
         self.append_bytes
     }
 
+    pub(crate) fn limit_append_bytes(&mut self, bytes_max: usize) {
+        self.append_bytes = self.append_bytes.min(bytes_max);
+    }
+
     /// Replaces the estimated size with the actual size.
     pub(crate) fn resize(&mut self, bytes: usize) {
         if bytes == self.bytes {

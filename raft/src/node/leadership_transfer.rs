@@ -279,8 +279,10 @@ fn preferred_leader(node: &NodeInner, group: &ReplicaInner) -> Option<ReplicaId>
         // A new leader would first have to discover the unfinished membership change.
         return None;
     }
-    let report = node.flow.peer(preferred.broker).report();
-    let is_ready = !report.is_some_and(|it| it.is_stopping)
+    let peer = node.flow.peer(preferred.broker);
+    // The backlog of other groups would prolong the transfer, during which nothing is written.
+    let is_ready = !peer.report().is_some_and(|it| it.is_stopping)
+        && !peer.is_catching_up()
         && can_lead(node, group, preferred)
         && !is_avoided(node, group, preferred.broker);
     let actions = is_ready.then(|| group.step(Event::CaughtUp(preferred)));

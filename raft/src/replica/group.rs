@@ -93,8 +93,10 @@ impl<M: StateMachine> Group<M> {
         };
         let admitted = async {
             let network = &inner.network;
-            let _turns = network.pacers.wait(bytes).await;
-            network.flow.admit_proposal(bytes).await
+            let turns = network.pacers.wait(bytes).await;
+            let mut credit = network.flow.admit_proposal(bytes).await;
+            (turns.iter()).for_each(|turn| credit.limit_append_bytes(turn.append_bytes()));
+            credit
         };
         tokio::select! {
             biased;

@@ -16,7 +16,7 @@ mod staleness;
 mod timers;
 
 use self::connectivity::Direction::{Inbound, Outbound};
-use self::lab::Lab;
+use self::lab::{EVERY_ORDER, Lab, NODES};
 use self::recovery::Bottleneck;
 use self::staleness::Cause;
 use crate::links::LinkFault::{NoDials, NoLargePackets};
@@ -30,7 +30,7 @@ const FIVE_BROKERS: u64 = 100;
 
 /// Defines a test for each scenario. The number selects the scenario's range of seeds.
 macro_rules! scenarios {
-    ($($(#[$attribute:meta])* $number:literal $test:ident: $module:ident::$scenario:ident($($argument:expr),*);)*) => {
+    ($($number:literal $test:ident: $module:ident::$scenario:ident($($argument:expr),*);)*) => {
         fn run_scenario(number: u64, lab: &mut Lab) -> anyhow::Result<()> {
             match number {
                 $($number => $module::$scenario(lab, $($argument),*),)*
@@ -39,7 +39,6 @@ macro_rules! scenarios {
         }
 
         $(#[test]
-        $(#[$attribute])*
         fn $test() {
             assert_passes($number);
         })*
@@ -80,10 +79,11 @@ scenarios! {
     30 records_with_expired_timestamps_stay_until_the_next_retention_check: timers::backfill();
     31 many_partitions_fail_over_within_3_s_at_2_ms_rtt: distance::failover(300, 2, 3_000);
     32 many_partitions_fail_over_within_10_s_at_300_ms_rtt: distance::failover(1_000, 300, 10_000);
-    33 a_rolling_restart_with_uneven_disks_pauses_one_partition_for_2_s: planned::rolling_restart(1);
-    34 a_rolling_restart_with_uneven_disks_pauses_12_partitions_for_2_s: planned::rolling_restart(12);
+    33 a_rolling_restart_with_uneven_disks_pauses_one_partition_for_2_s: planned::rolling_restart(&[&NODES], 1);
+    34 a_rolling_restart_with_uneven_disks_pauses_12_partitions_for_2_s: planned::rolling_restart(&[&NODES], 12);
     35 a_full_isr_survives_a_crash_beside_a_much_slower_disk: planned::crash_with_full_isr();
     36 the_log_start_offset_moves_in_steps: timers::retention_steps();
+    37 a_rolling_restart_with_uneven_disks_pauses_spread_leaders_for_2_s: planned::rolling_restart(EVERY_ORDER, 2);
     100 a_leader_that_reaches_no_majority_is_replaced: connectivity::leader_without_quorum();
     101 a_connected_majority_commits_whatever_the_other_links_do: connectivity::arbitrary();
     102 a_client_hastens_an_election_through_any_broker: staleness::wanted_election();
@@ -92,9 +92,7 @@ scenarios! {
     105 bursts_reveal_a_throttled_disk: skew::least_loaded_and_throttled();
     106 the_most_loaded_of_equal_disks_stays_healthy: skew::most_loaded();
     107 equal_disks_stay_healthy_under_any_skew_or_burst: skew::arbitrary();
-    108 a_move_of_2_minutes_ends_without_a_pause: planned::long_move(2);
-    #[ignore = "takes minutes"]
-    109 a_move_of_1_hour_ends_without_a_pause: planned::long_move(60);
+    108 a_long_move_ends_without_a_pause: planned::long_move();
 }
 
 /// Runs a seed. Returns its summary and its violation.
@@ -145,7 +143,7 @@ fn the_scenarios_find_each_planted_bug() {
             "committed nothing",
         ),
         ("outrun-followers", "pauses_one_partition", "left the ISR"),
-        ("outrun-followers", "a_move_of_2_minutes", "did not finish"),
+        ("outrun-followers", "a_long_move", "did not finish"),
         ("expire-a-step-early", "moves_in_steps", "too early"),
         ("ignore-slow-disks", "a_throttled_disk", "other leaders"),
         (

@@ -26,8 +26,8 @@ fn is_isr_full(lab: &mut Lab, topic: Topic) -> Result<bool> {
 }
 
 /// Saturates the partitions, while the disk of [`SLOW`] has `percent` of the others' rate.
-fn start_uneven(lab: &mut Lab, partitions: usize, percent: u64) -> Result<Load> {
-    let topic = lab.create("orders", &vec![&NODES[..]; partitions], &[])?;
+fn start_uneven(lab: &mut Lab, replicas: &[&[usize]], percent: u64) -> Result<Load> {
+    let topic = lab.create("orders", replicas, &[])?;
     lab.limit_disks(&NODES, SLOW_BYTES_PER_SECOND);
     lab.limit_disks(&[SLOW], SLOW_BYTES_PER_SECOND * percent / 100);
     lab.run_for(1_000)?;
@@ -58,10 +58,17 @@ fn commit_until(
     Ok(now_ms() - start_ms)
 }
 
-/// The ISR stays full, the slow disk is fully used, and each broker can be restarted in turn.
-pub(super) fn rolling_restart(lab: &mut Lab, partitions: usize) -> Result<()> {
+/// The ISR stays full, the slow disk is fully used, each broker can be restarted in turn, and the
+/// leaderships return. The topic has `copies` partitions for each order of replicas.
+pub(super) fn rolling_restart(lab: &mut Lab, orders: &[&[usize]], copies: usize) -> Result<()> {
+    let replicas = orders.repeat(copies);
     let percent = lab.cluster.random(50..80);
-    let load = start_uneven(lab, partitions, percent)?;
+    let load = start_uneven(lab, &replicas, percent)?;
+    if orders.len() > 1 {
+        // The initial windows of three leaders hold nearly a second of this disk's writes, so the
+        // start of the load can remove the follower from the ISR once.
+        lab.run_for(15_000)?;
+    }
     let (start_ms, synced) = (now_ms(), lab.traffic(SLOW).synced_bytes);
     while now_ms() < start_ms + 20_000 {
         ensure!(
@@ -90,6 +97,11 @@ pub(super) fn rolling_restart(lab: &mut Lab, partitions: usize) -> Result<()> {
         })?;
         lab.record("in_sync_ms", ms);
     }
+    let ms = commit_until(lab, &load, SETUP_MS_MAX, |lab| {
+        let mut partitions = load.topic.places().zip(&replicas);
+        Ok(partitions.all(|(place, nodes)| lab.leader(place) == Some(nodes[0])))
+    })?;
+    lab.record("preferred_ms", ms);
     Ok(())
 }
 
@@ -97,7 +109,7 @@ pub(super) fn rolling_restart(lab: &mut Lab, partitions: usize) -> Result<()> {
 /// set the pace. A disk with less than 25% of the rate counts as stalled, which is a second fault.
 pub(super) fn crash_with_full_isr(lab: &mut Lab) -> Result<()> {
     let percent = lab.cluster.random(25..40);
-    let load = start_uneven(lab, 1, percent)?;
+    let load = start_uneven(lab, &[&NODES], percent)?;
     let start_ms = now_ms();
     // The crash hits just after the last full ISR, which is the worst time.
     while is_isr_full(lab, load.topic)? && now_ms() < start_ms + 20_000 {}
@@ -107,9 +119,10 @@ pub(super) fn crash_with_full_isr(lab: &mut Lab) -> Result<()> {
     lab.check_commits(&load, 15_000, 10_000)
 }
 
-/// Moves two of three replicas between equal, saturated disks, for at least `minutes`.
-pub(super) fn long_move(lab: &mut Lab, minutes: u64) -> Result<()> {
+/// Moves two of three replicas between equal, saturated disks, for at least `SIM_MOVE_MINUTES`.
+pub(super) fn long_move(lab: &mut Lab) -> Result<()> {
     const BYTES_PER_SECOND: u64 = 40_000;
+    let minutes: u64 = std::env::var("SIM_MOVE_MINUTES").map_or(Ok(2), |it| it.parse())?;
     let topic = lab.create("orders", &[&NODES], &[])?;
     let backlog = BYTES_PER_SECOND * minutes * 60 / 4;
     lab.fill(topic, backlog as usize, 2 * SATURATING.record_bytes)?;
