@@ -83,7 +83,7 @@ pub const SMALL_BATCH_BYTES_MAX: usize = 64 * KIB;
 pub const FETCH_BYTES_MAX: usize = 55 * MIB;
 /// A client that reads no response bytes for this long is disconnected.
 pub const WRITE_STALLED_MS_MAX: u64 = 60_000;
-/// Replaces [`WRITE_STALLED_MS_MAX`] while the memory for responses is nearly exhausted.
+/// Replaces [`WRITE_STALLED_MS_MAX`] while other clients wait for the memory for responses.
 pub const WRITE_STALLED_CROWDED_MS_MAX: u64 = 2_000;
 
 // The whole broker, its metadata and consumer groups.

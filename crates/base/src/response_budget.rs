@@ -8,20 +8,27 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use tokio::time::sleep;
+
 use crate::limits::RESPONSE_MEMORY_POLL_MS;
 
 /// A number of bytes that all clones share.
 #[derive(Clone, Debug)]
 pub struct ResponseBudget {
     used: Arc<AtomicUsize>,
+    /// The total size of the batches that wait for memory.
+    wanted: Arc<AtomicUsize>,
     bytes_max: usize,
 }
 
 impl ResponseBudget {
     /// Callers check the budget before they build a response, so responses can exceed `bytes_max`.
     pub fn new(bytes_max: usize) -> ResponseBudget {
-        let used = Arc::default();
-        ResponseBudget { used, bytes_max }
+        ResponseBudget {
+            used: Arc::default(),
+            wanted: Arc::default(),
+            bytes_max,
+        }
     }
 
     fn free(&self) -> usize {
@@ -31,12 +38,17 @@ impl ResponseBudget {
     /// The record bytes that a response may have now. Large responses share half of the budget.
     pub fn response_bytes(&self) -> usize {
         let free = self.free();
-        (free.saturating_sub(self.bytes_max / 2) / 8).max(free / 256 + 1)
+        (free.saturating_sub(self.bytes_max / 2) / 4).max(free / 256 + 1)
     }
 
-    /// Whether large batches wait, and clients that do not read their responses are disconnected.
-    pub fn is_crowded(&self) -> bool {
-        self.free() <= self.bytes_max / 4
+    /// Whether a response may have a first batch of this size. Smaller batches fit for longer.
+    pub fn fits(&self, bytes: usize) -> bool {
+        self.free() > bytes.saturating_mul(8).min(self.bytes_max / 4)
+    }
+
+    /// Whether a client waits for memory. Clients that read no responses are then disconnected.
+    pub fn is_scarce(&self) -> bool {
+        self.is_full() || self.wanted.load(Relaxed) > 0
     }
 
     /// Whether no request may start.
@@ -44,21 +56,17 @@ impl ResponseBudget {
         self.free() == 0
     }
 
-    /// Waits until `condition` no longer holds.
-    pub async fn wait_while(&self, condition: fn(&Self) -> bool) {
-        while condition(self) {
-            Box::pin(tokio::time::sleep(Duration::from_millis(
-                RESPONSE_MEMORY_POLL_MS,
-            )))
-            .await;
+    /// Waits until a batch of this size [fits](Self::fits).
+    pub async fn wait_for(&self, bytes: usize) {
+        let _wanted = BudgetPermit::new(&self.wanted, bytes);
+        while !self.fits(bytes) {
+            Box::pin(sleep(Duration::from_millis(RESPONSE_MEMORY_POLL_MS))).await;
         }
     }
 
     /// Charges `bytes`, even beyond the limit.
     pub fn take(&self, bytes: usize) -> BudgetPermit {
-        self.used.fetch_add(bytes, Relaxed);
-        let used = self.used.clone();
-        BudgetPermit { used, bytes }
+        BudgetPermit::new(&self.used, bytes)
     }
 
     /// Charges `bytes` if they are free.
@@ -75,6 +83,12 @@ pub struct BudgetPermit {
 }
 
 impl BudgetPermit {
+    fn new(used: &Arc<AtomicUsize>, bytes: usize) -> BudgetPermit {
+        used.fetch_add(bytes, Relaxed);
+        let used = used.clone();
+        BudgetPermit { used, bytes }
+    }
+
     /// The size of the share.
     pub fn bytes(&self) -> usize {
         self.bytes

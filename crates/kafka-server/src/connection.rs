@@ -26,7 +26,6 @@ use drave_base::limits::{
 };
 use drave_base::log_message_rate;
 use drave_base::request_charge::SharedCharge;
-use drave_base::response_budget::ResponseBudget;
 use drave_config::protocol::ClientListener;
 use drave_protocol::header;
 use drave_storage::Unpoisoned;
@@ -437,7 +436,7 @@ impl<W: AsyncWrite + Unpin> Worker<W> {
                 self.next = received;
                 Event::Received
             }
-            () = self.responses.budget.wait_while(ResponseBudget::is_full), if in_flight.is_empty() && self.next.is_some() => Event::ResponseCapacity,
+            () = self.responses.budget.wait_for(0), if in_flight.is_empty() && self.next.is_some() => Event::ResponseCapacity,
         }
     }
 
@@ -552,7 +551,7 @@ async fn write<W: AsyncWrite + Unpin>(
     for _ in 0..WRITE_STALLED_MS_MAX / WRITE_STALLED_CROWDED_MS_MAX {
         match tokio::time::timeout(step, &mut writing).await {
             Ok(written) => return written,
-            Err(_) if responses.budget.is_crowded() => break,
+            Err(_) if responses.budget.is_scarce() => break,
             Err(_) => {}
         }
     }

@@ -272,6 +272,25 @@ async fn a_stalled_reader_is_disconnected_when_it_blocks_other_clients() {
 }
 
 #[tokio::test]
+async fn a_stalled_reader_stays_connected_until_a_fetch_waits_for_its_memory() {
+    let (server, echo) = start(options()).await;
+    let budget = server.budget().responses.clone();
+    let _other_responses = budget.take(49 << 20);
+    let mut deaf = TcpStream::connect(server.address()).await.unwrap();
+    let mut deaf = tokio::spawn(async move {
+        let large = frame(METADATA, 1, &[7; 900_000]);
+        while deaf.write_all(&large).await.is_ok() {}
+    });
+    dispatched_when_stalled(&echo).await;
+    let patience = Duration::from_millis(2 * drave_base::limits::WRITE_STALLED_CROWDED_MS_MAX);
+    assert!(tokio::time::timeout(patience, &mut deaf).await.is_err());
+    let waiting = tokio::spawn(async move { budget.wait_for(8 << 20).await });
+    let disconnected = tokio::time::timeout(SOON, deaf).await;
+    disconnected.expect("in time").unwrap();
+    waiting.abort();
+}
+
+#[tokio::test]
 async fn no_response_is_sent_if_the_handler_returns_none() {
     let (server, _) = start(options()).await;
     let mut client = TcpStream::connect(server.address()).await.unwrap();

@@ -73,7 +73,7 @@ pub(crate) async fn run(remote: Arc<Remote>) {
     let (mut timed_at, mut pause) = (Instant::now(), interval.min(TIME_CHECK_DELAY_MAX));
     let (mut tasks, mut running) = (JoinSet::new(), BTreeSet::new());
     let mut seen = Arc::<Image>::default();
-    let mut postponed = BTreeSet::new();
+    let (mut postponed, mut pressed) = (BTreeSet::new(), Vec::new());
     for round in 1u64.. {
         sleep(ROUND_INTERVAL).await;
         while let Some(ended) = tasks.try_join_next() {
@@ -84,12 +84,14 @@ pub(crate) async fn run(remote: Arc<Remote>) {
                 postponed.insert(key.0);
             }
         }
-        let by_time = timed_at.elapsed() >= pause;
+        // A disk that has become low does not wait for the next check by time.
+        let before = std::mem::replace(&mut pressed, remote.partitions.brokers_under_pressure());
+        let by_time = timed_at.elapsed() >= pause || pressed.iter().any(|it| !before.contains(it));
         if by_time {
             (timed_at, pause) = (Instant::now(), interval);
         }
         let registry = remote.partitions.registry();
-        let (image, pressed) = (registry.image(), remote.partitions.brokers_under_pressure());
+        let image = registry.image();
         let is_full = by_time || !pressed.is_empty() || image.broker_configs != seen.broker_configs;
         let mut groups = if is_full {
             Selection::All
@@ -253,7 +255,12 @@ impl Check {
             if let Some((now_ms, ms)) = self.now_ms.zip(settings.retention_ms) {
                 let cutoff = now_ms.saturating_sub(ms);
                 let end = self.end_of_expired(&manifest, cutoff).await;
-                if end >= replica.view.high_watermark()
+                // Local records expire only after the remote ones, and may never be uploaded.
+                let last = match settings.remote {
+                    RemoteStorage::ReadOnly => manifest.stable.end(start),
+                    _ => replica.view.high_watermark(),
+                };
+                if end >= last
                     || manifest.stable.bytes_from(start)
                         >= manifest.stable.bytes_from(end) + step.bytes
                     || self

@@ -53,6 +53,18 @@ fn remote_records_expire_in_steps() {
 }
 
 #[test]
+fn an_expired_read_only_tier_does_not_wait_for_a_step() {
+    let site = Site::start(&[NO_BACKUP]);
+    let topic = site.tiered("orders", &[]);
+    topic.write_with(2, 20, now_ms() - 6 * DAY_MS);
+    topic.evict();
+    topic.set("remote.log.copy.disable", "true");
+    topic.write_with(2, 20, now_ms() - 6 * DAY_MS);
+    topic.set("retention.ms", &(DAY_MS * 11 / 2).to_string());
+    topic.wait_offset(EARLIEST, 4);
+}
+
+#[test]
 fn a_timestamp_in_the_future_delays_neither_the_upload_nor_the_eviction() {
     let site = Site::start(&[NO_BACKUP]);
     let configs = [

@@ -92,14 +92,15 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
     let interval = Duration::from_millis(partitions.config.log_retention_check_interval_ms);
     let mut time_checks = TimeChecks::new(interval, Instant::now());
     let mut swept_at = Instant::now();
-    let mut low_disks = 0;
+    let mut low_disks = Vec::new();
     for round in 1u64.. {
         sleep(ROUND_INTERVAL).await;
         while trims.try_join_next().is_some() {}
         let is_full = swept_at.elapsed() >= partitions.raft.sweep_interval();
         // A disk that has become low does not wait for the next check by time.
-        let before = std::mem::replace(&mut low_disks, partitions.brokers_under_pressure().len());
-        let by_time = time_checks.take(Instant::now()) || low_disks > before;
+        let before = std::mem::replace(&mut low_disks, partitions.brokers_under_pressure());
+        let by_time =
+            time_checks.take(Instant::now()) || low_disks.iter().any(|it| !before.contains(it));
         let round = Round::new(round, by_time, is_full);
         // The configs of an idle partition may have changed, or a reader may have released its log.
         if round.is_full {

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use drave_base::response_budget::{BudgetPermit, ResponseBudget};
+use drave_base::response_budget::BudgetPermit;
 use drave_partition::log::ReadError;
 use drave_partition::log::read::{ReadRange, Records};
 use drave_partition::{Partition, Partitions};
@@ -51,13 +51,13 @@ pub(crate) async fn read(
             ..wanted
         };
         let records = read_any_tier(partitions, replica, range, disk, remote).await?;
-        if records.bytes <= allowed || !wanted.at_least_one || !budget.is_crowded() {
-            let permit = (records.bytes > 0).then(|| budget.take(records.bytes));
-            return Ok((records, permit));
+        let bytes = records.bytes;
+        if bytes <= allowed || !wanted.at_least_one || budget.fits(bytes) {
+            return Ok((records, (bytes > 0).then(|| budget.take(bytes))));
         }
         // Only a response without records waits, so no two responses wait for each other.
         drop(records);
-        budget.wait_while(ResponseBudget::is_crowded).await;
+        budget.wait_for(bytes).await;
     }
 }
 

@@ -112,8 +112,7 @@ async fn handle_request(
     let wait = Duration::from_millis(request.max_wait_ms.max(0) as u64).min(WAIT_MAX);
     let bytes_max = usize::try_from(request.max_bytes)
         .unwrap_or(0)
-        .min(FETCH_BYTES_MAX)
-        .min(partitions.response_budget.response_bytes());
+        .min(FETCH_BYTES_MAX);
     let mut fetched = if request.max_records > 0 {
         fetch(
             partitions,
@@ -198,7 +197,8 @@ async fn fetch(
         let mut remote = RemoteReads::new(remote);
         let (mut views, mut shared) = (Vec::new(), Vec::new());
         let (mut wake_at, mut is_urgent) = (deadline, wanted.is_empty() || !failed.is_empty());
-        let (mut records_left, mut bytes_left) = (member.records_max, bytes_max);
+        let mut records_left = member.records_max;
+        let mut bytes_left = bytes_max.min(partitions.response_budget.response_bytes());
         for at in wanted {
             if failed.contains_key(at) {
                 continue;

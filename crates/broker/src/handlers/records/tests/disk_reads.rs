@@ -69,6 +69,32 @@ async fn fetched(cluster: &Cluster, context: &Context, request: &FetchRequest) -
 }
 
 #[test]
+fn a_fetch_shrinks_to_one_batch_and_waits_only_if_that_does_not_fit() {
+    on_disk(0, async |cluster, request| {
+        let (context, budget) = (client(FETCH), &cluster.partitions.response_budget);
+        let batch_bytes = batch(plain(now_ms(), RECORDS_PER_BATCH as usize)).len();
+        let mut others = budget.take(0);
+        while budget.fits(2 * batch_bytes) {
+            others.merge(budget.take(batch_bytes));
+        }
+        let shrunk = timeout(
+            Duration::from_secs(30),
+            fetched(&cluster, &context, &request),
+        );
+        assert_eq!(shrunk.await.expect("no wait"), [batch_bytes, 0, 0, 0]);
+        others.merge(budget.take(8 * batch_bytes));
+        let mut waiting = Box::pin(fetched(&cluster, &context, &request));
+        while !budget.is_scarce() {
+            let step = timeout(Duration::from_millis(10), &mut waiting);
+            assert!(step.await.is_err(), "the batch exceeds its share");
+        }
+        drop(others);
+        assert!(waiting.await[0] >= batch_bytes);
+        assert!(!budget.is_scarce());
+    });
+}
+
+#[test]
 fn the_disk_read_limit_starves_no_partition_and_respects_min_bytes() {
     on_disk(0, async |cluster, mut request| {
         let context = client(FETCH);

@@ -61,7 +61,8 @@ pub(super) async fn deliver(
         is_first,
         error: None,
     };
-    let mut reads = 0;
+    let budget = &partitions.response_budget;
+    let (mut reads, bytes_max) = (0, bytes_max.min(budget.response_bytes()));
     let (selected, offsets) = loop {
         match queue.plan(&demand) {
             Step::Read(_) if reads == SHARE_PAGE_READS_MAX => demand.read_from = i64::MAX,
@@ -86,13 +87,21 @@ pub(super) async fn deliver(
         }
     };
     let records = Bytes::from(selected.finish());
-    let permit = Some(partitions.response_budget.take(records.len()));
+    let bytes = records.len();
+    if !budget.fits(bytes) {
+        drop(records);
+        if is_first {
+            budget.wait_for(bytes).await;
+        }
+        return Ok(Outcome::wait(Some(Duration::ZERO), None));
+    }
+    let permit = Some(budget.take(bytes));
     let acquired = queue.acquire(&demand, &offsets);
     if acquired.is_empty() {
         // The planned records were deleted.
         return Ok(Outcome::wait(Some(Duration::ZERO), None));
     }
-    replica.traffic.sent(records.len());
+    replica.traffic.sent(bytes);
     Ok(Outcome::Records(Delivered {
         records,
         acquired,
