@@ -49,7 +49,7 @@ fn server_startup_and_config_conversion_print_one_line_per_problem() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("server.properties");
     let settings = "replica.selector.class=a.B\nsasl.jaas.config=a.B required password=hunter2;\n\
-                    message.max.bytes=57671681\n";
+                    message.max.bytes=large\n";
     fs::write(&file, settings).unwrap();
     let file = file.to_str().unwrap();
     for arguments in [["server", "--config", file], ["config", "convert", file]] {

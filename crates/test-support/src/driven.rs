@@ -128,7 +128,8 @@ pub fn run(cluster: &mut Cluster, flags: &[&str], mut answer: impl FnMut(Call) -
     };
     let report = fs::read(path("report.json")).unwrap_or_default();
     let report = serde_json::from_slice(&report).unwrap_or_default();
-    eprintln!("{}", errors());
+    // Indented, because a line that begins with "skipped" marks a test as skipped.
+    eprintln!("  {}", errors().replace('\n', "\n  "));
     Driven {
         status,
         calls,

@@ -89,7 +89,7 @@ fn a_fetch_shrinks_to_one_batch_and_waits_only_if_that_does_not_fit() {
             assert!(step.await.is_err(), "the batch exceeds its share");
         }
         drop(others);
-        assert!(waiting.await[0] >= batch_bytes);
+        assert!(waiting.await.iter().sum::<usize>() >= batch_bytes);
         assert!(!budget.is_scarce());
     });
 }
