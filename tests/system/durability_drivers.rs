@@ -270,7 +270,10 @@ mod faults {
             },
         );
         assert!(run.status == Some(1) && run.errors.contains("belong to a new cluster"));
-        assert_eq!(run.scenario(0)["verdict"]["violations"][0]["kind"], "lost");
+        assert_eq!(
+            run.scenario(0)["verdict"]["violations"][0]["kind"],
+            "acknowledged-and-lost"
+        );
     }
 
     #[test]
