@@ -40,7 +40,7 @@ struct State {
     replaced: BTreeMap<u32, BTreeSet<u32>>,
     /// Brokers with the partitions that they led before they were lost or replaced.
     led: BTreeSet<(u32, u32)>,
-    /// Since when the first broker has omitted the second, although both respond.
+    /// Since when the first broker has reported the second as offline, although both respond.
     omitted: BTreeMap<[u32; 2], Instant>,
     /// The pairs of brokers for which that has lasted.
     cut_off: BTreeSet<[u32; 2]>,
@@ -115,12 +115,9 @@ impl Observer {
         let state = self.state.lock().unpoisoned();
         let mut victims = state.victims();
         victims.retain(|id| targets.is_empty() || targets.contains(id) || state.lost.contains(id));
-        let effects = victims.iter().map(|id| {
-            if state.lost.contains(id) {
-                format!("broker {id} stopped responding")
-            } else {
-                format!("broker {id} left the ISR or lost its leadership")
-            }
+        let effects = victims.iter().map(|id| match state.lost.contains(id) {
+            true => format!("broker {id} stopped responding"),
+            false => format!("broker {id} left the ISR or lost its leadership"),
         });
         fault.effect = effects.reduce(|all, next| format!("{all}, {next}"));
         let led = state.led.iter().filter(|(id, _)| victims.contains(id));
@@ -147,7 +144,10 @@ impl State {
             }
         }
         for &other in self.views.keys() {
-            if view.brokers.iter().any(|it| *it.node_id == other as i32) {
+            // Without a controller, the list of brokers is frozen, but offline replicas are reported.
+            let mut offline = partitions(&view).flat_map(|it| &it.offline_replicas);
+            let is_other = |id: &BrokerId| id.0 == other as i32;
+            if view.brokers.iter().any(|it| is_other(&it.node_id)) && !offline.any(is_other) {
                 self.omitted.remove(&[id, other]);
             } else {
                 let since = self.omitted.entry([id, other]).or_insert_with(Instant::now);

@@ -75,6 +75,21 @@ fn a_lasting_cut_between_other_brokers_than_the_target_is_a_failure() {
 }
 
 #[test]
+fn offline_replicas_reveal_a_cut_while_the_list_of_brokers_is_frozen() {
+    let mut state = State::default();
+    for _ in 0..5 {
+        for (id, offline) in [(1, [0, 2]), (2, [0, 1])] {
+            let broker = |id| MetadataResponseBroker::default().with_node_id(BrokerId(id));
+            let mut view = view(-1, &[0, 1, 2]).with_brokers([0, 1, 2].map(broker).to_vec());
+            view.topics[0].partitions[0].offline_replicas = offline.map(BrokerId).to_vec();
+            state.responded(id, view);
+        }
+        (state.omitted.values_mut()).for_each(|since| *since -= Duration::from_secs(1));
+    }
+    assert!(state.other_failure(&[0]).is_some());
+}
+
+#[test]
 fn a_recovered_target_can_fail_again() {
     let mut state = State::default();
     report(&mut state, &[0, 1, 2], 0, &[0, 1, 2]);
