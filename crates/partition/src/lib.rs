@@ -47,6 +47,7 @@ use self::replica::share::undeliverable::DeadLetterCounts;
 use self::requests::fetch_sessions::FetchSessions;
 use self::requests::share::sessions::ShareSessions;
 
+pub use self::background::time_checks::TimeChecks;
 pub use self::replica::{Partition, append, backup_pin, disk, lag, traffic, verifications};
 pub use self::requests::{
     Partitions, batch_error, delayed_fetch, fetch_context, fetch_sessions, follower_fetch, holds,

@@ -10,12 +10,12 @@ use std::time::Duration;
 use drave_base::limits::LOCAL_HEADROOM_BYTES_MAX;
 use drave_metadata::state::image::Image;
 use drave_metadata::state::topic_configs::{RemoteStorage, Tiering};
-use drave_partition::Partition;
 use drave_partition::holds::Due;
 use drave_partition::irreversible::{DropCopies, Evict, Trim};
 use drave_partition::registry::TopicHandle;
 use drave_partition::tiers::chain::Node;
 use drave_partition::tiers::manifest::{ChainKind, Manifest};
+use drave_partition::{Partition, TimeChecks};
 use drave_raft::{GroupId, Selection};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -31,8 +31,6 @@ use crate::read::remote_tier;
 const ROUND_INTERVAL: Duration = Duration::from_millis(250);
 /// Postponed checks are repeated after this many rounds, and then include retention by time.
 const RETRY_ROUNDS: u64 = 16;
-/// Maximum delay between startup and the first check of time-based retention.
-const TIME_CHECK_DELAY_MAX: Duration = Duration::from_secs(30);
 const TRIM_TIMEOUT: Duration = Duration::from_secs(10);
 /// A log is purged in steps of this size, so headroom cannot keep the log within a smaller limit.
 const PURGE_STEP_BYTES: i64 = 16 << 20;
@@ -70,10 +68,10 @@ struct Check {
 
 pub(crate) async fn run(remote: Arc<Remote>) {
     let interval = Duration::from_millis(remote.bucket.settings().log_retention_check_interval_ms);
-    let (mut timed_at, mut pause) = (Instant::now(), interval.min(TIME_CHECK_DELAY_MAX));
+    let mut time_checks = TimeChecks::new(interval, Instant::now());
     let (mut tasks, mut running) = (JoinSet::new(), BTreeSet::new());
     let mut seen = Arc::<Image>::default();
-    let (mut postponed, mut pressed) = (BTreeSet::new(), Vec::new());
+    let mut postponed = BTreeSet::new();
     for round in 1u64.. {
         sleep(ROUND_INTERVAL).await;
         while let Some(ended) = tasks.try_join_next() {
@@ -84,12 +82,8 @@ pub(crate) async fn run(remote: Arc<Remote>) {
                 postponed.insert(key.0);
             }
         }
-        // A disk that has become low does not wait for the next check by time.
-        let before = std::mem::replace(&mut pressed, remote.partitions.brokers_under_pressure());
-        let by_time = timed_at.elapsed() >= pause || pressed.iter().any(|it| !before.contains(it));
-        if by_time {
-            (timed_at, pause) = (Instant::now(), interval);
-        }
+        let pressed = remote.partitions.brokers_under_pressure();
+        let by_time = time_checks.take(Instant::now(), &pressed);
         let registry = remote.partitions.registry();
         let image = registry.image();
         let is_full = by_time || !pressed.is_empty() || image.broker_configs != seen.broker_configs;

@@ -7,6 +7,7 @@ use super::fixture::{NO_BACKUP, Site};
 use super::topic::{EARLIEST, EARLIEST_LOCAL, MAX_TIMESTAMP};
 use crate::cluster::batch::now_ms;
 use crate::cluster::kafka::code;
+use crate::cluster::small_disk::{FileSystem, MIB, SmallDisk};
 
 #[test]
 fn retention_by_time_first_evicts_and_then_deletes() {
@@ -62,6 +63,26 @@ fn an_expired_read_only_tier_does_not_wait_for_a_step() {
     topic.write_with(2, 20, now_ms() - 6 * DAY_MS);
     topic.set("retention.ms", &(DAY_MS * 11 / 2).to_string());
     topic.wait_offset(EARLIEST, 4);
+}
+
+#[test]
+fn a_low_disk_expires_both_parts_of_a_read_only_tier_in_one_check() {
+    let mut site = Site::prepared(1, &[NO_BACKUP, "--disk-reserve-bytes=100000000"]);
+    let Some(disk) = SmallDisk::under(site.cluster.node(1), FileSystem::Tmpfs(1024 * MIB)) else {
+        return;
+    };
+    site.restart();
+    let topic = site.tiered("orders", &[]);
+    topic.write_with(2, 20, now_ms() - 6 * DAY_MS);
+    topic.evict();
+    topic.set("remote.log.copy.disable", "true");
+    topic.write_with(2, 20, now_ms() - 6 * DAY_MS);
+    topic.write(1);
+    topic.set("retention.ms", &(DAY_MS * 11 / 2).to_string());
+    site.set_flag("log-retention-check-interval-ms", "3600000");
+    site.restart();
+    disk.leave_free(150 * MIB);
+    site.topic("orders").wait_offset(EARLIEST, 4);
 }
 
 #[test]

@@ -7,6 +7,7 @@ pub(crate) mod producer_bounds;
 pub(crate) mod purge;
 pub(crate) mod retention;
 pub(crate) mod share_queues;
+pub(crate) mod time_checks;
 
 use drave_protocol::cleaning_status::CleaningStatus;
 

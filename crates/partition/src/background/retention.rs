@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
 use super::purge::Purger;
+use super::time_checks::TimeChecks;
 use crate::replica::Partition;
 use crate::replica::retention::SizeCheck;
 use crate::requests::Partitions;
@@ -32,8 +33,6 @@ const CHECK: &str = "the retention check";
 const ROUND_INTERVAL: Duration = Duration::from_millis(250);
 /// Interval, in rounds, at which retention by size checks the partitions that were written to.
 const SIZE_CHECK_ROUNDS: u64 = 4;
-/// Maximum delay of the first check by time after startup, regardless of its interval, as in Kafka.
-const TIME_CHECK_DELAY_MAX: Duration = Duration::from_secs(30);
 /// How long a leader waits for a quorum to commit the log start offset.
 const TRIM_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -57,32 +56,6 @@ impl Round {
     }
 }
 
-/// The schedule of time-based retention checks.
-struct TimeChecks {
-    interval: Duration,
-    last: Instant,
-    pause: Duration,
-}
-
-impl TimeChecks {
-    fn new(interval: Duration, now: Instant) -> TimeChecks {
-        TimeChecks {
-            interval,
-            last: now,
-            pause: interval.min(TIME_CHECK_DELAY_MAX),
-        }
-    }
-
-    /// Returns whether a check is due, and if so schedules the next one.
-    fn take(&mut self, now: Instant) -> bool {
-        let is_due = now.duration_since(self.last) >= self.pause;
-        if is_due {
-            (self.last, self.pause) = (now, self.interval);
-        }
-        is_due
-    }
-}
-
 /// Checks the replicas on this broker, round by round, until the task is aborted.
 pub(crate) async fn run(partitions: Arc<Partitions>) {
     // The running trims, at most one per replica. They are aborted with this task.
@@ -92,15 +65,11 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
     let interval = Duration::from_millis(partitions.config.log_retention_check_interval_ms);
     let mut time_checks = TimeChecks::new(interval, Instant::now());
     let mut swept_at = Instant::now();
-    let mut low_disks = Vec::new();
     for round in 1u64.. {
         sleep(ROUND_INTERVAL).await;
         while trims.try_join_next().is_some() {}
         let is_full = swept_at.elapsed() >= partitions.raft.sweep_interval();
-        // A disk that has become low does not wait for the next check by time.
-        let before = std::mem::replace(&mut low_disks, partitions.brokers_under_pressure());
-        let by_time =
-            time_checks.take(Instant::now()) || low_disks.iter().any(|it| !before.contains(it));
+        let by_time = time_checks.take(Instant::now(), &partitions.brokers_under_pressure());
         let round = Round::new(round, by_time, is_full);
         // The configs of an idle partition may have changed, or a reader may have released its log.
         if round.is_full {
@@ -157,7 +126,9 @@ async fn check(
     if progress.trimming.load(Ordering::Relaxed) {
         return Ok(None);
     }
-    let by_time = progress.is_expiring.swap(false, Ordering::Relaxed);
+    // Remote records can have later timestamps than local ones, and must expire first.
+    let is_local = replica.view.log_start_offset() >= start;
+    let by_time = is_local && progress.is_expiring.swap(false, Ordering::Relaxed);
     if start == end || !(round.by_size || by_time) || replica.serving_epoch().is_none() {
         return Ok(None);
     }
@@ -169,9 +140,7 @@ async fn check(
             step_bytes: step.bytes,
         })
         .filter(|size| Some(*size) != *progress.size_checked.lock().unpoisoned());
-    // Remote records can have later timestamps than local ones, and must expire first.
-    let is_local = replica.view.log_start_offset() >= start;
-    let ms = settings.retention_ms.filter(|_| by_time && is_local);
+    let ms = settings.retention_ms.filter(|_| by_time);
     if (size.is_none() && ms.is_none()) || partitions.is_retention_suspended(topic, replica) {
         return Ok(None);
     }
@@ -275,18 +244,5 @@ mod tests {
         };
         assert_eq!(by_size(true), [1, 2, 3, 4, 5, 6, 7, 8]);
         assert_eq!(by_size(false), [4, 8]);
-    }
-
-    #[test]
-    fn retention_by_time_runs_soon_after_startup_and_then_at_its_interval() {
-        let start = Instant::now();
-        let after = |seconds| start + Duration::from_secs(seconds);
-        let mut checks = TimeChecks::new(Duration::from_secs(300), start);
-        let due = (1..=700).filter(|second| checks.take(after(*second)));
-        assert_eq!(due.collect::<Vec<_>>(), [30, 330, 630]);
-        let mut checks = TimeChecks::new(Duration::from_secs(2), start);
-        let due = (1..=5).filter(|second| checks.take(after(*second)));
-        assert_eq!(due.collect::<Vec<_>>(), [2, 4]);
-        assert!(!TimeChecks::new(Duration::MAX, start).take(after(29)));
     }
 }
