@@ -264,6 +264,11 @@ async fn confirmed(member: &Member, mut fetched: Fetched) -> Fetched {
         Some(async move { (*at, delivered.confirm().await) })
     });
     for (at, outcome) in join_all(delivered).await {
+        // The member may have disconnected while its fetch waited for memory.
+        let outcome = match member.is_closing.load(Ordering::Relaxed) {
+            true => Err(ResponseError::NetworkException),
+            false => outcome,
+        };
         if let Err(error) = outcome
             && let Some(Ok(delivered)) = fetched.insert(at, Err(error))
         {

@@ -1,10 +1,12 @@
-//! Late and duplicated changes to a share group's offsets, on a broker with a disk in memory.
+//! Fetches of a share group, and late and duplicated changes to its offsets, on a broker with a
+//! disk in memory.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use drave_auth::authorizer::Permissions;
+use drave_client::{BatchBuilder, Compression};
 use drave_config::{Config, Peers};
 use drave_kafka_server::Connection;
 use drave_metadata::state::feature_level::KNOWN;
@@ -16,6 +18,8 @@ use drave_partition::share::stored::ShareChange;
 use drave_partition::share::tickets::Ticket;
 use drave_partition::share::undeliverable::DeadLetter;
 use drave_protocol::header::RequestHeader;
+use drave_protocol::produce;
+use drave_protocol::wire::TopicRef;
 use drave_raft::{NodeConfig, RaftNode, ReplicaId};
 use drave_storage::MemoryDisk;
 use drave_storage::memory::Sync;
@@ -30,6 +34,8 @@ use super::{share_acknowledge, share_fetch, share_groups, share_offsets};
 use crate::broker::Broker;
 use crate::handlers::admin::topics::create_topics;
 use crate::handlers::context::Context;
+use crate::handlers::records::produce::produce;
+use crate::handlers::records::record_calls::Appending;
 use crate::startup::start_parts;
 
 /// The name of the topic, the group and its member.
@@ -134,7 +140,39 @@ impl Group {
             .error_code
     }
 
+    async fn produce(&self) {
+        let mut batch = BatchBuilder::with_capacity(0);
+        batch.push_with_headers(drave_base::utc::now_ms(), None, Some(b"job"), &[]);
+        let records = batch.finish(Compression::None, -1, -1, -1).ok();
+        let request = produce::ProduceRequest {
+            transactional_id: None,
+            acks: -1,
+            timeout_ms: 10_000,
+            topics: vec![produce::ProduceTopic {
+                topic: TopicRef::Name(name()),
+                partitions: vec![produce::ProducePartition { index: 0, records }],
+            }],
+        };
+        let (it, context) = (&self.broker, context(9));
+        let (coordinator, validator) = (&it.transactions, &it.schema_validator);
+        match produce(
+            &it.partitions,
+            coordinator,
+            validator,
+            &context,
+            request,
+            None,
+        ) {
+            Appending::Queued(producing) => producing.await,
+            Appending::Checking(checking) => checking.await.await,
+        };
+    }
+
     async fn fetch(&self) {
+        assert_eq!(self.fetch_by(context(1)).await.error_code, 0);
+    }
+
+    async fn fetch_by(&self, context: Context) -> share_fetch_response::PartitionData {
         let topic = share_fetch_request::FetchTopic::default()
             .with_topic_id(self.partition.0)
             .with_partitions(vec![share_fetch_request::FetchPartition::default()]);
@@ -143,8 +181,8 @@ impl Group {
             .with_member_id(Some(name()))
             .with_max_records(1)
             .with_topics(vec![topic]);
-        let response = share_fetch::share_fetch(self.broker.clone(), context(1), request).await;
-        assert_eq!(response.responses[0].partitions[0].error_code, 0);
+        let response = share_fetch::share_fetch(self.broker.clone(), context, request).await;
+        response.responses[0].partitions[0].clone()
     }
 
     async fn prepare(&self) -> Ticket {
@@ -185,6 +223,28 @@ async fn a_late_or_duplicated_offset_change_has_no_effect() {
         assert_eq!(group.redeem(ticket, change).await, FENCED);
     }
     assert_eq!(group.start_offset(), None);
+}
+
+#[tokio::test]
+async fn a_fetch_waits_for_the_response_budget_and_a_disconnect_meanwhile_costs_no_attempt() {
+    let group = Group::start().await;
+    group.produce().await;
+    group.produce().await;
+    let budget = &group.broker.partitions.response_budget;
+    let mut others = budget.take(0);
+    while !budget.is_full() {
+        others.merge(budget.take(1 << 20));
+    }
+    let leaving = context(1);
+    let is_closing = leaving.is_closing.clone();
+    let mut fetching = Box::pin(group.fetch_by(leaving));
+    let early = tokio::time::timeout(Duration::from_millis(300), &mut fetching).await;
+    assert!(early.is_err(), "{early:?}");
+    is_closing.store(true, std::sync::atomic::Ordering::Relaxed);
+    drop(others);
+    assert_eq!(fetching.await.acquired_records, []);
+    let acquired = group.fetch_by(context(1)).await.acquired_records;
+    assert_eq!(acquired[0].delivery_count, 1);
 }
 
 #[tokio::test]
