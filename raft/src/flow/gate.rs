@@ -20,6 +20,10 @@ use crate::limits::{APPEND_BYTES_MAX, CAUGHT_UP_LAG, LIVE_ALLOWANCE_BYTES_MAX};
 use crate::machine::state_machine::COMMAND_TAG_MIN;
 use crate::types::ReplicaId;
 
+/// A backlog that stops its group's commits gets this many shares of a window. With one share, the
+/// group would wait for an append of every other group before each of its entries.
+const BLOCKING_WEIGHT: u64 = 4;
+
 tokio::task_local! {
     static CURRENT: Arc<Gate>;
 }
@@ -215,7 +219,13 @@ impl Gate {
                     (class, bytes_max) = (Class::Control, bytes);
                 }
                 let bytes = cached.map(|(bytes, _)| bytes);
-                route.peer.window(class).acquire(bytes).await
+                let is_blocking = read.is_committed && route.backlog_class() == Class::Live;
+                let weight = if is_blocking { BLOCKING_WEIGHT } else { 1 };
+                route
+                    .peer
+                    .window(class)
+                    .acquire_weighted(bytes, weight)
+                    .await
             }
         };
         Admitted {

@@ -23,7 +23,7 @@ use crate::planted_bugs;
 
 /// An append is late if its first entry was committed this long ago.
 const LATE_AFTER: Duration = Duration::from_millis(250);
-/// The producers get this share of a late append's bytes. The rest shortens the backlog.
+/// The producers' share of the sent bytes while any append is late. The rest shortens the backlog.
 const LATE_SHARE: f64 = 0.75;
 /// The producers' rate is averaged over about this time, which precedes the first late append.
 const RATE_PERIOD: Duration = Duration::from_millis(200);
@@ -34,7 +34,8 @@ const SLOWDOWN_MAX: f64 = 3.0;
 /// A lower share of the follower's disk than one in this many indicates a slow link.
 const LEADERS_MAX: f64 = 4.0;
 /// A follower that has not caught up after so many periods is compared with its producers again.
-const PACED_PERIODS_MAX: u32 = 15;
+/// It needs up to half of that time for the backlog that the unpaced producers add meanwhile.
+const PACED_PERIODS_MAX: u32 = 90;
 
 /// A [`PERIOD`] in which appends are late, or would be without the pace.
 struct Period {
@@ -61,7 +62,8 @@ impl Period {
     fn next(&self, lag: Duration, follower: &DiskTimes) -> Period {
         let rate = |bytes| bytes as f64 / self.since.elapsed().as_secs_f64();
         let demand = self.demand.unwrap_or(rate(self.proposed_bytes));
-        let is_stale = self.number >= PACED_PERIODS_MAX && lag > CAUGHT_UP_LAG;
+        // A comparison suspends the pace. A follower must not enter the ISR just after that burst.
+        let is_stale = self.number >= PACED_PERIODS_MAX && lag > 2 * PERIOD;
         // This node gets only a share of a disk that several leaders saturate.
         let disk_rate = follower.bytes_per_second * u64::from(follower.has_backlog());
         let sent = rate(self.sent_bytes);
@@ -87,6 +89,8 @@ struct State {
 /// The pace of one broker, for the groups that this node leads.
 pub(crate) struct Pacer {
     is_pacing: AtomicBool,
+    /// The size of the broker's appends while they are saturated, or 0 if it is unhealthy.
+    entry_bytes_max: AtomicUsize,
     /// The bytes that were proposed since the last tick.
     proposed_bytes: AtomicUsize,
     /// Admits one waiting group at a time, and small proposals first.
@@ -99,6 +103,7 @@ impl Default for Pacer {
     fn default() -> Pacer {
         Pacer {
             is_pacing: false.into(),
+            entry_bytes_max: usize::MAX.into(),
             proposed_bytes: 0.into(),
             turns: Window::new(Shape {
                 bytes_min: 0,
@@ -115,15 +120,18 @@ impl Default for Pacer {
 impl Pacer {
     /// Records an append of live traffic, whose first entry was committed `lag` ago.
     pub(super) fn sent(&self, lag: Duration, bytes: usize) {
-        let (mut state, is_late) = (self.state.lock().unpoisoned(), lag >= LATE_AFTER);
-        if is_late {
+        let mut state = self.state.lock().unpoisoned();
+        if lag >= LATE_AFTER {
             state.late = Some((Instant::now(), lag));
         }
+        // All groups share the pace, so the few that are behind need a share of all appends.
+        let is_late = (state.late).is_some_and(|(at, _)| at.elapsed() < CAUGHT_UP_LAG);
         if let Some(period) = &mut state.period {
             period.sent_bytes += bytes;
             let repaid = bytes as f64 * if is_late { LATE_SHARE } else { 1.0 };
             // Producers below the pace must not save up for a burst.
-            state.debt_bytes = (state.debt_bytes - repaid).max(-(APPEND_BYTES_MAX as f64));
+            let debt_min = state.debt_bytes.min(-(APPEND_BYTES_MAX as f64));
+            state.debt_bytes = (state.debt_bytes - repaid).max(debt_min);
             self.repaid.notify_one();
         }
     }
@@ -158,7 +166,8 @@ impl Pacer {
                 period.next(lag, &follower)
             }
         });
-        let patience = if live.has_waiters() {
+        // Each end of the pace releases a burst, so a short gap in the saturation does not end it.
+        let patience = if live.has_waiters() || self.is_pacing.load(Relaxed) {
             CAUGHT_UP_LAG
         } else {
             step
@@ -168,9 +177,17 @@ impl Pacer {
             && live.advanced_at().is_some_and(|at| at.elapsed() < patience)
             && !planted_bugs::OUTRUN_FOLLOWERS.is_planted();
         // Larger entries than the follower's appends would keep the other groups waiting for long.
-        self.turns.set_append_bytes_min(live.append_bytes());
+        let entry_bytes_max = match is_healthy {
+            false => 0,
+            true if is_pacing || live.has_waiters() => live.append_bytes(),
+            true => usize::MAX,
+        };
+        self.entry_bytes_max.store(entry_bytes_max, Relaxed);
         if self.is_pacing.swap(is_pacing, Relaxed) != is_pacing {
             state.debt_bytes = 0.0;
+            self.repaid.notify_one();
+        } else if is_pacing && !live.has_waiters() {
+            state.debt_bytes = -(live.free_bytes() as f64);
             self.repaid.notify_one();
         }
     }
@@ -204,8 +221,16 @@ impl Pacers {
             .next();
     }
 
-    /// Waits until about `bytes` may be proposed. Other groups wait while the result exists,
-    /// and its credits limit the size of the entry.
+    /// The largest entry that suits the fastest follower, and each follower that sets a pace.
+    pub(crate) fn entry_bytes_max(&self) -> usize {
+        let all = self.0.lock().unpoisoned();
+        let bytes = |it: &(u32, Arc<Pacer>)| it.1.entry_bytes_max.load(Relaxed);
+        let pacing = all.iter().filter(|it| it.1.is_pacing.load(Relaxed));
+        let limits = pacing.map(bytes).chain(all.iter().map(bytes).max());
+        limits.filter(|it| *it > 0).min().unwrap_or(usize::MAX)
+    }
+
+    /// Waits until about `bytes` may be proposed. Other groups wait while the result exists.
     pub(crate) async fn wait(&self, bytes: usize) -> Vec<Credit> {
         let is_pacing = |it: &&(u32, Arc<Pacer>)| it.1.is_pacing.load(Relaxed);
         let mut pacing =
@@ -223,7 +248,11 @@ impl Pacers {
         for (_, pacer) in &*self.0.lock().unpoisoned() {
             pacer.proposed_bytes.fetch_add(bytes, Relaxed);
             if pacer.is_pacing.load(Relaxed) {
-                pacer.state.lock().unpoisoned().debt_bytes += bytes as f64;
+                // Groups that were admitted before the pace began must not stop all others for long.
+                let (mut state, bytes) = (pacer.state.lock().unpoisoned(), bytes as f64);
+                if state.debt_bytes < 2.0 * bytes {
+                    state.debt_bytes += bytes;
+                }
             }
         }
     }

@@ -168,6 +168,11 @@ impl Window {
         self.lock().append_bytes()
     }
 
+    pub(crate) fn free_bytes(&self) -> usize {
+        let state = self.lock();
+        state.limit().saturating_sub(state.bytes)
+    }
+
     pub(crate) fn has_waiters(&self) -> bool {
         !self.lock().waiters.is_empty()
     }
@@ -193,6 +198,15 @@ impl Window {
 
     /// Waits for a credit.
     pub(crate) async fn acquire(self: &Arc<Self>, bytes: Option<usize>) -> Credit {
+        self.acquire_weighted(bytes, 1).await
+    }
+
+    /// Waits for a credit, with `weight` times the share of other groups.
+    pub(crate) async fn acquire_weighted(
+        self: &Arc<Self>,
+        bytes: Option<usize>,
+        weight: u64,
+    ) -> Credit {
         let (_waiter, admitted) = {
             let mut state = self.lock();
             let bytes = bytes.unwrap_or_else(|| state.expected_bytes());
@@ -200,7 +214,7 @@ impl Window {
                 return self.issue(&mut state, bytes);
             }
             state.turns += 1;
-            let turn = (state.clock + bytes as u64, state.turns);
+            let turn = (state.clock + bytes as u64 / weight, state.turns);
             let (sender, admitted) = oneshot::channel();
             state.waiters.insert(turn, (bytes, sender));
             (Waiter(self, turn), admitted)

@@ -93,9 +93,9 @@ impl<M: StateMachine> Group<M> {
         };
         let admitted = async {
             let network = &inner.network;
-            let turns = network.pacers.wait(bytes).await;
+            let _turns = network.pacers.wait(bytes).await;
             let mut credit = network.flow.admit_proposal(bytes).await;
-            (turns.iter()).for_each(|turn| credit.limit_append_bytes(turn.append_bytes()));
+            credit.limit_append_bytes(network.pacers.entry_bytes_max());
             credit
         };
         tokio::select! {

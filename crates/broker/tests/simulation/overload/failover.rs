@@ -1,11 +1,14 @@
 //! Scenarios in which leadership must move promptly, or must not move at all.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result, ensure};
 use rand::seq::SliceRandom;
 use tracing::info;
 
 use super::lab::{EVERY_ORDER, Lab, NODES, SETUP_MS_MAX, SLOW_BYTES_PER_SECOND};
 use super::load::{BULK, LIGHT, Load, Profile};
+use crate::trace::now_ms;
 
 /// Maximum pause in commits after a broker or a connection fails.
 const FAILOVER_MS: u64 = 3_000;
@@ -221,6 +224,36 @@ pub(super) fn overload(lab: &mut Lab) -> Result<()> {
     ensure!(percent >= 70, "producers get {percent}% of the disks' rate");
     check_stable_leaders(lab, &orders)?;
     check_stable_leaders(lab, &bulk)
+}
+
+/// Idempotent producers send ten times what the disks can write before a request is retried. In the
+/// control, no request times out.
+pub(super) fn retried_burst(lab: &mut Lab) -> Result<()> {
+    const RETRY_SECONDS: u64 = 2;
+    let topics = [
+        lab.create("control", &[&NODES[..]; 6], &[])?,
+        lab.create("retried", &[&NODES[..]; 6], &[])?,
+    ];
+    lab.limit_disks(&NODES, SLOW_BYTES_PER_SECOND);
+    lab.run_for(1_000)?;
+    let profile = Profile {
+        connections: (10 * RETRY_SECONDS * SLOW_BYTES_PER_SECOND) as usize / BULK.record_bytes / 6,
+        ..BULK
+    };
+    let mut rate = |topic, seconds| -> Result<u64> {
+        let mut load = Load::new(topic, profile);
+        load.idempotent_timeout = Some(Duration::from_secs(seconds));
+        let (load, start_ms) = (lab.start(load), now_ms());
+        lab.run_for(5_000)?;
+        lab.finish(&load)?;
+        Ok(load.acknowledged_bytes() as u64 * 1_000 / (now_ms() - start_ms))
+    };
+    let control = rate(topics[0], 60)?;
+    let percent = rate(topics[1], RETRY_SECONDS)? * 100 / control;
+    lab.record("control_bytes_per_second", control);
+    lab.record("rate_percent", percent);
+    ensure!(percent >= 80, "retries leave {percent}% of the rate");
+    Ok(())
 }
 
 /// With two replicas, every lost packet delays a commit.

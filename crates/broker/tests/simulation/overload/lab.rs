@@ -286,8 +286,11 @@ impl Lab {
     }
 
     pub(super) fn produce(&self, topic: Topic, profile: Profile) -> Load {
-        let load = Load::new(topic, profile);
-        for place in (0..profile.connections).flat_map(|_| topic.places()) {
+        self.start(Load::new(topic, profile))
+    }
+
+    pub(super) fn start(&self, load: Load) -> Load {
+        for place in (0..load.profile.connections).flat_map(|_| load.topic.places()) {
             let task = load.clone().run(Client::new(&self.cluster), place);
             self.clients.try_send(Box::pin(task)).unwrap();
         }

@@ -72,7 +72,9 @@ pub(super) struct Responses {
 #[derive(Clone)]
 pub(super) struct Load {
     pub(super) topic: Topic,
-    profile: Profile,
+    pub(super) profile: Profile,
+    /// If set, each connection is an idempotent producer that retries after this time.
+    pub(super) idempotent_timeout: Option<Duration>,
     responses: Arc<Mutex<Responses>>,
 }
 
@@ -81,6 +83,7 @@ impl Load {
         Load {
             topic,
             profile,
+            idempotent_timeout: None,
             responses: Arc::default(),
         }
     }
@@ -103,10 +106,15 @@ impl Load {
 
     /// Runs one connection until the load is stopped.
     pub(super) async fn run(self, mut client: Client, place: TopicPartition) {
-        let request = request(place, self.profile.record_bytes, now_ms());
+        let bytes = self.profile.record_bytes;
+        let mut request = request(place, bytes, now_ms());
+        let producer_id = self.responses().active as i64;
         self.responses().active += 1;
-        while !self.responses().is_stopped {
+        for sequence in (0..).take_while(|_| !self.responses().is_stopped) {
             let start_ms = now_ms();
+            if self.idempotent_timeout.is_some() {
+                request = request_of((producer_id, 0, sequence), place, bytes, start_ms);
+            }
             while self.send(&mut client, place, &request).await.is_none() {
                 client.forget(&To::Leader(place));
                 sleep(RETRY_BACKOFF).await;
@@ -126,7 +134,7 @@ impl Load {
     ) -> Option<()> {
         client.request_timeout = Some(METADATA_TIMEOUT);
         let node = client.find(&To::Leader(place)).await?;
-        client.request_timeout = Some(REQUEST_TIMEOUT);
+        client.request_timeout = self.idempotent_timeout.or(Some(REQUEST_TIMEOUT));
         let (cluster, start_ms) = (client.cluster.clone(), now_ms());
         // turmoil does not reset the connections that a killed process has not accepted yet.
         let reset = async {
@@ -167,8 +175,17 @@ pub(super) fn request(
     record_bytes: usize,
     timestamp: u64,
 ) -> ProduceRequest {
+    request_of((-1, -1, -1), place, record_bytes, timestamp)
+}
+
+fn request_of(
+    (producer_id, epoch, sequence): (i64, i16, i32),
+    place: TopicPartition,
+    record_bytes: usize,
+    timestamp: u64,
+) -> ProduceRequest {
     let mut builder = BatchBuilder::with_capacity(0);
     builder.push_with_headers(timestamp as i64, None, Some(&vec![b'v'; record_bytes]), &[]);
-    let batch = builder.finish(Compression::None, -1, -1, -1).unwrap();
+    let batch = (builder.finish(Compression::None, producer_id, epoch, sequence)).unwrap();
     producer::request(place, batch, None).with_timeout_ms(REQUEST_TIMEOUT.as_millis() as i32)
 }

@@ -83,6 +83,8 @@ scenarios! {
     34 a_rolling_restart_with_uneven_disks_pauses_12_partitions_for_2_s: planned::rolling_restart(&[&NODES], 12);
     35 a_full_isr_survives_a_crash_beside_a_much_slower_disk: planned::crash_with_full_isr();
     36 the_log_start_offset_moves_in_steps: timers::retention_steps();
+    37 a_rolling_restart_with_uneven_disks_pauses_spread_leaders_for_2_s: planned::rolling_restart(EVERY_ORDER, 2);
+    38 retries_leave_80_percent_of_the_disks_for_new_records: failover::retried_burst();
     100 a_leader_that_reaches_no_majority_is_replaced: connectivity::leader_without_quorum();
     101 a_connected_majority_commits_whatever_the_other_links_do: connectivity::arbitrary();
     102 a_client_hastens_an_election_through_any_broker: staleness::wanted_election();
@@ -98,11 +100,7 @@ scenarios! {
 pub(crate) fn run(seed: u64) -> (String, Option<String>) {
     let scenario = (seed - SEED_BASE) / SEEDS_PER_SCENARIO;
     let mut lab = Lab::new(seed, if scenario < FIVE_BROKERS { 3 } else { 5 });
-    let result = match scenario {
-        // This scenario has no test, because drave misses its limit: seed 3037001 pauses over 2 s.
-        37 => planned::rolling_restart(&mut lab, EVERY_ORDER, 2),
-        _ => run_scenario(scenario, &mut lab),
-    };
+    let result = run_scenario(scenario, &mut lab);
     let (hash, ended_ms, figures) = (trace::hash(), trace::now_ms(), lab.figures());
     let outcome = format!("seed {seed} trace {hash:016x} ended_ms {ended_ms} {figures:?}");
     (outcome, result.err().map(|error| format!("{error:#}")))
