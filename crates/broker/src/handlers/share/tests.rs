@@ -155,7 +155,7 @@ impl Group {
         };
         let (it, context) = (&self.broker, context(9));
         let (coordinator, validator) = (&it.transactions, &it.schema_validator);
-        match produce(
+        let produced = match produce(
             &it.partitions,
             coordinator,
             validator,
@@ -166,6 +166,7 @@ impl Group {
             Appending::Queued(producing) => producing.await,
             Appending::Checking(checking) => checking.await.await,
         };
+        assert!(produced.is_ok());
     }
 
     async fn fetch(&self) {
