@@ -96,7 +96,15 @@ fn a_driver_finds_the_records_that_were_acknowledged_before_the_sync() {
             "--rate=500",
             "--rounds=2",
         ];
-        let run = cluster::driven::run(&mut cluster, &flags, |mut call| call.obey());
+        let run = cluster::driven::run(&mut cluster, &flags, |mut call| {
+            // A broker that outlived the others would still write the acknowledged records.
+            for node in call.cluster.nodes_mut() {
+                if call.verb == "kill" && node.is_running() {
+                    cluster::signal("STOP", node.pid());
+                }
+            }
+            call.obey()
+        });
         assert_eq!(run.status, Some(i32::from(bug.is_some())));
         let violations = run.scenario(0)["verdict"]["violations"].to_string();
         assert_eq!(violations.contains("acknowledged-and-lost"), bug.is_some());
