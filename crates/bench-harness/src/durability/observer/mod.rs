@@ -115,9 +115,9 @@ impl Observer {
         let state = self.state.lock().unpoisoned();
         let mut victims = state.victims();
         victims.retain(|id| targets.is_empty() || targets.contains(id) || state.lost.contains(id));
-        let effects = victims.iter().map(|id| match state.lost.contains(id) {
-            true => format!("broker {id} stopped responding"),
-            false => format!("broker {id} left the ISR or lost its leadership"),
+        let effects = victims.iter().map(|id| match state.lost.get(id) {
+            Some(_) => format!("broker {id} stopped responding"),
+            None => format!("broker {id} left the ISR or lost its leadership"),
         });
         fault.effect = effects.reduce(|all, next| format!("{all}, {next}"));
         let led = state.led.iter().filter(|(id, _)| victims.contains(id));

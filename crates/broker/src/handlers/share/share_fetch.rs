@@ -265,9 +265,10 @@ async fn confirmed(member: &Member, mut fetched: Fetched) -> Fetched {
     });
     for (at, outcome) in join_all(delivered).await {
         // The member may have disconnected while its fetch waited for memory.
-        let outcome = match member.is_closing.load(Ordering::Relaxed) {
-            true => Err(ResponseError::NetworkException),
-            false => outcome,
+        let outcome = if member.is_closing.load(Ordering::Relaxed) {
+            Err(ResponseError::NetworkException)
+        } else {
+            outcome
         };
         if let Err(error) = outcome
             && let Some(Ok(delivered)) = fetched.insert(at, Err(error))
