@@ -380,14 +380,20 @@ async fn a_learner_paces_producers_unless_it_waits_for_its_throttle() {
         gate.charge(gate.admit(read).await, 100, ms(5_000)).await;
         // The follower's window is saturated.
         let live = window(TICK);
-        let (first, mut second) = (live.acquire(Some(MIB)).await, Box::pin(live.acquire(None)));
-        assert!((&mut second).now_or_never().is_none());
+        let first = live.acquire(Some(MIB)).await;
+        let mut waiting = [(); 4].map(|()| Box::pin(live.acquire(Some(MIB))));
+        assert!(waiting.iter_mut().all(|it| it.now_or_never().is_none()));
         first.complete(TICK);
+        assert!(live.has_waiters());
         let disks = Default::default();
         route.peer.pacer.tick(ms(60_000), &live, disks, true);
         route.pacers.count_proposal(MIB);
         route.peer.pacer.tick(ms(60_000), &live, disks, true);
         assert_eq!(route.pacers.wait(1).now_or_never().is_none(), paces);
+        // Producers may fill a window that has room.
+        drop(waiting);
+        route.peer.pacer.tick(ms(60_000), &live, disks, true);
+        assert!(route.pacers.wait(1).now_or_never().is_some());
     }
 }
 
