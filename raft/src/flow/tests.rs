@@ -390,7 +390,7 @@ async fn a_learner_paces_producers_unless_it_waits_for_its_throttle() {
         route.pacers.count_proposal(MIB);
         route.peer.pacer.tick(ms(60_000), &live, disks, true);
         assert_eq!(route.pacers.wait(1).now_or_never().is_none(), paces);
-        // Producers may fill a window that has room.
+        // Producers do not wait while the window has free capacity.
         drop(waiting);
         route.peer.pacer.tick(ms(60_000), &live, disks, true);
         assert!(route.pacers.wait(1).now_or_never().is_some());

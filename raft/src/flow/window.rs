@@ -5,8 +5,8 @@
 //! target, and grows while they are faster. Windows that share a disk or a link therefore queue no
 //! more than the target in total. The window with the lower target yields, down to its minimum.
 //!
-//! Waiting writes are admitted by self-clocked fair queueing. Each group gets an equal share of the
-//! bytes, so a small write overtakes the large writes of other groups.
+//! Waiting writes are admitted by self-clocked fair queueing. Groups of equal weight get equal
+//! shares of the bytes, so a small write overtakes the large writes of other groups.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
