@@ -25,12 +25,13 @@
 //! | 12 | conditional append; the schema registry, schema validation and the mirroring of schemas |
 //! | 13 | planned reassignments that name their premises; catalogs of version 4; snapshots of group offsets; mirrors that follow group offsets after a promotion, and skip schema ids; retained schema versions and `validateNewSchemas` |
 //! | 14 | the level in the identity of each data directory; recoveries that fence unknown directories; paused groups; retention holds; the count of expired records of share groups; the accounts of restores and mirrors |
+//! | 15 | compaction rounds that are limited by their distinct keys |
 
 use drave_raft::Levels;
 use serde::{Deserialize, Serialize};
 
 /// The levels that this version supports. A new level requires a new minor version.
-pub const KNOWN: Levels = Levels { min: 1, max: 14 };
+pub const KNOWN: Levels = Levels { min: 1, max: 15 };
 /// The level that enables transactions.
 pub const TRANSACTIONS: FeatureLevel = FeatureLevel(3);
 /// The level that enables log compaction.
@@ -132,6 +133,9 @@ pub const ACCOUNTS: FeatureLevel = FeatureLevel(14);
 /// From this level on, groups and finished restores can hold retention, and partitions count the
 /// records that expire unread.
 pub const RETENTION_HOLDS: FeatureLevel = FeatureLevel(14);
+/// From this level on, a compaction round can have more records than its key map has slots. Earlier
+/// versions allocate a slot for each record.
+pub const ROUNDS_BY_KEYS: FeatureLevel = FeatureLevel(15);
 /// Name of the level in Kafka's ApiVersions and UpdateFeatures.
 pub const FEATURE: &str = "drave.version";
 
@@ -151,8 +155,14 @@ mod tests {
 
     /// The major version, minor version and highest feature level of each release. Never change
     /// existing rows.
-    const RELEASES: [(u16, u16, u16); 5] =
-        [(0, 2, 10), (0, 3, 11), (0, 4, 12), (0, 5, 13), (0, 6, 14)];
+    const RELEASES: [(u16, u16, u16); 6] = [
+        (0, 2, 10),
+        (0, 3, 11),
+        (0, 4, 12),
+        (0, 5, 13),
+        (0, 6, 14),
+        (0, 7, 15),
+    ];
 
     #[test]
     fn a_new_feature_level_requires_a_new_minor_version() {
