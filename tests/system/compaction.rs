@@ -1,6 +1,7 @@
 //! Compacted topics on three brokers: which records remain, and how they are read. [`faults`]
 //! covers killed brokers and lost data.
 
+mod backlog;
 mod faults;
 mod oracle;
 mod policies;

@@ -2,6 +2,7 @@
 //! version (built by `scripts/earlier`) and of this version form one cluster.
 
 mod before_levels;
+mod compaction;
 mod groups;
 mod mirrors;
 mod mixed;

@@ -484,6 +484,8 @@ pub const SLACK_DISK_SHARE: u64 = scaled!(50, u64::MAX);
 /// Minimum bytes of deleted records in a replica that justify rebuilding a checkpoint to purge
 /// them.
 pub const SLACK_BYTES_MIN: u64 = scaled!(4 * KIB as u64, 1_500);
+/// Bytes of compacted entries that a replica with a small prefix keeps in its Raft log.
+pub const COMPACTED_SLACK_BYTES_MAX: u64 = scaled!(MIB as u64, 3_000);
 /// Maximum bytes of deleted records that one round replays to rebuild checkpoints before it purges.
 pub const SLACK_REPLAY_BYTES_MAX: u64 = 256 * MIB as u64;
 /// Uncompacted bytes that suffice for another compaction round, even if `segment.bytes` is larger.

@@ -50,6 +50,9 @@ pub const FORGET_DELETIONS: PlantedBug = PlantedBug::named("forget-deletions");
 /// round.
 pub const MIX_ROUNDS: PlantedBug = PlantedBug::named("mix-rounds");
 
+/// A replica purges the input of a compaction round that it has not run.
+pub const PURGE_ROUND_INPUT: PlantedBug = PlantedBug::named("purge-round-input");
+
 /// Share consumers get a response to their acknowledgements before these are committed.
 pub const ACKNOWLEDGE_SHARES_EARLY: PlantedBug = PlantedBug::named("acknowledge-shares-early");
 
@@ -176,6 +179,7 @@ pub fn check(others: &[PlantedBug]) -> anyhow::Result<()> {
         IGNORE_PAUSE_FENCE,
         FORGET_DELETIONS,
         MIX_ROUNDS,
+        PURGE_ROUND_INPUT,
         ACKNOWLEDGE_SHARES_EARLY,
         FORGET_LOCKS,
         IGNORE_BACKOFF,

@@ -357,6 +357,11 @@ impl SimulatedBroker {
         }
     }
 
+    /// Keeps the cleaner from running rounds, as a large partition would.
+    pub async fn occupy_cleaner(&self, duration: Duration) {
+        self.broker.partitions.occupy_cleaner(duration).await;
+    }
+
     /// Whether `/health?in-sync` returns 200.
     pub fn reports_in_sync(&self) -> bool {
         health(&self.broker, Readiness::InSync).ready

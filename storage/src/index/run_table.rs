@@ -7,8 +7,6 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::thread;
-use std::time::{Duration, Instant};
 
 use rocksdb::{DB, IngestExternalFileOptions, Options, SstFileWriter};
 
@@ -20,10 +18,6 @@ use crate::limits::RUN_TABLE_SYNC_BYTES;
 use crate::log::RunRecord;
 use crate::space::sizes::Sizes;
 
-/// Pause after each sync, as a multiple of its duration, so that producers get more of a busy disk.
-const SYNC_PAUSE_RATIO: u32 = 4;
-/// The pause is limited, because a shutdown waits until the table is written.
-const SYNC_PAUSE_MAX: Duration = Duration::from_millis(100);
 const OPERATION: &str = "writing a table of a run";
 
 /// An SST file that is not ingested into the database yet. The file is deleted on drop.
@@ -62,9 +56,7 @@ impl RunTable {
             unsynced += record.bytes.len();
             // Syncs incrementally, or a concurrent journal sync would wait for the whole table.
             if unsynced >= RUN_TABLE_SYNC_BYTES {
-                let began = Instant::now();
                 file.sync_data().map_err(io)?;
-                thread::sleep((began.elapsed() * SYNC_PAUSE_RATIO).min(SYNC_PAUSE_MAX));
                 unsynced = 0;
             }
         }

@@ -10,6 +10,9 @@ use super::*;
 use crate::cluster::Cluster;
 use crate::cluster::corruption::{files, flip_after, noise};
 use crate::cluster::keyed_writer::KeyedWriter;
+use crate::cluster::reassignments::{
+    start_reassignment, throttle, wait_reassigned, wait_reassigned_within,
+};
 use crate::cluster::replication::wait_fully_replicated;
 use crate::lost_disk::lose_disk;
 use crate::steps::StartBrokers;
@@ -125,7 +128,7 @@ fn a_diverged_replica_is_reported_and_rebuilt() {
 }
 
 /// Waits until each of the brokers serves a compacted log of partition 0 that ends at `offset`.
-fn wait_compacted(cluster: &Cluster, ids: &[i32], offset: i64) {
+pub(super) fn wait_compacted(cluster: &Cluster, ids: &[i32], offset: i64) {
     let labels = format!("{{topic=\"{TOPIC}\",partition=\"0\"}}");
     let line = format!("drave_partition_compacted_offset{labels} {offset}\n");
     eventually("a compacted log on every broker", || {
@@ -207,6 +210,40 @@ fn a_corrupt_compacted_log_is_copied_only_after_every_replica_was_tried() {
         log.contains("no replica has an intact compacted log"),
         "{log}"
     );
+}
+
+#[test]
+fn a_new_replica_that_needs_over_a_minute_to_catch_up_copies_the_prefix_once() {
+    let cluster = Cluster::start_with(3, FLAGS);
+    let kafka = cluster.kafka();
+    // The erasure lag makes the leader purge all that it may.
+    kafka.create(
+        TOPIC,
+        1,
+        &[COMPACTED[0], COMPACTED[1], ("erasure.lag.ms", "10000")],
+    );
+    start_reassignment(&kafka, TOPIC, 1, &[1]);
+    wait_reassigned(&kafka, TOPIC);
+    write_past_a_checkpoint(&kafka);
+    wait_compacted(&cluster, &[1], 24);
+    eventually("the log to be purged", || {
+        (log_dir_bytes(&Kafka::new(&cluster.address(1)), TOPIC) < 1_000_000).then_some(())
+    });
+    let set_policy =
+        |policy| assert_eq!(alter(&kafka, TOPIC, "cleanup.policy", policy).0, code::NONE);
+    set_policy("delete");
+    write_past_a_checkpoint(&kafka);
+    throttle(&kafka, TOPIC, 200_000);
+    start_reassignment(&kafka, TOPIC, 1, &[1, 2]);
+    let copies = || {
+        let log = fs::read_to_string(cluster.node(2).log()).expect("a log");
+        log.matches("copied the compacted log").count()
+    };
+    eventually("a copy", || (copies() > 0).then_some(()));
+    set_policy("compact");
+    wait_reassigned_within(&kafka, TOPIC, Duration::from_secs(300));
+    assert_eq!(copies(), 1);
+    wait_purged(&cluster, 1);
 }
 
 /// Number of data directories that a broker has quarantined.

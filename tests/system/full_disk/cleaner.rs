@@ -14,7 +14,7 @@ const COMPACTED: [(&str, &str); 3] = [
     ("min.cleanable.dirty.ratio", "0.01"),
     ("segment.ms", "100"),
 ];
-/// Time limit for compaction. It is long because the cleaner limits its own CPU use.
+/// Time limit for compaction. It is long because the cleaner has a low CPU priority.
 const CLEANING_LIMIT: Duration = Duration::from_secs(180);
 
 fn restart_with_cleaner(cluster: &mut Cluster, filler: &mut Filler) {

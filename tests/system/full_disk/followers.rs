@@ -16,7 +16,7 @@ use crate::topics::configs::{alter, alter_brokers};
 const DISK: FileSystem = FileSystem::Tmpfs(128 * MIB);
 const TOPIC: &str = "filled";
 const VALUE_BYTES: usize = 100_000;
-/// Time limit for catching up. It allows for a compaction round, whose CPU use is limited.
+/// Time limit for catching up. It allows for a compaction round, which has a low CPU priority.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(180);
 
 fn make_broker_1_the_leader(kafka: &Kafka) {

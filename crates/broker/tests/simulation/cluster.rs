@@ -97,6 +97,8 @@ pub(crate) struct Cluster {
     pub(crate) park_after_ms: AtomicU64,
     /// `log.retention.check.interval.ms` of the brokers that start from now on.
     pub(crate) retention_check_ms: AtomicU64,
+    /// `log.cleaner.dedupe.buffer.size` of the first broker. Each further broker has twice as much.
+    pub(crate) key_buffer_bytes: AtomicU64,
     brokers: Mutex<BTreeMap<usize, Arc<SimulatedBroker>>>,
     /// The id of each node's data directory, and the cluster that it has joined.
     directories: Mutex<Vec<(u128, Arc<OnceLock<u128>>)>>,
@@ -130,6 +132,7 @@ impl Cluster {
             health: Mutex::default(),
             park_after_ms: [20, 30_000][seed as usize % 2].into(),
             retention_check_ms: 500.into(),
+            key_buffer_bytes: (128 << 20).into(),
             brokers: Mutex::default(),
             directories: Mutex::new(directories.collect()),
             oracle: Mutex::default(),
@@ -208,6 +211,7 @@ impl Cluster {
             group_share_delivery_count_limit: u16::MAX,
             // A short backoff, because a run is short.
             log_cleaner_backoff_ms: 250,
+            log_cleaner_dedupe_buffer_size: self.key_buffer_bytes.load(Ordering::Relaxed) << node,
             log_retention_check_interval_ms: self.retention_check_ms.load(Ordering::Relaxed),
             replica_park_after_ms: self.park_after_ms.load(Ordering::Relaxed),
             // The default depends on the machine, and a seed must give the same run everywhere.

@@ -22,6 +22,7 @@ extern crate drave_simulation as tokio;
 
 mod admin;
 mod call_faults;
+mod cleaners;
 mod client;
 mod client_rules;
 mod cluster;

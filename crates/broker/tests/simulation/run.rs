@@ -22,8 +22,8 @@ use super::faults::Faults;
 use super::in_sync::CatchingUp;
 use super::nodes::{Shape, name, step};
 use super::{
-    admin, call_faults, consumer, copiers, history, members, producer, reassignments, replicas,
-    retention, share_consumers, trace, transactions,
+    admin, call_faults, cleaners, consumer, copiers, history, members, producer, reassignments,
+    replicas, retention, share_consumers, trace, transactions,
 };
 
 const FORMED_MS_MAX: u64 = 30_000;
@@ -113,6 +113,7 @@ pub(crate) fn run(seed: u64) -> Outcome {
     let mut run = Run::new(seed, &mut rng);
     let cluster = run.host_clients(run_clients);
     call_faults::inject(cluster.clone(), 6);
+    cleaners::inject(&cluster);
     let failed = run.drive(rng.random()).err();
     let oracle = cluster.oracle();
     Outcome {

@@ -5,6 +5,7 @@ pub(crate) mod erasure;
 pub(crate) mod obsolete;
 pub(crate) mod producer_bounds;
 pub(crate) mod purge;
+mod purge_inputs;
 pub(crate) mod retention;
 pub(crate) mod share_queues;
 pub(crate) mod time_checks;

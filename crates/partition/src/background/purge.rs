@@ -9,6 +9,8 @@
 //! before their first retained entry. A rebuild reads all of the slack, so it does not run after
 //! every trim.
 //!
+//! The slack of a compacted log is purged once it is large compared with the prefix.
+//!
 //! While a follower's disk is full, the leader purges all slack that is already compacted. That
 //! follower can't store the entries before the compaction round, so it needs a snapshot to replace
 //! its log with the compacted prefix.
@@ -25,7 +27,9 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
-use drave_base::limits::{SLACK_BYTES_MIN, SLACK_DISK_SHARE, SLACK_REPLAY_BYTES_MAX};
+use drave_base::limits::{
+    COMPACTED_SLACK_BYTES_MAX, SLACK_BYTES_MIN, SLACK_DISK_SHARE, SLACK_REPLAY_BYTES_MAX,
+};
 use drave_raft::{GroupId, Retries};
 use drave_storage::Erasures;
 use futures_util::StreamExt;
@@ -33,6 +37,7 @@ use tokio::task::JoinSet;
 use tracing::warn;
 
 use super::obsolete;
+use super::purge_inputs::Inputs;
 use crate::replica::Partition;
 use crate::requests::Partitions;
 use crate::requests::erasure::deletion_mark;
@@ -46,14 +51,14 @@ const REBUILDS_MAX: usize = 4;
 /// The last purge of a replica.
 struct Purged {
     replica: Weak<Partition>,
-    /// The purge offset, the round of the compacted prefix and, for a purge of obsolete records,
-    /// the end of the deleted records.
-    inputs: (i64, u64, Option<i64>),
+    inputs: Inputs,
     first: FirstEntry,
     slack_bytes: u64,
     /// Whether the slack is due for erasure, contains a lost entry, or is already compacted while a
     /// follower of this leader has a full disk.
     is_urgent: bool,
+    /// Whether the slack is already compacted, and large compared with the prefix.
+    is_wasteful: bool,
     /// A checkpoint for `first` was requested. After a failure, the next full check allows another
     /// attempt.
     is_rebuilt: bool,
@@ -91,6 +96,7 @@ impl Purger {
             report_slack(partitions, replica, Some(u64::MAX));
         }
         if let Some(purged) = self.purged.get_mut(&group)
+            && purged.inputs.reaches_start()
             && purged
                 .remnant
                 .is_none_or(|(at, is_known)| at != start || is_full && !is_known)
@@ -111,37 +117,11 @@ impl Purger {
         replica: &Arc<Partition>,
         is_full: bool,
     ) -> Result<(), ReadError> {
-        // Read the offset first, so that a round ordered after the check below can't start earlier.
-        let start = replica.view.local_start_offset();
-        let group = replica.group();
+        let (group, inputs) = (replica.group(), Inputs::of(replica));
         if is_full && replica.group.refuses_entries() {
             self.refusing.push(Arc::clone(replica));
         }
-        let deleted_end = replica.obsolete.deleted_end();
-        let compacted_end = replica.obsolete.compacted_end();
-        let is_held = replica.needs_log_before_prefix();
-        // The leader's deletion or compacted prefix has not reached this replica yet.
-        let is_deletion_ahead = deleted_end > start;
-        let is_prefix_ahead = compacted_end > start.max(replica.log.prefix().end.base_offset.0);
-        // This replica has a round to run, but no open round needs the deleted records.
-        let is_deletion_released = is_held && start > 0 && deleted_end == start;
-        let is_early = is_deletion_ahead || is_prefix_ahead || is_deletion_released;
-        let (start, is_needed) = if is_early {
-            let obsolete_end = deleted_end.max(compacted_end);
-            (obsolete_end, replica.compaction.holds_log())
-        } else {
-            (start, is_held)
-        };
-        if is_needed {
-            if replica.log.may_have_slack(start) {
-                report_slack(partitions, replica, Some(u64::MAX));
-            }
-            self.purged.remove(&group);
-            return Ok(());
-        }
-        let deleted_end = is_early.then_some(deleted_end);
-        let inputs = (start, replica.log.prefix().round, deleted_end);
-        if inputs == (0, 0, None) {
+        if inputs == Inputs::default() {
             if is_full && let Some(erasures) = erasures_of(partitions, replica) {
                 erasures.set_unpurged(group, None);
                 erasures.set_remnant(group, None);
@@ -161,20 +141,16 @@ impl Purger {
         let unchanged = self.purged.remove(&group).filter(|_| last.is_some());
         let first = match last {
             Some((first, _)) => Some(first),
-            None => {
-                let log = Arc::clone(&replica.log);
-                let first = partitions.run_blocking(move || {
-                    log.trim_prefix(deleted_end.unwrap_or(start))?;
-                    log.first_entry(start)
-                });
-                first.await?
-            }
+            None => inputs.first_entry(partitions, replica).await?,
         };
-        report_slack(
-            partitions,
-            replica,
-            first.and_then(|it| replica.log.unpurged_end(it)),
-        );
+        let prefix = replica.log.prefix();
+        if prefix.round != inputs.round {
+            // `first` may be the end of the new prefix, while the former one still has readers.
+            report_slack(partitions, replica, Some(prefix.end.index.0));
+            return Ok(());
+        }
+        let slack_end = first.and_then(|it| replica.log.unpurged_end(it));
+        report_slack(partitions, replica, slack_end.max(inputs.remaining_end));
         let Some(first) = first else { return Ok(()) };
         let is_purging = replica.log.purge_before(first).await;
         let slack_bytes = match last {
@@ -182,8 +158,7 @@ impl Purger {
             _ => {
                 let log = Arc::clone(&replica.log);
                 let slack_bytes = partitions.run_blocking(move || {
-                    // An early purge keeps the index, because a gap in it would cause wrong reads.
-                    if is_purging && !is_early {
+                    if is_purging && inputs.deletes_index() {
                         log.delete_index_before(first)?;
                     }
                     log.slack_bytes(first)
@@ -191,17 +166,18 @@ impl Purger {
                 slack_bytes.await?
             }
         };
-        let blocks_follower = slack_bytes >= SLACK_BYTES_MIN
-            && start < replica.log.prefix().end.base_offset.0
-            && leads_full_follower(partitions, replica);
+        let is_compacted =
+            slack_bytes >= SLACK_BYTES_MIN && inputs.start < prefix.end.base_offset.0;
+        let is_large = slack_bytes >= COMPACTED_SLACK_BYTES_MAX.max(prefix.bytes / 4);
         let purged = Purged {
             replica: weak,
             inputs,
             first,
             slack_bytes,
-            is_urgent: blocks_follower
+            is_wasteful: is_compacted && is_large && !leads_lagging_follower(replica),
+            is_urgent: is_compacted && leads_full_follower(partitions, replica)
                 || is_erasure_due && slack_bytes > 0
-                || replica.log.has_lost_entry_before(first),
+                || inputs.held_from.is_none() && replica.log.has_lost_entry_before(first),
             is_rebuilt: false,
             remnant: unchanged.and_then(|it| it.remnant),
         };
@@ -253,7 +229,10 @@ impl Purger {
         let slacks = waiting.map(|it| (it.slack_bytes, it));
         let (urgent, others): (Vec<_>, Vec<_>) = slacks.partition(|(_, it)| it.is_urgent);
         let chosen = if urgent.is_empty() {
-            choose(others, limit)
+            let (wasteful, others) = others.into_iter().partition(|(_, it)| it.is_wasteful);
+            let mut chosen = choose(others, limit);
+            chosen.extend(choose(wasteful, 0));
+            chosen
         } else {
             let urgent = urgent
                 .into_iter()
@@ -308,6 +287,12 @@ async fn report_remnant(
 fn erasures_of<'a>(partitions: &'a Partitions, replica: &Partition) -> Option<&'a Erasures> {
     let is_open = !replica.closed.load(Ordering::Acquire);
     partitions.store.erasures().filter(|_| is_open)
+}
+
+/// A follower that needs purged entries has to copy the whole prefix.
+fn leads_lagging_follower(replica: &Partition) -> bool {
+    let status = replica.group.status();
+    status.caught_up.len() < status.matched.len()
 }
 
 fn leads_full_follower(partitions: &Partitions, replica: &Partition) -> bool {

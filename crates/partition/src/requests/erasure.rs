@@ -45,8 +45,9 @@ pub(crate) fn lags(registry: &Registry, config: &Config) -> impl Fn(GroupId, Opt
 
 /// A number that changes with each trim and each compaction of a replica, and is 0 before them.
 pub(crate) fn deletion_mark(replica: &Partition) -> i64 {
-    let rounds = replica.log.prefix().round.cast_signed();
-    replica.view.log_start_offset().wrapping_add(rounds)
+    // A round deletes its records when it is confirmed, even if this replica has not run it yet.
+    let rounds = replica.view.read().rounds.last_confirmed() + replica.log.prefix().round;
+    (replica.view.log_start_offset()).wrapping_add_unsigned(rounds)
 }
 
 /// Whether a replica has unapplied entries from before its restart, which may include a trim.

@@ -1,6 +1,7 @@
 //! Copies the compacted prefix of another replica. A replica needs a copy when it installs its
-//! leader's checkpoint, or when its own prefix differs from the majority's.
+//! leader's checkpoint, when it skips rounds, or when its own prefix differs from the majority's.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -8,10 +9,11 @@ use drave_base::limits::PREFIX_WRITE_BYTES;
 use drave_base::planted_bugs::{MIX_ROUNDS, crash_after, last_step};
 use drave_raft::{GroupId, ReplicaId, SideData, SideDataStep};
 use drave_storage::RunRecord;
-use tokio::time::Instant;
+use futures_util::future::{join, join_all};
+use tokio::time::{Instant, timeout};
 use tracing::{debug, error, info, warn};
 
-use super::copy_check::{is_only_trimmed, matches_digest};
+use super::copy_check::CopyCheck;
 use super::peers;
 use super::postpone::postpone;
 use crate::background::obsolete::free_space_for_copy;
@@ -23,10 +25,29 @@ use crate::state::log::{PartitionLog, ReadError};
 
 /// How long a copy waits for an unreachable replica when all other replicas have a corrupt prefix.
 const ABSENT_SOURCE_WAIT: Duration = Duration::from_secs(600);
+/// A long copy renews its loans on all replicas at this interval, since any of them may become the
+/// leader or the next source.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
+/// A round yields to the copy for a checkpoint for this long. The leader retries within 1 s.
+const YIELD: Duration = Duration::from_secs(3);
+
+/// How long a copy waits for other copies, unless a checkpoint needs it.
+const PERMIT_WAIT: Duration = Duration::from_secs(5);
+
+/// Why a replica copies a prefix.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// To install the checkpoint of this leader, which is also the first source.
+    Checkpoint(u32),
+    /// The replica can't compute the majority's result.
+    Repair,
+    /// The replica could run its rounds instead, so it accepts no corrupt prefix.
+    Skip,
+}
 
 /// Copies another replica's prefix as the next prefix, or resumes an interrupted copy. The copied
-/// prefix is newer than this replica's, and its round is at least `round_min`. `preferred` is tried
-/// first. Returns whether the next prefix is complete. The caller holds
+/// prefix is newer than this replica's, and its round is at least `round_min`. Returns
+/// whether the next prefix is complete. The caller holds
 /// [`crate::replica::compaction::progress::Progress::busy`].
 ///
 /// A corrupt prefix is accepted only if no other replica has an intact prefix. The missing records
@@ -36,18 +57,42 @@ const ABSENT_SOURCE_WAIT: Duration = Duration::from_secs(600);
 pub(super) async fn copy_from_others(
     partitions: &Arc<Partitions>,
     replica: &Arc<Partition>,
-    preferred: Option<u32>,
     round_min: u64,
+    purpose: Purpose,
 ) -> Result<bool, ReadError> {
+    let (preferred, wait) = match purpose {
+        Purpose::Checkpoint(leader) => (Some(leader), Duration::MAX),
+        Purpose::Repair | Purpose::Skip => (None, PERMIT_WAIT),
+    };
+    // A prefix that was chosen before this wait might be replaced by its end.
+    let Ok(_permit) = timeout(wait, partitions.cleaning.copy_permit()).await else {
+        return Ok(false);
+    };
     let round_min = round_min.max(replica.log.prefix().round + 1);
-    let (mut corrupt, mut all_responded, mut is_interrupted) = (None, true, false);
-    for broker in sources(partitions, replica, preferred) {
-        let Some(theirs) = peers::prefix(partitions, replica, broker).await else {
-            all_responded = false;
-            continue;
-        };
-        let confirmed = replica.view.read().rounds.digest(theirs.round);
-        if theirs.round < round_min || confirmed.is_some_and(|digest| digest != theirs.digest) {
+    let stored = stored_copy(partitions, replica).await?;
+    let resumed = stored.map(|it| it.round).filter(|it| *it >= round_min);
+    let offer =
+        |it| async move { Some((it, peers::prefix(partitions, replica, it, resumed).await?)) };
+    let offers = join_all(
+        sources(partitions, replica, preferred)
+            .into_iter()
+            .map(offer),
+    )
+    .await;
+    let all_responded = offers.iter().all(Option::is_some);
+    let mut offers: Vec<_> = offers.into_iter().flatten().collect();
+    offers.sort_by_key(|(_, theirs)| Some(theirs.round) != resumed);
+    let (mut corrupt, mut interrupted) = (None, None);
+    for (broker, theirs) in offers {
+        let rounds = replica.view.read().rounds;
+        // A replica that is still catching up could not use a later round's prefix yet.
+        let may_skip = theirs.round <= rounds.last() && peers::has_loans(partitions, broker);
+        if theirs.round < round_min
+            || rounds.digest(theirs.round).is_some_and(|it| it != theirs.digest)
+            || (purpose == Purpose::Skip && !may_skip)
+            // A copy of another round would delete the interrupted one.
+            || interrupted.is_some_and(|round| round != theirs.round)
+        {
             continue;
         }
         let copy = PrefixCopy {
@@ -58,7 +103,7 @@ pub(super) async fn copy_from_others(
         };
         match copy.run_verified().await? {
             Outcome::Complete => return Ok(true),
-            Outcome::Interrupted => is_interrupted = true,
+            Outcome::Interrupted => interrupted = Some(copy.theirs.round),
             Outcome::Corrupt => corrupt = corrupt.or(Some(copy)),
         }
     }
@@ -66,10 +111,18 @@ pub(super) async fn copy_from_others(
         replica.compaction.corrupt_for(Instant::now()) >= ABSENT_SOURCE_WAIT
             && is_reassigned(partitions, replica)
     };
-    match corrupt.filter(|_| !is_interrupted && (all_responded || has_waited())) {
-        Some(copy) => copy.run_unverified().await,
-        None => Ok(false),
+    match corrupt.filter(|_| purpose != Purpose::Skip && interrupted.is_none()) {
+        Some(copy) if all_responded || has_waited() => copy.run_unverified().await,
+        _ => Ok(false),
     }
+}
+
+async fn stored_copy(
+    partitions: &Partitions,
+    replica: &Partition,
+) -> Result<Option<Prefix>, ReadError> {
+    let log = Arc::clone(&replica.log);
+    partitions.run_blocking(move || log.stored_copy()).await
 }
 
 fn is_reassigned(partitions: &Partitions, replica: &Partition) -> bool {
@@ -128,16 +181,15 @@ impl PrefixCopy<'_> {
             .blocking(PartitionLog::interrupted_copy)
             .await?
             .is_some();
-        if !self.transfer().await? {
+        let Some(check) = self.transfer().await? else {
             return Ok(Outcome::Interrupted);
-        }
-        if !self.blocking(matches_digest).await? {
+        };
+        if !check.matches_digest(&self.theirs) {
             // Request the offset after the transfer, during which the source may trim its prefix.
             let Some(start) = peers::start_offset(self.partitions, replica, broker).await else {
                 return Ok(Outcome::Interrupted);
             };
-            let is_intact = self.blocking(move |log, copy| is_only_trimmed(log, copy, start));
-            if !is_intact.await? {
+            if !check.is_only_trimmed(&self.theirs, start) {
                 self.blocking(|log, _| log.discard_copy()).await?;
                 if is_resumed {
                     // A resumed copy may include another broker's batches, so just retry.
@@ -154,12 +206,11 @@ impl PrefixCopy<'_> {
                 return Ok(Outcome::Corrupt);
             }
         }
-        self.complete().await?;
-        Ok(Outcome::Complete)
+        self.complete().await
     }
 
     async fn run_unverified(&self) -> Result<bool, ReadError> {
-        if !self.transfer().await? {
+        if self.transfer().await?.is_none() {
             return Ok(false);
         }
         error!(
@@ -169,37 +220,81 @@ impl PrefixCopy<'_> {
             end_offset = self.theirs.end.base_offset.0,
             "no replica has an intact compacted log; copied one that lacks records"
         );
-        self.complete().await?;
-        Ok(true)
+        self.complete().await.map(|_| true)
     }
 
-    /// Fetches and stores the missing batches. Returns `false` if the transfer was interrupted.
-    async fn transfer(&self) -> Result<bool, ReadError> {
+    /// Fetches and stores the missing batches. Returns `None` if the transfer was interrupted.
+    async fn transfer(&self) -> Result<Option<CopyCheck>, ReadError> {
         let (partitions, replica) = (self.partitions, self.replica);
         let (broker, round) = (self.broker, self.theirs.round);
-        let _turn = partitions.cleaning.copy_permit().await;
         let resumed = self.blocking(PartitionLog::interrupted_copy).await?;
-        let mut position = resumed.unwrap_or(0);
+        let position = resumed.unwrap_or(0);
         let mut allowance = self.reserve(position as i64).await?;
-        if resumed.is_none() {
-            replica.compaction.set_next(None);
-            self.blocking(PartitionLog::begin_copy).await?;
-        }
         debug!(group = %replica.group(), broker, round, position, "copying a compacted log");
-        loop {
-            let (batches, end) = next_batches(partitions, replica, broker, round, position).await;
-            if let Some(last) = batches.last() {
-                position = last.position.saturating_add(1);
-                allowance.spend(batches.iter().map(|it| it.bytes.len() as u64).sum())?;
-                let added = self.blocking(move |log, _| log.add_to_copy(round, batches));
-                added.await?;
+        // The first request begins the loan, so no local write precedes it.
+        let fetch = |position| next_batches(partitions, replica, broker, round, position);
+        let (mut batches, mut next) = fetch(position).await;
+        let mut renewed_at = Instant::now();
+        let mut check = match (resumed, next) {
+            (_, CopyEnd::Interrupted) if batches.is_empty() => return Ok(None),
+            (Some(_), _) => self.check_stored(&mut renewed_at).await?,
+            (None, _) => {
+                replica.compaction.set_next(None);
+                self.blocking(PartitionLog::begin_copy).await?;
+                CopyCheck::new()
             }
-            match end {
-                CopyEnd::NotYet => {}
-                CopyEnd::Complete => return Ok(true),
-                CopyEnd::Interrupted => return Ok(false),
-            }
+        };
+        while !batches.is_empty() {
+            allowance.spend(batches.iter().map(|it| it.bytes.len() as u64).sum())?;
+            let stored = self.blocking(move |log, copy| {
+                log.add_to_copy(round, batches.clone())?;
+                check.add(copy, &batches);
+                Ok(check)
+            });
+            let fetched = async move {
+                match next {
+                    CopyEnd::ContinuesAt(position) => fetch(position).await,
+                    end => (Vec::new(), end),
+                }
+            };
+            let (stored, fetched) = join(stored, fetched).await;
+            (check, (batches, next)) = (stored?, fetched);
+            self.renew_loans(&mut renewed_at).await?;
         }
+        Ok(matches!(next, CopyEnd::Complete).then_some(check))
+    }
+
+    /// Reads the batches that an interrupted transfer has stored.
+    async fn check_stored(&self, renewed_at: &mut Instant) -> Result<CopyCheck, ReadError> {
+        let (mut check, mut next) = (CopyCheck::new(), Some(0));
+        while let Some(position) = next {
+            let read = self.blocking(move |log, copy| {
+                let batches = (log.store()).read_run(copy.round, position, PREFIX_WRITE_BYTES)?;
+                check.add(copy, &batches);
+                Ok((check, batches.last().map(|last| last.position + 1)))
+            });
+            (check, next) = read.await?;
+            self.renew_loans(renewed_at).await?;
+        }
+        Ok(check)
+    }
+
+    /// Called after each piece of work, so that only a copy that makes progress keeps its loans.
+    /// Fails if the replica was removed.
+    async fn renew_loans(&self, renewed_at: &mut Instant) -> Result<(), ReadError> {
+        let (partitions, replica, round) = (self.partitions, self.replica, self.theirs.round);
+        if replica.closed.load(Ordering::Acquire) {
+            return Err(ReadError::Stopping);
+        } else if renewed_at.elapsed() >= RENEWAL_INTERVAL {
+            let renew = |broker| peers::renew(partitions, replica, broker, round);
+            join_all(self.lenders().map(renew)).await;
+            *renewed_at = Instant::now();
+        }
+        Ok(())
+    }
+
+    fn lenders(&self) -> impl Iterator<Item = u32> + use<> {
+        sources(self.partitions, self.replica, Some(self.broker)).into_iter()
     }
 
     /// Reserves the space for the batches from `offset` on that the source has not trimmed.
@@ -213,14 +308,16 @@ impl PrefixCopy<'_> {
     }
 
     /// Installs the copy as the next prefix.
-    async fn complete(&self) -> Result<(), ReadError> {
+    async fn complete(&self) -> Result<Outcome, ReadError> {
         let stored = self.blocking(|log, copy| {
             log.store_confirmed(copy)?;
             log.store_next_prefix(copy)
         });
         stored.await?;
         (self.replica.compaction).set_next(Some(Arc::clone(&self.theirs)));
-        Ok(())
+        let report = |it| peers::copied(self.partitions, self.replica, it, self.theirs.round);
+        join_all(self.lenders().map(report)).await;
+        Ok(Outcome::Complete)
     }
 
     async fn blocking<T: Send + 'static>(
@@ -234,8 +331,9 @@ impl PrefixCopy<'_> {
 }
 
 /// The state of a copy after the batches received so far.
+#[derive(Clone, Copy)]
 enum CopyEnd {
-    NotYet,
+    ContinuesAt(u64),
     Complete,
     Interrupted,
 }
@@ -260,7 +358,7 @@ async fn next_batches(
         bytes += more.iter().map(|batch| batch.bytes.len()).sum::<usize>();
         batches.extend(more);
     }
-    (batches, CopyEnd::NotYet)
+    (batches, CopyEnd::ContinuesAt(position))
 }
 
 /// Switches readers to the next prefix. The caller holds
@@ -289,17 +387,21 @@ pub(super) async fn replace(
     Ok(())
 }
 
+/// Deletes the replaced prefixes that have no readers and no borrowers.
+pub(super) fn delete_former(replica: &Partition) {
+    for former in replica.compaction.take_unread() {
+        replica.log.delete_prefix(&former);
+        crash_after(last_step::DELETED);
+    }
+}
+
 /// Copies prefixes for the replicas of this broker that start from a checkpoint of their leader.
 pub(crate) struct PrefixCopies(pub Weak<Partitions>);
 
 impl PrefixCopies {
     fn find(&self, group: GroupId) -> Option<(Arc<Partitions>, Arc<Partition>)> {
         let partitions = self.0.upgrade()?;
-        let registry = partitions.registry();
-        let slots = registry.topics().flat_map(|topic| &topic.partitions);
-        let found = slots
-            .filter(|slot| slot.group == group)
-            .find_map(|slot| slot.replica());
+        let found = partitions.registry().slot_of(group)?.1.replica();
         Some((partitions, found?))
     }
 }
@@ -308,35 +410,13 @@ impl SideData for PrefixCopies {
     fn copy(&self, group: GroupId, leader: ReplicaId, index: u64) -> SideDataStep<bool> {
         let found = self.find(group);
         Box::pin(async move {
-            // The replica may not be open to requests yet, or busy with a round.
+            // The replica may not be open to requests yet.
             let Some((partitions, replica)) = found else {
                 return false;
             };
-            if replica.log.has_prefix_to(index) {
-                return true;
-            }
-            let Some(theirs) = peers::prefix(&partitions, &replica, leader.broker).await else {
-                return false;
-            };
-            // The leader has no newer prefix, so it purged the entries after this prefix only
-            // because their records were deleted.
-            if theirs.round <= replica.log.prefix().round {
-                return true;
-            }
-            let Ok(_busy) = replica.compaction.busy.try_lock() else {
-                return false;
-            };
-            let copied = copy_from_others(&partitions, &replica, Some(leader.broker), theirs.round);
-            match copied.await {
-                Ok(is_copied) => return is_copied,
-                Err(ReadError::NoSpace { bytes }) => {
-                    postpone(&partitions, &replica, bytes);
-                    let end = theirs.end.base_offset.0;
-                    free_space_for_copy(&partitions, &replica, end, bytes).await;
-                }
-                Err(error) => warn!(%group, %error, "can't copy the leader's compacted log"),
-            }
-            false
+            let copied = copy_for_checkpoint(&partitions, &replica, leader.broker, index).await;
+            let failed = |error: &_| warn!(%group, %error, "can't copy the leader's compacted log");
+            copied.inspect_err(failed).unwrap_or(false)
         })
     }
 
@@ -352,6 +432,56 @@ impl SideData for PrefixCopies {
                 Err(error) => warn!(%group, %error, "can't install the copied compacted log yet"),
             }
         })
+    }
+}
+
+/// Returns whether the replica has the prefix that the leader's checkpoint at `index` needs.
+async fn copy_for_checkpoint(
+    partitions: &Arc<Partitions>,
+    replica: &Arc<Partition>,
+    leader: u32,
+    index: u64,
+) -> Result<bool, ReadError> {
+    if replica.log.has_prefix_to(index) {
+        return Ok(true);
+    }
+    let Ok(_busy) = replica.compaction.busy.try_lock() else {
+        replica.compaction.pause_until(Instant::now() + YIELD);
+        return Ok(false);
+    };
+    // Any confirmed prefix that reaches the checkpoint will do, even if the leader has a newer one.
+    let stored = (stored_copy(partitions, replica).await?).filter(|it| it.end.index.0 > index);
+    if stored.is_some() && replica.compaction.next().as_deref() == stored.as_ref() {
+        return Ok(true);
+    }
+    let resumed = stored.map(|it| it.round);
+    let Some(theirs) = peers::prefix(partitions, replica, leader, resumed).await else {
+        return Ok(false);
+    };
+    // The leader has no newer prefix, so it purged the entries after this prefix only because their
+    // records were deleted.
+    if theirs.round <= replica.log.prefix().round {
+        return Ok(true);
+    }
+    let copied = copy_from_others(
+        partitions,
+        replica,
+        theirs.round,
+        Purpose::Checkpoint(leader),
+    );
+    match copied.await {
+        Err(ReadError::NoSpace { bytes }) => {
+            postpone(partitions, replica, bytes);
+            free_space_for_copy(partitions, replica, theirs.end.base_offset.0, bytes).await;
+            Ok(false)
+        }
+        Ok(true) => Ok(true),
+        Err(ReadError::Stopping) => Ok(false),
+        incomplete => {
+            // A round would delete the partial copy.
+            replica.compaction.pause_until(Instant::now() + YIELD);
+            incomplete
+        }
     }
 }
 

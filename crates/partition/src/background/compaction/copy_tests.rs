@@ -4,7 +4,7 @@ use drave_protocol::marker::Marker;
 use drave_raft::Command as _;
 use drave_storage::{RunRecord, Write};
 
-use super::copy_check::{is_only_trimmed, matches_digest};
+use super::copy_check::CopyCheck;
 use super::run_tests::{PLAIN, append, clean, confirm, distinct_keys, ordered, run_round, stored};
 use super::tests::First;
 use crate::background::obsolete::releases_deleted;
@@ -32,9 +32,17 @@ fn copy(source: &Replica, prefix: &Prefix, keep: impl Fn(i64) -> bool) -> Replic
     copy
 }
 
+pub(super) fn checked(copy: &Replica, prefix: &Prefix) -> CopyCheck {
+    let mut check = CopyCheck::new();
+    for batches in stored(copy, prefix.round).chunks(7) {
+        check.add(prefix, batches);
+    }
+    check
+}
+
 fn is_intact(copy: &Replica, prefix: &Prefix, start_offset: Option<i64>) -> bool {
-    matches_digest(&copy.log, prefix).expect("readable")
-        || is_only_trimmed(&copy.log, prefix, start_offset).expect("readable")
+    let check = checked(copy, prefix);
+    check.matches_digest(prefix) || check.is_only_trimmed(prefix, start_offset)
 }
 
 #[test]
@@ -57,7 +65,7 @@ fn a_copied_prefix_has_the_digest_of_its_round() {
     }
     append(&mut source, PLAIN, &[(Some(1), Some(2)), (None, Some(1))]);
     let prefix = clean(&mut source);
-    let matches = |copy: Replica| matches_digest(&copy.log, &prefix).expect("readable");
+    let matches = |copy: Replica| checked(&copy, &prefix).matches_digest(&prefix);
     assert!(matches(copy(&source, &prefix, |_| true)));
     for RunRecord { position, .. } in stored(&source, 1) {
         let lacking = copy(&source, &prefix, |offset| offset != position as i64);

@@ -27,7 +27,7 @@ pub(super) async fn adopt_if_confirmed(
     let (Some(next), Some(leadership)) = (next, partitions.leadership(replica.group())) else {
         return Ok(());
     };
-    let leaders = peers::prefix(partitions, replica, leadership.leader.broker).await;
+    let leaders = peers::prefix(partitions, replica, leadership.leader.broker, None).await;
     if leaders.is_some_and(|leaders| is_confirmed(&next, &leaders)) {
         replace(partitions, replica).await?;
         debug!(group = %replica.group(), round = next.round, "adopted a compacted log early");

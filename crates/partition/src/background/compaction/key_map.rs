@@ -24,24 +24,24 @@ pub(crate) struct KeyMap {
 }
 
 impl KeyMap {
-    /// Maximum number of dirty records in a round whose map may use `bytes`. Every record may have
-    /// a distinct key. If most keys repeat, few records are retained and another round is cheap.
-    pub(crate) fn records_max(bytes: usize) -> usize {
+    /// The number of distinct keys that fit into a map of `bytes`.
+    pub(crate) fn keys_max(bytes: usize) -> usize {
         bytes / size_of::<Slot>() / LOAD_MAX.1 * LOAD_MAX.0
     }
 
-    /// An empty map for the keys of `records` records.
-    pub(crate) fn new(records: usize, secret: &[u8; 16]) -> KeyMap {
-        let slots = records / LOAD_MAX.0 * LOAD_MAX.1 + LOAD_MAX.1;
+    /// An empty map for `keys` distinct keys. It grows if it gets many more, as it does if the
+    /// leader has a larger buffer.
+    pub(crate) fn new(keys: usize, secret: &[u8; 16]) -> KeyMap {
         KeyMap {
             hasher: SipHasher24::new_with_key(secret),
-            // The kernel allocates zeroed pages only on first use.
-            slots: Slots {
-                slots: vec![[0; 3]; slots],
-                used: 0,
-            },
+            slots: Slots::new(keys / LOAD_MAX.0 * LOAD_MAX.1 + LOAD_MAX.1),
             batch: Vec::new(),
         }
+    }
+
+    /// The number of distinct keys so far.
+    pub(super) fn keys(&self) -> usize {
+        self.slots.used
     }
 
     /// The hash function for record keys.
@@ -107,6 +107,12 @@ struct Slots {
 }
 
 impl Slots {
+    fn new(count: usize) -> Slots {
+        // The kernel allocates zeroed pages only on first use.
+        let slots = vec![[0; 3]; count];
+        Slots { slots, used: 0 }
+    }
+
     /// Index of a key's slot, or of the free slot where the key belongs.
     fn place(&self, (first, second): (u64, u64)) -> usize {
         let count = self.slots.len();
@@ -116,21 +122,24 @@ impl Slots {
             if end_offset == 0 || (a, b) == (first, second) {
                 return place;
             }
-            place = (place + 1) % count;
+            place = if place + 1 < count { place + 1 } else { 0 };
         }
     }
 
     fn put(&mut self, hash: Hash128, offset: i64) {
         let hash = hash.as_u64();
         let place = self.place(hash);
-        if self.slots[place][2] == 0 {
-            self.used += 1;
-            assert!(
-                self.used < self.slots.len(),
-                "a round has more keys than records"
-            );
-        }
+        self.used += usize::from(self.slots[place][2] == 0);
         self.slots[place] = [hash.0, hash.1, offset as u64 + 1];
+        // The entry that fills a map exceeds `LOAD_MAX` slightly, which must not double the map.
+        if 8 * self.used > 7 * self.slots.len() {
+            let mut larger = Slots::new(2 * self.slots.len());
+            for slot in self.slots.iter().filter(|slot| slot[2] > 0) {
+                let place = larger.place((slot[0], slot[1]));
+                larger.slots[place] = *slot;
+            }
+            self.slots = larger.slots;
+        }
     }
 
     fn newest(&self, hash: Hash128) -> Option<i64> {
@@ -145,7 +154,7 @@ mod tests {
 
     #[test]
     fn a_full_key_map_returns_the_latest_offset_of_each_key() {
-        let records = KeyMap::records_max(240_000);
+        let records = KeyMap::keys_max(240_000);
         let mut map = KeyMap::new(records, &[3; 16]);
         assert!(size_of::<Slot>() * map.slots.slots.len() <= 240_000 + 10 * size_of::<Slot>());
         let hash = |key: usize| map.hasher.hash(&key.to_be_bytes());

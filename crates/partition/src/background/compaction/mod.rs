@@ -10,7 +10,7 @@
 //! prefix are served from the prefix, and all other reads from the Raft log.
 //!
 //! 1. When enough of the log is dirty ([`dirty_stats`]), the leader starts a round with a command
-//!    in the log ([`order`]). The state machine stores the round's input: its end, the time, the
+//!    in the log ([`leader`]). The state machine stores the round's input: its end, the time, the
 //!    log start offset, and the batches that hold each producer's last sequence number.
 //! 2. Every replica [`run`]s the round in the background at a limited rate ([`throttle`]), and
 //!    writes the next prefix beside the current one.
@@ -23,8 +23,11 @@
 //! a whole prefix from its leader before it installs the leader's checkpoint. It keeps its own data
 //! until then, unless the copy needs that space ([`super::obsolete`]).
 //!
+//! A replica whose cleaner is two confirmed rounds behind skips them, and copies another's prefix.
+//!
 //! A round or a copy reserves its disk [`space`] first, and is postponed without it. An open round
-//! blocks purging, so the leader orders only rounds that fit on its own disk and on a majority.
+//! keeps its input from being purged, so the leader orders only rounds that fit on its own disk and
+//! on a majority.
 //!
 //! [`Round`]: crate::state::compaction::round::Round
 //! [`dirty_stats`]: crate::replica::compaction::dirty_stats
@@ -32,18 +35,22 @@
 //! [`space`]: crate::replica::compaction::space
 
 mod background;
+mod backlog;
 pub(crate) mod cleaner;
 pub(crate) mod copies;
 mod copy_check;
 mod digest;
+mod driver;
 mod early_adoption;
 pub(crate) mod key_map;
+mod leader;
 mod order;
 pub(crate) mod peers;
 mod postpone;
 pub(crate) mod run;
 mod step;
 pub(crate) mod task;
+mod worker;
 
 #[cfg(test)]
 mod copy_tests;

@@ -6,7 +6,6 @@ use drave_metadata::state::topic_configs::Compaction;
 use crate::replica::compaction::dirty_stats::DirtyStats;
 use crate::replica::compaction::space::{Allowance, Space, on_disk};
 use crate::state::compaction::round::Order;
-use crate::state::log::position::Position;
 use crate::state::log::raft_log::RaftLog;
 use crate::state::log::{PartitionLog, ReadError};
 
@@ -17,13 +16,11 @@ pub(super) struct DecisionInputs {
     pub now_ms: i64,
     /// Offset below which every transaction has ended.
     pub stable_offset: i64,
-    /// Maximum number of dirty records in the round.
-    pub records_max: usize,
     /// The disk is nearly full.
     pub is_space_low: bool,
 }
 
-/// Measures the dirty part of the log, and returns the next round if it is due. Blocks.
+/// Measures the dirty part of the log, and returns a round for all of it if one is due. Blocks.
 pub(super) fn next_order<R: RaftLog>(
     log: &PartitionLog<R>,
     inputs: &DecisionInputs,
@@ -32,7 +29,6 @@ pub(super) fn next_order<R: RaftLog>(
         configs,
         now_ms,
         stable_offset,
-        records_max,
         is_space_low,
     } = *inputs;
     let prefix = log.prefix();
@@ -46,21 +42,17 @@ pub(super) fn next_order<R: RaftLog>(
         compacted_bytes: log.prefix_bytes(),
         ..DirtyStats::default()
     };
-    let Some(mut end) = end_of_round(log, start, limit, records_max)? else {
+    let end = log.end_before(limit)?;
+    if end.base_offset <= start.base_offset {
         return Ok((dirty_stats, None));
-    };
+    }
     let Some(appended_at) = log.appended_at(start)? else {
         return Ok((dirty_stats, None));
     };
-    // The whole dirty part of the log is measured, even if compacting it takes more than one round.
-    dirty_stats.uncompacted_bytes = log.bytes_between(start, log.end_before(limit)?)?;
+    dirty_stats.uncompacted_bytes = log.bytes_between(start, end)?;
     dirty_stats.age_ms = now_ms.saturating_sub(appended_at);
     let is_due =
         dirty_stats.is_due(&configs) || (is_space_low && dirty_stats.is_due_early(&configs));
-    if is_due && log.may_have_gaps(start) {
-        let (_, enough) = log.count_records(start, log.end_before(limit)?, records_max)?;
-        end = log.end_before(enough)?;
-    }
     let order = is_due.then(|| Order {
         round: prefix.round + 1,
         end,
@@ -83,25 +75,4 @@ pub(super) fn check_space(
         return Err(ReadError::NoSpace { bytes });
     }
     Allowance::reserve(space, left_bytes).map(drop)
-}
-
-/// Returns the end of a round that begins at `start`, has about `records_max` records and ends
-/// before `limit`; `None` if that range has no records.
-fn end_of_round<R: RaftLog>(
-    log: &PartitionLog<R>,
-    start: Position,
-    limit: i64,
-    records_max: usize,
-) -> Result<Option<Position>, ReadError> {
-    let mut records = records_max.max(1) as i64;
-    loop {
-        let enough = start.base_offset.0.saturating_add(records);
-        let end = log.end_before(limit.min(enough))?;
-        match end.base_offset > start.base_offset {
-            true => return Ok(Some(end)),
-            false if enough >= limit => return Ok(None),
-            // A single entry has more than `records` records.
-            false => records = records.saturating_mul(2),
-        }
-    }
 }

@@ -6,19 +6,22 @@ use std::time::Duration;
 use bytes::Bytes;
 use drave_base::limits::PREFIX_COPY_BYTES;
 use drave_metadata::peer_calls::{self, PeerRequest, Service};
-use drave_metadata::state::feature_level::{COMPACTION, FeatureLevel, KNOWN};
+use drave_metadata::state::feature_level::{COMPACTION, FeatureLevel, KNOWN, ROUNDS_BY_KEYS};
 use drave_raft::{CallError, FormatError, ReplicaId};
-use drave_storage::RunRecord;
+use drave_storage::{RunRecord, Unpoisoned};
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use crate::replica::Partition;
+use crate::replica::compaction::loans::RENEWAL;
 use crate::requests::Partitions;
 use crate::state::log::ReadError;
 use crate::state::log::prefix::Prefix;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
+const COPY_RETRIES: usize = 4;
+const COPY_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// A broker that supports this level implements [`Query::StartOffset`].
 const REPORTS_START_OFFSET: FeatureLevel = FeatureLevel(8);
 
@@ -39,13 +42,17 @@ enum Query {
     Digest { round: u64 },
     /// Requests the description of the prefix that the replica serves.
     Prefix,
-    /// Requests the served prefix's batches from a position on. Pins the prefix for later requests.
+    /// Requests the served prefix's batches from a position on. Begins or renews its loan.
     Batches { round: u64, position: u64 },
     /// Requests the log start offset. Versions without this request respond with `Nothing`.
     StartOffset,
     /// Requests the offset before which no replica needs its Raft log. The response is a
     /// `StartOffset`.
     ObsoleteEnd,
+    /// Like `Prefix`, but prefers the prefix of a round that is still lent. From level 15 on.
+    Resume { round: u64 },
+    /// Reports that the sender's copy is complete. From level 15 on.
+    Copied { round: u64 },
 }
 
 /// Sent between brokers: never reorder the variants.
@@ -77,17 +84,32 @@ pub(crate) fn serve(partitions: &Arc<Partitions>) {
     peer_calls::serve(
         &partitions.raft,
         partitions,
-        |partitions, _, request| async move { handle_request(&partitions, request).await },
+        |partitions, from, request| async move { handle_request(&partitions, from, request).await },
     );
 }
 
-async fn handle_request(partitions: &Arc<Partitions>, request: Request) -> Response {
+async fn handle_request(
+    partitions: &Arc<Partitions>,
+    from: ReplicaId,
+    request: Request,
+) -> Response {
     let replica = partitions.partition(&request.topic, request.index);
     let Some(replica) = replica.filter(|replica| replica.group().0 == request.group) else {
         return Response::Nothing;
     };
     let prefix = replica.log.prefix();
+    let loans = || replica.compaction.loans.lock().unpoisoned();
+    let lent = |round| loans().find(round);
+    if let Query::Resume { round } = request.query
+        && let Some(lent) = lent(round)
+    {
+        return Response::Prefix(lent.encode());
+    }
     match request.query {
+        Query::Copied { round } => {
+            loans().complete(from, round);
+            Response::Nothing
+        }
         Query::Digest { round } => {
             let next = replica.compaction.next();
             let known = [Some(prefix), next].into_iter().flatten();
@@ -98,7 +120,7 @@ async fn handle_request(partitions: &Arc<Partitions>, request: Request) -> Respo
                 digest: found.digest,
             })
         }
-        Query::Prefix => match has_to_adopt(partitions, &replica).await {
+        Query::Prefix | Query::Resume { .. } => match has_to_adopt(partitions, &replica).await {
             Ok(false) => Response::Prefix(replica.log.prefix().encode()),
             // The current prefix does not reach the Raft log, and is about to be replaced.
             Ok(true) => Response::Nothing,
@@ -122,13 +144,11 @@ async fn handle_request(partitions: &Arc<Partitions>, request: Request) -> Respo
             }
         }
         Query::Batches { round, position } => {
-            // Pinning the prefix blocks purges, so pin it only once batches are requested.
-            if round == prefix.round {
-                replica.compaction.lend(prefix, Instant::now());
-            }
-            let Some(prefix) = replica.compaction.lent(round, Instant::now()) else {
+            // A loan delays purges, so it begins only once batches are requested.
+            let Some(prefix) = lent(round).or((round == prefix.round).then_some(prefix)) else {
                 return Response::Nothing;
             };
+            loans().lend(from, Arc::clone(&prefix), position, Instant::now());
             let read = partitions.run_blocking(move || {
                 let store = replica.log.store();
                 Ok(store.read_run(prefix.round, position, PREFIX_COPY_BYTES)?)
@@ -146,6 +166,17 @@ async fn handle_request(partitions: &Arc<Partitions>, request: Request) -> Respo
             }
         }
     }
+}
+
+/// Ends the loans that are no longer needed.
+pub(super) fn expire_loans(replica: &Partition, is_low: bool) {
+    let lag_of = |borrower| {
+        let status = replica.group.status();
+        let (id, matched) = status.matched.iter().find(|it| it.0.is_on(borrower))?;
+        let is_needed = !status.caught_up.contains(id);
+        is_needed.then_some(status.last_index?.saturating_sub(matched.unwrap_or(0)))
+    };
+    (replica.compaction.loans.lock().unpoisoned()).expire(Instant::now(), is_low, lag_of);
 }
 
 /// Whether the replica has a next prefix that an installed checkpoint needs.
@@ -185,6 +216,11 @@ fn level_max(partitions: &Partitions, broker: u32) -> FeatureLevel {
     FeatureLevel(peer.map_or(KNOWN.max, |peer| peer.levels.max))
 }
 
+/// Whether a broker keeps only the data that a copy needs. Earlier versions purge nothing for 60 s.
+pub(super) fn has_loans(partitions: &Partitions, broker: u32) -> bool {
+    level_max(partitions, broker) >= ROUNDS_BY_KEYS
+}
+
 /// Interprets the result of a call to a broker with the given [`level_max`].
 fn response_of(called: Result<Response, CallError>, level_max: FeatureLevel) -> Option<Response> {
     match called {
@@ -213,13 +249,17 @@ pub(super) async fn digest(
     }
 }
 
-/// Returns the prefix of another replica. Its round is 0 if the log was never compacted.
+/// Returns the prefix of another replica. Its round is 0 if the log was never compacted. Returns
+/// the prefix of the round `resumed` instead, if that replica has kept it for a copy.
 pub(super) async fn prefix(
     partitions: &Partitions,
     replica: &Partition,
     broker: u32,
+    resumed: Option<u64>,
 ) -> Option<Prefix> {
-    match send_query(partitions, replica, broker, Query::Prefix).await? {
+    let resumed = resumed.filter(|_| has_loans(partitions, broker));
+    let query = resumed.map_or(Query::Prefix, |round| Query::Resume { round });
+    match send_query(partitions, replica, broker, query).await? {
         Response::Prefix(bytes) => Prefix::decode(&bytes)
             .inspect_err(
                 |error| warn!(broker, %error, "can't decode a compacted log's description"),
@@ -261,6 +301,27 @@ pub(crate) async fn obsolete_end(
     }
 }
 
+/// Begins or renews the loan of a prefix, without requesting batches.
+pub(super) async fn renew(partitions: &Partitions, replica: &Partition, broker: u32, round: u64) {
+    if has_loans(partitions, broker) {
+        let position = RENEWAL;
+        send_query(
+            partitions,
+            replica,
+            broker,
+            Query::Batches { round, position },
+        )
+        .await;
+    }
+}
+
+/// Reports a complete copy. Without this report, the loan expires.
+pub(super) async fn copied(partitions: &Partitions, replica: &Partition, broker: u32, round: u64) {
+    if has_loans(partitions, broker) {
+        send_query(partitions, replica, broker, Query::Copied { round }).await;
+    }
+}
+
 /// Returns batches of the last requested prefix from a position on; empty at the end.
 pub(super) async fn batches(
     partitions: &Partitions,
@@ -270,7 +331,15 @@ pub(super) async fn batches(
     position: u64,
 ) -> Option<Vec<RunRecord>> {
     let query = Query::Batches { round, position };
-    match send_query(partitions, replica, broker, query).await? {
+    let mut response = send_query(partitions, replica, broker, query).await;
+    // An interrupted copy has to wait for a permit, and to read its batches again.
+    for _ in 0..COPY_RETRIES {
+        if response.is_none() && position > 0 {
+            sleep(COPY_RETRY_DELAY).await;
+            response = send_query(partitions, replica, broker, query).await;
+        }
+    }
+    match response? {
         Response::Batches(batches) => {
             let batches = batches.into_iter();
             let records = batches.map(|(position, bytes)| RunRecord { position, bytes });

@@ -11,6 +11,7 @@ use tracing::warn;
 use super::background;
 use super::order::check_space;
 use super::run::Job;
+use super::worker::Worker;
 use crate::replica::Partition;
 use crate::replica::compaction::progress::Estimate;
 use crate::replica::compaction::space::on_disk;
@@ -82,33 +83,23 @@ fn followers_free_space(partitions: &Partitions, replica: &Partition) -> u64 {
 }
 
 /// Checks that a due round fits on the disks. Fails with [`ReadError::NoSpace`] if the round has to
-/// wait. A dry run takes as much memory as a round, so it runs only with `may_dry_run`.
+/// wait. A dry run takes as much memory as a round, so it runs only if `worker` has a turn.
 pub(super) async fn check_fit(
     partitions: &Partitions,
     replica: &Arc<Partition>,
     order: Order,
-    may_dry_run: bool,
+    worker: &Worker,
 ) -> Result<Fit, ReadError> {
     let available = followers_free_space(partitions, replica);
-    let (replica, pace) = (Arc::clone(replica), Arc::clone(&partitions.cleaning));
+    let (replica, worker) = (Arc::clone(replica), worker.clone());
     let may_be_partial = partitions.image().feature_level >= PARTIAL_ROUNDS;
     let checked = partitions.run_blocking(move || {
         let (prefix, start_offset) = (replica.log.prefix(), replica.view.local_start_offset());
-        let round = Round {
-            order,
-            start_offset,
-            producer_offsets: Vec::new(),
-        };
-        let job = Job {
-            log: &replica.log,
-            prefix: &prefix,
-            round: &round,
-            secret: rand::random(),
-            pace: &pace,
-        };
-        let (space, input_bytes) = (pace.space(), job.input_bytes()?);
+        let round = Round::planned(order, start_offset);
+        let job = Job::new(&replica.log, &prefix, &round, &worker);
+        let (space, input_bytes) = (worker.pace.space(), job.input_bytes()?);
         if space.can_spare(on_disk(input_bytes)) && on_disk(input_bytes) <= available {
-            pace.keep_space(input_bytes);
+            worker.pace.keep_space(input_bytes);
             return Ok(Fit::Fits(order));
         }
         let check = |estimate: &Estimate| {
@@ -123,7 +114,7 @@ pub(super) async fn check_fit(
                     .map(Fit::Fits))
                 .ok_or(error),
                 fit => fit.map(|()| {
-                    pace.keep_space(left_bytes);
+                    worker.pace.keep_space(left_bytes);
                     Fit::Fits(order)
                 }),
             }
@@ -137,7 +128,7 @@ pub(super) async fn check_fit(
                 return fit;
             }
         }
-        if !may_dry_run {
+        if worker.turn.is_none() {
             return Ok(Fit::Unknown);
         }
         let prefix = Arc::new(background::run(|| job.dry_run())?);

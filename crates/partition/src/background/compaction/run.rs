@@ -7,11 +7,13 @@ use std::sync::Arc;
 
 use drave_base::limits::{CLEANER_ABORTED_OFFSETS, CLEANER_READ_BYTES};
 use drave_base::planted_bugs::{crash_after, last_step};
+use drave_storage::Entry;
 
 use super::cleaner::Cleaner;
 use super::key_map::KeyMap;
+use super::worker::{DirtyKeys, Worker};
 use crate::replica::compaction::space::{Allowance, on_disk};
-use crate::replica::compaction::throttle::{CompactionTotals, Meter, Pace};
+use crate::replica::compaction::throttle::{CompactionTotals, Meter};
 use crate::state::compaction::round::{InputBatch, Order, Round, Source};
 use crate::state::log::batch::LogBatch;
 use crate::state::log::position::{Offset, Position};
@@ -33,18 +35,43 @@ pub(super) fn trim_offset(view: &PartitionView, round: &Round) -> i64 {
     }
 }
 
-/// One round on this replica.
-pub(super) struct Job<'a, R> {
-    pub log: &'a PartitionLog<R>,
-    /// The prefix of the previous round.
-    pub prefix: &'a Prefix,
-    pub round: &'a Round,
-    /// Key of the hash function for record keys.
-    pub secret: [u8; 16],
-    pub pace: &'a Pace,
+/// What counts against the capacity of the key map.
+#[derive(Clone, Copy)]
+pub(super) enum KeyLimit {
+    /// The end of the round is already fixed.
+    None,
+    Keys,
+    /// Below [`drave_metadata::state::feature_level::ROUNDS_BY_KEYS`].
+    Records,
 }
 
-impl<R: RaftLog> Job<'_, R> {
+/// One round on this replica.
+pub(super) struct Job<'a, R> {
+    log: &'a PartitionLog<R>,
+    /// The prefix of the previous round.
+    prefix: &'a Prefix,
+    round: &'a Round,
+    /// Key of the hash function for record keys.
+    secret: [u8; 16],
+    worker: &'a Worker,
+}
+
+impl<'a, R: RaftLog> Job<'a, R> {
+    pub(super) fn new(
+        log: &'a PartitionLog<R>,
+        prefix: &'a Prefix,
+        round: &'a Round,
+        worker: &'a Worker,
+    ) -> Job<'a, R> {
+        Job {
+            log,
+            prefix,
+            round,
+            secret: rand::random(),
+            worker,
+        }
+    }
+
     /// Bytes that the round reads, which is roughly an upper bound of its output. Blocks.
     pub(super) fn input_bytes(&self) -> Result<u64, ReadError> {
         let Dirty { start, end, .. } = self.dirty()?;
@@ -54,9 +81,9 @@ impl<R: RaftLog> Job<'_, R> {
 
     /// Runs the round without writing. Returns the description of the next prefix. Blocks.
     pub(super) fn dry_run(&self) -> Result<Prefix, ReadError> {
-        let mut meter = Meter::new(self.pace);
-        let keys = self.read_keys(&mut meter)?;
-        self.describe(&keys, &mut meter)
+        let mut meter = self.worker.meter();
+        let keys = self.keys()?;
+        self.describe(&keys.map, &mut meter)
     }
 
     /// Returns a partial round for a round that does not fit on the disk. `estimate` is the dry run
@@ -84,9 +111,9 @@ impl<R: RaftLog> Job<'_, R> {
             if end.base_offset > start.base_offset
                 && 2 * left <= compacted + self.log.bytes_between(start, end)?
                 && on_disk(left) <= free_bytes
-                && Allowance::reserve(self.pace.space(), left).is_ok()
+                && Allowance::reserve(self.worker.pace.space(), left).is_ok()
             {
-                self.pace.keep_space(left);
+                self.worker.pace.keep_space(left);
                 let keys_end = Some(estimate.end);
                 return Ok(Some(Order {
                     end,
@@ -109,8 +136,8 @@ impl<R: RaftLog> Job<'_, R> {
         start_offset: i64,
         estimate: &mut Option<Arc<Prefix>>,
     ) -> Result<Prefix, ReadError> {
-        let space = self.pace.space();
-        let mut kept = Some(self.pace.pending_reservation.take());
+        let space = self.worker.pace.space();
+        let mut kept = Some(self.worker.pace.pending_reservation.take());
         let kept_bytes = kept.as_ref().map_or(0, |kept| kept.bytes);
         let mut reserve = |bytes| {
             drop(kept.take());
@@ -122,17 +149,17 @@ impl<R: RaftLog> Job<'_, R> {
                 .filter(|bytes| space.can_spare(on_disk(*bytes).saturating_sub(kept_bytes)))
                 .and_then(|bytes| reserve(bytes).ok()),
         };
-        let mut meter = Meter::new(self.pace);
-        let keys = self.read_keys(&mut meter)?;
+        let mut meter = self.worker.meter();
+        let keys = self.keys()?;
         crash_after(last_step::READ);
         let allowance = match allowance {
             Some(allowance) => allowance,
             None => {
-                let next = estimate.insert(Arc::new(self.describe(&keys, &mut meter)?));
+                let next = estimate.insert(Arc::new(self.describe(&keys.map, &mut meter)?));
                 reserve(next.retained_bytes(start_offset))?
             }
         };
-        let written = self.write(&keys, &mut meter, Offset(start_offset), allowance);
+        let written = self.write(&keys.map, &mut meter, Offset(start_offset), allowance);
         written.inspect_err(|_| self.log.delete_next_run(self.round.order.round))
     }
 
@@ -148,23 +175,39 @@ impl<R: RaftLog> Job<'_, R> {
         })
     }
 
-    /// Records the latest offset of each key in the dirty part.
-    fn read_keys(&self, meter: &mut Meter<'_>) -> Result<KeyMap, ReadError> {
-        let mut dirty = self.dirty()?;
+    /// Returns all keys of the dirty part.
+    fn keys(&self) -> Result<Arc<DirtyKeys>, ReadError> {
+        let order = &self.round.order;
+        let end = order.keys_end.unwrap_or(order.end).base_offset.0;
+        match &self.worker.keys {
+            Some(keys) if keys.range == (order.round, self.round.start_offset, end) => {
+                Ok(Arc::clone(keys))
+            }
+            _ => self.read_keys(KeyLimit::None).map(Arc::new),
+        }
+    }
+
+    /// Records the latest offset of each key in the dirty part, up to the end of the entry that
+    /// reaches the `limit`. Blocks.
+    pub(super) fn read_keys(&self, limit: KeyLimit) -> Result<DirtyKeys, ReadError> {
+        let (mut dirty, keys_max) = (self.dirty()?, self.worker.keys_max);
         dirty.end = self.round.order.keys_end.unwrap_or(dirty.end);
-        let records = if self.log.may_have_gaps(dirty.start) {
-            self.log
-                .count_records(dirty.start, dirty.end, usize::MAX)?
-                .0
-        } else {
-            (dirty.end.base_offset - dirty.start.base_offset).max(0) as usize
-        };
-        let mut keys = KeyMap::new(records, &self.secret);
-        dirty.visit(|batch| {
-            keys.add(&batch);
-            meter.add(batch.batch.bytes.len())
+        let offsets = (dirty.end.base_offset - dirty.start.base_offset).max(0) as usize;
+        let mut map = KeyMap::new(offsets.min(keys_max), &self.secret);
+        let (mut meter, mut records) = (self.worker.meter(), 0);
+        let end = dirty.visit(|batch| {
+            map.add(&batch);
+            records += batch.batch.record_count().max(0) as usize;
+            meter.add(batch.batch.bytes.len())?;
+            let is_full = match limit {
+                KeyLimit::None => false,
+                KeyLimit::Keys => map.keys() >= keys_max,
+                KeyLimit::Records => records >= keys_max,
+            };
+            Ok(is_full && batch.end_offset() > self.round.start_offset)
         })?;
-        Ok(keys)
+        let range = (self.round.order.round, self.round.start_offset, end.0);
+        Ok(DirtyKeys { range, map })
     }
 
     fn describe(&self, keys: &KeyMap, meter: &mut Meter<'_>) -> Result<Prefix, ReadError> {
@@ -189,10 +232,10 @@ impl<R: RaftLog> Job<'_, R> {
         let mut spend = |bytes| allowance.spend(bytes);
         let (digest, read_bytes) = self.clean(keys, meter, |left, meter| {
             meter.add(left.len())?;
-            meter.idle(|| writer.push(left, &mut spend))
+            writer.push(left, &mut spend)
         })?;
         let next = writer.finish(&mut spend)?.finish(order.now_ms, digest);
-        self.pace.finished(CompactionTotals {
+        self.worker.pace.finished(CompactionTotals {
             read_bytes,
             left_bytes: next.bytes,
             rounds: 1,
@@ -218,30 +261,22 @@ impl<R: RaftLog> Job<'_, R> {
             }
         };
         let from = Offset(self.round.start_offset);
-        visit(&mut clean, |visitor| {
-            let visitor = |batch: LogBatch<'_>| visitor(uncleaned(&batch, Source::Compacted));
-            let scanned = (self.log).scan_prefix(self.prefix, from, CLEANER_READ_BYTES, visitor);
-            scanned.map(drop)
-        })?;
-        self.dirty()?.visit(clean)?;
+        let mut cleaned = Ok(());
+        let scanned = (self.log).scan_prefix(self.prefix, from, CLEANER_READ_BYTES, |batch| {
+            cleaned = clean(uncleaned(&batch, Source::Compacted));
+            until_error(&cleaned)
+        });
+        scanned.and(cleaned)?;
+        self.dirty()?.visit(|batch| clean(batch).map(|()| false))?;
         Ok((cleaner.digest(), read_bytes))
     }
 }
 
-/// Runs `scan`, which calls `visitor` with each batch. Returns the first error.
-fn visit(
-    mut visitor: impl FnMut(InputBatch<'_>) -> Result<(), ReadError>,
-    scan: impl FnOnce(&mut dyn FnMut(InputBatch<'_>) -> ControlFlow<()>) -> Result<(), ReadError>,
-) -> Result<(), ReadError> {
-    let mut visited = Ok(());
-    scan(&mut |batch| {
-        visited = visitor(batch);
-        match visited {
-            Ok(()) => ControlFlow::Continue(()),
-            Err(_) => ControlFlow::Break(()),
-        }
-    })?;
-    visited
+fn until_error<T>(result: &Result<T, ReadError>) -> ControlFlow<()> {
+    match result {
+        Ok(_) => ControlFlow::Continue(()),
+        Err(_) => ControlFlow::Break(()),
+    }
 }
 
 fn uncleaned<'a>(logged: &LogBatch<'a>, source: Source) -> InputBatch<'a> {
@@ -261,41 +296,29 @@ struct Dirty<'a, R> {
 }
 
 impl<R: RaftLog> Dirty<'_, R> {
-    /// Calls `visitor` with each batch. Fails if a batch is missing.
+    /// Calls `visitor` with each batch, until it returns `true` for the last batch of an entry.
+    /// Returns the offset after the visited batches. Fails if a batch is missing.
     fn visit(
         &self,
-        visitor: impl FnMut(InputBatch<'_>) -> Result<(), ReadError>,
-    ) -> Result<(), ReadError> {
+        mut visitor: impl FnMut(InputBatch<'_>) -> Result<bool, ReadError>,
+    ) -> Result<Offset, ReadError> {
         let Dirty { log, start, end } = self;
-        let mut next = start.base_offset;
-        let mut aborted = AbortedWindow::default();
-        let mut visitor = visitor;
-        visit(
-            |batch| {
-                next = Offset(batch.end_offset());
-                visitor(batch)
-            },
-            |visitor| {
-                let mut read = Ok(());
-                log.scan(
-                    *start,
-                    end.index,
-                    ReadSource::Disk,
-                    CLEANER_READ_BYTES,
-                    |logged| {
-                        read = aborted.read(log, logged.base_offset.0, end.base_offset.0);
-                        if read.is_err() {
-                            return ControlFlow::Break(());
-                        }
-                        let aborted = aborted.contains(&logged);
-                        visitor(uncleaned(&logged, Source::Log { aborted }))
-                    },
-                )?;
-                read
-            },
-        )?;
-        if next >= end.base_offset {
-            Ok(())
+        let (mut next, mut last_entry, mut is_enough) = (start.base_offset, None, Ok(false));
+        let (mut aborted, source) = (AbortedWindow::default(), ReadSource::Disk);
+        let visit = |entry: &Entry, logged: LogBatch<'_>| {
+            let is_first = last_entry.replace(entry.index) != Some(entry.index);
+            if is_first && matches!(is_enough, Ok(true)) {
+                return ControlFlow::Break(());
+            }
+            next = logged.end_offset();
+            let read = aborted.read(log, logged.base_offset.0, end.base_offset.0);
+            let aborted = aborted.contains(&logged);
+            is_enough = read.and_then(|()| visitor(uncleaned(&logged, Source::Log { aborted })));
+            until_error(&is_enough)
+        };
+        log.scan_entries(*start, end.index, source, CLEANER_READ_BYTES, visit)?;
+        if is_enough? || next >= end.base_offset {
+            Ok(next)
         } else {
             Err(ReadError::OutOfRange {
                 offset: next.0,

@@ -9,8 +9,9 @@ use drave_raft::{Command as _, StateMachine};
 use drave_storage::RunRecord;
 use kafka_protocol::records::Compression;
 
-use super::run::{Job, trim_offset};
+use super::run::{Job, KeyLimit, trim_offset};
 use super::tests::{First, Pair, encoded, records};
+use super::worker::Worker;
 use crate::replica::compaction::space::tests::TestSpace;
 use crate::replica::compaction::throttle::Pace;
 use crate::state::command::Command;
@@ -81,19 +82,25 @@ pub(super) fn ordered(replica: &mut Replica) -> Round {
     Round::decode(&stored.expect("stored by the machine")).expect("our own")
 }
 
+/// A worker whose key map has to grow in most tests.
+pub(super) fn worker(space: TestSpace) -> Worker {
+    Worker {
+        pace: Arc::new(Pace::new(f64::MAX, space)),
+        keys_max: 3,
+        keys: None,
+        is_needed: Arc::new(|| true),
+        turn: None,
+    }
+}
+
 pub(super) fn run_round(
     replica: &Replica,
     round: &Round,
     space: &TestSpace,
     estimate: &mut Option<Arc<Prefix>>,
 ) -> Result<Prefix, ReadError> {
-    let job = Job {
-        log: &replica.log,
-        prefix: &replica.log.prefix(),
-        round,
-        secret: [7; 16],
-        pace: &Pace::new(f64::MAX, space.clone()),
-    };
+    let (prefix, worker) = (replica.log.prefix(), worker(space.clone()));
+    let job = Job::new(&replica.log, &prefix, round, &worker);
     job.run(trim_offset(&replica.view, round), estimate)
 }
 
@@ -324,4 +331,37 @@ fn records_in_a_compacted_prefix_expire_individually() {
     let cutoffs = [100, 101, 301, 401, prefix.ordered_at, prefix.ordered_at + 1];
     let ends = cutoffs.map(|cutoff| replica.log.end_of_expired(cutoff).expect("readable").end);
     assert_eq!(ends, [0, 1, 3, 4, 4, 5]);
+}
+
+#[test]
+fn a_round_ends_with_the_entry_that_fills_the_key_map() {
+    let mut replica = Replica::new();
+    for keys in [&[1][..], &[1], &[2], &[2], &[3, 4], &[1]] {
+        let batch = |key: &_| encoded(PLAIN, Compression::None, &[(Some(*key), Some(1))]);
+        replica.append_bytes(keys.iter().flat_map(batch).collect());
+    }
+    let (round, prefix) = (ordered(&mut replica), replica.log.prefix());
+    let mut worker = worker(TestSpace::unlimited());
+    let digest = |worker: &Worker| {
+        Job::new(&replica.log, &prefix, &round, worker)
+            .dry_run()
+            .expect("readable")
+            .digest
+    };
+    let expected = digest(&worker);
+    for (limit, end) in [
+        (KeyLimit::Records, 3),
+        (KeyLimit::Keys, 6),
+        (KeyLimit::None, 7),
+    ] {
+        let keys = Job::new(&replica.log, &prefix, &round, &worker).read_keys(limit);
+        let keys = keys.expect("readable");
+        assert_eq!(keys.range, (1, 0, end));
+        worker.keys = Some(Arc::new(keys));
+        assert_eq!(
+            digest(&worker),
+            expected,
+            "only the keys of the same range are reused"
+        );
+    }
 }

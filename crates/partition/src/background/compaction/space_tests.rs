@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use drave_raft::Command as _;
 
-use super::copy_check::is_only_trimmed;
+use super::copy_tests::checked;
 use super::order::check_space;
 use super::run::{Job, trim_offset};
-use super::run_tests::{PLAIN, append, clean, confirm, distinct_keys, ordered, run_round, stored};
+use super::run_tests::{
+    PLAIN, append, clean, confirm, distinct_keys, ordered, run_round, stored, worker,
+};
 use crate::replica::compaction::space::tests::TestSpace;
 use crate::replica::compaction::space::{Space, on_disk};
-use crate::replica::compaction::throttle::Pace;
 use crate::state::command::Command;
 use crate::state::compaction::round::Round;
 use crate::state::log::ReadError;
@@ -99,13 +100,8 @@ fn a_partial_round_frees_space_and_the_next_round_matches_a_full_one() {
         bytes_before += record.bytes.len() as u64;
     }
     let partial_order = |free_bytes, available| {
-        let job = Job {
-            log: &replica.log,
-            prefix: &replica.log.prefix(),
-            round: &round,
-            secret: [7; 16],
-            pace: &Pace::new(f64::MAX, TestSpace::full(free_bytes)),
-        };
+        let (prefix, worker) = (replica.log.prefix(), worker(TestSpace::full(free_bytes)));
+        let job = Job::new(&replica.log, &prefix, &round, &worker);
         job.partial_order(&estimate, available).expect("readable")
     };
     let free_bytes = estimate.bytes / 4;
@@ -146,14 +142,11 @@ fn producers_cannot_use_the_disk_space_reserved_for_a_compaction_round() {
     let mut replica = distinct_keys(600);
     let round = ordered(&mut replica);
     let space = TestSpace::full(1 << 20);
-    let pace = Pace::new(f64::MAX, space.clone());
-    let job = Job {
-        log: &replica.log,
-        prefix: &replica.log.prefix(),
-        round: &round,
-        secret: [7; 16],
-        pace: &pace,
-    };
+    let (prefix, worker) = (replica.log.prefix(), worker(space.clone()));
+    let (job, pace) = (
+        Job::new(&replica.log, &prefix, &round, &worker),
+        &worker.pace,
+    );
     let bytes = job.dry_run().expect("readable").bytes;
     for ordered_bytes in [bytes / 2, bytes, bytes / 3] {
         pace.keep_space(ordered_bytes);
@@ -187,7 +180,7 @@ fn deleting_records_lets_a_postponed_round_finish_with_the_same_digest() {
         assert_eq!(next, whole.expect("a round"));
         let positions = stored(&replica, 1).into_iter().map(|it| it.position as i64);
         assert!(positions.skip_while(|it| *it < offset).eq(offset..600));
-        assert!(is_only_trimmed(&replica.log, &next, Some(offset)).expect("readable"));
+        assert!(checked(&replica, &next).is_only_trimmed(&next, Some(offset)));
     }
 }
 

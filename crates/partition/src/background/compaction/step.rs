@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use drave_metadata::state::topic_configs::Compaction;
 use drave_raft::ReplicaId;
 
 use crate::state::compaction::rounds::Rounds;
@@ -10,9 +9,11 @@ use crate::state::compaction::rounds::Rounds;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// As the leader, order a round if one is due.
-    Order(Compaction),
+    Order,
     /// Run this round.
     Run(u64),
+    /// Copy the prefix of another replica, instead of running several rounds.
+    Skip,
     /// As the leader, check whether the other replicas have finished this round.
     Confirm(u64),
     /// Switch readers to the next prefix.
@@ -24,28 +25,29 @@ pub(super) enum Step {
 }
 
 /// Returns the next step of a replica whose current prefix is from round `prefix`. `next` is the
-/// round and digest of its next prefix, if any.
+/// round and digest of its next prefix, if any. No skip begins before `skip_min` is confirmed.
 pub(super) fn next_step(
     rounds: &Rounds,
     prefix: u64,
     next: Option<(u64, u64)>,
     leads: bool,
+    skip_min: u64,
 ) -> Option<Step> {
     let Some((round, digest)) = next else {
-        if rounds.last() > prefix {
+        if rounds.last_confirmed() >= skip_min.max(prefix + 2) {
+            return Some(Step::Skip);
+        } else if rounds.last() > prefix {
             return Some(Step::Run(prefix + 1));
         }
         // Earlier versions could replace the prefix at startup, before its round was confirmed.
         return (leads && rounds.unconfirmed() == Some(prefix)).then_some(Step::Confirm(prefix));
     };
-    if round < rounds.last() {
-        // This round was confirmed before its successor was ordered. A result that differs from the
-        // majority's is detected in the last round, whose result then differs too.
-        return Some(Step::Replace);
-    }
     match rounds.digest(round) {
         Some(confirmed) if confirmed == digest => Some(Step::Replace),
         Some(_) => Some(Step::Discard),
+        // This round was confirmed before its successor was ordered. A result that differs from the
+        // majority's is replaced by a skip, or detected in a later round.
+        None if round < rounds.last() => Some(Step::Replace),
         None => (leads && rounds.unconfirmed() == Some(round)).then_some(Step::Confirm(round)),
     }
 }
@@ -97,7 +99,7 @@ mod tests {
 
     #[test]
     fn a_replica_runs_its_rounds_in_order_and_waits_for_a_majority() {
-        let step = |rounds: Rounds, prefix, next| next_step(&rounds, prefix, next, false);
+        let step = |rounds: Rounds, prefix, next| next_step(&rounds, prefix, next, false, 0);
         assert_eq!(step(rounds(0, false), 0, None), None);
         assert_eq!(step(rounds(1, true), 0, None), Some(Step::Run(1)));
         assert_eq!(step(rounds(1, true), 0, Some((1, 7))), None);
@@ -105,7 +107,9 @@ mod tests {
         assert_eq!(step(rounds(1, false), 0, Some((1, 8))), Some(Step::Discard));
         assert_eq!(step(rounds(1, false), 1, None), None);
         let late = rounds(3, true);
-        assert_eq!(step(late, 0, None), Some(Step::Run(1)));
+        assert_eq!(step(late, 0, None), Some(Step::Skip));
+        assert_eq!(next_step(&late, 0, None, false, 3), Some(Step::Run(1)));
+        assert_eq!(step(late, 1, Some((2, 8))), Some(Step::Discard));
         assert_eq!(step(late, 0, Some((1, 7))), Some(Step::Replace));
         assert_eq!(step(late, 1, None), Some(Step::Run(2)));
         // After a restart, the log may not have been applied that far.
@@ -114,7 +118,7 @@ mod tests {
 
     #[test]
     fn a_leader_that_already_serves_an_unconfirmed_round_confirms_it() {
-        let step = |open, leads| next_step(&rounds(2, open), 2, None, leads);
+        let step = |open, leads| next_step(&rounds(2, open), 2, None, leads, 0);
         assert_eq!(step(true, true), Some(Step::Confirm(2)));
         assert_eq!(step(true, false), None);
         assert_eq!(step(false, true), None);
@@ -122,7 +126,7 @@ mod tests {
 
     #[test]
     fn the_leader_confirms_a_round_only_when_a_majority_of_voters_agrees() {
-        let decided = next_step(&rounds(1, true), 0, Some((1, 7)), true);
+        let decided = next_step(&rounds(1, true), 0, Some((1, 7)), true, 0);
         assert_eq!(decided, Some(Step::Confirm(1)));
         let replica = |broker| ReplicaId {
             broker,

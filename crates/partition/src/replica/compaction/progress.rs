@@ -10,10 +10,10 @@ use drave_storage::Unpoisoned;
 use tokio::time::Instant;
 
 use super::dirty_stats::DirtyStats;
+use super::loans::Loans;
+use crate::state::log::position::Position;
 use crate::state::log::prefix::Prefix;
 
-/// A replica that copies a prefix must request the next part within this time.
-const COPY_PIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// A replica logs at this interval that its compaction is postponed.
 const POSTPONEMENT_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -25,25 +25,36 @@ pub(crate) struct Estimate {
     pub stale_at: Instant,
 }
 
+/// A period in which a replica's compaction is due or unfinished.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Behind {
+    pub since: Instant,
+    /// The dirty bytes at the start of the period.
+    pub first_bytes: u64,
+    /// The round of the prefix, and the dirty bytes that this round has left.
+    pub left: (u64, u64),
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     /// A complete prefix that a majority has not confirmed yet.
     next: Mutex<Option<Arc<Prefix>>>,
     /// Replaced prefixes, which are deleted once they have no readers.
     former: Mutex<Vec<Arc<Prefix>>>,
-    /// Prefixes that other replicas are copying, possibly of different rounds, each with the time
-    /// of the last request.
-    lent: Mutex<Vec<(Arc<Prefix>, Instant)>>,
+    pub(crate) loans: Mutex<Loans>,
     /// The dirty part of the log at this replica's last check as the leader.
     dirty_stats: Mutex<DirtyStats>,
-    /// When the last round started.
-    ran_at: Mutex<Option<Instant>>,
-    /// The earliest time at which to retry after a failed step.
+    /// Whether the leader is to check for a due round as soon as it has no other step.
+    pub(crate) wants_check: AtomicBool,
+    /// Whether the leader's last check found due records that no round covers yet.
+    pub(crate) is_due: AtomicBool,
+    pub(crate) behind: Mutex<Option<Behind>>,
+    /// A position up to which the dirty keys fit into the key map, and when to look for a later one.
+    pub(crate) round_end: Mutex<Option<(Position, Instant)>>,
+    /// The earliest time at which to retry after a failed or interrupted step.
     retry_at: Mutex<Option<Instant>>,
     /// The estimated size of the next prefix, if the disk lacked space for the round's whole input.
     estimate: Mutex<Option<Estimate>>,
-    /// Whether the leader is waiting for a permit to make a dry run.
-    pub(crate) wants_dry_run: AtomicBool,
     /// When a postponement was last logged.
     postponement_logged_at: Mutex<Option<Instant>>,
     /// Brokers whose prefix was corrupt, each with the round of that prefix.
@@ -51,7 +62,9 @@ pub(crate) struct Progress {
     /// The time since which all available sources have had a corrupt prefix.
     corrupt_since: Mutex<Option<Instant>>,
     /// Held while prefixes are written or replaced.
-    pub busy: Arc<tokio::sync::Mutex<()>>,
+    pub busy: tokio::sync::Mutex<()>,
+    /// Held by the task that takes this replica's steps.
+    pub driver: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Progress {
@@ -70,11 +83,19 @@ impl Progress {
     }
 
     pub(crate) fn is_paused(&self, now: Instant) -> bool {
-        self.retry_at.lock().unpoisoned().is_some_and(|at| now < at)
+        self.retry_at.lock().unpoisoned().take_if(|at| *at <= now);
+        self.is_interrupted()
     }
 
-    pub(crate) fn pause_until(&self, retry_at: Instant) {
-        *self.retry_at.lock().unpoisoned() = Some(retry_at);
+    /// Whether a pause has begun since [`Progress::is_paused`] last returned `false`.
+    pub(crate) fn is_interrupted(&self) -> bool {
+        self.retry_at.lock().unpoisoned().is_some()
+    }
+
+    /// Delays the next step, and ends a running round.
+    pub(crate) fn pause_until(&self, until: Instant) {
+        let mut retry_at = self.retry_at.lock().unpoisoned();
+        *retry_at = Some(until).max(*retry_at);
     }
 
     /// Returns the last estimate if it is for `round`.
@@ -110,14 +131,6 @@ impl Progress {
         now - *self.corrupt_since.lock().unpoisoned().get_or_insert(now)
     }
 
-    pub(crate) fn ran_at(&self) -> Option<Instant> {
-        *self.ran_at.lock().unpoisoned()
-    }
-
-    pub(crate) fn set_ran_at(&self, now: Instant) {
-        *self.ran_at.lock().unpoisoned() = Some(now);
-    }
-
     pub(crate) fn dirty_stats(&self) -> DirtyStats {
         *self.dirty_stats.lock().unpoisoned()
     }
@@ -137,72 +150,23 @@ impl Progress {
     }
 
     /// Removes and returns the replaced prefixes that no longer have readers.
-    pub(crate) fn take_unread(&self, now: Instant) -> Vec<Arc<Prefix>> {
-        let mut lent = self.lent.lock().unpoisoned();
-        lent.retain(|(_, requested_at)| now.duration_since(*requested_at) <= COPY_PIN_TIMEOUT);
-        drop(lent);
+    pub(crate) fn take_unread(&self) -> Vec<Arc<Prefix>> {
         let mut former = self.former.lock().unpoisoned();
         let is_unread = |prefix: &mut Arc<Prefix>| Arc::strong_count(prefix) == 1;
         former.extract_if(.., is_unread).collect()
     }
 
-    /// Keeps a prefix while another replica copies it.
-    pub(crate) fn lend(&self, prefix: Arc<Prefix>, now: Instant) {
-        let mut lent = self.lent.lock().unpoisoned();
-        lent.retain(|(known, _)| known.round != prefix.round);
-        lent.push((prefix, now));
-    }
-
-    /// Returns the lent prefix if it belongs to `round`.
-    pub(crate) fn lent(&self, round: u64, now: Instant) -> Option<Arc<Prefix>> {
-        let mut lent = self.lent.lock().unpoisoned();
-        let (prefix, requested_at) = lent.iter_mut().find(|(prefix, _)| prefix.round == round)?;
-        *requested_at = now;
-        Some(Arc::clone(prefix))
-    }
-
-    /// Whether a reader or a copy may need Raft entries that the current prefix replaces.
-    pub(crate) fn holds_log(&self) -> bool {
-        !self.former.lock().unpoisoned().is_empty() || !self.lent.lock().unpoisoned().is_empty()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn prefix(round: u64) -> Arc<Prefix> {
-        Arc::new(Prefix {
-            round,
-            ..Prefix::default()
-        })
-    }
-
-    #[test]
-    fn a_former_prefix_is_kept_while_it_is_read_or_copied() {
-        let (progress, start) = (Progress::default(), Instant::now());
-        let read = prefix(1);
-        progress.add_former(Arc::clone(&read));
-        assert!(progress.take_unread(start).is_empty() && progress.holds_log());
-        drop(read);
-        assert_eq!(progress.take_unread(start), [prefix(1)]);
-        assert!(!progress.holds_log());
-
-        let copied = prefix(2);
-        progress.lend(Arc::clone(&copied), start);
-        // Another replica begins with a later round.
-        progress.lend(prefix(4), start);
-        progress.add_former(copied);
-        let requested_at = start + COPY_PIN_TIMEOUT / 2;
-        assert!(
-            progress.lent(3, requested_at).is_none() && progress.lent(2, requested_at).is_some()
-        );
-        assert!(
-            progress
-                .take_unread(requested_at + COPY_PIN_TIMEOUT)
-                .is_empty()
-        );
-        let late = requested_at + COPY_PIN_TIMEOUT + Duration::from_secs(1);
-        assert_eq!(progress.take_unread(late), [prefix(2)]);
+    /// The position from which the readers of former prefixes and the borrowers need the Raft log.
+    pub(crate) fn held_from(&self) -> Option<Position> {
+        // A lent prefix stays among the former ones for as long as its loan has it.
+        let read = self
+            .former
+            .lock()
+            .unpoisoned()
+            .iter()
+            .map(|it| it.end)
+            .min();
+        let lent = self.loans.lock().unpoisoned().log_start();
+        read.into_iter().chain(lent).min()
     }
 }

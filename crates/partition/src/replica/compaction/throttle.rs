@@ -1,6 +1,6 @@
 //! [`Pace`]: the I/O rate limit and the statistics of all compaction rounds on this broker.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Condvar, Mutex};
 use std::time::{Duration, Instant};
 
@@ -9,21 +9,16 @@ use drave_storage::{RateLimiter, Unpoisoned};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::space::{PendingReservation, Space, on_disk};
+use super::turns::Turns;
 use crate::state::log::ReadError;
 
-/// A round initially pauses for this multiple of its working time, to leave CPU time to clients.
-const PAUSE_RATIO: f64 = 4.0;
-/// The pauses shrink to 0 over this period of continuous compaction, which indicates a backlog.
-const RAMP_UP: Duration = Duration::from_secs(600);
-/// Rounds with a shorter gap between them count as continuous compaction.
-const BREAK: Duration = Duration::from_secs(60);
+/// A throttled round checks at this interval whether it is still needed.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// All instants come from the compaction threads, because simulated clocks differ by thread.
 #[derive(Debug)]
 struct Limit {
     rate: RateLimiter,
-    /// Start and end of the current period of continuous compaction.
-    busy: Option<(Instant, Instant)>,
     stopped: bool,
 }
 
@@ -36,7 +31,24 @@ pub struct Pace {
     changed: Condvar,
     totals: [AtomicU64; 3],
     postponements: AtomicU64,
+    /// The bytes of finished rounds that were too few to charge.
+    unspent: AtomicUsize,
     copies: Semaphore,
+    pub(crate) turns: Turns,
+    backlog: Mutex<Backlog>,
+}
+
+/// The replicas of this broker for which compaction is due or unfinished.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Backlog {
+    /// Number of these replicas.
+    pub replicas: u64,
+    /// Their uncompacted bytes.
+    pub bytes: u64,
+    /// The longest time for which one of them has been behind without gaining on its producers.
+    pub delay_ms: u64,
+    /// Whether the cleaner is not keeping up with the producers of one of them.
+    pub is_growing: bool,
 }
 
 /// Compaction totals since the broker started.
@@ -54,7 +66,6 @@ impl Pace {
     pub(crate) fn new(bytes_per_second: f64, space: impl Space + 'static) -> Pace {
         let limit = Limit {
             rate: RateLimiter::new(bytes_per_second),
-            busy: None,
             stopped: false,
         };
         Pace {
@@ -64,8 +75,20 @@ impl Pace {
             changed: Condvar::new(),
             totals: Default::default(),
             postponements: AtomicU64::new(0),
+            unspent: AtomicUsize::new(0),
             copies: Semaphore::new(PREFIX_COPIES_MAX),
+            turns: Turns::default(),
+            backlog: Mutex::default(),
         }
+    }
+
+    /// The backlog at its last measurement.
+    pub fn backlog(&self) -> Backlog {
+        *self.backlog.lock().unpoisoned()
+    }
+
+    pub(crate) fn set_backlog(&self, backlog: Backlog) {
+        *self.backlog.lock().unpoisoned() = backlog;
     }
 
     /// Waits for a permit to copy another replica's prefix. A broker with an empty disk needs a
@@ -108,34 +131,18 @@ impl Pace {
         self.postponements.load(Ordering::Relaxed)
     }
 
-    /// Accounts for `bytes` of I/O and the time `worked`. Blocks until more work is allowed.
-    fn spend(&self, bytes: u64, worked: Duration) -> Result<(), ReadError> {
-        // Clients gain more from free space than from CPU time when the disk is nearly full.
-        let worked = if self.space.is_low() {
-            Duration::ZERO
-        } else {
-            worked
-        };
-        let (until, rate) = {
-            let (mut limit, now) = (self.limit.lock().unpoisoned(), Instant::now());
-            let next_allowed_at = limit.rate.charge(bytes, now);
-            let busy = busy_at(limit.busy.unwrap_or((now, now)), now);
-            limit.busy = Some(busy);
-            let until = next_allowed_at.max(now + pause_after(worked, now - busy.0));
-            (until, limit.rate.bytes_per_second())
-        };
-        self.wait(until, rate)
-    }
-
-    /// Waits until `until`, or until the rate changes.
-    fn wait(&self, until: Instant, rate: f64) -> Result<(), ReadError> {
+    /// Accounts for `bytes` of I/O. Blocks until more work is allowed, or until the rate changes.
+    fn spend(&self, bytes: u64, is_needed: &dyn Fn() -> bool) -> Result<(), ReadError> {
         let mut limit = self.limit.lock().unpoisoned();
-        while !limit.stopped {
+        let until = limit.rate.charge(bytes, Instant::now());
+        let rate = limit.rate.bytes_per_second();
+        while !limit.stopped && is_needed() {
             let left = until.saturating_duration_since(Instant::now());
             if left.is_zero() || limit.rate.bytes_per_second() != rate {
                 return Ok(());
             }
-            limit = self.changed.wait_timeout(limit, left).unpoisoned().0;
+            let wait = left.min(CHECK_INTERVAL);
+            limit = self.changed.wait_timeout(limit, wait).unpoisoned().0;
         }
         Err(ReadError::Stopping)
     }
@@ -159,57 +166,38 @@ impl Pace {
     }
 }
 
-fn busy_at((from, until): (Instant, Instant), now: Instant) -> (Instant, Instant) {
-    if now.saturating_duration_since(until) < BREAK {
-        (from, now)
-    } else {
-        (now, now)
-    }
-}
-
-/// Returns the pause after a work period of `worked`, given that compaction has run continuously
-/// for `busy`.
-fn pause_after(worked: Duration, busy: Duration) -> Duration {
-    let patience = 1.0 - busy.as_secs_f64() / RAMP_UP.as_secs_f64();
-    worked.mul_f64(PAUSE_RATIO * patience.max(0.0))
-}
-
-/// Measures the I/O and the working time of one round.
+/// Charges the I/O of one round to the rate limit.
 pub(crate) struct Meter<'a> {
     pace: &'a Pace,
+    is_needed: &'a dyn Fn() -> bool,
     /// Bytes that are not yet reported to the rate limit.
     unspent: usize,
-    /// Start of the working time that is not yet reported.
-    since: Instant,
 }
 
-impl Meter<'_> {
-    pub(crate) fn new(pace: &Pace) -> Meter<'_> {
+impl<'a> Meter<'a> {
+    pub(crate) fn new(pace: &'a Pace, is_needed: &'a dyn Fn() -> bool) -> Meter<'a> {
         Meter {
             pace,
-            unspent: 0,
-            since: Instant::now(),
+            is_needed,
+            unspent: pace.unspent.swap(0, Ordering::Relaxed),
         }
     }
 
-    /// Counts bytes read or written. Blocks to enforce the rate limit; fails at shutdown.
+    /// Counts bytes read or written. Blocks to enforce the rate limit. Fails at shutdown, and if
+    /// the round is no longer needed.
     pub(crate) fn add(&mut self, bytes: usize) -> Result<(), ReadError> {
         self.unspent += bytes;
         if self.unspent < CLEANER_STEP_BYTES {
             return Ok(());
         }
         let bytes = std::mem::take(&mut self.unspent) as u64;
-        let spent = self.pace.spend(bytes, self.since.elapsed());
-        self.since = Instant::now();
-        spent
+        self.pace.spend(bytes, self.is_needed)
     }
+}
 
-    /// Runs `wait`, which waits for the disk and does not count as working time.
-    pub(crate) fn idle<T>(&mut self, wait: impl FnOnce() -> T) -> T {
-        let began = Instant::now();
-        let done = wait();
-        self.since += began.elapsed();
-        done
+impl Drop for Meter<'_> {
+    fn drop(&mut self) {
+        self.pace.unspent.fetch_add(self.unspent, Ordering::Relaxed);
     }
 }
 
@@ -219,22 +207,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_round_pauses_unless_compaction_has_a_backlog() {
-        let (worked, from) = (Duration::from_millis(10), Instant::now());
-        assert_eq!(pause_after(worked, Duration::ZERO), 4 * worked);
-        assert_eq!(pause_after(worked, RAMP_UP / 2), 2 * worked);
-        assert_eq!(pause_after(worked, 2 * RAMP_UP), Duration::ZERO);
-        let busy = busy_at((from, from), from + BREAK / 2);
-        assert_eq!(busy, (from, from + BREAK / 2));
-        let after = busy.1 + BREAK;
-        assert_eq!(busy_at(busy, after), (after, after));
-    }
-
-    #[test]
     fn a_throttled_round_fails_when_the_broker_stops() {
         let pace = Pace::new(1.0, TestSpace::unlimited());
         std::thread::scope(|scope| {
-            let round = scope.spawn(|| Meter::new(&pace).add(CLEANER_STEP_BYTES));
+            let round = scope.spawn(|| Meter::new(&pace, &|| true).add(CLEANER_STEP_BYTES));
             pace.stop();
             let stopped = round.join().expect("no panic");
             assert!(matches!(stopped, Err(ReadError::Stopping)));
@@ -245,7 +221,7 @@ mod tests {
     fn a_throttled_round_resumes_when_the_rate_is_raised() {
         let pace = Pace::new(1.0, TestSpace::unlimited());
         std::thread::scope(|scope| {
-            let round = scope.spawn(|| Meter::new(&pace).add(CLEANER_STEP_BYTES));
+            let round = scope.spawn(|| Meter::new(&pace, &|| true).add(CLEANER_STEP_BYTES));
             while pace.limit.lock().unpoisoned().rate.paid_at().is_none() {
                 std::thread::yield_now();
             }

@@ -44,6 +44,15 @@ pub(crate) struct Round {
 }
 
 impl Round {
+    /// The input of a round that is not ordered yet, without the batches of producers.
+    pub(crate) fn planned(order: Order, start_offset: i64) -> Round {
+        Round {
+            order,
+            start_offset,
+            producer_offsets: Vec::new(),
+        }
+    }
+
     /// Offset after the last batch.
     pub(crate) fn end_offset(&self) -> i64 {
         self.order.end.base_offset.0

@@ -19,6 +19,9 @@ pub struct Rounds {
     end: Position,
     /// The digest of the last round, once a majority has finished it.
     confirmed: Option<u64>,
+    /// The digest of the round before the last, unless the state is from a checkpoint.
+    #[serde(skip)]
+    previous: Option<u64>,
 }
 
 impl Rounds {
@@ -37,9 +40,23 @@ impl Rounds {
         (self.last > 0 && self.confirmed.is_none()).then_some(self.last)
     }
 
-    /// Returns the digest of a round, if that round is the last one and is confirmed.
+    /// Returns the number of the last confirmed round, or 0.
+    pub(crate) fn last_confirmed(&self) -> u64 {
+        self.last - u64::from(self.unconfirmed().is_some())
+    }
+
+    /// The end of the last round.
+    pub(crate) fn end(&self) -> Position {
+        self.end
+    }
+
+    /// Returns the confirmed digest of a round, if it is known.
     pub(crate) fn digest(&self, round: u64) -> Option<u64> {
-        self.confirmed.filter(|_| round == self.last)
+        match self.last.checked_sub(round)? {
+            0 => self.confirmed,
+            1 => self.previous,
+            _ => None,
+        }
     }
 
     /// Begins the next round, unless the order is outdated or goes beyond `stable_offset`.
@@ -54,6 +71,7 @@ impl Rounds {
             last: order.round,
             end: order.end,
             confirmed: None,
+            previous: self.confirmed,
         };
         true
     }

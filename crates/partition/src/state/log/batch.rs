@@ -1,6 +1,7 @@
 //! [`LogBatch`]: a batch as the log's readers see it, independent of where it is stored.
 
 use bytes::Bytes;
+use drave_base::limits::LOG_READ_BYTES_MIN;
 use drave_protocol::batches::Batch;
 
 use super::position::{Offset, RaftIndex};
@@ -21,7 +22,7 @@ pub struct LogBatch<'a> {
 
 impl LogBatch<'_> {
     /// Returns the offset after the batch's last record.
-    pub(super) fn end_offset(&self) -> Offset {
+    pub(crate) fn end_offset(&self) -> Offset {
         self.base_offset + self.batch.offset_count()
     }
 
@@ -30,4 +31,10 @@ impl LogBatch<'_> {
         let (start, end) = (self.batch.start, self.batch.start + self.batch.bytes.len());
         self.payload.slice(start + at..end)
     }
+}
+
+/// Returns the size of a scan's next read. A scan that continues far beyond its `expected` size,
+/// such as the cleaner's, returns to reads of that size.
+pub(super) fn read_size(expected: usize, scanned: usize) -> usize {
+    (expected.abs_diff(scanned).min(expected)).max(LOG_READ_BYTES_MIN)
 }

@@ -131,7 +131,7 @@ pub enum ReadError {
         /// Disk space that is needed.
         bytes: u64,
     },
-    /// The broker is stopping.
+    /// The broker is stopping, or a compaction round is no longer needed.
     #[error("the broker is stopping")]
     Stopping,
 }

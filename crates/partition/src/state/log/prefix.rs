@@ -7,12 +7,11 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use drave_base::limits::LOG_READ_BYTES_MIN;
 use drave_protocol::batches::Batches;
 use drave_raft::{FormatError, codec};
 use serde::{Deserialize, Serialize};
 
-use super::batch::LogBatch;
+use super::batch::{LogBatch, read_size};
 use super::position::{Offset, Position};
 use super::raft_log::RaftLog;
 use super::{PartitionLog, ReadError};
@@ -118,9 +117,9 @@ impl<R: RaftLog> PartitionLog<R> {
     ) -> Result<ControlFlow<()>, ReadError> {
         let (store, run) = (self.raft.store(), prefix.round);
         let mut next = store.run_position(run, offset.0 as u64)?.unwrap_or(0);
-        let mut bytes_left = bytes;
+        let mut scanned = 0;
         loop {
-            let records = store.read_run(run, next, bytes_left.max(LOG_READ_BYTES_MIN))?;
+            let records = store.read_run(run, next, read_size(bytes, scanned))?;
             let Some(last) = records.last() else {
                 return Ok(ControlFlow::Continue(()));
             };
@@ -139,7 +138,7 @@ impl<R: RaftLog> PartitionLog<R> {
                 if visited.end_offset() > offset && visitor(visited).is_break() {
                     return Ok(ControlFlow::Break(()));
                 }
-                bytes_left = bytes_left.saturating_sub(record.bytes.len());
+                scanned += record.bytes.len();
             }
         }
     }

@@ -78,6 +78,14 @@ impl<R: RaftLog> PartitionLog<R> {
         Ok(fills_gap && store.get(keys::CONFIRMED_PREFIX)? == Some(confirmation(next)))
     }
 
+    /// Returns the partial or complete copy of another replica's prefix, if there is one. Blocks.
+    pub(crate) fn stored_copy(&self) -> Result<Option<Prefix>, ReadError> {
+        let confirmed = self.raft.store().get(keys::CONFIRMED_PREFIX)?;
+        let next = self.stored_prefix(keys::NEXT_PREFIX)?;
+        let complete = next.filter(|next| confirmed == Some(confirmation(next)));
+        Ok(complete.or(self.stored_prefix(keys::COPIED_PREFIX)?))
+    }
+
     /// Records that another replica serves `prefix`, so a majority has confirmed it. Blocks.
     pub(crate) fn store_confirmed(&self, prefix: &Prefix) -> Result<(), ReadError> {
         let key = Bytes::from_static(keys::CONFIRMED_PREFIX);

@@ -14,7 +14,7 @@ use drave_base::planted_bugs;
 use drave_protocol::batches::{Batch, Batches};
 use drave_storage::Entry;
 
-use super::batch::LogBatch;
+use super::batch::{LogBatch, read_size};
 use super::dead::DeadBatches;
 use super::epochs::epoch_of;
 use super::index::DeadRange;
@@ -184,7 +184,7 @@ impl<R: RaftLog> PartitionLog<R> {
     }
 
     /// Like [`PartitionLog::scan`], but with the entry of each batch.
-    pub(super) fn scan_entries(
+    pub(crate) fn scan_entries(
         &self,
         from: Position,
         end: RaftIndex,
@@ -193,9 +193,9 @@ impl<R: RaftLog> PartitionLog<R> {
         mut visitor: impl FnMut(&Entry, LogBatch<'_>) -> ControlFlow<()>,
     ) -> Result<(), ReadError> {
         let (mut next, mut base_offset) = (from.index, from.base_offset);
-        let mut bytes_left = bytes;
+        let mut scanned = 0;
         while next < end {
-            let entries = self.entries(next, end, bytes_left.max(LOG_READ_BYTES_MIN), reach)?;
+            let entries = self.entries(next, end, read_size(bytes, scanned), reach)?;
             let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
                 return Err(ReadError::Missing { index: next.0 });
             };
@@ -227,7 +227,7 @@ impl<R: RaftLog> PartitionLog<R> {
                         return Ok(());
                     }
                     base_offset += batch.offset_count();
-                    bytes_left = bytes_left.saturating_sub(batch.bytes.len());
+                    scanned += batch.bytes.len();
                 }
             }
         }

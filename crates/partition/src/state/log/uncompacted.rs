@@ -1,13 +1,11 @@
 //! Queries on the part of a log after its compacted prefix, for scheduling compaction.
 
-use std::ops::ControlFlow;
-
-use drave_base::limits::{CLEANER_READ_BYTES, LOG_READ_BYTES_MIN};
+use drave_base::limits::LOG_READ_BYTES_MIN;
 use drave_storage::{Entry, StorageError};
 
 use super::position::{Offset, Position, RaftIndex};
 use super::raft_log::RaftLog;
-use super::scan::ReadSource;
+use super::retained::FirstEntry;
 use super::{PartitionLog, ReadError};
 use crate::state::command::has_batches;
 
@@ -40,36 +38,15 @@ impl<R: RaftLog> PartitionLog<R> {
         }
     }
 
-    /// Counts the records between two positions. Returns the count and the offset after the counted
-    /// records. Stops at the end of the entry in which the count reaches `records_max`. Blocks.
-    pub(crate) fn count_records(
-        &self,
-        from: Position,
-        to: Position,
-        records_max: usize,
-    ) -> Result<(usize, i64), ReadError> {
-        let (mut count, mut end, mut last) = (0, from.base_offset, None);
-        self.scan_entries(
-            from,
-            to.index,
-            ReadSource::Disk,
-            CLEANER_READ_BYTES,
-            |entry, logged| {
-                if last.replace(entry.index) != Some(entry.index) && count >= records_max.max(1) {
-                    return ControlFlow::Break(());
-                }
-                count += logged.batch.record_count().max(0) as usize;
-                end = logged.end_offset();
-                ControlFlow::Continue(())
-            },
-        )?;
-        Ok((count, end.0))
+    /// Bytes of the Raft log after the prefix, or 0 if its index is unreadable. Blocks.
+    pub(crate) fn dirty_bytes(&self) -> u64 {
+        let start = self.prefix().end.index.max(self.raft.first_index());
+        self.raft.bytes_from(start).unwrap_or(0)
     }
 
-    /// Whether the Raft log from this position on can have far fewer records than offsets.
-    pub(crate) fn may_have_gaps(&self, from: Position) -> bool {
-        let shared = self.view.read();
-        (shared.import.as_ref()).is_some_and(|import| from.base_offset.0 < import.sparse_end)
+    /// Returns the entry at the end of a prefix, unless it is already purged.
+    pub(crate) fn entry_after_prefix(&self, end: Position) -> Option<FirstEntry> {
+        (end.index >= self.raft.first_index()).then_some(FirstEntry(end))
     }
 
     /// Bytes of the Raft log between two positions. Blocks.

@@ -1,0 +1,110 @@
+//! The cleaner keeps up with many partitions and many records, and a replica with a slow cleaner
+//! stays small.
+
+use super::*;
+use crate::cluster::Cluster;
+use crate::cluster::corruption::noise;
+use crate::steps::{ProduceOk, StartBrokers};
+use crate::topics::configs::alter;
+use crate::topics::log_dir_bytes;
+
+const TOPIC: &str = "accounts";
+
+fn wait_compacted(cluster: &Cluster, id: i32, offset: i64) {
+    faults::wait_compacted(cluster, &[id], offset);
+}
+
+/// Starts three brokers. The cleaner of one follower finishes no round above 128 KiB. Returns the
+/// ids of the leader and of that follower.
+fn with_stuck_follower(configs: &[(&str, &str)]) -> (Cluster, i32, i32) {
+    let mut cluster = Cluster::start_with(3, FLAGS);
+    cluster
+        .kafka()
+        .create(TOPIC, 1, &[&COMPACTED[..], configs].concat());
+    let replicas = &cluster::reassignments::partitions(&cluster.kafka(), TOPIC)[&0].replica_nodes;
+    let (leader, stuck) = (replicas[0].0, replicas[2].0);
+    (cluster.node_mut(stuck)).set_flag("log-cleaner-io-max-bytes-per-second", "1");
+    cluster.restart_and_wait(stuck);
+    (cluster, leader, stuck)
+}
+
+#[test]
+fn the_cleaner_does_not_pause_between_partitions() {
+    const PARTITIONS: i32 = 150;
+    let cluster = Cluster::start_with(1, &["--log-cleaner-backoff-ms=1000"]);
+    let kafka = cluster.kafka();
+    kafka.create(TOPIC, PARTITIONS, &COMPACTED);
+    for partition in 0..PARTITIONS {
+        kafka.produce_ok(TOPIC, partition, KeyedBatch::of(&[pair("a", "1")]).encode());
+    }
+    eventually("a round for each partition", || {
+        let rounds = cluster.node(1).metric("drave_cleaner_rounds_total");
+        (rounds == f64::from(PARTITIONS)).then_some(())
+    });
+}
+
+#[test]
+fn a_round_is_limited_by_its_distinct_keys() {
+    // The buffer has room for 32,766 keys.
+    let flags = [FLAGS[0], "--log-cleaner-dedupe-buffer-size=1048576"];
+    for (keys, rounds) in [(1_000, 1.0), (50_000, 3.0)] {
+        let cluster = Cluster::start_with(1, &flags);
+        let kafka = cluster.kafka();
+        kafka.create(TOPIC, 1, &COMPACTED[1..]);
+        for batch in 0..10 {
+            let pairs = (0..10_000).map(|at| pair(&((batch * 10_000 + at) % keys).to_string(), ""));
+            write(&kafka, TOPIC, &pairs.collect::<Vec<_>>());
+        }
+        assert_eq!(
+            alter(&kafka, TOPIC, "cleanup.policy", "compact").0,
+            code::NONE
+        );
+        wait_compacted(&cluster, 1, 100_000);
+        assert_eq!(cluster.node(1).metric("drave_cleaner_rounds_total"), rounds);
+        let offsets = read(&kafka, TOPIC, 0).into_iter().map(|it| it.offset);
+        assert!(offsets.eq(100_000 - keys..100_000));
+    }
+}
+
+#[test]
+fn a_replica_with_a_stuck_cleaner_skips_rounds_and_frees_its_log() {
+    let (cluster, leader, stuck) = with_stuck_follower(&[]);
+    let kafka = cluster.kafka();
+    let mut end = 0;
+    for number in 0..13 {
+        end = write(&kafka, TOPIC, &[pair("a", &noise(number, 800_000))]) + 1;
+        wait_compacted(&cluster, leader, end);
+        if end % 2 == 0 {
+            wait_compacted(&cluster, stuck, end);
+        }
+    }
+    // The last round stays pending.
+    wait_compacted(&cluster, stuck, end - 1);
+    for address in cluster.addresses() {
+        eventually("the compacted entries to be purged", || {
+            (log_dir_bytes(&Kafka::new(&address), TOPIC) < 3_000_000).then_some(())
+        });
+    }
+}
+
+#[test]
+fn a_deletion_is_pending_on_a_replica_that_has_not_run_its_round() {
+    let (cluster, leader, stuck) = with_stuck_follower(&[("erasure.lag.ms", "10000")]);
+    let pairs = [pair("a", &noise(1, 800_000)), deleted("a")];
+    write(&cluster.kafka(), TOPIC, &pairs);
+    wait_compacted(&cluster, leader, 2);
+    let erasure = |what| {
+        cluster
+            .node(stuck)
+            .metric(&format!("drave_erasure_{what}_seconds"))
+    };
+    eventually("a missed deadline", || {
+        (erasure("overdue") > 0.0).then_some(())
+    });
+    assert_eq!(
+        cluster.cli(leader, "cluster erasure").status.code(),
+        Some(3)
+    );
+    write(&cluster.kafka(), TOPIC, &[pair("b", "1")]);
+    eventually("the erasure", || (erasure("oldest") == 0.0).then_some(()));
+}
