@@ -3,6 +3,9 @@
 use std::fs;
 use std::process::Command;
 
+use kafka_protocol::messages::DescribeConfigsRequest;
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+
 use crate::cluster::Cluster;
 use crate::cluster::batch::Batch;
 use crate::cluster::kafka::eventually;
@@ -54,6 +57,7 @@ fn deleted_records_leave_parked_returning_and_reassigned_replicas() {
     let compacted = [
         ("cleanup.policy", "compact"),
         ("max.compaction.lag.ms", "500"),
+        SHORT_LAG,
     ];
     let topics: [(&str, &[(&str, &str)]); 4] = [
         ("compacted", &compacted),
@@ -101,6 +105,33 @@ fn deleted_records_leave_parked_returning_and_reassigned_replicas() {
     });
     let verified = cluster.cli(1, "cluster verify");
     assert!(verified.status.success(), "{verified:?}");
+}
+
+#[test]
+fn a_topic_describes_its_implied_erasure_lag_which_is_at_least_one_day() {
+    let cluster = Cluster::start_with(1, &[]);
+    for (lag, expected) in [
+        ("1", "86400000"),
+        ("50000000", "100000000"),
+        ("2000000000", "2419200000"),
+    ] {
+        let configs = [
+            ("cleanup.policy", "compact"),
+            ("max.compaction.lag.ms", lag),
+        ];
+        cluster.kafka().create(lag, 1, &configs);
+        let resource = DescribeConfigsResource::default()
+            .with_resource_type(2)
+            .with_resource_name(lag.into())
+            .with_configuration_keys(Some(vec!["erasure.lag.ms".into()]));
+        let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+        let response = cluster.kafka().any(4, &request).unwrap();
+        let config = &response.results[0].configs[0];
+        assert_eq!(
+            (config.value.as_deref(), config.config_source),
+            (Some(expected), 5)
+        );
+    }
 }
 
 #[test]

@@ -271,7 +271,7 @@ pub const TOPIC_CONFIGS: &[TopicConfig] = {
         row(ERASURE_LAG, "log.erasure.lag.ms", Long(ERASURE_LAG_MS_MIN, i64::MAX), "2419200000",
             Acts,
             "Time within which deleted records are erased from the disks. A compacted topic that \
-             does not set it uses twice its max.compaction.lag.ms if that is less."),
+             does not set it uses twice its max.compaction.lag.ms, but at least 1 day, if that is less."),
         row(DEAD_LETTERS_ENABLE, DEAD_LETTERS_ENABLE, Boolean, "false", Acts,
             "Whether share groups may use this topic as their dead-letter queue \
              (errors.deadletterqueue.topic.name)."),

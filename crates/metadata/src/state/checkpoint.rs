@@ -64,6 +64,8 @@ mod version {
     pub(super) const MIRROR_SOURCES: u8 = 19;
     /// The first partition that was created after an upgrade to feature level 14.
     pub(super) const ERASURE: u8 = 20;
+    /// The first partition that was created after an upgrade to feature level 15.
+    pub(super) const LAG_FLOOR: u8 = 21;
 }
 
 /// Configs by resource name.
@@ -120,6 +122,7 @@ pub(crate) fn encode(state: &State) -> Bytes {
     let schemas: Schemas = (image.schema_history, image.mirrors.schema_sources());
     let mirror_sources = image.mirrors.sources();
     let version = match image.feature_level {
+        _ if image.first_lag_floor_group > 0 => version::LAG_FLOOR,
         _ if image.first_erasure_group > 0 => version::ERASURE,
         _ if !mirror_sources.is_empty() => version::MIRROR_SOURCES,
         _ if image.remote.account.is_some() => version::RESTORE_ACCOUNT,
@@ -160,6 +163,7 @@ pub(crate) fn encode(state: &State) -> Bytes {
         .field(version::RESTORE_ACCOUNT, &image.remote.account)
         .field(version::MIRROR_SOURCES, &mirror_sources)
         .field(version::ERASURE, &image.first_erasure_group)
+        .field(version::LAG_FLOOR, &image.first_lag_floor_group)
         .finish()
 }
 
@@ -171,7 +175,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<State, FormatError> {
         image.clients = Clients::restore(&mut image.broker_configs);
         return Ok(state);
     }
-    let mut fields = FieldsReader::new(version::STATE..=version::ERASURE, bytes)?;
+    let mut fields = FieldsReader::new(version::STATE..=version::LAG_FLOOR, bytes)?;
     let mut state: State = fields.first()?;
     let image = Arc::make_mut(&mut state.image);
     image.feature_level = fields.field(version::LEVEL)?.unwrap_or_default();
@@ -214,6 +218,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<State, FormatError> {
     let mirror_sources = fields.field(version::MIRROR_SOURCES)?.unwrap_or_default();
     image.mirrors.restore_sources(mirror_sources);
     image.first_erasure_group = fields.field(version::ERASURE)?.unwrap_or_default();
+    image.first_lag_floor_group = fields.field(version::LAG_FLOOR)?.unwrap_or_default();
     fields.finish()?;
     image.clients = Clients::restore(&mut image.broker_configs);
     Ok(state)
@@ -304,6 +309,7 @@ mod format1 {
                 remote: Default::default(),
                 schema_history: Uuid::nil(),
                 first_erasure_group: 0,
+                first_lag_floor_group: 0,
                 cluster_id: old.image.cluster_id,
                 brokers: old.image.brokers.into(),
                 topics: old.image.topics.into_iter().map(topic).collect(),
@@ -389,6 +395,7 @@ mod tests {
             remote: Default::default(),
             schema_history: Uuid::nil(),
             first_erasure_group: 0,
+            first_lag_floor_group: 0,
             cluster_id: Uuid::from_u128(3),
             brokers: [broker(1, 9), broker(2, 8)].into_iter().collect(),
             topics: OrdMap::unit("t".into(), Arc::new(topic)),

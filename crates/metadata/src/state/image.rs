@@ -91,6 +91,9 @@ pub struct Image {
     /// existed then. A separate checkpoint field, from that level on.
     #[serde(skip)]
     pub first_erasure_group: GroupNumber,
+    /// Like `first_erasure_group`, for feature level 15.
+    #[serde(skip)]
+    pub first_lag_floor_group: GroupNumber,
     /// The coordinators as a topic ([`crate::state::internal_topic`]); only in published images.
     #[serde(skip)]
     pub offsets_topic: Option<Arc<Topic>>,

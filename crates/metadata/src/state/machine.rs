@@ -22,7 +22,7 @@ use crate::state::checkpoint::{self, State};
 use crate::state::clients;
 use crate::state::command::{Command, ConfigResource, Refusal, Reply, TopicCreated, TopicToCreate};
 use crate::state::deletions::RecentDeletions;
-use crate::state::feature_level::{ERASURE, FeatureLevel, SCHEMA_REGISTRY};
+use crate::state::feature_level::{ERASURE, ERASURE_LAG_FLOOR, FeatureLevel, SCHEMA_REGISTRY};
 use crate::state::image::{BrokerRegistration, COORDINATOR_GROUP_MIN, Image, Placement, Topic};
 use crate::state::internal_topic;
 use crate::state::names;
@@ -329,8 +329,13 @@ impl MetadataMachine {
                 ),
             );
         }
-        if image.feature_level < ERASURE && level >= ERASURE && !image.topics.is_empty() {
-            image.first_erasure_group = next_group;
+        for (since, first_group) in [
+            (ERASURE, &mut image.first_erasure_group),
+            (ERASURE_LAG_FLOOR, &mut image.first_lag_floor_group),
+        ] {
+            if image.feature_level < since && level >= since && !image.topics.is_empty() {
+                *first_group = next_group;
+            }
         }
         image.feature_level = level;
         Ok(())

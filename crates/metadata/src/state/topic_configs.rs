@@ -249,6 +249,13 @@ pub fn topic_values(
     } else {
         values.extend(broker_values(row, image, config));
     }
+    let inheriting = topic.filter(|_| row.name == ERASURE_LAG && values[0].2 != Source::Topic);
+    if let Some(lag) = inheriting.and_then(|it| settings::implied_erasure_lag_ms(it, image, config))
+        && values[0].1.parse().is_ok_and(|default: i64| lag < default)
+    {
+        // With any other source, tools would take the value for a config that was set.
+        values.insert(0, (row.name, lag.to_string(), Source::Default));
+    }
     values
 }
 

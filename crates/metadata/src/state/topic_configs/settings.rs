@@ -11,7 +11,7 @@ use drave_protocol::compress::Compression;
 use drave_protocol::conditional_append;
 
 use super::{COMPACT, split, topic_config, topic_values};
-use crate::state::feature_level::ERASURE;
+use crate::state::feature_level::{ERASURE, ERASURE_LAG_FLOOR};
 use crate::state::image::{Image, Topic};
 use crate::state::retention_holds::Holds;
 
@@ -152,7 +152,7 @@ pub struct TopicSettings {
     pub timestamp_after_max_ms: i64,
     /// Compaction settings, or `None` if the log is not compacted.
     pub compaction: Option<Compaction>,
-    /// `erasure.lag.ms`. Unless the topic sets it, at most twice `max.compaction.lag.ms`.
+    /// `erasure.lag.ms`. Unless the topic sets it, `max.compaction.lag.ms` can shorten it.
     pub erasure_lag_ms: i64,
     /// Whether `cleanup.policy` includes `delete`.
     pub deletes: bool,
@@ -192,19 +192,13 @@ impl TopicSettings {
 
     /// Resolves each config in this order: topic, broker, cluster, static configuration, default.
     pub fn of(topic: &Topic, image: &Image, config: &Config) -> Self {
-        let text = |name: &str| {
-            let row = topic_config(name).expect("the config is in the table");
-            let values = topic_values(row, Some(topic), image, config);
-            values
-                .into_iter()
-                .find(|(_, value, _)| row.kind.fault(value).is_none())
-        };
+        let text = |name: &str| valid_value(name, topic, image, config);
         let number = |name: &str| -> i64 {
             text(name)
-                .and_then(|(_, value, _)| value.parse().ok())
+                .and_then(|value| value.parse().ok())
                 .unwrap_or_default()
         };
-        let word = text("compression.type").map(|(_, value, _)| value);
+        let word = text("compression.type");
         let compression = match word.as_deref() {
             Some("uncompressed") => Some(Compression::Uncompressed),
             Some("gzip") => Some(Compression::Gzip(
@@ -216,11 +210,11 @@ impl TopicSettings {
             _ => None,
         };
         let append_time =
-            text("message.timestamp.type").is_some_and(|(_, value, _)| value == "LogAppendTime");
-        let policy = text("cleanup.policy").map_or_else(String::new, |(_, value, _)| value);
+            text("message.timestamp.type").is_some_and(|value| value == "LogAppendTime");
+        let policy = text("cleanup.policy").unwrap_or_default();
         let has = |word| split(&policy).any(|policy| policy == word);
         let dirty_ratio = text("min.cleanable.dirty.ratio");
-        let dirty_ratio = dirty_ratio.and_then(|(_, value, _)| value.parse::<f64>().ok());
+        let dirty_ratio = dirty_ratio.and_then(|value| value.parse::<f64>().ok());
         let compaction = has(COMPACT).then(|| Compaction {
             dirty_millionths_min: (dirty_ratio.unwrap_or_default() * 1e6) as u64,
             lag_ms_min: number("min.compaction.lag.ms"),
@@ -231,8 +225,7 @@ impl TopicSettings {
         });
         let limit = |name| Some(number(name)).filter(|limit| *limit >= 0 && has("delete"));
         let step = |segment, total| number(segment).min(limit(total).unwrap_or(i64::MAX) / 4);
-        let flag =
-            |name| text(name).is_some_and(|(_, value, _)| value.eq_ignore_ascii_case("true"));
+        let flag = |name| text(name).is_some_and(|value| value.eq_ignore_ascii_case("true"));
         let remote = match flag("remote.storage.enable") {
             false if flag("remote.log.delete.on.disable") => RemoteStorage::Deleted,
             false => RemoteStorage::Disabled,
@@ -242,7 +235,7 @@ impl TopicSettings {
         };
         let schemas = |switch: &'static str, strategy: &'static str| {
             let class = flag(switch).then_some(strategy).and_then(text);
-            class.map(|(_, class, _)| SubjectStrategy::of(&class))
+            class.map(|class| SubjectStrategy::of(&class))
         };
         Self {
             remote,
@@ -260,13 +253,7 @@ impl TopicSettings {
             timestamp_before_max_ms: number("message.timestamp.before.max.ms"),
             timestamp_after_max_ms: number("message.timestamp.after.max.ms"),
             compaction,
-            erasure_lag_ms: match compaction.filter(|_| !topic.configs.contains_key(ERASURE_LAG)) {
-                Some(it) => {
-                    let implied = it.lag_ms_max.saturating_mul(2);
-                    number(ERASURE_LAG).min(implied.max(implied_erasure_lag_ms_min(topic, image)))
-                }
-                None => number(ERASURE_LAG),
-            },
+            erasure_lag_ms: number(ERASURE_LAG),
             deletes: has("delete"),
             retention_ms: limit("retention.ms"),
             retention_bytes: limit("retention.bytes"),
@@ -280,14 +267,29 @@ impl TopicSettings {
     }
 }
 
-/// The shortest erasure lag that `max.compaction.lag.ms` implies. It is 1 day for a topic from
-/// before erasure existed, so that an upgrade does not start frequent passes.
-fn implied_erasure_lag_ms_min(topic: &Topic, image: &Image) -> i64 {
-    let first = topic.partitions.first();
-    if image.feature_level < ERASURE || first.is_some_and(|it| it.group < image.first_erasure_group)
-    {
-        24 * 60 * 60 * 1_000
-    } else {
+/// The erasure lag that `max.compaction.lag.ms` implies for a compacted topic. It is at least 1 day,
+/// because each erasure rewrites tables that all topics share. Only the topics that were created at
+/// feature level 14 keep the shorter deadlines that they were promised.
+pub(super) fn implied_erasure_lag_ms(topic: &Topic, image: &Image, config: &Config) -> Option<i64> {
+    let text = |name| valid_value(name, topic, image, config);
+    split(&text("cleanup.policy")?).find(|it| *it == COMPACT)?;
+    let compaction_lag_ms: i64 = text("max.compaction.lag.ms")?.parse().ok()?;
+    let group = topic.partitions.first().map_or(u64::MAX, |it| it.group);
+    let is_since = |level, first_group| image.feature_level >= level && group >= first_group;
+    let is_exempt = is_since(ERASURE, image.first_erasure_group)
+        && !is_since(ERASURE_LAG_FLOOR, image.first_lag_floor_group);
+    let floor_ms = if is_exempt {
         ERASURE_LAG_MS_MIN
-    }
+    } else {
+        24 * 60 * 60 * 1_000
+    };
+    Some(compaction_lag_ms.saturating_mul(2).max(floor_ms))
+}
+
+fn valid_value(name: &str, topic: &Topic, image: &Image, config: &Config) -> Option<String> {
+    let row = topic_config(name).expect("the config is in the table");
+    let values = topic_values(row, Some(topic), image, config).into_iter();
+    values
+        .map(|it| it.1)
+        .find(|it| row.kind.fault(it).is_none())
 }

@@ -1,11 +1,11 @@
-//! The erasure lag of topics across the upgrade to feature level 14.
+//! The erasure lag of topics across the upgrades to feature levels 14 and 15.
 
 use drave_config::Config;
 
 use super::{Bench, bench};
 use crate::state::checkpoint::{decode, encode};
 use crate::state::command::Command;
-use crate::state::feature_level::ERASURE;
+use crate::state::feature_level::{ERASURE, ERASURE_LAG_FLOOR};
 use crate::state::topic_configs::TopicSettings;
 
 /// The lag of a topic with a `max.compaction.lag.ms` of 6 s, after a restart.
@@ -31,4 +31,20 @@ fn an_upgrade_gives_no_existing_topic_an_erasure_lag_below_one_day() {
     bench.apply(Command::RaiseFeatureLevel(ERASURE));
     assert_eq!(lag_ms(&bench, "old"), 86_400_000);
     assert_eq!(lag_ms(&bench, "new"), 12_000);
+}
+
+#[test]
+fn only_the_topics_of_feature_level_14_keep_an_implied_erasure_lag_below_one_day() {
+    let mut bench = bench();
+    bench.create("13", 1, 1).unwrap();
+    bench.apply(Command::RaiseFeatureLevel(ERASURE));
+    bench.create("14", 2, 1).unwrap();
+    let version = |bench: &Bench| encode(&bench.machine.state)[0];
+    assert_eq!(version(&bench), 20, "0.6.0 must read the checkpoint");
+    bench.apply(Command::RaiseFeatureLevel(ERASURE_LAG_FLOOR));
+    bench.create("15", 3, 1).unwrap();
+    bench.apply(Command::RaiseFeatureLevel(ERASURE_LAG_FLOOR));
+    assert_eq!(version(&bench), 21);
+    let lags = ["13", "14", "15"].map(|name| lag_ms(&bench, name));
+    assert_eq!(lags, [86_400_000, 12_000, 86_400_000]);
 }
