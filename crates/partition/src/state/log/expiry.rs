@@ -4,8 +4,7 @@
 //! The time of a batch is its greatest timestamp, or the leader's append time if the batch has no
 //! timestamps. The search uses the index only to skip batches that are certainly expired, and then
 //! scans batch by batch. The index alone is not sufficient: index points are far apart in time on a
-//! low-volume topic, the index ignores batches without timestamps, and its timestamps include those
-//! of deleted records.
+//! low-volume topic, and the index ignores batches without timestamps.
 //!
 //! Moving records between the tiers deletes nothing. A search for that purpose caps each timestamp
 //! at the append time, so that one timestamp in the future does not keep all later records local.
@@ -249,7 +248,9 @@ impl<R: RaftLog> PartitionLog<R> {
         let by_timestamp = if latest < cutoff {
             end
         } else {
-            self.position_by_time(prefix, cutoff)?.min(end)
+            let mut rest = self.position_by_time(prefix, cutoff)?.max(found)..end;
+            self.skip_spans(&mut rest, |span| span.timestamp_max < cutoff)?;
+            rest.start.min(end)
         };
         if offset >= timestamps_from {
             found = found.max(by_timestamp);

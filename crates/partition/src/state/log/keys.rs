@@ -1,6 +1,6 @@
 //! The persisted layout of a partition's index in the key-value pairs of its Raft group.
 //!
-//! The pairs hold index points by offset and by timestamp, dead batches by entry, aborted
+//! The pairs hold index points by offset and by timestamp, spans and dead batches by entry, aborted
 //! transactions by marker offset, compaction rounds by number, and the compacted prefixes.
 
 use bytes::Bytes;
@@ -10,11 +10,13 @@ use super::dead::DeadBatches;
 use super::position::{Offset, Position, RaftIndex};
 use crate::state::transactions::Aborted;
 
-const VALUE_VERSION: u8 = 1;
+pub(super) const VALUE_VERSION: u8 = 1;
 /// Key prefix of the index points by offset.
 pub(super) const BY_OFFSET: &[u8] = b"o";
 /// Key prefix of the index points by timestamp.
 pub(super) const BY_TIMESTAMP: &[u8] = b"t";
+/// Prefix of the spans, by level and end.
+const SPAN: &[u8] = b"m";
 /// Prefix of the dead batches.
 const DEAD: &[u8] = b"d";
 /// Prefix of the aborted transactions.
@@ -92,6 +94,10 @@ pub(super) fn offset_key(base_offset: Offset) -> Bytes {
 pub(super) fn timestamp_key(timestamp_before: i64, base_offset: Offset) -> Bytes {
     let (timestamp, offset) = (sorted(timestamp_before), sorted(base_offset.0));
     [BY_TIMESTAMP, &timestamp, &offset].concat().into()
+}
+
+pub(super) fn span_key(level: usize, end: RaftIndex) -> Bytes {
+    [SPAN, &[level as u8], &end.0.to_be_bytes()].concat().into()
 }
 
 pub(super) fn dead_key(index: RaftIndex) -> Bytes {

@@ -30,6 +30,7 @@ mod remnant;
 pub mod retained;
 pub(crate) mod salvage;
 pub(crate) mod scan;
+mod spans;
 pub(crate) mod state;
 pub mod stored;
 pub mod times;

@@ -13,6 +13,7 @@ use super::keys::{self, Point};
 use super::position::{Offset, Position, RaftIndex};
 use super::raft_log::RaftLog;
 use super::scan::ReadSource;
+use super::spans::SPAN_BYTES;
 use super::uncompacted::first_append;
 use super::{PartitionLog, ReadError};
 
@@ -214,6 +215,10 @@ impl<R: RaftLog> PartitionLog<R> {
         let aborted_from = keys::aborted_key(index_start.0);
         self.delete_between(aborted_from, keys::aborted_key(base_offset.0))?;
         self.delete_between(keys::dead_key(RaftIndex(0)), keys::dead_key(index))?;
+        for level in 0..SPAN_BYTES.len() {
+            let [from, to] = [RaftIndex(0), index.next()].map(|end| keys::span_key(level, end));
+            self.delete_between(from, to)?;
+        }
         self.index_start.store(base_offset.0, Ordering::Relaxed);
         Ok(())
     }

@@ -16,6 +16,7 @@ use super::epochs::{Epochs, epoch_of};
 use super::index::{DeadRange, IndexCheckpoint, OffsetIndex};
 use super::keys::Keys;
 use super::position::{Offset, Position, RaftIndex};
+use super::spans::OpenSpans;
 use crate::state::transactions::Aborted;
 
 /// The batch with the greatest timestamp.
@@ -76,6 +77,7 @@ pub(super) struct Start {
 #[derive(Debug, Default)]
 pub struct LogState {
     index: OffsetIndex,
+    spans: OpenSpans,
     epochs: Epochs,
     aborted: AbortedTransactions,
     latest: Latest,
@@ -142,6 +144,7 @@ impl LogState {
             base_offset: self.next_offset,
         };
         let timestamp_before = self.latest.timestamp;
+        self.spans.advance(position, timestamp_before, keys);
         let mut appended = AppendedBytes::default();
         let mut dead = Vec::new();
         for (place, batch) in Batches::of(payload).enumerate() {
@@ -151,6 +154,7 @@ impl LogState {
                 continue;
             }
             appended.live_bytes += batch.bytes.len();
+            self.spans.add(&batch);
             if batch.timestamp_max() > self.latest.timestamp && batch.record_count() > 0 {
                 self.latest = Latest {
                     timestamp: batch.timestamp_max(),
@@ -232,6 +236,7 @@ impl LogState {
         offsets.add_point(position, checkpoint.latest.timestamp, keys);
         LogState {
             index: offsets,
+            spans: OpenSpans::default(),
             epochs: checkpoint.epochs,
             aborted: AbortedTransactions::restore(checkpoint.aborted_end),
             latest: checkpoint.latest,

@@ -10,6 +10,7 @@ use super::position::{Offset, Position};
 use super::prefix::Prefix;
 use super::raft_log::RaftLog;
 use super::scan::ReadSource;
+use super::spans::Span;
 use super::{PartitionLog, ReadError};
 use crate::state::isolation::Isolation;
 
@@ -38,7 +39,7 @@ impl<R: RaftLog> PartitionLog<R> {
             if log.latest().timestamp < timestamp {
                 return Ok(None);
             }
-            log.applied_end()
+            log.end()
         };
         let start_offset = Offset(self.view.local_start_offset());
         let mut found = None;
@@ -59,7 +60,7 @@ impl<R: RaftLog> PartitionLog<R> {
             }
         }
         let from = self.position_by_time(&prefix, timestamp)?;
-        self.scan(from, end, ReadSource::Disk, READ_BYTES, visitor)?;
+        self.scan_spans(from..end, |span| span.timestamp_max < timestamp, visitor)?;
         Ok(found)
     }
 
@@ -94,8 +95,7 @@ impl<R: RaftLog> PartitionLog<R> {
     }
 
     /// As [`PartitionLog::latest`], when the record with the greatest timestamp was deleted or may
-    /// have been compacted. Reads the whole log after the prefix, which is short unless timestamps
-    /// decrease. Blocks.
+    /// have been compacted. Blocks.
     fn latest_retained(&self) -> Result<Option<TimestampAndOffset>, ReadError> {
         let prefix = self.prefix();
         let start_offset = Offset(self.view.local_start_offset());
@@ -112,12 +112,18 @@ impl<R: RaftLog> PartitionLog<R> {
         if prefix.covers(start_offset) && !is_whole {
             (self.scan_prefix(&prefix, start_offset, READ_BYTES, &mut visitor)).map(drop)?;
         }
-        let end = self.view.read().log.applied_end();
+        let end = self.view.read().log.end();
         let from = self.position_after(&prefix, start_offset)?;
-        self.scan(from, end, ReadSource::Disk, READ_BYTES, visitor)?;
-        match timestamp_max {
+        let mut skipped_max = -1;
+        let skips = |span: &Span| {
+            let is_retained = span.start.base_offset >= start_offset.max(prefix.end.base_offset);
+            skipped_max = skipped_max.max(if is_retained { span.timestamp_max } else { -1 });
+            is_retained
+        };
+        self.scan_spans(from..end, skips, visitor)?;
+        match timestamp_max.max(skipped_max) {
             ..0 => Ok(None),
-            _ => self.find_by_timestamp(timestamp_max),
+            greatest => self.find_by_timestamp(greatest),
         }
     }
 

@@ -76,6 +76,7 @@ fn a_long_expiry_search_is_split_into_several_calls() {
     for _ in 0..=batches_per_part {
         append(&mut replica, 5, BODY);
     }
+    super::times::delete_spans(&replica);
     let part = replica.log.end_of_expired(6).expect("readable");
     assert_eq!((part.end, part.is_complete), (1 + batches_per_part, false));
     assert_eq!(end_of_expired(&replica, 6), 2 + batches_per_part);

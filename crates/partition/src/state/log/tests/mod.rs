@@ -7,6 +7,7 @@ pub(crate) mod purges;
 pub(crate) mod replica;
 mod salvage;
 mod tiers;
+mod times;
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

@@ -109,6 +109,8 @@ pub(crate) struct MemoryLog {
     pub(crate) tail_from: u64,
     /// The index of an entry that cannot be read.
     pub(crate) corrupt: Option<u64>,
+    /// The number of entries and index ranges that were read.
+    pub(crate) reads: Arc<Mutex<usize>>,
 }
 
 impl Default for MemoryLog {
@@ -121,6 +123,7 @@ impl Default for MemoryLog {
             during_read: Arc::default(),
             tail_from: 0,
             corrupt: None,
+            reads: Arc::default(),
         }
     }
 }
@@ -167,6 +170,7 @@ impl RaftLog for MemoryLog {
             }
             taken.push(entry.clone());
         }
+        *self.reads.lock().unpoisoned() += taken.len();
         let interruption = self.during_read.lock().unpoisoned().take();
         if let Some(interruption) = interruption {
             interruption();
@@ -193,6 +197,7 @@ impl RaftLog for MemoryLog {
         to: &[u8],
         count_max: usize,
     ) -> Result<Vec<(Bytes, Bytes)>, StorageError> {
+        *self.reads.lock().unpoisoned() += 1;
         self.store.scan(from, to, count_max)
     }
 }
