@@ -66,10 +66,7 @@ impl<R: RaftLog> PartitionLog<R> {
 
     /// Returns the first record with the greatest timestamp. Blocks.
     pub fn latest(&self) -> Result<Option<TimestampAndOffset>, ReadError> {
-        let (latest, end) = {
-            let log = &self.view.read().log;
-            (log.latest(), log.applied_end())
-        };
+        let latest = self.view.read().log.latest();
         if latest.timestamp < 0 {
             return Ok(None);
         }
@@ -77,21 +74,7 @@ impl<R: RaftLog> PartitionLog<R> {
         if is_deleted || self.prefix.load().covers(latest.base_offset) {
             return self.latest_retained();
         }
-        let mut found = None;
-        self.scan(
-            latest.position,
-            end,
-            ReadSource::Disk,
-            READ_BYTES,
-            |batch| {
-                if batch.base_offset < latest.base_offset {
-                    return ControlFlow::Continue(());
-                }
-                found = record_in(&batch, latest.timestamp, batch.base_offset);
-                ControlFlow::Break(())
-            },
-        )?;
-        Ok(found)
+        self.find_by_timestamp(latest.timestamp)
     }
 
     /// As [`PartitionLog::latest`], when the record with the greatest timestamp was deleted or may
