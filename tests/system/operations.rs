@@ -2,6 +2,7 @@
 //! config and metric. A broker that can't start explains why, and `/metrics` and all commands
 //! report an outage.
 
+mod deleted_topics;
 mod outage;
 
 use std::collections::HashMap;

@@ -22,8 +22,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tracing::{debug, error, info, warn};
 
-use crate::replica::Partition;
 use crate::replica::appenders::Appenders;
+use crate::replica::{Partition, traffic};
 use crate::requests::Partitions;
 use crate::state::machine::PartitionMachine;
 use crate::state::view::PartitionView;
@@ -234,6 +234,8 @@ impl Manager {
         let may_count = image.feature_level >= RETENTION_HOLDS;
         (self.appenders.counts_expired).store(may_count, Ordering::Relaxed);
         if !closing.is_empty() {
+            // Otherwise only a scrape forgets the counters of deleted topics.
+            traffic::of_closed(|topic| image.topic(topic).is_some());
             let topics: BTreeSet<&str> = closing
                 .iter()
                 .map(|replica| replica.topic.as_str())
