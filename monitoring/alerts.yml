@@ -274,6 +274,26 @@ groups:
           summary: "Background tasks keep failing on {{ $labels.instance }}"
           runbook_url: docs/RUNBOOKS.md#dravetaskstuck
 
+      # The broker has already waited, for 10 minutes by default.
+      - alert: DraveCleanerBehind
+        expr: drave_cleaner_backlog_growing > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The log cleaner's backlog is growing on {{ $labels.instance }}"
+          runbook_url: docs/RUNBOOKS.md#dravecleanerbehind
+
+      # Per cluster, so that a leader change does not restart the wait. Schemas have DraveSchemaRegistryNearlyFull.
+      - alert: DraveStateBudgetNearlyFull
+        expr: max by (job, budget) (drave_state_budget_usage_ratio{budget!="schemas"}) > 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The state budget {{ $labels.budget }} is {{ $value | humanizePercentage }} full"
+          runbook_url: docs/RUNBOOKS.md#dravestatebudgetnearlyfull
+
       - alert: DraveCorruptionFound
         expr: increase(drave_scrub_corruptions_total[6h]) > 0
         labels:

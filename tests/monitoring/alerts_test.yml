@@ -366,3 +366,19 @@ tests:
         exp_samples:
           - { labels: '{alertname="DraveSchemaRegistryUnavailable", instance="stalled"}', value: 1 }
           - { labels: '{alertname="DraveSchemaRegistryBehind", instance="stalled"}', value: 1 }
+
+  - name: state budgets across a leader change, and a lasting and a brief cleaner backlog
+    interval: 1m
+    input_series:
+      - { series: 'drave_state_budget_usage_ratio{job="drave", instance="a", budget="transactional_ids"}', values: 0.81x7 0x2 }
+      - { series: 'drave_state_budget_usage_ratio{job="drave", instance="b", budget="transactional_ids"}', values: 0x7 0.81x2 }
+      - { series: 'drave_state_budget_usage_ratio{job="drave", instance="a", budget="groups"}', values: 0.8x10 }
+      - { series: 'drave_state_budget_usage_ratio{job="drave", instance="a", budget="schemas"}', values: 0.9x10 }
+      - { series: 'drave_cleaner_backlog_growing{job="drave", instance="a"}', values: 1x10 }
+      - { series: 'drave_cleaner_backlog_growing{job="drave", instance="b"}', values: 0x7 1x2 }
+    promql_expr_test:
+      - expr: count by (alertname, instance, budget) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="DraveStateBudgetNearlyFull", budget="transactional_ids"}', value: 1 }
+          - { labels: '{alertname="DraveCleanerBehind", instance="a"}', value: 1 }

@@ -17,6 +17,8 @@ pub(crate) struct Problems {
     pub(crate) refusals: Vec<String>,
     pub(crate) single_points_of_failure: Vec<String>,
     pub(crate) stalled_replicas: Vec<String>,
+    /// Problems that leave the cluster healthy, so that they block no rolling restart.
+    pub(crate) warnings: Vec<String>,
     /// All other problems.
     pub(crate) faults: Vec<String>,
 }
@@ -28,9 +30,26 @@ impl Problems {
             refusals: broker.partitions.refusal_reasons(),
             single_points_of_failure: broker.metadata.single_points_of_failure(),
             stalled_replicas: broker.metadata.stalled_replicas(),
+            warnings: warnings(broker),
             faults: [broker.metadata.shared_addresses(), persistent(broker)].concat(),
         }
     }
+}
+
+/// Describes the state budgets above 80%, where their alert fires, and a growing cleaner backlog.
+fn warnings(broker: &Broker) -> Vec<String> {
+    let (id, backlog) = (broker.config.node_id, broker.partitions.cleaning.backlog());
+    let budgets = crate::budgets::usage(broker).into_iter();
+    let full = budgets.filter(|it| it.1 > 0.8).map(|(name, used)| {
+        let (percent, page) = (used * 100.0, "docs/MONITORING.md#state-budgets");
+        format!("broker {id}: the state budget {name} is {percent:.0}% full; see {page}")
+    });
+    let (replicas, mb) = (backlog.replicas, backlog.bytes as f64 / 1e6);
+    let cleaner = format!(
+        "broker {id}: the log cleaner's backlog is growing, with {mb:.1} MB in {replicas} of the \
+         replicas; check log.cleaner.threads, log.cleaner.io.max.bytes.per.second and the free space"
+    );
+    full.chain(backlog.is_growing.then_some(cleaner)).collect()
 }
 
 /// Describes this broker's disk if it is stalled.

@@ -29,6 +29,8 @@ pub struct Health {
     pub degraded: Vec<String>,
     /// Reasons why producers are refused, such as a full disk. They do not affect `ready`.
     pub refuses_records: Vec<String>,
+    /// Nearly full state budgets, and a growing cleaner backlog. They do not affect `ready`.
+    pub warnings: Vec<String>,
     /// Why the broker is not ready.
     pub reasons: Vec<String>,
 }
@@ -53,6 +55,7 @@ pub fn health(broker: &Broker, readiness: Readiness) -> Health {
         refusals,
         single_points_of_failure,
         stalled_replicas,
+        warnings,
         faults,
     } = Problems::of(broker);
     let mut reasons = Vec::from_iter(disk_stall);
@@ -81,6 +84,7 @@ pub fn health(broker: &Broker, readiness: Readiness) -> Health {
         brokers_dead: dead.iter().map(|peer| peer.broker).collect(),
         degraded: [single_points_of_failure, stalled_replicas, faults].concat(),
         refuses_records: refusals,
+        warnings,
         reasons,
     }
 }

@@ -9,6 +9,7 @@ extern crate drave_simulation as tokio;
 pub mod audit_writer;
 pub mod broker;
 pub mod broker_records;
+pub mod budgets;
 pub mod collectors;
 pub mod dead_letters;
 pub(crate) mod diagnostics;

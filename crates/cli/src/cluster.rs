@@ -204,7 +204,8 @@ async fn status(cluster: &Cluster, output: OutputArgs) -> anyhow::Result<()> {
 /// Runs `drave cluster health`. A failed request counts as not available.
 async fn health(connect: &Connect, output: OutputArgs) -> anyhow::Result<ExitCode> {
     let result = connect.run(async |cluster| overview(cluster).await).await;
-    let warnings = Vec::from_iter(result.as_ref().ok().and_then(two_replicas_warning));
+    let mut warnings = Vec::from_iter(result.as_ref().ok().and_then(two_replicas_warning));
+    warnings.extend(result.iter().flat_map(|it| it.warnings.clone()));
     let (health, reasons) = match result {
         Ok(overview) => {
             let unpinned = connect.cluster().with_pinned_id(None);

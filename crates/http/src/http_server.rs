@@ -244,6 +244,7 @@ mod tests {
                 brokers_dead: vec![],
                 degraded: Vec::new(),
                 refuses_records: Vec::new(),
+                warnings: Vec::new(),
                 reasons: vec![],
             };
             let metrics: MetricsSource = Arc::new(|_, _| panic!("unexpected request"));

@@ -19,13 +19,16 @@ pub(crate) fn api_name(key: i16) -> Cow<'static, str> {
     Cow::Owned(api.map_or_else(|| key.to_string(), |api| format!("{:?}", api.key)))
 }
 
-/// One counter for each value of a single label.
-pub(crate) fn counters(counts: [(&'static str, u64); 2]) -> Vec<Sample<'static>> {
-    let sample = |(name, count): (&'static str, u64)| Sample {
-        labels: vec![Cow::Borrowed(name)],
-        value: Value::Counter(count),
+/// One sample for each value of a single label.
+pub(crate) fn per_label<L: ToString, T>(
+    values: impl IntoIterator<Item = (L, T)>,
+    value: fn(T) -> Value<'static>,
+) -> Vec<Sample<'static>> {
+    let sample = |(label, it): (L, T)| Sample {
+        labels: vec![Cow::Owned(label.to_string())],
+        value: value(it),
     };
-    counts.into_iter().map(sample).collect()
+    values.into_iter().map(sample).collect()
 }
 
 pub(crate) fn per_reason(counts: &[Count]) -> Vec<Sample<'static>> {
@@ -37,11 +40,7 @@ pub(crate) fn per_reason(counts: &[Count]) -> Vec<Sample<'static>> {
 }
 
 pub(crate) fn per_peer(values: &[(u32, usize)]) -> Vec<Sample<'static>> {
-    let sample = |(broker, value): &(u32, usize)| Sample {
-        labels: vec![Cow::Owned(broker.to_string())],
-        value: Value::Gauge(*value as i64),
-    };
-    values.iter().map(sample).collect()
+    per_label(values.iter().copied(), |it| Value::Gauge(it as i64))
 }
 
 pub(crate) fn whole(value: Option<u64>) -> Vec<Sample<'static>> {

@@ -15,7 +15,7 @@ use drave_metadata::broker::progress;
 use drave_metadata::broker::view::PartitionInfo;
 use drave_metadata::remote_api::Sizes;
 use drave_metadata::state::image::{Image, METADATA_GROUP, PARTITION_GROUP_MIN};
-use drave_partition::compaction::throttle::CompactionTotals;
+use drave_partition::compaction::throttle::{Backlog, CompactionTotals};
 use drave_partition::traffic::{self, Totals};
 use drave_protocol::cleaning_status::CleaningStatus;
 use drave_protocol::extensions::holds::Hold;
@@ -84,6 +84,7 @@ pub(crate) struct Snapshot {
     pub groups_led: BTreeMap<&'static str, usize>,
     pub store: StoreActivity,
     pub scrub: ScrubMetrics,
+    pub budgets: BTreeMap<&'static str, f64>,
     pub stuck_tasks: usize,
     /// The age of the oldest deletion that is not erased.
     pub erasure_oldest_ms: i64,
@@ -94,6 +95,7 @@ pub(crate) struct Snapshot {
     pub has_unreadable_table: bool,
     /// Totals of log compaction.
     pub cleaned: CompactionTotals,
+    pub cleaner_backlog: Backlog,
     pub cleaner_postponements: u64,
     /// Space on the file system of the data directory.
     pub disk: DiskSpace,
@@ -204,6 +206,7 @@ impl Snapshot {
             is_disk_stalled: broker.raft.is_disk_stalled(broker.config.node_id),
             erasure_oldest_ms: erasure.oldest.map_or(0, |it| since(it.deleted_at_ms)),
             erasure_overdue_ms: erasure.most_urgent.map_or(0, |it| since(it.deadline_ms)),
+            budgets: drave_broker::budgets::usage(broker),
             stuck_tasks: broker.raft.retries().stuck().len(),
             has_unreadable_table: broker.unreadable_table.lock().unpoisoned().is_some(),
             forged: collected.forged,
@@ -214,6 +217,7 @@ impl Snapshot {
             replicas_running_bytes: broker.raft.running_replica_bytes(),
             store,
             cleaned: broker.partitions.cleaning.cleaned(),
+            cleaner_backlog: broker.partitions.cleaning.backlog(),
             cleaner_postponements: broker.partitions.cleaning.postponements(),
             disk: broker.partitions.disk.space(),
             disk_reserve: broker.partitions.disk.reserve(),

@@ -11,8 +11,8 @@ use anyhow::Context;
 use drave_base::utc;
 use drave_client::{ClientError, Cluster, Connection, PinnedId, host_port, metadata_request};
 use drave_metadata::state::internal_topic::OFFSETS_TOPIC;
-use drave_protocol::extensions::REFUSED_CLIENTS;
 use drave_protocol::extensions::erasure_status::{self, ErasureStatus};
+use drave_protocol::extensions::{FAULTS, REFUSED_CLIENTS, WARNINGS};
 use drave_protocol::internal_groups::{self, InternalGroups};
 use drave_protocol::machine::{self, Machine};
 use drave_protocol::metadata_state::MetadataState;
@@ -81,6 +81,8 @@ pub struct Overview {
     pub stalled_replicas: Vec<String>,
     /// Disk faults and background tasks that keep failing, one sentence each.
     pub faults: Vec<String>,
+    /// Nearly full state budgets and growing cleaner backlogs, one sentence each.
+    pub warnings: Vec<String>,
     /// Balancer goals that are unmet for lack of disk space or brokers, one sentence each.
     pub not_enough_capacity: Vec<String>,
     /// The known brokers, including those that are down.
@@ -315,13 +317,6 @@ impl BrokerResponses {
         PlacementState::decode(fields.get(&placement_state::TAG)?)
     }
 
-    fn refusals(&self) -> Vec<String> {
-        let described = self.described.as_ref();
-        let field =
-            described.and_then(|response| response.unknown_tagged_fields.get(&refusals::TAG));
-        field.map_or_else(Vec::new, |field| refusals::decode(field))
-    }
-
     fn sentences(&self, tag: i32) -> Vec<String> {
         let fields = self.described.as_ref().map(|it| &it.unknown_tagged_fields);
         let field = fields.and_then(|fields| fields.get(&tag));
@@ -425,7 +420,7 @@ pub async fn visible_overview(cluster: &Cluster) -> anyhow::Result<Overview> {
         if broker.state == State::NoAnswer {
             broker.no_answer_because = failures.remove(id);
         }
-        broker.refuses_because = response.map_or_else(Vec::new, BrokerResponses::refusals);
+        broker.refuses_because = response.map_or_else(Vec::new, |it| it.sentences(refusals::TAG));
         broker.refused_clients = response.map_or_else(Vec::new, |it| it.sentences(REFUSED_CLIENTS));
         let described = response.and_then(|it| it.described.as_ref());
         broker.erasure = described.and_then(|it| {
@@ -452,6 +447,8 @@ pub async fn visible_overview(cluster: &Cluster) -> anyhow::Result<Overview> {
         broker.catching_up = progress.map(|progress| progress.catching_up);
     }
     let state = best.state();
+    let ordered = || brokers.keys().filter_map(|id| responses.get(id));
+    let sentences = |tag| Vec::from_iter(ordered().flat_map(|it| it.sentences(tag)));
     let mut overview = Overview {
         cluster_id: (best.metadata.cluster_id.as_ref())
             .map_or_else(String::new, |id| id.to_string()),
@@ -462,12 +459,9 @@ pub async fn visible_overview(cluster: &Cluster) -> anyhow::Result<Overview> {
         },
         no_controller_because: Some(state.reason).filter(|reason| !reason.is_empty()),
         voters: state.voters,
-        faults: (brokers.keys().filter_map(|id| responses.get(id)))
-            .flat_map(|response| response.sentences(drave_protocol::extensions::FAULTS))
-            .collect(),
-        stalled_replicas: (brokers.keys().filter_map(|id| responses.get(id)))
-            .flat_map(|response| response.sentences(stalled_replicas::TAG))
-            .collect(),
+        faults: sentences(FAULTS),
+        warnings: sentences(WARNINGS),
+        stalled_replicas: sentences(stalled_replicas::TAG),
         not_enough_capacity,
         hidden: (responses.values().chain([best])).find_map(|response| response.hidden()),
         ..Overview::default()

@@ -414,6 +414,9 @@ async fn examine_health(cluster: &Cluster, found: &mut Examination) -> Vec<Broke
     if let Some(warning) = two_replicas_warning(&overview) {
         found.warn("replication factor", warning);
     }
+    for warning in &overview.warnings {
+        found.warn("capacity", warning.clone());
+    }
     for BrokerLine {
         id,
         refused_clients,

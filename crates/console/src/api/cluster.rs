@@ -64,7 +64,7 @@ async fn load_state(console: &Console, caller: &Caller) -> Result<Value, ApiErro
         }
     }
     let (health, mut reasons) = health_of(&overview);
-    reasons.append(&mut notes);
+    reasons.extend(notes.into_iter().chain(overview.warnings.clone()));
     Ok(json!({
         "this_broker": console.broker.config.node_id,
         "version": version::text(),

@@ -190,6 +190,13 @@ impl Coordinator {
         }
     }
 
+    /// The bytes of the members, the stored groups and the transactional ids, on the leader.
+    pub fn state_bytes(&self) -> Option<[usize; 3]> {
+        let members = self.serving().ok()?.bytes();
+        let state = self.state();
+        Some([members, state.bytes(), state.transactions.bytes()])
+    }
+
     /// Logs that the coordinator has reached its memory limit, and returns the error for the
     /// client.
     fn refuse_full(&self, id: &str, error: ResponseError) -> ResponseError {

@@ -40,6 +40,7 @@ fn mutated_http_requests_never_panic_the_server() {
         brokers_dead: Vec::new(),
         degraded: Vec::new(),
         refuses_records: Vec::new(),
+        warnings: Vec::new(),
         reasons: Vec::new(),
     };
     let user = async |headers: HeaderMap, body: String| {

@@ -1,11 +1,9 @@
 //! The metrics of replication and the other brokers.
 
-use std::borrow::Cow;
-
 use prometheus_client::metrics::MetricType;
 
-use crate::samples::{one, per_peer, real};
-use crate::types::{Sample, Series, Value};
+use crate::samples::{one, per_label, per_peer, real, whole};
+use crate::types::{Series, Value};
 
 pub(super) const SERIES: &[Series] = &[
     Series {
@@ -69,25 +67,21 @@ pub(super) const SERIES: &[Series] = &[
         labels: &[],
         help: "Replicas assigned to this broker that are being rebuilt or know no leader, \
                including those of internal Raft groups.",
-        samples: |now| {
-            let known = now.replicas_catching_up.into_iter();
-            known
-                .flat_map(|count| one(Value::Gauge(i64::from(count))))
-                .collect()
-        },
+        samples: |now| whole(now.replicas_catching_up.map(u64::from)),
     },
     Series {
         name: "groups_led",
         kind: MetricType::Gauge,
         labels: &["kind"],
         help: "Raft groups that this broker leads: metadata, coordinator or partition.",
-        samples: |now| {
-            let sample = |(kind, count): (&&'static str, &usize)| Sample {
-                labels: vec![Cow::Borrowed(*kind)],
-                value: Value::Gauge(*count as i64),
-            };
-            now.groups_led.iter().map(sample).collect()
-        },
+        samples: |now| per_label(&now.groups_led, |count| Value::Gauge(*count as i64)),
+    },
+    Series {
+        name: "state_budget_usage_ratio",
+        kind: MetricType::Gauge,
+        labels: &["budget"],
+        help: "Used fraction of each state budget, in the fullest coordinator or partition.",
+        samples: |now| per_label(&now.budgets, |used| Value::Real(*used)),
     },
     Series {
         name: "broker_up",
@@ -103,13 +97,7 @@ pub(super) const SERIES: &[Series] = &[
         labels: &["broker"],
         help: "Clock offset of each live broker from the majority of brokers; negative if the \
                clock is behind.",
-        samples: |now| {
-            let sample = |(broker, ahead_ms): (&u32, &i64)| Sample {
-                labels: vec![Cow::Owned(broker.to_string())],
-                value: Value::Gauge(ahead_ms / 1_000),
-            };
-            now.clocks.iter().map(sample).collect()
-        },
+        samples: |now| per_label(&now.clocks, |ahead_ms| Value::Gauge(ahead_ms / 1_000)),
     },
     Series {
         name: "peer_queue_bytes",

@@ -2,7 +2,7 @@
 
 use prometheus_client::metrics::MetricType;
 
-use crate::samples::{counters, held_bytes, per_lag, per_reason, per_waiting_reason, whole};
+use crate::samples::{held_bytes, per_label, per_lag, per_reason, per_waiting_reason, whole};
 use crate::snapshot::Snapshot;
 use crate::types::{Sample, Series, Value};
 
@@ -112,7 +112,7 @@ pub(super) const SERIES: &[Series] = &[
         help: "Records that share groups could not process, reported by the partition leader: \
                written to the dead-letter queue, or dropped because the queue cannot accept them \
                or they were deleted first.",
-        samples: |now| counters(now.dead_letters),
+        samples: |now| per_label(now.dead_letters, Value::Counter),
     },
 ];
 

@@ -70,6 +70,27 @@ pub(super) const SERIES: &[Series] = &[
         },
     },
     Series {
+        name: "cleaner_backlog_bytes",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Dirty bytes of the replicas whose compaction is due or unfinished.",
+        samples: |now| one(Value::Gauge(now.cleaner_backlog.bytes as i64)),
+    },
+    Series {
+        name: "cleaner_backlog_seconds",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Longest time for which the compaction of a replica has been due or unfinished.",
+        samples: |now| one(Value::Real(now.cleaner_backlog.delay_ms as f64 / 1_000.0)),
+    },
+    Series {
+        name: "cleaner_backlog_growing",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "1 while the log cleaner's backlog is growing, else 0.",
+        samples: |now| one(Value::Gauge(now.cleaner_backlog.is_growing.into())),
+    },
+    Series {
         name: "cleaner_rounds",
         kind: MetricType::Counter,
         labels: &[],

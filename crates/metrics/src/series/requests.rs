@@ -4,7 +4,7 @@ use drave_kafka_server::error_counts;
 use drave_kafka_server::refused_clients::RefusedClient;
 use prometheus_client::metrics::MetricType;
 
-use crate::samples::{api_name, counters, one, per_api, per_throttled};
+use crate::samples::{api_name, one, per_api, per_label, per_throttled};
 use crate::types::{Sample, Series, Value};
 
 pub(super) const SERIES: &[Series] = &[
@@ -84,7 +84,7 @@ pub(super) const SERIES: &[Series] = &[
                is not allowed (host; see console.hosts).",
         samples: |now| {
             let (origin, host) = now.forged;
-            counters([("origin", origin), ("host", host)])
+            per_label([("origin", origin), ("host", host)], Value::Counter)
         },
     },
     Series {
@@ -95,7 +95,7 @@ pub(super) const SERIES: &[Series] = &[
                written or lost.",
         samples: |now| {
             let (written, lost) = now.audit;
-            counters([("written", written), ("lost", lost)])
+            per_label([("written", written), ("lost", lost)], Value::Counter)
         },
     },
     Series {

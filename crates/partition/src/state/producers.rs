@@ -116,7 +116,7 @@ pub struct Producers {
 
 impl Producers {
     /// Number of producers that may be evicted: those without an open transaction.
-    pub(crate) fn idle_count(&self) -> usize {
+    pub fn idle_count(&self) -> usize {
         (self.by_id.len()).saturating_sub(self.transactions.open_count())
     }
 

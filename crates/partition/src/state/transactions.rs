@@ -127,7 +127,8 @@ impl Transactions {
         known.unwrap_or_default()
     }
 
-    pub(crate) fn open_count(&self) -> usize {
+    /// The number of open transactions.
+    pub fn open_count(&self) -> usize {
         self.open.len()
     }
 

@@ -59,6 +59,8 @@ pub const FAULTS: i32 = 7_299;
 /// The clients that have sent an unsupported request version in the last day, in the format of
 /// [`refusals`]: one line for the client, and one for its request. In the DescribeCluster response.
 pub const REFUSED_CLIENTS: i32 = 7_300;
+/// A broker's warnings in the format of [`refusals`], in the DescribeCluster response.
+pub const WARNINGS: i32 = 7_301;
 /// [`cleaning_status`], in the partitions of the DescribeLogDirs response.
 pub const CLEANING_STATUS: i32 = 7_284;
 /// [`readers`], in the partitions of the DescribeLogDirs response.

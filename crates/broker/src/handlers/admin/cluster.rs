@@ -10,11 +10,11 @@ use drave_metadata::state::acls::Operation;
 use drave_metadata::state::names::kafka_uuid;
 use drave_metadata::verify_message;
 use drave_protocol::extensions::{EXPOSED_DIRECTORIES, HOLDS, erasure_status, registry_status};
-use drave_protocol::stalled_replicas;
 use drave_protocol::{
     cleaning_status, hidden_topics, internal_groups, machine, metadata_state, placement_state,
     readers, refusals, replica_progress, report,
 };
+use drave_protocol::{extensions, stalled_replicas};
 use drave_raft::GroupId;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_replica_log_dirs_response::{
@@ -105,11 +105,12 @@ pub(crate) async fn describe_cluster(
             refusals,
             single_points_of_failure,
             stalled_replicas,
+            warnings,
             mut faults,
         } = Problems::of(&broker);
         fields.insert(refusals::TAG, refusals::encode(&refusals));
         let is_disk_full = refusals::encode_disk_full(broker.partitions.disk.refusal().is_some());
-        fields.insert(drave_protocol::extensions::DISK_FULL, is_disk_full);
+        fields.insert(extensions::DISK_FULL, is_disk_full);
         let internal = broker.metadata.internal_groups(single_points_of_failure);
         fields.insert(internal_groups::TAG, internal.encode());
         fields.insert(
@@ -117,10 +118,8 @@ pub(crate) async fn describe_cluster(
             stalled_replicas::encode(&stalled_replicas),
         );
         faults.extend(disk_stall);
-        fields.insert(
-            drave_protocol::extensions::FAULTS,
-            refusals::encode(&faults),
-        );
+        fields.insert(extensions::FAULTS, refusals::encode(&faults));
+        fields.insert(extensions::WARNINGS, refusals::encode(&warnings));
         let refused = broker.request_metrics.refused_clients.all().into_iter();
         let refused = refused
             .filter(|it| it.at.elapsed().as_secs() < 86_400)
@@ -130,7 +129,7 @@ pub(crate) async fn describe_cluster(
                 [format!("client {}", it.request.client_id), finding]
             });
         fields.insert(
-            drave_protocol::extensions::REFUSED_CLIENTS,
+            extensions::REFUSED_CLIENTS,
             refusals::encode(&Vec::from_iter(refused)),
         );
         if let Some(progress) = progress::of_this_broker(&view.image, &broker.raft) {

@@ -62,6 +62,12 @@ impl ShareSessions {
         self.sessions.lock().unpoisoned()
     }
 
+    /// The number of sessions, and of their partitions.
+    pub fn counts(&self) -> (usize, usize) {
+        let all = self.lock();
+        (all.len(), all.values().map(|it| it.partitions.len()).sum())
+    }
+
     /// Continues the member's session, or replaces it with a new one. Returns the session's
     /// partitions in rotating order, so that no partition starves.
     pub fn fetch(

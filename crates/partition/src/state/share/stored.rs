@@ -120,7 +120,7 @@ impl SharePartitions {
     }
 
     /// All groups, with their states.
-    pub fn iter(&self) -> impl Iterator<Item = (&String, &SharePartition)> {
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = (&String, &SharePartition)> {
         self.by_group.iter()
     }
 
