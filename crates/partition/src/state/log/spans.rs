@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::batch::LogBatch;
 use super::keys::{Keys, VALUE_VERSION, span_key};
-use super::position::{Position, RaftIndex};
+use super::position::{Offset, Position, RaftIndex};
 use super::raft_log::RaftLog;
 use super::scan::ReadSource;
 use super::{PartitionLog, ReadError};
@@ -73,13 +73,18 @@ impl<R: RaftLog> PartitionLog<R> {
         range: &mut Range<Position>,
         mut skips: impl FnMut(&Span) -> bool,
     ) -> Result<Option<Span>, ReadError> {
-        let (mut level, mut next) = (SPAN_BYTES.len(), None::<Span>);
+        let (mut level, mut next) = (SPAN_BYTES.len(), None);
         while level > 0 && range.start.index < range.end.index {
             level -= 1;
             let [from, to] = [range.start, range.end].map(|it| span_key(level, it.index.next()));
-            let pair = self.raft.keys(&from, &to, 1)?.pop();
-            next = (pair.map(|it| codec::decode_fixed(VALUE_VERSION, &it.1))).transpose()?;
-            if let Some(span) = next.take_if(|it| it.start <= range.start && skips(it)) {
+            next = None;
+            // Each read waits for the queued keys, so it takes many spans at once.
+            for (_, value) in self.raft.keys(&from, &to, SPAN_BYTES[1] / SPAN_BYTES[0])? {
+                let span: Span = codec::decode_fixed(VALUE_VERSION, &value)?;
+                if span.start > range.start || !skips(&span) {
+                    next = Some(span);
+                    break;
+                }
                 (range.start, level) = (span.end, SPAN_BYTES.len());
             }
         }
@@ -94,6 +99,10 @@ impl<R: RaftLog> PartitionLog<R> {
         mut skips: impl FnMut(&Span) -> bool,
         mut visitor: impl FnMut(LogBatch<'_>) -> ControlFlow<()>,
     ) -> Result<(), ReadError> {
+        // A recovery can replace the entries after the last stored point, so they get no spans.
+        let last = self
+            .stored_point(Offset(i64::MAX))?
+            .map(|it| it.position.index.0);
         let mut flow = ControlFlow::Continue(());
         while flow.is_continue() && range.start.index < range.end.index {
             let next = self.skip_spans(&mut range, &mut skips)?;
@@ -102,7 +111,7 @@ impl<R: RaftLog> PartitionLog<R> {
             let (mut open, mut keys, mut at) = (OpenSpans::default(), Keys::new(), range.start);
             open.advance(at, i64::MAX, &mut keys);
             self.scan_entries(at, end.index, ReadSource::Disk, 0, |entry, batch| {
-                if entry.index != at.index.0 {
+                if entry.index != at.index.0 && Some(entry.index) <= last {
                     (at.index, at.base_offset) = (RaftIndex(entry.index), batch.base_offset);
                     open.advance(at, i64::MAX, &mut keys);
                 }

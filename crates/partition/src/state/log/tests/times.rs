@@ -51,7 +51,7 @@ fn assert_cheap_after_restart(replica: &Replica) {
     take_reads();
     let check = |found, expected| {
         let reads = take_reads();
-        assert!(reads < 800, "{reads} reads for {expected:?}");
+        assert!(reads < 150, "{reads} reads for {expected:?}");
         assert_eq!(found, expected);
     };
     check(find(replica, LAST - 9), Some(LAST - 9));
