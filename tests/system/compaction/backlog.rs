@@ -108,3 +108,30 @@ fn a_deletion_is_pending_on_a_replica_that_has_not_run_its_round() {
     write(&cluster.kafka(), TOPIC, &[pair("b", "1")]);
     eventually("the erasure", || (erasure("oldest") == 0.0).then_some(()));
 }
+
+#[test]
+fn a_growing_backlog_is_reported_until_the_cleaner_has_caught_up() {
+    let cluster = Cluster::start_with(1, &[FLAGS[0], "--log-cleaner-io-max-bytes-per-second=1"]);
+    let kafka = cluster.kafka();
+    kafka.create(TOPIC, 1, &COMPACTED);
+    let backlog = |what| {
+        cluster
+            .node(1)
+            .metric(&format!("drave_cleaner_backlog_{what}"))
+    };
+    let warns = |command| {
+        let output = cluster.cli(1, command);
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat())
+            .contains("backlog is growing")
+    };
+    write(&kafka, TOPIC, &[pair("a", &noise(1, 200_000))]);
+    eventually("a long round", || (backlog("seconds") > 10.0).then_some(()));
+    assert_eq!(backlog("growing"), 0.0);
+    write(&kafka, TOPIC, &[pair("a", &noise(2, 800_000))]);
+    eventually("a warning", || (backlog("growing") == 1.0).then_some(()));
+    assert!(backlog("bytes") >= 1e6 && warns("cluster health") && warns("doctor"));
+    let raise = "cluster config --config log.cleaner.io.max.bytes.per.second=1000000000";
+    assert!(cluster.cli(1, raise).status.success());
+    eventually("no backlog", || (backlog("bytes") == 0.0).then_some(()));
+    assert!(!warns("cluster health"));
+}
