@@ -204,8 +204,13 @@ fn mixing_compaction_rounds_resurrects_deleted_keys() {
 
 #[test]
 fn share_acknowledgements_without_a_quorum_cause_redelivery() {
-    // Only records that a member holds when their leader is isolated can be redelivered.
-    let load = ["--share-consumers=8"];
+    // Only records that a member holds when their leader is isolated can be redelivered. An
+    // open transaction would block the members, so that they might hold none at that moment.
+    let load = [
+        "--share-consumers=8",
+        "--transactional-producers=0",
+        "--transformers=0",
+    ];
     let found = ["delivered-after-acceptance"];
     assert_found("acknowledge-shares-early", "isolate-leader", &load, &found);
 }
