@@ -128,7 +128,9 @@ async fn fetch_offset(
     let offsets = OffsetFetchRequestTopic::default()
         .with_name(topic_name(topic))
         .with_partition_indexes(vec![PARTITION]);
+    // Without `require_stable`, a new Kafka coordinator reads at its stale high watermark.
     let request = OffsetFetchRequest::default()
+        .with_require_stable(connection.supports::<OffsetFetchRequest>(7))
         .with_group_id(GroupId(str_bytes(group)))
         .with_topics(Some(vec![offsets]));
     let interpret = |answer: OffsetFetchResponse| {
@@ -141,14 +143,9 @@ async fn fetch_offset(
         let offset = Some(found.committed_offset).filter(|offset| *offset >= 0);
         Ok(OperationResult::Offset(offset))
     };
+    let asked = OperationKind::FetchOffset;
     caller
-        .execute(
-            connection,
-            &request,
-            &object(group),
-            OperationKind::FetchOffset,
-            interpret,
-        )
+        .execute(connection, &request, &object(group), asked, interpret)
         .await
 }
 
