@@ -207,7 +207,9 @@ fn share_acknowledgements_without_a_quorum_cause_redelivery() {
     // Only records that a member holds when their leader is isolated can be redelivered. An
     // open transaction would block the members, so that they might hold none at that moment.
     let load = [
-        "--share-consumers=8",
+        "--share-consumers=48",
+        "--partitions=1",
+        "--rate=500",
         "--transactional-producers=0",
         "--transformers=0",
     ];
