@@ -208,7 +208,8 @@ impl Collector {
             self.task = Some((segment, Task::Merge(survey)));
             return Ok(Progress::Worked);
         }
-        let victim = (index.occupancy()).victim(flushed, pressure, !self.is_blocked, bytes_of);
+        let (free, can_move) = (shared.ledger.space().free, !self.is_blocked);
+        let victim = (index.occupancy()).victim(flushed, pressure, free, can_move, bytes_of);
         let Some(Victim { segment, may_move }) = victim else {
             let was_blocked = std::mem::take(&mut self.is_blocked);
             return Ok(if was_blocked {
@@ -217,6 +218,9 @@ impl Collector {
                 Progress::Idle
             });
         };
+        // A disk that is 2/3 live never reaches `DEAD_FRACTION_BEHIND`. This rule needs a victim,
+        // because thinly spread garbage can exceed the free space permanently.
+        self.is_behind |= dead > free;
         let deleted = index.occupancy().deleted_in(segment);
         let mode = if pressure > Pressure::None {
             Mode::PunchHoles

@@ -26,6 +26,9 @@ const DISPLACED_BYTES: usize = 4 + 8;
 const DEAD_FRACTION_MIN: u64 = 4;
 /// While the disk has space, moves also require at least 1/N of all segments to be dead.
 const ALL_DEAD_FRACTION_MIN: u64 = 6;
+/// Dead bytes of 1/N of the free space also suffice. A well-filled large disk would otherwise reach
+/// its reserve, which holds only seconds of writes, before the first move.
+const FREE_FRACTION_MIN: u64 = 2;
 /// A segment that is at most 1/N live after packing is always collected.
 const LIVE_FRACTION_AFTER_PACKING: u64 = 8;
 /// Under disk pressure, a segment is examined again when another 1/N of it may be dead. Under
@@ -454,6 +457,7 @@ impl Occupancy {
         &self,
         number: u32,
         pressure: Pressure,
+        free_bytes: u64,
         can_move: bool,
         bytes_of: impl Fn(u32) -> u64,
     ) -> Option<Victim> {
@@ -462,7 +466,9 @@ impl Occupancy {
             return Some(Victim { segment, may_move });
         }
         let (all, all_dead) = self.dead_in_flushed(number, &bytes_of);
-        let is_due = pressure > Pressure::None || all_dead * ALL_DEAD_FRACTION_MIN >= all;
+        let is_due = pressure > Pressure::None
+            || all_dead * ALL_DEAD_FRACTION_MIN >= all
+            || all_dead * FREE_FRACTION_MIN >= free_bytes;
         let segments = self.flushed(number);
         let segments = segments.filter(|(_, known)| is_due || known.displaced > 0);
         let segments = segments.filter(|(_, it)| !it.is_deferred || pressure > Pressure::None);

@@ -161,6 +161,80 @@ fn deleted_entries_are_freed_without_waiting_for_the_packer() {
     assert_ne!(place(&world, 0).segment, before.segment);
 }
 
+/// A disk without pressure whose first `sparse` segments are mostly dead.
+fn well_filled_disk(sparse: usize, free_bytes: u64) -> World {
+    let mut world = World::new(0, 8 << 20).unwrap();
+    let process = world.process();
+    for segment in 0.. {
+        let dead = if segment < sparse { 5 } else { 0 };
+        if dead > 0 {
+            append(&mut world, OTHER, dead, LARGE_BYTES);
+        }
+        append(&mut world, KEPT, 6 - dead, LARGE_BYTES);
+        process.shared.writer.roll();
+        process.drain().unwrap();
+        process.pressure();
+        if process.shared.ledger.space().free < free_bytes {
+            break;
+        }
+    }
+    commit(&mut world, OTHER, Write::Drop);
+    seal(&world);
+    assert_eq!(process.pressure(), Pressure::None);
+    world
+}
+
+/// The bytes of the journal, its dead bytes, and the free bytes of the disk.
+fn usage(world: &World) -> (u64, u64, u64) {
+    let process = world.process();
+    process.pressure();
+    let index = &process.shared.index;
+    let (all, dead) =
+        (index.occupancy()).dead_in_flushed(index.flushed_segment(), |it| index.bytes_of(it));
+    (all, dead, process.shared.ledger.space().free)
+}
+
+#[test]
+fn a_well_filled_disk_is_collected_before_it_is_under_pressure() {
+    for (free_bytes, is_due) in [(2_000_000, false), (1_500_000, true)] {
+        let mut world = well_filled_disk(42, free_bytes);
+        let (all, dead, free) = usage(&world);
+        assert!(6 * dead < all, "{dead} of {all} bytes are dead");
+        assert_eq!(2 * dead >= free, is_due, "{dead} dead, {free} free");
+        world.settle().unwrap();
+        assert_eq!(world.process().engine.activity().gc_moved_bytes > 0, is_due);
+        let (_, dead, free) = usage(&world);
+        assert!(2 * dead < free, "{dead} dead, {free} free");
+        restart(&mut world);
+        world.check_all().unwrap();
+    }
+}
+
+#[test]
+fn a_well_filled_disk_is_collected_without_pauses_while_garbage_exceeds_its_free_space() {
+    for (sparse, is_behind) in [(60, false), (85, true)] {
+        let mut world = well_filled_disk(sparse, 1_500_000);
+        let (all, dead, _) = usage(&world);
+        assert!(3 * dead < all, "{dead} of {all} bytes are dead");
+        let mut collector = Collector::default();
+        (collector.step(&world.process().shared, Pressure::None)).unwrap();
+        assert_eq!(collector.is_behind(), is_behind);
+        // The power fails after each step of a move.
+        for steps in 1..8 {
+            for _ in 0..steps {
+                world.process().drain().unwrap();
+                world.process().step(Job::Collect).unwrap();
+            }
+            restart(&mut world);
+            while world.process().step(Job::Estimate).unwrap() {}
+        }
+        world.settle().unwrap();
+        let (_, dead, free) = usage(&world);
+        assert!(2 * dead < free, "{dead} dead, {free} free");
+        world.check_all().unwrap();
+    }
+}
+
 #[test]
 fn trailing_garbage_in_a_segment_is_truncated_without_moving_live_payloads() {
     let mut world = world();

@@ -53,7 +53,7 @@ fn a_segment_is_empty_when_its_last_entry_is_purged() {
 fn a_segment_is_examined_again_after_a_small_deletion_on_a_full_disk() {
     const ENTRY_BYTES: u64 = 100 + ENTRY_DISK_OVERHEAD_BYTES;
     let victim = |occupancy: &Occupancy, pressure| {
-        occupancy.victim(2, pressure, true, |_| 200 * ENTRY_BYTES)
+        occupancy.victim(2, pressure, 0, true, |_| 200 * ENTRY_BYTES)
     };
     let mut occupancy = Occupancy::default();
     let payloads: Vec<Content> = (0..200).map(payload).collect();
