@@ -304,13 +304,20 @@ fn a_former_leader_serves_a_consumer_without_a_leader_epoch_until_it_loses_its_l
 }
 
 #[test]
-fn a_former_leader_serves_no_consumer_if_the_leader_can_withhold_records() {
+fn a_former_leader_serves_no_consumer_while_the_leader_can_withhold_records() {
     let cluster = start_with_a_former_leader();
     let altered = alter(&cluster.kafka(), TOPIC, "min.insync.replicas", "3");
     assert_eq!(altered.0, code::NONE);
     eventually("an error from the former leader", || {
         let data = fetch_without_epoch(&cluster, LEADER, 0);
         (data.error_code == code::NOT_LEADER_OR_FOLLOWER).then_some(())
+    });
+    // The leader ends the lease with its next renewal, which no client can observe.
+    std::thread::sleep(std::time::Duration::from_secs(1));
+    let altered = alter(&cluster.kafka(), TOPIC, "min.insync.replicas", "2");
+    assert_eq!(altered.0, code::NONE);
+    eventually("a new lease in the same leader epoch", || {
+        (count(&fetch_without_epoch(&cluster, LEADER, 0)) > 0).then_some(())
     });
 }
 

@@ -43,5 +43,6 @@ pub(crate) struct Lease {
     /// The last leader epoch in which this replica has requested a lease.
     pub(crate) requested_epoch: Option<i32>,
     /// The leader of this epoch has revoked the lease, or has a version without such requests.
-    pub(crate) refused_epoch: Option<i32>,
+    /// The leader may never offer a lease again, so the follower repeats its request after a while.
+    pub(crate) refused: Option<(i32, Instant)>,
 }

@@ -125,7 +125,7 @@ impl Partition {
         let lease = lease.get_or_insert_default();
         (lease.leader, lease.leader_epoch) = (Some(leader), renewal.leader_epoch);
         let is_revoked = renewal.applied_end_min.is_none() || lease.has_failed;
-        lease.refused_epoch = is_revoked.then_some(renewal.leader_epoch);
+        lease.refused = is_revoked.then(|| (renewal.leader_epoch, Instant::now()));
         let applied_end = self.applied_end();
         let restores = Some(self.view.read().restores);
         if self.view.local_start_offset() >= renewal.log_start_offset {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use drave_metadata::peer_calls;
 use drave_raft::{CallError, GroupId};
 use drave_storage::Unpoisoned;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::messages::RequestLeases;
 use crate::replica::Partition;
@@ -20,6 +20,8 @@ use crate::requests::registry::PartitionSlot;
 
 /// Partitions are collected for this long, so that they share a request.
 const BATCH_WAIT: Duration = Duration::from_millis(20);
+/// After a refusal, consumers are sent to the leader for this long.
+const REFUSAL_DURATION: Duration = Duration::from_secs(5);
 
 /// The partitions of one request, with their leader epochs.
 type Batch = BTreeMap<GroupId, (Arc<Partition>, i32)>;
@@ -43,7 +45,8 @@ impl Partitions {
         {
             let mut lease = partition.read_lease.0.lock().unpoisoned();
             let lease = lease.get_or_insert_default();
-            if lease.refused_epoch == Some(epoch) {
+            if (lease.refused).is_some_and(|it| it.0 == epoch && it.1.elapsed() < REFUSAL_DURATION)
+            {
                 return false;
             }
             lease.requested_epoch = Some(epoch);
@@ -68,7 +71,7 @@ async fn send(partitions: Arc<Partitions>, leader: u32) {
     if matches!(response, Err(CallError::UnknownService(..))) {
         for (partition, epoch) in batch.into_values() {
             let mut lease = partition.read_lease.0.lock().unpoisoned();
-            lease.get_or_insert_default().refused_epoch = Some(epoch);
+            lease.get_or_insert_default().refused = Some((epoch, Instant::now()));
         }
     }
 }
