@@ -98,6 +98,8 @@ async fn read_replicas(testbed: &Testbed<'_>, history: &mut History) -> anyhow::
         .await
     });
     let reads = join_all(reads).await;
+    let is_unmoved = testbed.replicas().await? == replicas;
+    ensure!(is_unmoved, "a replica was reassigned during its final read");
     // A setting or an old version affects all followers. Otherwise the cause can be corruption.
     let all: usize = replicas.values().map(Vec::len).sum();
     if ![all, history.partitions as usize].contains(&reads.iter().map(Vec::len).sum()) {

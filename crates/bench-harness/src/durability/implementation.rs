@@ -172,6 +172,7 @@ impl Implementation {
             Implementation::Drave { program } => {
                 // Another build may not support these flags.
                 let packing = program.is_none().then_some("--pack-interval-ms=2000");
+                let balancing = program.is_none().then_some("--balancer-enable=false");
                 let sharing = program
                     .is_none()
                     .then(|| format!("{LOCAL_BROKERS}={}", all.len()));
@@ -196,6 +197,7 @@ impl Implementation {
                     .map(OsString::from),
                 );
                 command.extend(packing.map(OsString::from));
+                command.extend(balancing.map(OsString::from));
                 command.extend(sharing.map(OsString::from));
                 if let Some(bytes) = config.memory_bytes {
                     command.push(format!("--memory-max-bytes={bytes}").into());

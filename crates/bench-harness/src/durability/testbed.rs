@@ -275,10 +275,8 @@ impl<'a> Testbed<'a> {
 
     /// The brokers that have replicas, with their partitions.
     pub(super) async fn replicas(&self) -> anyhow::Result<BTreeMap<u32, Vec<u32>>> {
-        let metadata = self
-            .cluster
-            .metadata_with_retry(Some(&[self.topic]))
-            .await?;
+        let topics = [self.topic];
+        let metadata = self.cluster.metadata_with_retry(Some(&topics)).await?;
         let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
         let mut replicas: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
         for partition in partitions {
@@ -287,6 +285,7 @@ impl<'a> Testbed<'a> {
                 indexes.push(partition.partition_index as u32);
             }
         }
+        replicas.values_mut().for_each(|it| it.sort_unstable());
         ensure!(!replicas.is_empty(), "topic {} has disappeared", self.topic);
         Ok(replicas)
     }
