@@ -28,8 +28,9 @@ jobs:
       - run: make nightly
   self-hosted:
     # The runner is a dedicated Debian 12 machine with cgroups v1 (the kernel option
-    # systemd.unified_cgroup_hierarchy=0) and 30 GB in TMPDIR after the build. The runner's service
-    # runs as root, with git, make and rustup on its PATH.
+    # systemd.unified_cgroup_hierarchy=0). After the build, `load` needs 30 GB in TMPDIR, and
+    # `sizing` 50 GB in TMPDIR. The runner's service runs as root, with git, make and rustup on its
+    # PATH.
     runs-on: [self-hosted, drave-nightly]
     timeout-minutes: 300
     steps:

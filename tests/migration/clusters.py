@@ -157,12 +157,20 @@ def has_started(drave: Cluster) -> bool:
 
 
 @contextmanager
-def drave_cluster(directory: Path, *flags: str, has_rest: bool = False, binary: str = DRAVE) -> Iterator[Cluster]:
-    drave = Cluster("drave", directory, {1: 18092, 2: 18102, 3: 18112})
+def drave_cluster(
+    directory: Path,
+    *flags: str,
+    has_rest: bool = False,
+    binary: str = DRAVE,
+    launcher: tuple[str, ...] = (),
+    first_port: int = 18092,
+) -> Iterator[Cluster]:
+    drave = Cluster("drave", directory, {1: first_port, 2: first_port + 10, 3: first_port + 20})
     peers = ",".join(f"{node}@127.0.0.1:{port + 1}" for node, port in drave.ports.items())
     try:
         for node, port in drave.ports.items():
             drave.commands[node] = [
+                *launcher,
                 binary,
                 "server",
                 f"--node-id={node}",
