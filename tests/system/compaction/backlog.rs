@@ -70,43 +70,49 @@ fn a_round_is_limited_by_its_distinct_keys() {
 fn a_replica_with_a_stuck_cleaner_skips_rounds_and_frees_its_log() {
     let (cluster, leader, stuck) = with_stuck_follower(&[]);
     let kafka = cluster.kafka();
-    let mut end = 0;
-    for number in 0..13 {
-        end = write(&kafka, TOPIC, &[pair("a", &noise(number, 800_000))]) + 1;
+    let compact = |value: &str| {
+        let end = write(&kafka, TOPIC, &[pair(&value.len().to_string(), value)]) + 1;
         wait_compacted(&cluster, leader, end);
-        if end % 2 == 0 {
-            wait_compacted(&cluster, stuck, end);
-        }
-    }
-    // The last round stays pending.
-    wait_compacted(&cluster, stuck, end - 1);
+    };
+    (0..13).for_each(|number| compact(&noise(number, 800_000)));
     for address in cluster.addresses() {
-        eventually("the compacted entries to be purged", || {
+        eventually("a purge while rounds continue", || {
+            compact("small");
             (log_dir_bytes(&Kafka::new(&address), TOPIC) < 3_000_000).then_some(())
         });
     }
+    assert_eq!(
+        cluster.node(stuck).metric("drave_cleaner_rounds_total"),
+        0.0
+    );
 }
 
 #[test]
 fn a_deletion_is_pending_on_a_replica_that_has_not_run_its_round() {
-    let (cluster, leader, stuck) = with_stuck_follower(&[("erasure.lag.ms", "10000")]);
+    let (mut cluster, leader, stuck) = with_stuck_follower(&[("erasure.lag.ms", "10000")]);
+    write(&cluster.kafka(), TOPIC, &[pair("a", "small")]);
+    wait_compacted(&cluster, stuck, 1);
     let pairs = [pair("a", &noise(1, 800_000)), deleted("a")];
     write(&cluster.kafka(), TOPIC, &pairs);
-    wait_compacted(&cluster, leader, 2);
-    let erasure = |what| {
-        cluster
-            .node(stuck)
-            .metric(&format!("drave_erasure_{what}_seconds"))
-    };
+    wait_compacted(&cluster, leader, 3);
+    let overdue = |cluster: &Cluster| cluster.node(stuck).metric("drave_erasure_overdue_seconds");
     eventually("a missed deadline", || {
-        (erasure("overdue") > 0.0).then_some(())
+        (overdue(&cluster) > 1.0).then_some(())
     });
     assert_eq!(
         cluster.cli(leader, "cluster erasure").status.code(),
         Some(3)
     );
+    let before = overdue(&cluster);
+    cluster.restart_and_wait(stuck);
+    eventually("the same deadline after a crash", || {
+        let seconds = overdue(&cluster);
+        assert!(seconds > 0.0, "the deadline has moved");
+        (seconds > before + 5.0).then_some(())
+    });
     write(&cluster.kafka(), TOPIC, &[pair("b", "1")]);
-    eventually("the erasure", || (erasure("oldest") == 0.0).then_some(()));
+    let oldest = || cluster.node(stuck).metric("drave_erasure_oldest_seconds");
+    eventually("the erasure", || (oldest() == 0.0).then_some(()));
 }
 
 #[test]

@@ -121,8 +121,11 @@ impl Purger {
         if is_full && replica.group.refuses_entries() {
             self.refusing.push(Arc::clone(replica));
         }
-        if inputs == Inputs::default() {
-            if is_full && let Some(erasures) = erasures_of(partitions, replica) {
+        if (inputs.start, inputs.round, inputs.remaining_end) == (0, 0, None) {
+            if is_full
+                && !inputs.is_replaying
+                && let Some(erasures) = erasures_of(partitions, replica)
+            {
                 erasures.set_unpurged(group, None);
                 erasures.set_remnant(group, None);
             }
@@ -150,7 +153,12 @@ impl Purger {
             return Ok(());
         }
         let slack_end = first.and_then(|it| replica.log.unpurged_end(it));
-        report_slack(partitions, replica, slack_end.max(inputs.remaining_end));
+        match slack_end.max(inputs.remaining_end) {
+            // The stored time may belong to a deletion that is not applied again yet.
+            None if inputs.is_replaying => {}
+            Some(_) if inputs.is_replaying => report_slack(partitions, replica, Some(u64::MAX)),
+            end => report_slack(partitions, replica, end),
+        }
         let Some(first) = first else { return Ok(()) };
         let is_purging = replica.log.purge_before(first).await;
         let slack_bytes = match last {

@@ -10,11 +10,12 @@ use drave_base::planted_bugs::PURGE_ROUND_INPUT;
 
 use crate::replica::Partition;
 use crate::requests::Partitions;
+use crate::requests::erasure::is_replaying;
 use crate::state::log::ReadError;
 use crate::state::log::position::Position;
 use crate::state::log::retained::FirstEntry;
 
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Inputs {
     /// The offset before which records are no longer needed in the Raft log.
     pub start: i64,
@@ -26,10 +27,12 @@ pub(super) struct Inputs {
     pub held_from: Option<Position>,
     /// If deleted records remain, the index that a later purge has to reach to remove them.
     pub remaining_end: Option<u64>,
+    pub is_replaying: bool,
 }
 
 impl Inputs {
     pub(super) fn of(replica: &Partition) -> Inputs {
+        let is_replaying = is_replaying(replica);
         // Read the offset first, so that a round ordered after the check below can't start earlier.
         let start = replica.view.local_start_offset();
         // Read the prefix first, because it joins the former prefixes before it is replaced.
@@ -74,6 +77,7 @@ impl Inputs {
             deleted_end: is_early.then_some(deleted_end),
             held_from,
             remaining_end,
+            is_replaying,
         }
     }
 

@@ -51,7 +51,7 @@ pub(crate) fn deletion_mark(replica: &Partition) -> i64 {
 }
 
 /// Whether a replica has unapplied entries from before its restart, which may include a trim.
-fn is_replaying(replica: &Partition) -> bool {
+pub(crate) fn is_replaying(replica: &Partition) -> bool {
     let applied_end = || replica.group.status().applied.map_or(0, |index| index + 1);
     replica.group.pending_entries() > 0 && applied_end() < replica.retention.opened_end
 }

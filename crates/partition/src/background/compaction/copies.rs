@@ -8,7 +8,7 @@ use std::time::Duration;
 use drave_base::limits::PREFIX_WRITE_BYTES;
 use drave_base::planted_bugs::{MIX_ROUNDS, crash_after, last_step};
 use drave_raft::{GroupId, ReplicaId, SideData, SideDataStep};
-use drave_storage::RunRecord;
+use drave_storage::{RunRecord, Unpoisoned};
 use futures_util::future::{join, join_all};
 use tokio::time::{Instant, timeout};
 use tracing::{debug, error, info, warn};
@@ -82,7 +82,7 @@ pub(super) async fn copy_from_others(
     let all_responded = offers.iter().all(Option::is_some);
     let mut offers: Vec<_> = offers.into_iter().flatten().collect();
     offers.sort_by_key(|(_, theirs)| Some(theirs.round) != resumed);
-    let (mut corrupt, mut interrupted) = (None, None);
+    let (mut corrupt, mut interrupted, began_at) = (None, None, Instant::now());
     for (broker, theirs) in offers {
         let rounds = replica.view.read().rounds;
         // A replica that is still catching up could not use a later round's prefix yet.
@@ -100,6 +100,7 @@ pub(super) async fn copy_from_others(
             replica,
             broker,
             theirs: Arc::new(theirs),
+            began_at,
         };
         match copy.run_verified().await? {
             Outcome::Complete => return Ok(true),
@@ -164,6 +165,7 @@ struct PrefixCopy<'a> {
     replica: &'a Arc<Partition>,
     broker: u32,
     theirs: Arc<Prefix>,
+    began_at: Instant,
 }
 
 impl PrefixCopy<'_> {
@@ -231,10 +233,12 @@ impl PrefixCopy<'_> {
         let position = resumed.unwrap_or(0);
         let mut allowance = self.reserve(position as i64).await?;
         debug!(group = %replica.group(), broker, round, position, "copying a compacted log");
-        // The first request begins the loan, so no local write precedes it.
+        let is_long = resumed.is_none() && self.theirs.bytes > PREFIX_WRITE_BYTES as u64;
+        // The loans begin before any local write, because the next round replaces the prefix.
+        let mut renewed_at = (!is_long).then(Instant::now);
+        self.renew_loans(&mut renewed_at).await?;
         let fetch = |position| next_batches(partitions, replica, broker, round, position);
         let (mut batches, mut next) = fetch(position).await;
-        let mut renewed_at = Instant::now();
         let mut check = match (resumed, next) {
             (_, CopyEnd::Interrupted) if batches.is_empty() => return Ok(None),
             (Some(_), _) => self.check_stored(&mut renewed_at).await?,
@@ -265,7 +269,7 @@ impl PrefixCopy<'_> {
     }
 
     /// Reads the batches that an interrupted transfer has stored.
-    async fn check_stored(&self, renewed_at: &mut Instant) -> Result<CopyCheck, ReadError> {
+    async fn check_stored(&self, renewed_at: &mut Option<Instant>) -> Result<CopyCheck, ReadError> {
         let (mut check, mut next) = (CopyCheck::new(), Some(0));
         while let Some(position) = next {
             let read = self.blocking(move |log, copy| {
@@ -281,14 +285,14 @@ impl PrefixCopy<'_> {
 
     /// Called after each piece of work, so that only a copy that makes progress keeps its loans.
     /// Fails if the replica was removed.
-    async fn renew_loans(&self, renewed_at: &mut Instant) -> Result<(), ReadError> {
+    async fn renew_loans(&self, renewed_at: &mut Option<Instant>) -> Result<(), ReadError> {
         let (partitions, replica, round) = (self.partitions, self.replica, self.theirs.round);
         if replica.closed.load(Ordering::Acquire) {
             return Err(ReadError::Stopping);
-        } else if renewed_at.elapsed() >= RENEWAL_INTERVAL {
+        } else if renewed_at.is_none_or(|at| at.elapsed() >= RENEWAL_INTERVAL) {
             let renew = |broker| peers::renew(partitions, replica, broker, round);
             join_all(self.lenders().map(renew)).await;
-            *renewed_at = Instant::now();
+            *renewed_at = Some(Instant::now());
         }
         Ok(())
     }
@@ -315,6 +319,8 @@ impl PrefixCopy<'_> {
         });
         stored.await?;
         (self.replica.compaction).set_next(Some(Arc::clone(&self.theirs)));
+        let tolerance = &self.replica.compaction.tolerance;
+        (tolerance.lock().unpoisoned()).copied(self.began_at, Instant::now());
         let report = |it| peers::copied(self.partitions, self.replica, it, self.theirs.round);
         join_all(self.lenders().map(report)).await;
         Ok(Outcome::Complete)

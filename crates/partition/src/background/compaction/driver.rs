@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use drave_base::planted_bugs::{crash_after, last_step};
-use drave_storage::StorageError;
+use drave_storage::{StorageError, Unpoisoned};
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, error, info, warn};
@@ -46,7 +46,8 @@ impl Partition {
         let (leads, prefix) = (self.serving_epoch().is_some(), self.log.prefix().round);
         let is_stuck = next.is_some() && self.group.refuses_entries();
         let wants_check = self.compaction.wants_check.load(Ordering::Relaxed);
-        next_step(&rounds, prefix, next, leads, skip_min)
+        let lag_max = self.compaction.tolerance.lock().unpoisoned().lag_max();
+        next_step(&rounds, prefix, next, leads, skip_min.max(prefix + lag_max))
             .or(is_stuck.then_some(Step::AdoptEarly))
             .or((leads && wants_check && rounds.last() == prefix).then_some(Step::Order))
     }

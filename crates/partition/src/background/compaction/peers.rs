@@ -1,5 +1,6 @@
 //! The service by which the replicas of a partition compare and copy their compacted prefixes.
 
+use std::cell::LazyCell;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -168,15 +169,18 @@ async fn handle_request(
     }
 }
 
-/// Ends the loans that are no longer needed.
+/// Ends the loans that are no longer needed. A low disk keeps no data for a copy, which then
+/// continues only until the next round replaces its prefix.
 pub(super) fn expire_loans(replica: &Partition, is_low: bool) {
+    let status = LazyCell::new(|| replica.group.status());
+    let members = || status.voters.iter().chain(&status.learners);
+    let is_allowed = |borrower| !is_low && members().any(|it| it.is_on(borrower));
     let lag_of = |borrower| {
-        let status = replica.group.status();
         let (id, matched) = status.matched.iter().find(|it| it.0.is_on(borrower))?;
         let is_needed = !status.caught_up.contains(id);
         is_needed.then_some(status.last_index?.saturating_sub(matched.unwrap_or(0)))
     };
-    (replica.compaction.loans.lock().unpoisoned()).expire(Instant::now(), is_low, lag_of);
+    (replica.compaction.loans.lock().unpoisoned()).expire(Instant::now(), is_allowed, lag_of);
 }
 
 /// Whether the replica has a next prefix that an installed checkpoint needs.

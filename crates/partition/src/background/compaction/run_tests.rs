@@ -6,7 +6,7 @@ use drave_client::BatchBuilder;
 use drave_protocol::batches::Batches;
 use drave_protocol::marker::Marker;
 use drave_raft::{Command as _, StateMachine};
-use drave_storage::RunRecord;
+use drave_storage::{RunRecord, Write};
 use kafka_protocol::records::Compression;
 
 use super::run::{Job, KeyLimit, trim_offset};
@@ -364,4 +364,47 @@ fn a_round_ends_with_the_entry_that_fills_the_key_map() {
             "only the keys of the same range are reused"
         );
     }
+}
+
+#[test]
+fn a_trimmed_future_timestamp_makes_only_one_lookup_read_the_whole_prefix() {
+    let mut replica = Replica::new();
+    let time_of = |offset: i64| {
+        if offset == 0 {
+            1 << 50
+        } else {
+            1_000 + offset - offset % 7 * 30
+        }
+    };
+    for offset in 0..1_000_i64 {
+        let mut batch = BatchBuilder::with_capacity(0);
+        batch.push_with_headers(
+            time_of(offset),
+            Some(&offset.to_be_bytes()),
+            Some(&[0; 40]),
+            &[],
+        );
+        let batch = batch.finish(drave_client::Compression::None, -1, -1, -1);
+        replica.append_bytes(batch.expect("a batch"));
+    }
+    let prefix = clean(&mut replica);
+    replica.trim(1);
+    let check = |timestamp| {
+        let found = replica.log.find_by_timestamp(timestamp).expect("readable");
+        let expected = (1..1_000).find(|it| time_of(*it) >= timestamp);
+        assert_eq!(found.map(|it| it.offset), expected, "{timestamp}");
+    };
+    (900..2_010).for_each(check);
+    // A lookup that reads this batch fails.
+    let position = prefix.points[3].base_offset.0 as u64;
+    let records = vec![RunRecord {
+        position,
+        bytes: vec![0].into(),
+    }];
+    (replica.log.store()).submit(Write::Run { run: 1, records }, None);
+    check(1_990);
+    assert_eq!(
+        replica.log.latest().expect("readable").map(|it| it.offset),
+        Some(994)
+    );
 }

@@ -9,6 +9,7 @@ use drave_base::limits::CLEANERS_MAX;
 use drave_metadata::state::topic_configs::effective_config;
 use drave_protocol::cleaning_status::CleaningStatus;
 use drave_raft::Selection;
+use drave_storage::Unpoisoned;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -37,7 +38,7 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
         let backoff = Duration::from_millis(config.log_cleaner_backoff_ms);
         sleep(backoff.clamp(INTERVAL_MIN, INTERVAL)).await;
         while tasks.try_join_next().is_some() || measuring.try_join_next().is_some() {}
-        let is_low = partitions.cleaning.space().is_low();
+        let (is_low, now) = (partitions.cleaning.space().is_low(), Instant::now());
         // Whether leaders check for due rounds in this iteration.
         let is_time = checked_at.elapsed() >= backoff || is_low;
         if is_time {
@@ -61,6 +62,9 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
                 let progress = &replica.compaction;
                 expire_loans(&replica, is_low);
                 delete_former(&replica);
+                let confirmed = replica.view.read().rounds.last_confirmed();
+                let lag = confirmed.saturating_sub(replica.log.prefix().round);
+                progress.tolerance.lock().unpoisoned().observe(lag, now);
                 let may_order = topic.settings.compaction.is_some()
                     && replica.serving_epoch().is_some()
                     && replica.log.prefix().end.base_offset.0 < replica.view.last_stable_offset();
@@ -69,7 +73,7 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
                 behind.extend(replica.check_backlog().then(|| Arc::clone(&replica)));
                 if let Some(step) = replica.next_cleaning_step(0)
                     && let Ok(driver) = Arc::clone(&progress.driver).try_lock_owned()
-                    && !progress.is_paused(Instant::now())
+                    && !progress.is_paused(now)
                 {
                     is_space_used |= matches!(step, Step::Run(_));
                     due.push((replica, driver));

@@ -80,13 +80,12 @@ impl Loans {
     pub(crate) fn expire(
         &mut self,
         now: Instant,
-        is_disk_low: bool,
+        is_allowed: impl Fn(ReplicaId) -> bool,
         lag_of: impl Fn(ReplicaId) -> Option<u64>,
     ) {
         self.0.retain(|borrower, loan| {
             match (&loan.prefix, lag_of(*borrower)) {
-                // A low disk keeps only the copy without which a replica can't get in sync.
-                (None, _) | (_, None) if is_disk_low => return false,
+                _ if !is_allowed(*borrower) => return false,
                 (None, None) => return false,
                 (None, Some(lag)) if lag < loan.lag_min => {
                     (loan.lag_min, loan.progressed_at) = (lag, now);

@@ -5,6 +5,7 @@ pub(crate) mod loans;
 pub(crate) mod progress;
 pub(crate) mod space;
 pub mod throttle;
+pub(crate) mod tolerance;
 pub(crate) mod turns;
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ use super::loans::{Loans, RENEWAL};
 use super::progress::Progress;
 use super::space::tests::TestSpace;
 use super::throttle::{Meter, Pace};
+use super::tolerance::Tolerance;
 use super::turns::Turns;
 use crate::state::log::prefix::Prefix;
 
@@ -72,7 +73,7 @@ fn the_log_is_held_from_the_oldest_prefix_that_is_read_or_copied() {
     loans().complete(BORROWER, 2);
     assert_eq!(progress.take_unread(), [prefix(2)]);
     assert_eq!(progress.held_from(), Some(prefix(2).end));
-    loans().expire(Instant::now(), false, |_| None);
+    loans().expire(Instant::now(), |_| true, |_| None);
     assert_eq!(progress.held_from(), None);
 }
 
@@ -83,18 +84,18 @@ fn a_loan_lasts_while_the_borrower_copies_or_gains_on_the_producers() {
         loans.lend(BORROWER, prefix(1), 0, now);
         for _ in 0..minutes {
             now += 60 * SECOND;
-            loans.expire(now, false, |_| None);
+            loans.expire(now, |_| true, |_| None);
             loans.lend(BORROWER, loans.find(1).expect("lent"), RENEWAL, now);
         }
         loans.complete(BORROWER, 1);
-        loans.expire(now, false, |_| Some(minutes + 1));
+        loans.expire(now, |_| true, |_| Some(minutes + 1));
         for lag in (1..=minutes).rev() {
             now += 60 * SECOND;
-            loans.expire(now, false, |_| Some(lag));
+            loans.expire(now, |_| true, |_| Some(lag));
         }
-        loans.expire(now + pause_max * SECOND, false, |_| Some(1));
+        loans.expire(now + pause_max * SECOND, |_| true, |_| Some(1));
         assert_eq!(loans.log_start(), Some(prefix(1).end));
-        loans.expire(now + (pause_max + 1) * SECOND, false, |_| Some(1));
+        loans.expire(now + (pause_max + 1) * SECOND, |_| true, |_| Some(1));
         assert_eq!(loans.log_start(), None);
     }
 }
@@ -105,21 +106,39 @@ fn a_repeated_request_does_not_renew_a_loan() {
         let (mut loans, now) = (Loans::default(), Instant::now());
         loans.lend(BORROWER, prefix(1), 5, now);
         loans.lend(BORROWER, prefix(1), position, now + SECOND);
-        loans.expire(now + 61 * SECOND, false, |_| None);
+        loans.expire(now + 61 * SECOND, |_| true, |_| None);
         assert_eq!(loans.find(1).is_some(), is_kept);
     }
 }
 
 #[test]
-fn a_low_disk_lends_only_the_leaders_prefix_to_a_replica_that_is_behind() {
-    for (lag, completed, held) in [(Some(1), 1, Some(2)), (None, 1, None), (Some(1), 2, None)] {
-        let (mut loans, now) = (Loans::default(), Instant::now());
-        loans.lend(BORROWER, prefix(1), 0, now);
-        loans.lend(BORROWER, prefix(2), 0, now);
-        loans.complete(BORROWER, completed);
-        loans.expire(now, true, |_| lag);
-        assert_eq!(loans.log_start(), held.map(|round| prefix(round).end));
-    }
+fn a_loan_ends_with_the_borrowers_next_copy_or_when_it_is_not_allowed() {
+    let (mut loans, now) = (Loans::default(), Instant::now());
+    loans.lend(BORROWER, prefix(1), 0, now);
+    loans.lend(BORROWER, prefix(2), 0, now);
+    assert_eq!(loans.log_start(), Some(prefix(2).end));
+    loans.expire(now, |_| false, |_| Some(1));
+    assert_eq!(loans.log_start(), None);
+}
+
+#[test]
+fn the_rounds_during_a_copy_cause_no_second_copy() {
+    let (mut tolerance, began_at) = (Tolerance::default(), Instant::now());
+    tolerance.copied(began_at, began_at + 50 * SECOND);
+    let lags = [
+        (51, 0),
+        (60, 6),
+        (151, 5),
+        (152, 6),
+        (153, 7),
+        (154, 1),
+        (155, 2),
+    ];
+    let skips = lags.map(|(seconds, lag)| {
+        tolerance.observe(lag, began_at + seconds * SECOND);
+        lag >= tolerance.lag_max()
+    });
+    assert_eq!(skips, [false, false, false, false, true, false, true]);
 }
 
 #[test]

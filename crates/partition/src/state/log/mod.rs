@@ -30,6 +30,7 @@ mod remnant;
 pub mod retained;
 pub(crate) mod salvage;
 pub(crate) mod scan;
+mod sections;
 mod spans;
 pub(crate) mod state;
 pub mod stored;
@@ -39,8 +40,8 @@ mod uncompacted;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64};
+use std::sync::{Arc, Mutex};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use drave_raft::{FormatError, Replica};
@@ -66,6 +67,7 @@ pub struct PartitionLog<R = Replica> {
     /// Batches of the prefix before this offset may have been removed by a committed deletion.
     prefix_start: AtomicI64,
     searches: expiry::Searches,
+    sections: Mutex<sections::Sections>,
     cursors: cursors::Cursors,
 }
 
@@ -88,6 +90,7 @@ impl<R> PartitionLog<R> {
             prefix: ArcSwap::default(),
             prefix_start: AtomicI64::new(0),
             searches: expiry::Searches::default(),
+            sections: Mutex::default(),
             cursors: cursors::Cursors::default(),
         }
     }

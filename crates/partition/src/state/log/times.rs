@@ -14,9 +14,6 @@ use super::spans::Span;
 use super::{PartitionLog, ReadError};
 use crate::state::isolation::Isolation;
 
-/// Bytes that a search reads at once.
-const READ_BYTES: usize = 256 * 1024;
-
 /// A record with its timestamp, as Kafka's `TimestampAndOffset`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimestampAndOffset {
@@ -55,7 +52,7 @@ impl<R: RaftLog> PartitionLog<R> {
         let prefix = self.prefix();
         if prefix.covers(start_offset) && prefix.timestamp_max >= timestamp {
             let from = start_offset.max(prefix.offset_by_time(timestamp));
-            if (self.scan_prefix(&prefix, from, READ_BYTES, &mut visitor)?).is_break() {
+            if (self.scan_sections(&prefix, from, |it| it < timestamp, &mut visitor)?).is_break() {
                 return Ok(found);
             }
         }
@@ -92,12 +89,16 @@ impl<R: RaftLog> PartitionLog<R> {
             }
             ControlFlow::Continue(())
         };
+        let mut skipped_max = -1;
         if prefix.covers(start_offset) && !is_whole {
-            (self.scan_prefix(&prefix, start_offset, READ_BYTES, &mut visitor)).map(drop)?;
+            let skips = |greatest| {
+                skipped_max = i64::max(skipped_max, greatest);
+                true
+            };
+            (self.scan_sections(&prefix, start_offset, skips, &mut visitor)).map(drop)?;
         }
         let end = self.view.read().log.end();
         let from = self.position_after(&prefix, start_offset)?;
-        let mut skipped_max = -1;
         let skips = |span: &Span| {
             let is_retained = span.start.base_offset >= start_offset.max(prefix.end.base_offset);
             skipped_max = skipped_max.max(if is_retained { span.timestamp_max } else { -1 });
