@@ -70,7 +70,7 @@ fn upgrade(cluster: &Cluster, what: &str) -> Value {
     serde_json::from_slice(&output.stdout).expect("JSON")
 }
 
-fn level(cluster: &Cluster) -> i64 {
+pub(crate) fn level(cluster: &Cluster) -> i64 {
     let status = upgrade(cluster, "status");
     status["level"].as_i64().expect("a level")
 }
