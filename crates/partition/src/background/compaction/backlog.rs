@@ -60,10 +60,14 @@ pub(super) async fn measure(
             backlog.replicas += 1;
             backlog.bytes += bytes;
             backlog.delay_ms = backlog.delay_ms.max((now - since).as_millis() as u64);
+            let clean = replica.log.prefix_bytes();
             // A long round keeps up if it ends before as many bytes have arrived as it compacts.
             // Rounds that follow each other to meet a maximum lag are near that limit.
             backlog.is_growing |= now - since >= delay_max
-                && bytes > (replica.log.prefix_bytes()).clamp(2 * first_bytes, 3 * first_bytes);
+                && bytes
+                    > clean
+                        .clamp(2 * first_bytes, 3 * first_bytes)
+                        .max(clean / 20);
         }
         Ok(backlog)
     });

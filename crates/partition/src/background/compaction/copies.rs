@@ -319,8 +319,7 @@ impl PrefixCopy<'_> {
         });
         stored.await?;
         (self.replica.compaction).set_next(Some(Arc::clone(&self.theirs)));
-        let tolerance = &self.replica.compaction.tolerance;
-        (tolerance.lock().unpoisoned()).copied(self.began_at, Instant::now());
+        self.replica.compaction.lag.lock().unpoisoned().copy_time = self.began_at.elapsed();
         let report = |it| peers::copied(self.partitions, self.replica, it, self.theirs.round);
         join_all(self.lenders().map(report)).await;
         Ok(Outcome::Complete)

@@ -46,8 +46,9 @@ impl Partition {
         let (leads, prefix) = (self.serving_epoch().is_some(), self.log.prefix().round);
         let is_stuck = next.is_some() && self.group.refuses_entries();
         let wants_check = self.compaction.wants_check.load(Ordering::Relaxed);
-        let lag_max = self.compaction.tolerance.lock().unpoisoned().lag_max();
-        next_step(&rounds, prefix, next, leads, skip_min.max(prefix + lag_max))
+        let prefers_copy = self.compaction.lag.lock().unpoisoned().prefers_copy(prefix);
+        let skip_min = if prefers_copy { skip_min } else { u64::MAX };
+        next_step(&rounds, prefix, next, leads, skip_min)
             .or(is_stuck.then_some(Step::AdoptEarly))
             .or((leads && wants_check && rounds.last() == prefix).then_some(Step::Order))
     }

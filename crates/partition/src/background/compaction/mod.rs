@@ -23,7 +23,7 @@
 //! a whole prefix from its leader before it installs the leader's checkpoint. It keeps its own data
 //! until then, unless the copy needs that space ([`super::obsolete`]).
 //!
-//! A replica whose cleaner is two confirmed rounds behind skips them, and copies another's prefix.
+//! A replica whose cleaner is two confirmed rounds behind may skip them, and copy another's prefix.
 //!
 //! A round or a copy reserves its disk [`space`] first, and is postponed without it. An open round
 //! keeps its input from being purged, so the leader orders only rounds that fit on its own disk and

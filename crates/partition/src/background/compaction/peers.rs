@@ -169,18 +169,25 @@ async fn handle_request(
     }
 }
 
-/// Ends the loans that are no longer needed. A low disk keeps no data for a copy, which then
-/// continues only until the next round replaces its prefix.
-pub(super) fn expire_loans(replica: &Partition, is_low: bool) {
+/// Ends the loans that are no longer needed, or whose space producers need.
+pub(super) fn expire_loans(replica: &Partition, spare_bytes: u64, is_low: bool) {
     let status = LazyCell::new(|| replica.group.status());
     let members = || status.voters.iter().chain(&status.learners);
-    let is_allowed = |borrower| !is_low && members().any(|it| it.is_on(borrower));
+    let is_member = |borrower| members().any(|it| it.is_on(borrower));
     let lag_of = |borrower| {
         let (id, matched) = status.matched.iter().find(|it| it.0.is_on(borrower))?;
         let is_needed = !status.caught_up.contains(id);
         is_needed.then_some(status.last_index?.saturating_sub(matched.unwrap_or(0)))
     };
-    (replica.compaction.loans.lock().unpoisoned()).expire(Instant::now(), is_allowed, lag_of);
+    let mut loans = replica.compaction.loans.lock().unpoisoned();
+    loans.expire(Instant::now(), is_member, lag_of);
+    if loans.limit(spare_bytes, is_low) {
+        let (topic, partition) = (&replica.topic, replica.index);
+        warn!(
+            topic,
+            partition, "the disk is low, so a replica's copy may start over"
+        );
+    }
 }
 
 /// Whether the replica has a next prefix that an installed checkpoint needs.

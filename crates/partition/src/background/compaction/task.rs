@@ -39,6 +39,7 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
         sleep(backoff.clamp(INTERVAL_MIN, INTERVAL)).await;
         while tasks.try_join_next().is_some() || measuring.try_join_next().is_some() {}
         let (is_low, now) = (partitions.cleaning.space().is_low(), Instant::now());
+        let spare_bytes = (partitions.disk.space().free).saturating_sub(partitions.disk.reserve());
         // Whether leaders check for due rounds in this iteration.
         let is_time = checked_at.elapsed() >= backoff || is_low;
         if is_time {
@@ -60,11 +61,11 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
             };
             for replica in topic.replicas_among(groups) {
                 let progress = &replica.compaction;
-                expire_loans(&replica, is_low);
+                expire_loans(&replica, spare_bytes, is_low);
                 delete_former(&replica);
                 let confirmed = replica.view.read().rounds.last_confirmed();
-                let lag = confirmed.saturating_sub(replica.log.prefix().round);
-                progress.tolerance.lock().unpoisoned().observe(lag, now);
+                let prefix = replica.log.prefix().round;
+                (progress.lag.lock().unpoisoned()).observe(prefix, confirmed, now);
                 let may_order = topic.settings.compaction.is_some()
                     && replica.serving_epoch().is_some()
                     && replica.log.prefix().end.base_offset.0 < replica.view.last_stable_offset();

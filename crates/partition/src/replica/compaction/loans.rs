@@ -30,6 +30,8 @@ struct Loan {
     position: u64,
     /// The fewest entries that the borrower has lacked since its copy.
     lag_min: u64,
+    /// The most space that producers have had during the loan.
+    spare_bytes_max: u64,
     began_at: Instant,
     progressed_at: Instant,
 }
@@ -56,6 +58,7 @@ impl Loans {
             prefix: Some(prefix),
             position: 0,
             lag_min: u64::MAX,
+            spare_bytes_max: 0,
             began_at: now,
             progressed_at: now,
         });
@@ -80,12 +83,12 @@ impl Loans {
     pub(crate) fn expire(
         &mut self,
         now: Instant,
-        is_allowed: impl Fn(ReplicaId) -> bool,
+        is_member: impl Fn(ReplicaId) -> bool,
         lag_of: impl Fn(ReplicaId) -> Option<u64>,
     ) {
         self.0.retain(|borrower, loan| {
             match (&loan.prefix, lag_of(*borrower)) {
-                _ if !is_allowed(*borrower) => return false,
+                _ if !is_member(*borrower) => return false,
                 (None, None) => return false,
                 (None, Some(lag)) if lag < loan.lag_min => {
                     (loan.lag_min, loan.progressed_at) = (lag, now);
@@ -95,6 +98,17 @@ impl Loans {
             let worked = loan.progressed_at - loan.began_at;
             now <= loan.progressed_at + worked.clamp(PAUSE_MIN, PAUSE_MAX)
         });
+    }
+
+    /// On a low disk, ends the loans during which half of the producers' space was used. Smaller
+    /// loans remain, so that partitions can move off that disk. Returns whether a loan has ended.
+    pub(crate) fn limit(&mut self, spare_bytes: u64, is_disk_low: bool) -> bool {
+        let count = self.0.len();
+        self.0.retain(|_, loan| {
+            loan.spare_bytes_max = loan.spare_bytes_max.max(spare_bytes);
+            !is_disk_low || spare_bytes > loan.spare_bytes_max / 2
+        });
+        self.0.len() < count
     }
 
     pub(crate) fn log_start(&self) -> Option<Position> {

@@ -1,11 +1,11 @@
 //! The progress, rate limit and disk space of [compaction](crate::background::compaction).
 
 pub(crate) mod dirty_stats;
+pub(crate) mod lag;
 pub(crate) mod loans;
 pub(crate) mod progress;
 pub(crate) mod space;
 pub mod throttle;
-pub(crate) mod tolerance;
 pub(crate) mod turns;
 
 #[cfg(test)]

@@ -10,8 +10,8 @@ use drave_storage::Unpoisoned;
 use tokio::time::Instant;
 
 use super::dirty_stats::DirtyStats;
+use super::lag::Lag;
 use super::loans::Loans;
-use super::tolerance::Tolerance;
 use crate::state::log::position::Position;
 use crate::state::log::prefix::Prefix;
 
@@ -43,7 +43,7 @@ pub(crate) struct Progress {
     /// Replaced prefixes, which are deleted once they have no readers.
     former: Mutex<Vec<Arc<Prefix>>>,
     pub(crate) loans: Mutex<Loans>,
-    pub(crate) tolerance: Mutex<Tolerance>,
+    pub(crate) lag: Mutex<Lag>,
     /// The dirty part of the log at this replica's last check as the leader.
     dirty_stats: Mutex<DirtyStats>,
     /// Whether the leader is to check for a due round as soon as it has no other step.

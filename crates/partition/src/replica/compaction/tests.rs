@@ -8,11 +8,11 @@ use drave_raft::ReplicaId;
 use drave_storage::Unpoisoned;
 use tokio::time::Instant;
 
+use super::lag::Lag;
 use super::loans::{Loans, RENEWAL};
 use super::progress::Progress;
 use super::space::tests::TestSpace;
 use super::throttle::{Meter, Pace};
-use super::tolerance::Tolerance;
 use super::turns::Turns;
 use crate::state::log::prefix::Prefix;
 
@@ -112,7 +112,7 @@ fn a_repeated_request_does_not_renew_a_loan() {
 }
 
 #[test]
-fn a_loan_ends_with_the_borrowers_next_copy_or_when_it_is_not_allowed() {
+fn a_loan_ends_with_the_borrowers_next_copy_or_its_removal() {
     let (mut loans, now) = (Loans::default(), Instant::now());
     loans.lend(BORROWER, prefix(1), 0, now);
     loans.lend(BORROWER, prefix(2), 0, now);
@@ -122,23 +122,35 @@ fn a_loan_ends_with_the_borrowers_next_copy_or_when_it_is_not_allowed() {
 }
 
 #[test]
-fn the_rounds_during_a_copy_cause_no_second_copy() {
-    let (mut tolerance, began_at) = (Tolerance::default(), Instant::now());
-    tolerance.copied(began_at, began_at + 50 * SECOND);
-    let lags = [
-        (51, 0),
-        (60, 6),
-        (151, 5),
-        (152, 6),
-        (153, 7),
-        (154, 1),
-        (155, 2),
+fn a_replica_copies_again_only_if_its_own_rounds_would_take_twice_as_long() {
+    let (mut lag, start) = (Lag::default(), Instant::now());
+    lag.copy_time = 50 * SECOND;
+    let states = [
+        (0, 3, 3),
+        (90, 3, 9),
+        (99, 3, 9),
+        (100, 4, 9),
+        (119, 4, 9),
+        (120, 4, 9),
     ];
-    let skips = lags.map(|(seconds, lag)| {
-        tolerance.observe(lag, began_at + seconds * SECOND);
-        lag >= tolerance.lag_max()
+    let copies = states.map(|(seconds, prefix, confirmed)| {
+        lag.observe(prefix, confirmed, start + seconds * SECOND);
+        lag.prefers_copy(prefix)
     });
-    assert_eq!(skips, [false, false, false, false, true, false, true]);
+    assert_eq!(copies, [false, false, false, false, false, true]);
+    assert!(!lag.prefers_copy(5));
+}
+
+#[test]
+fn a_low_disk_ends_a_loan_once_half_of_the_spare_bytes_are_used() {
+    let mut loans = Loans::default();
+    loans.lend(BORROWER, prefix(1), 0, Instant::now());
+    let disks = [(100, true), (51, true), (50, false), (50, true)];
+    let ended = disks.map(|(spare_bytes, is_low)| loans.limit(spare_bytes, is_low));
+    assert_eq!(
+        (ended, loans.log_start()),
+        ([false, false, false, true], None)
+    );
 }
 
 #[test]
