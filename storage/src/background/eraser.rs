@@ -32,9 +32,6 @@ use crate::journal::{Held, decode_holdings};
 use crate::planted_bugs::{ERASE_KEEPS_PACKS, ERASE_ONLY_NEW_SEGMENTS};
 use crate::space::ledger::{Pressure, Priority};
 
-/// A pass gets 50% of the time instead of 17% once its deadline is this near.
-const URGENT_MS: i64 = 60 * 60 * 1_000;
-
 /// The work on one segment.
 enum Task {
     List(Survey),
@@ -86,7 +83,8 @@ impl Eraser {
             (shared.failures).check_part("erasing the journal", outcome, |_| self.trusts_cache);
         let has_failed = checked.is_none();
         self.pass.as_ref()?;
-        let is_urgent = !has_failed && shared.index.erasures.time_left_ms() < URGENT_MS;
+        // An urgent pass gets 50% of the time instead of 17%.
+        let is_urgent = !has_failed && shared.index.erasures.is_urgent();
         Some(if is_urgent { SLICE } else { PAUSE })
     }
 

@@ -70,6 +70,8 @@ pub(super) struct Entry {
     pub(super) unpurged: Option<(Time, u64)>,
     /// The least end that `unpurged` has had since its time. Not stored.
     pub(super) oldest_end: Option<u64>,
+    /// When `unpurged` first exceeded `oldest_end`. Not stored.
+    pub(super) extended_at: Option<Time>,
     /// Deleted records that are stored together with retained ones, and the offset after both.
     pub(super) remnant: Option<(Time, u64)>,
     /// The deletions that wait for a pass.

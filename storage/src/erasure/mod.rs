@@ -28,6 +28,8 @@ const CATCH_UP_MS: i64 = 10 * 60 * 1_000;
 /// A group that a pass could not erase waits for 1/16 of its lag, within these limits.
 const RETRY_MS_MIN: i64 = 30_000;
 const RETRY_MS_MAX: i64 = 60 * 60 * 1_000;
+/// A pass is urgent in the last 1/4 of a lag, and for at least this long before the deadline.
+const URGENT_MS: i64 = 60 * 60 * 1_000;
 
 /// The groups of a pass.
 pub(crate) type Scopes = BTreeMap<GroupId, Scope>;
@@ -155,8 +157,9 @@ impl Erasures {
         if known.map(|it| it.1) == end {
             return;
         }
-        let time = known.map_or(state.time(), |it| it.0);
-        let entry = state.edit(group);
+        let now = state.time();
+        let (time, entry) = (known.map_or(now, |it| it.0), state.edit(group));
+        entry.extended_at = known.and(end).map(|_| entry.extended_at.unwrap_or(now));
         entry.unpurged = end.map(|end| (time, end));
         entry.oldest_end = end.map(|end| end.min(entry.oldest_end.unwrap_or(end)));
         // The purge may still be queued.
@@ -247,7 +250,8 @@ impl Erasures {
         let oldest_end = entry.oldest_end.or(entry.unpurged.map(|it| it.1));
         if is_purge && oldest_end.is_some_and(|end| end <= scope.entries.end) {
             let rest = entry.unpurged.filter(|it| it.1 > scope.entries.end);
-            entry.unpurged = rest.map(|it| (now, it.1));
+            let extended_at = entry.extended_at.take().unwrap_or(now);
+            entry.unpurged = rest.map(|it| (extended_at, it.1));
             entry.oldest_end = rest.map(|it| it.1);
         }
         if scope == Scope::WHOLE {
@@ -269,12 +273,14 @@ impl Erasures {
         scopes(state)
     }
 
-    /// The time until the first deadline of the current pass.
-    pub(crate) fn time_left_ms(&self) -> i64 {
+    /// Whether a deadline of the current pass is near, or the next pass is waiting for it.
+    pub(crate) fn is_urgent(&self) -> bool {
         let state = self.lock();
-        let deadline = |it: &Entry| Some(it.erasing.as_ref()?.0.known_ms.saturating_add(it.lag_ms));
-        let first = state.groups.values().filter_map(deadline).min();
-        first.unwrap_or(i64::MAX).saturating_sub(state.now_ms)
+        let urgent_at = |it: &Entry| {
+            let relaxed_ms = it.lag_ms - (it.lag_ms / 4).max(URGENT_MS);
+            Some(it.erasing.as_ref()?.0.known_ms.saturating_add(relaxed_ms))
+        };
+        state.is_due || (state.groups.values().filter_map(urgent_at)).any(|at| at <= state.now_ms)
     }
 
     /// Ends the pass, which has erased all its groups except `postponed`.

@@ -114,9 +114,11 @@ fn a_partial_purge_does_not_restart_the_lag() {
         advance(&erasures, 1_000);
         erasures.set_unpurged(GROUP, Some(5));
         advance(&erasures, 2_000);
+        erasures.set_unpurged(GROUP, Some(8));
+        advance(&erasures, 2_050);
         erasures.set_unpurged(GROUP, Some(9));
         purge(&erasures, end);
-        assert_eq!(pass(&erasures, 2_000), left, "{end}");
+        assert_eq!(pass(&erasures, 2_050), left, "{end}");
     }
 }
 
@@ -138,4 +140,31 @@ fn a_remnant_is_reported_until_it_is_purged_and_starts_no_pass() {
         purge(&erasures, u64::MAX);
         assert_eq!(pass(&erasures, 2_000), None);
     }
+}
+
+#[test]
+fn a_pass_is_urgent_near_its_deadline_and_while_another_pass_waits() {
+    const HOUR: i64 = URGENT_MS;
+    let begin = |lag_ms: i64| {
+        let erasures = Erasures::default();
+        purge(&erasures, 5);
+        for now_ms in [1, 1 + lag_ms / 2] {
+            erasures.advance(now_ms, |_, _| lag_ms);
+        }
+        assert_eq!(erasures.begin_pass().len(), 1);
+        erasures
+    };
+    let is_urgent_at = |erasures: &Erasures, now_ms| {
+        erasures.advance(now_ms, |_, lag_ms| lag_ms.unwrap_or(HOUR));
+        erasures.is_urgent()
+    };
+    for (lag_ms, relaxed_ms) in [(3 * HOUR, 2 * HOUR), (400 * HOUR, 300 * HOUR)] {
+        let erasures = begin(lag_ms);
+        assert!(!is_urgent_at(&erasures, relaxed_ms));
+        assert!(is_urgent_at(&erasures, relaxed_ms + 1));
+    }
+    let erasures = begin(400 * HOUR);
+    erasures.record(&mut WriteBatch::default(), GroupId(2), Scope::WHOLE, true);
+    assert!(!is_urgent_at(&erasures, 200 * HOUR + HOUR / 2));
+    assert!(is_urgent_at(&erasures, 200 * HOUR + HOUR / 2 + 1));
 }
