@@ -208,7 +208,7 @@ impl Collector {
             self.task = Some((segment, Task::Merge(survey)));
             return Ok(Progress::Worked);
         }
-        let (free, can_move) = (shared.ledger.space().free, !self.is_blocked);
+        let (free, can_move) = (shared.journal_space(), !self.is_blocked);
         let victim = (index.occupancy()).victim(flushed, pressure, free, can_move, bytes_of);
         let Some(Victim { segment, may_move }) = victim else {
             let was_blocked = std::mem::take(&mut self.is_blocked);

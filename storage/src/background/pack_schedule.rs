@@ -120,5 +120,5 @@ fn has_too_much_garbage(shared: &Shared) -> bool {
     let (_, dead) = index
         .occupancy()
         .dead_in_flushed(flushed, |number| index.bytes_of(number));
-    dead > shared.ledger.space().free
+    dead > shared.journal_space()
 }

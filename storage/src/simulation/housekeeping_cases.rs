@@ -161,16 +161,19 @@ fn deleted_entries_are_freed_without_waiting_for_the_packer() {
     assert_ne!(place(&world, 0).segment, before.segment);
 }
 
-/// A disk without pressure whose first `sparse` segments are mostly dead.
-fn well_filled_disk(sparse: usize, free_bytes: u64) -> World {
+/// A disk without pressure whose first `sparse` segments are mostly dead. The next `empty` segments
+/// are completely dead.
+fn well_filled_disk(sparse: usize, empty: usize, free_bytes: u64) -> World {
     let mut world = World::new(0, 8 << 20).unwrap();
     let process = world.process();
     for segment in 0.. {
-        let dead = if segment < sparse { 5 } else { 0 };
+        let dead = u64::from(segment < sparse + empty) * (6 - u64::from(segment < sparse));
         if dead > 0 {
             append(&mut world, OTHER, dead, LARGE_BYTES);
         }
-        append(&mut world, KEPT, 6 - dead, LARGE_BYTES);
+        if dead < 6 {
+            append(&mut world, KEPT, 6 - dead, LARGE_BYTES);
+        }
         process.shared.writer.roll();
         process.drain().unwrap();
         process.pressure();
@@ -191,13 +194,32 @@ fn usage(world: &World) -> (u64, u64, u64) {
     let index = &process.shared.index;
     let (all, dead) =
         (index.occupancy()).dead_in_flushed(index.flushed_segment(), |it| index.bytes_of(it));
-    (all, dead, process.shared.ledger.space().free)
+    (all, dead, process.shared.journal_space())
+}
+
+#[test]
+fn garbage_collection_does_not_hurry_while_spare_files_have_space() {
+    let world = well_filled_disk(78, 14, 1_500_000);
+    let shared = &world.process().shared;
+    while shared.free_empty_segments().unwrap() {}
+    let (_, dead, _) = usage(&world);
+    let (free, spare) = (
+        shared.ledger.space().free,
+        shared.index.segments.spare_bytes(),
+    );
+    assert!(
+        (free + 1..free + spare).contains(&dead),
+        "{dead} dead, {free} free, {spare} spare"
+    );
+    let mut collector = Collector::default();
+    collector.step(shared, Pressure::None).unwrap();
+    assert!(!collector.is_behind());
 }
 
 #[test]
 fn a_well_filled_disk_is_collected_before_it_is_under_pressure() {
     for (free_bytes, is_due) in [(2_000_000, false), (1_500_000, true)] {
-        let mut world = well_filled_disk(42, free_bytes);
+        let mut world = well_filled_disk(42, 0, free_bytes);
         let (all, dead, free) = usage(&world);
         assert!(6 * dead < all, "{dead} of {all} bytes are dead");
         assert_eq!(2 * dead >= free, is_due, "{dead} dead, {free} free");
@@ -213,7 +235,7 @@ fn a_well_filled_disk_is_collected_before_it_is_under_pressure() {
 #[test]
 fn a_well_filled_disk_is_collected_without_pauses_while_garbage_exceeds_its_free_space() {
     for (sparse, is_behind) in [(60, false), (85, true)] {
-        let mut world = well_filled_disk(sparse, 1_500_000);
+        let mut world = well_filled_disk(sparse, 0, 1_500_000);
         let (all, dead, _) = usage(&world);
         assert!(3 * dead < all, "{dead} of {all} bytes are dead");
         let mut collector = Collector::default();

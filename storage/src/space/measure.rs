@@ -40,6 +40,12 @@ impl Shared {
         Ok(pressure)
     }
 
+    /// The bytes that the journal can still write. Garbage collection adds to the spare files
+    /// before it adds to the free space.
+    pub(crate) fn journal_space(&self) -> u64 {
+        self.ledger.space().free + self.index.segments.spare_bytes()
+    }
+
     /// Returns the bytes that a space-freeing job may write now. Deletes the ballast if fewer than
     /// `needed` bytes would otherwise be available.
     pub(crate) fn working_space(&self, needed: u64) -> io::Result<u64> {
