@@ -187,7 +187,9 @@ impl<'a> Driver<'a> {
         (worker.turn, worker.keys) = orderer.map(|it| (it.turn, it.keys)).unwrap_or_default();
         worker.keys.take_if(|it| it.range.1 != input.start_offset);
         if worker.turn.is_none() {
-            worker.wait_for_turn(dirty_bytes).await?;
+            worker
+                .wait_for_turn(&replica.compaction, dirty_bytes)
+                .await?;
         }
         if skip_min > round + 1 {
             // A replica that can't skip has to finish its rounds, however far the others advance.

@@ -61,7 +61,7 @@ pub(super) async fn order(
             );
         }
         let dirty_bytes = progress.dirty_stats().uncompacted_bytes;
-        worker.wait_for_turn(dirty_bytes).await?;
+        worker.wait_for_turn(progress, dirty_bytes).await?;
     };
     let mut proposed = pin!(async {
         replica.backup_pin.wait().await;

@@ -181,7 +181,9 @@ pub(super) fn expire_loans(replica: &Partition, spare_bytes: u64, is_low: bool) 
     };
     let mut loans = replica.compaction.loans.lock().unpoisoned();
     loans.expire(Instant::now(), is_member, lag_of);
-    if loans.limit(spare_bytes, is_low) {
+    // A copy of the current prefix continues without its loan.
+    let is_replaced = (loans.log_start()).is_some_and(|it| it < replica.log.prefix().end);
+    if loans.limit(spare_bytes, is_low) && is_replaced {
         let (topic, partition) = (&replica.topic, replica.index);
         warn!(
             topic,

@@ -408,3 +408,24 @@ fn a_trimmed_future_timestamp_makes_only_one_lookup_read_the_whole_prefix() {
         Some(994)
     );
 }
+
+#[tokio::test]
+async fn a_replica_keeps_its_place_in_the_queue_until_it_has_had_a_turn() {
+    let (mut worker, progress) = (worker(TestSpace::unlimited()), Default::default());
+    let (pace, now) = (Arc::clone(&worker.pace), tokio::time::Instant::now);
+    for is_interrupted in [true, false] {
+        pace.turns.set_threads(0);
+        if is_interrupted {
+            worker.is_needed = Arc::new(|| false);
+            assert!(worker.wait_for_turn(&progress, 0).await.is_err());
+            worker.is_needed = Arc::new(|| true);
+        }
+        worker.turn = None;
+        let mut other = pace.turns.request(0, now());
+        let mut waiting = std::pin::pin!(worker.wait_for_turn(&progress, 0));
+        assert!(futures_util::FutureExt::now_or_never(&mut waiting).is_none());
+        pace.turns.set_threads(1);
+        assert_eq!(other.try_recv().is_err(), is_interrupted);
+        waiting.await.unwrap();
+    }
+}

@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use drave_base::limits::CLEANERS_MAX;
 use drave_metadata::state::topic_configs::effective_config;
+use drave_storage::Unpoisoned;
 use tokio::time::{Instant, timeout};
 
 use super::key_map::KeyMap;
 use crate::replica::Partition;
+use crate::replica::compaction::progress::Progress;
 use crate::replica::compaction::throttle::{Meter, Pace};
 use crate::replica::compaction::turns::Turn;
 use crate::requests::Partitions;
@@ -59,11 +61,19 @@ impl Worker {
         }
     }
 
-    pub(super) async fn wait_for_turn(&mut self, dirty_bytes: u64) -> Result<(), ReadError> {
-        let mut turn = self.pace.turns.request(dirty_bytes, Instant::now());
+    /// A replica whose previous wait was interrupted, as by a failed skip, keeps its place.
+    pub(super) async fn wait_for_turn(
+        &mut self,
+        progress: &Progress,
+        dirty_bytes: u64,
+    ) -> Result<(), ReadError> {
+        let waiting_since = || progress.waiting_since.lock().unpoisoned();
+        let since = *waiting_since().get_or_insert_with(Instant::now);
+        let mut turn = self.pace.turns.request(dirty_bytes, since);
         while (self.is_needed)() {
             if let Ok(turn) = timeout(CHECK_INTERVAL, &mut turn).await {
                 self.turn = Some(Arc::new(turn.expect("the queue keeps every open request")));
+                *waiting_since() = None;
                 return Ok(());
             }
         }

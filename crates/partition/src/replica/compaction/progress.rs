@@ -51,6 +51,8 @@ pub(crate) struct Progress {
     /// Whether the leader's last check found due records that no round covers yet.
     pub(crate) is_due: AtomicBool,
     pub(crate) behind: Mutex<Option<Behind>>,
+    /// The first request for a cleaner thread since the replica last had one.
+    pub(crate) waiting_since: Mutex<Option<Instant>>,
     /// A position up to which the dirty keys fit into the key map, and when to look for a later one.
     pub(crate) round_end: Mutex<Option<(Position, Instant)>>,
     /// The earliest time at which to retry after a failed or interrupted step.
