@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize};
 use crate::{Mirroring, TopicPartition};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(8);
+/// Each preview may read the disk, so the timeout covers only this many.
+const CALL_PARTITIONS_MAX: usize = 64;
 
 /// The effect of a promotion on one partition. Sent between brokers.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -110,21 +112,18 @@ pub(crate) async fn collect(
         }
     }
     let calls = by_leader.into_iter().map(|(leader, places)| async move {
-        peer_calls::call(
-            &broker.raft,
-            leader,
-            &Request {
+        let mut previews = BTreeMap::new();
+        for places in places.chunks(CALL_PARTITIONS_MAX).map(<[_]>::to_vec) {
+            let request = Request {
                 metadata_index,
                 places,
-            },
-            CALL_TIMEOUT,
-        )
-        .await
+            };
+            match peer_calls::call(&broker.raft, leader, &request, CALL_TIMEOUT).await {
+                Ok(found) => previews.extend(found),
+                Err(_) => break,
+            }
+        }
+        previews
     });
-    join_all(calls)
-        .await
-        .into_iter()
-        .flatten()
-        .flatten()
-        .collect()
+    join_all(calls).await.into_iter().flatten().collect()
 }

@@ -12,8 +12,9 @@ use drave_base::log_message_rate;
 use drave_groups::coordinator::Coordinator;
 use drave_groups::transactions::{self, TransactionRecord};
 use futures_util::StreamExt;
+use futures_util::future::join;
 use futures_util::stream;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use tracing::{debug, info};
 
 use super::Transactions;
@@ -26,13 +27,14 @@ const EXPIRE_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Runs until the task is aborted.
 pub(super) async fn run(transactions: Arc<Transactions>) {
-    let mut expire_at = Instant::now() + EXPIRE_INTERVAL;
+    // The expiry of many ids must not delay an abort.
+    let checks = scan(&transactions, CHECK_INTERVAL, false);
+    join(checks, scan(&transactions, EXPIRE_INTERVAL, true)).await;
+}
+
+async fn scan(transactions: &Arc<Transactions>, interval: Duration, is_full_scan: bool) {
     loop {
-        sleep(CHECK_INTERVAL).await;
-        let is_full_scan = Instant::now() >= expire_at;
-        if is_full_scan {
-            expire_at = Instant::now() + EXPIRE_INTERVAL;
-        }
+        sleep(interval).await;
         let due = transactions.due(is_full_scan);
         let maintained = stream::iter(&due)
             .for_each_concurrent(TRANSACTION_RECOVERIES_MAX, |(coordinator, id)| {

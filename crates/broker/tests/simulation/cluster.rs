@@ -87,6 +87,8 @@ pub(crate) struct Cluster {
     pub(crate) busy: AtomicUsize,
     /// Whether the final read can start.
     pub(crate) is_settled: AtomicBool,
+    /// If set, adjusts the config of each broker that starts.
+    pub(crate) configure: OnceLock<fn(&mut Config)>,
     pub(crate) remote_storage: OnceLock<RemoteStorage>,
     pub(crate) local_clients: OnceLock<LocalClients>,
     /// If set, inter-broker connections use these links.
@@ -126,6 +128,7 @@ impl Cluster {
             catching_up: Mutex::default(),
             busy: AtomicUsize::new(0),
             is_settled: AtomicBool::new(false),
+            configure: OnceLock::new(),
             remote_storage: OnceLock::new(),
             local_clients: OnceLock::new(),
             links: OnceLock::new(),
@@ -238,6 +241,9 @@ pub(crate) async fn run_node(
     let peers = TcpListener::bind((Ipv4Addr::UNSPECIFIED, PEER_PORT)).await?;
     let clients = TcpListener::bind((Ipv4Addr::UNSPECIFIED, CLIENT_PORT)).await?;
     let mut config = cluster.config(node);
+    if let Some(configure) = cluster.configure.get() {
+        configure(&mut config);
+    }
     let connector: Connector = match cluster.remote_storage.get() {
         Some(configure) => configure(node, &mut config),
         None => Arc::new(|url, _| unreachable!("{url} is opened without remote storage")),

@@ -14,6 +14,7 @@
 //! [`operator_commands`], and those from 8,000,001 on [`remote::history`].
 //! Those from 15,000,001 on run [`job_queue`].
 //! Seeds from 12,000,001 on run [`live_resets`].
+//! Seeds from 16,000,001 on run [`mirror::limits`], and from 17,000,001 on [`remote::fairness`].
 
 #![allow(clippy::unwrap_used, reason = "a test program")]
 
@@ -63,7 +64,7 @@ const SEEDS: u64 = 5;
 /// Runs a seed. Returns its summary and its violation.
 type Scenario = fn(u64) -> (String, Option<String>);
 /// The scenarios other than the main one, in ascending order of their seeds.
-const SCENARIOS: [(u64, Scenario); 11] = [
+const SCENARIOS: [(u64, Scenario); 13] = [
     (mirror::SEED_BASE, mirror::run),
     (remote::SEED_BASE, remote::run),
     (overload::SEED_BASE, overload::run),
@@ -75,6 +76,8 @@ const SCENARIOS: [(u64, Scenario); 11] = [
     (remote::holds::SEED_BASE, remote::holds::run),
     (live_resets::SEED_BASE, live_resets::run),
     (job_queue::SEED_BASE, job_queue::run),
+    (mirror::limits::SEED_BASE, mirror::limits::run),
+    (remote::fairness::SEED_BASE, remote::fairness::run),
 ];
 
 #[test]

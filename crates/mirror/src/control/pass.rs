@@ -16,6 +16,9 @@ use crate::preview::{self, Preview};
 use crate::source::{self, Bound, Layout, Remote};
 use crate::{TopicPartition, problems};
 
+/// This many partitions share the round trips of their lookups, and therefore also a timeout.
+const LOOKUPS_MAX: usize = 8;
+
 impl Control<'_> {
     /// Runs a pass and publishes its outcome. A topic in `closing` can be promoted if the report
     /// has no blocking finding for it: its group offsets and schemas are final, and its source has
@@ -155,12 +158,12 @@ impl Control<'_> {
         }
         self.open_since = open;
         let mut previews = BTreeMap::new();
-        for (place, preview) in preview::collect(&self.link.broker, needed).await {
-            previews.extend(
-                self.complete_preview(layout, &place, preview, &report.bounds)
-                    .await
-                    .map(|it| (place, it)),
-            );
+        let found = Vec::from_iter(preview::collect(&self.link.broker, needed).await);
+        for some in found.chunks(LOOKUPS_MAX) {
+            let lookups = (some.iter())
+                .map(|(place, it)| self.complete_preview(layout, place, *it, &report.bounds));
+            let done = some.iter().zip(join_all(lookups).await);
+            previews.extend(done.filter_map(|((place, _), it)| Some((place, it?))));
         }
         let image = self.link.broker.metadata.image();
         let has_previews = image.feature_level >= MIRROR_COPIES;

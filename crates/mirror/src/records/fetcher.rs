@@ -33,6 +33,8 @@ const IDLE_AFTER: Duration = Duration::from_secs(3);
 const IDLE_WAIT_MS: i32 = 3_000;
 /// After this many empty responses, a partition that lags is reported.
 const EMPTY_RESPONSES_MAX: u32 = 20;
+/// On a slow link, responses shrink until they take this long, which is well within their timeout.
+const RESPONSE_MS: usize = 10_000;
 
 struct Tracked {
     assigned: Assigned,
@@ -58,6 +60,8 @@ struct Fetcher {
     connection: Option<Connection>,
     partitions: BTreeMap<GroupId, Tracked>,
     fetch_at: Instant,
+    /// The bytes that the link transfers in [`RESPONSE_MS`], at most.
+    link_bytes: usize,
     /// When records last arrived.
     active_at: Instant,
 }
@@ -76,6 +80,7 @@ pub(super) async fn run(
         connection: None,
         partitions: BTreeMap::new(),
         fetch_at: Instant::now(),
+        link_bytes: usize::MAX,
         active_at: Instant::now(),
     };
     let mut steps: Vec<(Arc<Partition>, Step)> = Vec::new();
@@ -198,10 +203,8 @@ impl Fetcher {
             })
             .unzip();
         let Shared { rate, link, .. } = &*self.shared;
-        let (bytes_max, sent_at) = (
-            self.budget.fetch_bytes().min(rate.fetch_bytes()),
-            Instant::now(),
-        );
+        let bytes_max = self.budget.fetch_bytes().min(rate.fetch_bytes());
+        let (bytes_max, sent_at) = (bytes_max.min(self.link_bytes), Instant::now());
         let is_idle =
             self.active_at.elapsed() > IDLE_AFTER && wanted.len() == self.partitions.len();
         let wait_ms = if is_idle {
@@ -209,7 +212,13 @@ impl Fetcher {
         } else {
             source::FETCH_WAIT_MS
         };
-        let fetched = source::fetch(&leader, &wanted, bytes_max, wait_ms).await?;
+        let fetched = source::fetch(&leader, &wanted, bytes_max, wait_ms).await;
+        let took_ms = sent_at.elapsed().as_millis() as usize + 1;
+        if took_ms > RESPONSE_MS {
+            self.link_bytes = (bytes_max * RESPONSE_MS / took_ms).max(1024);
+        }
+        let fetched = fetched?;
+        self.link_bytes = self.link_bytes.max(fetched.bytes * RESPONSE_MS / took_ms);
         if fetched.bytes > 0 {
             self.active_at = Instant::now();
         }

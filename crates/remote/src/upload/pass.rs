@@ -28,8 +28,8 @@ use crate::format::{DATA_HEADER, Key, origin_of};
 use crate::problems::Activity;
 use crate::rate::RateLimit;
 
-/// After this time, a pass runs only the jobs that have not run yet, once each. A large backlog
-/// therefore does not delay the backup of other partitions.
+/// A pass runs each job once, and then continues the unfinished jobs for this long. A large backlog
+/// and a large number of partitions therefore do not starve each other.
 const PASS_TIME: Duration = Duration::from_secs(3);
 const STALL_PAUSE: Duration = Duration::from_secs(10);
 /// Maximum number of partitions that prepare or commit concurrently.
@@ -123,10 +123,9 @@ impl Pipeline {
             )
         });
         let (mut jobs, mut in_flight) = (VecDeque::from(jobs), VecDeque::new());
-        let started = Instant::now();
-        while jobs
-            .front()
-            .is_some_and(|job| !job.has_begun || started.elapsed() < PASS_TIME)
+        let mut started = Instant::now();
+        while let Some(is_first_turn) = jobs.front().map(|job| !job.has_begun)
+            && (is_first_turn || started.elapsed() < PASS_TIME)
         {
             let object = self.build(&mut jobs).await?;
             in_flight.extend(self.begin(&store, object).await);
@@ -138,6 +137,9 @@ impl Pipeline {
                 self.commit(oldest).await?;
             }
             jobs.retain(|job| !self.failed.contains(&job.replica.group()));
+            if is_first_turn {
+                started = Instant::now();
+            }
         }
         for object in in_flight {
             self.commit(object).await?;

@@ -13,6 +13,7 @@ mod clients;
 mod commands;
 mod cutover;
 pub(crate) mod feed;
+pub(crate) mod limits;
 mod model;
 mod moved_application;
 mod requests;

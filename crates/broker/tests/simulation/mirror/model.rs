@@ -48,6 +48,8 @@ pub(super) struct Model {
     pub producer_ids: Vec<i64>,
     /// The source refuses connections and requests until this time.
     pub down_until_ms: u64,
+    /// Whether a Fetch response has the requested size instead of a random size.
+    pub fills_responses: bool,
     /// Whether the source's clients have left the topics of the planned promotion.
     pub is_drained: bool,
     /// Whether they have also left the other topics.

@@ -45,7 +45,7 @@ use tokio::time::sleep;
 use uuid::Uuid;
 
 use super::application::{BILLING, INVOICES, ORDERS, WORKERS};
-use super::model::{GROUP, Model, Scenario, TOPICS, places};
+use super::model::{GROUP, Model, Scenario, TOPICS};
 use super::source_log::SourceLog;
 use crate::cluster::{read_frame, write_frame};
 use crate::trace::now_ms;
@@ -187,7 +187,11 @@ fn encode<R: Encodable + HeaderVersion>(
 
 async fn long_poll(scenario: &Scenario, request: &FetchRequest) -> FetchResponse {
     let deadline_ms = now_ms() + request.max_wait_ms as u64;
-    let bytes_max = scenario.cluster.random(1..8_000) as usize;
+    let bytes_max = if scenario.model().fills_responses {
+        request.max_bytes as usize
+    } else {
+        scenario.cluster.random(1..8_000) as usize
+    };
     loop {
         let response = scenario.model().fetch(request, bytes_max);
         let is_empty = (response.responses.iter().flat_map(|it| &it.partitions))
@@ -218,7 +222,10 @@ impl Model {
         match (topic, 0) {
             ORDERS => vec![&self.application.orders],
             INVOICES => vec![&self.application.invoices],
-            _ => places(&[topic]).iter().map(|it| &self.logs[it]).collect(),
+            _ => (self.logs.iter())
+                .filter(|(place, _)| place.0 == topic)
+                .map(|(_, log)| log)
+                .collect(),
         }
     }
 
@@ -364,11 +371,11 @@ impl Model {
 
     fn group_offsets(&self) -> OffsetFetchResponse {
         let topics = TOPICS.map(|(topic, _)| {
-            let partitions = places(&[topic]).into_iter().map(|place| {
+            let partitions = (0..).zip(self.partitions(topic)).map(|(index, log)| {
                 OffsetFetchResponsePartition::default()
-                    .with_partition_index(place.1)
-                    .with_committed_offset(self.logs[&place].group_offset)
-                    .with_committed_leader_epoch(self.logs[&place].epoch())
+                    .with_partition_index(index)
+                    .with_committed_offset(log.group_offset)
+                    .with_committed_leader_epoch(log.epoch())
             });
             OffsetFetchResponseTopic::default()
                 .with_name(topic_name(topic))

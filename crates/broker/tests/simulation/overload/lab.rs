@@ -221,7 +221,7 @@ impl Lab {
     }
 
     /// Runs `work` on the clients' host until it returns.
-    fn complete<T: Send + 'static>(
+    pub(super) fn complete<T: Send + 'static>(
         &mut self,
         what: &str,
         work: impl Future<Output = T> + Send + 'static,

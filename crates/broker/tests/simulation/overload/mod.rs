@@ -6,6 +6,7 @@
 
 mod connectivity;
 mod distance;
+mod expiry;
 mod failover;
 mod lab;
 mod load;
@@ -85,6 +86,7 @@ scenarios! {
     36 the_log_start_offset_moves_in_steps: timers::retention_steps();
     37 a_rolling_restart_with_uneven_disks_pauses_spread_leaders_for_2_s: planned::rolling_restart(EVERY_ORDER, 2);
     38 retries_leave_80_percent_of_the_disks_for_new_records: failover::retried_burst();
+    39 a_mass_expiry_of_transactional_ids_delays_no_abort: expiry::abort_during_expiry();
     100 a_leader_that_reaches_no_majority_is_replaced: connectivity::leader_without_quorum();
     101 a_connected_majority_commits_whatever_the_other_links_do: connectivity::arbitrary();
     102 a_client_hastens_an_election_through_any_broker: staleness::wanted_election();

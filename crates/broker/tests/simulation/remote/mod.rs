@@ -11,6 +11,7 @@ mod clients;
 mod command;
 mod driver;
 mod exactness;
+pub(crate) mod fairness;
 pub(crate) mod history;
 pub(crate) mod holds;
 mod model;
