@@ -13,7 +13,7 @@ use tracing::{debug, error, info, warn};
 use super::background;
 use super::copies::{Purpose, copy_from_others, delete_former, replace};
 use super::early_adoption::adopt_if_confirmed;
-use super::leader::{RETRY, confirm, order};
+use super::leader::{RETRY, confirm, find_due, order};
 use super::postpone::postpone;
 use super::run::{Job, trim_offset};
 use super::step::{Step, next_step};
@@ -112,7 +112,13 @@ impl<'a> Driver<'a> {
             Step::Run(round) => self.run_or_copy(round, worker).await?,
             Step::Skip => self.skip().await?,
             Step::Confirm(round) => confirm(partitions, replica, round).await,
-            Step::Replace => replace(partitions, replica).await?,
+            Step::Replace => {
+                replace(partitions, replica).await?;
+                // The leader stays in the backlog if the next round is due already.
+                if replica.serving_epoch().is_some() {
+                    find_due(partitions, replica).await?;
+                }
+            }
             Step::AdoptEarly => adopt_if_confirmed(partitions, replica).await?,
             Step::Discard => discard(partitions, replica).await?,
         }

@@ -47,7 +47,6 @@ pub(super) async fn order(
     let (order, configs, is_whole) = loop {
         progress.wants_check.store(false, Ordering::Relaxed);
         let due = find_due(partitions, replica).await?;
-        progress.is_due.store(due.is_some(), Ordering::Relaxed);
         let Some((whole, configs)) = due else {
             return Ok(None);
         };
@@ -74,7 +73,6 @@ pub(super) async fn order(
         crash_after(last_step::ORDERED);
         // The rest of the log does not wait for `log.cleaner.backoff.ms`.
         progress.wants_check.store(!is_whole, Ordering::Relaxed);
-        progress.is_due.store(!is_whole, Ordering::Relaxed);
     });
     if timeout(IDLE_TURN_MAX, &mut proposed).await.is_ok() {
         return Ok(Some(worker));
@@ -85,7 +83,8 @@ pub(super) async fn order(
 }
 
 /// Returns a round for the whole dirty part if one is due, with the configs that make it due.
-async fn find_due(
+/// Updates the replica's `is_due`.
+pub(super) async fn find_due(
     partitions: &Partitions,
     replica: &Partition,
 ) -> Result<Option<(Order, Compaction)>, ReadError> {
@@ -96,7 +95,9 @@ async fn find_due(
         && !is_stopped
         && replica.view.remote_offsets().is_empty();
     let topic = registry.by_name(&replica.topic).filter(|_| may_order);
+    let is_due = &replica.compaction.is_due;
     let Some(configs) = topic.and_then(|topic| topic.settings.compaction) else {
+        is_due.store(false, Ordering::Relaxed);
         return Ok(None);
     };
     let inputs = DecisionInputs {
@@ -111,6 +112,7 @@ async fn find_due(
     replica.compaction.set_dirty_stats(dirty_stats);
     let manifest = replica.view.read().current_manifest();
     let due = due.filter(|it| inputs.is_space_low || !manifest.delays(it));
+    is_due.store(due.is_some(), Ordering::Relaxed);
     Ok(due.map(|due| (due, configs)))
 }
 

@@ -48,7 +48,7 @@ pub(crate) struct Progress {
     dirty_stats: Mutex<DirtyStats>,
     /// Whether the leader is to check for a due round as soon as it has no other step.
     pub(crate) wants_check: AtomicBool,
-    /// Whether the leader's last check found due records that no round covers yet.
+    /// Whether the leader's last check found records that are due for compaction.
     pub(crate) is_due: AtomicBool,
     pub(crate) behind: Mutex<Option<Behind>>,
     /// The first request for a cleaner thread since the replica last had one.
