@@ -522,6 +522,12 @@ impl RaftNode {
         self.inner.flow.throttles.set(throttle);
     }
 
+    /// Waits until the replication throttle allows `bytes` of side data for a group's learner.
+    pub async fn wait_for_throttle(&self, group: GroupId, broker: u32, bytes: usize) {
+        let throttles = &self.inner.flow.throttles;
+        throttles.admit((group, broker), bytes).await.settle(bytes);
+    }
+
     /// Bounds the record bytes in flight to this node's disk and to its peers.
     pub fn set_flow_budget(&self, bytes: usize) {
         self.inner.flow.set_budget(bytes);

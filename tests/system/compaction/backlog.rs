@@ -141,3 +141,68 @@ fn a_growing_backlog_is_reported_until_the_cleaner_has_caught_up() {
     eventually("no backlog", || (backlog("bytes") == 0.0).then_some(()));
     assert!(!warns("cluster health"));
 }
+
+#[test]
+fn the_delay_continues_if_a_round_leaves_more_dirty_bytes_than_it_had() {
+    let rate = "--log-cleaner-io-max-bytes-per-second=100000";
+    let cluster = Cluster::start_with(1, &[FLAGS[0], rate]);
+    let (kafka, metric) = (cluster.kafka(), |name| cluster.node(1).metric(name));
+    kafka.create(TOPIC, 1, &COMPACTED);
+    let delay = || Some(metric("drave_cleaner_backlog_seconds")).filter(|it| *it > 0.0);
+    write(&kafka, TOPIC, &[pair("a", &noise(1, 300_000))]);
+    eventually("the first round", delay);
+    for number in 2..6 {
+        write(&kafka, TOPIC, &[pair("a", &noise(number, 800_000))]);
+    }
+    let mut before = 0.0;
+    eventually("the end of the first round", || {
+        before = delay().unwrap_or(0.0).max(before);
+        (metric("drave_cleaner_rounds_total") > 0.0).then_some(())
+    });
+    eventually("a longer delay", || {
+        let seconds = delay().unwrap_or(0.0);
+        assert!(
+            seconds >= before,
+            "the delay fell from {before} s to {seconds} s"
+        );
+        (seconds > before + 2.0).then_some(())
+    });
+}
+
+#[test]
+fn the_replication_throttle_limits_the_copy_of_a_compacted_log() {
+    use crate::cluster::reassignments::{
+        partitions, start_reassignment, throttle, wait_reassigned,
+    };
+    let cluster = Cluster::start_with(3, FLAGS);
+    let kafka = cluster.kafka();
+    kafka.create(TOPIC, 1, &COMPACTED);
+    let leader = partitions(&kafka, TOPIC)[&0].replica_nodes[0].0;
+    start_reassignment(&kafka, TOPIC, 1, &[leader]);
+    wait_reassigned(&kafka, TOPIC);
+    for key in 0..12 {
+        write(
+            &kafka,
+            TOPIC,
+            &[pair(&key.to_string(), &noise(key, 500_000))],
+        );
+    }
+    wait_compacted(&cluster, leader, 12);
+    eventually("the purge", || {
+        (log_dir_bytes(
+            &Kafka::new(&cluster.addresses()[leader as usize - 1]),
+            TOPIC,
+        ) < 7_000_000)
+            .then_some(())
+    });
+    throttle(&kafka, TOPIC, 1_000_000);
+    let began = std::time::Instant::now();
+    start_reassignment(&kafka, TOPIC, 1, &[leader, leader % 3 + 1]);
+    wait_reassigned(&kafka, TOPIC);
+    assert!(
+        began.elapsed() > Duration::from_secs(5),
+        "{:?}",
+        began.elapsed()
+    );
+    assert_eq!(read(&kafka, TOPIC, 0).len(), 12);
+}

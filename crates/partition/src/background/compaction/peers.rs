@@ -11,7 +11,7 @@ use drave_metadata::state::feature_level::{COMPACTION, FeatureLevel, KNOWN, ROUN
 use drave_raft::{CallError, FormatError, ReplicaId};
 use drave_storage::{RunRecord, Unpoisoned};
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
 use crate::replica::Partition;
@@ -150,12 +150,20 @@ async fn handle_request(
                 return Response::Nothing;
             };
             loans().lend(from, Arc::clone(&prefix), position, Instant::now());
+            let is_voter = replica.group.voters().iter().any(|it| it.is_on(from));
+            let group = replica.group();
             let read = partitions.run_blocking(move || {
                 let store = replica.log.store();
                 Ok(store.read_run(prefix.round, position, PREFIX_COPY_BYTES)?)
             });
             match read.await {
                 Ok(records) => {
+                    let bytes = records.iter().map(|it| it.bytes.len()).sum();
+                    let throttle = partitions.raft.wait_for_throttle(group, from.broker, bytes);
+                    // After this timeout, the borrower has repeated its request.
+                    if !is_voter && bytes > 0 && timeout(TIMEOUT, throttle).await.is_err() {
+                        return Response::Nothing;
+                    }
                     let records = records.into_iter();
                     let pairs = records.map(|record| (record.position, record.bytes));
                     Response::Batches(pairs.collect())
