@@ -174,6 +174,11 @@ impl PartitionLog {
 }
 
 impl<R: RaftLog> PartitionLog<R> {
+    /// Returns the entry at the end of a prefix, unless it is already purged.
+    pub(crate) fn entry_after_prefix(&self, end: Position) -> Option<FirstEntry> {
+        (end.index >= self.raft.first_index()).then_some(FirstEntry(end))
+    }
+
     /// Returns the first entry that this replica needs if its log starts at `offset`, and makes
     /// readers start there. Returns `None` if that entry is already purged: a replica that restored
     /// a checkpoint has an old log start offset until it has applied the later entries. Blocks.

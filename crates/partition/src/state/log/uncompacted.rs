@@ -5,7 +5,6 @@ use drave_storage::{Entry, StorageError};
 
 use super::position::{Offset, Position, RaftIndex};
 use super::raft_log::RaftLog;
-use super::retained::FirstEntry;
 use super::{PartitionLog, ReadError};
 use crate::state::command::has_batches;
 
@@ -42,11 +41,6 @@ impl<R: RaftLog> PartitionLog<R> {
     pub(crate) fn dirty_bytes(&self) -> u64 {
         let start = self.prefix().end.index.max(self.raft.first_index());
         self.raft.bytes_from(start).unwrap_or(0)
-    }
-
-    /// Returns the entry at the end of a prefix, unless it is already purged.
-    pub(crate) fn entry_after_prefix(&self, end: Position) -> Option<FirstEntry> {
-        (end.index >= self.raft.first_index()).then_some(FirstEntry(end))
     }
 
     /// Bytes of the Raft log between two positions. Blocks.
