@@ -273,7 +273,9 @@ pub(super) fn check_settled(scenario: &Scenario) -> Result<()> {
         };
         let is_trimmed = match place {
             BUSY => bytes_from(state.local_start_offset) < RETENTION_BYTES,
-            BY_SIZE => bytes_from(start) < RETENTION_BYTES * 3 / 2,
+            // Retention waits for an excess of 1/4. Half of the limit covers the oldest block and
+            // the model's overestimate of each record.
+            BY_SIZE => bytes_from(start) < RETENTION_BYTES * 3 / 2 + RETENTION_BYTES / 4,
             BY_TIME => start >= log.end(),
             _ => start >= log.deletable_end,
         };
