@@ -32,10 +32,7 @@ pub(crate) fn inject(cluster: &Arc<Cluster>) {
 #[cfg(feature = "planted-bugs")]
 fn the_simulation_finds_the_planted_bug_of_a_lagging_cleaner() {
     let (test, seeds) = ("seeds_uphold_all_client", [("SIM_SEEDS", "20")]);
-    assert!(crate::seeds::finds_bug(
-        test,
-        "purge-round-input",
-        "does not have the records",
-        &seeds
-    ));
+    // A round without its input cannot finish, and a replica that reads that input fails.
+    let finds = |violation| crate::seeds::finds_bug(test, "purge-round-input", violation, &seeds);
+    assert!(finds("an open round") || finds("does not have the records"));
 }
