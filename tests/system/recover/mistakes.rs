@@ -1,21 +1,29 @@
 //! A seeded operator makes mistakes with the real commands, while lost brokers boot at any time.
-//! In the end, the operator follows the runbook and the error messages.
+//! In the end, the operator follows the runbook and the error messages, and then does chores on the
+//! recovered cluster, which must [keep serving](routine).
 //!
 //! No acknowledged record may be lost, and no offset may have two records. The known limit is a
 //! broker that has never reached a recovered one, so clients leave such brokers alone. A seed fixes
-//! the steps, but not their timing. `RECOVERY_SEEDS=0..100` selects other seeds.
+//! the steps, but not their timing. `RECOVERY_SEEDS=0..100` selects other seeds, and
+//! `RECOVERY_JOBS` the number of seeds that run at once.
 
+mod advice;
+mod healthy;
 mod oracle;
+mod routine;
 mod script;
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::fs;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::thread::sleep;
+use std::sync::Mutex;
+use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
 use self::oracle::{Oracle, TOPIC};
+use self::routine::Routine;
 use self::script::{Form, Script, Step};
 use super::{create, recover, text, wait_held, write};
 use crate::cluster::kafka::eventually;
@@ -24,6 +32,10 @@ use crate::security::succeeds;
 use crate::steps::StartBrokers;
 
 const SEEDS: [u64; 3] = [0, 1, 2];
+/// A seed waits for timeouts most of the time.
+const JOBS_PER_CORE: usize = 3;
+/// The ballast would be most of each copy of a data directory.
+const FLAGS: &[&str] = &["--coordinator-groups=1", "--disk-ballast-enable=false"];
 /// How long clients try after each start. No check depends on their success.
 const TRAFFIC: Duration = Duration::from_secs(3);
 /// The same, while most brokers are up and none has acknowledged a record yet.
@@ -44,30 +56,41 @@ struct Run {
     replaced: BTreeSet<i32>,
 }
 
+/// Prints a line with the name of its seed, because several seeds run at once.
+fn note(line: impl Display) {
+    println!("{}: {line}", thread::current().name().unwrap_or_default());
+}
+
+/// Starts a cluster in which every replica has a record. Also returns the number of partitions.
+fn prepare(brokers: usize) -> (Cluster, Oracle, i32) {
+    let cluster = Cluster::start_with(brokers as u16, FLAGS);
+    let placements = match brokers {
+        3 => vec![vec![1, 2, 3]],
+        _ => vec![vec![1, 2, 4], vec![1, 2, 5], vec![3, 4, 5]],
+    };
+    let (kafka, mut oracle) = (cluster.kafka(), Oracle::default());
+    create(&kafka, TOPIC, &placements);
+    for (partition, _) in (0..).zip(&placements) {
+        write(&kafka, TOPIC, partition, "before");
+        oracle.observe(partition, 0, b"before");
+    }
+    for (partition, replicas) in (0..).zip(&placements) {
+        (replicas.iter()).for_each(|id| wait_held(&cluster, *id, TOPIC, partition, 1));
+    }
+    (cluster, oracle, placements.len() as i32)
+}
+
 impl Run {
     fn new(script: Script) -> Run {
         let all: Vec<i32> = (1..)
             .take(script.survivors.len() + script.lost.len())
             .collect();
-        let cluster = Cluster::start_with(all.len() as u16, &["--coordinator-groups=1"]);
-        let placements = match all.len() {
-            3 => vec![all.clone()],
-            _ => vec![vec![1, 2, 4], vec![1, 2, 5], vec![3, 4, 5]],
-        };
-        let (kafka, mut oracle) = (cluster.kafka(), Oracle::default());
-        create(&kafka, TOPIC, &placements);
-        for (partition, _) in (0..).zip(&placements) {
-            write(&kafka, TOPIC, partition, "before");
-            oracle.observe(partition, 0, b"before");
-        }
-        for (partition, replicas) in (0..).zip(&placements) {
-            (replicas.iter()).for_each(|id| wait_held(&cluster, *id, TOPIC, partition, 1));
-        }
+        let (cluster, oracle, partitions) = prepare(all.len());
         Run {
             cluster,
             script,
             all,
-            partitions: placements.len() as i32,
+            partitions,
             oracle,
             hung: BTreeSet::new(),
             informed: BTreeSet::new(),
@@ -90,7 +113,7 @@ impl Run {
             }
         }
         for step in self.script.steps.clone() {
-            println!("{step:?}");
+            note(format!("{step:?}"));
             match step {
                 Step::Stop(brokers) => brokers.iter().for_each(|id| self.stop(*id)),
                 Step::Start(brokers) => self.start(&brokers),
@@ -111,7 +134,7 @@ impl Run {
     }
 
     fn log(&self, id: i32) -> String {
-        fs::read_to_string(self.cluster.node(id).log()).unwrap()
+        advice::log(self.cluster.node(id))
     }
 
     fn stop(&mut self, id: i32) {
@@ -274,7 +297,10 @@ impl Run {
 
     fn recover(&mut self, id: i32, form: Form) {
         let printed = text(&self.command(id, form).output().unwrap());
-        println!("    {}", printed.lines().last().unwrap_or_default());
+        note(format!(
+            "    {}",
+            printed.lines().last().unwrap_or_default()
+        ));
         assert!(!printed.contains("panicked"), "{printed}");
         let is_outdated = |id: &&i32| printed.contains(&format!("broker {id} is outdated"));
         if let Some(outdated) = self.all.iter().find(is_outdated) {
@@ -317,7 +343,7 @@ impl Run {
         arguments.push("--yes");
         let nodes = self.cluster.nodes_mut().iter();
         let plans: Vec<String> = nodes.map(|it| succeeds(&recover(it, &arguments))).collect();
-        println!("the runbook: {}", plans[0]);
+        note(format!("the runbook: {}", plans[0]));
         self.cluster.start_brokers(self.all.clone());
         eventually("a healthy cluster", || {
             sleep(Duration::from_millis(500));
@@ -327,31 +353,60 @@ impl Run {
                 .status
                 .success();
             match self.all.clone().into_iter().find(|id| !self.is_up(*id)) {
-                Some(id) => Some(Err(self.log(id).lines().last().unwrap().to_owned())),
+                Some(id) => Some(Err(advice::last_line(self.cluster.node(id)))),
                 None => is_healthy.then_some(Ok(())),
             }
         })
     }
 }
 
+fn run_seed(seed: u64) {
+    let (script, began) = (Script::of(seed), Instant::now());
+    let (drill, hangs) = (script.has_drill, script.hangs);
+    note(format!("earlier reports {drill}, hung brokers {hangs}"));
+    let mut run = Run::new(script);
+    run.play();
+    run.finish_recovery();
+    let kafka = run.cluster.kafka();
+    for partition in 0..run.partitions {
+        run.oracle.check(&kafka, partition);
+        write(&kafka, TOPIC, partition, "after");
+    }
+    note(format!("recovered after {:.0?}", began.elapsed()));
+    let mut routine = Routine::new(run.cluster, run.oracle, run.partitions);
+    routine.perform(&run.script.chores);
+    routine.finish();
+    note(format!("passed after {:.0?}", began.elapsed()));
+}
+
+/// Runs a seed on a thread of its own. Returns how to repeat a failure, and its message.
+fn failure_of(seed: u64) -> Option<String> {
+    let thread = thread::Builder::new().name(format!("seed {seed}"));
+    let panic = thread.spawn(move || run_seed(seed)).unwrap().join().err()?;
+    let formatted = panic.downcast_ref::<String>().map(String::as_str);
+    let message = formatted.or(panic.downcast_ref::<&str>().copied());
+    let (end, message) = (seed + 1, message.unwrap_or_default());
+    Some(format!("RECOVERY_SEEDS={seed}..{end}: {message}"))
+}
+
 #[test]
-fn an_operator_who_makes_mistakes_loses_no_acknowledged_record() {
+fn an_operator_who_makes_mistakes_loses_no_record_and_stops_no_healthy_cluster() {
     let given = std::env::var("RECOVERY_SEEDS").map(|range| {
         let (first, end) = range.split_once("..").expect("FIRST..END");
         (first.parse::<u64>().unwrap()..end.parse().unwrap()).collect()
     });
-    for seed in given.unwrap_or(SEEDS.to_vec()) {
-        let script = Script::of(seed);
-        let (end, drill, hangs) = (seed + 1, script.has_drill, script.hangs);
-        println!("RECOVERY_SEEDS={seed}..{end}: drill {drill}, hung brokers {hangs}");
-        let mut run = Run::new(script);
-        run.play();
-        run.finish_recovery();
-        let kafka = run.cluster.kafka();
-        for partition in 0..run.partitions {
-            run.oracle.check(&kafka, partition);
-            write(&kafka, TOPIC, partition, "after");
-        }
-        println!("seed {seed} has kept {} records", run.oracle.acknowledged);
-    }
+    let seeds = Mutex::new(given.unwrap_or(SEEDS.to_vec()).into_iter());
+    let jobs = match std::env::var("RECOVERY_JOBS") {
+        Ok(jobs) => jobs.parse().expect("a number"),
+        Err(_) => thread::available_parallelism().unwrap().get() * JOBS_PER_CORE,
+    };
+    assert!(jobs > 0, "RECOVERY_JOBS must be at least 1");
+    let next = || seeds.lock().unwrap().next();
+    let work = || Vec::from_iter(std::iter::from_fn(next).filter_map(failure_of));
+    let failures: Vec<String> = thread::scope(|scope| {
+        let workers: Vec<_> = (0..jobs).map(|_| scope.spawn(work)).collect();
+        let failures = workers.into_iter().flat_map(|it| it.join().unwrap());
+        failures.collect()
+    });
+    assert!(failures.is_empty(), "\n{}", failures.join("\n"));
 }

@@ -1,4 +1,6 @@
-//! Derives a disaster, and the steps of a careless operator, from a seed.
+//! Derives a disaster, the steps of a careless operator, and later chores from a seed.
+
+use std::collections::BTreeSet;
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -26,6 +28,44 @@ pub(super) enum Form {
     WithoutReports,
 }
 
+/// Work on a healthy cluster.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Chore {
+    Restart(i32),
+    /// Restarts a broker on the volume that it had before a restore or a disk replacement.
+    BootFormerVolume(i32),
+    /// Tests a snapshot of a running broker at other addresses, with `recover restore --without`
+    /// and without `new-cluster`. With `peers`, the copy's configuration names the live brokers.
+    Drill {
+        of: i32,
+        live: Live,
+        peers: bool,
+    },
+    /// Replaces a disk, and runs `recover --lost` on every broker, beginning with `first`. With
+    /// `offline`, all brokers are stopped meanwhile, whatever the command advises.
+    ReplaceDisk {
+        of: i32,
+        first: i32,
+        offline: bool,
+    },
+    /// Restores all brokers from backups, possibly after a recovery on one broker was abandoned.
+    /// With `late`, the brokers have run since the backups.
+    Restore {
+        tried_on: Option<i32>,
+        late: bool,
+    },
+}
+
+/// The state of the live brokers while the command of a drill runs.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Live {
+    Responding,
+    /// All brokers hang, except the original of the copy.
+    Hung,
+    OthersStopped,
+    AllStopped,
+}
+
 #[derive(Debug)]
 pub(super) struct Script {
     pub(super) survivors: Vec<i32>,
@@ -35,6 +75,8 @@ pub(super) struct Script {
     /// Whether the lost brokers hang, instead of losing power.
     pub(super) hangs: bool,
     pub(super) steps: Vec<Step>,
+    /// The work after the cluster has recovered.
+    pub(super) chores: Vec<Chore>,
 }
 
 impl Script {
@@ -82,14 +124,64 @@ impl Script {
         steps.extend(repeated.map(|id| Step::Recover(*id, Form::WithReports)));
         steps.extend([Step::Start(lost.clone()), Step::Start(survivors.clone())]);
         steps.push(Step::Resume);
+        let brokers = (survivors.len() + lost.len()) as i32;
         Script {
             survivors,
             lost,
             has_drill: random.random_bool(0.25 * disorder),
             hangs: random.random_bool(0.25 * disorder),
             steps,
+            chores: chores(&mut random, seed, brokers),
         }
     }
+}
+
+/// One or two larger chores, most of which are followed by the restart of a broker.
+fn chores(random: &mut StdRng, seed: u64, brokers: i32) -> Vec<Chore> {
+    // Consecutive seeds begin with each kind of chore, on each size of cluster.
+    let mut kinds = vec![(seed + seed / 3) % 3];
+    if random.random_bool(0.4) {
+        kinds.push(random.random_range(0..3));
+    }
+    let (mut chores, mut with_former_volume) = (Vec::new(), BTreeSet::new());
+    for kind in kinds {
+        let of = random.random_range(1..=brokers);
+        let other = (of + random.random_range(0..brokers - 1)) % brokers + 1;
+        let [often, sometimes] = [0.75, 0.4].map(|it| random.random_bool(it));
+        chores.push(match kind {
+            0 => {
+                let states = [
+                    Live::Responding,
+                    Live::Hung,
+                    Live::OthersStopped,
+                    Live::AllStopped,
+                ];
+                let (live, peers) = (states[random.random_range(0..4)], sometimes);
+                Chore::Drill { of, live, peers }
+            }
+            1 => {
+                with_former_volume.insert(of);
+                let (first, offline) = (other, sometimes);
+                Chore::ReplaceDisk { of, first, offline }
+            }
+            _ => {
+                with_former_volume.extend(1..=brokers);
+                let (tried_on, late) = (often.then_some(of), sometimes);
+                Chore::Restore { tried_on, late }
+            }
+        });
+        for (id, probability) in [(of, 0.85), (other, 0.2)] {
+            if !random.random_bool(probability) {
+                continue;
+            }
+            if random.random_bool(0.85) && with_former_volume.remove(&id) {
+                chores.push(Chore::BootFormerVolume(id));
+            } else {
+                chores.push(Chore::Restart(id));
+            }
+        }
+    }
+    chores
 }
 
 /// The steps of the runbook, either in their order or machine by machine.
