@@ -200,14 +200,7 @@ mod tests {
     const G: GroupId = GroupId(1);
 
     fn append(state: &mut GroupState, index: u64, term: u64) -> Effects {
-        let entry = Entry {
-            index,
-            term,
-            tag: 0,
-            stamp: 0,
-            checksum: 0,
-            payload: Bytes::new(),
-        };
+        let entry = Entry::of(index, term, Bytes::new());
         state.apply(G, &Write::Append(vec![entry]))
     }
 

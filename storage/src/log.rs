@@ -38,6 +38,19 @@ pub struct Entry {
 }
 
 impl Entry {
+    /// An entry with a valid checksum, and without tag and stamp.
+    #[cfg(test)]
+    pub(crate) fn of(index: u64, term: u64, payload: Bytes) -> Entry {
+        Entry {
+            index,
+            term,
+            tag: 0,
+            stamp: 0,
+            checksum: crc_fast::crc32_iscsi(&payload),
+            payload,
+        }
+    }
+
     /// Returns the bytes that the entry counts against byte limits.
     pub fn weight(&self) -> usize {
         RECORD_OVERHEAD_BYTES + self.payload.len()

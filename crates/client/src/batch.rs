@@ -452,7 +452,10 @@ fn put_field(buffer: &mut BytesMut, bytes: Option<&[u8]>) {
 }
 
 fn put_varint(buffer: &mut BytesMut, value: i64) {
-    let mut value = zigzag(value);
+    put_uvarint(buffer, zigzag(value));
+}
+
+pub(crate) fn put_uvarint(buffer: &mut BytesMut, mut value: u64) {
     while value >= 0x80 {
         buffer.put_u8(value as u8 | 0x80);
         value >>= 7;

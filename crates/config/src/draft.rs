@@ -11,6 +11,7 @@ use super::report::Report;
 use super::sources::{Entry, Source};
 use super::{Config, TopicDefaults, canonical, find};
 
+#[derive(Default)]
 pub(crate) struct Draft {
     pub config: Config,
     pub report: Report,
@@ -28,12 +29,8 @@ impl Draft {
     /// Applies the entries to the default configuration.
     pub(crate) fn new(mut entries: Vec<Entry>, root: PathBuf) -> Draft {
         let mut draft = Draft {
-            config: Config::default(),
-            report: Report::default(),
-            applied: BTreeMap::new(),
-            invalid: BTreeSet::new(),
-            checked: BTreeMap::new(),
             root,
+            ..Draft::default()
         };
         // As in Kafka, `log.dirs` overrides `log.dir`.
         entries.sort_by_key(|it| {

@@ -268,6 +268,8 @@ fn own_names(expression: &IdedExpr) -> Vec<String> {
 mod tests {
     use std::time::Duration;
 
+    use drave_corpus::growth::thread_cpu_ns;
+
     use super::*;
 
     fn record(value: &str) -> Record {
@@ -358,21 +360,6 @@ mod tests {
         assert!(Expression::parse(&deep).is_err());
     }
 
-    /// CPU time of this thread, which does not depend on the machine's load.
-    fn cpu_time() -> Duration {
-        let stat = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
-        // utime and stime, in ticks of 10 ms.
-        let fields = stat
-            .rsplit_once(") ")
-            .unwrap()
-            .1
-            .split(' ')
-            .skip(11)
-            .take(2);
-        let ticks: u64 = fields.map(|field| field.parse::<u64>().unwrap()).sum();
-        Duration::from_millis(10 * ticks)
-    }
-
     #[test]
     fn a_loop_over_the_largest_allowed_value_takes_bounded_time() {
         let many = format!(
@@ -387,10 +374,10 @@ mod tests {
             "value.filter(a, a > 0).size() > 0",
             "value.exists(a, (value + value).size() < 0)",
         ] {
-            let began = cpu_time();
+            let began = thread_cpu_ns();
             let expression = Expression::parse(slow).unwrap();
             expression.passes(&record, 0, contents).ok();
-            let took = cpu_time() - began;
+            let took = Duration::from_nanos(thread_cpu_ns() - began);
             assert!(took < Duration::from_secs(2), "{slow}: {took:?}");
         }
         let larger = Record {

@@ -51,7 +51,8 @@ fn cost_ns(operation: &mut impl FnMut()) -> f64 {
     }
 }
 
-fn thread_cpu_ns() -> u64 {
+/// CPU time of the calling thread, which barely depends on the machine's load.
+pub fn thread_cpu_ns() -> u64 {
     let figures = std::fs::read_to_string("/proc/thread-self/schedstat").expect("a Linux kernel");
     let first = figures.split(' ').next().and_then(|it| it.parse().ok());
     first.expect("the CPU time in nanoseconds")

@@ -124,14 +124,13 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
+    use crate::broker::replacement::tests::new_topic;
     use crate::schemas_topic;
 
     fn topic(name: &str, configs: Vec<(String, String)>) -> Topic {
         Topic {
-            id: Uuid::from_u128(7),
-            name: name.to_owned(),
-            partitions: Vec::new(),
             configs: configs.into_iter().collect(),
+            ..new_topic(Uuid::from_u128(7), name, Vec::new())
         }
     }
 

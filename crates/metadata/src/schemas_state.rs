@@ -28,40 +28,12 @@ mod tests {
     use crate::state::command::{Command, Reply};
     use crate::state::feature_level::FeatureLevel;
     use crate::state::machine::MetadataMachine;
-    use crate::state::remote::{
-        CatalogId, CatalogRef, RemoteChange, Request, Restore, Source, Step,
-    };
+    use crate::state::remote::{RemoteChange, Step};
+    use crate::state::restore_account_tests::restore;
 
     /// Begins restore `id`, after restore `id - 1`.
     fn begin(id: u128, topic: Option<&str>) -> Command {
-        let catalog = CatalogRef {
-            id: CatalogId {
-                sequence: 1,
-                nonce: Uuid::nil(),
-            },
-            complete_at_ms: None,
-        };
-        let restore = Restore {
-            id: Uuid::from_u128(id),
-            step: Step::Topics,
-            request: Request {
-                topic: topic.map(str::to_owned),
-                ..Request::default()
-            },
-            source: Source {
-                url: String::new(),
-                is_own: false,
-                owner: None,
-                catalog,
-                origins: [1].into(),
-                silent_at_ms: 0,
-            },
-            new_sources: Default::default(),
-            may_attach: false,
-            topics: Default::default(),
-            warnings: Vec::new(),
-            objection: None,
-        };
+        let restore = restore(Uuid::from_u128(id), topic);
         let previous = (id > 1).then(|| Uuid::from_u128(id - 1));
         remote(RemoteChange::BeginRestore(previous, Arc::new(restore)))
     }

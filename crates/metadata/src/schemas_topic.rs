@@ -50,14 +50,13 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
+    use crate::broker::replacement::tests::new_topic;
     use crate::state::topic_configs::{TopicSettings, check_topic_config};
 
     fn image(configs: Vec<(String, String)>) -> Image {
         let topic = Topic {
-            id: Uuid::from_u128(7),
-            name: SCHEMAS_TOPIC.to_owned(),
-            partitions: Vec::new(),
             configs: configs.into_iter().collect(),
+            ..new_topic(Uuid::from_u128(7), SCHEMAS_TOPIC, Vec::new())
         };
         let mut image = Image::default();
         image.topics.insert(topic.name.clone(), Arc::new(topic));

@@ -62,7 +62,13 @@ fn is_accepted(records: &[u8]) -> bool {
     assert!(header.last_offset_delta >= 0 && header.record_count > 0);
     let times = TimeRange::around(1_700_000_000_000, i64::MAX, 3_600_000);
     times.check_header(&header).ok();
-    let checked = inspect::check_records(records, &header, TimeRange::ANY, DECOMPRESSED_BYTES_MAX);
+    let checked = inspect::scan_records(
+        records,
+        &header,
+        TimeRange::ANY,
+        DECOMPRESSED_BYTES_MAX,
+        None,
+    );
     let Ok(Inspected {
         decompressed_bytes, ..
     }) = checked
@@ -78,7 +84,7 @@ fn is_accepted(records: &[u8]) -> bool {
         .of(records)
         .expect("validation has decompressed the batch");
     let header = BatchHeader::parse(&packed).expect("a batch");
-    let again = inspect::check_records(&packed, &header, TimeRange::ANY, decompressed_bytes);
+    let again = inspect::scan_records(&packed, &header, TimeRange::ANY, decompressed_bytes, None);
     assert_eq!(again, checked);
     let stamped = with_log_append_time(records, i64::MAX);
     assert_eq!(stamped.len(), records.len());

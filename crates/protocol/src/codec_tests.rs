@@ -105,11 +105,6 @@ fn produce_requests_match_kafka_protocol_in_every_version() {
         let (our, their) = produce_request(version);
         let bytes = theirs(&their, version);
         assert_eq!(
-            ours(|writer| our.encode(writer, version)),
-            bytes,
-            "v{version}"
-        );
-        assert_eq!(
             ProduceRequest::decode(&bytes, version),
             Ok(our),
             "v{version}"
@@ -280,11 +275,6 @@ fn fetch_requests_match_kafka_protocol_in_every_version() {
     for version in FETCH_VERSION_MIN..=FETCH_VERSION_MAX {
         let (our, their) = fetch_request(version);
         let bytes = theirs(&their, version);
-        assert_eq!(
-            ours(|writer| our.encode(writer, version)),
-            bytes,
-            "v{version}"
-        );
         assert_eq!(FetchRequest::decode(&bytes, version), Ok(our), "v{version}");
     }
 }
@@ -399,11 +389,6 @@ fn fetch_responses_match_kafka_protocol_in_every_version() {
         let (our, their) = fetch_response(version);
         let bytes = ours(|writer| our.encode(writer, version));
         assert_eq!(bytes, theirs(&their, version), "v{version}");
-        assert_eq!(
-            FetchResponse::decode(&bytes, version),
-            Ok(our),
-            "v{version}"
-        );
     }
 }
 

@@ -1,4 +1,4 @@
-//! Codec of Fetch requests and responses.
+//! Decodes Fetch requests and encodes their responses.
 //!
 //! The records of a response are never copied: [`FetchResponse::encode`] writes
 //! the fields around them and passes on their chunks.
@@ -222,40 +222,6 @@ impl FetchRequest {
             rack_id,
         })
     }
-
-    /// Encodes a request body.
-    pub fn encode(&self, writer: &mut Writer, version: i16) {
-        writer.set_flexible(version >= FLEXIBLE);
-        if version <= 14 {
-            writer.i32(self.replica_id);
-        }
-        writer.i32(self.max_wait_ms);
-        writer.i32(self.min_bytes);
-        writer.i32(self.max_bytes);
-        writer.i8(i8::from(self.read_committed));
-        if version >= 7 {
-            writer.i32(self.session_id);
-            writer.i32(self.session_epoch);
-        }
-        writer.array(&self.topics, |writer, topic| {
-            writer.topic(&topic.topic, version >= TOPIC_IDS);
-            writer.array(&topic.partitions, |writer, partition| {
-                partition.encode(writer, version)
-            });
-            writer.no_tags();
-        });
-        if version >= 7 {
-            writer.array(&self.forgotten_topics, |writer, topic| {
-                writer.topic(&topic.topic, version >= TOPIC_IDS);
-                writer.array(&topic.partitions, |writer, index| writer.i32(*index));
-                writer.no_tags();
-            });
-        }
-        if version >= 11 {
-            writer.string(&self.rack_id);
-        }
-        writer.no_tags();
-    }
 }
 
 impl FetchPartition {
@@ -275,22 +241,6 @@ impl FetchPartition {
             log_start_offset,
             max_bytes,
         })
-    }
-
-    fn encode(&self, writer: &mut Writer, version: i16) {
-        writer.i32(self.index);
-        if version >= 9 {
-            writer.i32(self.current_leader_epoch);
-        }
-        writer.i64(self.fetch_offset);
-        if version >= 12 {
-            writer.i32(self.last_fetched_epoch);
-        }
-        if version >= 5 {
-            writer.i64(self.log_start_offset);
-        }
-        writer.i32(self.max_bytes);
-        writer.no_tags();
     }
 }
 
@@ -321,38 +271,6 @@ impl FetchResponse {
         } else {
             writer.no_tags();
         }
-    }
-
-    /// Decodes a response body.
-    pub fn decode(body: &Bytes, version: i16) -> Result<Self, Malformed> {
-        let mut reader = Reader::new(body, version >= FLEXIBLE);
-        let throttle_time_ms = reader.i32()?;
-        let (error_code, session_id) = if version >= 7 {
-            (reader.i16()?, reader.i32()?)
-        } else {
-            (0, 0)
-        };
-        let topics = reader.array(|reader| {
-            let topic = reader.topic(version >= TOPIC_IDS)?;
-            let partitions =
-                reader.array(|reader| FetchPartitionResponse::decode(reader, version))?;
-            reader.skip_tags()?;
-            Ok(FetchTopicResponse { topic, partitions })
-        })?;
-        let mut node_endpoints = Vec::new();
-        reader.tags(|tag, reader| {
-            if tag == 0 && version >= 16 {
-                node_endpoints = reader.node_endpoints()?;
-            }
-            Ok(())
-        })?;
-        Ok(Self {
-            throttle_time_ms,
-            error_code,
-            session_id,
-            topics,
-            node_endpoints,
-        })
     }
 }
 
@@ -389,54 +307,5 @@ impl FetchPartitionResponse {
         if let Some(leader) = &self.current_leader {
             writer.current_leader_tag(1, leader);
         }
-    }
-
-    fn decode(reader: &mut Reader, version: i16) -> Result<Self, Malformed> {
-        let index = reader.i32()?;
-        let error_code = reader.i16()?;
-        let high_watermark = reader.i64()?;
-        let last_stable_offset = reader.i64()?;
-        let log_start_offset = if version >= 5 { reader.i64()? } else { -1 };
-        let aborted_transactions = reader.nullable_array(|reader| {
-            let producer_id = reader.i64()?;
-            let first_offset = reader.i64()?;
-            reader.skip_tags()?;
-            Ok(AbortedTransaction {
-                producer_id,
-                first_offset,
-            })
-        })?;
-        let preferred_read_replica = if version >= 11 { reader.i32()? } else { -1 };
-        let records = reader.nullable_bytes()?;
-        let mut diverging_epoch = None;
-        let mut current_leader = None;
-        reader.tags(|tag, reader| {
-            match tag {
-                0 => {
-                    let epoch = reader.i32()?;
-                    let end_offset = reader.i64()?;
-                    reader.skip_tags()?;
-                    diverging_epoch = Some(EpochEndOffset { epoch, end_offset });
-                }
-                1 => current_leader = Some(reader.current_leader()?),
-                _ => {}
-            }
-            Ok(())
-        })?;
-        Ok(Self {
-            index,
-            error_code,
-            high_watermark,
-            last_stable_offset,
-            log_start_offset,
-            diverging_epoch,
-            current_leader,
-            aborted_transactions,
-            preferred_read_replica,
-            records: records
-                .filter(|records| !records.is_empty())
-                .into_iter()
-                .collect(),
-        })
     }
 }

@@ -79,18 +79,8 @@ pub struct Inspected {
     pub record_bytes_max: u64,
 }
 
-/// Checks all records of a batch. Decompresses up to `decompressed_bytes_max`, then fails with
-/// [`BatchError::DecompressionLimit`].
-pub fn check_records(
-    batch: &[u8],
-    header: &BatchHeader,
-    times: TimeRange,
-    decompressed_bytes_max: u64,
-) -> Result<Inspected, BatchError> {
-    scan_records(batch, header, times, decompressed_bytes_max, None)
-}
-
-/// Like [`check_records`], but also passes each record to `scan`.
+/// Checks all records of a batch, and passes each record to `scan`. Decompresses up to
+/// `decompressed_bytes_max`, then fails with [`BatchError::DecompressionLimit`].
 pub fn scan_records(
     batch: &[u8],
     header: &BatchHeader,

@@ -70,37 +70,19 @@ pub fn require(batch: &[u8]) -> Result<(), BatchError> {
 
 #[cfg(test)]
 mod tests {
-    use bytes::{Bytes, BytesMut};
-    use kafka_protocol::records::{
-        Compression, Record, RecordBatchEncoder, RecordEncodeOptions, TimestampType,
-    };
+    use bytes::Bytes;
+    use kafka_protocol::records::{Compression, Record};
 
     use super::*;
+    use crate::record_batch::tests::{encode, plain_record};
 
-    fn batch(keys: &[Option<&'static str>]) -> BytesMut {
+    fn batch(keys: &[Option<&'static str>]) -> Bytes {
         let record = |(at, key): (usize, &Option<&'static str>)| Record {
-            transactional: false,
-            control: false,
-            delete_horizon: false,
-            partition_leader_epoch: -1,
-            producer_id: -1,
-            producer_epoch: -1,
-            timestamp_type: TimestampType::Creation,
-            offset: at as i64,
-            sequence: at as i32 - 1,
-            timestamp: 5,
             key: key.map(Bytes::from),
-            value: None,
-            headers: Default::default(),
+            ..plain_record(at as i64)
         };
         let records: Vec<Record> = keys.iter().enumerate().map(record).collect();
-        let options = RecordEncodeOptions {
-            version: 2,
-            compression: Compression::Lz4,
-        };
-        let mut encoded = BytesMut::new();
-        RecordBatchEncoder::encode(&mut encoded, records.iter(), &options).expect("encoded");
-        encoded
+        encode(&records, Compression::Lz4)
     }
 
     #[test]

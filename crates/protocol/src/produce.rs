@@ -163,24 +163,6 @@ impl ProduceRequest {
             topics,
         })
     }
-
-    /// Encodes a request body, without copying records.
-    pub fn encode(&self, writer: &mut Writer, version: i16) {
-        writer.set_flexible(version >= FLEXIBLE);
-        writer.nullable_string(self.transactional_id.as_deref());
-        writer.i16(self.acks);
-        writer.i32(self.timeout_ms);
-        writer.array(&self.topics, |writer, topic| {
-            writer.topic(&topic.topic, version >= TOPIC_IDS);
-            writer.array(&topic.partitions, |writer, partition| {
-                writer.i32(partition.index);
-                writer.nullable_bytes(partition.records.as_ref().map(std::slice::from_ref));
-                writer.no_tags();
-            });
-            writer.no_tags();
-        });
-        writer.no_tags();
-    }
 }
 
 impl ProduceResponse {

@@ -364,4 +364,4 @@ fn with_times(batch: &[u8], attributes: i16, timestamp_ms: i64) -> Bytes {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

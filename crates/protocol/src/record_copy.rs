@@ -67,37 +67,21 @@ fn walk(
 
 #[cfg(test)]
 mod tests {
-    use bytes::{Bytes, BytesMut};
-    use kafka_protocol::records::{
-        Compression, Record, RecordBatchEncoder, RecordEncodeOptions, TimestampType,
-    };
+    use bytes::Bytes;
+    use kafka_protocol::records::{Compression, Record};
 
     use super::*;
+    use crate::record_batch::tests::{encode, plain_record};
 
-    fn batch(compression: Compression) -> BytesMut {
+    fn batch(compression: Compression) -> Bytes {
         let record = |at: i64| Record {
-            transactional: false,
-            control: false,
-            delete_horizon: false,
-            partition_leader_epoch: -1,
-            producer_id: -1,
-            producer_epoch: -1,
-            timestamp_type: TimestampType::Creation,
             offset: 70 + at,
-            sequence: at as i32 - 1,
-            timestamp: 5,
             key: (at != 1).then(|| Bytes::from(vec![7; at as usize])),
             value: (at != 2).then(|| Bytes::from(vec![8; 10 * at as usize])),
-            headers: Default::default(),
+            ..plain_record(at)
         };
         let records: Vec<Record> = (0..5).map(record).collect();
-        let options = RecordEncodeOptions {
-            version: 2,
-            compression,
-        };
-        let mut encoded = BytesMut::new();
-        RecordBatchEncoder::encode(&mut encoded, records.iter(), &options).expect("encoded");
-        encoded
+        encode(&records, compression)
     }
 
     #[test]

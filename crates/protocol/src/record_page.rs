@@ -265,41 +265,24 @@ impl SparseBatches {
 mod tests {
     use std::hash::DefaultHasher;
 
-    use bytes::{Bytes, BytesMut};
-    use kafka_protocol::records::{
-        Compression, Record, RecordBatchDecoder, RecordBatchEncoder, RecordEncodeOptions,
-        TimestampType,
-    };
+    use bytes::Bytes;
+    use kafka_protocol::records::{Compression, Record, RecordBatchDecoder};
 
     use super::*;
     use crate::batches::Batches;
+    use crate::record_batch::tests::{encode, plain_record};
 
     fn record(offset: i64) -> Record {
         Record {
-            transactional: false,
-            control: false,
-            delete_horizon: false,
             partition_leader_epoch: 3,
             producer_id: 9,
             producer_epoch: 1,
-            timestamp_type: TimestampType::Creation,
-            offset,
             sequence: offset as i32,
             timestamp: 1_000 - offset,
             key: [None, Some(""), Some("key")][offset as usize % 3].map(Bytes::from),
             value: Some(Bytes::from(offset.to_string())),
-            headers: Default::default(),
+            ..plain_record(offset)
         }
-    }
-
-    fn batch(records: &[Record], compression: Compression) -> Vec<u8> {
-        let options = RecordEncodeOptions {
-            version: 2,
-            compression,
-        };
-        let mut encoded = BytesMut::new();
-        RecordBatchEncoder::encode(&mut encoded, records.iter(), &options).unwrap();
-        encoded.to_vec()
     }
 
     /// Treats the batch at offset 20 as aborted.
@@ -312,7 +295,7 @@ mod tests {
     fn selected_records_of_several_pages_are_unchanged() {
         for compression in [Compression::None, Compression::Zstd] {
             let log = [[0, 1, 2], [10, 12, 14], [20, 21, 22]];
-            let log = log.map(|it| batch(&it.map(record), compression)).concat();
+            let log = log.map(|it| encode(&it.map(record), compression)).concat();
             let (first, second) = (page(&log, 1, 3), page(&log, 11, 3));
             assert_eq!((first.offsets(), second.offsets()), (1..11, 11..23));
             let all = [first.records_from(0), second.records_from(0)].concat();
@@ -339,7 +322,7 @@ mod tests {
     fn an_oversized_record_keeps_its_key_and_is_sent_in_its_original_batch() {
         let mut records = [2, 5, 8].map(record);
         records[1].value = Some(Bytes::from(vec![0; 2 * RECORD_PAGE_BYTES_MAX]));
-        let log = batch(&records, Compression::Zstd);
+        let log = encode(&records, Compression::Zstd);
         let page = page(&log, 0, 10);
         assert!(page.memory_bytes() < 10_000);
         assert_eq!(page.records_from(5)[0].key, page.records_from(8)[0].key);
@@ -355,9 +338,9 @@ mod tests {
     #[test]
     fn no_record_of_a_corrupt_batch_is_skipped() {
         for compression in [Compression::None, Compression::Zstd] {
-            let log = batch(&[0, 1, 2].map(record), compression);
+            let log = encode(&[0, 1, 2].map(record), compression);
             for position in HEADER_BYTES..log.len() {
-                let mut corrupt = log.clone();
+                let mut corrupt = log.to_vec();
                 corrupt[position] ^= 0xff;
                 let page = page(&corrupt, 0, 10);
                 let offsets = Vec::from_iter(page.records_from(0).iter().map(|it| it.offset));

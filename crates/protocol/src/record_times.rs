@@ -78,42 +78,24 @@ fn walk<T>(
 
 #[cfg(test)]
 mod tests {
-    use bytes::{Bytes, BytesMut};
-    use kafka_protocol::records::{
-        Compression, Record, RecordBatchEncoder, RecordEncodeOptions, TimestampType,
-    };
+    use bytes::Bytes;
+    use kafka_protocol::records::{Compression, Record};
 
     use super::*;
+    use crate::record_batch::tests::{encode, plain_record};
 
-    fn batch(compression: Compression) -> BytesMut {
+    fn batch(compression: Compression) -> Vec<u8> {
         let record = |(offset, timestamp)| Record {
-            transactional: false,
-            control: false,
-            delete_horizon: false,
-            partition_leader_epoch: 0,
-            producer_id: -1,
-            producer_epoch: -1,
-            timestamp_type: TimestampType::Creation,
-            offset,
-            // The sequence must be consecutive, or the encoder would start a new batch.
-            sequence: offset as i32 - 1,
             timestamp,
-            key: None,
             value: Some(Bytes::from(vec![b'v'; 3_000])),
-            headers: Default::default(),
+            ..plain_record(offset)
         };
         let records: Vec<Record> = [100, 300, 200, 400]
             .into_iter()
             .enumerate()
             .map(|(at, time)| record((at as i64, time)))
             .collect();
-        let mut encoded = BytesMut::new();
-        let options = RecordEncodeOptions {
-            version: 2,
-            compression,
-        };
-        RecordBatchEncoder::encode(&mut encoded, records.iter(), &options).expect("encoded");
-        encoded
+        encode(&records, compression).to_vec()
     }
 
     #[test]

@@ -437,23 +437,25 @@ mod tests {
         assert_eq!(decode_message(&bytes), Ok(leads));
     }
 
-    #[test]
-    fn an_append_round_trips() {
-        let payload = Bytes::from_static(b"records");
-        let entry = Entry {
-            index: 5,
+    fn entry(index: u64, payload: &'static [u8]) -> Entry {
+        Entry {
+            index,
             term: 3,
             tag: 16,
             stamp: 9,
-            checksum: crc_fast::crc32_iscsi(&payload),
-            payload,
-        };
+            checksum: crc_fast::crc32_iscsi(payload),
+            payload: Bytes::from_static(payload),
+        }
+    }
+
+    #[test]
+    fn an_append_round_trips() {
         let append = Append {
             vote: RaftVote::new_committed(3, replica()),
             prev_log_id: Some(entry_id(2, 4)),
             entries: vec![
-                LogEntry::from(entry.clone()),
-                LogEntry::from(Entry { index: 6, ..entry }),
+                LogEntry::from(entry(5, b"records")),
+                LogEntry::from(entry(6, b"records")),
             ],
             leader_commit: None,
         };
@@ -472,14 +474,6 @@ mod tests {
 
     #[test]
     fn repair_entries_round_trip() {
-        let entry = |index, payload: &'static [u8]| Entry {
-            index,
-            term: 3,
-            tag: 16,
-            stamp: 9,
-            checksum: crc_fast::crc32_iscsi(payload),
-            payload: Bytes::from_static(payload),
-        };
         let wanted = encode_entries_request(9, 5, 300);
         assert_eq!(wanted.header.as_ref(), [1, 5, 251, 44, 1]);
         let header = decode_entries_request(&wanted).expect("our own request");
@@ -500,14 +494,9 @@ mod tests {
 
     #[test]
     fn a_flipped_byte_in_a_payload_is_refused() {
-        let payload = Bytes::from_static(b"records");
         let entry = Entry {
-            index: 0,
             term: 1,
-            tag: 16,
-            stamp: 0,
-            checksum: crc_fast::crc32_iscsi(&payload),
-            payload,
+            ..entry(0, b"records")
         };
         let append = Append {
             vote: RaftVote::new_committed(1, replica()),

@@ -55,6 +55,7 @@ struct Gap {
 }
 
 /// The state of the reclaimer between its steps.
+#[derive(Default)]
 pub(crate) struct Reclaimer {
     /// Whether RocksDB starts compactions.
     compacts: bool,
@@ -80,13 +81,7 @@ impl Reclaimer {
     pub(crate) fn new(compacts: bool) -> Reclaimer {
         Reclaimer {
             compacts,
-            families: 0,
-            unsurveyed: Garbage::default(),
-            blob_garbage: Garbage::default(),
-            surveyed_at: None,
-            was_refusing: false,
-            plan: Vec::new(),
-            is_for_blobs: false,
+            ..Reclaimer::default()
         }
     }
 
@@ -378,14 +373,7 @@ mod tests {
             while committer.step(&shared).unwrap() | indexer.step(&shared).unwrap() {}
         };
         let payload = Bytes::from(vec![0_u8; 400]);
-        let entry = |index| Entry {
-            index,
-            term: 1,
-            tag: 0,
-            stamp: 0,
-            checksum: crc_fast::crc32_iscsi(&payload),
-            payload: payload.clone(),
-        };
+        let entry = |index| Entry::of(index, 1, payload.clone());
         commit(Write::Append((0..1_000).map(entry).collect()));
         shared.index.flush().unwrap();
         commit(Write::Purge {

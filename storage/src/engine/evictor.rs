@@ -39,6 +39,7 @@ impl WrittenAppend {
 }
 
 /// Evicts the oldest written entries from the tail caches when they exceed `bytes_max`.
+#[derive(Default)]
 pub(crate) struct Evictor {
     appends: VecDeque<WrittenAppend>,
     /// The appends that wait for the packer. They are older than `appends`.
@@ -57,14 +58,8 @@ pub(crate) struct Evictor {
 impl Evictor {
     pub(crate) fn new(bytes_max: usize) -> Evictor {
         Evictor {
-            appends: VecDeque::new(),
-            held: VecDeque::new(),
-            held_bytes: 0,
-            checked: 0,
-            bytes: 0,
             bytes_max,
-            window_bytes: 0,
-            evicted: Vec::new(),
+            ..Evictor::default()
         }
     }
 
@@ -161,14 +156,7 @@ mod tests {
     use super::*;
 
     fn entry(index: u64, len: usize) -> Entry {
-        Entry {
-            index,
-            term: 1,
-            tag: 0,
-            stamp: 0,
-            checksum: 0,
-            payload: Bytes::from(vec![0; len]),
-        }
+        Entry::of(index, 1, vec![0; len].into())
     }
 
     #[test]

@@ -201,14 +201,7 @@ mod tests {
     use super::*;
 
     fn entry(index: u64, len: usize) -> Entry {
-        Entry {
-            index,
-            term: 1,
-            tag: 0,
-            stamp: 0,
-            checksum: 0,
-            payload: Bytes::from(vec![0; len]),
-        }
+        Entry::of(index, 1, vec![0; len].into())
     }
 
     #[test]

@@ -98,8 +98,6 @@ impl Plan {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-
     use super::*;
     use crate::group_id::GroupId;
     use crate::index::keys::EntryKey;
@@ -113,14 +111,7 @@ mod tests {
 
     /// A piece with one entry of this weight.
     fn piece(index: u64, term: u64, weight: usize, is_pack: bool) -> Piece {
-        let entry = Entry {
-            index,
-            term,
-            tag: 0,
-            stamp: 0,
-            checksum: 0,
-            payload: Bytes::from(vec![0; weight - RECORD_OVERHEAD_BYTES]),
-        };
+        let entry = Entry::of(index, term, vec![0; weight - RECORD_OVERHEAD_BYTES].into());
         let key = EntryKey::of(GroupId(1), &entry, 1 << 30);
         match entry.payload.len() {
             _ if is_pack => Piece::Pack(extent::encode(key.group, &[entry], key.end).pack),

@@ -173,15 +173,7 @@ fn append(world: &mut World, bytes: usize) -> bool {
     GROUPS.into_iter().all(|group| {
         let index = world.oracle.log(group).state().next_index();
         let payload = marked(group.0 * 1_000_000 + index, &vec![1; bytes]);
-        let checksum = crc_fast::crc32_iscsi(&payload);
-        let entry = Entry {
-            index,
-            term: 1,
-            tag: 0,
-            stamp: 0,
-            checksum,
-            payload,
-        };
+        let entry = Entry::of(index, 1, payload);
         let is_granted = world.submit(group, Write::Append(vec![entry])).unwrap();
         world.process().drain().unwrap();
         is_granted

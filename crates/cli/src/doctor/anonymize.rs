@@ -240,6 +240,8 @@ fn without_addresses(text: &str) -> String {
 mod tests {
     use std::time::Duration;
 
+    use drave_corpus::growth::thread_cpu_ns;
+
     use super::*;
 
     #[test]
@@ -348,31 +350,16 @@ b{group="say \"boo\""} 2"#;
         );
     }
 
-    /// CPU time of this thread, which does not depend on the machine's load.
-    fn cpu_time() -> Duration {
-        let stat = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
-        // utime and stime, in ticks of 10 ms.
-        let fields = stat
-            .rsplit_once(") ")
-            .unwrap()
-            .1
-            .split(' ')
-            .skip(11)
-            .take(2);
-        let ticks: u64 = fields.map(|field| field.parse::<u64>().unwrap()).sum();
-        Duration::from_millis(10 * ticks)
-    }
-
     #[test]
     fn anonymizing_many_names_takes_bounded_cpu_time() {
         let lines = (0..10_000)
             .map(|at| format!("a{{topic=\"topic-of-{at}\",partition=\"0\"}} 12345678\n"));
         let text: String = lines.collect();
         let mut files = Files::from([("metrics.txt".to_owned(), text.repeat(3))]);
-        let began = cpu_time();
+        let began = thread_cpu_ns();
         anonymize(&mut files, &KnownNames::default());
         assert!(!files["metrics.txt"].contains("topic-of-"));
-        let took = cpu_time() - began;
+        let took = Duration::from_nanos(thread_cpu_ns() - began);
         assert!(took.as_secs() < 10, "{took:?}");
     }
 

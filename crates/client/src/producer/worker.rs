@@ -11,6 +11,7 @@ use tokio::sync::mpsc;
 
 use super::ProducerConfig;
 use super::accumulator::Batch;
+use crate::batch::put_uvarint;
 use crate::cluster::Cluster;
 use crate::connection::{Connection, PendingResponse};
 use crate::error::ClientError;
@@ -111,19 +112,19 @@ impl Worker {
         match &self.config.transactional {
             None => head.put_u8(0),
             Some(identity) => {
-                put_uvarint(&mut head, identity.transactional_id.len() + 1);
+                put_uvarint(&mut head, identity.transactional_id.len() as u64 + 1);
                 head.put_slice(identity.transactional_id.as_bytes());
             }
         }
         head.put_i16(self.config.acks);
         head.put_i32(self.config.request_timeout.as_millis() as i32);
         head.put_u8(2); // one topic
-        put_uvarint(&mut head, self.topic.len() + 1);
+        put_uvarint(&mut head, self.topic.len() as u64 + 1);
         head.put_slice(self.topic.as_bytes());
-        put_uvarint(&mut head, batches.len() + 1);
+        put_uvarint(&mut head, batches.len() as u64 + 1);
         for batch in batches {
             head.put_i32(batch.partition as i32);
-            put_uvarint(&mut head, batch.bytes.len() + 1);
+            put_uvarint(&mut head, batch.bytes.len() as u64 + 1);
             chunks.push(head.split().freeze());
             chunks.push(batch.bytes.clone());
             head.put_u8(0); // tagged fields of the partition
@@ -133,12 +134,4 @@ impl Worker {
         chunks.push(head.freeze());
         chunks
     }
-}
-
-fn put_uvarint(buffer: &mut BytesMut, mut value: usize) {
-    while value >= 0x80 {
-        buffer.put_u8(value as u8 | 0x80);
-        value >>= 7;
-    }
-    buffer.put_u8(value as u8);
 }

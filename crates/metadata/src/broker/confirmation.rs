@@ -234,17 +234,16 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::broker::replacement::tests::replica;
+    use crate::broker::replacement::tests::{new_topic, replica};
     use crate::state::image::Topic;
 
     const GROUP: GroupId = GroupId(2_000);
 
     fn image(id: u128, group: GroupId, broker: u32, retention_ms: &str) -> Image {
+        let partitions = vec![Placement::new(group.0, vec![replica(broker, 1)])];
         let topic = Topic {
-            id: Uuid::from_u128(id),
-            name: "t".to_owned(),
-            partitions: vec![Placement::new(group.0, vec![replica(broker, 1)])],
             configs: BTreeMap::from([("retention.ms".into(), retention_ms.into())]),
+            ..new_topic(Uuid::from_u128(id), "t", partitions)
         };
         let mut image = Image::default();
         image.topics.insert("t".to_owned(), Arc::new(topic));

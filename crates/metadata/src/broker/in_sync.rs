@@ -274,19 +274,15 @@ impl IsrPublisher {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::broker::replacement::tests::replica;
+    use crate::broker::replacement::tests::{peer, replica};
 
     const GROUP: GroupId = GroupId(7);
 
     fn leader(incarnation: u64, level: u16) -> PeerStatus {
         PeerStatus {
-            broker: 1,
-            replica: Some(replica(1, 1)),
-            alive: true,
-            present: true,
             incarnation,
-            sync_age_ms: 0,
             levels: drave_raft::Levels { min: 1, max: level },
+            ..peer(replica(1, 1))
         }
     }
 

@@ -189,9 +189,10 @@ pub(crate) mod tests {
     use std::sync::Arc;
 
     use drave_raft::Levels;
+    use uuid::Uuid;
 
     use super::*;
-    use crate::state::image::{BrokerRegistration, Move};
+    use crate::state::image::{BrokerRegistration, Move, Topic};
 
     const OLD: ReplicaId = replica(1, 1);
     const NEW: ReplicaId = replica(1, 2);
@@ -202,17 +203,55 @@ pub(crate) mod tests {
         ReplicaId { broker, directory }
     }
 
-    pub(crate) fn peers(replicas: &[ReplicaId]) -> Vec<PeerStatus> {
-        let peer = |replica: &ReplicaId| PeerStatus {
+    pub(crate) fn peer(replica: ReplicaId) -> PeerStatus {
+        PeerStatus {
             broker: replica.broker,
-            replica: Some(*replica),
+            replica: Some(replica),
             alive: true,
             present: true,
             incarnation: 1,
             sync_age_ms: 0,
             levels: Levels::default(),
-        };
-        replicas.iter().map(peer).collect()
+        }
+    }
+
+    pub(crate) fn peers(replicas: &[ReplicaId]) -> Vec<PeerStatus> {
+        replicas.iter().copied().map(peer).collect()
+    }
+
+    pub(crate) fn registration(replica: ReplicaId) -> BrokerRegistration {
+        BrokerRegistration {
+            replica,
+            incarnation: 1,
+            host: "localhost".into(),
+            port: 1,
+            peer_address: "127.0.0.1:1".parse().expect("an address"),
+            rack: None,
+            fenced: false,
+            endpoints: Vec::new(),
+        }
+    }
+
+    pub(crate) fn new_topic(id: Uuid, name: &str, partitions: Vec<Placement>) -> Topic {
+        Topic {
+            id,
+            name: name.to_owned(),
+            partitions,
+            configs: Default::default(),
+        }
+    }
+
+    pub(crate) fn new_move(
+        since: u64,
+        leaving: Vec<ReplicaId>,
+        origin: Option<Vec<ReplicaId>>,
+    ) -> Move {
+        Move {
+            since,
+            leaving,
+            origin,
+            is_rebalance: false,
+        }
     }
 
     fn step_of(placed: &[ReplicaId], peers: &[PeerStatus], status: &GroupStatus) -> Step {
@@ -282,12 +321,7 @@ pub(crate) mod tests {
     fn a_reassignment_changes_the_voters_once_all_new_replicas_have_caught_up() {
         let [old, new] = [[1, 2, 3], [4, 5, 6]].map(|all| all.map(|broker| replica(broker, 1)));
         let mut placed = Placement::new(1, new.to_vec());
-        placed.moving = Some(Move {
-            since: 7,
-            is_rebalance: false,
-            leaving: old.to_vec(),
-            origin: Some(old.to_vec()),
-        });
+        placed.moving = Some(new_move(7, old.to_vec(), Some(old.to_vec())));
         let all = peers(&[old, new].concat());
         let step = |here, status: &GroupStatus| next_step(&placed, here, &all, status);
         let add = Step::AddLearners(new.to_vec());
@@ -320,12 +354,7 @@ pub(crate) mod tests {
     fn a_cancelled_reassignment_restores_the_old_voters_once_they_have_caught_up() {
         let [old, new] = [[1, 2, 3], [4, 5, 6]].map(|all| all.map(|broker| replica(broker, 1)));
         let mut placed = Placement::new(1, old.to_vec());
-        placed.moving = Some(Move {
-            since: 8,
-            is_rebalance: false,
-            leaving: new.to_vec(),
-            origin: None,
-        });
+        placed.moving = Some(new_move(8, new.to_vec(), None));
         let all = peers(&[old, new].concat());
         let step = |here, status: &GroupStatus| next_step(&placed, here, &all, status);
         let learners = status(&old, &new);
@@ -345,12 +374,7 @@ pub(crate) mod tests {
         let [one, two, three, four, five] = [1, 2, 3, 4, 5].map(|broker| replica(broker, 1));
         let step = |target: &[ReplicaId], status: &GroupStatus| {
             let mut placed = Placement::new(1, target.to_vec());
-            placed.moving = Some(Move {
-                since: 7,
-                leaving: vec![two],
-                origin: Some(vec![one, two, three]),
-                is_rebalance: false,
-            });
+            placed.moving = Some(new_move(7, vec![two], Some(vec![one, two, three])));
             let alive = peers(&[one, four, five]);
             next_step(&placed, one, &alive, status)
         };
@@ -395,19 +419,9 @@ pub(crate) mod tests {
     #[test]
     fn a_group_is_lost_if_no_majority_of_voters_has_its_data() {
         let image = |replicas: &[ReplicaId]| -> Brokers {
-            let registration = |replica: &ReplicaId| BrokerRegistration {
-                replica: *replica,
-                incarnation: 1,
-                host: "localhost".into(),
-                port: 1,
-                peer_address: "127.0.0.1:1".parse().expect("an address"),
-                rack: None,
-                fenced: false,
-                endpoints: Vec::new(),
-            };
             let brokers = replicas.iter();
             brokers
-                .map(|replica| (replica.broker, Arc::new(registration(replica))))
+                .map(|replica| (replica.broker, Arc::new(registration(*replica))))
                 .collect()
         };
         let lost = |initial_voters: &[ReplicaId], voters: &[ReplicaId], brokers: &[ReplicaId]| {

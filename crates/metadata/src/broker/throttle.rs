@@ -91,8 +91,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::broker::replacement::tests::replica;
-    use crate::state::image::Move;
+    use crate::broker::replacement::tests::{new_move, new_topic, replica};
 
     fn own((name, value): (&str, &str)) -> (String, String) {
         (name.to_owned(), value.to_owned())
@@ -102,12 +101,7 @@ mod tests {
     fn reassigned(partitions: u32, configs: [(&str, &str); 2]) -> (Image, Vec<(Place, Placement)>) {
         let id = Uuid::from_u128(5);
         let placement = |group| Placement {
-            moving: Some(Move {
-                since: 1,
-                is_rebalance: false,
-                leaving: vec![],
-                origin: Some(vec![replica(1, 1)]),
-            }),
+            moving: Some(new_move(1, vec![], Some(vec![replica(1, 1)]))),
             ..Placement::new(group, vec![replica(1, 1), replica(4, 1)])
         };
         let moving = (0..partitions).map(|index| {
@@ -118,10 +112,8 @@ mod tests {
         });
         let moving: Vec<_> = moving.collect();
         let topic = Topic {
-            id,
-            name: "t".into(),
-            partitions: vec![],
             configs: configs.into_iter().map(own).collect(),
+            ..new_topic(id, "t", vec![])
         };
         let image = Image {
             topics: OrdMap::unit("t".into(), Arc::new(topic)),

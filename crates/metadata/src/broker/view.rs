@@ -266,20 +266,14 @@ fn not_voting(placement: &Placement, leader: u32) -> Vec<ReplicaId> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::broker::replacement::tests::replica;
-    use crate::state::image::Move;
+    use crate::broker::replacement::tests::{new_move, replica};
 
     #[test]
     fn old_replicas_stay_in_the_isr_until_a_new_replica_leads() {
         let [old, new] = [[1, 2], [2, 3]].map(|all| all.map(|broker| replica(broker, 1)).to_vec());
         let mut placement = Placement::new(1, new);
         assert!(not_voting(&placement, 2).is_empty());
-        placement.moving = Some(Move {
-            since: 1,
-            is_rebalance: false,
-            leaving: vec![replica(1, 1)],
-            origin: Some(old),
-        });
+        placement.moving = Some(new_move(1, vec![replica(1, 1)], Some(old)));
         assert_eq!(not_voting(&placement, 2), [replica(3, 1)]);
         assert_eq!(not_voting(&placement, 3), [replica(1, 1)]);
     }

@@ -136,70 +136,31 @@ fn loaded_planner(image: &Image, reports: &Reports) -> Planner {
 mod tests {
     use std::sync::Arc;
 
-    use drave_raft::{Levels, ReplicaId};
+    use drave_raft::Levels;
     use uuid::Uuid;
 
     use super::*;
-    use crate::state::image::{BrokerRegistration, Topic};
-
-    fn replica(broker: u32) -> ReplicaId {
-        ReplicaId {
-            broker,
-            directory: 1,
-        }
-    }
-
-    fn registration(broker: u32) -> BrokerRegistration {
-        BrokerRegistration {
-            replica: replica(broker),
-            incarnation: 1,
-            host: "localhost".into(),
-            port: 1,
-            peer_address: "127.0.0.1:1".parse().unwrap(),
-            rack: None,
-            fenced: false,
-            endpoints: Vec::new(),
-        }
-    }
-
-    fn peer(broker: u32) -> PeerStatus {
-        PeerStatus {
-            broker,
-            replica: Some(replica(broker)),
-            alive: true,
-            present: true,
-            incarnation: 1,
-            sync_age_ms: 0,
-            levels: Levels { min: 1, max: 8 },
-        }
-    }
+    use crate::broker::replacement::tests::{new_topic, peers, registration, replica};
 
     /// Plans a drain of broker 1 after `moved` of its `total` partitions have gone to broker 2.
     fn plan(total: usize, moved: usize) -> Vec<RequestedMove> {
         let placement = |index: usize| {
             let broker = if index < moved { 2 } else { 1 };
-            Placement::new(index as u64 + 100, vec![replica(broker)])
+            Placement::new(index as u64 + 100, vec![replica(broker, 1)])
         };
-        let topic = Topic {
-            id: Uuid::from_u128(1),
-            name: "t".to_owned(),
-            partitions: (0..total).map(placement).collect(),
-            configs: BTreeMap::new(),
-        };
-        let brokers = (1..=2).map(|broker: u32| (broker, Arc::new(registration(broker))));
+        let topic = new_topic(Uuid::from_u128(1), "t", (0..total).map(placement).collect());
+        let brokers =
+            (1..=2).map(|broker: u32| (broker, Arc::new(registration(replica(broker, 1)))));
         let mut image = Image {
             brokers: brokers.collect(),
             ..Image::default()
         };
         image.topics.insert("t".to_owned(), Arc::new(topic));
-        plan_drain(
-            &image,
-            &Reports::new(),
-            1,
-            &[peer(1), peer(2)],
-            &BTreeSet::new(),
-        )
-        .unwrap()
+        let mut peers = peers(&[replica(1, 1), replica(2, 1)]);
+        for peer in &mut peers {
+            peer.levels = Levels { min: 1, max: 8 };
+        }
+        plan_drain(&image, &Reports::new(), 1, &peers, &BTreeSet::new()).unwrap()
     }
 
     #[test]

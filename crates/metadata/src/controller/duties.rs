@@ -200,30 +200,23 @@ fn coordinators(
 
 #[cfg(test)]
 mod tests {
-    use drave_raft::{Levels, ReplicaId};
+    use drave_raft::Levels;
 
     use super::*;
+    use crate::broker::replacement::tests::{registration, replica};
     use crate::state::image::BrokerRegistration;
 
     fn image(brokers: &[(u32, bool)]) -> Image {
-        let registration = |&(broker, fenced): &(u32, bool)| {
+        let registered = |&(broker, fenced): &(u32, bool)| {
             let registration = BrokerRegistration {
-                replica: ReplicaId {
-                    broker,
-                    directory: 1,
-                },
                 incarnation: 7,
-                host: "localhost".into(),
-                port: 1,
-                peer_address: "127.0.0.1:1".parse().unwrap(),
-                rack: None,
                 fenced,
-                endpoints: Vec::new(),
+                ..registration(replica(broker, 1))
             };
             (broker, Arc::new(registration))
         };
         Image {
-            brokers: brokers.iter().map(registration).collect(),
+            brokers: brokers.iter().map(registered).collect(),
             ..Image::default()
         }
     }

@@ -267,19 +267,13 @@ impl Seen {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::broker::replacement::tests::{peers, replica};
+    use crate::broker::replacement::tests::{peers, registration, replica};
 
     #[test]
     fn a_restart_resets_the_observed_uptime_of_a_broker() {
-        let registration = |incarnation| BrokerRegistration {
-            replica: replica(1, 1),
+        let registered = |incarnation| BrokerRegistration {
             incarnation,
-            host: "localhost".into(),
-            port: 1,
-            peer_address: "127.0.0.1:1".parse().expect("an address"),
-            rack: None,
-            fenced: false,
-            endpoints: Vec::new(),
+            ..registration(replica(1, 1))
         };
         let begin = Instant::now();
         let mut seen = Seen::default();
@@ -288,7 +282,7 @@ mod tests {
             peers[0].incarnation = incarnation;
             peers[0].alive = is_up;
             let now = begin + Duration::from_secs(seconds);
-            seen.presence(&registration(incarnation), &peers, now)
+            seen.presence(&registered(incarnation), &peers, now)
         };
         let (steady, unsteady) = (
             |seconds| Presence::Steady(Duration::from_secs(seconds)),

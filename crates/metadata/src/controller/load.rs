@@ -74,44 +74,27 @@ mod tests {
     use std::collections::BTreeSet;
     use std::sync::Arc;
 
-    use drave_raft::ReplicaId;
     use uuid::Uuid;
 
     use super::*;
-    use crate::state::image::{BrokerRegistration, Placement};
-
-    fn replica(broker: u32) -> ReplicaId {
-        ReplicaId {
-            broker,
-            directory: 1,
-        }
-    }
+    use crate::broker::replacement::tests::{new_topic, registration, replica};
+    use crate::state::image::Placement;
 
     fn register(image: &mut Image, broker: u32) {
-        let registration = BrokerRegistration {
-            replica: replica(broker),
-            incarnation: 1,
-            host: "localhost".into(),
-            port: 1,
-            peer_address: "127.0.0.1:1".parse().expect("an address"),
-            rack: None,
-            fenced: false,
-            endpoints: Vec::new(),
-        };
+        let registration = registration(replica(broker, 1));
         image.brokers.insert(broker, Arc::new(registration));
     }
 
     fn create(image: &mut Image, name: &str, partitions: &[&[u32]]) {
         let placement = |brokers: &&[u32]| {
-            let replicas = brokers.iter().copied().map(replica);
+            let replicas = brokers.iter().map(|broker| replica(*broker, 1));
             Placement::new(1024, replicas.collect())
         };
-        let topic = Topic {
-            id: Uuid::new_v4(),
-            name: name.to_owned(),
-            partitions: partitions.iter().map(placement).collect(),
-            configs: BTreeMap::new(),
-        };
+        let topic = new_topic(
+            Uuid::new_v4(),
+            name,
+            partitions.iter().map(placement).collect(),
+        );
         image.topics.insert(name.to_owned(), Arc::new(topic));
     }
 

@@ -109,24 +109,14 @@ fn replaced_learners(peers: &[PeerStatus], status: &GroupStatus) -> Vec<ReplicaI
 
 #[cfg(test)]
 mod tests {
-    use drave_raft::Levels;
-
     use super::*;
-
-    fn replica(broker: u32, directory: u128) -> ReplicaId {
-        ReplicaId { broker, directory }
-    }
+    use crate::broker::replacement::tests::{self as fixtures, replica};
 
     fn peer(broker: u32, directory: u128, alive: bool) -> PeerStatus {
-        let replica = Some(replica(broker, directory));
         PeerStatus {
-            broker,
-            replica,
             alive,
             present: alive,
-            incarnation: 1,
-            sync_age_ms: 0,
-            levels: Levels::default(),
+            ..fixtures::peer(replica(broker, directory))
         }
     }
 

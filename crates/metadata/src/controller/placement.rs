@@ -105,7 +105,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::state::image::BrokerRegistration;
+    use crate::broker::replacement::tests::{registration, replica};
 
     #[test]
     fn a_replication_factor_above_the_broker_count_is_refused() {
@@ -118,21 +118,8 @@ mod tests {
     }
 
     fn image(brokers: u32) -> Image {
-        let registration = |broker: u32| BrokerRegistration {
-            replica: ReplicaId {
-                broker,
-                directory: 1,
-            },
-            incarnation: 1,
-            host: "localhost".into(),
-            port: 1,
-            peer_address: "127.0.0.1:1".parse().unwrap(),
-            rack: None,
-            fenced: false,
-            endpoints: Vec::new(),
-        };
         let brokers = (1..=brokers)
-            .map(|broker| (broker, Arc::new(registration(broker))))
+            .map(|broker| (broker, Arc::new(registration(replica(broker, 1)))))
             .collect();
         Image {
             brokers,

@@ -87,23 +87,12 @@ mod tests {
     use drave_raft::Levels;
 
     use super::*;
-    use crate::broker::replacement::tests::{peers, replica};
-    use crate::state::image::BrokerRegistration;
+    use crate::broker::replacement::tests::{peers, registration, replica};
 
     #[test]
     fn the_feature_level_is_raised_only_if_every_broker_supports_it() {
         let both = [replica(1, 1), replica(2, 1)];
-        let registered = |replica| BrokerRegistration {
-            replica,
-            incarnation: 1,
-            host: "localhost".into(),
-            port: 1,
-            peer_address: "127.0.0.1:1".parse().expect("an address"),
-            rack: None,
-            fenced: false,
-            endpoints: Vec::new(),
-        };
-        let brokers = both.map(|replica| (replica.broker, Arc::new(registered(replica))));
+        let brokers = both.map(|replica| (replica.broker, Arc::new(registration(replica))));
         let image = Image {
             brokers: brokers.into_iter().collect(),
             ..Image::default()

@@ -103,14 +103,10 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
+    use crate::broker::replacement::tests::new_topic;
 
     fn topic(name: &str, id: u128) -> Arc<Topic> {
-        Arc::new(Topic {
-            id: Uuid::from_u128(id),
-            name: name.to_owned(),
-            partitions: vec![],
-            configs: BTreeMap::new(),
-        })
+        Arc::new(new_topic(Uuid::from_u128(id), name, vec![]))
     }
 
     #[test]

@@ -12,7 +12,7 @@ use drave_raft::{FormatError, ReplicaId, codec};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::state::acls::{Acl, Acls};
+use crate::state::acls::Acl;
 use crate::state::clients::Clients;
 use crate::state::feature_level::FeatureLevel;
 use crate::state::image::{
@@ -301,15 +301,6 @@ mod format1 {
             };
             let coordinators = (COORDINATOR_GROUP_MIN..).zip(old.image.coordinators);
             let mut image = Image {
-                acls: Acls::default(),
-                tokens: Default::default(),
-                roles: Default::default(),
-                secret: None,
-                mirrors: Default::default(),
-                remote: Default::default(),
-                schema_history: Uuid::nil(),
-                first_erasure_group: 0,
-                first_lag_floor_group: 0,
                 cluster_id: old.image.cluster_id,
                 brokers: old.image.brokers.into(),
                 topics: old.image.topics.into_iter().map(topic).collect(),
@@ -320,12 +311,8 @@ mod format1 {
                         .collect(),
                 ),
                 broker_configs: old.image.broker_configs.into(),
-                clients: Default::default(),
-                group_configs: Default::default(),
                 applied_index: old.image.applied_index,
-                feature_level: FeatureLevel::default(),
-                offsets_topic: None,
-                foreign_brokers: Default::default(),
+                ..Image::default()
             };
             // The version that wrote this format did not update placements when a broker registered
             // a new directory. Later versions do, so update them to get the same state.
@@ -345,12 +332,9 @@ mod tests {
     use imbl::OrdMap;
 
     use super::*;
+    use crate::broker::replacement::tests::{new_move, replica};
     use crate::state::acls::{Operation, PatternType, Permission, ResourceType};
     use crate::state::tokens::tests::token;
-
-    fn replica(broker: u32, directory: u128) -> ReplicaId {
-        ReplicaId { broker, directory }
-    }
 
     fn broker(id: u32, directory: u128) -> (u32, Arc<BrokerRegistration>) {
         let registration = BrokerRegistration {
@@ -387,27 +371,13 @@ mod tests {
             configs: BTreeMap::from([("k".into(), "v".into())]),
         };
         let image = Image {
-            acls: Acls::default(),
-            tokens: Default::default(),
-            roles: Default::default(),
-            secret: None,
-            mirrors: Default::default(),
-            remote: Default::default(),
-            schema_history: Uuid::nil(),
-            first_erasure_group: 0,
-            first_lag_floor_group: 0,
             cluster_id: Uuid::from_u128(3),
             brokers: [broker(1, 9), broker(2, 8)].into_iter().collect(),
             topics: OrdMap::unit("t".into(), Arc::new(topic)),
             topic_names: OrdMap::unit(id, "t".into()),
             coordinators: Arc::new(vec![placement(COORDINATOR_GROUP_MIN)]),
-            broker_configs: OrdMap::new(),
-            clients: Default::default(),
-            group_configs: OrdMap::new(),
             applied_index: 6,
-            feature_level: FeatureLevel::default(),
-            offsets_topic: None,
-            foreign_brokers: Default::default(),
+            ..Image::default()
         };
         State {
             image: Arc::new(image),
@@ -485,12 +455,7 @@ mod tests {
         let image = Arc::make_mut(&mut moving.image);
         image.feature_level = FeatureLevel(5);
         let topic = Arc::make_mut(image.topics.get_mut("t").expect("a topic"));
-        topic.partitions[0].moving = Some(Move {
-            since: 3,
-            is_rebalance: false,
-            leaving: vec![replica(4, 5)],
-            origin: None,
-        });
+        topic.partitions[0].moving = Some(new_move(3, vec![replica(4, 5)], None));
         let bytes = encode(&moving);
         let tail = "0500 01fb0004 03 010405 00".replace(' ', "");
         assert_eq!(hex(&bytes), format!("05{}{tail}", &GOLDEN[2..]));

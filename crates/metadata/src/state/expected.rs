@@ -109,21 +109,16 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::broker::replacement::tests::replica;
+    use crate::broker::replacement::tests::{new_topic, replica};
     use crate::state::checkpoint::{self, State};
-    use crate::state::image::{Place, Topic};
+    use crate::state::image::Place;
     use crate::state::topic_configs::{CORDONED, FILL};
 
     const TOPIC: Uuid = Uuid::from_u128(5);
 
     /// A cluster whose only partition is on broker 1.
     fn image() -> Image {
-        let topic = Topic {
-            id: TOPIC,
-            name: "t".into(),
-            partitions: vec![Placement::new(1024, vec![replica(1, 1)])],
-            configs: BTreeMap::new(),
-        };
+        let topic = new_topic(TOPIC, "t", vec![Placement::new(1024, vec![replica(1, 1)])]);
         let mut image = Image {
             feature_level: PLANNED_MOVES,
             ..Image::default()

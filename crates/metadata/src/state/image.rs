@@ -439,6 +439,7 @@ pub(crate) type GroupNumber = u64;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::broker::replacement::tests::{registration, replica};
 
     fn broker(endpoints: &[(&str, SecurityProtocol, &str)]) -> BrokerRegistration {
         let endpoints = endpoints
@@ -449,17 +450,9 @@ mod tests {
                 address: address.parse().unwrap(),
             });
         BrokerRegistration {
-            replica: ReplicaId {
-                broker: 1,
-                directory: 1,
-            },
-            incarnation: 1,
             host: "first".to_owned(),
-            port: 1,
-            peer_address: "127.0.0.1:1".parse().unwrap(),
-            rack: None,
-            fenced: false,
             endpoints: endpoints.collect(),
+            ..registration(replica(1, 1))
         }
     }
 

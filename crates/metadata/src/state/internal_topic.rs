@@ -120,7 +120,7 @@ pub fn not_writable(what: &str) -> Refusal {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::broker::replacement::tests::replica;
+    use crate::broker::replacement::tests::{new_topic, replica};
     use crate::state::image::Placement;
 
     const THROTTLED: &str = "leader.replication.throttled.replicas";
@@ -167,12 +167,7 @@ mod tests {
     #[test]
     fn a_client_topic_with_the_same_name_hides_the_internal_topic() {
         let mut image = image();
-        let own = Topic {
-            id: Uuid::from_u128(77),
-            name: OFFSETS_TOPIC.to_owned(),
-            partitions: vec![],
-            configs: BTreeMap::new(),
-        };
+        let own = new_topic(Uuid::from_u128(77), OFFSETS_TOPIC, vec![]);
         let own = Arc::new(own);
         image.topics.insert(own.name.clone(), own.clone());
         image.topic_names.insert(own.id, own.name.clone());

@@ -31,7 +31,7 @@ pub(crate) mod reassignments;
 pub mod remote;
 pub(crate) mod reply_cache;
 #[cfg(test)]
-mod restore_account_tests;
+pub(crate) mod restore_account_tests;
 pub mod restore_gaps;
 pub mod retention_holds;
 pub mod roles;

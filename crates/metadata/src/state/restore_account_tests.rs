@@ -11,8 +11,8 @@ use crate::state::command::{Command, Reply};
 use crate::state::machine::MetadataMachine;
 use crate::state::remote::{CatalogId, CatalogRef, RemoteChange, Request, Restore, Source, Step};
 
-#[test]
-fn the_account_survives_checkpoints_and_repeated_changes() {
+/// A restore of `topic`, or of the cluster, at its first step.
+pub(crate) fn restore(id: Uuid, topic: Option<&str>) -> Restore {
     let catalog = CatalogRef {
         id: CatalogId {
             sequence: 1,
@@ -20,10 +20,13 @@ fn the_account_survives_checkpoints_and_repeated_changes() {
         },
         complete_at_ms: None,
     };
-    let restore = Restore {
-        id: Uuid::max(),
+    Restore {
+        id,
         step: Step::Topics,
-        request: Request::default(),
+        request: Request {
+            topic: topic.map(str::to_owned),
+            ..Request::default()
+        },
         source: Source {
             url: String::new(),
             is_own: false,
@@ -37,7 +40,12 @@ fn the_account_survives_checkpoints_and_repeated_changes() {
         topics: Default::default(),
         warnings: Vec::new(),
         objection: None,
-    };
+    }
+}
+
+#[test]
+fn the_account_survives_checkpoints_and_repeated_changes() {
+    let restore = restore(Uuid::max(), None);
     let lost = |it| Account::from_iter([Row::new(None, None, Cause::MissingRecords).lost(it)]);
     let begin =
         RemoteChange::BeginCountedRestore(None, restore.into(), Default::default(), lost(1));

@@ -45,7 +45,8 @@ fn check(
     times: TimeRange,
     decompressed_bytes_max: u64,
 ) -> Result<i64, BatchError> {
-    check_records(batch, header, times, decompressed_bytes_max).map(|records| records.timestamp_max)
+    scan_records(batch, header, times, decompressed_bytes_max, None)
+        .map(|records| records.timestamp_max)
 }
 
 fn inspected(batch: &[u8], times: TimeRange) -> Result<i64, BatchError> {

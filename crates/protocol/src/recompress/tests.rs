@@ -74,7 +74,7 @@ fn batch(kind: Kind, count: i64, value_bytes: usize) -> Bytes {
 
 fn recompressed(batch: &[u8], to: Compression, bytes_max: usize) -> Result<Bytes, BatchError> {
     let header = BatchHeader::parse(batch).expect("a batch");
-    let inspected = inspect::check_records(batch, &header, TimeRange::ANY, u64::MAX)?;
+    let inspected = inspect::scan_records(batch, &header, TimeRange::ANY, u64::MAX, None)?;
     let recompression = Recompression {
         to,
         decompressed_bytes: inspected.decompressed_bytes,
@@ -105,7 +105,7 @@ fn recompression_between_all_codecs_preserves_records_and_header() {
                 assert_eq!(same, before);
                 assert!(after.is_transactional());
                 let times = TimeRange::ANY;
-                let inspected = inspect::check_records(&packed, &after, times, u64::MAX);
+                let inspected = inspect::scan_records(&packed, &after, times, u64::MAX, None);
                 assert!(inspected.is_ok(), "{kind:?} to {to:?}");
                 let read = RecordBatchDecoder::decode(&mut packed.clone()).expect("records");
                 assert_eq!(read.records, expected.records, "{kind:?} to {to:?}");

@@ -13,24 +13,39 @@ const LARGE: usize = 1 << 20;
 
 fn records(values: &[&[u8]]) -> Vec<Record> {
     let record = |(index, value): (usize, &&[u8])| Record {
-        transactional: false,
-        control: false,
-        delete_horizon: false,
-        partition_leader_epoch: -1,
         producer_id: 7,
         producer_epoch: 1,
-        timestamp_type: TimestampType::Creation,
-        offset: index as i64,
         sequence: 100 + index as i32,
         timestamp: 1_700_000_000_000 + index as i64,
         key: (index % 2 == 0).then(|| Bytes::from_static(b"key")),
         value: Some(Bytes::copy_from_slice(value)),
         headers: IndexMap::from([("h".into(), Some(Bytes::from_static(b"v")))]),
+        ..plain_record(index as i64)
     };
     values.iter().enumerate().map(record).collect()
 }
 
-fn encode(records: &[Record], compression: Compression) -> Bytes {
+/// A record without producer, key and value. Its sequence follows its offset, because the encoder
+/// starts a new batch at a gap.
+pub(crate) fn plain_record(offset: i64) -> Record {
+    Record {
+        transactional: false,
+        control: false,
+        delete_horizon: false,
+        partition_leader_epoch: -1,
+        producer_id: -1,
+        producer_epoch: -1,
+        timestamp_type: TimestampType::Creation,
+        offset,
+        sequence: offset as i32 - 1,
+        timestamp: 5,
+        key: None,
+        value: None,
+        headers: IndexMap::new(),
+    }
+}
+
+pub(crate) fn encode(records: &[Record], compression: Compression) -> Bytes {
     let mut buffer = BytesMut::new();
     let options = RecordEncodeOptions {
         version: 2,
@@ -56,7 +71,7 @@ fn resealed(batch: &Bytes, at: usize, bytes: &[u8]) -> Bytes {
 /// Checks header and records, as Produce does.
 fn check_all(records: &[u8], version: i16, bytes_max: usize) -> Result<BatchHeader, BatchError> {
     let header = validate(records, version, bytes_max)?;
-    inspect::check_records(records, &header, TimeRange::ANY, u64::MAX)?;
+    inspect::scan_records(records, &header, TimeRange::ANY, u64::MAX, None)?;
     Ok(header)
 }
 

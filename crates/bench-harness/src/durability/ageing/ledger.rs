@@ -116,7 +116,7 @@ pub(super) struct Read<'a> {
     pub(super) records: &'a [Record],
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Ledger {
     /// `TOPIC-PARTITION`.
     name: String,
@@ -148,17 +148,7 @@ impl Ledger {
         let mut ledger = Ledger {
             name,
             stream,
-            next_sequence: 0,
-            settled_sequence: 0,
-            bytes_sent: Vec::new(),
-            batches: Vec::new(),
-            settled: 0,
-            periods: Vec::new(),
-            deletions: Vec::new(),
-            log_starts: Vec::new(),
-            newest: HashMap::new(),
-            compactable_below: 0,
-            reported: HashSet::new(),
+            ..Ledger::default()
         };
         ledger.request_config(cleanup, 0);
         ledger

@@ -101,8 +101,8 @@ fn malformed(header: &RequestHeader, error: Malformed) -> Pending {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use kafka_protocol::messages::ApiKey;
-    use kafka_protocol::protocol::StrBytes;
+    use kafka_protocol::messages::{self, ApiKey};
+    use kafka_protocol::protocol::{Encodable, StrBytes};
 
     use super::*;
     use drave_protocol::produce::{ProducePartitionResponse, ProduceTopicResponse};
@@ -119,19 +119,10 @@ mod tests {
     }
 
     fn produce_request() -> Request {
-        let mut writer = Writer::new();
-        let body = ProduceRequest {
-            transactional_id: None,
-            acks: 1,
-            timeout_ms: 9,
-            topics: Vec::new(),
-        };
-        body.encode(&mut writer, 9);
-        request(
-            ApiKey::Produce,
-            9,
-            Bytes::from(writer.into_chunks().concat()),
-        )
+        let mut body = Vec::new();
+        let produce = messages::ProduceRequest::default().with_acks(1);
+        produce.with_timeout_ms(9).encode(&mut body, 9).unwrap();
+        request(ApiKey::Produce, 9, body.into())
     }
 
     fn response() -> ProduceResponse {

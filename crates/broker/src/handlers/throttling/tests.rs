@@ -10,9 +10,10 @@ use drave_kafka_server::listener::{Access, Server};
 use drave_kafka_server::{Options, bind};
 use drave_metadata::state::clients::{Entity, IP, user};
 use drave_protocol::header;
-use drave_protocol::produce::{ProduceRequest, ProduceResponse};
-use drave_protocol::wire::Writer;
+use drave_protocol::produce::ProduceResponse;
 use imbl::OrdMap;
+use kafka_protocol::messages::{ProduceRequest, TransactionalId};
+use kafka_protocol::protocol::Encodable;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -64,15 +65,13 @@ fn start(quotas: Arc<ClientQuotas>) -> Server {
 
 /// A request with a body of the given size.
 fn produce(bytes: usize) -> Vec<u8> {
-    let mut writer = Writer::new();
-    let body = ProduceRequest {
-        transactional_id: Some("x".repeat(bytes).into()),
-        acks: 1,
-        timeout_ms: 9,
-        topics: Vec::new(),
-    };
-    body.encode(&mut writer, VERSION);
-    let body = &writer.into_chunks().concat()[..bytes];
+    let request = ProduceRequest::default()
+        .with_transactional_id(Some(TransactionalId("x".repeat(bytes).into())))
+        .with_acks(1)
+        .with_timeout_ms(9);
+    let mut body = Vec::new();
+    request.encode(&mut body, VERSION).unwrap();
+    body.truncate(bytes);
     let mut frame = (11 + bytes as i32).to_be_bytes().to_vec();
     frame.extend((ApiKey::Produce as i16).to_be_bytes());
     frame.extend(VERSION.to_be_bytes());

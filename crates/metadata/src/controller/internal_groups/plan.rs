@@ -245,7 +245,7 @@ mod tests {
     use drave_raft::ReplicaId;
 
     use super::*;
-    use crate::state::image::Move;
+    use crate::broker::replacement::tests::new_move;
 
     const MINUTE: Duration = Duration::from_secs(60);
     const HOUR: Duration = Duration::from_secs(3_600);
@@ -347,23 +347,13 @@ mod tests {
     #[test]
     fn a_reassignment_is_replanned_only_if_its_target_stays_down() {
         let mut moving = placed(&[&[1, 2, 3]]);
-        moving[0].moving = Some(Move {
-            since: 7,
-            is_rebalance: false,
-            leaving: vec![],
-            origin: Some(on(&[1])),
-        });
+        moving[0].moving = Some(new_move(7, vec![], Some(on(&[1]))));
         let mut hosts = hosts([""; 4]);
         assert_eq!(planned(&moving, &hosts), []);
         hosts[2].presence = Presence::Unsteady(MISSED_AFTER);
         assert_eq!(planned(&moving, &hosts), [(0, vec![1, 2, 4])]);
         // A broker that had a replica before the reassignment is not replaced.
-        moving[0].moving = Some(Move {
-            since: 8,
-            is_rebalance: false,
-            leaving: vec![],
-            origin: Some(on(&[1, 3])),
-        });
+        moving[0].moving = Some(new_move(8, vec![], Some(on(&[1, 3]))));
         assert_eq!(planned(&moving, &hosts), []);
     }
 

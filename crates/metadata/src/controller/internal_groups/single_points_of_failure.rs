@@ -193,23 +193,13 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::broker::replacement::tests::replica;
+    use crate::broker::replacement::tests::{new_move, registration, replica};
     use crate::state::feature_level::FeatureLevel;
-    use crate::state::image::{BrokerRegistration, Move};
     use crate::state::topic_configs::QUORUM_AUTO_JOIN;
 
     fn image(brokers: u32, coordinators: &[&[u32]]) -> Image {
-        let registration = |broker| BrokerRegistration {
-            replica: replica(broker, 1),
-            incarnation: 1,
-            host: "localhost".into(),
-            port: 1,
-            peer_address: "127.0.0.1:1".parse().expect("an address"),
-            rack: None,
-            fenced: false,
-            endpoints: Vec::new(),
-        };
-        let brokers = (1..=brokers).map(|broker| (broker, Arc::new(registration(broker))));
+        let brokers =
+            (1..=brokers).map(|broker| (broker, Arc::new(registration(replica(broker, 1)))));
         let placed = |(group, on): (u64, &&[u32])| {
             Placement::new(group, on.iter().map(|broker| replica(*broker, 1)).collect())
         };
@@ -265,12 +255,11 @@ mod tests {
         assert!(warning(&image).contains("without broker 1, "));
         let first = &mut Arc::make_mut(&mut image.coordinators)[0];
         first.replicas = [1, 2, 3].map(|broker| replica(broker, 1)).to_vec();
-        first.moving = Some(Move {
-            since: 1,
-            is_rebalance: false,
-            leaving: vec![],
-            origin: Some(vec![replica(1, 1), replica(2, 1)]),
-        });
+        first.moving = Some(new_move(
+            1,
+            vec![],
+            Some(vec![replica(1, 1), replica(2, 1)]),
+        ));
         assert!(warning(&image).contains("without any of brokers 1, 2, "));
         Arc::make_mut(&mut image.coordinators)[0].moving = None;
         assert_eq!(check_coordinators(&image), None);

@@ -92,7 +92,7 @@ impl From<AcknowledgeError> for ShareError {
 }
 
 /// A share group at a partition's leader.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Sharing {
     /// Id of the share group.
     pub group: String,
@@ -119,13 +119,7 @@ impl Sharing {
         Sharing {
             group: group.to_owned(),
             leader_epoch,
-            acquisitions: Mutex::default(),
-            queue: Mutex::default(),
-            reading: AsyncMutex::default(),
-            waiters: Waiters::default(),
-            releases: AtomicU64::new(0),
-            is_full: AtomicBool::new(false),
-            is_over: AtomicBool::new(false),
+            ..Sharing::default()
         }
     }
 
