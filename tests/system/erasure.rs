@@ -13,10 +13,10 @@ use crate::cluster::reassignments::{start_reassignment, wait_reassigned};
 use crate::cluster::replication::wait_fully_replicated;
 use crate::steps::{ProduceOk, StartBrokers};
 
-const SHORT_LAG: (&str, &str) = ("erasure.lag.ms", "10000");
+pub(crate) const SHORT_LAG: (&str, &str) = ("erasure.lag.ms", "10000");
 
 /// Whether any file of a broker has a value that [`produce`] has written with this `word`.
-fn has(cluster: &Cluster, id: i32, word: &str) -> bool {
+pub(crate) fn has(cluster: &Cluster, id: i32, word: &str) -> bool {
     let mut grep = Command::new("grep");
     grep.args(["-rqsaF", "--exclude=ballast", "--exclude=startup-reserve"]);
     grep.arg(format!("<{word}>")).arg(cluster.node(id).data());
@@ -24,7 +24,7 @@ fn has(cluster: &Cluster, id: i32, word: &str) -> bool {
 }
 
 /// Writes one value that is stored in the index, and one that is stored in the journal.
-fn produce(cluster: &Cluster, topic: &str, word: &str) {
+pub(crate) fn produce(cluster: &Cluster, topic: &str, word: &str) {
     for (key, count) in [("small", 1), ("large", 500)] {
         let batch = Batch::of(&[(key, &format!("<{word}>").repeat(count))]).encode();
         cluster.kafka().produce_ok(topic, 0, batch);
@@ -32,13 +32,13 @@ fn produce(cluster: &Cluster, topic: &str, word: &str) {
 }
 
 /// The exit status and the output of `drave cluster erasure`.
-fn report(cluster: &Cluster) -> (Option<i32>, String) {
+pub(crate) fn report(cluster: &Cluster) -> (Option<i32>, String) {
     let output = cluster.cli(1, "cluster erasure");
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     (output.status.code(), text)
 }
 
-fn wait_erased(cluster: &Cluster, id: i32, words: &[&str]) {
+pub(crate) fn wait_erased(cluster: &Cluster, id: i32, words: &[&str]) {
     for word in words {
         let what = format!("broker {id} to erase {word}");
         eventually(&what, || (!has(cluster, id, word)).then_some(()));

@@ -129,16 +129,6 @@ pub(crate) async fn assemble(
         groups.clone(),
         partitions.clone(),
     );
-    let (mirrors, mirrors_task) = Mirroring::start(
-        config.clone(),
-        raft.clone(),
-        metadata.clone(),
-        groups.clone(),
-        partitions.clone(),
-        authorizer.clone(),
-        audit.clone(),
-        registry.clone(),
-    );
     let (remote, remote_task) = Remote::start(
         config.clone(),
         raft.clone(),
@@ -147,6 +137,17 @@ pub(crate) async fn assemble(
         partitions.clone(),
         audit.clone(),
         connector,
+    );
+    let (mirrors, mirrors_task) = Mirroring::start(
+        config.clone(),
+        raft.clone(),
+        metadata.clone(),
+        groups.clone(),
+        partitions.clone(),
+        remote.clone(),
+        authorizer.clone(),
+        audit.clone(),
+        registry.clone(),
     );
     let lag_ms_max = Duration::from_millis(config.replica_lag_time_max_ms);
     let mut tasks = vec![

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use drave_base::limits::LOCAL_HEADROOM_BYTES_MAX;
 use drave_metadata::state::image::Image;
-use drave_metadata::state::topic_configs::{RemoteStorage, Tiering};
+use drave_metadata::state::topic_configs::{RemoteStorage, RetentionStep, Tiering, TopicSettings};
 use drave_partition::holds::Due;
 use drave_partition::irreversible::{DropCopies, Evict, Trim};
-use drave_partition::registry::TopicHandle;
+use drave_partition::registry::{Led, TopicHandle};
 use drave_partition::tiers::chain::Node;
 use drave_partition::tiers::manifest::{ChainKind, Manifest};
 use drave_partition::{Partition, TimeChecks};
@@ -130,6 +130,31 @@ pub(crate) async fn run(remote: Arc<Remote>) {
     }
 }
 
+impl Remote {
+    /// The log start offset that retention with the limits in `settings` would choose in both
+    /// tiers, if a step were due now. Deletes nothing.
+    pub async fn start_after_retention(
+        self: &Arc<Self>,
+        led: &Led,
+        settings: &TopicSettings,
+    ) -> Result<i64, RemoteError> {
+        let (partitions, (manifest, local_start)) = (&self.partitions, remote_tier(&led.1));
+        let check = Check {
+            remote: self.clone(),
+            image: self.metadata.image(),
+            topic: led.0.clone(),
+            replica: led.1.clone(),
+            now_ms: Some(partitions.now_ms()),
+            is_disk_low: false,
+        };
+        let mut due = Due::nothing(None);
+        if manifest.start_offset < local_start {
+            due = (check.find_due(&manifest, settings, RetentionStep::default())).await?;
+        }
+        Ok(partitions.start_after_retention(led, settings, due).await?)
+    }
+}
+
 impl Check {
     fn is_needed(&self, kind: Kind, has_backup: bool) -> bool {
         let (shared, settings) = (self.replica.view.read(), &self.topic.settings);
@@ -239,58 +264,61 @@ impl Check {
         let (settings, (manifest, local_start)) =
             (&self.topic.settings, remote_tier(&self.replica));
         let (partitions, replica) = (&self.remote.partitions, &self.replica);
-        let is_tier_deleted = settings.remote == RemoteStorage::Deleted;
-        let mut due = Due::nothing(self.now_ms);
-        if !is_tier_deleted && !partitions.is_retention_suspended(&self.topic, replica) {
-            let (start, step) = (
-                manifest.start_offset,
-                partitions.retention_step(&self.topic, replica),
-            );
-            if let Some((now_ms, ms)) = self.now_ms.zip(settings.retention_ms) {
-                let cutoff = now_ms.saturating_sub(ms);
-                let end = self.end_of_expired(&manifest, cutoff).await;
-                // Local records expire only after the remote ones, and may never be uploaded.
-                let last = match settings.remote {
-                    RemoteStorage::ReadOnly => manifest.stable.end(start),
-                    _ => replica.view.high_watermark(),
-                };
-                if end >= last
-                    || manifest.stable.bytes_from(start)
-                        >= manifest.stable.bytes_from(end) + step.bytes
-                    || self
-                        .end_of_expired(&manifest, cutoff.saturating_sub(step.ms))
-                        .await
-                        > start
-                {
-                    due.by_time = end;
-                }
-            }
-            if let Some(bytes) = settings.retention_bytes.map(i64::cast_unsigned)
-                && self.end_of_excess(&manifest, bytes + step.bytes).await? > start
-            {
-                due.by_size = self.end_of_excess(&manifest, bytes).await?;
-            }
-        }
-        let offset = if is_tier_deleted {
-            local_start
+        let (offset, due) = if settings.remote == RemoteStorage::Deleted {
+            (local_start, None)
         } else {
-            due.end()
+            let step = partitions.retention_step(&self.topic, replica);
+            let due = self.find_due(&manifest, settings, step).await?;
+            (due.end(), Some(due))
         };
         if offset <= manifest.start_offset {
             return Ok(());
         }
         let pin = &replica.backup_pin;
         let _expiry = pin.wait_to_expire(offset, || self.is_disk_low).await;
-        let decision = if is_tier_deleted {
-            Some(replica.decide(Trim { offset }, &self.image))
-        } else {
-            (partitions.decide_expiry(&self.topic, replica, &self.image, due)).await
+        let decision = match due {
+            Some(due) => (partitions.decide_expiry(&self.topic, replica, &self.image, due)).await,
+            None => Some(replica.decide(Trim { offset }, &self.image)),
         };
         if let Some(decision) = decision {
             let trim = partitions.confirm(decision).await?;
             drop(replica.delete_before(trim, TRIM_TIMEOUT).await);
         }
         Ok(())
+    }
+
+    /// Finds the blocks that exceed the limits in `settings`, if they amount to a `step`.
+    async fn find_due(
+        &self,
+        manifest: &Manifest,
+        settings: &TopicSettings,
+        step: RetentionStep,
+    ) -> Result<Due, RemoteError> {
+        let (start, mut due) = (manifest.start_offset, Due::nothing(self.now_ms));
+        if let Some((now_ms, ms)) = self.now_ms.zip(settings.retention_ms) {
+            let cutoff = now_ms.saturating_sub(ms);
+            let end = self.end_of_expired(manifest, cutoff).await;
+            // Local records expire only after the remote ones, and may never be uploaded.
+            let last = match settings.remote {
+                RemoteStorage::ReadOnly => manifest.stable.end(start),
+                _ => self.replica.view.high_watermark(),
+            };
+            if end >= last
+                || manifest.stable.bytes_from(start) >= manifest.stable.bytes_from(end) + step.bytes
+                || self
+                    .end_of_expired(manifest, cutoff.saturating_sub(step.ms))
+                    .await
+                    > start
+            {
+                due.by_time = end;
+            }
+        }
+        if let Some(bytes) = settings.retention_bytes.map(i64::cast_unsigned)
+            && self.end_of_excess(manifest, bytes + step.bytes).await? > start
+        {
+            due.by_size = self.end_of_excess(manifest, bytes).await?;
+        }
+        Ok(due)
     }
 
     /// Returns the end offset of the oldest blocks that contain only records older than `cutoff`.

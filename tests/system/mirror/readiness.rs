@@ -62,6 +62,31 @@ fn promotion_waits_for_lagging_groups_and_retention_waits_for_promotion() {
 }
 
 #[test]
+fn records_that_retention_keeps_for_a_group_do_not_block_the_promotion() {
+    let (source, (destination, ours)) = (Mock::start(), start(1));
+    for (offset, days) in (0..).zip([10, 9, 8, 1]) {
+        source.log("orders").put(offset, &aged(days));
+    }
+    (source.log("orders").configs).insert("retention.groups", "listed");
+    (source.log("orders").committed).extend([("listed", 2), ("unlisted", 1)]);
+    let mirror = Mirror::create(&destination, &source.address(), "");
+    mirror.wait_copied("orders", 4);
+    eventually("the copy of the offset", || {
+        (committed(&ours, "orders", "listed").0 == 2).then_some(())
+    });
+    let refusal = mirror.fails("promote");
+    assert!(
+        refusal.contains("(unlisted) at offsets 1 to 1"),
+        "{refusal}"
+    );
+
+    source.log("orders").committed.insert("unlisted", 2);
+    mirror.run("promote --quiet-period 0");
+    wait_log_start(&ours, "orders", 2);
+    assert_eq!(ours.read_all("orders", 0).len(), 2);
+}
+
+#[test]
 fn a_hanging_transaction_is_reported_before_the_cutover() {
     let (source, (destination, _)) = (Mock::start(), start(1));
     source.log("orders").append(13, "value").put(

@@ -7,13 +7,14 @@ use serde_json::Value;
 
 use super::fixture::{NO_BACKUP, Site};
 use super::restore::{assert_contains, lose};
-use super::topic::{EARLIEST, EARLIEST_LOCAL, Topic};
+use super::topic::{EARLIEST, EARLIEST_LOCAL, LARGE_BYTES, Topic};
 use super::{DAY_MS, TRANSACTION_TIMEOUT_MS};
 use crate::cluster::batch::now_ms;
-use crate::cluster::groups::commit;
+use crate::cluster::groups::{commit, committed};
 use crate::cluster::kafka::{code, eventually};
 use crate::cluster::transactions::{Producer, Protocol};
 use crate::console::ask;
+use crate::mirror::operator::Mirror;
 use crate::share_groups::alter as set_start_offset;
 
 /// Asserts that the log starts at `offset`, also after further checks by time.
@@ -181,22 +182,110 @@ fn retention_is_on_hold_after_a_restore_until_the_operator_ends_the_hold() {
 }
 
 #[test]
-fn on_a_nearly_full_disk_the_hold_of_a_restore_keeps_only_unread_records() {
+fn restored_records_are_kept_until_later_records_reach_the_size_limit() {
+    let (mut source, site) = (Site::start(&[]), Site::start(&[NO_BACKUP]));
+    for topic in [
+        source.create("orders", &[]),
+        source.tiered("tiered", &[]),
+        source.create("control", &[]),
+    ] {
+        topic.write_batches(3, LARGE_BYTES);
+    }
+    commit(&source.kafka, "orders", "abandoned", 1, "");
+    site.run(&lose(&mut source));
+    site.run("topic end-hold control");
+
+    // The limit is between the sizes of one batch and of two.
+    let [orders, tiered, control] = ["orders", "tiered", "control"].map(|it| site.topic(it));
+    for topic in [&orders, &tiered, &control] {
+        topic.set("retention.bytes", "1000000");
+        topic.write_batches(1, LARGE_BYTES);
+    }
+    control.wait_offset(EARLIEST, 2);
+    for topic in [&orders, &tiered] {
+        assert_start(&site, topic, 0);
+        topic.write_batches(1, LARGE_BYTES);
+        topic.wait_offset(EARLIEST, 3);
+    }
+    expect_expired(&site, "abandoned", 2);
+
+    // Without restored records, nothing is on hold.
+    assert!(!site.run("topic holds").contains("restore"));
+    orders.set("retention.ms", "1");
+    orders.wait_offset(EARLIEST, 5);
+}
+
+#[test]
+fn on_a_nearly_full_disk_the_hold_of_a_restore_keeps_only_what_can_move_to_the_bucket() {
     let (mut source, mut site) = (Site::start(&[]), Site::start(&[NO_BACKUP]));
     let restore = lose_old_records(&mut source);
     site.run(&restore);
-    site.run(&format!("{restore} --topic local --as unknown"));
-    site.run("group delete-offsets billing --topic unknown");
-    site.run("topic alter local tiered unknown --config retention.ms=1000");
+    for name in ["named", "unread"] {
+        site.run(&format!("{restore} --topic local --as {name}"));
+    }
+    site.run("group delete-offsets billing --topic unread");
+    site.topic("named").set("retention.groups", "billing");
+    site.run("topic alter local tiered named unread --config retention.ms=1000");
+    site.wait_round();
+    assert_start(&site, &site.topic("local"), 0);
+
     site.set_flag("disk-reserve-bytes", &(1u64 << 50).to_string());
     site.restart();
-    for offset in [2, 3] {
-        for name in ["local", "tiered"] {
-            site.topic(name).wait_offset(EARLIEST, offset);
-            commit(&site.kafka, name, "billing", 3, "");
-        }
+    for (name, offset) in [("local", 4), ("unread", 4), ("named", 2)] {
+        site.topic(name).wait_offset(EARLIEST, offset);
     }
-    assert_eq!(site.topic("unknown").offset(EARLIEST), 0);
-    site.run("topic end-hold unknown");
-    site.topic("unknown").wait_offset(EARLIEST, 4);
+    assert_contains(
+        &site.run("group describe billing"),
+        &["2 records of local-0 expired unread"],
+    );
+    let tiered = site.topic("tiered");
+    tiered.wait_offset(EARLIEST_LOCAL, 4);
+    assert_eq!(tiered.offset(EARLIEST), 0);
+    site.run("topic end-hold tiered");
+    tiered.wait_offset(EARLIEST, 4);
+}
+
+#[test]
+fn records_that_an_abandoned_group_has_missed_are_not_lost_by_a_restore() {
+    let (mut source, site) = (Site::start(&[]), Site::start(&[NO_BACKUP]));
+    source.create("orders", &[]).write(10);
+    assert_eq!(source.kafka.delete_before("orders", 5), (code::NONE, 5));
+    source.wait_backup();
+    commit(&source.kafka, "orders", "abandoned", 3, "");
+    commit(&source.kafka, "orders", "current", 5, "");
+    let printed = site.run(&lose(&mut source));
+    assert_contains(&printed, &[": 0 records lost", "groups skip 2 records"]);
+}
+
+#[test]
+fn readiness_applies_retention_and_its_holds_to_the_remote_records_of_a_standby() {
+    let (source, site) = (Site::start(&[NO_BACKUP]), Site::start(&[NO_BACKUP]));
+    let day = DAY_MS.to_string();
+    let configs = [("retention.ms", &*day), ("retention.groups", "billing")];
+    let orders = source.create("orders", &configs);
+    // The source keeps the expired record, because no step of retention is due.
+    orders.write_with(1, LARGE_BYTES, now_ms() - DAY_MS - 60_000);
+    orders.write_batches(1, LARGE_BYTES);
+    let mirror = Mirror::create(&site.cluster, &source.cluster.bootstrap(), "");
+    mirror.wait_copied("orders", 2);
+    let copy = site.topic("orders");
+    copy.set("remote.storage.enable", "true");
+    copy.evict();
+    let advance = |group: &str, offset: i64| {
+        commit(&source.kafka, "orders", group, offset, "");
+        eventually("the copy of the offset", || {
+            (committed(&site.kafka, "orders", group).0 == offset).then_some(())
+        });
+    };
+
+    advance("billing", 0);
+    advance("audit", 0);
+    mirror.run("promote --dry-run");
+    advance("billing", 2);
+    assert_contains(
+        &site.fails("mirror promote --dry-run old"),
+        &["(audit) at offsets 0 to 0"],
+    );
+    advance("audit", 1);
+    mirror.run("promote --dry-run");
 }

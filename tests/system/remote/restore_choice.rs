@@ -127,8 +127,9 @@ fn an_old_point_needs_a_choice_and_keeps_its_input_and_the_alternative() {
     assert_eq!(committed(&site.kafka, "orders", "billing").0, 1);
     let start = site.topic("orders").offset(EARLIEST);
     assert_eq!(committed(&site.kafka, "orders", "late").0, start);
-    // The group `late` loses the first order if the backup had deleted it before the point.
-    assert_contains(&refusal, &[&format!("{} records lost", 3 + start)]);
+    assert_contains(&refusal, &["3 records lost"]);
+    // The group `late` skips the first order if the backup had deleted it before the point.
+    assert_eq!(refusal.contains("groups skip 1 record "), start == 1);
     let log = site.topic("orders").log();
     let offsets = log.iter().map(|it| it.0.clone()).filter(|it| it.start > 0);
     assert_eq!(Vec::from_iter(offsets), [1..2, 2..3, 3..4]);

@@ -5,13 +5,14 @@ use drave_metadata::restore_api::Backup;
 
 use super::TRANSACTION_TIMEOUT_MS;
 use super::fixture::{NO_BACKUP, Site};
-use super::restore::{assert_contains, assert_rows};
+use super::restore::{assert_contains, assert_rows, lose};
 use super::topic::LATEST;
 use crate::cluster::batch::now_ms;
 use crate::cluster::isolation::read_committed;
 use crate::cluster::kafka::{code, eventually};
 use crate::cluster::reassignments::{start_reassignment, wait_reassigned};
 use crate::cluster::transactions::{Producer, Protocol};
+use crate::erasure::{SHORT_LAG, has, produce, wait_erased};
 use crate::mirror::assert_mentions;
 use crate::recover::recover;
 
@@ -170,4 +171,20 @@ fn the_remote_tier_survives_the_loss_of_all_replicas_even_without_a_backup() {
         lost.id
     ));
     assert_eq!(site.topic("rescued").log(), written);
+}
+
+#[test]
+fn a_restored_topic_erases_exactly_the_deleted_batches() {
+    let (mut source, site) = (Site::start(&[]), Site::start(&[NO_BACKUP]));
+    source.create("patients", &[SHORT_LAG]);
+    for word in ["deleted", "kept"] {
+        produce(&source.cluster, "patients", word);
+    }
+    site.run(&format!("{} --topic patients", lose(&mut source)));
+    eventually("the records on the disk", || {
+        has(&site.cluster, 1, "deleted").then_some(())
+    });
+    assert_eq!(site.kafka.delete_before("patients", 2), (code::NONE, 2));
+    wait_erased(&site.cluster, 1, &["deleted"]);
+    assert!(has(&site.cluster, 1, "kept"));
 }

@@ -2,7 +2,7 @@
 
 use drave_admin::inspect::times;
 use drave_metadata::restore_api::Discarded;
-use drave_metadata::state::account::{Account, Row};
+use drave_metadata::state::account::{Account, Cause, Row};
 
 use crate::account;
 use crate::output::{Output, OutputArgs, count, print_json, print_line, print_message};
@@ -37,12 +37,17 @@ pub(super) fn print_totals(discarded: &Discarded) {
             let sum = account.rows().iter().map(of).fold(0, u64::saturating_add);
             count(sum as usize, "record")
         };
-        let (lost, repeated) = (total(|it| it.lost), total(|it| it.repeated));
-        let rest = if account.has_unknown() {
-            ", others unknown"
-        } else {
-            ""
-        };
+        // The offset of an abandoned group is before the log start, even if nothing is lost.
+        let lost = total(|it| it.lost * u64::from(it.cause != Cause::InputDeleted));
+        let skipped = total(|it| it.lost * u64::from(it.cause == Cause::InputDeleted));
+        let repeated = total(|it| it.repeated);
+        let mut rest = String::new();
+        if account.has_unknown() {
+            rest += ", others unknown";
+        }
+        if (account.rows().iter()).any(|it| it.cause == Cause::InputDeleted) {
+            rest = format!("{rest}; groups skip {skipped} that the original had deleted");
+        }
         print_message(
             "note",
             &format!("{title}: {lost} lost, {repeated} repeated{rest}"),

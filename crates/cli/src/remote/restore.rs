@@ -24,8 +24,8 @@ use crate::unsafe_change::UnsafeChange;
 
 const WAITING: &str =
     "waiting for up to one backup interval, to check that the original has stopped";
-const HOLD: &str = "Retention is on hold for 24 hours, and then deletes all expired records: see \
-                    `drave topic holds`.";
+const HOLD: &str = "Retention is on hold for up to 24 hours, and then deletes all expired records: \
+                    see `drave topic holds`.";
 const CONTINUES: &str = "the restore continues in the cluster: repeat the command to follow it, or \
                          run `drave remote restore --cancel`";
 

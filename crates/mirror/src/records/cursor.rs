@@ -183,9 +183,11 @@ impl Cursor {
             };
             markers::check((leader, remote), replica, new, retained).await?;
         }
+        let registry = broker.partitions.registry();
+        let topic = registry.by_name(&replica.topic).map(Arc::as_ref);
         let step = Step {
             begin: (!self.has_begun).then_some(self.next),
-            entries: entries(new, self.next, self.last_crc),
+            entries: entries(topic, new, self.next, self.last_crc),
             start: data.log_start_offset,
         };
         self.has_begun = true;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use drave_base::planted_bugs::EXPIRE_A_STEP_EARLY;
 use drave_metadata::broker::confirmation::Decision;
 use drave_metadata::state::image::Image;
-use drave_metadata::state::topic_configs::RetentionStep;
+use drave_metadata::state::topic_configs::{RetentionStep, TopicSettings};
 use drave_raft::Selection;
 use drave_storage::Unpoisoned;
 use tokio::task::JoinSet;
@@ -141,7 +141,7 @@ async fn check(
         })
         .filter(|size| Some(*size) != *progress.size_checked.lock().unpoisoned());
     let ms = settings.retention_ms.filter(|_| by_time);
-    if (size.is_none() && ms.is_none()) || partitions.is_retention_suspended(topic, replica) {
+    if size.is_none() && ms.is_none() {
         return Ok(None);
     }
     let checked = Arc::clone(replica);
@@ -206,7 +206,7 @@ fn find_due(
         let early_ms = step.ms * i64::from(EXPIRE_A_STEP_EARLY.is_planted());
         let cutoff = now_ms.saturating_sub(ms - early_ms);
         let expired = log.end_of_expired(cutoff)?;
-        (progress.is_expiring).store(!expired.is_complete, Ordering::Relaxed);
+        (progress.is_expiring).fetch_or(!expired.is_complete, Ordering::Relaxed);
         if expired.end > start
             && (expired.end >= replica.view.high_watermark()
                 || log
@@ -230,6 +230,38 @@ fn find_due(
         }
     }
     Ok((due.end() > start).then_some(due))
+}
+
+impl Partitions {
+    /// The log start offset that retention with the limits in `settings` would choose, if a step
+    /// were due now. `due` has the result for the remote tier. Deletes nothing.
+    pub async fn start_after_retention(
+        &self,
+        (topic, replica): &Led,
+        settings: &TopicSettings,
+        mut due: Due,
+    ) -> Result<i64, ReadError> {
+        let (view, step) = (&replica.view, RetentionStep::default());
+        let (log_start, start) = (view.log_start_offset(), view.local_start_offset());
+        let size = settings.retention_bytes.map(|bytes| SizeCheck {
+            high_watermark: view.high_watermark(),
+            bytes: bytes as u64,
+            step_bytes: step.bytes,
+        });
+        let ms = (settings.retention_ms).filter(|_| due.end().max(log_start) >= start);
+        // Each search by time continues the previous one, for a limited number of bytes.
+        let mut searched = None;
+        loop {
+            let checked = Arc::clone(replica);
+            let find = move || find_due(&checked, start, size, ms, step);
+            let local = self.run_blocking(find).await?.unwrap_or(due);
+            due.by_time = due.by_time.max(local.by_time);
+            due.by_size = due.by_size.max(local.by_size);
+            if searched.replace(local.by_time) == Some(local.by_time) || ms.is_none() {
+                return Ok(log_start.max(self.end_after_group_holds(topic, replica, due).await));
+            }
+        }
+    }
 }
 
 #[cfg(test)]

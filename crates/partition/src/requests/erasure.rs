@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use arc_swap::ArcSwap;
 use drave_config::Config;
 use drave_metadata::state::image::PARTITION_GROUP_MIN;
+use drave_metadata::state::mirrors::Phase;
 use drave_metadata::state::topic_configs::default_erasure_lag_ms;
 use drave_protocol::extensions::erasure_status::{Deletion, ErasureStatus};
 use drave_raft::{GroupId, Selection};
@@ -104,6 +105,12 @@ impl Partitions {
                         .take_while(|slot| slot.group != it.group);
                     let name = format!("{}-{}", topic.topic.name, before.count());
                     match it.remnant_end {
+                        Some(end) if topic.mirror_phase.is_some_and(Phase::follows_source) => {
+                            format!(
+                                "{name} (needs a mirror resync, or a trim to offset {end} in the \
+                                 source)"
+                            )
+                        }
                         Some(end) => format!("{name} (needs a trim to offset {end})"),
                         None => name,
                     }

@@ -298,15 +298,14 @@ impl Task {
             .map_or(start, |it| it.base_offset().min(start));
         let (next, last_crc) = position.unwrap_or((first, 0));
         let registry = self.remote.partitions.registry();
-        let slot = registry
-            .by_name(&replica.topic)
-            .and_then(|it| it.partition(replica.index));
+        let topic = registry.by_name(&replica.topic).map(Arc::as_ref);
+        let slot = topic.and_then(|it| it.partition(replica.index));
         commit(async {
             if position.is_none() {
                 replica.begin_import(next).await?.committed().await?;
             }
             let mut pending = Vec::new();
-            for entry in entries(&batches, next, last_crc) {
+            for entry in entries(topic, &batches, next, last_crc) {
                 self.remote
                     .partitions
                     .admit_import(slot.ok_or(ImportError::Outdated)?, entry.len())?;

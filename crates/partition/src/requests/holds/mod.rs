@@ -3,7 +3,7 @@
 //! | hold | keeps | against |
 //! | --- | --- | --- |
 //! | a mirror, or a running restore | everything: the topic's settings have no limits | both limits |
-//! | a restore of the last day | everything; if a disk is low, the unread records | both limits |
+//! | a restore of the last day | the restored records, while there is space | both limits |
 //! | `retention.groups` | the records that those groups have not consumed | `retention.ms` |
 //!
 //! A group whose position is unknown keeps everything. Positions are read for each deletion, so
@@ -63,16 +63,13 @@ enum Position {
 }
 
 impl Position {
-    /// The position of a consumer group or share group, or the lowest position of all groups.
-    fn of(query: &Query, replica: &Partition, offsets: &Offsets) -> Position {
-        let Some(committed) = offsets.get(query) else {
+    /// The position of a consumer group or share group.
+    fn of(group: &Arc<str>, topic: &TopicHandle, replica: &Partition, offsets: &Offsets) -> Self {
+        let Some(committed) = offsets.get(&query(topic, replica, group)) else {
             return Position::Unavailable;
         };
         let shared = replica.view.read();
-        let share_start = match &query.group {
-            Some(group) => shared.shares.get(group).map(|it| it.start_offset),
-            None => shared.shares.iter().map(|it| it.1.start_offset).min(),
-        };
+        let share_start = shared.shares.get(group).map(|it| it.start_offset);
         let lowest = committed.iter().copied().chain(share_start).min();
         let valid = lowest.filter(|it| (0..=shared.log.next_offset()).contains(it));
         valid.map_or(Position::NoOffset, Position::At)
@@ -88,20 +85,22 @@ impl Position {
     }
 }
 
-fn query(topic: &TopicHandle, replica: &Partition, group: Option<&Arc<str>>) -> Query {
+fn query(topic: &TopicHandle, replica: &Partition, group: &Arc<str>) -> Query {
     Query {
-        group: group.cloned(),
+        group: Some(Arc::clone(group)),
         topic: topic.topic.id,
         partition: replica.index,
     }
 }
 
-impl Partitions {
-    /// Whether the hold of a restore keeps all records, so that a check would be wasted.
-    pub fn is_retention_suspended(&self, topic: &TopicHandle, replica: &Partition) -> bool {
-        self.has_restore_hold(topic) && !self.has_low_disk(topic, replica)
-    }
+/// The offset after the records that a restore has imported.
+fn restored_end(replica: &Partition) -> i64 {
+    let shared = replica.view.read();
+    let ended = shared.import.as_ref().and_then(|it| it.ended.as_ref());
+    ended.map_or(0, |it| it.offset)
+}
 
+impl Partitions {
     fn has_restore_hold(&self, topic: &TopicHandle) -> bool {
         let until_ms = topic.settings.holds.until_ms;
         until_ms.is_some_and(|it| self.now_ms() < it)
@@ -111,6 +110,20 @@ impl Partitions {
         let placement = &topic.topic.partitions[replica.index as usize];
         let mut brokers = self.brokers_under_pressure().into_iter();
         brokers.any(|broker| placement.is_on(broker))
+    }
+
+    /// Whether the hold of a restore still has records to keep, and the space for them.
+    ///
+    /// The restored records can exceed `retention.bytes`, because a backup keeps the input that
+    /// groups must read again. They are therefore kept until the later records reach that limit.
+    fn keeps_restored(&self, topic: &TopicHandle, replica: &Partition, due: Due) -> bool {
+        let start = replica.view.log_start_offset();
+        // An eviction frees the disk without a loss.
+        let can_evict = topic.settings.remote.tiering().is_some()
+            && self.image().remote.is_claimed
+            && replica.view.read().evictable_end() > start;
+        start.max(due.by_size) < restored_end(replica)
+            && (can_evict || !self.has_low_disk(topic, replica))
     }
 
     /// The topic's step of retention, or none while a replica's disk is low.
@@ -132,25 +145,31 @@ impl Partitions {
     ) -> Option<Decision<Trim>> {
         let (holds, start) = (&topic.settings.holds, replica.view.log_start_offset());
         let is_restored = self.has_restore_hold(topic);
-        let mut offset = due.end();
-        if offset <= start || self.is_retention_suspended(topic, replica) {
+        if due.end() <= start || (is_restored && self.keeps_restored(topic, replica, due)) {
             return None;
         }
-        if is_restored || (!holds.groups.is_empty() && due.by_time > due.by_size) {
-            let offsets = self.read_holding_offsets().await;
-            let first_needed = |group: Option<&Arc<str>>| {
-                Position::of(&query(topic, replica, group), replica, &offsets).first_needed()
-            };
-            let named = holds.groups.iter().map(|it| first_needed(Some(it)));
-            offset = named.fold(due.by_time, i64::min).max(due.by_size);
-            if is_restored {
-                offset = offset.min(first_needed(None));
-            }
-        }
+        let offset = self.end_after_group_holds(topic, replica, due).await;
         // A wrong clock must not end a hold.
         let time = due.now_ms.max(holds.until_ms.filter(|_| !is_restored));
         let decision = replica.decide(Trim { offset }, image);
         (offset > start).then(|| decision.with_premises(time.map(Premise::Time)))
+    }
+
+    /// The end offset of the `due` records that `retention.groups` does not keep.
+    pub(crate) async fn end_after_group_holds(
+        &self,
+        topic: &TopicHandle,
+        replica: &Partition,
+        due: Due,
+    ) -> i64 {
+        let groups = &topic.settings.holds.groups;
+        if groups.is_empty() || due.by_time <= due.by_size {
+            return due.end();
+        }
+        let offsets = self.read_holding_offsets().await;
+        let first_needed = |group| Position::of(group, topic, replica, &offsets).first_needed();
+        let by_time = groups.iter().map(first_needed).fold(due.by_time, i64::min);
+        by_time.max(due.by_size)
     }
 
     /// Reads the committed offsets on which the holds of this broker's leaders depend.
@@ -165,16 +184,12 @@ impl Partitions {
     fn holding_queries(&self) -> Vec<Query> {
         let (registry, mut queries) = (self.registry(), Vec::new());
         for topic in registry.topics() {
-            let (groups, is_restored) =
-                (&topic.settings.holds.groups, self.has_restore_hold(topic));
-            if groups.is_empty() && !is_restored {
+            let groups = &topic.settings.holds.groups;
+            if groups.is_empty() {
                 continue;
             }
             for replica in led_replicas(topic) {
-                queries.extend(groups.iter().map(|it| query(topic, &replica, Some(it))));
-                if is_restored && self.has_low_disk(topic, &replica) {
-                    queries.push(query(topic, &replica, None));
-                }
+                queries.extend(groups.iter().map(|it| query(topic, &replica, it)));
             }
         }
         queries.sort();

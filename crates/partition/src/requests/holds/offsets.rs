@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// Sent between brokers: never reorder the fields.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Query {
-    /// The group id, or `None` for the lowest offset of all groups.
+    /// The group id. Only 0.6.0 sends `None`, for the lowest offset of all groups.
     pub group: Option<Arc<str>>,
     /// The topic id.
     pub topic: Uuid,
@@ -75,13 +75,9 @@ pub(super) async fn read(raft: &RaftNode, image: &Image, queries: Vec<Query>) ->
     let count = image.coordinators.len();
     let mut batches: Vec<Vec<Query>> = vec![Vec::new(); count];
     for query in queries {
-        match query
-            .group
-            .as_deref()
-            .and_then(|it| coordinator_position(it, count))
-        {
-            Some(position) => batches[position].push(query),
-            None => batches.iter_mut().for_each(|it| it.push(query.clone())),
+        let group = query.group.as_deref();
+        if let Some(position) = group.and_then(|it| coordinator_position(it, count)) {
+            batches[position].push(query);
         }
     }
     let mut calls = Vec::new();
@@ -89,7 +85,8 @@ pub(super) async fn read(raft: &RaftNode, image: &Image, queries: Vec<Query>) ->
         calls.push(call(raft, coordinator.group, batch));
     }
     let responses = join_all(calls).await;
-    merge(&batches, &responses)
+    let pairs = batches.into_iter().zip(responses);
+    Offsets::from_iter(pairs.flat_map(|(batch, offsets)| batch.into_iter().zip(offsets)))
 }
 
 /// Returns the offsets of the queries before the first failure.
@@ -111,43 +108,16 @@ async fn call(raft: &RaftNode, coordinator: u64, queries: &[Query]) -> Vec<Optio
     offsets
 }
 
-fn merge(batches: &[Vec<Query>], responses: &[Vec<Option<i64>>]) -> Offsets {
-    let mut offsets = Offsets::new();
-    for (batch, response) in batches.iter().zip(responses) {
-        for (query, offset) in batch.iter().zip(response) {
-            let lowest = offsets.entry(query.clone()).or_default();
-            *lowest = lowest.iter().chain(offset).min().copied();
-        }
-    }
-    for (batch, response) in batches.iter().zip(responses) {
-        for query in &batch[response.len()..] {
-            offsets.remove(query);
-        }
-    }
-    offsets
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn all_groups() -> Query {
+    fn query() -> Query {
         Query {
-            group: None,
+            group: Some("billing".into()),
             topic: Uuid::nil(),
             partition: 0,
         }
-    }
-
-    #[test]
-    fn the_lowest_offset_of_all_groups_needs_every_coordinator() {
-        let batches = [(); 3].map(|()| vec![all_groups()]);
-        let lowest = |first: Vec<Option<i64>>| {
-            merge(&batches, &[first, vec![Some(7)], vec![None]]).remove(&all_groups())
-        };
-        assert_eq!(lowest(vec![Some(5)]), Some(Some(5)));
-        assert_eq!(lowest(vec![None]), Some(Some(7)));
-        assert_eq!(lowest(Vec::new()), None);
     }
 
     #[tokio::test]
@@ -155,10 +125,10 @@ mod tests {
         let shared = SharedRead::default();
         let read = |offset: i64| async move {
             tokio::task::yield_now().await;
-            Offsets::from([(all_groups(), Some(offset))])
+            Offsets::from([(query(), Some(offset))])
         };
         let results = join_all([1, 2, 3].map(|it| shared.join(read(it)))).await;
-        let offsets = Vec::from_iter(results.iter().map(|it| it[&all_groups()]));
+        let offsets = Vec::from_iter(results.iter().map(|it| it[&query()]));
         assert_eq!(offsets, [Some(1), Some(2), Some(2)]);
     }
 }

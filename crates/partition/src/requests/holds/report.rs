@@ -7,7 +7,7 @@ use drave_metadata::state::mirrors::Phase;
 use drave_protocol::extensions::holds::{Hold, Holder};
 
 use super::offsets::Offsets;
-use super::{Position, led_replicas, query};
+use super::{Position, led_replicas, restored_end};
 use crate::replica::Partition;
 use crate::requests::Partitions;
 use crate::requests::registry::TopicHandle;
@@ -68,7 +68,12 @@ fn measure(topic: &TopicHandle, hold: &mut Hold, offsets: &Offsets) -> Result<()
     let group: Option<Arc<str>> = hold.group.as_deref().map(Arc::from);
     for replica in led_replicas(topic) {
         let position = match &group {
-            Some(group) => Position::of(&query(topic, &replica, Some(group)), &replica, offsets),
+            Some(group) => Position::of(group, topic, &replica, offsets),
+            None if hold.until_ms.is_some()
+                && replica.view.log_start_offset() >= restored_end(&replica) =>
+            {
+                continue;
+            }
             None => Position::At(0),
         };
         hold.partitions += 1;
