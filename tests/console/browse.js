@@ -333,6 +333,11 @@ try {
   execFileSync(DRAVE, ['up', '--detach', '--nodes', '3', '--data', DATA, '--base-port', PORT], { stdio: 'ignore' });
   await page.locator('header .healthy').waitFor({ timeout: 30_000 });
 
+  // A stopped mirror is a warning in the badge.
+  execFileSync(DRAVE, ['topic', 'delete', 'invoices', '--bootstrap', SOURCE]);
+  await page.locator('header .healthy.warned').waitFor({ timeout: 60_000 });
+  await page.getByText('mirror old has stopped').first().waitFor();
+
   // A name that is not the broker's gets no answer.
   outcome.expectsErrors = true;
   const refused = await page.request.get(`${site}api/v1/cluster`, { headers: { Origin: 'http://elsewhere.example' } });

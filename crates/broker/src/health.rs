@@ -29,7 +29,8 @@ pub struct Health {
     pub degraded: Vec<String>,
     /// Reasons why producers are refused, such as a full disk. They do not affect `ready`.
     pub refuses_records: Vec<String>,
-    /// Nearly full state budgets, and a growing cleaner backlog. They do not affect `ready`.
+    /// Nearly full state budgets, a growing cleaner backlog and stopped mirrors. They do not affect
+    /// `ready`.
     pub warnings: Vec<String>,
     /// Why the broker is not ready.
     pub reasons: Vec<String>,

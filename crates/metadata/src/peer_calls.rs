@@ -119,6 +119,8 @@ pub enum Service {
     MirrorShareOffsets = 80,
     /// Queries a leader for a share group's start offsets in mirrored partitions.
     MirrorShareStarts = 81,
+    /// Raises a coordinator's copied offsets to the log start offsets of promoted partitions.
+    MirrorRaiseOffsets = 82,
     /// Queries whether a broker's requests use the configs of a metadata entry.
     IsServed = 62,
     /// Describes a running broker's replicas to `drave recover`.

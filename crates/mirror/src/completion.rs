@@ -4,22 +4,78 @@
 //! Each leader ends the imports of its partitions. When all imports have ended, the controller
 //! makes the topics writable with one command. After `promote --now`, the controller first makes
 //! the schema registry skip ids. A new controller repeats that step.
+//!
+//! A copy follows the source's log start offset at once, but its group offsets only in each pass.
+//! After `promote --now`, a leader therefore has the coordinators raise those offsets to its log
+//! start offset before it ends the import. Partitions raise the offsets of share groups themselves.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::state::feature_level::RAISED_OFFSETS;
 use drave_metadata::state::image::Image;
 use drave_metadata::state::mirror_changes::MirrorChange;
 use drave_metadata::state::mirrors::{Mirror, Phase};
+use drave_raft::{FormatError, GroupId};
 use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info};
 use uuid::Uuid;
 
+use crate::stored_offsets::Key;
 use crate::{Mirroring, TICK};
 
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Makes a coordinator raise its copied offsets to these log start offsets. Sent between brokers.
+#[derive(Serialize, Deserialize)]
+struct Raise {
+    coordinator: u64,
+    /// A coordinator that has applied this metadata index copies no lower offsets.
+    metadata_index: u64,
+    starts: BTreeMap<Key, i64>,
+}
+
+impl PeerRequest for Raise {
+    /// Whether all changes are committed.
+    type Response = bool;
+    const SERVICE: Service = Service::MirrorRaiseOffsets;
+
+    fn refuse(_: Option<FormatError>) -> bool {
+        false
+    }
+}
+
+pub(crate) fn serve(broker: &Arc<Mirroring>) {
+    let raise = |broker: Arc<Mirroring>, _, request: Raise| async move {
+        let groups = &broker.groups;
+        groups.wait_for_image(request.metadata_index).await.is_ok()
+            && match groups.with_raft_group(GroupId(request.coordinator)) {
+                Some(coordinator) => coordinator.raise_imported(&request.starts).await.is_ok(),
+                None => false,
+            }
+    };
+    peer_calls::serve(&broker.raft, broker, raise);
+}
+
+/// Returns whether every coordinator has raised its offsets.
+async fn raise_offsets(broker: &Mirroring, image: &Image, starts: &BTreeMap<Key, i64>) -> bool {
+    let coordinators = Vec::from_iter(image.coordinators.iter().map(|it| it.group));
+    let calls = coordinators.into_iter().map(|coordinator| async move {
+        let leader = broker.raft.need_leader(GroupId(coordinator))?.leader.broker;
+        let request = Raise {
+            coordinator,
+            metadata_index: image.applied_index,
+            starts: starts.clone(),
+        };
+        let response = peer_calls::call(&broker.raft, leader, &request, COMMIT_TIMEOUT).await;
+        response.ok()
+    });
+    join_all(calls).await.iter().all(|it| *it == Some(true))
+}
 
 pub(crate) async fn run(broker: Arc<Mirroring>) {
     let mut images = broker.metadata.watch();
@@ -48,8 +104,11 @@ pub(crate) async fn run(broker: Arc<Mirroring>) {
 
 async fn end_imports(broker: &Mirroring) {
     let registry = broker.partitions.registry();
-    let mut ends = Vec::new();
-    for topic in registry.image().mirrors.topics.values() {
+    let (image, mut led, mut starts) = (registry.image(), Vec::new(), BTreeMap::new());
+    for topic in image.mirrors.topics.values() {
+        let mirror = image.mirrors.by_name.get(&topic.mirror);
+        let is_forced = image.feature_level >= RAISED_OFFSETS
+            && mirror.is_some_and(|it| it.accepts_unknown.contains(&topic.id));
         let known = registry
             .by_id(&topic.id)
             .filter(|_| topic.phase == Phase::Promoting);
@@ -57,10 +116,21 @@ async fn end_imports(broker: &Mirroring) {
             if let Ok((replica, _)) = slot.leader()
                 && !replica.has_import_ended()
             {
-                ends.push(async move { replica.end_import().await?.committed().await });
+                let key = (topic.id, replica.index);
+                starts.extend(is_forced.then(|| (key, replica.view.log_start_offset())));
+                led.push((key, replica));
             }
         }
     }
+    let is_raised = starts.is_empty() || raise_offsets(broker, image, &starts).await;
+    // The last trim may have been in flight.
+    led.retain(|(key, it)| {
+        starts.get(key).is_none_or(|start| {
+            is_raised && it.pending_entries() == 0 && it.view.log_start_offset() == *start
+        })
+    });
+    let ends = (led.into_iter())
+        .map(|(_, replica)| async move { replica.end_import().await?.committed().await });
     let outcomes = timeout(COMMIT_TIMEOUT, join_all(ends))
         .await
         .unwrap_or_default();

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use drave_base::limits::FETCH_BYTES_MAX;
-use drave_client::{Cluster, str_bytes};
+use drave_client::{Cluster, Connection, str_bytes};
 use drave_metadata::mirror_api::Problem;
 use drave_metadata::state::feature_level::FeatureLevel;
 use drave_metadata::state::topic_configs::{
@@ -157,25 +157,28 @@ async fn read_from(
     let leader = source.broker(leader).await.map_err(problems::of)?;
     let mut all = BTreeMap::new();
     for topics in topics.chunks(TOPICS_PER_REQUEST) {
-        let resources = topics.iter().map(|topic| {
-            DescribeConfigsResource::default()
-                .with_resource_type(TOPIC_RESOURCE)
-                .with_resource_name(str_bytes(topic))
-                .with_configuration_keys(None)
-        });
-        let request = DescribeConfigsRequest::default().with_resources(resources.collect());
-        let response = leader
-            .call(&request, REQUEST_TIMEOUT)
-            .await
-            .map_err(problems::of)?;
-        all.extend(
-            response
-                .results
-                .iter()
-                .map(|it| (it.resource_name.to_string(), followed(it))),
-        );
+        for it in describe(&leader, TOPIC_RESOURCE, topics).await? {
+            all.insert(it.resource_name.to_string(), followed(&it));
+        }
     }
     Ok(all)
+}
+
+/// Requests all configs of the named resources.
+pub(crate) async fn describe(
+    broker: &Connection,
+    resource_type: i8,
+    names: &[&str],
+) -> Result<Vec<DescribeConfigsResult>, Problem> {
+    let resources = names.iter().map(|name| {
+        DescribeConfigsResource::default()
+            .with_resource_type(resource_type)
+            .with_resource_name(str_bytes(name))
+            .with_configuration_keys(None)
+    });
+    let request = DescribeConfigsRequest::default().with_resources(resources.collect());
+    let response = broker.call(&request, REQUEST_TIMEOUT).await;
+    Ok(response.map_err(problems::of)?.results)
 }
 
 fn followed(described: &DescribeConfigsResult) -> Result<Configs, Problem> {

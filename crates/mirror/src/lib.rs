@@ -52,6 +52,7 @@ use drave_metadata::{Metadata, done_or_refusal};
 use drave_partition::{Partition, Partitions};
 use drave_raft::RaftNode;
 use drave_registry::Registry;
+use drave_remote::Remote;
 use drave_storage::Unpoisoned;
 use tokio::task::{JoinHandle, JoinSet};
 use uuid::Uuid;
@@ -73,6 +74,7 @@ pub struct Mirroring {
     metadata: Arc<Metadata>,
     groups: Arc<Groups>,
     partitions: Arc<Partitions>,
+    remote: Arc<Remote>,
     authorizer: Arc<Authorizer>,
     audit: Arc<Recorder>,
     /// This cluster's schema registry.
@@ -142,6 +144,7 @@ impl Mirroring {
         metadata: Arc<Metadata>,
         groups: Arc<Groups>,
         partitions: Arc<Partitions>,
+        remote: Arc<Remote>,
         authorizer: Arc<Authorizer>,
         audit: Arc<Recorder>,
         registry: Arc<Registry>,
@@ -157,12 +160,14 @@ impl Mirroring {
             metadata,
             groups,
             partitions,
+            remote,
             progress: Mutex::default(),
             budget,
             converting: tokio::sync::Mutex::default(),
         });
         status::serve(&broker);
         preview::serve(&broker);
+        completion::serve(&broker);
         stored_offsets::serve(&broker);
         group_offsets::serve(&broker);
         share_offsets::serve(&broker);

@@ -22,7 +22,7 @@ pub(crate) struct Preview {
     pub log_start_offset: i64,
     /// Retention would delete the records before this offset.
     pub retained_from: i64,
-    /// Retention would also delete the records in remote storage that are older than this time.
+    /// Only from 0.6.0 and earlier: retention would also delete remote records before this time.
     pub remote_cutoff: Option<i64>,
     /// The age of the first record of the oldest open transaction.
     pub transaction_age_ms: Option<i64>,
@@ -67,26 +67,22 @@ pub(crate) fn serve(broker: &Arc<Mirroring>) {
 }
 
 async fn local(broker: &Mirroring, (topic, index): &TopicPartition) -> Option<Preview> {
-    let (replica, _) = broker
-        .partitions
-        .registry()
-        .by_name(topic)?
-        .partition(*index)?
-        .leader()
-        .ok()?;
+    let handle = Arc::clone(broker.partitions.registry().by_name(topic)?);
+    let (replica, _) = handle.partition(*index)?.leader().ok()?;
     let (image, now_ms) = (broker.metadata.image(), broker.partitions.now_ms());
     let settings = TopicSettings::of(image.topics.get(topic)?, &image, &broker.config);
+    let led = (handle, Arc::clone(&replica));
+    let retained_from = broker
+        .remote
+        .start_after_retention(&led, &settings)
+        .await
+        .ok()?;
     let preview = broker.partitions.run_blocking(move || {
-        let log_start_offset = replica.view.log_start_offset();
-        let is_tiered = log_start_offset < replica.view.local_start_offset();
         let began_at = replica.oldest_transaction_time().filter(|it| *it >= 0);
         Ok(Preview {
-            log_start_offset,
-            retained_from: replica.start_after_retention(&settings)?,
-            remote_cutoff: settings
-                .retention_ms
-                .map(|ms| now_ms - ms)
-                .filter(|at| is_tiered && *at > 0),
+            log_start_offset: replica.view.log_start_offset(),
+            retained_from,
+            remote_cutoff: None,
             transaction_age_ms: began_at.map(|at| now_ms - at),
         })
     });
@@ -118,10 +114,8 @@ pub(crate) async fn collect(
                 metadata_index,
                 places,
             };
-            match peer_calls::call(&broker.raft, leader, &request, CALL_TIMEOUT).await {
-                Ok(found) => previews.extend(found),
-                Err(_) => break,
-            }
+            let found = peer_calls::call(&broker.raft, leader, &request, CALL_TIMEOUT).await;
+            previews.extend(found.unwrap_or_default());
         }
         previews
     });

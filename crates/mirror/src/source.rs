@@ -18,7 +18,8 @@ use kafka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use kafka_protocol::messages::{
-    BrokerId, FetchRequest, ListOffsetsRequest, MetadataRequest, OffsetForLeaderEpochRequest,
+    BrokerId, FetchRequest, ListOffsetsRequest, ListOffsetsResponse, MetadataRequest,
+    OffsetForLeaderEpochRequest,
 };
 use uuid::Uuid;
 
@@ -189,12 +190,23 @@ pub(crate) enum Bound {
     Time(i64),
 }
 
+type Offsets = Vec<Result<i64, Problem>>;
+
 /// Lists an offset of each partition, in order.
 pub(crate) async fn offsets(
     leader: &Connection,
     remotes: &[&Remote],
     bound: Bound,
-) -> Result<Vec<Result<i64, Problem>>, Problem> {
+) -> Result<Offsets, Problem> {
+    request_offsets(leader, remotes, bound).await?.await
+}
+
+/// Sends the request of [`offsets`]. Its timeout begins when the returned future is first polled.
+pub(crate) async fn request_offsets(
+    leader: &Connection,
+    remotes: &[&Remote],
+    bound: Bound,
+) -> Result<impl Future<Output = Result<Offsets, Problem>> + use<>, Problem> {
     let timestamp = match bound {
         Bound::Start => drave_client::EARLIEST,
         Bound::Stable | Bound::End | Bound::LogEnd => drave_client::LATEST,
@@ -220,10 +232,15 @@ pub(crate) async fn offsets(
         .with_isolation_level(i8::from(bound == Bound::Stable))
         .with_timeout_ms(REQUEST_TIMEOUT.as_millis() as i32)
         .with_topics(topics.collect());
-    let response = leader
-        .call(&request, REQUEST_TIMEOUT)
-        .await
-        .map_err(problems::of)?;
+    let sent = leader.send(&request).await.map_err(problems::of)?;
+    let remotes = Vec::from_iter(remotes.iter().copied().cloned());
+    Ok(async move {
+        let response = sent.answer(REQUEST_TIMEOUT).await.map_err(problems::of)?;
+        Ok(listed_offsets(&response, &remotes, bound))
+    })
+}
+
+fn listed_offsets(response: &ListOffsetsResponse, remotes: &[Remote], bound: Bound) -> Offsets {
     let mut listed = BTreeMap::new();
     for topic in &response.topics {
         listed.extend(
@@ -244,7 +261,7 @@ pub(crate) async fn offsets(
             .or(matches!(bound, Bound::Time(_)).then_some(i64::MAX))
             .ok_or_else(missing)
     });
-    Ok(offsets.collect())
+    offsets.collect()
 }
 
 /// Like [`offsets`], but for one partition.

@@ -27,6 +27,8 @@ use crate::{Mirroring, problems};
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum age of a source response that shows that a partition is still caught up.
 const FRESH: Duration = Duration::from_secs(5);
+/// A partition that fails counts as stopped after this long without a response from the source.
+const STOPPED_AFTER_MS: u64 = 60_000;
 
 /// One broker's share of a mirror's status. Sent between brokers.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -152,6 +154,24 @@ impl Mirroring {
             sync: sync.map(|it| (ms_since(it.finished), it.problems.clone())),
             topics: topics.collect(),
         }
+    }
+
+    /// Describes each mirror that has stopped in partitions that this broker leads.
+    pub fn warnings(&self) -> Vec<String> {
+        let (id, image) = (self.config.node_id, self.metadata.image());
+        let warnings = image.mirrors.by_name.keys().filter_map(|name| {
+            let led = self.local_status(name).topics.into_values().flatten();
+            let stopped = led.filter(|Led { status, .. }| {
+                let is_silent = status.contact_ms_ago.is_none_or(|ms| ms > STOPPED_AFTER_MS);
+                (status.problem.as_ref()).is_some_and(|it| it.kind.stops() || is_silent)
+            });
+            let count = Some(stopped.count()).filter(|it| *it > 0)?;
+            Some(format!(
+                "broker {id}: mirror {name} has stopped in {count} of the partitions; see `drave \
+                 mirror describe {name}`"
+            ))
+        });
+        warnings.collect()
     }
 
     /// Describes one mirror, or all mirrors if `name` is empty.

@@ -111,5 +111,8 @@ fn a_mirror_keeps_its_acls_until_the_operator_accepts_another_source_cluster() {
     );
     assert_eq!(mirror.wait(|it| it.source_id.clone()), bound);
     mirror.run(&format!("update --source-id {}", id.as_str()));
+    other.kafka().create("orders", 1, &[]);
+    mirror.wait_problem("orders", ProblemKind::Diverged);
+    mirror.run("resync");
     mirror.wait(|it| (it.owned_acls == 0).then_some(()));
 }

@@ -136,6 +136,7 @@ struct State {
     /// The error code for DescribeAcls, which is only advertised if this is set.
     acls_error: Option<i16>,
     before_offset_fetch: Option<Change>,
+    lookup_time: Duration,
     throttle: Duration,
     throttled_at: Vec<Instant>,
 }
@@ -203,6 +204,11 @@ impl Mock {
         self.state.lock().expect("no panic").throttle = time;
     }
 
+    /// Delays each ListOffsets request for a single topic, and the later requests of its connection.
+    pub(super) fn delay_lookups(&self, time: Duration) {
+        self.state.lock().expect("no panic").lookup_time = time;
+    }
+
     /// The arrival times of throttled requests.
     pub(super) fn throttled_at(&self) -> Vec<Instant> {
         self.state.lock().expect("no panic").throttled_at.clone()
@@ -247,17 +253,23 @@ fn serve(mut stream: TcpStream, state: &Weak<Mutex<State>>) -> io::Result<()> {
             .expect("no panic")
             .respond(request.into(), stream.local_addr()?);
         // A panic while the state is locked would poison it for the other connections.
-        let response = response.unwrap();
+        let (response, delay) = response.unwrap();
+        std::thread::sleep(delay);
         stream.write_all(&(response.len() as u32).to_be_bytes())?;
         stream.write_all(&response)?;
     }
 }
 
 impl State {
-    fn respond(&mut self, mut request: Bytes, address: SocketAddr) -> anyhow::Result<Vec<u8>> {
+    /// Returns the response and its delay.
+    fn respond(
+        &mut self,
+        mut request: Bytes,
+        address: SocketAddr,
+    ) -> anyhow::Result<(Vec<u8>, Duration)> {
         let key = ApiKey::try_from((&request[..]).get_i16()).unwrap();
         let version = (&request[2..]).get_i16();
-        let mut response = Vec::new();
+        let (mut response, mut delay) = (Vec::new(), Duration::ZERO);
         let (body, out) = (&mut request, &mut response);
         let header = RequestHeader::decode(body, key.request_header_version(version))?;
         let header = ResponseHeader::default().with_correlation_id(header.correlation_id);
@@ -301,15 +313,19 @@ impl State {
             ApiKey::OffsetFetch => self
                 .committed(&OffsetFetchRequest::decode(body, version)?.group_id)
                 .encode(out, version),
-            ApiKey::ListOffsets => self
-                .offsets(Decodable::decode(body, version)?)
-                .encode(out, version),
+            ApiKey::ListOffsets => {
+                let request = ListOffsetsRequest::decode(body, version)?;
+                if request.topics.len() == 1 {
+                    delay = self.lookup_time;
+                }
+                self.offsets(request).encode(out, version)
+            }
             ApiKey::Fetch => self
                 .fetch(Decodable::decode(body, version)?)
                 .encode(out, version),
             _ => anyhow::bail!("{key:?} was not advertised"),
         }?;
-        Ok(response)
+        Ok((response, delay))
     }
 
     fn metadata(&self, address: SocketAddr) -> MetadataResponse {

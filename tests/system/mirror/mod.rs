@@ -4,8 +4,11 @@
 
 mod account;
 mod cutover;
+mod erasure;
 mod faults;
+mod group_configs;
 mod lifecycle;
+mod lost_source;
 mod manual;
 mod mock;
 mod offsets;
@@ -18,10 +21,16 @@ mod schemas;
 mod security;
 mod share_groups;
 
+use std::collections::BTreeMap;
+
+use drave_metadata::state::topic_configs::Source;
+use kafka_protocol::messages::DescribeConfigsRequest;
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+
 use crate::cluster::Cluster;
 use crate::cluster::batch::{self, Batch};
 use crate::cluster::isolation::read_committed;
-use crate::cluster::kafka::{Kafka, code, eventually};
+use crate::cluster::kafka::{Kafka, code, eventually, text};
 use crate::cluster::keyed::StoredRecord;
 
 const FLAGS: &[&str] = &[
@@ -64,6 +73,21 @@ pub(crate) fn produce_error(kafka: &Kafka, topic: &str) -> i16 {
 
 pub(crate) fn exists(kafka: &Kafka, topic: &str) -> bool {
     kafka.metadata(&[topic]).unwrap().topics[0].error_code != code::UNKNOWN_TOPIC_OR_PARTITION
+}
+
+/// The configs that are set for a topic or a group.
+pub(crate) fn overrides(kafka: &Kafka, resource_type: i8, name: &str) -> BTreeMap<String, String> {
+    let resource = DescribeConfigsResource::default()
+        .with_resource_type(resource_type)
+        .with_resource_name(text(name))
+        .with_configuration_keys(None);
+    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+    let described = kafka.any(4, &request).unwrap().results.remove(0);
+    assert_eq!(described.error_code, code::NONE, "{name}");
+    (described.configs.into_iter())
+        .filter(|it| [Source::Topic as i8, Source::Group as i8].contains(&it.config_source))
+        .map(|it| (it.name.to_string(), it.value.unwrap().to_string()))
+        .collect()
 }
 
 fn wait_log_start(kafka: &Kafka, topic: &str, offset: i64) {

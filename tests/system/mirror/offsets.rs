@@ -9,10 +9,11 @@ use kafka_protocol::messages::{
 };
 
 use super::operator::Mirror;
-use super::{assert_mentions, start, write};
+use super::{assert_mentions, start, wait_log_start, write};
 use crate::cluster::Cluster;
-use crate::cluster::groups::{at_coordinator, commit, committed};
-use crate::cluster::kafka::{Kafka, eventually, text, topic_name};
+use crate::cluster::groups::{at_coordinator, commit, committed, wait_for_feature};
+use crate::cluster::kafka::{Kafka, code, eventually, text, topic_name};
+use crate::share_groups::{alter, start_offset};
 
 const TOPIC: &str = "orders";
 /// A leader epoch that a new partition has not reached.
@@ -117,6 +118,54 @@ fn group_offsets_are_clamped_and_follow_the_source_until_the_group_migrates() {
     }
     mirror.run("describe --wait");
     check();
+}
+
+#[test]
+fn a_failover_raises_copied_offsets_to_the_log_start_offset() {
+    let ((source, theirs), (destination, ours)) = (start(1), start(1));
+    theirs.create(TOPIC, 1, &[]);
+    write(&theirs, TOPIC, 10);
+    let groups = [("behind", 2), ("active", 2), ("moved", 2), ("within", 8)];
+    for (group, offset) in groups {
+        commit_in_source(&theirs, group, offset);
+    }
+    wait_for_feature(&theirs, "share.version");
+    assert_eq!(alter(&theirs, "workers", TOPIC, 2), code::NONE);
+    let mirror = Mirror::create(&destination, &source.bootstrap(), "");
+    mirror.run("describe --wait");
+    // The groups advance and the source deletes their input, but no pass copies their offsets.
+    mirror.run("update --groups none");
+    join(&ours, "active");
+    commit(&ours, TOPIC, "moved", 3, "");
+    assert_eq!(theirs.delete_before(TOPIC, 6).0, code::NONE);
+    wait_log_start(&ours, TOPIC, 6);
+    drop(source);
+
+    mirror.run("promote --now --yes");
+    let offsets = groups.map(|it| committed(&ours, TOPIC, it.0).0);
+    assert_eq!(offsets, [6, 6, 3, 8]);
+    assert_eq!(committed(&ours, TOPIC, "behind").1, "note");
+    assert_eq!(committed_epoch(&ours, "behind"), -1);
+    assert_eq!(start_offset(&ours, "workers", TOPIC), 6);
+}
+
+#[test]
+fn a_raised_offset_is_counted_and_is_no_late_commit_of_a_surviving_source() {
+    let ((source, theirs), (destination, ours)) = (start(1), start(1));
+    theirs.create(TOPIC, 1, &[]);
+    write(&theirs, TOPIC, 10);
+    commit_in_source(&theirs, "idle", 2);
+    let mirror = Mirror::create(&destination, &source.bootstrap(), "");
+    wait_committed(&ours, "idle", 2);
+    assert_eq!(theirs.delete_before(TOPIC, 6).0, code::NONE);
+    wait_log_start(&ours, TOPIC, 6);
+
+    mirror.run("promote --now --yes");
+    assert_eq!(committed(&ours, TOPIC, "idle").0, 6);
+    mirror.wait_synced();
+    mirror.wait_synced();
+    assert_eq!(mirror.wait(|it| Some(it.problems.clone())), []);
+    assert_eq!(mirror.counts(Some("idle")), (4, 0));
 }
 
 #[test]

@@ -1,7 +1,11 @@
 //! Planned promotions, and `promote --now` after the loss of the source.
 
+use std::time::Duration;
+
+use drave_metadata::mirror_api::FindingKind;
 use drave_metadata::state::mirrors::Phase;
 
+use super::mock::Mock;
 use super::operator::{Mirror, drave, finish};
 use super::{
     TRANSACTION_TIMEOUT_MS, append, assert_mentions, assert_same, produce_error, read_committed,
@@ -221,4 +225,31 @@ fn promote_now_reports_the_lag_and_aborts_open_transactions() {
     destination.node_mut(1).kill();
     let _destination = destination.start_all();
     check();
+}
+
+#[test]
+fn slow_lookups_in_the_source_are_no_obstacle_to_a_promotion() {
+    let (source, (destination, _)) = (Mock::start(), start(1));
+    let topics = ["a", "b", "c", "d", "e", "f", "g", "h"];
+    for topic in topics {
+        source.log(topic).append(10, "value").start = 5;
+        source.log(topic).committed.insert("readers", 5);
+    }
+    let mirror = Mirror::create(&destination, &source.address(), "");
+    for topic in topics {
+        mirror.wait_copied(topic, 10);
+    }
+    // A check looks up each log that starts earlier in the source than in the copy.
+    for topic in topics {
+        source.log(topic).start = 0;
+    }
+    // Together, the lookups exceed the timeout of one request, which is 10 s.
+    source.delay_lookups(Duration::from_millis(1_400));
+    let mut findings = mirror.wait(|it| {
+        let readiness = it.readiness.clone()?;
+        let check_ms = readiness.checked_ms_ago?.checked_sub(it.synced_ms_ago?)?;
+        (check_ms > 9_000).then_some(readiness.findings)
+    });
+    findings.retain(|it| it.kind != FindingKind::Warning);
+    assert_eq!(findings, []);
 }

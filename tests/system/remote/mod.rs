@@ -1,6 +1,7 @@
 //! Tiered storage, backup and restore on `file://`, from the view of clients and operators.
 
 mod bucket;
+mod carried;
 mod faults;
 mod fixture;
 mod history;

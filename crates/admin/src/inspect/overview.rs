@@ -81,7 +81,7 @@ pub struct Overview {
     pub stalled_replicas: Vec<String>,
     /// Disk faults and background tasks that keep failing, one sentence each.
     pub faults: Vec<String>,
-    /// Nearly full state budgets and growing cleaner backlogs, one sentence each.
+    /// Nearly full state budgets, growing cleaner backlogs and stopped mirrors, one sentence each.
     pub warnings: Vec<String>,
     /// Balancer goals that are unmet for lack of disk space or brokers, one sentence each.
     pub not_enough_capacity: Vec<String>,

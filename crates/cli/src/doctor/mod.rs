@@ -415,7 +415,7 @@ async fn examine_health(cluster: &Cluster, found: &mut Examination) -> Vec<Broke
         found.warn("replication factor", warning);
     }
     for warning in &overview.warnings {
-        found.warn("capacity", warning.clone());
+        found.warn("brokers", warning.clone());
     }
     for BrokerLine {
         id,

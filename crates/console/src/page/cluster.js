@@ -12,7 +12,14 @@ import { html, useMemo } from './vendor/preact.js';
 
 const STATES = { up: 'up', down: 'down', no_answer: 'no response' };
 
-export const HEALTH = { healthy: 'Healthy', degraded: 'Degraded', not_available: 'Not available' };
+const HEALTH = { healthy: 'Healthy', degraded: 'Degraded', not_available: 'Not available' };
+
+/** The cluster's health, and the number of warnings, which do not change the health. */
+export function Badge({ answer: { health, cluster } }) {
+  const count = cluster.warnings.length;
+  const text = count > 0 ? `${HEALTH[health]}, ${counted(count, 'warning')}` : HEALTH[health];
+  return html`<a class=${`health ${health}${count > 0 ? ' warned' : ''}`} href="#/">${text}</a>`;
+}
 
 const broker = [
   { title: 'Broker', cell: (it) => html`<a href=${address(['brokers', String(it.id)])}>${it.id}</a>` },

@@ -6,7 +6,7 @@
 
 import { useAnswer } from './ask.js';
 import { ReadOnly } from './change.js';
-import { Broker, HEALTH, Overview } from './cluster.js';
+import { Badge, Broker, Overview } from './cluster.js';
 import { Group, Groups } from './groups.js';
 import { Mirrors } from './mirrors.js';
 import { Problem, address } from './parts.js';
@@ -87,7 +87,7 @@ function Page() {
       <nav aria-label="Views">
         ${MENU.map(([title, path]) => html`<a href=${address(path)} aria-current=${path[0] === menu ? 'page' : null}>${title}</a>`)}
       </nav>
-      ${answer && html`<a class=${`health ${answer.health}`} href="#/">${HEALTH[answer.health]}</a>`}
+      ${answer && html`<${Badge} answer=${answer} />`}
       ${answer?.user && html`<span class="quiet user">${answer.user.replace(/^User:/, '')}</span>`}
     </header>
     <main id="content" tabindex="-1">

@@ -1,4 +1,4 @@
-//! Reconciles a coordinator with partitions and coordinators that have lost the end of their logs.
+//! Reconciles a coordinator with partitions and coordinators that have lost a part of their logs.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use super::Coordinator;
 use crate::command::{CommitOptions, PartitionCommit, TopicCommit};
-use crate::offsets::GroupOffsets;
+use crate::offsets::{CommittedOffset, GroupOffsets};
 use crate::transactions::Producer;
 
 /// The offset at which a partition continued after `drave recover`. Persisted, and sent between
@@ -28,7 +28,9 @@ pub struct RecoveredEnd {
     pub found_at_ms: i64,
 }
 
-type Ends = BTreeMap<(Uuid, i32), Vec<RecoveredEnd>>;
+/// A topic id and a partition index.
+type Key = (Uuid, i32);
+type Ends = BTreeMap<Key, Vec<RecoveredEnd>>;
 
 impl Coordinator {
     /// Refuses an offset commit or a transaction that a recovered coordinator would store on too
@@ -45,26 +47,46 @@ impl Coordinator {
 
     /// Lowers every committed offset that refers to lost records to the end of its partition.
     pub async fn rewind_offsets(&self, ends: &[RecoveredEnd]) -> Result<(), ResponseError> {
-        self.confirm_leadership().await?;
         let mut by_partition = Ends::new();
         for end in ends {
             let key = (end.topic, end.partition);
             by_partition.entry(key).or_default().push(*end);
         }
+        let rewind = |key, it: &CommittedOffset| rewound(&by_partition, key, it);
+        self.correct_offsets(rewind).await
+    }
+
+    /// Raises the offsets that a mirror has copied to these log start offsets.
+    pub async fn raise_imported(&self, starts: &BTreeMap<Key, i64>) -> Result<(), ResponseError> {
+        let raise = |key: Key, it: &CommittedOffset| {
+            let log = *starts.get(&key)?..i64::MAX;
+            let raised = PartitionCommit::imported(key.1, it.offset, &it.metadata, log);
+            let is_imported = it.leader_epoch == CommittedOffset::IMPORTED_EPOCH;
+            (is_imported && raised.offset != it.offset).then_some(raised)
+        };
+        self.correct_offsets(raise).await
+    }
+
+    /// Replaces each offset for which `correct` returns a commit, even in a group with members.
+    async fn correct_offsets(
+        &self,
+        correct: impl Fn(Key, &CommittedOffset) -> Option<PartitionCommit>,
+    ) -> Result<(), ResponseError> {
+        self.confirm_leadership().await?;
         let groups: Vec<String> = (self.state().groups.iter())
-            .filter(|(_, group)| !rewound(&group.offsets, &by_partition).is_empty())
+            .filter(|(_, group)| !corrected(&group.offsets, &correct).is_empty())
             .map(|(id, _)| id.clone())
             .collect();
         let mut writes = Vec::new();
         for group in &groups {
             let mut locked = self.lock(group)?;
             let topics = (self.state().groups.get(group))
-                .map_or_else(Vec::new, |it| rewound(&it.offsets, &by_partition));
+                .map_or_else(Vec::new, |it| corrected(&it.offsets, &correct));
             if !topics.is_empty() {
                 let partitions: usize = topics.iter().map(|it| it.partitions.len()).sum();
                 warn!(
                     group,
-                    partitions, "rewinding committed offsets of lost records"
+                    partitions, "correcting committed offsets of lost or deleted records"
                 );
                 writes.push(self.write_offsets(&mut locked, topics, CommitOptions::default())?);
             }
@@ -83,24 +105,27 @@ impl Coordinator {
     }
 }
 
-/// Returns the commit that rewinds a group's offsets.
-fn rewound(offsets: &GroupOffsets, ends: &Ends) -> Vec<TopicCommit> {
+/// Returns the commit that rewinds an offset, if it refers to lost records.
+fn rewound(ends: &Ends, key: Key, committed: &CommittedOffset) -> Option<PartitionCommit> {
+    let ends = ends.get(&key)?.iter();
+    let later = ends.filter(|end| committed.stamp <= end.found_at_ms);
+    let offset = later.map(|end| end.offset).min()?;
+    (offset < committed.offset).then(|| PartitionCommit {
+        partition: key.1,
+        offset,
+        leader_epoch: -1,
+        metadata: committed.metadata.clone(),
+    })
+}
+
+/// Returns the commit that corrects a group's offsets.
+fn corrected(
+    offsets: &GroupOffsets,
+    correct: impl Fn(Key, &CommittedOffset) -> Option<PartitionCommit>,
+) -> Vec<TopicCommit> {
     let topics = offsets.topics.iter().filter_map(|(id, topic)| {
-        let partitions = topic
-            .partitions
-            .iter()
-            .filter_map(|(partition, committed)| {
-                let ends = ends.get(&(*id, *partition))?.iter();
-                let later = ends.filter(|end| committed.stamp <= end.found_at_ms);
-                let offset = later.map(|end| end.offset).min()?;
-                (offset < committed.offset).then(|| PartitionCommit {
-                    partition: *partition,
-                    offset,
-                    leader_epoch: -1,
-                    metadata: committed.metadata.clone(),
-                })
-            });
-        let partitions: Vec<PartitionCommit> = partitions.collect();
+        let all = topic.partitions.iter();
+        let partitions = Vec::from_iter(all.filter_map(|(index, it)| correct((*id, *index), it)));
         (!partitions.is_empty()).then(|| TopicCommit {
             id: *id,
             name: topic.name.clone(),
@@ -126,21 +151,12 @@ mod tests {
         };
         let ends = Ends::from([((topic, 0), vec![end])]);
         let rewound_to = |partition, offset, stamp| {
-            let commit = TopicCommit {
-                id: topic,
-                name: "orders".into(),
-                metadata_index: 1,
-                partitions: vec![PartitionCommit {
-                    partition,
-                    offset,
-                    leader_epoch: 3,
-                    metadata: String::new(),
-                }],
+            let committed = CommittedOffset {
+                offset,
+                stamp,
+                ..CommittedOffset::default()
             };
-            let mut offsets = GroupOffsets::default();
-            offsets.commit(vec![commit], stamp, None);
-            let topics = rewound(&offsets, &ends);
-            topics.first().map(|it| it.partitions[0].offset)
+            rewound(&ends, (topic, partition), &committed).map(|it| it.offset)
         };
         assert_eq!(rewound_to(0, 81, 1_000), Some(80));
         assert_eq!(rewound_to(0, 80, 1_000), None);

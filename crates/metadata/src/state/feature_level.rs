@@ -25,7 +25,7 @@
 //! | 12 | conditional append; the schema registry, schema validation and the mirroring of schemas |
 //! | 13 | planned reassignments that name their premises; catalogs of version 4; snapshots of group offsets; mirrors that follow group offsets after a promotion, and skip schema ids; retained schema versions and `validateNewSchemas` |
 //! | 14 | the level in the identity of each data directory; recoveries that fence unknown directories; paused groups; retention holds; the count of expired records of share groups; the accounts of restores and mirrors |
-//! | 15 | compaction rounds that are limited by their distinct keys; an implied erasure lag of at least 1 day |
+//! | 15 | compaction rounds that are limited by their distinct keys; an implied erasure lag of at least 1 day; forced promotions that raise copied offsets |
 
 use drave_raft::Levels;
 use serde::{Deserialize, Serialize};
@@ -138,6 +138,8 @@ pub const RETENTION_HOLDS: FeatureLevel = FeatureLevel(14);
 pub const ROUNDS_BY_KEYS: FeatureLevel = FeatureLevel(15);
 /// From this level on, a new topic's implied erasure lag is at least 1 day.
 pub const ERASURE_LAG_FLOOR: FeatureLevel = FeatureLevel(15);
+/// From this level on, a forced promotion raises copied group offsets to the log start offset.
+pub const RAISED_OFFSETS: FeatureLevel = FeatureLevel(15);
 /// Name of the level in Kafka's ApiVersions and UpdateFeatures.
 pub const FEATURE: &str = "drave.version";
 

@@ -75,7 +75,7 @@ impl Control<'_> {
         if !is_mirrored {
             return Ok(());
         }
-        let (revoked, wanted): (BTreeSet<Acl>, BTreeSet<Acl>) = (followed.into_iter())
+        let (revoked, mut wanted): (BTreeSet<Acl>, BTreeSet<Acl>) = (followed.into_iter())
             .chain(frozen)
             .partition(|it| mirror.state.revoked_acls.contains(it));
         if !revoked.is_empty() {
@@ -84,6 +84,16 @@ impl Control<'_> {
                 revoked.len()
             );
             report.add(FindingKind::Warning, None, message);
+        }
+        if !mirror.acls.is_subset(&wanted)
+            && let (1.., names) = summarize(self.stopped_topics(&image).await?)
+        {
+            let message = format!(
+                "ACLs that the source no longer has are kept until the stopped topics are resynced \
+                 or deleted: {names}"
+            );
+            report.add(FindingKind::Warning, None, message);
+            wanted.extend(mirror.acls.iter().cloned());
         }
         let existing: BTreeSet<Acl> = broker.metadata.image().acls.iter().collect();
         if existing.union(&wanted).count() > ACLS_MAX {
@@ -100,6 +110,16 @@ impl Control<'_> {
             .change(MirrorChange::SetAcls(wanted))
             .await
             .map_err(problems::local)
+    }
+
+    /// Returns the topics that have stopped or are about to. They are the only sign that the source
+    /// has restarted empty with the same cluster id, so they must be read after its ACLs.
+    async fn stopped_topics(&self, image: &Image) -> Result<Vec<String>, Problem> {
+        let layout = self.layout().await?;
+        let stopped = (image.mirrors.topics_of(&self.link.name))
+            .filter(|(name, it)| it.phase.follows_source() && image.topics.contains_key(*name))
+            .filter(|(name, it)| it.is_stopped() || layout.original(name, it.source_id).is_none());
+        Ok(stopped.map(|it| it.0.clone()).collect())
     }
 
     /// Without `--acls`, names the topics that have ACLs only in the source. That blocks their

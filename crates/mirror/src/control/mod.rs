@@ -1,6 +1,7 @@
 //! The controller's part of a mirror. Periodic passes copy [`topics`] with their configs, group
-//! [`offsets`], [`share_groups`] and [`acls`], and check the [`schemas`] and the [`readiness`]. The
-//! controller also decides each [`promotion`], and watches the source of [`promoted`] topics.
+//! [`offsets`], [`share_groups`], [`group_configs`] and [`acls`], and check the [`schemas`] and the
+//! [`readiness`]. The controller also decides each [`promotion`], and watches the source of
+//! [`promoted`] topics.
 //!
 //! Whatever the source holds for a topic is copied, or is named in a finding or in the account.
 //! That applies until the mirror is deleted.
@@ -8,6 +9,7 @@
 //! One task does all of this, so a periodic copy of group offsets never overwrites the final one.
 
 mod acls;
+mod group_configs;
 mod offsets;
 mod outcomes;
 mod pass;

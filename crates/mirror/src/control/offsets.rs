@@ -252,9 +252,24 @@ impl Control<'_> {
         fetched: Fetched,
         targets: &Targets<'_>,
     ) -> Result<Outcome, Problem> {
-        if listed.is_copied_as_share() {
-            return self.copy_share_group(group, listed, targets).await;
+        let mut outcome = if listed.is_copied_as_share() {
+            self.copy_share_group(group, listed, targets).await?
+        } else {
+            self.copy_commits(group, listed, fetched, targets).await?
+        };
+        if outcome.follows_source {
+            outcome.config_warning = self.copy_group_configs(group, listed).await?;
         }
+        Ok(outcome)
+    }
+
+    async fn copy_commits(
+        &self,
+        group: &str,
+        listed: &Listed,
+        fetched: Fetched,
+        targets: &Targets<'_>,
+    ) -> Result<Outcome, Problem> {
         let (mut outcome, none) = (Outcome::default(), BTreeMap::new());
         let stored = targets.stored.get(group).unwrap_or(&none);
         let has_moved = has_moved(stored);
@@ -347,9 +362,13 @@ fn plan_commit(
         let local = stored.get(&key).map(|it| it.offset);
         let imported = stored.get(&key).filter(|it| it.is_imported);
         outcome.copied.extend(imported.map(|it| (key, it.offset)));
+        outcome.follows_source |=
+            targets.is_complete && !has_moved && targets.copied_end(&key).is_some();
+        // A forced promotion raises an offset whose records the source has deleted.
+        let equivalent = source..=source.max(targets.log_start(&key));
         let offset = match local {
             _ if !is_promoted => targets.copied_end(&key).map(|end| source.min(end)),
-            Some(local) if has_moved || local == source => None,
+            Some(local) if has_moved || equivalent.contains(&local) => None,
             Some(local) if local < source && targets.late_commits == LateCommits::Copied => {
                 Some(source)
             }

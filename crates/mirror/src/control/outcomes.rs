@@ -25,20 +25,20 @@ pub(super) struct Outcome {
     pub copied: BTreeMap<Key, i64>,
     /// The promoted partitions whose offsets differ, although the group has not moved.
     pub uncopied: BTreeSet<Key>,
-    /// Whether a share group lacks a start offset for one of its partitions in the source.
-    pub is_unstarted: bool,
+    /// Whether the group reads a partition that follows the source, and has not moved.
+    pub follows_source: bool,
+    /// Why the group's configs may differ from the source's.
+    pub config_warning: Option<&'static str>,
 }
 
 const ACTIVE_IN_SOURCE: &str = "groups have members in the source: stop them, and run `drave \
                                 mirror describe --wait` before they start here";
 const SHARE_GROUPS: &str = "share groups resume at their start offsets, without their later \
-                            acknowledgements and their group configs";
+                            acknowledgements";
 const DIFFERENT: &str = "groups have other offsets in promoted topics than in the source, where \
                          they have not committed since";
 const UNCOUNTED: &str = "groups can repeat or skip records, which are counted after `drave \
                          cluster upgrade finalize`";
-const UNSTARTED: &str = "share groups lack a start offset in the source, so set their \
-                         share.auto.offset.reset here";
 
 impl Control<'_> {
     /// Reports the outcome of each group, and keeps the state for the next pass.
@@ -80,16 +80,15 @@ impl Control<'_> {
             }
             report_uncopied(&group, &outcome.uncopied, targets, report);
             let has_offsets = !outcome.source.is_empty();
-            for (applies, warning) in [
-                (listed.has_members && has_offsets, ACTIVE_IN_SOURCE),
-                (listed.is_share && has_offsets, SHARE_GROUPS),
-                (differs, DIFFERENT),
-                (!is_exact && !is_counted, UNCOUNTED),
-                (outcome.is_unstarted, UNSTARTED),
-            ] {
-                if applies {
-                    warned.entry(warning).or_default().push(group.clone());
-                }
+            let warnings = [
+                (listed.has_members && has_offsets).then_some(ACTIVE_IN_SOURCE),
+                (listed.is_share && has_offsets).then_some(SHARE_GROUPS),
+                differs.then_some(DIFFERENT),
+                (!is_exact && !is_counted).then_some(UNCOUNTED),
+                outcome.config_warning,
+            ];
+            for warning in warnings.into_iter().flatten() {
+                warned.entry(warning).or_default().push(group.clone());
             }
             for (topic, problem) in outcome.failed {
                 // The group can read a promoted topic, and write to any other topic.

@@ -16,7 +16,7 @@ use crate::preview::{self, Preview};
 use crate::source::{self, Bound, Layout, Remote};
 use crate::{TopicPartition, problems};
 
-/// This many partitions share the round trips of their lookups, and therefore also a timeout.
+/// This many partitions share the round trips of their lookups.
 const LOOKUPS_MAX: usize = 8;
 
 impl Control<'_> {
@@ -160,10 +160,15 @@ impl Control<'_> {
         let mut previews = BTreeMap::new();
         let found = Vec::from_iter(preview::collect(&self.link.broker, needed).await);
         for some in found.chunks(LOOKUPS_MAX) {
-            let lookups = (some.iter())
-                .map(|(place, it)| self.complete_preview(layout, place, *it, &report.bounds));
-            let done = some.iter().zip(join_all(lookups).await);
-            previews.extend(done.filter_map(|((place, _), it)| Some((place, it?))));
+            let mut sent = Vec::new();
+            for (place, it) in some {
+                let lookup = self.complete_preview(layout, place, *it, &report.bounds);
+                sent.extend(lookup.await.map(|responses| (place, responses)));
+            }
+            // The source serves a connection's requests in order, so each gets a whole timeout.
+            for (place, responses) in sent {
+                previews.extend(responses.await.map(|it| (place, it)));
+            }
         }
         let image = self.link.broker.metadata.image();
         let has_previews = image.feature_level >= MIRROR_COPIES;
@@ -202,27 +207,35 @@ impl Control<'_> {
     }
 
     /// Looks up the expiry of tiered records in the source's time index. Also returns the source's
-    /// current log start offset, which may have advanced since `bounds` were read.
+    /// current log start offset, which may have advanced since `bounds` were read. The returned
+    /// future waits for the responses.
     async fn complete_preview(
         &self,
         layout: &Layout,
         place: &TopicPartition,
         mut preview: Preview,
         bounds: &SourceBounds,
-    ) -> Option<(Preview, i64)> {
+    ) -> Option<impl Future<Output = Option<(Preview, i64)>> + use<>> {
         let mut start = bounds.get(place)?.as_ref().ok()?.start;
+        let mut sent = Vec::new();
         if preview.remote_cutoff.is_some() || preview.log_start_offset > start {
             let remote = self.remote(layout, place, 0).ok()?;
             let leader = self.source.broker(remote.leader).await.ok()?;
-            if let Some(cutoff) = preview.remote_cutoff {
-                let offset = source::offset(&leader, &remote, Bound::Time(cutoff))
-                    .await
-                    .ok()?;
-                preview.retained_from = preview.retained_from.max(offset);
+            let expiry = preview.remote_cutoff.map(Bound::Time);
+            for bound in expiry.into_iter().chain([Bound::Start]) {
+                let response = source::request_offsets(&leader, &[&remote], bound).await;
+                sent.push((bound, response.ok()?));
             }
-            start = source::offset(&leader, &remote, Bound::Start).await.ok()?;
         }
-        Some((preview, start))
+        Some(async move {
+            for (bound, response) in sent {
+                match (bound, response.await.ok()?.pop()?.ok()?) {
+                    (Bound::Start, offset) => start = offset,
+                    (_, offset) => preview.retained_from = preview.retained_from.max(offset),
+                }
+            }
+            Some((preview, start))
+        })
     }
 
     fn remote(

@@ -42,12 +42,11 @@ impl Control<'_> {
             for partition in topic.partitions {
                 let key = (id, partition.partition_index);
                 let offset = partition.start_offset.max(targets.log_start(&key));
+                outcome.follows_source |= targets.copied_end(&key).is_some();
                 if let Err(problem) = check(partition.error_code, group) {
                     outcome.failed.push((topic.topic_name.to_string(), problem));
                     unstarted.remove(&key);
-                } else if partition.start_offset < 0 {
-                    outcome.is_unstarted = true;
-                } else {
+                } else if partition.start_offset >= 0 {
                     unstarted.remove(&key);
                     outcome.source.insert(key, offset);
                     starts.extend(targets.copied_end(&key).map(|end| (key, offset.min(end))));
@@ -70,6 +69,7 @@ impl Control<'_> {
         }
         let sent = request.send(&self.link.broker).await;
         let share_offsets::Stored { has_moved, local } = sent.map_err(|it| refused(group, it))?;
+        outcome.follows_source &= !has_moved;
         unstarted.retain(|key| local.get(key).is_none_or(Option::is_none));
         for keys in Vec::from_iter(unstarted).chunk_by(|a, b| a.0 == b.0) {
             let topic = &targets.by_id[&keys[0].0].name;

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use drave_base::limits::PARTITIONS_PER_COMMAND_MAX;
 use drave_groups::command::{PartitionCommit, TopicCommit};
-use drave_groups::offsets::CommittedOffset;
 use drave_metadata::controller::planning::{Assignment, NewPartitions, NewTopic};
 use drave_metadata::restore_api::Restored;
 use drave_metadata::state::account::Account;
@@ -244,18 +243,9 @@ async fn restore_offsets(
             share_groups.extend(backup.share_offsets.iter().map(|it| &it.0));
             let log = &reports[&placement.group];
             for it in &backup.offsets {
-                by_group
-                    .entry(&it.group)
-                    .or_default()
-                    .push(PartitionCommit {
-                        partition,
-                        offset: match it.offset {
-                            ..0 => it.offset,
-                            offset => offset.max(log.start_offset).min(log.end_offset),
-                        },
-                        leader_epoch: CommittedOffset::IMPORTED_EPOCH,
-                        metadata: it.metadata.clone(),
-                    });
+                let log = log.start_offset..log.end_offset;
+                let commit = PartitionCommit::imported(partition, it.offset, &it.metadata, log);
+                by_group.entry(&it.group).or_default().push(commit);
             }
         }
         for (group, commits) in by_group {

@@ -84,7 +84,9 @@ pub(super) async fn check_exact(scenario: Arc<Scenario>) -> Result<Account> {
             row(Some(GROUP), Cause::RecordsNotCopied).repeated((log.group_offset - read) as u64),
             match from {
                 ..0 => row(Some(GROUP), Cause::OffsetsNotCopied).unknown(true),
-                _ => row(Some(GROUP), Cause::OffsetsNotCopied).repeated((read - from) as u64),
+                _ => row(Some(GROUP), Cause::OffsetsNotCopied)
+                    .repeated((read - from).max(0) as u64)
+                    .lost((from - log.group_offset).max(0) as u64),
             },
         ]);
     }

@@ -253,16 +253,19 @@ async fn resume(scenario: &Scenario, place: TopicPartition) -> Result<()> {
     let from = committed_offset(client, GROUP, place).await?;
     let end = scenario.model().import_ends[&place];
     let in_source = scenario.model().logs[&place].group_offset;
-    // After a forced promotion, the offset can be older or missing.
+    // After a forced promotion, the offset can be older, missing, or raised to the log start.
     let is_forced = scenario.forced.contains(&place.0);
+    let highest = in_source.max(scenario.model().logs[&place].start);
     ensure!(
-        from <= end && (from == in_source || (is_forced && from < in_source)),
+        from <= end && (from == in_source || (is_forced && from <= highest)),
         "the group resumes {place:?} at {from} instead of {in_source}, and the copy ends at {end}"
     );
     let (mut offset, mut records) = (from, Vec::new());
     while offset < end {
         let fetched = consumer::fetch(client, place, offset).await;
-        let may_be_deleted = place == EXPIRING || offset < scenario.model().logs[&place].start;
+        let is_raised = is_forced && from >= 0;
+        let may_be_deleted =
+            place == EXPIRING || (!is_raised && offset < scenario.model().logs[&place].start);
         let fetched = match fetched {
             Ok(fetched) => fetched,
             Err(ResponseError::OffsetOutOfRange) if may_be_deleted => return Ok(()),

@@ -71,6 +71,11 @@ fn a_mirror_catches_up_on_a_link_too_slow_for_a_full_response() {
     assert_range_passes(SEED_BASE + 2 * SPAN, SPAN, 1);
 }
 
+#[test]
+fn a_failed_preview_call_does_not_skip_the_later_partitions() {
+    assert_range_passes(SEED_BASE + 3 * SPAN, SPAN, 1);
+}
+
 /// Runs a seed. Returns its summary and its violation.
 pub(crate) fn run(seed: u64) -> (String, Option<String>) {
     let mut run = Run::with_shape(seed, SHAPE, &mut StdRng::seed_from_u64(seed));
@@ -79,7 +84,8 @@ pub(crate) fn run(seed: u64) -> (String, Option<String>) {
     let result = match (seed - SEED_BASE) / SPAN {
         0 => drive(&mut run, slow_previews(scenario.clone())),
         1 => drive(&mut run, distant_lookups(scenario.clone())),
-        _ => drive(&mut run, slow_link(scenario.clone())),
+        2 => drive(&mut run, slow_link(scenario.clone())),
+        _ => drive(&mut run, failed_previews(scenario.clone())),
     };
     let (hash, ended_ms) = (trace::hash(), now_ms());
     let summary = format!("seed {seed} trace {hash:016x} ended_ms {ended_ms}");
@@ -117,6 +123,24 @@ async fn slow_previews(scenario: Arc<Scenario>) -> Result<()> {
     ensure!(
         ms >= 2 * CALL_MS,
         "the check took only {ms} ms, so each leader previewed all its partitions in one call"
+    );
+    Ok(())
+}
+
+/// Every call exceeds its timeout of 8 s, so the duration of a check shows the number of calls.
+async fn failed_previews(scenario: Arc<Scenario>) -> Result<()> {
+    let topics = [LEDGER, TRIMMED.0];
+    fill(&scenario, &topics, 100, 1);
+    let client = &mut mirror_until_ready(&scenario, &topics, FAST).await?;
+    calls::inject(|service| {
+        let delay = Fault::DelayResponse(Duration::from_secs(9));
+        (service == Service::MirrorPreview as u8).then_some(delay)
+    });
+    let (ms, mirror) = next_check(client).await?;
+    ensure!(!is_ready(&mirror), "ready without previews");
+    ensure!(
+        ms >= 16_000,
+        "the check ended after {ms} ms, at the first failed call"
     );
     Ok(())
 }
@@ -217,15 +241,20 @@ fn is_ready(mirror: &Description) -> bool {
 
 /// Returns the duration of the next readiness check, which must find no obstacle.
 async fn time_next_check(client: &mut Client) -> Result<u64> {
+    let (ms, mirror) = next_check(client).await?;
+    ensure!(is_ready(&mirror), "not ready: {:?}", mirror.readiness);
+    Ok(ms)
+}
+
+/// Returns the duration and the result of the next readiness check.
+async fn next_check(client: &mut Client) -> Result<(u64, Description)> {
     // The margin exceeds the latency of a description.
     let after_ms = now_ms() + 100;
-    let (ms, mirror) = wait_for(client, |mirror| {
+    wait_for(client, |mirror| {
         let ms = mirror.readiness.as_ref()?.checked_ms_ago?;
         (now_ms() > after_ms + ms).then_some((ms, mirror))
     })
-    .await?;
-    ensure!(is_ready(&mirror), "not ready: {:?}", mirror.readiness);
-    Ok(ms)
+    .await
 }
 
 fn dial(scenario: Arc<Scenario>, link: Link) -> Dial {

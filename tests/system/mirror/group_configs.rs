@@ -1,0 +1,74 @@
+//! The configs of a group follow the source while its offsets do.
+
+use super::operator::{Mirror, drave};
+use super::{assert_mentions, overrides, start, write};
+use crate::cluster::Cluster;
+use crate::cluster::groups::{GROUP_RESOURCE, commit, committed, configure, wait_for_feature};
+use crate::cluster::kafka::{Kafka, code};
+use crate::share_groups::alter;
+
+const TOPIC: &str = "jobs";
+const PAUSED: &str = "consumer.paused";
+const ORDERING: &str = "share.ordering";
+
+#[track_caller]
+fn set(kafka: &Kafka, group: &str, name: &str, value: Option<&str>) {
+    assert_eq!(configure(kafka, group, name, value), code::NONE);
+}
+
+fn get(kafka: &Kafka, group: &str, name: &str) -> Option<String> {
+    overrides(kafka, GROUP_RESOURCE, group).remove(name)
+}
+
+#[test]
+fn group_configs_follow_the_source_until_the_group_moves_or_its_topic_is_promoted() {
+    let ((source, theirs), (destination, ours)) = (start(1), start(1));
+    theirs.create(TOPIC, 1, &[]);
+    write(&theirs, TOPIC, 10);
+    wait_for_feature(&theirs, "share.version");
+    assert_eq!(alter(&theirs, "workers", TOPIC, 0), code::NONE);
+    set(&theirs, "workers", ORDERING, Some("key"));
+    let groups = ["paused", "resumed", "moved", "unselected"];
+    for group in groups {
+        commit(&theirs, TOPIC, group, 5, "");
+        set(&theirs, group, PAUSED, Some("true"));
+    }
+    let paused = || groups.map(|it| get(&ours, it, PAUSED).is_some());
+    let flags = "--groups workers|paused|resumed|moved";
+    let mirror = Mirror::create(&destination, &source.bootstrap(), flags);
+    assert!(!mirror.run("describe --wait").contains("configs"));
+    assert_eq!(paused(), [true, true, true, false]);
+
+    set(&theirs, "resumed", PAUSED, None);
+    commit(&ours, TOPIC, "moved", 6, "");
+    // A pass that began before the commit can still copy the group's configs.
+    mirror.run("describe --wait");
+    set(&ours, "moved", PAUSED, None);
+    mirror.run("describe --wait");
+    assert_eq!(paused(), [true, false, false, false]);
+
+    mirror.run("promote --now --yes");
+    mirror.wait_synced();
+    set(&theirs, "workers", ORDERING, None);
+    mirror.wait_synced();
+    mirror.wait_synced();
+    assert_eq!(get(&ours, "workers", ORDERING).as_deref(), Some("key"));
+}
+
+#[test]
+fn group_configs_that_the_mirror_may_not_read_are_a_warning() {
+    let flags = ["--authorizer=on", "--allow-everyone-if-no-acl-found=true"];
+    let (source, (destination, ours)) = (Cluster::start_with(1, &flags), start(1));
+    let theirs = source.kafka();
+    theirs.create(TOPIC, 1, &[]);
+    write(&theirs, TOPIC, 10);
+    commit(&theirs, TOPIC, "billing", 5, "");
+    drave(&source, "acl allow ANONYMOUS describe group:billing");
+    set(&ours, "billing", PAUSED, Some("true"));
+    let mirror = Mirror::create(&destination, &source.bootstrap(), "");
+    mirror.wait_copied(TOPIC, 10);
+    let printed = mirror.run("promote --quiet-period 0");
+    assert_mentions(&printed, &["DescribeConfigs", "billing"]);
+    assert_eq!(committed(&ours, TOPIC, "billing").0, 5);
+    assert!(get(&ours, "billing", PAUSED).is_some());
+}
