@@ -47,6 +47,7 @@ pub use error::StorageError;
 pub use files::replace_file;
 pub use frame_buffers::{FRAME_BUFFERS, FrameBuffer, FrameBuffers};
 pub use group_id::GroupId;
+pub use journal::disk_reads::read_without_pauses;
 pub use limits::GENERATION_BYTES_MAX;
 pub use log::{
     Checkpoint, Completion, Entry, GroupState, Log, RunRecord, SharedLog, TermStart, WouldBlock,

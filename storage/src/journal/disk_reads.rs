@@ -5,6 +5,7 @@
 //! pauses, so that a lagging reader catches up at any produce rate. Data in the page cache is read
 //! without throttling.
 
+use std::cell::Cell;
 use std::io;
 use std::sync::{Condvar, Mutex};
 use std::time::{Duration, Instant};
@@ -23,6 +24,14 @@ const WRITES_PRESENT: Duration = Duration::from_millis(200);
 const WRITE_BOUND_RECORD_BYTES: usize = 256 << 10;
 /// Reads resume after this time, however slow the disk is.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
+
+thread_local!(static PAUSES: Cell<bool> = const { Cell::new(true) });
+
+/// Exempts this thread's reads from the pauses, but not from the bound on the bytes being read. It
+/// is for work that has its own rate limit.
+pub fn read_without_pauses() {
+    PAUSES.set(false);
+}
 
 /// Grants read permits (`Turn`) for the device, one waiter at a time.
 #[derive(Debug, Default)]
@@ -111,7 +120,7 @@ impl DiskReads {
         // No other reader gets a permit during the pause.
         let pause = (state.pause_end).map(|end| end.saturating_duration_since(Instant::now()));
         drop(state);
-        std::thread::sleep(pause.unwrap_or_default());
+        std::thread::sleep(pause.filter(|_| PAUSES.get()).unwrap_or_default());
         let mut state = self.state.lock().unpoisoned();
         state.turns += 1;
         let mut turn = Turn {
@@ -226,7 +235,7 @@ impl Drop for Turn<'_> {
             state.large_turns -= 1;
             state.busy_since = (state.large_turns > 0).then_some(now);
         }
-        if state.has_writes(now) {
+        if state.has_writes(now) && PAUSES.get() {
             let free = self.bytes.min(state.free_bytes);
             state.free_bytes -= free;
             let share = (self.bytes - free) as f64 / state.depth.bytes(true) as f64;
@@ -344,5 +353,9 @@ mod tests {
             read() >= Duration::from_millis(4 * 5 + 3 * 15),
             "a pause after each but the last"
         );
+        let pause_end = reads.state.lock().unpoisoned().pause_end;
+        read_without_pauses();
+        read();
+        assert_eq!(reads.state.lock().unpoisoned().pause_end, pause_end);
     }
 }

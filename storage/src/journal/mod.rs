@@ -41,7 +41,7 @@ mod claims;
 mod content;
 mod device;
 mod direct_writes;
-mod disk_reads;
+pub(crate) mod disk_reads;
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a panic fails the test")]
 mod fuzz_tests;

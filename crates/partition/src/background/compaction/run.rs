@@ -24,6 +24,9 @@ use crate::state::log::scan::ReadSource;
 use crate::state::log::{PartitionLog, ReadError};
 use crate::state::view::PartitionView;
 
+/// A smaller dirty part is not worth a second thread.
+pub(super) const READ_AHEAD_BYTES_MIN: u64 = 16 << 20;
+
 /// Returns the offset to which the prefix of `round` is trimmed as it is written. This is the log
 /// start offset, unless a later round was ordered that reads the prefix from an earlier offset.
 pub(super) fn trim_offset(view: &PartitionView, round: &Round) -> i64 {
@@ -56,7 +59,7 @@ pub(super) struct Job<'a, R> {
     worker: &'a Worker,
 }
 
-impl<'a, R: RaftLog> Job<'a, R> {
+impl<'a, R: RaftLog + Sync> Job<'a, R> {
     pub(super) fn new(
         log: &'a PartitionLog<R>,
         prefix: &'a Prefix,
@@ -295,7 +298,7 @@ struct Dirty<'a, R> {
     end: Position,
 }
 
-impl<R: RaftLog> Dirty<'_, R> {
+impl<R: RaftLog + Sync> Dirty<'_, R> {
     /// Calls `visitor` with each batch, until it returns `true` for the last batch of an entry.
     /// Returns the offset after the visited batches. Fails if a batch is missing.
     fn visit(
@@ -316,7 +319,11 @@ impl<R: RaftLog> Dirty<'_, R> {
             is_enough = read.and_then(|()| visitor(uncleaned(&logged, Source::Log { aborted })));
             until_error(&is_enough)
         };
-        log.scan_entries(*start, end.index, source, CLEANER_READ_BYTES, visit)?;
+        if log.bytes_between(*start, *end.max(start))? >= READ_AHEAD_BYTES_MIN {
+            log.scan_ahead(*start, end.index, CLEANER_READ_BYTES, visit)?;
+        } else {
+            log.scan_entries(*start, end.index, source, CLEANER_READ_BYTES, visit)?;
+        }
         if is_enough? || next >= end.base_offset {
             Ok(next)
         } else {

@@ -9,7 +9,7 @@ use drave_raft::{Command as _, StateMachine};
 use drave_storage::{RunRecord, Write};
 use kafka_protocol::records::Compression;
 
-use super::run::{Job, KeyLimit, trim_offset};
+use super::run::{Job, KeyLimit, READ_AHEAD_BYTES_MIN, trim_offset};
 use super::tests::{First, Pair, encoded, records};
 use super::worker::Worker;
 use crate::replica::compaction::space::tests::TestSpace;
@@ -364,6 +364,30 @@ fn a_round_ends_with_the_entry_that_fills_the_key_map() {
             "only the keys of the same range are reused"
         );
     }
+}
+
+#[test]
+fn a_round_that_reads_ahead_sees_every_batch_and_stops_at_a_full_map_or_an_error() {
+    const BATCHES: i64 = 40;
+    let mut replica = Replica::new();
+    for number in 0..BATCHES {
+        let mut batch = BatchBuilder::with_capacity(0);
+        let key = (number % 30).to_be_bytes();
+        batch.push_with_headers(1_000, Some(&key), Some(&vec![0; 500_000]), &[]);
+        let batch = batch.finish(drave_client::Compression::None, -1, -1, -1);
+        replica.append_bytes(batch.expect("a batch"));
+    }
+    let (round, prefix) = (ordered(&mut replica), replica.log.prefix());
+    let worker = worker(TestSpace::unlimited());
+    let job = Job::new(&replica.log, &prefix, &round, &worker);
+    assert!(job.input_bytes().expect("readable") > READ_AHEAD_BYTES_MIN);
+    let keys = job.read_keys(KeyLimit::Keys).expect("readable");
+    assert_eq!(keys.range, (1, 0, 3));
+    run_round(&replica, &round, &TestSpace::unlimited(), &mut None).expect("a round");
+    let kept = stored(&replica, 1).into_iter().map(|it| it.position as i64);
+    assert!(kept.eq(10..BATCHES));
+    replica.corrupt(round.order.end.index.0 - 1);
+    assert!(run_round(&replica, &round, &TestSpace::unlimited(), &mut None).is_err());
 }
 
 #[test]

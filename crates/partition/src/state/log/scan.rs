@@ -8,6 +8,8 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 use std::sync::atomic::Ordering;
+use std::sync::mpsc::sync_channel;
+use std::thread;
 
 use drave_base::limits::{INDEX_KEYS_SCANNED_MAX, LOG_READ_BYTES_MIN};
 use drave_base::planted_bugs;
@@ -25,6 +27,9 @@ use super::raft_log::RaftLog;
 use super::{PartitionLog, ReadError};
 use crate::state::command::has_batches;
 use crate::state::isolation::Isolation;
+
+/// The number of reads that [`PartitionLog::scan_ahead`] buffers.
+const READS_AHEAD: usize = 4;
 
 /// The sources from which a reader may read batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -190,12 +195,60 @@ impl<R: RaftLog> PartitionLog<R> {
         end: RaftIndex,
         reach: ReadSource,
         bytes: usize,
+        visitor: impl FnMut(&Entry, LogBatch<'_>) -> ControlFlow<()>,
+    ) -> Result<(), ReadError> {
+        let read = |next, scanned| self.entries(next, end, read_size(bytes, scanned), reach);
+        self.scan_reads(from, end, reach, read, visitor)
+    }
+
+    /// Like [`PartitionLog::scan_entries`] from the disk, but another thread reads ahead of the
+    /// visitor. The reads do not pause for producers, so the visitor must limit the rate.
+    pub(crate) fn scan_ahead(
+        &self,
+        from: Position,
+        end: RaftIndex,
+        bytes: usize,
+        visitor: impl FnMut(&Entry, LogBatch<'_>) -> ControlFlow<()>,
+    ) -> Result<(), ReadError>
+    where
+        R: Sync,
+    {
+        let read = |next| self.entries(next, end, bytes, ReadSource::Disk);
+        thread::scope(|scope| {
+            let (sender, ahead) = sync_channel(READS_AHEAD);
+            let reader = thread::Builder::new().name("cleaner-reader".into());
+            let read_all = move || {
+                drave_storage::read_without_pauses();
+                let mut next = from.index;
+                while next < end {
+                    let entries = read(next);
+                    let last = entries.iter().flatten().next_back();
+                    next = last.map_or(end, |last| RaftIndex(last.index).next());
+                    if sender.send(entries).is_err() {
+                        return;
+                    }
+                }
+            };
+            // If the thread cannot be started, the channel is closed and this thread reads.
+            reader.spawn_scoped(scope, read_all).ok();
+            let receive = |next, _| ahead.recv().unwrap_or_else(|_| read(next));
+            self.scan_reads(from, end, ReadSource::Disk, receive, visitor)
+        })
+    }
+
+    /// `read` gets the next index and the bytes visited so far, and returns the next entries.
+    fn scan_reads(
+        &self,
+        from: Position,
+        end: RaftIndex,
+        reach: ReadSource,
+        read: impl Fn(RaftIndex, usize) -> Result<Vec<Entry>, ReadError>,
         mut visitor: impl FnMut(&Entry, LogBatch<'_>) -> ControlFlow<()>,
     ) -> Result<(), ReadError> {
         let (mut next, mut base_offset) = (from.index, from.base_offset);
         let mut scanned = 0;
         while next < end {
-            let entries = self.entries(next, end, read_size(bytes, scanned), reach)?;
+            let entries = read(next, scanned)?;
             let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
                 return Err(ReadError::Missing { index: next.0 });
             };

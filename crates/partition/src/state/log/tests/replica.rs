@@ -203,6 +203,11 @@ impl RaftLog for MemoryLog {
 }
 
 impl Replica {
+    /// Makes the entry at `index` unreadable.
+    pub(crate) fn corrupt(&mut self, index: u64) {
+        self.log.raft.corrupt = Some(index);
+    }
+
     pub(crate) fn new() -> Replica {
         let view = Arc::new(PartitionView::default());
         let machine = PartitionMachine::new(Arc::clone(&view));
