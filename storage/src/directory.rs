@@ -42,7 +42,7 @@ use crate::pinned::PinnedDirectory;
 const OUTDATED: &str = "\
     is older than the state that other brokers have seen: it was restored from a backup or \
     snapshot, or predates a restore of the cluster (`drave recover report` shows its contents), \
-    or a copy of it is running elsewhere (to clone a whole cluster, see `drave recover \
+    or a copy of it has run elsewhere (to clone a whole cluster, see `drave recover \
     new-cluster`)";
 
 /// An opened data directory, locked until this is dropped.
@@ -392,7 +392,7 @@ impl DataDirectory {
     /// Durably fences the directory, also for releases that do not support generations.
     pub fn set_fence(&self, fence: Fence) -> Result<(), StorageError> {
         self.change_generation(|state| {
-            if state.fence != Some(Fence::Lost) {
+            if state.fence != Some(Fence::Lost) && fence != Fence::Copy {
                 state.fence = Some(fence);
             }
         })?;

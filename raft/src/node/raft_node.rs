@@ -463,7 +463,7 @@ impl RaftNode {
     }
 
     /// Waits until a peer reports an incarnation of this data directory that is unknown locally.
-    /// This means that the directory was restored from a backup, or that a copy of it is in use.
+    /// This means that the directory was restored from a backup, or that a copy of it has run.
     pub async fn outdated(&self) {
         let mut outdated = self.inner.transport.watch_outdated();
         if outdated.wait_for(|outdated| *outdated).await.is_err() {
@@ -471,8 +471,8 @@ impl RaftNode {
         }
     }
 
-    /// Waits until a peer's generation has fenced this node's data directory. The fence is then
-    /// stored, and the node refuses all peers.
+    /// Waits until a peer has fenced this node's data directory. The fence is then stored,
+    /// and the node refuses all peers.
     pub async fn fenced(&self) -> Fence {
         self.inner.transport.fenced().await
     }

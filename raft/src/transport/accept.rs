@@ -9,15 +9,15 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use drave_storage::generation::Fence;
 use tokio::sync::{OnceCell, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, warn};
 
+use super::admission::Direction;
 use super::connection::Evicted;
 use super::generations::until_changed;
-use super::handshake::{HANDSHAKE_TIMEOUT_MAX, HandshakeError, HandshakeRefusal, Hello, respond};
+use super::handshake::{HANDSHAKE_TIMEOUT_MAX, HandshakeError, Hello, respond};
 use super::secured::Channel;
 use super::sockets::{TcpListener, TcpStream};
 use super::{Shared, connection, lock};
@@ -80,7 +80,7 @@ pub(crate) async fn run(shared: Arc<Shared>, listener: TcpListener) {
             };
             match outcome {
                 Ok((channel, hello)) => {
-                    let connection = admit(&shared, channel, hello, evicted, &logged, address);
+                    let connection = serve(&shared, channel, hello, evicted, &logged, address);
                     until_changed(changes, connection).await;
                 }
                 Err((hello, error)) => {
@@ -101,8 +101,12 @@ async fn run_handshake(shared: &Shared, stream: TcpStream) -> Result<(Channel, H
         let mut channel = accepted.map_err(|error| (None, error.into()))?;
         let responding = OnceCell::new();
         let check = |hello| async {
+            let hello: Hello = hello;
             responding.get_or_init(|| shared.responding.read()).await;
-            find_refusal(shared, hello).await
+            match shared.admit(&hello, Direction::Incoming).await {
+                Err(HandshakeError::RefusedHere(refusal)) => Ok(Some(refusal)),
+                admitted => admitted.map(|()| None),
+            }
         };
         let hello = respond(&mut channel, shared.hello(0), check).await?;
         Ok((channel, hello))
@@ -111,44 +115,7 @@ async fn run_handshake(shared: &Shared, stream: TcpStream) -> Result<(Channel, H
     greeted.unwrap_or(Err((None, HandshakeError::TimedOut)))
 }
 
-/// Returns the reason for refusing a broker of this cluster, or `None` if the broker is accepted.
-async fn find_refusal(
-    shared: &Shared,
-    hello: Hello,
-) -> Result<Option<HandshakeRefusal>, HandshakeError> {
-    // A version without generations stops permanently on this refusal.
-    if hello.side().generation.is_none() && shared.fences(&hello) {
-        return Ok(Some(HandshakeRefusal::Outdated));
-    }
-    if !shared.can_follow(&hello) {
-        return Ok(Some(HandshakeRefusal::OldBinary));
-    }
-    if !shared.recognises(&hello)? {
-        return Ok(Some(HandshakeRefusal::Outdated));
-    }
-    let dead_after_ms = shared.dead_after().as_millis() as u64;
-    let peer = shared.peer(hello.identity.replica.broker);
-    let other =
-        peer.and_then(|peer| peer.other_process(hello.identity, shared.now_ms(), dead_after_ms));
-    match other {
-        None => {}
-        Some(other) if other.replica == hello.identity.replica => {
-            return Ok(Some(HandshakeRefusal::InUse));
-        }
-        Some(_) => return Ok(Some(HandshakeRefusal::Duplicate)),
-    }
-    // A recovered copy of the cluster must not fence the original. Its brokers either fail the
-    // checks above, or have directories that this node has never seen. Only a dialer learns whether
-    // it lacks a plan because its directory is outdated.
-    let is_certain = |fence| fence != Fence::PlanNotApplied && shared.has_seen(&hello);
-    if !shared.compare_generations(&hello, is_certain).await {
-        return Ok(Some(HandshakeRefusal::Generation));
-    }
-    shared.adopt_generation(&hello).await?;
-    Ok((!shared.admit_peer(&hello).await?).then_some(HandshakeRefusal::Outdated))
-}
-
-async fn admit(
+async fn serve(
     shared: &Shared,
     channel: Channel,
     hello: Hello,

@@ -15,6 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
+use super::admission::Direction;
 use super::generations::until_changed;
 use super::handshake::{
     HANDSHAKE_TIMEOUT, HANDSHAKE_TIMEOUT_MAX, HandshakeError, HandshakeRefusal, Hello, exchange,
@@ -96,7 +97,7 @@ async fn keep_dialing(shared: Arc<Shared>, peer: Arc<Peer>) {
                     peer.refused.fetch_add(1, Ordering::AcqRel);
                     shared.recheck.notify_one();
                 }
-                note_refusal(&shared, &peer, &error, &mut in_use);
+                note_refusal(&shared, &peer, &error, &mut in_use).await;
                 let reason = error.to_string();
                 let again = logged
                     .as_ref()
@@ -119,7 +120,7 @@ async fn keep_dialing(shared: Arc<Shared>, peer: Arc<Peer>) {
 
 /// Classifies a handshake refusal: the cluster may reject this node, or know a newer incarnation of
 /// its data directory. `in_use` records when the peer first reported that this node's id is in use.
-fn note_refusal(
+async fn note_refusal(
     shared: &Shared,
     peer: &Peer,
     error: &HandshakeError,
@@ -134,14 +135,9 @@ fn note_refusal(
     if refusal == HandshakeRefusal::WrongBroker {
         return;
     }
+    let is_taken = [HandshakeRefusal::InUse, HandshakeRefusal::Duplicate].contains(&refusal);
     *in_use = match *in_use {
-        _ if !matches!(
-            refusal,
-            HandshakeRefusal::InUse | HandshakeRefusal::Duplicate
-        ) =>
-        {
-            None
-        }
+        _ if !by_peer || !is_taken => None,
         Some((known, since)) if known == refusal => Some((known, since)),
         _ => Some((refusal, Instant::now())),
     };
@@ -153,9 +149,10 @@ fn note_refusal(
         HandshakeRefusal::Duplicate if is_in_use => Some(Rejected::IdInUse),
         _ => None,
     };
-    let is_outdated = by_peer && refusal == HandshakeRefusal::Outdated;
-    if is_outdated || (refusal == HandshakeRefusal::InUse && is_in_use) {
+    if by_peer && refusal == HandshakeRefusal::Outdated {
         shared.outdated.send_replace(true);
+    } else if refusal == HandshakeRefusal::InUse && is_in_use {
+        shared.store_fence(Fence::Copy, peer.broker).await;
     }
 }
 
@@ -165,28 +162,12 @@ async fn dial(
     address: &HostPort,
     limit: Duration,
 ) -> Result<(Channel, Hello), HandshakeError> {
+    peer.has_other_history.store(false, Ordering::Relaxed);
     let stream = connect(address).await?;
     let handshake = async {
         let mut channel = Channel::secure(stream, address, shared.config.security.as_ref()).await?;
         let hello = exchange(&mut channel, &shared.hello(peer.broker)).await?;
-        // An outdated copy of a participant's directory is replaced like any other outdated one.
-        let is_outdated = hello.subject == HandshakeRefusal::Outdated as u32;
-        let is_certain = |fence| !(is_outdated && fence == Fence::PlanNotApplied);
-        let is_allowed = shared.compare_generations(&hello, is_certain).await;
-        // A refusal by a fenced peer is no evidence about this node.
-        if !shared.fences(&hello) && shared.fence.borrow().is_none() {
-            hello.check_accepted()?;
-        }
-        if !is_allowed {
-            return Err(HandshakeError::RefusedHere(HandshakeRefusal::Generation));
-        }
-        if !shared.can_follow(&hello) {
-            return Err(HandshakeError::RefusedHere(HandshakeRefusal::OldBinary));
-        }
-        if !shared.admit_peer(&hello).await? {
-            return Err(HandshakeError::RefusedHere(HandshakeRefusal::Outdated));
-        }
-        shared.adopt_generation(&hello).await?;
+        shared.admit(&hello, Direction::Outgoing).await?;
         Ok((channel, hello))
     };
     tokio::select! {

@@ -1,4 +1,4 @@
-//! Compares [generations](drave_storage::generation) in the handshake, and stores the outcome
+//! Stores the outcome of comparing [generations](drave_storage::generation) in the handshake,
 //! before the connection is used.
 //!
 //! Every change closes all connections of this node. The new handshakes pass an adopted recovery
@@ -46,31 +46,17 @@ impl Transport {
 }
 
 impl Shared {
-    /// Returns whether the generations allow a connection with a broker of this cluster. Fences
-    /// this node's directory if the peer's generation requires it, and that reason `is_certain`.
-    pub(super) async fn compare_generations(
-        &self,
-        peer: &Hello,
-        is_certain: impl Fn(Fence) -> bool,
-    ) -> bool {
-        let local = self.hello(0);
-        let fence = local.side().fenced_by(peer.side());
-        if let Some(fence) = fence.filter(|it| local.trusts(peer) && is_certain(*it)) {
-            self.store_fence(fence, peer).await;
-        }
-        fence.is_none() && !self.fences(peer) && self.fence.borrow().is_none()
-    }
-
     /// Whether this node's generation fences the peer's directory.
     pub(super) fn fences(&self, peer: &Hello) -> bool {
         peer.side().fenced_by(self.hello(0).side()).is_some()
     }
 
-    async fn store_fence(&self, fence: Fence, by: &Hello) {
+    /// Fences this node's directory on the evidence of broker `by`.
+    pub(super) async fn store_fence(&self, fence: Fence, by: u32) {
         let Some(directory) = self.config.directory.clone() else {
             return;
         };
-        error!(peer = %by.identity.replica, reason = ?fence, "a recovery has fenced this broker");
+        error!(peer = by, reason = ?fence, "the data directory of this broker is fenced");
         let changes = self.fence.clone();
         let store = move || {
             if let Err(error) = directory.set_fence(fence) {

@@ -35,7 +35,7 @@ impl Shared {
     }
 
     /// Like [`Shared::recognises`]. The peer's current incarnation is on disk when this returns.
-    pub(super) async fn admit_peer(&self, hello: &Hello) -> Result<bool, HandshakeError> {
+    pub(super) async fn record_peer(&self, hello: &Hello) -> Result<bool, HandshakeError> {
         let (peer, now) = (hello.identity.replica, hello.incarnations()?);
         let Some(directory) = self.config.directory.clone() else {
             return Ok(true);

@@ -13,6 +13,7 @@
 
 mod accept;
 mod addresses;
+mod admission;
 mod connection;
 mod dial;
 pub(crate) mod frames;

@@ -77,6 +77,10 @@ pub(crate) struct Peer {
     pub(crate) refused: AtomicU32,
     /// Why the peer rejects this node, if the last handshake failed for such a reason.
     pub(crate) rejected: Mutex<Option<Rejected>>,
+    /// The last process that ran while another one was connected from the same directory.
+    pub(crate) second_process: Mutex<Option<Identity>>,
+    /// Whether the last dial found another plan, and each directory outdated for the other side.
+    pub(crate) has_other_history: AtomicBool,
     state: Mutex<State>,
     epoch: AtomicU64,
     received_ms: AtomicU64,
@@ -128,6 +132,8 @@ impl Peer {
             tried: AtomicBool::new(false),
             refused: AtomicU32::new(0),
             rejected: Mutex::default(),
+            second_process: Mutex::default(),
+            has_other_history: AtomicBool::new(false),
             state: Mutex::default(),
             epoch: AtomicU64::new(1),
             received_ms: AtomicU64::new(0),

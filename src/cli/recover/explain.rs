@@ -63,7 +63,9 @@ fn print_fenced(plan: &Plan) -> anyhow::Result<()> {
     }
     print_line(&format!(
         "\nThe lost disks of {} will be fenced. A broker that runs on one stops when it reaches \
-         the recovered cluster. Until then, keep clients away from it.",
+         the recovered cluster. Until then, keep clients away from it.\n\
+         Is this data directory a copy of a cluster that is still in use? Then do not continue, \
+         because this broker could stop that cluster. Run `drave recover new-cluster` first.",
         name_brokers(&Vec::from_iter(brokers))
     ))
 }
@@ -141,9 +143,13 @@ pub(super) fn remaining(plan: &Plan) -> Vec<String> {
     let mut lines = Vec::new();
     if !plan.elsewhere.is_empty() {
         let brokers: BTreeSet<u32> = plan.elsewhere.values().flatten().copied().collect();
+        let steps = if plan.keeps_controller() {
+            "Stop one such broker at a time, run this command there, and start it again"
+        } else {
+            "Stop each such broker, and run this command there too"
+        };
         lines.push(format!(
-            "The best copy of {} may be on {}. Stop each such broker, and run this command there \
-             too.",
+            "The best copy of {} may be on {}. {steps}.",
             count(plan.elsewhere.len(), "group"),
             name_brokers(&Vec::from_iter(brokers)),
         ));

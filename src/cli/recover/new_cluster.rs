@@ -11,6 +11,7 @@ use clap::Args;
 use drave_cli::output::print_line;
 use drave_metadata::state::names::{kafka_uuid, uuid_of};
 use drave_metadata::state::stored_image;
+use drave_storage::generation::Fence;
 use uuid::Uuid;
 
 use super::{BrokerArgs, confirm, open};
@@ -61,7 +62,7 @@ pub(super) fn run(args: &NewClusterArgs) -> anyhow::Result<()> {
     // This step follows the metadata, so that an interrupted command can be repeated.
     directory.change_cluster(new.as_u128(), left.into_iter().collect())?;
     let state = directory.generation();
-    if state.fence.is_some() {
+    if state.fence.is_some() || directory.pending_decision() == Some(Fence::Copy.to_string()) {
         directory.decide(&[])?;
         directory.set_generation(state.generation)?;
     }

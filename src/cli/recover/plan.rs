@@ -99,7 +99,10 @@ pub(super) struct Plan {
     pub(super) missing: BTreeSet<u32>,
     /// The replicas and brokers whose data directories the plan declares lost.
     pub(super) lost: BTreeSet<ReplicaId>,
-    /// Whether they include a disk of an internal topic that has no copy. Such a topic can only be
+    /// The brokers for which they include both a former directory and the registered one, while
+    /// the metadata has a quorum. The operator may mean only the former directory.
+    pub(super) replaced: BTreeSet<u32>,
+    /// Whether `lost` includes a disk of an internal topic that has no copy. Such a topic can only be
     /// deleted after a recovery, even one that changes no group.
     pub(super) loses_internal_topic: bool,
     /// The brokers that have no report and are not lost.
@@ -114,6 +117,12 @@ impl Plan {
     pub(super) fn undecided(&self) -> Option<&GroupPlan> {
         let has_many = |it: &&GroupPlan| it.new_voters.as_ref().is_some_and(|all| all.len() > 2);
         self.groups.iter().find(has_many)
+    }
+
+    /// Whether the metadata needs no recovery, so that the other brokers can keep serving.
+    pub(super) fn keeps_controller(&self) -> bool {
+        self.groups.iter().all(|it| it.group != METADATA_GROUP.0)
+            && !self.elsewhere.contains_key(&METADATA_GROUP.0)
     }
 }
 
@@ -180,14 +189,25 @@ pub(super) fn choose(input: Input<'_>) -> anyhow::Result<Plan> {
     }
     let registered = planner.metadata.groups.get(&METADATA_GROUP.0);
     let registered = registered.into_iter().flat_map(|it| &it.holders);
-    let registered = registered.map(|member| member.id().broker);
+    let registered: Vec<ReplicaId> = registered.map(Member::id).collect();
     if input.scope == Scope::QuorumLoss {
-        (plan.missing).extend(registered.filter(|broker| planner.is_missing(*broker)));
+        let brokers = registered.iter().map(|it| it.broker);
+        (plan.missing).extend(brokers.filter(|broker| planner.is_missing(*broker)));
     }
     plan.lost = planner.former_disks_of_internal_topics(&plan);
     plan.loses_internal_topic = !plan.lost.is_empty();
     let lost = planner.lost(&plan);
     plan.lost.extend(lost);
+    if plan.keeps_controller() {
+        let down = registered
+            .iter()
+            .filter(|it| planner.node(it.broker).is_none());
+        let is_former = |it: &ReplicaId, now: ReplicaId| it.broker == now.broker && !it.is_on(now);
+        let replaced = down.filter(|now| {
+            plan.lost.contains(now) && plan.lost.iter().any(|it| is_former(it, **now))
+        });
+        plan.replaced = replaced.map(|it| it.broker).collect();
+    }
     let down = mentioned.iter().filter(|it| planner.is_missing(**it));
     let others = down.chain(input.running.keys()).copied();
     plan.other_survivors = (others.filter(|it| !planner.stopped.contains_key(it))).collect();

@@ -52,40 +52,46 @@ pub(super) struct RestoreArgs {
     broker: BrokerArgs,
 }
 
+/// What the operator has asked for, with either command.
+struct Request<'a> {
+    /// [`Scope::Restore`] for `drave recover restore`.
+    scope: Scope,
+    reports: &'a [PathBuf],
+    lost: &'a [u32],
+    prefer: Option<u32>,
+}
+
 pub(super) fn restore(args: &RestoreArgs) -> anyhow::Result<()> {
-    let reports = read_reports(&args.reports)?;
-    reports.iter().for_each(Report::warn_of_corruption);
-    let config = args.broker.config()?;
-    let (directory, store) = open(&config)?;
-    let plan = plan::choose(Input {
+    let request = Request {
         scope: Scope::Restore,
-        reports: &reports,
-        running: &BTreeMap::new(),
+        reports: &args.reports,
         lost: &args.without,
         prefer: args.prefer,
-    })?;
-    check_complete(&plan, "--without")?;
-    let now = report::read(&directory, &store)?;
-    apply::check_unchanged(&now, &reports, &plan)?;
-    let next = generation::next(&now, &reports, &plan)?;
-    explain::restore(&plan)?;
-    apply::warn_of_old_reports(&reports);
-    bucket::print(&config, &plan, &reports)?;
-    confirm(args.yes)?;
-    apply::run(&directory, &store, Scope::Restore, &plan, &reports, next)?;
-    print_line(&format!(
-        "done: start broker {} after this command has completed on every broker",
-        directory.broker_id()
-    ))
+    };
+    run(&request, &args.broker, args.yes)
 }
 
 pub(super) fn recover(args: &QuorumLossArgs) -> anyhow::Result<()> {
-    let mut reports = read_reports(&args.reports)?;
-    let config = args.broker.config()?;
+    let request = Request {
+        scope: Scope::QuorumLoss,
+        reports: &args.reports,
+        lost: &args.lost,
+        prefer: None,
+    };
+    run(&request, &args.broker, args.yes)
+}
+
+fn run(args: &Request<'_>, broker: &BrokerArgs, yes: bool) -> anyhow::Result<()> {
+    let mut reports = read_reports(args.reports)?;
+    let config = broker.config()?;
     let (directory, store) = open(&config)?;
     let (here, now) = (config.node_id, report::read(&directory, &store)?);
-    generation::check_current(&reports, &args.lost)?;
-    let scope = generation::scope(&now, &reports)?;
+    let (scope, lost_flag) = if args.scope == Scope::Restore {
+        (Scope::Restore, "--without")
+    } else {
+        generation::check_current(&reports, args.lost)?;
+        (generation::scope(&now, &reports)?, "--lost")
+    };
     if reports.is_empty() {
         reports.push(now.clone());
     }
@@ -95,8 +101,8 @@ pub(super) fn recover(args: &QuorumLossArgs) -> anyhow::Result<()> {
             scope,
             reports: &reports,
             running,
-            lost: &args.lost,
-            prefer: None,
+            lost: args.lost,
+            prefer: args.prefer,
         })
     };
     // The first plan shows which groups the running brokers must describe.
@@ -117,7 +123,7 @@ pub(super) fn recover(args: &QuorumLossArgs) -> anyhow::Result<()> {
         plan = choose(&running)?;
     }
     if !args.reports.is_empty() {
-        check_complete(&plan, "--lost")?;
+        check_complete(&plan, lost_flag)?;
     }
     apply::check_unchanged(&now, &reports, &plan)?;
     let next = generation::next(&now, &reports, &plan)?;
@@ -125,6 +131,14 @@ pub(super) fn recover(args: &QuorumLossArgs) -> anyhow::Result<()> {
     if !plan.unknown_brokers.is_empty() && (plan.groups.is_empty() || !plan.missing.is_empty()) {
         let unknown_brokers = name_brokers(&plan.unknown_brokers);
         bail!("nothing was changed: the cluster has no {unknown_brokers}; check --lost");
+    }
+    if let Some(broker) = plan.replaced.first() {
+        bail!(
+            "nothing was changed: the disk of broker {broker} was replaced, and the plan would \
+             fence the new disk too. Start broker {broker} and repeat the command without \
+             reports, or pass its report too. If the new disk is lost as well, first give that \
+             broker an empty data directory"
+        );
     }
     if let Some(group) = plan.undecided() {
         let brokers: Vec<u32> = group
@@ -148,16 +162,20 @@ pub(super) fn recover(args: &QuorumLossArgs) -> anyhow::Result<()> {
     if plan.groups.is_empty() && !is_needed && !is_interrupted {
         return nothing_to_change(&plan, args.lost.contains(&here).then_some(here));
     }
-    match scope {
-        Scope::QuorumLoss => explain::quorum_loss(&plan, !args.reports.is_empty())?,
-        Scope::Restore => explain_reconciliation(&plan)?,
+    if args.scope == Scope::Restore {
+        explain::restore(&plan)?;
+        apply::warn_of_old_reports(&reports);
+    } else if scope == Scope::Restore {
+        explain_reconciliation(&plan)?;
+    } else {
+        explain::quorum_loss(&plan, !args.reports.is_empty())?;
     }
     bucket::print(&config, &plan, &reports)?;
-    confirm(args.yes)?;
+    confirm(yes)?;
     apply::run(&directory, &store, scope, &plan, &reports, next)?;
     print_line(if !args.reports.is_empty() {
         "done: start the broker after this command has completed on every broker with a report"
-    } else if plan.elsewhere.is_empty() {
+    } else if plan.elsewhere.is_empty() || plan.keeps_controller() {
         "done: start the broker"
     } else {
         "done: start the broker after this command has completed on every surviving broker"
@@ -202,7 +220,8 @@ fn check_stopped(reports: &[Report], running: &BTreeMap<u32, Running>) -> anyhow
     ensure!(
         unreported.is_empty(),
         "nothing was changed: drave is running without a report on {}; stop all brokers, and pass \
-         the reports of all that are not lost",
+         the reports of all that are not lost. If this data directory is a copy of a cluster that \
+         is in use, run `drave recover new-cluster` on it first",
         name_brokers(&unreported)
     );
     Ok(())

@@ -99,24 +99,35 @@ pub enum Fence {
     /// A recovery has declared the directory lost.
     #[error(
         "`drave recover` has declared this directory lost, and the cluster has continued without \
-         it. Keep the directory, because it may have records that the cluster lacks. To read them \
-         or to rejoin the cluster, see \"Fenced brokers\" in docs/MAINTENANCE.md"
+         it. Keep the directory, because it may have records that the cluster lacks. To rejoin \
+         with an empty directory, run `drave recover quarantine`. If the recovery was a mistake, \
+         stop all brokers and run `drave recover restore` with a report from each. See \"Fenced \
+         brokers\" in docs/MAINTENANCE.md"
     )]
     Lost,
     /// The directory is a participant of a recovery that it lacks.
     #[error(
         "other brokers have applied a plan of `drave recover` that includes this broker. Keep all \
-         data directories. Run the same command on this broker, or stop all brokers and repeat \
-         \"Recover from quorum loss\" in docs/MAINTENANCE.md with new reports"
+         data directories. Run the same command on this broker, or stop all brokers and run \
+         `drave recover` with a new report from each. See \"Fenced brokers\" in docs/MAINTENANCE.md"
     )]
     PlanNotApplied,
     /// The directory has a recovery that contradicts one of the other directory.
     #[error(
         "this broker and another one follow different plans of `drave recover`. Keep all data \
-         directories. Stop all brokers, and repeat \"Recover from quorum loss\" in \
-         docs/MAINTENANCE.md with new reports"
+         directories. If the other brokers serve clients, start this broker on its current volume, \
+         or run `drave recover quarantine`. Otherwise stop all brokers, and run `drave recover` \
+         with a new report from each. See \"Fenced brokers\" in docs/MAINTENANCE.md"
     )]
     OtherPlan,
+    /// Another process runs on the same directory. Persisted only as a pending decision.
+    #[serde(skip)]
+    #[error(
+        "a copy of this directory is running elsewhere in the cluster. To test a backup, run \
+         `drave recover new-cluster` on this copy. To replace the other broker, stop it and run \
+         `drave recover quarantine` here"
+    )]
+    Copy,
 }
 
 /// One side of a comparison.

@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 
 use super::{create, destroy, follow_runbook, recover, report, wait_healthy, wait_held, write};
 use crate::cluster::corruption::copy;
-use crate::cluster::kafka::{Kafka, eventually};
+use crate::cluster::kafka::Kafka;
 use crate::cluster::small_disk::{self, FileSystem, MIB};
 use crate::cluster::{Cluster, Node, drave, skipped};
 use crate::security::{fails, succeeds};
@@ -231,10 +231,15 @@ fn a_drill_on_a_copy_does_not_fence_the_original_cluster() {
     succeeds(&recover(drill.node(1), &["--lost=2,3", "--yes"]));
     cluster.start_all_and_wait();
     drill.start_brokers([1]);
-    eventually("the copy to be refused", || {
-        let has_refused = |id| log(cluster.node(id)).contains("reason=Outdated");
-        (2..=3).all(has_refused).then_some(())
-    });
+    for _before_and_after_a_restart in 0..2 {
+        assert_exits(&mut drill, 1, "`drave recover new-cluster`");
+        drill.start_brokers([1]);
+    }
+    drill.node_mut(1).wait();
+    drill.node_mut(1).remove_flag("peers");
+    subcommand(drill.node(1), "new-cluster", &[]);
+    drill.start_brokers([1]);
+    assert_eq!(values(&drill, 1), ["before"]);
     kill_all(&mut cluster);
     drop(drill);
     cluster.start_all_and_wait();

@@ -332,6 +332,26 @@ fn a_broker_with_a_new_disk_does_not_count_for_its_lost_replicas() {
 }
 
 #[test]
+fn a_stopped_replacement_disk_is_lost_only_together_with_the_metadata_quorum() {
+    let (mut reports, replacement) = (with_ends(&[9]), new_disk(3).node());
+    reports[0].replicas[1].quorums = vec![members(&[1, 3])];
+    assign(&mut reports, &[1, 3]);
+    assert!(recover(&reports, &[3], &[]).replaced.is_empty());
+    for known in reports[0].groups.values_mut() {
+        *known.holders.last_mut().expect("broker 3") = replacement.into();
+    }
+    assert_eq!(recover(&reports, &[3], &[]).replaced, [3].into());
+    assert!(recover(&reports, &[2, 3], &[]).replaced.is_empty());
+    let running = Running {
+        node: Some(replacement),
+        ..Running::default()
+    };
+    let plan = recover(&reports, &[3], &[running]);
+    assert!(plan.replaced.is_empty() && plan.keeps_controller());
+    assert_eq!(plan.lost, [members(&[3])[0].id()].into());
+}
+
+#[test]
 fn a_majority_that_waits_for_the_lost_keeper_of_an_earlier_recovery_is_recovered() {
     let mut reports = with_ends(&[9, 8]);
     for (floor, expected) in [(8, None), (9, Some(vec![1]))] {
