@@ -62,3 +62,7 @@ class ChartNotes(unittest.TestCase):
         self.assertIn("node a runs 2 of 3 brokers, a majority", self.notes("aba", "--is-upgrade"))
         self.assertNotIn("WARNING", self.notes("abc", "--is-upgrade"))
         self.assertNotIn("WARNING", self.notes("aaa", "--is-upgrade", "--set=checkPlacement=false"))
+
+    def test_the_notes_warn_of_the_maintenance_mode(self) -> None:
+        self.assertIn("maintenance mode is on", self.notes("", "--set=maintenance=true"))
+        self.assertNotIn("maintenance", self.notes("", "--set-string=maintenance=false"))

@@ -27,6 +27,10 @@ resources:
 config: |
   log.retention.hours = 168
 
+# Maintenance mode: a pod that starts stays idle, and offers `drave recover` as /tmp/recover. Running
+# brokers continue until their pods are deleted. See "Recovery" in docs/KUBERNETES.md.
+maintenance: false
+
 # Security protocol of the internal listener: PLAINTEXT, SSL, SASL_SSL or SASL_PLAINTEXT.
 protocol: PLAINTEXT
 # Name of a Secret with ca.pem and broker-0.pem, broker-1.pem, … as `drave cert` creates them, and

@@ -167,9 +167,11 @@ spec:
               export DRAVE_SASL_ADMIN_PASSWORD_FILE="$keys/admin.password"
               {{- end }}
               {{- end }}
-              drave server --in-container --config /etc/drave/settings/node.toml --node-id "$id" --peers "${peers%,}" \
+              set -- --config /etc/drave/settings/node.toml --node-id "$id" --peers "${peers%,}" \
                 --peer-listen "$any:9093" --http-listen "$any:9644" --data /var/lib/drave/data \
-                --listeners "$listeners" --advertised-listeners "$advertised" --listener-security-protocol-map "$protocols" &
+                --listeners "$listeners" --advertised-listeners "$advertised" --listener-security-protocol-map "$protocols"
+              {{- .Files.Get "files/maintenance.sh" | trim | nindent 14 }}
+              drave server --in-container "$@" &
               # The pod outlives the broker by 5 s, so that clients that reconnect at once are refused. Without the
               # pod their connection attempts would hang, even after the broker is a leader again.
               trap 'kill $!; wait $!; sleep 5; exit' TERM
@@ -246,7 +248,7 @@ spec:
                 - {{ lower $healthScheme }}://127.0.0.1:9644/health?in-sync
             periodSeconds: 3
             timeoutSeconds: 30
-            # A restart would not help.
+            # A restart would not help. This also keeps the liveness probe away from an idle pod.
             failureThreshold: 1000000
           readinessProbe:
             httpGet:
@@ -289,6 +291,11 @@ spec:
                   name: {{ $name }}
                   items:
                     - {key: first-brokers, path: first-brokers}
+              - configMap:
+                  name: {{ $name }}
+                  optional: true
+                  items:
+                    - {key: maintenance, path: maintenance}
               - downwardAPI:
                   items:
                     - path: node.toml

@@ -6,6 +6,11 @@ metadata:
 data:
   # The number of initial voters. In the pod template, it would restart a single broker on a scale-up.
   first-brokers: {{ min 3 (int .Values.replicas) | quote }}
+  {{- if eq (toString .Values.maintenance) "true" }}
+  # In the pod template, it would start a rolling update. That stops the last broker even if it is
+  # healthy, and then waits for that pod to be ready, which a broker without a quorum never is.
+  maintenance: "true"
+  {{- end }}
   # Only pods from an earlier version of the chart read this copy, until the upgrade replaces them.
   node.toml: |
     {{- .Values.config | nindent 4 }}
