@@ -1,7 +1,7 @@
 //! Decides whether a broker of this cluster may connect. Both directions use the same checks.
 //!
 //! A peer's generation is compared last. A peer that fails an earlier check runs on a copy or on a
-//! former volume, and must not fence this node.
+//! former volume, and must not fence this node on its own.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -89,18 +89,19 @@ impl Shared {
             let is_original = refusal.is_none() && !is_copy && self.has_seen(hello);
             return is_original && fence != Fence::PlanNotApplied;
         }
-        let copies = [HandshakeRefusal::Outdated, HandshakeRefusal::InUse];
-        let is_outdated_here = copies.iter().any(|it| *it as u32 == hello.subject);
-        if is_outdated_here && fence == Fence::OtherPlan && refusal.is_some() {
-            // A restored cluster and a former volume refuse each other. The smaller side stops.
+        if refusal == Some(HandshakeRefusal::Outdated) && fence != Fence::PlanNotApplied {
+            // A peer that was restored from a backup looks like a former volume. A majority of such
+            // peers is the cluster.
             peer.inspect(|it| it.has_other_history.store(true, Relaxed));
             let peers = self.peers.load();
             let others = peers
                 .values()
                 .filter(|it| it.has_other_history.load(Relaxed));
-            return 2 * others.count() > peers.len();
+            return 2 * others.count() > peers.len() + 1;
         }
         // An outdated copy of a participant's directory is replaced like any other outdated one.
+        let copies = [HandshakeRefusal::Outdated, HandshakeRefusal::InUse];
+        let is_outdated_here = copies.iter().any(|it| *it as u32 == hello.subject);
         refusal.is_none() && !(is_outdated_here && fence == Fence::PlanNotApplied)
     }
 }

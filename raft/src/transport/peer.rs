@@ -79,7 +79,7 @@ pub(crate) struct Peer {
     pub(crate) rejected: Mutex<Option<Rejected>>,
     /// The last process that ran while another one was connected from the same directory.
     pub(crate) second_process: Mutex<Option<Identity>>,
-    /// Whether the last dial found another plan, and each directory outdated for the other side.
+    /// Whether the last dial found an outdated directory whose generation would fence this node.
     pub(crate) has_other_history: AtomicBool,
     state: Mutex<State>,
     epoch: AtomicU64,

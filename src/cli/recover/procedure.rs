@@ -127,7 +127,7 @@ fn run(args: &Request<'_>, broker: &BrokerArgs, yes: bool) -> anyhow::Result<()>
     }
     apply::check_unchanged(&now, &reports, &plan)?;
     let next = generation::next(&now, &reports, &plan)?;
-    check_leaderless(&plan, here, &running)?;
+    check_leaderless(&plan, args.scope, here, &running)?;
     if !plan.unknown_brokers.is_empty() && (plan.groups.is_empty() || !plan.missing.is_empty()) {
         let unknown_brokers = name_brokers(&plan.unknown_brokers);
         bail!("nothing was changed: the cluster has no {unknown_brokers}; check --lost");
@@ -136,8 +136,8 @@ fn run(args: &Request<'_>, broker: &BrokerArgs, yes: bool) -> anyhow::Result<()>
         bail!(
             "nothing was changed: the disk of broker {broker} was replaced, and the plan would \
              fence the new disk too. Start broker {broker} and repeat the command without \
-             reports, or pass its report too. If the new disk is lost as well, first give that \
-             broker an empty data directory"
+             reports, or pass its report too. If the new disk is lost as well, start that \
+             broker with an empty data directory, on any machine"
         );
     }
     if let Some(group) = plan.undecided() {
@@ -243,10 +243,13 @@ fn explain_reconciliation(plan: &Plan) -> anyhow::Result<()> {
 /// broker has run since its report was written.
 fn check_leaderless(
     plan: &Plan,
+    scope: Scope,
     here: u32,
     running: &BTreeMap<u32, Running>,
 ) -> anyhow::Result<()> {
-    for group in plan.groups.iter().filter(|it| it.keeper.broker == here) {
+    // A restore on a late broker joins the groups that the other brokers already serve.
+    let kept = plan.groups.iter().filter(|it| it.keeper.broker == here);
+    for group in kept.filter(|it| scope != Scope::Restore || it.new_voters.is_some()) {
         if let Some((broker, _)) = running
             .iter()
             .find(|it| it.1.with_leader.contains_key(&group.group))

@@ -28,7 +28,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 thread_local!(static PAUSES: Cell<bool> = const { Cell::new(true) });
 
 /// Exempts this thread's reads from the pauses, but not from the bound on the bytes being read. It
-/// is for work that has its own rate limit.
+/// is for the log cleaner, which runs at full speed unless the operator sets its rate limit.
 pub fn read_without_pauses() {
     PAUSES.set(false);
 }

@@ -124,6 +124,47 @@ fn a_restore_readmits_fenced_directories() {
 }
 
 #[test]
+fn a_restore_can_be_made_up_on_a_broker_while_the_others_run() {
+    let mut cluster = with_a_record(Cluster::start_with(3, FLAGS));
+    wait_healthy(&cluster);
+    kill_all(&mut cluster);
+    let [a, b, c] = [1, 2, 3].map(|id| save_report(&cluster, id));
+    (1..=2).for_each(|id| subcommand(cluster.node(id), "restore", &[&a, &b, &c]));
+    cluster.start_brokers([1, 2]);
+    // Their copies are as good as the third, which the plan keeps.
+    Kafka::new(&cluster.address(1)).wait_leaders(TOPIC, 1);
+    subcommand(cluster.node(3), "restore", &[&a, &b, &c]);
+    cluster.start_brokers([3]);
+    wait_healthy(&cluster);
+    assert_eq!(values(&cluster, 1), ["before"]);
+}
+
+#[test]
+fn a_lost_disk_is_fenced_by_a_majority_that_was_restored_from_older_backups() {
+    let mut cluster = with_a_record(Cluster::start_with(3, FLAGS));
+    let backup = |cluster: &Cluster, id: i32| cluster.dir().join(format!("backup-{id}"));
+    kill_all(&mut cluster);
+    for id in [1, 3] {
+        copy(&cluster.node(id).data(), &backup(&cluster, id));
+    }
+    cluster.start_all_and_wait();
+    kill_all(&mut cluster);
+    for id in [1, 3] {
+        fs::remove_dir_all(cluster.node(id).data()).unwrap();
+        copy(&backup(&cluster, id), &cluster.node(id).data());
+    }
+    let [a, c] = [1, 3].map(|id| save_report(&cluster, id));
+    for id in [1, 3] {
+        subcommand(cluster.node(id), "restore", &[&a, &c, "--without=2"]);
+    }
+    cluster.start_brokers([1, 3]);
+    assert_eq!(values(&cluster, 1), ["before"]);
+    cluster.start_brokers([2]);
+    assert_exits(&mut cluster, 2, LOST);
+    write(&Kafka::new(&cluster.address(1)), TOPIC, 0, "after");
+}
+
+#[test]
 fn a_replacement_fences_a_broker_that_the_survivor_never_knew() {
     let mut cluster = with_a_record(Cluster::start_with(3, FLAGS));
     cluster.node_mut(1).kill();

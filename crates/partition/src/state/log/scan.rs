@@ -202,7 +202,7 @@ impl<R: RaftLog> PartitionLog<R> {
     }
 
     /// Like [`PartitionLog::scan_entries`] from the disk, but another thread reads ahead of the
-    /// visitor. The reads do not pause for producers, so the visitor must limit the rate.
+    /// visitor. The reads do not pause for producers, so only the visitor limits their rate.
     pub(crate) fn scan_ahead(
         &self,
         from: Position,
