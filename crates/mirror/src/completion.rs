@@ -6,8 +6,10 @@
 //! the schema registry skip ids. A new controller repeats that step.
 //!
 //! A copy follows the source's log start offset at once, but its group offsets only in each pass.
-//! After `promote --now`, a leader therefore has the coordinators raise those offsets to its log
-//! start offset before it ends the import. Partitions raise the offsets of share groups themselves.
+//! If a promotion accepts unknown counts, a leader therefore has the coordinators raise those
+//! offsets to its log start offset before it ends the import. An unavailable coordinator delays
+//! that only briefly, and is retried until the broker stops. Partitions raise the offsets of share
+//! groups themselves.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,14 +23,17 @@ use drave_metadata::state::mirrors::{Mirror, Phase};
 use drave_raft::{FormatError, GroupId};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
-use tokio::time::{sleep, timeout};
-use tracing::{debug, info};
+use tokio::time::{Instant, sleep, timeout};
+use tracing::{debug, info, warn};
 use uuid::Uuid;
 
 use crate::stored_offsets::Key;
 use crate::{Mirroring, TICK};
 
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The log start offsets that a coordinator has not confirmed, and the time of the first attempt.
+type Unraised = (BTreeMap<Key, i64>, Option<Instant>);
 
 /// Makes a coordinator raise its copied offsets to these log start offsets. Sent between brokers.
 #[derive(Serialize, Deserialize)]
@@ -78,31 +83,29 @@ async fn raise_offsets(broker: &Mirroring, image: &Image, starts: &BTreeMap<Key,
 }
 
 pub(crate) async fn run(broker: Arc<Mirroring>) {
-    let mut images = broker.metadata.watch();
+    let (mut images, mut unraised) = (broker.metadata.watch(), Unraised::default());
     loop {
         let image = images.borrow_and_update().clone();
         let topics = &image.mirrors.topics;
-        if !topics.values().any(|it| it.phase == Phase::Promoting) {
-            if images
-                .wait_for(|now| !now.mirrors.topics.ptr_eq(topics))
-                .await
-                .is_err()
-            {
+        let is_promoting = topics.values().any(|it| it.phase == Phase::Promoting);
+        if !is_promoting && unraised.0.is_empty() {
+            let change = images.wait_for(|now| !now.mirrors.topics.ptr_eq(topics));
+            if change.await.is_err() {
                 return;
             }
             continue;
         }
-        end_imports(&broker).await;
+        end_imports(&broker, &mut unraised).await;
         if broker.controller_term().is_some() {
             for (name, mirror) in &image.mirrors.by_name {
                 complete(&broker, &image, name, mirror).await;
             }
         }
-        sleep(TICK).await;
+        sleep(if is_promoting { TICK } else { COMMIT_TIMEOUT }).await;
     }
 }
 
-async fn end_imports(broker: &Mirroring) {
+async fn end_imports(broker: &Mirroring, (unraised, since): &mut Unraised) {
     let registry = broker.partitions.registry();
     let (image, mut led, mut starts) = (registry.image(), Vec::new(), BTreeMap::new());
     for topic in image.mirrors.topics.values() {
@@ -122,11 +125,19 @@ async fn end_imports(broker: &Mirroring) {
             }
         }
     }
-    let is_raised = starts.is_empty() || raise_offsets(broker, image, &starts).await;
+    unraised.extend(&starts);
+    let deadline = *since.get_or_insert_with(Instant::now) + COMMIT_TIMEOUT;
+    if unraised.is_empty() || raise_offsets(broker, image, unraised).await {
+        (*unraised, *since) = Unraised::default();
+    }
+    let may_end = unraised.is_empty() || Instant::now() >= deadline;
+    if may_end && !unraised.is_empty() && !starts.is_empty() {
+        warn!("promoting before an unavailable coordinator has raised its copied offsets");
+    }
     // The last trim may have been in flight.
     led.retain(|(key, it)| {
         starts.get(key).is_none_or(|start| {
-            is_raised && it.pending_entries() == 0 && it.view.log_start_offset() == *start
+            may_end && it.pending_entries() == 0 && it.view.log_start_offset() == *start
         })
     });
     let ends = (led.into_iter())

@@ -50,18 +50,13 @@ pub(crate) fn serve(broker: &Arc<Mirroring>) {
         &broker.raft,
         broker,
         |broker, _, request: Request| async move {
-            let mut previews = BTreeMap::new();
-            if broker
-                .groups
-                .wait_for_image(request.metadata_index)
-                .await
-                .is_ok()
-            {
-                for place in request.places {
-                    previews.extend(local(&broker, &place).await.map(|it| (place, it)));
-                }
-            }
-            previews
+            let Ok(_) = broker.groups.wait_for_image(request.metadata_index).await else {
+                return BTreeMap::new();
+            };
+            // Concurrent previews share their reads of the offsets of `retention.groups`.
+            let previews = join_all(request.places.iter().map(|it| local(&broker, it))).await;
+            let pairs = request.places.into_iter().zip(previews);
+            BTreeMap::from_iter(pairs.filter_map(|(place, it)| Some((place, it?))))
         },
     );
 }
@@ -72,11 +67,8 @@ async fn local(broker: &Mirroring, (topic, index): &TopicPartition) -> Option<Pr
     let (image, now_ms) = (broker.metadata.image(), broker.partitions.now_ms());
     let settings = TopicSettings::of(image.topics.get(topic)?, &image, &broker.config);
     let led = (handle, Arc::clone(&replica));
-    let retained_from = broker
-        .remote
-        .start_after_retention(&led, &settings)
-        .await
-        .ok()?;
+    let retained = broker.remote.start_after_retention(&led, &settings);
+    let retained_from = retained.await.ok()?;
     let preview = broker.partitions.run_blocking(move || {
         let began_at = replica.oldest_transaction_time().filter(|it| *it >= 0);
         Ok(Preview {

@@ -27,7 +27,7 @@ use crate::{Mirroring, problems};
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum age of a source response that shows that a partition is still caught up.
 const FRESH: Duration = Duration::from_secs(5);
-/// A partition that fails counts as stopped after this long without a response from the source.
+/// A partition that fails counts as stopped unless the source has responded within this time.
 const STOPPED_AFTER_MS: u64 = 60_000;
 
 /// One broker's share of a mirror's status. Sent between brokers.

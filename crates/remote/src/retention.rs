@@ -64,6 +64,8 @@ struct Check {
     now_ms: Option<i64>,
     /// Whether a replica's disk is nearly full.
     is_disk_low: bool,
+    /// A preview fails at an unreadable page, whose records may expire once it is readable.
+    is_preview: bool,
 }
 
 pub(crate) async fn run(remote: Arc<Remote>) {
@@ -83,7 +85,7 @@ pub(crate) async fn run(remote: Arc<Remote>) {
             }
         }
         let pressed = remote.partitions.brokers_under_pressure();
-        let by_time = time_checks.take(Instant::now(), &pressed);
+        let by_time = time_checks.take(Instant::now(), &remote.partitions.low_disks());
         let registry = remote.partitions.registry();
         let image = registry.image();
         let is_full = by_time || !pressed.is_empty() || image.broker_configs != seen.broker_configs;
@@ -108,6 +110,7 @@ pub(crate) async fn run(remote: Arc<Remote>) {
             let by_time = by_time || retried.contains(&replica.group());
             let check = Check {
                 is_disk_low: pressed.iter().any(|broker| placement.is_on(*broker)),
+                is_preview: false,
                 now_ms: by_time.then(|| remote.partitions.now_ms()),
                 remote: remote.clone(),
                 image: image.clone(),
@@ -146,6 +149,7 @@ impl Remote {
             replica: led.1.clone(),
             now_ms: Some(partitions.now_ms()),
             is_disk_low: false,
+            is_preview: true,
         };
         let mut due = Due::nothing(None);
         if manifest.start_offset < local_start {
@@ -297,7 +301,8 @@ impl Check {
         let (start, mut due) = (manifest.start_offset, Due::nothing(self.now_ms));
         if let Some((now_ms, ms)) = self.now_ms.zip(settings.retention_ms) {
             let cutoff = now_ms.saturating_sub(ms);
-            let end = self.end_of_expired(manifest, cutoff).await;
+            let end = self.end_of_expired(manifest, cutoff).await?;
+            let overdue = cutoff.saturating_sub(step.ms);
             // Local records expire only after the remote ones, and may never be uploaded.
             let last = match settings.remote {
                 RemoteStorage::ReadOnly => manifest.stable.end(start),
@@ -305,10 +310,7 @@ impl Check {
             };
             if end >= last
                 || manifest.stable.bytes_from(start) >= manifest.stable.bytes_from(end) + step.bytes
-                || self
-                    .end_of_expired(manifest, cutoff.saturating_sub(step.ms))
-                    .await
-                    > start
+                || self.end_of_expired(manifest, overdue).await? > start
             {
                 due.by_time = end;
             }
@@ -322,38 +324,32 @@ impl Check {
     }
 
     /// Returns the end offset of the oldest blocks that contain only records older than `cutoff`.
-    async fn end_of_expired(&self, manifest: &Manifest, cutoff: i64) -> i64 {
+    async fn end_of_expired(&self, manifest: &Manifest, cutoff: i64) -> Result<i64, RemoteError> {
         let mut end = manifest.start_offset;
         let mut stack: Vec<Node> = manifest.stable.nodes.iter().rev().cloned().collect();
         while let Some(node) = stack.pop() {
             if node.offsets.end <= end || node.retained_since_ms < cutoff {
                 end = end.max(node.offsets.end);
-            } else if let Some(children) = self.children(&node).await {
+            } else if let Some(children) = self.children(&node).await? {
                 stack.extend(children.iter().rev().cloned());
             } else {
                 break;
             }
         }
-        end
+        Ok(end)
     }
 
     /// A page's children. `None` for a block, or an unreadable page, which expires as a whole.
-    async fn children(&self, node: &Node) -> Option<Arc<Vec<Node>>> {
+    async fn children(&self, node: &Node) -> Result<Option<Arc<Vec<Node>>>, RemoteError> {
         if node.level == 0 {
-            return None;
+            return Ok(None);
         }
-        let report = |error: &_| {
-            self.remote
-                .bucket
-                .problems
-                .report_partition(Activity::Read, &self.replica, error)
-        };
-        self.remote
-            .reader
-            .children(node)
-            .await
-            .inspect_err(report)
-            .ok()
+        let problems = &self.remote.bucket.problems;
+        let report = |error: &_| problems.report_partition(Activity::Read, &self.replica, error);
+        match self.remote.reader.children(node).await.inspect_err(report) {
+            Err(error) if self.is_preview => Err(error),
+            read => Ok(read.ok()),
+        }
     }
 
     /// Returns the offset up to which blocks can be deleted while the log keeps at least `bytes`. A
@@ -376,7 +372,7 @@ impl Check {
             && let Some(node) = stack.pop()
         {
             if kept + node.bytes > bytes
-                && let Some(children) = self.children(&node).await
+                && let Some(children) = self.children(&node).await?
             {
                 stack.extend_from_slice(&children);
             } else {

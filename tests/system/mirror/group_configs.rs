@@ -1,15 +1,18 @@
 //! The configs of a group follow the source while its offsets do.
 
+use super::offsets::join;
 use super::operator::{Mirror, drave};
 use super::{assert_mentions, overrides, start, write};
 use crate::cluster::Cluster;
 use crate::cluster::groups::{GROUP_RESOURCE, commit, committed, configure, wait_for_feature};
-use crate::cluster::kafka::{Kafka, code};
+use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::share_groups::alter;
 
 const TOPIC: &str = "jobs";
 const PAUSED: &str = "consumer.paused";
 const ORDERING: &str = "share.ordering";
+/// The source describes this config only while it is set.
+const OFFLOAD: &str = "consumer.assignor.offload.enable";
 
 #[track_caller]
 fn set(kafka: &Kafka, group: &str, name: &str, value: Option<&str>) {
@@ -33,19 +36,23 @@ fn group_configs_follow_the_source_until_the_group_moves_or_its_topic_is_promote
         commit(&theirs, TOPIC, group, 5, "");
         set(&theirs, group, PAUSED, Some("true"));
     }
+    set(&theirs, "resumed", OFFLOAD, Some("false"));
     let paused = || groups.map(|it| get(&ours, it, PAUSED).is_some());
     let flags = "--groups workers|paused|resumed|moved";
     let mirror = Mirror::create(&destination, &source.bootstrap(), flags);
     assert!(!mirror.run("describe --wait").contains("configs"));
     assert_eq!(paused(), [true, true, true, false]);
+    assert!(get(&ours, "resumed", OFFLOAD).is_some());
 
     set(&theirs, "resumed", PAUSED, None);
+    set(&theirs, "resumed", OFFLOAD, None);
     commit(&ours, TOPIC, "moved", 6, "");
     // A pass that began before the commit can still copy the group's configs.
     mirror.run("describe --wait");
     set(&ours, "moved", PAUSED, None);
     mirror.run("describe --wait");
     assert_eq!(paused(), [true, false, false, false]);
+    assert_eq!(get(&ours, "resumed", OFFLOAD), None);
 
     mirror.run("promote --now --yes");
     mirror.wait_synced();
@@ -71,4 +78,42 @@ fn group_configs_that_the_mirror_may_not_read_are_a_warning() {
     assert_mentions(&printed, &["DescribeConfigs", "billing"]);
     assert_eq!(committed(&ours, TOPIC, "billing").0, 5);
     assert!(get(&ours, "billing", PAUSED).is_some());
+}
+
+#[test]
+fn a_running_group_of_the_same_name_keeps_its_configs() {
+    let ((source, theirs), (destination, ours)) = (start(1), start(1));
+    theirs.create(TOPIC, 1, &[]);
+    write(&theirs, TOPIC, 10);
+    join(&ours, "running");
+    for group in ["running", "copied"] {
+        commit(&theirs, TOPIC, group, 5, "");
+        set(&theirs, group, PAUSED, Some("true"));
+    }
+    let mirror = Mirror::create(&destination, &source.bootstrap(), "");
+    eventually("the copied config", || get(&ours, "copied", PAUSED));
+    mirror.wait_synced();
+    assert_eq!(get(&ours, "running", PAUSED), None);
+}
+
+#[test]
+fn a_dead_letter_topic_that_is_not_copied_is_a_warning() {
+    let ((source, theirs), (destination, ours)) = (start(1), start(1));
+    let (queue, configs) = (
+        "dlq.jobs",
+        [("errors.deadletterqueue.group.enable", "true")],
+    );
+    theirs.create(TOPIC, 1, &[]);
+    theirs.create(queue, 1, &configs);
+    write(&theirs, TOPIC, 10);
+    wait_for_feature(&theirs, "share.version");
+    assert_eq!(alter(&theirs, "workers", TOPIC, 0), code::NONE);
+    let name = "errors.deadletterqueue.topic.name";
+    set(&theirs, "workers", name, Some(queue));
+    let mirror = Mirror::create(&destination, &source.bootstrap(), "--topics jobs");
+    assert_mentions(&mirror.run("describe --wait"), &["dead-letter topic"]);
+
+    ours.create(queue, 1, &configs);
+    mirror.wait_synced();
+    assert!(!mirror.run("describe --wait").contains("dead-letter topic"));
 }

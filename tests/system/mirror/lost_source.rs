@@ -7,17 +7,24 @@ use crate::cluster::kafka::eventually;
 use crate::console::ask;
 
 #[test]
-fn no_acl_is_deleted_while_a_topic_is_stopped() {
+fn no_acl_is_deleted_while_the_source_has_lost_all_topics() {
     let flags = ["--authorizer=on", "--super-users=User:ANONYMOUS"];
     let [source, destination] = [(); 2].map(|()| Cluster::start_with(1, &flags));
     let theirs = source.kafka();
-    for topic in ["orders", "other"] {
+    for topic in ["orders", "obsolete"] {
         theirs.create(topic, 1, &[]);
+        write(&theirs, topic, 1);
     }
-    write(&theirs, "orders", 1);
     drave(&source, "acl allow alice read group:billing");
+    drave(&source, "acl allow bob read group:billing");
     let mirror = Mirror::create(&destination, &source.bootstrap(), "--acls");
     mirror.wait_copied("orders", 1);
+    mirror.wait_copied("obsolete", 1);
+    mirror.wait(|it| (it.owned_acls == 2).then_some(()));
+
+    // The id of the other topic proves that the source has its data.
+    theirs.delete("obsolete");
+    drave(&source, "acl remove bob read group:billing");
     mirror.wait(|it| (it.owned_acls == 1).then_some(()));
 
     // To the mirror, this looks like a source that has restarted empty with the same cluster id.
@@ -30,10 +37,13 @@ fn no_acl_is_deleted_while_a_topic_is_stopped() {
     assert_mentions(&listed, &["alice"]);
     mirror.wait(|it| {
         let mut findings = it.readiness.iter().flat_map(|it| &it.findings);
-        findings.position(|it| it.message.contains("ACLs") && it.message.ends_with("orders"))
+        findings.position(|it| it.message.contains("ACLs") && it.message.contains("orders"))
     });
 
-    destination.kafka().delete("orders");
+    for topic in ["orders", "obsolete"] {
+        destination.kafka().delete(topic);
+    }
+    theirs.create("new", 1, &[]);
     mirror.wait(|it| (it.owned_acls == 1).then_some(()));
     assert!(!drave(&destination, "acl list").contains("alice"));
 }

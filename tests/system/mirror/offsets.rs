@@ -49,7 +49,7 @@ fn committed_epoch(kafka: &Kafka, group: &str) -> i32 {
 }
 
 /// Adds a member whose session outlasts the test.
-fn join(kafka: &Kafka, group: &str) {
+pub(super) fn join(kafka: &Kafka, group: &str) {
     let request = JoinGroupRequest::default()
         .with_group_id(GroupId(text(group)))
         .with_session_timeout_ms(600_000)
@@ -147,6 +147,11 @@ fn a_failover_raises_copied_offsets_to_the_log_start_offset() {
     assert_eq!(committed(&ours, TOPIC, "behind").1, "note");
     assert_eq!(committed_epoch(&ours, "behind"), -1);
     assert_eq!(start_offset(&ours, "workers", TOPIC), 6);
+    eventually("the logged distance", || {
+        let log = std::fs::read_to_string(destination.node(1).log()).ok()?;
+        let parts = ["behind", TOPIC, "partition=0", "distance=4"];
+        (log.lines()).position(|line| parts.iter().all(|it| line.contains(it)))
+    });
 }
 
 #[test]

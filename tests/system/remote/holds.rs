@@ -1,5 +1,6 @@
 //! Holds on retention in both tiers, and the count of records that expire unread.
 
+use drave_metadata::mirror_api::Description;
 use drave_metadata::state::retention_holds::RESTORE_HOLD;
 use kafka_protocol::messages::AlterConfigsRequest;
 use kafka_protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
@@ -7,11 +8,12 @@ use serde_json::Value;
 
 use super::fixture::{NO_BACKUP, Site};
 use super::restore::{assert_contains, lose};
-use super::topic::{EARLIEST, EARLIEST_LOCAL, LARGE_BYTES, Topic};
+use super::topic::{EARLIEST, EARLIEST_LOCAL, LARGE_BYTES, LATEST, Topic};
 use super::{DAY_MS, TRANSACTION_TIMEOUT_MS};
 use crate::cluster::batch::now_ms;
 use crate::cluster::groups::{commit, committed};
 use crate::cluster::kafka::{code, eventually};
+use crate::cluster::small_disk::{FileSystem, MIB, SmallDisk};
 use crate::cluster::transactions::{Producer, Protocol};
 use crate::console::ask;
 use crate::mirror::operator::Mirror;
@@ -228,6 +230,8 @@ fn on_a_nearly_full_disk_the_hold_of_a_restore_keeps_only_what_can_move_to_the_b
     site.run("topic alter local tiered named unread --config retention.ms=1000");
     site.wait_round();
     assert_start(&site, &site.topic("local"), 0);
+    // The hold of a topic without local records takes no space.
+    site.topic("tiered").evict();
 
     site.set_flag("disk-reserve-bytes", &(1u64 << 50).to_string());
     site.restart();
@@ -239,10 +243,40 @@ fn on_a_nearly_full_disk_the_hold_of_a_restore_keeps_only_what_can_move_to_the_b
         &["2 records of local-0 expired unread"],
     );
     let tiered = site.topic("tiered");
-    tiered.wait_offset(EARLIEST_LOCAL, 4);
     assert_eq!(tiered.offset(EARLIEST), 0);
     site.run("topic end-hold tiered");
     tiered.wait_offset(EARLIEST, 4);
+}
+
+#[test]
+fn the_hold_of_a_tiered_topic_gives_way_before_failed_uploads_fill_the_disk() {
+    let mut site = Site::prepared(1, &[NO_BACKUP, "--disk-reserve-bytes=200000000"]);
+    let Some(disk) = SmallDisk::under(site.cluster.node(1), FileSystem::Tmpfs(768 * MIB)) else {
+        return;
+    };
+    site.restart();
+    let mut source = Site::start(&[]);
+    site.run(&lose_old_records(&mut source));
+    site.topic("tiered").evict();
+    // Each level of free space must cause a check of its own.
+    site.set_flag("log-retention-check-interval-ms", "3600000");
+    site.restart();
+    let tiered = site.topic("tiered");
+    tiered.set("retention.ms", "1000");
+    let canary = site.create("expiring", &[("retention.ms", "1")]);
+    canary.write_with(1, 20, now_ms() - DAY_MS);
+
+    disk.leave_free(335 * MIB);
+    tiered.write_with(1, 20, now_ms() - DAY_MS);
+    tiered.wait_offset(EARLIEST_LOCAL, 5);
+    site.bucket.disconnect();
+    tiered.write_with(1, 20, now_ms() - DAY_MS);
+    canary.wait_offset(EARLIEST, 1);
+    assert_eq!(tiered.offset(EARLIEST), 0);
+
+    disk.leave_free(240 * MIB);
+    tiered.wait_offset(EARLIEST, 6);
+    canary.write(1);
 }
 
 #[test]
@@ -288,4 +322,34 @@ fn readiness_applies_retention_and_its_holds_to_the_remote_records_of_a_standby(
     );
     advance("audit", 1);
     mirror.run("promote --dry-run");
+}
+
+#[test]
+fn readiness_does_not_pass_while_the_index_of_remote_records_is_unreadable() {
+    let (source, mut site) = (Site::start(&[NO_BACKUP]), Site::start(&[NO_BACKUP]));
+    let orders = source.create("orders", &[("segment.ms", "1")]);
+    commit(&source.kafka, "orders", "billing", 0, "");
+    let mirror = Mirror::create(&site.cluster, &source.cluster.bootstrap(), "");
+    mirror.wait_copied("orders", 0);
+    let copy = site.topic("orders");
+    copy.set("remote.storage.enable", "true");
+    // Old blocks stay separate, and are listed in an index page.
+    for offset in 0..50 {
+        orders.write_with(1, 20, now_ms() - 6 * DAY_MS + offset * DAY_MS / 10);
+        copy.wait_offset(LATEST, offset + 1);
+        copy.wait_uploaded();
+    }
+    copy.evict();
+    site.kill();
+    site.bucket.disconnect();
+    site.restart();
+    mirror.wait_copied("orders", 50);
+    mirror.wait_synced();
+    mirror.wait_synced();
+    let described: Description = site.json("mirror describe old").unwrap();
+    let findings = format!("{:?}", described.readiness);
+    assert_contains(&findings, &["was not checked for unread records"]);
+
+    site.bucket.reconnect();
+    mirror.run("describe --wait");
 }

@@ -80,14 +80,15 @@ impl Coordinator {
         let mut writes = Vec::new();
         for group in &groups {
             let mut locked = self.lock(group)?;
-            let topics = (self.state().groups.get(group))
-                .map_or_else(Vec::new, |it| corrected(&it.offsets, &correct));
+            let topics = self.state().groups.get(group).map_or_else(Vec::new, |it| {
+                corrected(&it.offsets, |key, old| {
+                    let (new, topic) = (correct(key, old)?, &it.offsets.topics[&key.0].name);
+                    let (partition, distance) = (key.1, new.offset.saturating_sub(old.offset));
+                    warn!(group, topic, partition, distance, "correcting an offset");
+                    Some(new)
+                })
+            });
             if !topics.is_empty() {
-                let partitions: usize = topics.iter().map(|it| it.partitions.len()).sum();
-                warn!(
-                    group,
-                    partitions, "correcting committed offsets of lost or deleted records"
-                );
                 writes.push(self.write_offsets(&mut locked, topics, CommitOptions::default())?);
             }
         }

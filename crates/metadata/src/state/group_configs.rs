@@ -92,6 +92,16 @@ pub const STICKY: &str = "sticky";
 /// The isolation level that omits the records of aborted transactions.
 pub const READ_COMMITTED: &str = "read_committed";
 
+/// Kafka describes these configs only if they are set.
+pub const OMITTED_BY_DEFAULT: [&str; 6] = [
+    ASSIGNOR_OFFLOAD,
+    SHARE_ASSIGNOR_OFFLOAD,
+    STREAMS_ASSIGNOR_OFFLOAD,
+    STREAMS_WARMUPS,
+    STREAMS_OFFSET_INTERVAL_MS,
+    STREAMS_RECOVERY_LAG,
+];
+
 /// The source of a config's default value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupDefault {

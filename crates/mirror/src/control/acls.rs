@@ -112,14 +112,21 @@ impl Control<'_> {
             .map_err(problems::local)
     }
 
-    /// Returns the topics that have stopped or are about to. They are the only sign that the source
-    /// has restarted empty with the same cluster id, so they must be read after its ACLs.
+    /// Returns the topics that have stopped or are about to, unless a topic id proves that the
+    /// source has its data. They are the only sign that the source has restarted empty with the
+    /// same cluster id, so they must be read after its ACLs.
     async fn stopped_topics(&self, image: &Image) -> Result<Vec<String>, Problem> {
         let layout = self.layout().await?;
-        let stopped = (image.mirrors.topics_of(&self.link.name))
-            .filter(|(name, it)| it.phase.follows_source() && image.topics.contains_key(*name))
-            .filter(|(name, it)| it.is_stopped() || layout.original(name, it.source_id).is_none());
-        Ok(stopped.map(|it| it.0.clone()).collect())
+        let mut stopped = Vec::new();
+        for (name, topic) in image.mirrors.topics_of(&self.link.name) {
+            let follows = topic.phase.follows_source() && image.topics.contains_key(name);
+            let exists = layout.original(name, topic.source_id).is_some();
+            if follows && exists && !topic.source_id.is_nil() {
+                return Ok(Vec::new());
+            }
+            stopped.extend((follows && (topic.is_stopped() || !exists)).then(|| name.clone()));
+        }
+        Ok(stopped)
     }
 
     /// Without `--acls`, names the topics that have ACLs only in the source. That blocks their

@@ -1,13 +1,13 @@
 //! Copies the config overrides of a group whose offsets follow the source.
 //!
-//! A config that the source does not describe keeps its local value, so an operator can set drave's
-//! own configs during a migration from Kafka.
+//! A config that the source would never describe keeps its local value, so an operator can set
+//! drave's own configs during a migration from Kafka.
 
 use drave_base::limits::CONFIGURED_GROUPS_MAX;
 use drave_metadata::done_or_refusal;
 use drave_metadata::mirror_api::Problem;
 use drave_metadata::state::command::{Command, ConfigResource};
-use drave_metadata::state::group_configs::{self, Bounds};
+use drave_metadata::state::group_configs::{self, Bounds, DEAD_LETTER_TOPIC, OMITTED_BY_DEFAULT};
 use drave_metadata::state::topic_configs::Source;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ConsumerGroupHeartbeatRequest;
@@ -21,6 +21,8 @@ const DENIED: &str = "the configs of groups are not copied, because the mirror's
                       DescribeConfigs on them in the source";
 const DIFFERENT: &str = "groups have configs that the source does not describe, or that this \
                          cluster rejects or limits, so compare them with `drave group config`";
+const NO_DEAD_LETTERS: &str = "groups have a dead-letter topic that is missing here, so mirror or \
+                               create it";
 
 impl Control<'_> {
     /// Returns a warning if the group may behave differently in this cluster.
@@ -47,7 +49,12 @@ impl Control<'_> {
         let (image, bounds) = (broker.metadata.image(), Bounds::of(&broker.config));
         let has_capacity = image.group_configs.len() < CONFIGURED_GROUPS_MAX
             || image.group_configs.contains_key(group);
-        let (mut changes, mut is_exact) = (Vec::new(), true);
+        let deleted = OMITTED_BY_DEFAULT.into_iter().filter(|name| {
+            let is_omitted = described.iter().all(|it| it.name.as_str() != *name);
+            is_omitted && group_configs::text(&image, group, name).is_some()
+        });
+        let mut changes = Vec::from_iter(deleted.map(|name| (name.to_owned(), None)));
+        let (mut is_exact, mut warning) = (true, None);
         for config in &described {
             let name = config.name.as_str();
             let is_override = config.config_source == Source::Group as i8;
@@ -59,6 +66,10 @@ impl Control<'_> {
             });
             // A value that is out of bounds is stored, and acts as the nearest bound.
             is_exact &= is_accepted && value.is_none_or(|it| bounds.check(name, it).is_ok());
+            let topic = value.filter(|it| name == DEAD_LETTER_TOPIC && !it.is_empty());
+            if topic.is_some_and(|it| !image.topics.contains_key(it)) {
+                warning = Some(NO_DEAD_LETTERS);
+            }
             if is_accepted && value != group_configs::text(&image, group, name) {
                 changes.push((name.to_owned(), value.map(str::to_owned)));
             }
@@ -73,6 +84,6 @@ impl Control<'_> {
                 problems::local(format!("cannot store the configs of group {group}: {it}"))
             })?;
         }
-        Ok((!is_exact).then_some(DIFFERENT))
+        Ok(warning.or((!is_exact).then_some(DIFFERENT)))
     }
 }

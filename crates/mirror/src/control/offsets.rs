@@ -330,7 +330,9 @@ impl Control<'_> {
         };
         match offsets.send(&self.link.broker, obsolete).await {
             Ok(()) => outcome.copied.extend(sent),
-            Err(ResponseError::UnknownMemberId) => outcome.reconciled.positions = as_stored(),
+            Err(ResponseError::UnknownMemberId) => {
+                (outcome.reconciled.positions, outcome.follows_source) = (as_stored(), false);
+            }
             Err(error) => {
                 let message = format!("cannot store the offsets of group {group}: {error}");
                 return Err(problems::local(message));

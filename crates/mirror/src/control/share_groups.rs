@@ -64,7 +64,7 @@ impl Control<'_> {
             compared: promoted.chain(&unstarted).copied().collect(),
             starts: starts.clone(),
         };
-        if request.starts.is_empty() && request.compared.is_empty() {
+        if request.starts.is_empty() && request.compared.is_empty() && !outcome.follows_source {
             return Ok(outcome);
         }
         let sent = request.send(&self.link.broker).await;

@@ -69,7 +69,7 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
         sleep(ROUND_INTERVAL).await;
         while trims.try_join_next().is_some() {}
         let is_full = swept_at.elapsed() >= partitions.raft.sweep_interval();
-        let by_time = time_checks.take(Instant::now(), &partitions.brokers_under_pressure());
+        let by_time = time_checks.take(Instant::now(), &partitions.low_disks());
         let round = Round::new(round, by_time, is_full);
         // The configs of an idle partition may have changed, or a reader may have released its log.
         if round.is_full {
@@ -144,9 +144,9 @@ async fn check(
     if size.is_none() && ms.is_none() {
         return Ok(None);
     }
-    let checked = Arc::clone(replica);
+    let (checked, now_ms) = (Arc::clone(replica), partitions.now_ms());
     let due = partitions
-        .run_blocking(move || find_due(&checked, start, size, ms, step))
+        .run_blocking(move || find_due(&checked, start, size, ms, step, now_ms))
         .await;
     // A successful check by size does not show that a check by time would succeed.
     if due.is_err() || by_time {
@@ -198,9 +198,9 @@ fn find_due(
     size: Option<SizeCheck>,
     retention_ms: Option<i64>,
     step: RetentionStep,
+    now_ms: i64,
 ) -> Result<Option<Due>, ReadError> {
     let (log, progress) = (&replica.log, &replica.retention);
-    let now_ms = replica.clock.now_ms();
     let mut due = Due::nothing(retention_ms.map(|_| now_ms));
     if let Some(ms) = retention_ms {
         let early_ms = step.ms * i64::from(EXPIRE_A_STEP_EARLY.is_planted());
@@ -249,11 +249,12 @@ impl Partitions {
             step_bytes: step.bytes,
         });
         let ms = (settings.retention_ms).filter(|_| due.end().max(log_start) >= start);
-        // Each search by time continues the previous one, for a limited number of bytes.
-        let mut searched = None;
+        // Each search by time continues the previous one, for a limited number of bytes. With a
+        // later time for each, the searches could follow a busy log forever.
+        let (mut searched, now_ms) = (None, self.now_ms());
         loop {
             let checked = Arc::clone(replica);
-            let find = move || find_due(&checked, start, size, ms, step);
+            let find = move || find_due(&checked, start, size, ms, step, now_ms);
             let local = self.run_blocking(find).await?.unwrap_or(due);
             due.by_time = due.by_time.max(local.by_time);
             due.by_size = due.by_size.max(local.by_size);

@@ -29,9 +29,10 @@ impl TimeChecks {
     }
 
     /// Returns whether a check is due, and if so schedules the next one. A broker that joins the
-    /// `low_disks` does not wait for the interval.
+    /// `low_disks`, or is listed once more, does not wait for the interval.
     pub fn take(&mut self, now: Instant, low_disks: &[u32]) -> bool {
-        if low_disks.iter().any(|it| !self.low_disks.contains(it)) {
+        let has_grown = low_disks.len() > self.low_disks.len();
+        if has_grown || low_disks.iter().any(|it| !self.low_disks.contains(it)) {
             self.pause = self.pause.min(LOW_DISK_PAUSE);
         }
         low_disks.clone_into(&mut self.low_disks);

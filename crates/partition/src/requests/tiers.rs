@@ -126,11 +126,26 @@ impl Partition {
     }
 }
 
+/// Levels of free disk space, as multiples of the reserve. Producers are refused below 1.
+pub(super) const LOW: f64 = 2.0;
+pub(super) const CRITICAL: f64 = 1.5;
+
 impl Partitions {
-    /// The brokers that are low on disk space, and so need uploaded records evicted early. Assumes
-    /// that every broker reserves the same fraction of its disk as this broker.
+    /// The brokers that are low on disk space, and so need uploaded records evicted early.
     pub fn brokers_under_pressure(&self) -> Vec<u32> {
-        let share = 2.0 * self.disk.reserve() as f64 / self.disk.space().total.max(1) as f64;
+        self.brokers_below(LOW)
+    }
+
+    /// The brokers that are low on disk space, and once more those that are critically low.
+    pub fn low_disks(&self) -> Vec<u32> {
+        [LOW, CRITICAL].map(|it| self.brokers_below(it)).concat()
+    }
+
+    /// The brokers whose free space is below this multiple of their reserve. Assumes that every
+    /// broker reserves the same fraction of its disk as this broker.
+    pub(super) fn brokers_below(&self, reserves: f64) -> Vec<u32> {
+        let (space, limit) = (self.disk.space(), reserves * self.disk.reserve() as f64);
+        let share = limit / space.total.max(1) as f64;
         let disks = self.metadata.capacity.disks.load();
         let peers = self.peers.borrow();
         let others = disks.iter().filter(|(broker, disk)| {
@@ -140,7 +155,7 @@ impl Partitions {
                 .any(|peer| peer.alive && peer.broker == **broker)
                 && (disk.is_full || is_low)
         });
-        let own = self.disk.is_under_pressure().then(|| self.broker());
+        let own = ((space.free as f64) < limit).then(|| self.broker());
         others.map(|(broker, _)| *broker).chain(own).collect()
     }
 }

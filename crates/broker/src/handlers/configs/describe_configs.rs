@@ -39,16 +39,10 @@ use crate::handlers::security::role_configs;
 
 /// Kafka describes these configs only if they are set. Tools assume that a described throttle is in
 /// effect.
-const OMITTED_BY_DEFAULT: [&str; 9] = [
+const OMITTED_BY_DEFAULT: [&str; 3] = [
     "follower.replication.throttled.rate",
     "leader.replication.throttled.rate",
     "replica.alter.log.dirs.io.max.bytes.per.second",
-    group_configs::ASSIGNOR_OFFLOAD,
-    group_configs::SHARE_ASSIGNOR_OFFLOAD,
-    group_configs::STREAMS_ASSIGNOR_OFFLOAD,
-    group_configs::STREAMS_WARMUPS,
-    group_configs::STREAMS_OFFSET_INTERVAL_MS,
-    group_configs::STREAMS_RECOVERY_LAG,
 ];
 
 pub(crate) async fn describe_configs(
@@ -149,8 +143,8 @@ impl Describer<'_> {
             other => return Err(without_configs(other)),
         };
         configs.retain(|config| {
-            config.config_source != Source::Default as i8
-                || !OMITTED_BY_DEFAULT.contains(&config.name.as_str())
+            let mut omitted = (OMITTED_BY_DEFAULT.iter()).chain(&group_configs::OMITTED_BY_DEFAULT);
+            config.config_source != Source::Default as i8 || omitted.all(|it| **it != *config.name)
         });
         if let Some(keys) = resource
             .configuration_keys

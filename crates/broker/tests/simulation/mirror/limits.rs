@@ -1,7 +1,7 @@
-//! Mirrors with many partitions or a slow link to the source. These scenarios have no faults.
+//! Mirrors with many partitions, a slow link to the source, or calls that exceed their timeout.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Error, Result, ensure};
@@ -9,7 +9,7 @@ use bytes::Bytes;
 use drave_client::Dial;
 use drave_metadata::mirror_api::{Action, Description, FindingKind};
 use drave_metadata::peer_calls::Service;
-use drave_metadata::state::mirrors::{Credentials, Settings};
+use drave_metadata::state::mirrors::{Credentials, Phase, Settings};
 use drave_mirror::Mirroring;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -76,6 +76,11 @@ fn a_failed_preview_call_does_not_skip_the_later_partitions() {
     assert_range_passes(SEED_BASE + 3 * SPAN, SPAN, 1);
 }
 
+#[test]
+fn a_failover_does_not_wait_for_an_unavailable_coordinator() {
+    assert_range_passes(SEED_BASE + 4 * SPAN, SPAN, 1);
+}
+
 /// Runs a seed. Returns its summary and its violation.
 pub(crate) fn run(seed: u64) -> (String, Option<String>) {
     let mut run = Run::with_shape(seed, SHAPE, &mut StdRng::seed_from_u64(seed));
@@ -85,7 +90,8 @@ pub(crate) fn run(seed: u64) -> (String, Option<String>) {
         0 => drive(&mut run, slow_previews(scenario.clone())),
         1 => drive(&mut run, distant_lookups(scenario.clone())),
         2 => drive(&mut run, slow_link(scenario.clone())),
-        _ => drive(&mut run, failed_previews(scenario.clone())),
+        3 => drive(&mut run, failed_previews(scenario.clone())),
+        _ => drive(&mut run, silent_coordinators(scenario.clone())),
     };
     let (hash, ended_ms) = (trace::hash(), now_ms());
     let summary = format!("seed {seed} trace {hash:016x} ended_ms {ended_ms}");
@@ -141,6 +147,35 @@ async fn failed_previews(scenario: Arc<Scenario>) -> Result<()> {
     ensure!(
         ms >= 16_000,
         "the check ended after {ms} ms, at the first failed call"
+    );
+    Ok(())
+}
+
+/// The promotion completes during the outage, and the offsets are raised after it.
+async fn silent_coordinators(scenario: Arc<Scenario>) -> Result<()> {
+    const OUTAGE_MS: u64 = 30_000;
+    fill(&scenario, &[LEDGER], 3, 1);
+    let client = &mut mirror_until_ready(&scenario, &[LEDGER], FAST).await?;
+    let (returns_ms, last_call_ms) = (now_ms() + OUTAGE_MS, Arc::new(AtomicU64::new(0)));
+    let called = Arc::clone(&last_call_ms);
+    calls::inject(move |service| {
+        if service != Service::MirrorRaiseOffsets as u8 {
+            return None;
+        }
+        called.store(now_ms(), Ordering::Relaxed);
+        (now_ms() < returns_ms).then_some(Fault::Delay(Duration::from_secs(600)))
+    });
+    let topics = vec![LEDGER.to_owned()];
+    act(client, &Action::PromoteNow { topics }).await?;
+    let is_promoted = |it: Description| (it.topics[0].phase == Phase::Promoted).then_some(());
+    wait_for(client, is_promoted).await?;
+    ensure!(now_ms() < returns_ms, "the promotion has waited");
+
+    sleep(Duration::from_millis(returns_ms + 30_000 - now_ms())).await;
+    let late_ms = last_call_ms.load(Ordering::Relaxed).checked_sub(returns_ms);
+    ensure!(
+        late_ms.is_some_and(|it| it < 15_000),
+        "the last raise was {late_ms:?} ms after the outage"
     );
     Ok(())
 }

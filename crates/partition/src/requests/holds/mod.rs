@@ -24,6 +24,7 @@ use self::offsets::{Offsets, Query};
 use super::Partitions;
 use super::irreversible::Trim;
 use super::registry::TopicHandle;
+use super::tiers::{CRITICAL, LOW};
 use crate::replica::Partition;
 
 /// The records that exceed a topic's limits.
@@ -106,9 +107,9 @@ impl Partitions {
         until_ms.is_some_and(|it| self.now_ms() < it)
     }
 
-    fn has_low_disk(&self, topic: &TopicHandle, replica: &Partition) -> bool {
+    fn has_disk_below(&self, reserves: f64, topic: &TopicHandle, replica: &Partition) -> bool {
         let placement = &topic.topic.partitions[replica.index as usize];
-        let mut brokers = self.brokers_under_pressure().into_iter();
+        let mut brokers = self.brokers_below(reserves).into_iter();
         brokers.any(|broker| placement.is_on(broker))
     }
 
@@ -117,18 +118,18 @@ impl Partitions {
     /// The restored records can exceed `retention.bytes`, because a backup keeps the input that
     /// groups must read again. They are therefore kept until the later records reach that limit.
     fn keeps_restored(&self, topic: &TopicHandle, replica: &Partition, due: Due) -> bool {
-        let start = replica.view.log_start_offset();
-        // An eviction frees the disk without a loss.
-        let can_evict = topic.settings.remote.tiering().is_some()
-            && self.image().remote.is_claimed
-            && replica.view.read().evictable_end() > start;
-        start.max(due.by_size) < restored_end(replica)
-            && (can_evict || !self.has_low_disk(topic, replica))
+        // An eviction frees the disk without a loss, unless the bucket fails or is too slow.
+        let is_tiered = topic.settings.remote.tiering().is_some() && self.image().remote.is_claimed;
+        let (view, reserves) = (&replica.view, if is_tiered { CRITICAL } else { LOW });
+        // Local records expire only after all remote ones.
+        let frees_disk = view.local_start_offset() <= due.end().min(view.high_watermark() - 1);
+        view.log_start_offset().max(due.by_size) < restored_end(replica)
+            && !(frees_disk && self.has_disk_below(reserves, topic, replica))
     }
 
     /// The topic's step of retention, or none while a replica's disk is low.
     pub fn retention_step(&self, topic: &TopicHandle, replica: &Partition) -> RetentionStep {
-        if self.has_low_disk(topic, replica) {
+        if self.has_disk_below(LOW, topic, replica) {
             return RetentionStep::default();
         }
         topic.settings.retention_step
