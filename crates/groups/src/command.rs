@@ -3,8 +3,6 @@
 //! Tags and layouts are persisted. A payload is a [`codec`] record: fields are never moved or
 //! reused, and a changed record gets a new version.
 
-use std::ops::Range;
-
 use bytes::Bytes;
 use drave_raft::{Command, FormatError, codec};
 use serde::de::DeserializeOwned;
@@ -15,7 +13,6 @@ use super::assigned::kind::Kind;
 use super::assigned::stored::Changes;
 use super::assigned::stored_details::Details;
 use super::assigned::stored_streams::StreamsPart;
-use super::offsets::CommittedOffset;
 use super::transactions::record::TransactionRecord;
 
 /// Version of all payloads.
@@ -132,22 +129,6 @@ pub struct PartitionCommit {
     pub leader_epoch: i32,
     /// The client's commit metadata.
     pub metadata: String,
-}
-
-impl PartitionCommit {
-    /// Limits an offset from a backup or a mirror's source to the imported `log`. A consumer whose
-    /// offset is out of range would by default skip all records.
-    pub fn imported(partition: i32, offset: i64, metadata: &str, log: Range<i64>) -> Self {
-        PartitionCommit {
-            partition,
-            offset: match offset {
-                ..0 => offset,
-                _ => offset.max(log.start).min(log.end),
-            },
-            leader_epoch: CommittedOffset::IMPORTED_EPOCH,
-            metadata: metadata.to_owned(),
-        }
-    }
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -2,11 +2,12 @@
 //! per-term state.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::command::TopicCommit;
+use super::command::{PartitionCommit, TopicCommit};
 
 /// Estimated memory of an offset besides its metadata.
 const OFFSET_BYTES: usize = 64;
@@ -65,6 +66,22 @@ impl CommittedOffset {
 
     fn bytes(&self) -> usize {
         OFFSET_BYTES + self.metadata.len()
+    }
+}
+
+impl PartitionCommit {
+    /// Limits an offset from a backup or a mirror's source to the imported `log`. A consumer whose
+    /// offset is out of range would by default skip all records.
+    pub fn imported(partition: i32, offset: i64, metadata: &str, log: Range<i64>) -> Self {
+        PartitionCommit {
+            partition,
+            offset: match offset {
+                ..0 => offset,
+                _ => offset.max(log.start).min(log.end),
+            },
+            leader_epoch: CommittedOffset::IMPORTED_EPOCH,
+            metadata: metadata.to_owned(),
+        }
     }
 }
 

@@ -26,7 +26,7 @@ impl Shared {
         hello: &Hello,
         direction: Direction,
     ) -> Result<(), HandshakeError> {
-        let (local, refusal) = (self.hello(0), self.check_process(hello)?);
+        let (local, refusal) = (self.hello(0), self.check_process(hello, direction)?);
         let fence = local.side().fenced_by(hello.side());
         if let Some(fence) = fence.filter(|_| local.trusts(hello))
             && self.is_proven(fence, hello, refusal, direction)
@@ -49,7 +49,11 @@ impl Shared {
     }
 
     /// Returns the reason for refusing a peer's binary, directory or process.
-    fn check_process(&self, hello: &Hello) -> Result<Option<HandshakeRefusal>, HandshakeError> {
+    fn check_process(
+        &self,
+        hello: &Hello,
+        direction: Direction,
+    ) -> Result<Option<HandshakeRefusal>, HandshakeError> {
         // A version without generations stops permanently on this refusal.
         if hello.side().generation.is_none() && self.fences(hello) {
             return Ok(Some(HandshakeRefusal::Outdated));
@@ -59,7 +63,9 @@ impl Shared {
         }
         let is_outdated = !self.recognises(hello)?;
         let (now_ms, dead_after_ms) = (self.now_ms(), self.dead_after().as_millis() as u64);
+        // The process at a peer's own address replaces one that only seems to be connected.
         let peer = self.peer(hello.identity.replica.broker);
+        let peer = peer.filter(|_| direction == Direction::Incoming);
         let other =
             (peer.as_ref()).and_then(|it| it.other_process(hello.identity, now_ms, dead_after_ms));
         Ok(match (peer, other) {

@@ -109,11 +109,12 @@ fn fields() -> BTreeSet<String> {
     fields
 }
 
-/// Returns a section of the manual as one line.
+/// Returns a section of the manual, up to its first warning, as one line.
 fn section(page: &str, heading: &str) -> String {
     let page = read(page);
     let (_, rest) = page.split_once(&format!("# {heading}\n")).unwrap();
-    Vec::from_iter(rest.split("\n#").next().unwrap().split_whitespace()).join(" ")
+    let lines = rest.lines().take_while(|it| !it.starts_with(['#', '*']));
+    Vec::from_iter(lines.flat_map(str::split_whitespace)).join(" ")
 }
 
 /// Whether the text has the config in backticks, as its name or as `PREFIX.*`.

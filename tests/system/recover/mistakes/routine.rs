@@ -284,11 +284,12 @@ impl Routine {
 
     fn replace_disk(&mut self, id: i32, first: i32, offline: bool) {
         let (kafka, others) = (self.cluster.kafka(), self.others(id));
-        // These partitions lose their quorums with the disk. The last one loses its only copy.
-        let pairs = others.iter().map(|other| vec![*other, id]);
-        let placements: Vec<Vec<i32>> = pairs.chain([vec![id]]).collect();
-        let [small, newer] =
-            ["small", "newer"].map(|it| format!("{it}{}", self.oracle.acknowledged));
+        // The partitions of `small` lose their quorums with the disk, and `single` its only copy.
+        let placements: Vec<Vec<i32>> = others.iter().map(|other| vec![*other, id]).collect();
+        let [small, single, newer] =
+            ["small", "single", "newer"].map(|it| format!("{it}{}", self.oracle.acknowledged));
+        create(&kafka, &single, &[vec![id]]);
+        write(&kafka, &single, 0, "before");
         create(&kafka, &small, &placements);
         (0..placements.len() as i32).for_each(|it| write(&kafka, &small, it, "before"));
 
@@ -316,9 +317,11 @@ impl Routine {
             write(&kafka, &small, partition, "after");
             assert_eq!(kafka.read_all(&small, partition)[0].value, b"before");
         }
+        write(&kafka, &single, 0, "after");
         let kept = kafka.read_all(&newer, 0);
         assert!(!kept.is_empty(), "the record on the new disk is lost");
         kafka.delete(&small);
+        kafka.delete(&single);
         kafka.delete(&newer);
     }
 
