@@ -1,13 +1,14 @@
 //! Decides whether a broker of this cluster may connect. Both directions use the same checks.
 //!
 //! A peer's generation is compared last. A peer that fails an earlier check runs on a copy or on a
-//! former volume, and must not fence this node on its own.
+//! former volume, and must not stop a healthy cluster. Decision 17 has the rules.
 
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::Acquire;
 
 use drave_storage::generation::Fence;
 
 use super::handshake::{HandshakeError, HandshakeRefusal, Hello};
+use super::peer::Standing;
 use super::{Shared, lock};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -28,10 +29,8 @@ impl Shared {
     ) -> Result<(), HandshakeError> {
         let (local, refusal) = (self.hello(0), self.check_process(hello, direction)?);
         let fence = local.side().fenced_by(hello.side());
-        if let Some(fence) = fence.filter(|_| local.trusts(hello))
-            && self.is_proven(fence, hello, refusal, direction)
-        {
-            self.store_fence(fence, hello.identity.replica.broker).await;
+        if let Some(fence) = fence.filter(|_| local.trusts(hello)) {
+            self.weigh(fence, hello, refusal, direction).await;
         }
         let is_separate = self.fences(hello) || self.fence.borrow().is_some();
         // A fenced peer knows only the old history, but it can see a second process.
@@ -79,35 +78,59 @@ impl Shared {
         })
     }
 
-    /// Whether a peer's generation may fence this node. `refusal` is this node's view of the peer.
-    fn is_proven(
+    /// Handles a peer whose generation names this node. `refusal` is this node's view of the peer.
+    async fn weigh(
         &self,
         fence: Fence,
         hello: &Hello,
         refusal: Option<HandshakeRefusal>,
         direction: Direction,
-    ) -> bool {
-        let peer = self.peer(hello.identity.replica.broker);
-        if direction == Direction::Incoming {
+    ) {
+        let broker = hello.identity.replica.broker;
+        let (peer, is_outdated) = (
+            self.peer(broker),
+            refusal == Some(HandshakeRefusal::Outdated),
+        );
+        let is_evidence = if direction == Direction::Incoming {
             // Any copy can dial this node. Only a dialer learns whether it lacks a plan because its
             // own directory is outdated.
-            let is_copy = peer.is_some_and(|it| *lock(&it.second_process) == Some(hello.identity));
-            let is_original = refusal.is_none() && !is_copy && self.has_seen(hello);
-            return is_original && fence != Fence::PlanNotApplied;
+            let second = peer.as_ref().and_then(|it| *lock(&it.second_process));
+            let is_original = second != Some(hello.identity) && self.has_seen(hello);
+            refusal.is_none() && is_original && fence != Fence::PlanNotApplied
+        } else if fence == Fence::PlanNotApplied {
+            // An outdated copy of a participant's directory is replaced like any other one.
+            let copies = [HandshakeRefusal::Outdated, HandshakeRefusal::InUse];
+            refusal.is_none() && copies.iter().all(|it| *it as u32 != hello.subject)
+        } else {
+            // A restore from a backup lacks the incarnations that the lost disks have seen.
+            refusal.is_none() || is_outdated
+        };
+        if is_evidence && fence != Fence::OtherPlan {
+            self.store_fence(fence, broker).await;
+        } else if let Some(peer) = peer.filter(|_| is_evidence) {
+            *lock(&peer.standing) = Standing::OtherPlan { is_outdated };
+            self.compare_sides().await;
         }
-        if refusal == Some(HandshakeRefusal::Outdated) && fence != Fence::PlanNotApplied {
-            // A peer that was restored from a backup looks like a former volume. A majority of such
-            // peers is the cluster.
-            peer.inspect(|it| it.has_other_history.store(true, Relaxed));
-            let peers = self.peers.load();
-            let others = peers
-                .values()
-                .filter(|it| it.has_other_history.load(Relaxed));
-            return 2 * others.count() > peers.len() + 1;
+    }
+
+    /// Fences this node if more brokers follow another plan than its own. A tie stops both sides,
+    /// unless the other side is outdated. Has no effect until each peer has been dialed.
+    pub(super) async fn compare_sides(&self) {
+        let peers = self.peers.load_full();
+        let (mut own_side, mut others, mut loses_tie) = (1, Vec::new(), false);
+        for peer in peers.values() {
+            match *lock(&peer.standing) {
+                _ if !peer.tried.load(Acquire) => return,
+                Standing::Unknown => {}
+                Standing::Admitted => own_side += 1,
+                Standing::OtherPlan { is_outdated } => {
+                    others.push(peer.broker);
+                    loses_tie |= !is_outdated;
+                }
+            }
         }
-        // An outdated copy of a participant's directory is replaced like any other outdated one.
-        let copies = [HandshakeRefusal::Outdated, HandshakeRefusal::InUse];
-        let is_outdated_here = copies.iter().any(|it| *it as u32 == hello.subject);
-        refusal.is_none() && !(is_outdated_here && fence == Fence::PlanNotApplied)
+        if others.len() + usize::from(loses_tie) > own_side {
+            self.store_fence(Fence::OtherPlan, others[0]).await;
+        }
     }
 }

@@ -20,7 +20,7 @@ use super::generations::until_changed;
 use super::handshake::{
     HANDSHAKE_TIMEOUT, HANDSHAKE_TIMEOUT_MAX, HandshakeError, HandshakeRefusal, Hello, exchange,
 };
-use super::peer::{Peer, Rejected};
+use super::peer::{Peer, Rejected, Standing};
 use super::secured::Channel;
 use super::sockets::connect;
 use super::{Shared, connection, lock};
@@ -74,6 +74,12 @@ async fn keep_dialing(shared: Arc<Shared>, peer: Arc<Peer>) {
             Err(_) if !is_likely => limit,
             _ => HANDSHAKE_TIMEOUT,
         };
+        match dialed {
+            Ok(_) => *lock(&peer.standing) = Standing::Admitted,
+            Err(HandshakeError::RefusedHere(_) | HandshakeError::RefusedByPeer(_))
+                if *lock(&peer.standing) != Standing::Admitted => {}
+            Err(_) => *lock(&peer.standing) = Standing::Unknown,
+        }
         peer.tried.store(true, Ordering::Release);
         match dialed {
             Ok((channel, hello)) => {
@@ -162,7 +168,6 @@ async fn dial(
     address: &HostPort,
     limit: Duration,
 ) -> Result<(Channel, Hello), HandshakeError> {
-    peer.has_other_history.store(false, Ordering::Relaxed);
     let stream = connect(address).await?;
     let handshake = async {
         let mut channel = Channel::secure(stream, address, shared.config.security.as_ref()).await?;

@@ -38,6 +38,7 @@ impl Transport {
         while !is_done() && Instant::now() < deadline {
             sleep(POLL).await;
         }
+        shared.compare_sides().await;
         if shared.fence.borrow().is_none() {
             return Ok(());
         }

@@ -63,6 +63,14 @@ impl PeerStatus {
     }
 }
 
+/// Which plan of `drave recover` a peer follows, according to the last handshake.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Standing {
+    Unknown,
+    Admitted,
+    OtherPlan { is_outdated: bool },
+}
+
 pub(crate) struct Peer {
     pub(crate) broker: u32,
     /// The connection dialed from here. Written only under the lock of `state`.
@@ -79,8 +87,7 @@ pub(crate) struct Peer {
     pub(crate) rejected: Mutex<Option<Rejected>>,
     /// The last process that ran while another one was connected from the same directory.
     pub(crate) second_process: Mutex<Option<Identity>>,
-    /// Whether the last dial found an outdated directory whose generation would fence this node.
-    pub(crate) has_other_history: AtomicBool,
+    pub(crate) standing: Mutex<Standing>,
     state: Mutex<State>,
     epoch: AtomicU64,
     received_ms: AtomicU64,
@@ -133,7 +140,7 @@ impl Peer {
             refused: AtomicU32::new(0),
             rejected: Mutex::default(),
             second_process: Mutex::default(),
-            has_other_history: AtomicBool::new(false),
+            standing: Mutex::new(Standing::Unknown),
             state: Mutex::default(),
             epoch: AtomicU64::new(1),
             received_ms: AtomicU64::new(0),

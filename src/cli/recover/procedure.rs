@@ -219,9 +219,9 @@ fn check_stopped(reports: &[Report], running: &BTreeMap<u32, Running>) -> anyhow
     unreported.retain(|broker| reports.iter().all(|it| it.broker != *broker));
     ensure!(
         unreported.is_empty(),
-        "nothing was changed: drave is running without a report on {}; stop all brokers, and pass \
-         the reports of all that are not lost. If this data directory is a copy of a cluster that \
-         is in use, run `drave recover new-cluster` on it first",
+        "nothing was changed: drave is running without a report on {}; stop each such broker, and \
+         pass its report unless its disk was lost. If those brokers serve clients and this data \
+         directory is a copy, run `drave recover new-cluster` on it instead",
         name_brokers(&unreported)
     );
     Ok(())

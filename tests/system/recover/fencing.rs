@@ -59,6 +59,19 @@ fn save_report(cluster: &Cluster, id: i32) -> String {
     path.display().to_string()
 }
 
+fn save_volume(cluster: &Cluster, id: i32, name: &str) {
+    let data = cluster.node(id).data();
+    copy(&data, &data.with_extension(name));
+}
+
+fn use_volume(cluster: &Cluster, id: i32, name: &str) {
+    let data = cluster.node(id).data();
+    if data.exists() {
+        fs::remove_dir_all(&data).unwrap();
+    }
+    copy(&data.with_extension(name), &data);
+}
+
 /// The distinct values in the topic, because a write is repeated if its response is lost.
 fn values(cluster: &Cluster, via: i32) -> Vec<String> {
     let kafka = Kafka::new(&cluster.address(via));
@@ -140,28 +153,49 @@ fn a_restore_can_be_made_up_on_a_broker_while_the_others_run() {
 }
 
 #[test]
-fn a_lost_disk_is_fenced_by_a_majority_that_was_restored_from_older_backups() {
+fn a_broker_that_was_restored_from_an_older_backup_fences_the_lost_majority() {
     let mut cluster = with_a_record(Cluster::start_with(3, FLAGS));
-    let backup = |cluster: &Cluster, id: i32| cluster.dir().join(format!("backup-{id}"));
     kill_all(&mut cluster);
-    for id in [1, 3] {
-        copy(&cluster.node(id).data(), &backup(&cluster, id));
-    }
+    save_volume(&cluster, 1, "backup");
     cluster.start_all_and_wait();
     kill_all(&mut cluster);
-    for id in [1, 3] {
-        fs::remove_dir_all(cluster.node(id).data()).unwrap();
-        copy(&backup(&cluster, id), &cluster.node(id).data());
-    }
-    let [a, c] = [1, 3].map(|id| save_report(&cluster, id));
-    for id in [1, 3] {
-        subcommand(cluster.node(id), "restore", &[&a, &c, "--without=2"]);
-    }
-    cluster.start_brokers([1, 3]);
+    use_volume(&cluster, 1, "backup");
+    let report = save_report(&cluster, 1);
+    subcommand(cluster.node(1), "restore", &[&report, "--without=2,3"]);
+    cluster.start_brokers([1]);
     assert_eq!(values(&cluster, 1), ["before"]);
-    cluster.start_brokers([2]);
-    assert_exits(&mut cluster, 2, LOST);
-    write(&Kafka::new(&cluster.address(1)), TOPIC, 0, "after");
+    cluster.start_brokers([2, 3]);
+    (2..=3).for_each(|id| assert_exits(&mut cluster, id, LOST));
+    assert_eq!(values(&cluster, 1), ["before"]);
+}
+
+#[test]
+fn a_former_volume_that_is_not_outdated_does_not_stop_a_restored_majority() {
+    // The former volume is the survivor's, or a replacement that the restored brokers never saw.
+    for former in [1, 2] {
+        let mut cluster = with_a_record(Cluster::start_with(3, FLAGS));
+        kill_all(&mut cluster);
+        (2..=3).for_each(|id| save_volume(&cluster, id, "backup"));
+        destroy(&mut cluster, &[2, 3]);
+        succeeds(&recover(cluster.node(1), &["--lost=2,3", "--yes"]));
+        cluster.start_brokers([1, 2]);
+        write(&cluster.kafka(), TOPIC, 0, "abandoned");
+        kill_all(&mut cluster);
+        save_volume(&cluster, former, "former");
+        destroy(&mut cluster, &[1]);
+        (2..=3).for_each(|id| use_volume(&cluster, id, "backup"));
+        let [b, c] = [2, 3].map(|id| save_report(&cluster, id));
+        (2..=3).for_each(|id| subcommand(cluster.node(id), "restore", &[&b, &c, "--without=1"]));
+        cluster.start_brokers(1..=3);
+        wait_healthy(&cluster);
+
+        cluster.node_mut(former).kill();
+        use_volume(&cluster, former, "former");
+        cluster.start_brokers([former]);
+        assert_exits(&mut cluster, former, "follow different plans");
+        write(&Kafka::new(&cluster.address(3)), TOPIC, 0, "after");
+        assert_eq!(values(&cluster, 3), ["before", "after"]);
+    }
 }
 
 #[test]
