@@ -111,7 +111,7 @@ fn a_dead_letter_topic_that_is_not_copied_is_a_warning() {
     let name = "errors.deadletterqueue.topic.name";
     set(&theirs, "workers", name, Some(queue));
     let mirror = Mirror::create(&destination, &source.bootstrap(), "--topics jobs");
-    assert_mentions(&mirror.run("describe --wait"), &["dead-letter topic"]);
+    assert!(mirror.run("describe --wait").contains("dead-letter topic"));
 
     ours.create(queue, 1, &configs);
     mirror.wait_synced();

@@ -52,7 +52,10 @@ pub(super) fn dead_end(node: &Node) -> Option<String> {
     let exits = log
         .lines()
         .filter(|it| it.contains("error: data directory"));
-    // Replaced disks can form a cluster of their own, which no recovery has fenced.
-    let mut fenced = exits.filter(|it| !it.contains("belongs to another cluster"));
+    // Replaced disks can form a cluster of their own, which no recovery has fenced. A locked
+    // directory is not fenced either.
+    let mut fenced = exits
+        .filter(|it| !it.contains("belongs to another cluster"))
+        .filter(|it| !it.contains("is in use by a running process"));
     fenced.find(|it| way_back(it).is_none()).map(str::to_owned)
 }
