@@ -232,36 +232,23 @@ impl SimulatedBroker {
 
     /// The log start offset of a replica.
     pub fn log_start_offset(&self, topic: &str, partition: i32) -> Option<i64> {
-        Some(
-            self.open_replica(topic, partition)
-                .ok()?
-                .view
-                .log_start_offset(),
-        )
+        Some(self.partition(topic, partition)?.view.log_start_offset())
     }
 
     /// The phase of a mirrored topic in this broker's metadata.
     pub fn mirror_phase(&self, topic: &str) -> Option<Phase> {
-        Some(
-            self.broker
-                .metadata
-                .image()
-                .mirrors
-                .topics
-                .get(topic)?
-                .phase,
-        )
+        Some(self.image().mirrors.topics.get(topic)?.phase)
     }
 
     /// The offset at which a promotion has ended the import of a replica.
     pub fn import_end(&self, topic: &str, partition: i32) -> Option<i64> {
-        let replica = self.open_replica(topic, partition).ok()?;
+        let replica = self.partition(topic, partition)?;
         Some(replica.view.read().import.as_ref()?.ended.as_ref()?.offset)
     }
 
     /// The tiers of a replica.
     pub fn tiers(&self, topic: &str, partition: i32) -> Option<TierState> {
-        let replica = self.broker.partitions.partition(topic, partition)?;
+        let replica = self.partition(topic, partition)?;
         let applied = self.broker.raft.group(replica.group())?.status().applied?;
         let shared = replica.view.read();
         Some(TierState {
@@ -280,15 +267,12 @@ impl SimulatedBroker {
 
     /// The leader epoch of a partition, if this broker serves it as its leader.
     pub fn serving_epoch(&self, topic: &str, partition: i32) -> Option<i32> {
-        self.broker
-            .partitions
-            .partition(topic, partition)?
-            .serving_epoch()
+        self.partition(topic, partition)?.serving_epoch()
     }
 
     /// Whether this broker has a parked replica of a partition.
     pub fn is_parked(&self, topic: &str, partition: i32) -> bool {
-        let replica = self.broker.partitions.partition(topic, partition);
+        let replica = self.partition(topic, partition);
         replica.is_some_and(|replica| replica.is_parked())
     }
 
@@ -299,7 +283,7 @@ impl SimulatedBroker {
 
     /// The Raft group of a partition that has a replica on this broker.
     pub fn group(&self, topic: &str, partition: i32) -> Option<GroupId> {
-        Some(self.broker.partitions.partition(topic, partition)?.group())
+        Some(self.partition(topic, partition)?.group())
     }
 
     /// Bytes that are queued for all peers.
@@ -330,8 +314,12 @@ impl SimulatedBroker {
         self.broker.metadata.image().remote.catalog
     }
 
+    fn partition(&self, topic: &str, partition: i32) -> Option<Arc<Partition>> {
+        self.broker.partitions.partition(topic, partition)
+    }
+
     fn open_replica(&self, topic: &str, partition: i32) -> anyhow::Result<Arc<Partition>> {
-        let replica = self.broker.partitions.partition(topic, partition);
+        let replica = self.partition(topic, partition);
         replica.context("the replica is not open")
     }
 
@@ -344,7 +332,7 @@ impl SimulatedBroker {
 
     /// The last applied and the last stored index of a partition's replica.
     pub fn applied_and_stored(&self, topic: &str, partition: i32) -> Option<[Option<u64>; 2]> {
-        let replica = self.open_replica(topic, partition).ok()?;
+        let replica = self.partition(topic, partition)?;
         let status = self.broker.raft.group(replica.group())?.status();
         Some([status.applied, status.last_index])
     }

@@ -192,7 +192,7 @@ pub(crate) mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::state::image::{BrokerRegistration, Move, Topic};
+    use crate::state::image::{BrokerRegistration, Image, Move, Topic};
 
     const OLD: ReplicaId = replica(1, 1);
     const NEW: ReplicaId = replica(1, 2);
@@ -201,6 +201,10 @@ pub(crate) mod tests {
 
     pub(crate) const fn replica(broker: u32, directory: u128) -> ReplicaId {
         ReplicaId { broker, directory }
+    }
+
+    pub(crate) fn on(brokers: &[u32]) -> Vec<ReplicaId> {
+        brokers.iter().map(|broker| replica(*broker, 1)).collect()
     }
 
     pub(crate) fn peer(replica: ReplicaId) -> PeerStatus {
@@ -229,6 +233,15 @@ pub(crate) mod tests {
             rack: None,
             fenced: false,
             endpoints: Vec::new(),
+        }
+    }
+
+    /// A cluster with the brokers from 1 to `count`.
+    pub(crate) fn with_brokers(count: u32) -> Image {
+        let registered = |broker: u32| (broker, Arc::new(registration(replica(broker, 1))));
+        Image {
+            brokers: (1..=count).map(registered).collect(),
+            ..Image::default()
         }
     }
 

@@ -140,7 +140,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::broker::replacement::tests::{new_topic, peers, registration, replica};
+    use crate::broker::replacement::tests::{new_topic, peers, replica, with_brokers};
 
     /// Plans a drain of broker 1 after `moved` of its `total` partitions have gone to broker 2.
     fn plan(total: usize, moved: usize) -> Vec<RequestedMove> {
@@ -149,12 +149,7 @@ mod tests {
             Placement::new(index as u64 + 100, vec![replica(broker, 1)])
         };
         let topic = new_topic(Uuid::from_u128(1), "t", (0..total).map(placement).collect());
-        let brokers =
-            (1..=2).map(|broker: u32| (broker, Arc::new(registration(replica(broker, 1)))));
-        let mut image = Image {
-            brokers: brokers.collect(),
-            ..Image::default()
-        };
+        let mut image = with_brokers(2);
         image.topics.insert("t".to_owned(), Arc::new(topic));
         let mut peers = peers(&[replica(1, 1), replica(2, 1)]);
         for peer in &mut peers {

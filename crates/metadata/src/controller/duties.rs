@@ -200,10 +200,8 @@ fn coordinators(
 
 #[cfg(test)]
 mod tests {
-    use drave_raft::Levels;
-
     use super::*;
-    use crate::broker::replacement::tests::{registration, replica};
+    use crate::broker::replacement::tests::{self as fixtures, registration, replica};
     use crate::state::image::BrokerRegistration;
 
     fn image(brokers: &[(u32, bool)]) -> Image {
@@ -223,13 +221,18 @@ mod tests {
 
     fn peer(broker: u32, alive: bool, incarnation: u64) -> PeerStatus {
         PeerStatus {
-            broker,
             replica: None,
             alive,
             present: alive,
             incarnation,
-            sync_age_ms: 0,
-            levels: Levels::default(),
+            ..fixtures::peer(replica(broker, 1))
+        }
+    }
+
+    fn fence(broker: u32) -> Command {
+        Command::FenceBroker {
+            broker,
+            incarnation: 7,
         }
     }
 
@@ -242,15 +245,11 @@ mod tests {
             peer(3, true, 7),
             peer(4, false, 7),
         ];
-        let fence = Command::FenceBroker {
-            broker: 2,
-            incarnation: 7,
-        };
         let unfence = Command::UnfenceBroker {
             broker: 3,
             incarnation: 7,
         };
-        assert_eq!(fencing(&image, &peers, true), [fence, unfence.clone()]);
+        assert_eq!(fencing(&image, &peers, true), [fence(2), unfence.clone()]);
         assert_eq!(
             fencing(&image, &peers, false),
             [unfence],
@@ -264,26 +263,18 @@ mod tests {
             present: true,
             ..peer(1, false, incarnation)
         };
-        let fence = Command::FenceBroker {
-            broker: 1,
-            incarnation: 7,
-        };
         assert_eq!(
             fencing(&image(&[(1, false)]), &[reached_by_others(7)], true),
             []
         );
         let restarted = fencing(&image(&[(1, false)]), &[reached_by_others(8)], true);
-        assert_eq!(restarted, [fence]);
+        assert_eq!(restarted, [fence(1)]);
     }
 
     #[test]
     fn a_restarted_broker_is_fenced_until_it_registers_again() {
         let peers = [peer(1, true, 8)];
-        let fence = Command::FenceBroker {
-            broker: 1,
-            incarnation: 7,
-        };
-        assert_eq!(fencing(&image(&[(1, false)]), &peers, true), [fence]);
+        assert_eq!(fencing(&image(&[(1, false)]), &peers, true), [fence(1)]);
         assert_eq!(fencing(&image(&[(1, true)]), &peers, true), []);
     }
 

@@ -77,24 +77,12 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::broker::replacement::tests::{new_topic, registration, replica};
+    use crate::broker::replacement::tests::{new_topic, on, with_brokers};
     use crate::state::image::Placement;
 
-    fn register(image: &mut Image, broker: u32) {
-        let registration = registration(replica(broker, 1));
-        image.brokers.insert(broker, Arc::new(registration));
-    }
-
     fn create(image: &mut Image, name: &str, partitions: &[&[u32]]) {
-        let placement = |brokers: &&[u32]| {
-            let replicas = brokers.iter().map(|broker| replica(*broker, 1));
-            Placement::new(1024, replicas.collect())
-        };
-        let topic = new_topic(
-            Uuid::new_v4(),
-            name,
-            partitions.iter().map(placement).collect(),
-        );
+        let placements = partitions.iter().map(|it| Placement::new(1024, on(it)));
+        let topic = new_topic(Uuid::new_v4(), name, placements.collect());
         image.topics.insert(name.to_owned(), Arc::new(topic));
     }
 
@@ -107,9 +95,8 @@ mod tests {
 
     /// Creates 240 partitions on 12 brokers, with a new planner for each topic.
     fn place_topics(racks: u32, factor: usize, per_topic: usize) -> (Load, Vec<Vec<u32>>) {
-        let mut image = Image::default();
+        let mut image = with_brokers(12);
         for broker in 1..=12 {
-            register(&mut image, broker);
             let registration = Arc::make_mut(image.brokers.get_mut(&broker).unwrap());
             registration.rack = Some((broker % racks).to_string());
         }
@@ -151,10 +138,7 @@ mod tests {
 
     #[test]
     fn incremental_counts_match_a_full_recount() {
-        let mut image = Image::default();
-        for broker in 1..=3 {
-            register(&mut image, broker);
-        }
+        let mut image = with_brokers(3);
         let mut load = Load::default();
         create(&mut image, "a", &[&[1, 2], &[2, 3]]);
         create(&mut image, "b", &[&[3, 1]]);

@@ -102,14 +102,12 @@ pub(crate) fn assign(
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
-    use crate::broker::replacement::tests::{registration, replica};
+    use crate::broker::replacement::tests::{replica, with_brokers};
 
     #[test]
     fn a_replication_factor_above_the_broker_count_is_refused() {
-        let image = image(2);
+        let image = with_brokers(2);
         let mut planner = planner(&image, &Disks::new(), |_| Load::default());
         let refusal = place(&image, &mut planner, 1, 3).unwrap_err();
         assert_eq!(refusal.code, ResponseError::InvalidReplicationFactor.code());
@@ -117,27 +115,11 @@ mod tests {
         assert_eq!(replication_factor_default(2), 2);
     }
 
-    fn image(brokers: u32) -> Image {
-        let brokers = (1..=brokers)
-            .map(|broker| (broker, Arc::new(registration(replica(broker, 1)))))
-            .collect();
-        Image {
-            brokers,
-            ..Image::default()
-        }
-    }
-
     #[test]
     fn an_invalid_manual_assignment_is_refused() {
-        let image = image(3);
+        let image = with_brokers(3);
         let placed = assign(&image, &[vec![3, 1], vec![1, 2]]).unwrap();
-        assert_eq!(
-            placed[0][0],
-            ReplicaId {
-                broker: 3,
-                directory: 1
-            }
-        );
+        assert_eq!(placed[0][0], replica(3, 1));
         for wrong in [
             vec![vec![]],
             vec![vec![1, 1]],

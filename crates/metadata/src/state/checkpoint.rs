@@ -332,20 +332,17 @@ mod tests {
     use imbl::OrdMap;
 
     use super::*;
-    use crate::broker::replacement::tests::{new_move, replica};
+    use crate::broker::replacement::tests::{new_move, registration, replica};
     use crate::state::acls::{Operation, PatternType, Permission, ResourceType};
     use crate::state::tokens::tests::token;
 
     fn broker(id: u32, directory: u128) -> (u32, Arc<BrokerRegistration>) {
         let registration = BrokerRegistration {
-            replica: replica(id, directory),
             incarnation: 2,
             host: "h".into(),
             port: 9092,
             peer_address: "127.0.0.1:9093".parse().expect("an address"),
-            rack: None,
-            fenced: false,
-            endpoints: Vec::new(),
+            ..registration(replica(id, directory))
         };
         (id, Arc::new(registration))
     }
@@ -420,6 +417,26 @@ mod tests {
         }
     }
 
+    /// Changes [`state`] at a feature level, and checks that its checkpoint consists of `format`,
+    /// the golden fields and the hex digits of `tail`. Returns the decoded state.
+    #[track_caller]
+    fn assert_encoding(
+        level: u16,
+        format: u8,
+        tail: &str,
+        change: impl FnOnce(&mut Image),
+    ) -> State {
+        let mut state = state();
+        let image = Arc::make_mut(&mut state.image);
+        image.feature_level = FeatureLevel(level);
+        change(image);
+        let (bytes, tail) = (encode(&state), tail.replace(' ', ""));
+        assert_eq!(hex(&bytes), format!("{format:02x}{}{tail}", &GOLDEN[2..]));
+        let decoded = decode(&bytes).expect("our own bytes");
+        assert_eq!(decoded, state);
+        decoded
+    }
+
     #[test]
     fn the_checkpoint_encoding_is_stable() {
         assert_eq!(hex(&encode(&state())), GOLDEN);
@@ -428,45 +445,27 @@ mod tests {
 
     #[test]
     fn a_raised_feature_level_is_encoded_after_the_state() {
-        let mut raised = state();
-        Arc::make_mut(&mut raised.image).feature_level = FeatureLevel(258);
-        assert_eq!(hex(&encode(&raised)), format!("03{}fb0201", &GOLDEN[2..]));
-        assert_eq!(decode(&encode(&raised)).expect("our own bytes"), raised);
+        assert_encoding(258, 3, "fb0201", |_| {});
     }
 
     #[test]
     fn group_configs_are_encoded_after_the_feature_level() {
-        let mut with_groups = state();
-        let image = Arc::make_mut(&mut with_groups.image);
-        image.feature_level = FeatureLevel(4);
-        let configs = BTreeMap::from([("k".to_owned(), "v".to_owned())]);
-        image.group_configs = OrdMap::unit("g".into(), configs);
-        let bytes = encode(&with_groups);
-        assert_eq!(
-            hex(&bytes),
-            format!("04{}04010167010 16b0176", &GOLDEN[2..]).replace(' ', "")
-        );
-        assert_eq!(decode(&bytes).expect("our own bytes"), with_groups);
+        assert_encoding(4, 4, "04 01 0167 01 016b 0176", |image| {
+            let configs = BTreeMap::from([("k".to_owned(), "v".to_owned())]);
+            image.group_configs = OrdMap::unit("g".into(), configs);
+        });
     }
 
     #[test]
     fn reassignments_are_encoded_after_the_group_configs() {
-        let mut moving = state();
-        let image = Arc::make_mut(&mut moving.image);
-        image.feature_level = FeatureLevel(5);
-        let topic = Arc::make_mut(image.topics.get_mut("t").expect("a topic"));
-        topic.partitions[0].moving = Some(new_move(3, vec![replica(4, 5)], None));
-        let bytes = encode(&moving);
-        let tail = "0500 01fb0004 03 010405 00".replace(' ', "");
-        assert_eq!(hex(&bytes), format!("05{}{tail}", &GOLDEN[2..]));
-        assert_eq!(decode(&bytes).expect("our own bytes"), moving);
+        assert_encoding(5, 5, "0500 01fb0004 03 010405 00", |image| {
+            let topic = Arc::make_mut(image.topics.get_mut("t").expect("a topic"));
+            topic.partitions[0].moving = Some(new_move(3, vec![replica(4, 5)], None));
+        });
     }
 
     #[test]
     fn acls_are_encoded_after_the_reassignments() {
-        let mut with_acls = state();
-        let image = Arc::make_mut(&mut with_acls.image);
-        image.feature_level = FeatureLevel(7);
         let acl = Acl {
             resource_type: ResourceType::Cluster,
             pattern: PatternType::Literal,
@@ -476,68 +475,42 @@ mod tests {
             operation: Operation::Alter,
             permission: Permission::Deny,
         };
-        image.acls = [acl].into_iter().collect();
-        let bytes = encode(&with_acls);
         let tail = "07 00 00 01 02 00 0d6b61666b612d636c7573746572 06557365723a61 012a 05 00";
-        assert_eq!(
-            hex(&bytes),
-            format!("06{}{tail}", &GOLDEN[2..]).replace(' ', "")
-        );
-        assert_eq!(decode(&bytes).expect("our own bytes"), with_acls);
+        assert_encoding(7, 6, tail, |image| image.acls = [acl].into_iter().collect());
     }
 
     #[test]
     fn broker_listeners_are_encoded_after_the_acls() {
-        let mut several = state();
-        let image = Arc::make_mut(&mut several.image);
-        image.feature_level = FeatureLevel(7);
-        let broker = Arc::make_mut(image.brokers.get_mut(&2).expect("a broker"));
-        broker.endpoints = vec![Endpoint::of("h:9092".parse().expect("an address"))];
-        let bytes = encode(&several);
-        let tail = "07 00 00 00 01 02 01 09504c41494e54455854 00 020168fb8423".replace(' ', "");
-        assert_eq!(hex(&bytes), format!("07{}{tail}", &GOLDEN[2..]));
-        assert_eq!(decode(&bytes).expect("our own bytes"), several);
+        let tail = "07 00 00 00 01 02 01 09504c41494e54455854 00 020168fb8423";
+        assert_encoding(7, 7, tail, |image| {
+            let broker = Arc::make_mut(image.brokers.get_mut(&2).expect("a broker"));
+            broker.endpoints = vec![Endpoint::of("h:9092".parse().expect("an address"))];
+        });
     }
 
     #[test]
     fn tokens_are_encoded_after_the_listeners() {
-        let mut with_token = state();
-        let image = Arc::make_mut(&mut with_token.image);
-        image.feature_level = FeatureLevel(7);
-        image.tokens = [token("t")].into_iter().collect();
-        let bytes = encode(&with_token);
         let tail = "07 00 00 00 00 01 0174 0a557365723a616c696365 0a557365723a6361726f6c 01 08557365723a626f62 02 14 28 02 0708";
-        let tail = tail.replace(' ', "");
-        assert_eq!(hex(&bytes), format!("08{}{tail}", &GOLDEN[2..]));
-        assert_eq!(decode(&bytes).expect("our own bytes"), with_token);
+        assert_encoding(7, 8, tail, |image| {
+            image.tokens = [token("t")].into_iter().collect();
+        });
     }
 
     #[test]
     fn roles_are_encoded_after_the_tokens() {
-        let mut with_role = state();
-        let image = Arc::make_mut(&mut with_role.image);
-        image.feature_level = FeatureLevel(7);
-        let configs = BTreeMap::from([("member.User:a".to_owned(), String::new())]);
-        image.roles = BTreeMap::from([("r".to_owned(), configs)]).into();
-        let bytes = encode(&with_role);
         let tail = "07 00 00 00 00 00 01 0172 01 0d6d656d6265722e557365723a61 00";
-        let tail = tail.replace(' ', "");
-        assert_eq!(hex(&bytes), format!("09{}{tail}", &GOLDEN[2..]));
-        let restored = decode(&bytes).expect("our own bytes");
+        let restored = assert_encoding(7, 9, tail, |image| {
+            let configs = BTreeMap::from([("member.User:a".to_owned(), String::new())]);
+            image.roles = BTreeMap::from([("r".to_owned(), configs)]).into();
+        });
         assert_eq!(restored.image.roles.of("User:a"), ["Role:r"]);
-        assert_eq!(restored, with_role);
     }
 
     #[test]
     fn the_secret_is_encoded_after_the_roles() {
-        let mut with_secret = state();
-        let image = Arc::make_mut(&mut with_secret.image);
-        image.feature_level = FeatureLevel(7);
-        image.secret = Some(Secret(vec![7, 8]));
-        let bytes = encode(&with_secret);
-        let tail = "07 00 00 00 00 00 00 01 02 0708".replace(' ', "");
-        assert_eq!(hex(&bytes), format!("0a{}{tail}", &GOLDEN[2..]));
-        assert_eq!(decode(&bytes).expect("our own bytes"), with_secret);
+        assert_encoding(7, 10, "07 00 00 00 00 00 00 01 02 0708", |image| {
+            image.secret = Some(Secret(vec![7, 8]));
+        });
     }
 
     #[test]

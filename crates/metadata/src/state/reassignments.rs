@@ -206,11 +206,7 @@ impl Image {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::broker::replacement::tests::replica;
-
-    fn on(brokers: &[u32]) -> Vec<ReplicaId> {
-        brokers.iter().map(|broker| replica(*broker, 1)).collect()
-    }
+    use crate::broker::replacement::tests::{on, replica};
 
     fn holders(placement: &Placement) -> Vec<u32> {
         placement.holders().map(|it| it.broker).collect()

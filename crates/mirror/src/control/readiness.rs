@@ -307,21 +307,18 @@ mod tests {
 
     #[test]
     fn only_a_complete_and_confirmed_copy_is_ready() {
-        assert_eq!(kind(&ready(&copied())), None);
-        assert_eq!(
-            kind(&ready(&PartitionStatus {
-                end_offset: 99,
+        for (end_offset, source_end_offset, expected) in [
+            (100, Some(100), None),
+            (99, Some(100), Some(Lag)),
+            (100, None, Some(Pending)),
+        ] {
+            let status = PartitionStatus {
+                end_offset,
+                source_end_offset,
                 ..copied()
-            })),
-            Some(Lag)
-        );
-        assert_eq!(
-            kind(&ready(&PartitionStatus {
-                source_end_offset: None,
-                ..copied()
-            })),
-            Some(Pending)
-        );
+            };
+            assert_eq!(kind(&ready(&status)), expected);
+        }
         assert_eq!(
             kind(&PartitionFacts {
                 status: None,
@@ -355,20 +352,13 @@ mod tests {
             problem: Some(problems::diverged("truncated")),
             ..copied()
         };
-        assert_eq!(
-            kind(&PartitionFacts {
+        for (status, expected) in [(copied(), Pending), (stopped, Blocked)] {
+            let facts = PartitionFacts {
                 source: Err(&down),
-                ..ready(&copied())
-            }),
-            Some(Pending)
-        );
-        assert_eq!(
-            kind(&PartitionFacts {
-                source: Err(&down),
-                ..ready(&stopped)
-            }),
-            Some(Blocked)
-        );
+                ..ready(&status)
+            };
+            assert_eq!(kind(&facts), Some(expected));
+        }
     }
 
     #[test]

@@ -326,13 +326,9 @@ mod tests {
     use super::*;
 
     fn create(image: &mut Image, name: &str, id: u128, retention_ms: &str) {
-        let topic = Topic {
-            id: Uuid::from_u128(id),
-            name: name.to_owned(),
-            partitions: vec![],
-            configs: BTreeMap::from([("retention.ms".into(), retention_ms.into())]),
-        };
-        image.topics.insert(name.to_owned(), Arc::new(topic));
+        create_with_groups(image, name, id, &[]);
+        let topic = Arc::make_mut(image.topics.get_mut(name).expect("a topic"));
+        topic.configs = BTreeMap::from([("retention.ms".into(), retention_ms.into())]);
     }
 
     fn updated(registry: &Registry, image: &Image) -> Registry {

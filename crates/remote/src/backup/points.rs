@@ -311,22 +311,10 @@ mod tests {
     #[test]
     fn lagging_uploads_reach_the_oldest_pending_cut() {
         let mut backup = Backup::default();
-        assert_eq!(
-            backup.round(Some(cut(10)), report(0..10, 10)),
-            ConsistentAt(10)
-        );
-        assert_eq!(
-            backup.round(Some(cut(21)), report(0..20, 21)),
-            ConsistentAt(10)
-        );
-        assert_eq!(
-            backup.round(Some(cut(40)), report(0..20, 40)),
-            ConsistentAt(10)
-        );
-        assert_eq!(
-            backup.round(Some(cut(50)), report(0..30, 50)),
-            ConsistentAt(21)
-        );
+        for (end, uploaded, point) in [(10, 10, 10), (21, 20, 10), (40, 20, 10), (50, 30, 21)] {
+            let transactions = backup.round(Some(cut(end)), report(0..uploaded, end));
+            assert_eq!(transactions, ConsistentAt(point), "cut at {end}");
+        }
         assert_eq!(backup.round(None, report(0..50, 60)), ConsistentAt(50));
         assert!(!backup.catalog.as_ref().unwrap().lacks_point);
         assert_eq!(backup.round(None, report(0..40, 60)), Unknown);

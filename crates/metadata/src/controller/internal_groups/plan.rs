@@ -242,10 +242,8 @@ pub(super) fn majority_rack<'a>(
 mod tests {
     use std::collections::BTreeSet;
 
-    use drave_raft::ReplicaId;
-
     use super::*;
-    use crate::broker::replacement::tests::new_move;
+    use crate::broker::replacement::tests::{new_move, on};
 
     const MINUTE: Duration = Duration::from_secs(60);
     const HOUR: Duration = Duration::from_secs(3_600);
@@ -261,14 +259,6 @@ mod tests {
             presence: Presence::Steady(HOUR),
         };
         (1..).zip(racks).map(host).collect()
-    }
-
-    fn on(brokers: &[u32]) -> Vec<ReplicaId> {
-        let replica = |&broker| ReplicaId {
-            broker,
-            directory: 1,
-        };
-        brokers.iter().map(replica).collect()
     }
 
     fn placed(all: &[&[u32]]) -> Vec<Placement> {

@@ -193,21 +193,16 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::broker::replacement::tests::{new_move, registration, replica};
+    use crate::broker::replacement::tests::{new_move, on, with_brokers};
     use crate::state::feature_level::FeatureLevel;
     use crate::state::topic_configs::QUORUM_AUTO_JOIN;
 
     fn image(brokers: u32, coordinators: &[&[u32]]) -> Image {
-        let brokers =
-            (1..=brokers).map(|broker| (broker, Arc::new(registration(replica(broker, 1)))));
-        let placed = |(group, on): (u64, &&[u32])| {
-            Placement::new(group, on.iter().map(|broker| replica(*broker, 1)).collect())
-        };
+        let placed = |(group, brokers): (u64, &&[u32])| Placement::new(group, on(brokers));
         Image {
-            brokers: brokers.collect(),
             coordinators: Arc::new((16..).zip(coordinators).map(placed).collect()),
             feature_level: FeatureLevel(7),
-            ..Image::default()
+            ..with_brokers(brokers)
         }
     }
 
@@ -254,12 +249,8 @@ mod tests {
         assert!(warning(&image).starts_with("1 of 2 coordinator groups have too few"));
         assert!(warning(&image).contains("without broker 1, "));
         let first = &mut Arc::make_mut(&mut image.coordinators)[0];
-        first.replicas = [1, 2, 3].map(|broker| replica(broker, 1)).to_vec();
-        first.moving = Some(new_move(
-            1,
-            vec![],
-            Some(vec![replica(1, 1), replica(2, 1)]),
-        ));
+        first.replicas = on(&[1, 2, 3]);
+        first.moving = Some(new_move(1, vec![], Some(on(&[1, 2]))));
         assert!(warning(&image).contains("without any of brokers 1, 2, "));
         Arc::make_mut(&mut image.coordinators)[0].moving = None;
         assert_eq!(check_coordinators(&image), None);
