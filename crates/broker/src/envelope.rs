@@ -18,9 +18,9 @@ use drave_client::{Cluster, Security, host_port};
 use drave_config::listeners;
 use drave_config::protocol::ClientListener;
 use drave_kafka_server::{Connection, Dispatch, Dispatched};
-use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::peer_calls::{self, Service, peer_request};
 use drave_protocol::header;
-use drave_raft::{CallError, FormatError, PeerStatus};
+use drave_raft::{CallError, PeerStatus};
 use drave_storage::Unpoisoned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
@@ -52,15 +52,9 @@ struct Envelope {
     request: Bytes,
 }
 
-impl PeerRequest for Envelope {
-    /// The response header and body; `None` if the broker would close a client's connection.
-    type Response = Option<Bytes>;
-    const SERVICE: Service = Service::Envelope;
-
-    fn refuse(_error: Option<FormatError>) -> Option<Bytes> {
-        None
-    }
-}
+// The response has the header and body, or is `None` if the broker would close a client's
+// connection.
+peer_request!(Envelope, Option<Bytes>, Service::Envelope);
 
 /// Registers the inter-broker service for envelopes.
 pub fn serve(broker: &Arc<Broker>) {

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drave_base::limits::{LAG_DISK_READS_MAX, LAG_POSITIONS_MAX};
-use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::peer_calls::{self, Service, peer_request};
 use drave_metadata::state::feature_level::RETENTION_HOLDS;
 use drave_partition::Partitions;
 use drave_partition::lag::Unread;
 use drave_protocol::extensions::waiting_records::WaitingRecords;
-use drave_raft::{FormatError, GroupId, RaftNode};
+use drave_raft::{GroupId, RaftNode};
 use drave_remote::Remote;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -181,28 +181,18 @@ fn leader_of(raft: &RaftNode, group: GroupId) -> u32 {
 #[derive(Serialize, Deserialize)]
 struct LagRequest(Vec<Position>);
 
-impl PeerRequest for LagRequest {
-    /// In request order; `None` if the broker has no replica of the partition.
-    type Response = Vec<Option<Unread>>;
-    const SERVICE: Service = Service::Unread;
-
-    fn refuse(_: Option<FormatError>) -> Vec<Option<Unread>> {
-        Vec::new()
-    }
-}
+// The response is in request order, with `None` if the broker has no replica of the partition.
+peer_request!(LagRequest, Vec<Option<Unread>>, Service::Unread);
 
 /// Replaces [`LagRequest`] from feature level 14 on.
 #[derive(Serialize, Deserialize)]
 struct WithExpired(Vec<Position>);
 
-impl PeerRequest for WithExpired {
-    type Response = Vec<Option<(Unread, Option<i64>)>>;
-    const SERVICE: Service = Service::UnreadAndExpired;
-
-    fn refuse(_: Option<FormatError>) -> Self::Response {
-        Vec::new()
-    }
-}
+peer_request!(
+    WithExpired,
+    Vec<Option<(Unread, Option<i64>)>>,
+    Service::UnreadAndExpired
+);
 
 /// Registers the services that other brokers call.
 pub fn serve(broker: &Broker) {

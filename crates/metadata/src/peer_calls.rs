@@ -164,6 +164,23 @@ pub trait PeerRequest: Serialize + DeserializeOwned + Send + 'static {
     }
 }
 
+/// Implements [`PeerRequest`], given the request type, the response type and the service. The
+/// response to a refused request is the default value of the response type, such as `None`.
+#[macro_export]
+macro_rules! peer_request {
+    ($request:ty, $response:ty, $service:expr) => {
+        impl $crate::peer_calls::PeerRequest for $request {
+            type Response = $response;
+            const SERVICE: $crate::peer_calls::Service = $service;
+
+            fn refuse(_: Option<::drave_raft::FormatError>) -> Self::Response {
+                Default::default()
+            }
+        }
+    };
+}
+pub use crate::peer_request;
+
 /// Registers `handler` for requests from all brokers, for as long as `owner` exists.
 pub fn serve<R: PeerRequest, O: Send + Sync + 'static, F>(
     raft: &RaftNode,

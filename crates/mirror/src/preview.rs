@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::peer_calls::{self, Service, peer_request};
 use drave_metadata::state::topic_configs::TopicSettings;
-use drave_raft::FormatError;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
@@ -35,15 +34,8 @@ struct Request {
     places: Vec<TopicPartition>,
 }
 
-impl PeerRequest for Request {
-    /// The previews, without the partitions that the broker does not lead or cannot read.
-    type Response = BTreeMap<TopicPartition, Preview>;
-    const SERVICE: Service = Service::MirrorPreview;
-
-    fn refuse(_: Option<FormatError>) -> Self::Response {
-        BTreeMap::new()
-    }
-}
+// The response omits the partitions that the broker does not lead or cannot read.
+peer_request!(Request, BTreeMap<TopicPartition, Preview>, Service::MirrorPreview);
 
 pub(crate) fn serve(broker: &Arc<Mirroring>) {
     peer_calls::serve(

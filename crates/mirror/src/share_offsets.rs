@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use drave_groups::coordinator::Coordinator;
 use drave_groups::group_type::GroupType;
-use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::peer_calls::{self, PeerRequest, Service, peer_request};
 use drave_metadata::state::feature_level::SHARE_ADDED_PARTITIONS;
 use drave_partition::isolation::Isolation;
 use drave_partition::share::stored::ShareChange;
@@ -64,15 +64,8 @@ impl PeerRequest for ShareOffsets {
 #[derive(Serialize, Deserialize)]
 struct ReadStarts(String, Vec<Key>);
 
-impl PeerRequest for ReadStarts {
-    /// Omits the partitions that the broker does not lead.
-    type Response = Starts;
-    const SERVICE: Service = Service::MirrorShareStarts;
-
-    fn refuse(_: Option<FormatError>) -> Starts {
-        Starts::new()
-    }
-}
+// The response omits the partitions that the broker does not lead.
+peer_request!(ReadStarts, Starts, Service::MirrorShareStarts);
 
 pub(crate) fn serve(broker: &Arc<Mirroring>) {
     peer_calls::serve(

@@ -8,14 +8,13 @@ use std::time::Duration;
 use drave_metadata::mirror_api::{
     Description, PartitionStatus, Problem, Readiness, SchemaStatus, TopicStatus,
 };
-use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::peer_calls::{self, Service, peer_request};
 use drave_metadata::state::command::Refusal;
 use drave_metadata::state::feature_level::{ACCOUNTS, MIRROR_COPIES};
 use drave_metadata::state::image::METADATA_GROUP;
 use drave_metadata::state::mirror_changes::MirrorError;
 use drave_metadata::state::mirrors::{Stop, TopicState};
 use drave_partition::Partition;
-use drave_raft::FormatError;
 use futures_util::future::{BoxFuture, join_all, join3};
 use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
@@ -54,40 +53,19 @@ pub struct Led {
 #[derive(Serialize, Deserialize)]
 struct Request(String);
 
-impl PeerRequest for Request {
-    type Response = LocalStatus;
-    const SERVICE: Service = Service::MirrorStatus;
-
-    fn refuse(_: Option<FormatError>) -> LocalStatus {
-        LocalStatus::default()
-    }
-}
+peer_request!(Request, LocalStatus, Service::MirrorStatus);
 
 /// Requests the readiness of the named mirror from the controller.
 #[derive(Serialize, Deserialize)]
 struct ReadinessRequest(String);
 
-impl PeerRequest for ReadinessRequest {
-    type Response = Readiness;
-    const SERVICE: Service = Service::MirrorReadiness;
-
-    fn refuse(_: Option<FormatError>) -> Readiness {
-        Readiness::default()
-    }
-}
+peer_request!(ReadinessRequest, Readiness, Service::MirrorReadiness);
 
 /// Requests from the controller the age in ms of the named mirror's copy of the schemas.
 #[derive(Serialize, Deserialize)]
 struct SchemasRequest(String);
 
-impl PeerRequest for SchemasRequest {
-    type Response = Option<u64>;
-    const SERVICE: Service = Service::MirrorSchemas;
-
-    fn refuse(_: Option<FormatError>) -> Option<u64> {
-        None
-    }
-}
+peer_request!(SchemasRequest, Option<u64>, Service::MirrorSchemas);
 
 pub(crate) fn serve(broker: &Arc<Mirroring>) {
     peer_calls::serve(

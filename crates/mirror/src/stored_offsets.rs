@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use drave_metadata::peer_calls::{self, PeerRequest, Service};
-use drave_raft::{FormatError, GroupId};
+use drave_metadata::peer_calls::{self, Service, peer_request};
+use drave_raft::GroupId;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -32,15 +32,8 @@ struct Request {
     topics: BTreeSet<Uuid>,
 }
 
-impl PeerRequest for Request {
-    /// `None` if the broker does not lead the coordinator.
-    type Response = Option<ByGroup>;
-    const SERVICE: Service = Service::MirrorStoredOffsets;
-
-    fn refuse(_: Option<FormatError>) -> Option<ByGroup> {
-        None
-    }
-}
+// The response is `None` if the broker does not lead the coordinator.
+peer_request!(Request, Option<ByGroup>, Service::MirrorStoredOffsets);
 
 pub(crate) fn serve(broker: &Arc<Mirroring>) {
     peer_calls::serve(

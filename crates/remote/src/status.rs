@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::peer_calls::{self, Service, peer_request};
 use drave_metadata::remote_api::{
     Backup, BrokerStatus, Mode, Problem, Sizes, Status, Tiers, TopicStatus,
 };
@@ -12,7 +12,7 @@ use drave_metadata::state::feature_level::REMOTE_STORAGE;
 use drave_metadata::state::topic_configs::RemoteStorage;
 use drave_partition::Partition;
 use drave_partition::tiers::manifest::ChainKind;
-use drave_raft::{FormatError, Selection};
+use drave_raft::Selection;
 use drave_storage::Unpoisoned;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -47,14 +47,7 @@ struct LocalStatus {
     partitions: Vec<(u64, Tiers)>,
 }
 
-impl PeerRequest for StatusRequest {
-    type Response = Option<LocalStatus>;
-    const SERVICE: Service = Service::RemoteStatus;
-
-    fn refuse(_: Option<FormatError>) -> Self::Response {
-        None
-    }
-}
+peer_request!(StatusRequest, Option<LocalStatus>, Service::RemoteStatus);
 
 pub(crate) fn serve(remote: &Arc<Remote>) {
     peer_calls::serve(

@@ -14,11 +14,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use drave_groups::transactions::{Participants, Producer, TransactionState};
-use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::peer_calls::{self, Service, peer_request};
 use drave_metadata::state::names::summarize;
 use drave_partition::Partition;
 use drave_protocol::marker::Marker;
-use drave_raft::{FormatError, GroupId, Selection};
+use drave_raft::{GroupId, Selection};
 use drave_storage::Unpoisoned;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -109,15 +109,8 @@ struct Query {
     with_outcomes: bool,
 }
 
-impl PeerRequest for Query {
-    /// In request order; `None` if the broker does not lead the coordinator.
-    type Response = Option<Vec<Status>>;
-    const SERVICE: Service = Service::TransactionStatus;
-
-    fn refuse(_: Option<FormatError>) -> Option<Vec<Status>> {
-        None
-    }
-}
+// The response is in request order, or `None` if the broker does not lead the coordinator.
+peer_request!(Query, Option<Vec<Status>>, Service::TransactionStatus);
 
 /// Serves the queries of other brokers, and checks the participants that this broker leads, until
 /// the task is aborted.

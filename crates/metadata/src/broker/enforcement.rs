@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drave_raft::{FormatError, PeerStatus, RaftNode};
+use drave_raft::{PeerStatus, RaftNode};
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::Metadata;
 use crate::broker::outage::name_brokers;
-use crate::peer_calls::{self, PeerRequest, Service};
+use crate::peer_calls::{self, Service, peer_request};
 use crate::state::command::Refusal;
 use crate::state::image::Image;
 
@@ -28,14 +28,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 #[derive(Serialize, Deserialize)]
 struct IsServed(u64);
 
-impl PeerRequest for IsServed {
-    type Response = bool;
-    const SERVICE: Service = Service::IsServed;
-
-    fn refuse(_: Option<FormatError>) -> bool {
-        false
-    }
-}
+peer_request!(IsServed, bool, Service::IsServed);
 
 /// Registers the service that other brokers call.
 pub(crate) fn serve(metadata: &Arc<Metadata>) {

@@ -12,12 +12,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use drave_raft::{CallError, FormatError, GroupId, PeerStatus, RaftNode, ReplicaId};
+use drave_raft::{CallError, GroupId, PeerStatus, RaftNode, ReplicaId};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
 use crate::Metadata;
-use crate::peer_calls::{self, PeerRequest, Service};
+use crate::peer_calls::{self, PeerRequest, Service, peer_request};
 
 /// Timeout of an ISR report. A broker that misses a report receives it again at the next check.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -173,19 +173,9 @@ impl InSync {
     }
 }
 
-impl PeerRequest for IsrReport {
-    type Response = ();
-    const SERVICE: Service = Service::InSync;
+peer_request!(IsrReport, (), Service::InSync);
 
-    fn refuse(_: Option<FormatError>) {}
-}
-
-impl PeerRequest for AddingReport {
-    type Response = ();
-    const SERVICE: Service = Service::InSyncAdding;
-
-    fn refuse(_: Option<FormatError>) {}
-}
+peer_request!(AddingReport, (), Service::InSyncAdding);
 
 /// Registers the services that receive the findings of other brokers.
 pub(crate) fn serve(metadata: &Arc<Metadata>) {

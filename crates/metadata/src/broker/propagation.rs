@@ -9,14 +9,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drave_raft::FormatError;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use crate::Metadata;
-use crate::peer_calls::{self, PeerRequest, Service};
+use crate::peer_calls::{self, Service, peer_request};
 
 /// A change waits at most this long for brokers that lag.
 const LAG_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -52,12 +51,7 @@ impl Metadata {
 #[derive(Serialize, Deserialize)]
 struct WaitApplied(u64);
 
-impl PeerRequest for WaitApplied {
-    type Response = ();
-    const SERVICE: Service = Service::WaitApplied;
-
-    fn refuse(_: Option<FormatError>) {}
-}
+peer_request!(WaitApplied, (), Service::WaitApplied);
 
 /// Registers the service that other brokers call.
 pub(crate) fn serve(metadata: &Arc<Metadata>) {

@@ -10,11 +10,11 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use drave_raft::{CallError, FormatError, RaftNode};
+use drave_raft::{CallError, RaftNode};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
-use crate::peer_calls::{self, PeerRequest, Service};
+use crate::peer_calls::{self, Service, peer_request};
 use crate::placement::Disk;
 
 /// Brokers that support only this feature level or lower lack [`DescribeDisk`].
@@ -55,15 +55,8 @@ pub struct DiskReport {
     pub replica_bytes: BTreeMap<u64, u64>,
 }
 
-impl PeerRequest for DescribeDisk {
-    /// `None` if the broker is stopping.
-    type Response = Option<DiskReport>;
-    const SERVICE: Service = Service::DescribeDisk;
-
-    fn refuse(_: Option<FormatError>) -> Option<DiskReport> {
-        None
-    }
-}
+// The response is `None` if the broker is stopping.
+peer_request!(DescribeDisk, Option<DiskReport>, Service::DescribeDisk);
 
 /// Queries every live broker that supports disk reports, including this one. A broker that does not
 /// respond maps to `None`.

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::peer_calls::{self, Service, peer_request};
 use drave_metadata::restore_api::{Gap, PartitionProgress, Progress, Restored};
 use drave_metadata::state::image::{Image, METADATA_GROUP, Topic};
 use drave_metadata::state::remote::Step;
-use drave_raft::{FormatError, GroupId, Selection};
+use drave_raft::{GroupId, Selection};
 use drave_storage::Unpoisoned;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -28,14 +28,7 @@ struct Reports {
     problem: Option<String>,
 }
 
-impl PeerRequest for Status {
-    type Response = Reports;
-    const SERVICE: Service = Service::RemoteRestore;
-
-    fn refuse(_: Option<FormatError>) -> Reports {
-        Reports::default()
-    }
-}
+peer_request!(Status, Reports, Service::RemoteRestore);
 
 pub(crate) fn serve(remote: &Arc<Remote>) {
     peer_calls::serve(&remote.raft, remote, |remote, _, Status(groups)| {

@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use drave_auth::authorizer::Permissions;
 use drave_kafka_server::{Connection, error_counts};
-use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::peer_calls::{self, Service, peer_request};
 use drave_partition::isolation::Isolation;
 use drave_partition::view::PartitionView;
 use drave_protocol::api_key::ApiKey;
@@ -25,7 +25,6 @@ use drave_protocol::header::RequestHeader;
 use drave_protocol::whole_records;
 pub use drave_protocol::whole_records::Record;
 use drave_protocol::wire::TopicRef;
-use drave_raft::FormatError;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use kafka_protocol::ResponseError;
@@ -91,22 +90,10 @@ pub enum Outcome {
     Invalid(String),
 }
 
-impl PeerRequest for Read {
-    /// Omits the partitions that the broker does not lead.
-    type Response = BTreeMap<i32, Outcome>;
-    const SERVICE: Service = Service::RestReads;
+// The response omits the partitions that the broker does not lead.
+peer_request!(Read, BTreeMap<i32, Outcome>, Service::RestReads);
 
-    fn refuse(_: Option<FormatError>) -> Self::Response {
-        BTreeMap::new()
-    }
-}
-
-impl PeerRequest for Wait {
-    type Response = ();
-    const SERVICE: Service = Service::RestWaits;
-
-    fn refuse(_: Option<FormatError>) {}
-}
+peer_request!(Wait, (), Service::RestWaits);
 
 /// Registers the services, which a broker needs even without `rest.listen`.
 pub(crate) fn serve(broker: &Arc<Broker>) {

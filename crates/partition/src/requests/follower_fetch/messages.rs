@@ -2,8 +2,7 @@
 
 use std::net::IpAddr;
 
-use drave_metadata::peer_calls::{PeerRequest, Service};
-use drave_raft::FormatError;
+use drave_metadata::peer_calls::{Service, peer_request};
 use serde::{Deserialize, Serialize};
 
 #[derive(Serialize, Deserialize)]
@@ -30,24 +29,13 @@ pub(super) struct Progress {
     pub readers: Vec<(String, IpAddr, i64)>,
 }
 
-impl PeerRequest for RenewLeases {
-    /// One entry per lease, in request order; `None` if the replica does not serve consumers.
-    type Response = Vec<Option<Progress>>;
-    const SERVICE: Service = Service::ReadLeases;
-
-    fn refuse(_: Option<FormatError>) -> Self::Response {
-        Vec::new()
-    }
-}
+// The response has one entry per lease, in request order. An entry is `None` if the replica does
+// not serve consumers.
+peer_request!(RenewLeases, Vec<Option<Progress>>, Service::ReadLeases);
 
 /// The topics and indexes of the partitions for which a follower requests leases.
 #[derive(Serialize, Deserialize)]
 pub(super) struct RequestLeases(pub Vec<(String, i32)>);
 
-impl PeerRequest for RequestLeases {
-    /// The leader offers the leases with [`RenewLeases`].
-    type Response = ();
-    const SERVICE: Service = Service::RequestReadLeases;
-
-    fn refuse(_: Option<FormatError>) {}
-}
+// The leader offers the leases with `RenewLeases`.
+peer_request!(RequestLeases, (), Service::RequestReadLeases);

@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::peer_calls::{self, Service, peer_request};
 use drave_protocol::extensions::waiting_records::WaitingRecords;
-use drave_raft::FormatError;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
@@ -24,14 +23,11 @@ struct Request {
     group: String,
 }
 
-impl PeerRequest for Request {
-    type Response = Vec<(TopicPartition, WaitingRecords)>;
-    const SERVICE: Service = Service::ShareWaiting;
-
-    fn refuse(_: Option<FormatError>) -> Self::Response {
-        Vec::new()
-    }
-}
+peer_request!(
+    Request,
+    Vec<(TopicPartition, WaitingRecords)>,
+    Service::ShareWaiting
+);
 
 pub(crate) fn serve(partitions: &Arc<Partitions>) {
     peer_calls::serve(&partitions.raft, partitions, |partitions, _, request| {
