@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use axum::extract::rejection::JsonRejection;
-use axum::extract::{DefaultBodyLimit, Extension, FromRequest, State};
+use axum::extract::{DefaultBodyLimit, FromRequest};
 use axum::http::StatusCode;
 use axum::routing::{patch, post};
 use axum::{Json, Router};
@@ -24,7 +24,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::Console;
-use super::api::{ApiResult, UncachedJson};
+use super::api::{ApiResult, Session, UncachedJson};
 use super::encoding::{self, Subjects};
 use super::error::{ApiError, PathParams, QueryParams};
 
@@ -57,9 +57,8 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Body<T> {
     async fn from_request(request: axum::extract::Request, state: &S) -> Result<Body<T>, ApiError> {
         let read = Json::<T>::from_request(request, state).await;
         read.map(|Json(body)| Body(body))
-            .map_err(|rejection: JsonRejection| ApiError {
-                status: rejection.status(),
-                reason: rejection.body_text(),
+            .map_err(|rejection: JsonRejection| {
+                ApiError::new(rejection.status(), rejection.body_text())
             })
     }
 }
@@ -71,12 +70,12 @@ impl Console {
             return Ok(());
         }
         let name = change.name();
-        Err(ApiError {
-            status: StatusCode::FORBIDDEN,
-            reason: format!(
+        Err(ApiError::new(
+            StatusCode::FORBIDDEN,
+            format!(
                 "this change is disabled in this broker's console: add {name} to console.allow"
             ),
-        })
+        ))
     }
 }
 
@@ -91,8 +90,7 @@ struct NewTopic {
 }
 
 async fn create_topic(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
+    Session(console, caller): Session,
     Body(new): Body<NewTopic>,
 ) -> ApiResult<Value> {
     console.check(ConsoleChange::Topics)?;
@@ -111,8 +109,7 @@ async fn create_topic(
 }
 
 async fn delete_topic(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
+    Session(console, caller): Session,
     PathParams(topic): PathParams<String>,
 ) -> ApiResult<Value> {
     console.check(ConsoleChange::Topics)?;
@@ -133,8 +130,7 @@ struct TopicChange {
 }
 
 async fn alter_topic(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
+    Session(console, caller): Session,
     PathParams(topic): PathParams<String>,
     Body(change): Body<TopicChange>,
 ) -> ApiResult<Value> {
@@ -189,8 +185,7 @@ struct BrokerChange {
 }
 
 async fn alter_broker(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
+    Session(console, caller): Session,
     PathParams(broker): PathParams<u32>,
     Body(change): Body<BrokerChange>,
 ) -> ApiResult<Value> {
@@ -200,8 +195,7 @@ async fn alter_broker(
 }
 
 async fn alter_brokers(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
+    Session(console, caller): Session,
     Body(change): Body<BrokerChange>,
 ) -> ApiResult<Value> {
     alter(&console, &caller, Owner::Brokers, change.configs).await?;
@@ -209,8 +203,7 @@ async fn alter_brokers(
 }
 
 async fn write_record(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
+    Session(console, caller): Session,
     PathParams(topic): PathParams<String>,
     QueryParams(subjects): QueryParams<Subjects>,
     Body(mut record): Body<JsonFields>,
@@ -219,11 +212,10 @@ async fn write_record(
     encoding::encode(&console, &caller, subjects, &mut record).await?;
     // The record and its request overhead must fit in one inter-broker envelope.
     if record.bytes() > ENVELOPE_BYTES_MAX - ENVELOPE_BYTES_MAX / 8 {
-        return Err(ApiError {
-            status: StatusCode::PAYLOAD_TOO_LARGE,
-            reason: "the record is too large: the console produces records of up to 896 KiB"
-                .to_owned(),
-        });
+        return Err(ApiError::new(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            "the record is too large: the console produces records of up to 896 KiB",
+        ));
     }
     let written = records::write(&console.cluster(&caller), &topic, record).await?;
     let (partition, offset) = written;
@@ -247,8 +239,7 @@ struct Reset {
 }
 
 async fn reset_offsets(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
+    Session(console, caller): Session,
     PathParams(name): PathParams<String>,
     Body(wanted): Body<Reset>,
 ) -> ApiResult<Value> {
@@ -270,12 +261,9 @@ async fn reset_offsets(
     let selected = wanted.topic.as_deref().map(str::parse::<Selection>);
     let selected = selected.transpose().map_err(ApiError::bad)?;
     if !is_exact && selected.is_none() && group.before.is_empty() {
-        return Err(ApiError {
-            status: StatusCode::NOT_FOUND,
-            reason: format!(
-                "group {name} does not exist or has no committed offsets: specify a topic"
-            ),
-        });
+        return Err(ApiError::not_found(format!(
+            "group {name} does not exist or has no committed offsets: specify a topic"
+        )));
     }
     let plan = group.plan(&cluster, selected.as_slice(), &to).await?;
     if !wanted.dry_run {
@@ -294,8 +282,7 @@ struct GroupChange {
 }
 
 async fn alter_group(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
+    Session(console, caller): Session,
     PathParams(name): PathParams<String>,
     Body(change): Body<GroupChange>,
 ) -> ApiResult<Value> {
@@ -320,8 +307,7 @@ struct Moves {
 }
 
 async fn begin_moves(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
+    Session(console, caller): Session,
     PathParams(topic): PathParams<String>,
     Body(moves): Body<Moves>,
 ) -> ApiResult<Value> {
@@ -334,8 +320,7 @@ async fn begin_moves(
 }
 
 async fn cancel_moves(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
+    Session(console, caller): Session,
     PathParams(topic): PathParams<String>,
 ) -> ApiResult<Value> {
     console.check(ConsoleChange::Reassignments)?;

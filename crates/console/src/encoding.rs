@@ -60,10 +60,10 @@ pub(crate) async fn encode(
         let json = Bytes::from(content.clone());
         let encoding = Box::pin(with_subject(broker, client, &subject, &json));
         let Ok(encoded) = timeout(limits(&broker.config).load_timeout, encoding).await else {
-            return Err(ApiError {
-                status: StatusCode::SERVICE_UNAVAILABLE,
-                reason: format!("{failed}: the schema registry does not respond"),
-            });
+            return Err(ApiError::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                format!("{failed}: the schema registry does not respond"),
+            ));
         };
         let encoded = encoded.context(failed).map_err(ApiError::of_registry)?;
         *content = Content::from(&encoded);

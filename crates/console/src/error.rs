@@ -18,15 +18,17 @@ pub(crate) struct ApiError {
 }
 
 impl ApiError {
+    pub(crate) fn new(status: StatusCode, reason: impl ToString) -> ApiError {
+        let reason = reason.to_string();
+        ApiError { status, reason }
+    }
+
     /// Maps an error to 409 Conflict, unless it is a client error with a status of its own.
     pub(crate) fn conflict(error: anyhow::Error) -> ApiError {
         if error.downcast_ref::<ClientError>().is_some() {
             return error.into();
         }
-        ApiError {
-            status: StatusCode::CONFLICT,
-            reason: format!("{error:#}"),
-        }
+        ApiError::new(StatusCode::CONFLICT, format!("{error:#}"))
     }
 
     /// Maps the failure of a request to a schema registry.
@@ -38,31 +40,22 @@ impl ApiError {
             _ if drave_registry_client::is_outage(&error) => StatusCode::SERVICE_UNAVAILABLE,
             _ => StatusCode::BAD_REQUEST,
         };
-        ApiError {
-            status,
-            reason: format!("{error:#}"),
-        }
+        ApiError::new(status, format!("{error:#}"))
     }
 
     pub(crate) fn lacks_acl(acl: &str) -> ApiError {
-        ApiError {
-            status: StatusCode::FORBIDDEN,
-            reason: format!("not authorized: the user needs an ACL that allows {acl}"),
-        }
+        ApiError::new(
+            StatusCode::FORBIDDEN,
+            format!("not authorized: the user needs an ACL that allows {acl}"),
+        )
     }
 
     pub(crate) fn not_found(reason: impl ToString) -> ApiError {
-        ApiError {
-            status: StatusCode::NOT_FOUND,
-            reason: reason.to_string(),
-        }
+        ApiError::new(StatusCode::NOT_FOUND, reason)
     }
 
     pub(crate) fn bad(reason: impl ToString) -> ApiError {
-        ApiError {
-            status: StatusCode::BAD_REQUEST,
-            reason: reason.to_string(),
-        }
+        ApiError::new(StatusCode::BAD_REQUEST, reason)
     }
 }
 
@@ -90,10 +83,7 @@ impl From<anyhow::Error> for ApiError {
             Some(error) if !error.is_retriable() => StatusCode::BAD_REQUEST,
             _ => StatusCode::SERVICE_UNAVAILABLE,
         };
-        ApiError {
-            status,
-            reason: format!("{error:#}"),
-        }
+        ApiError::new(status, format!("{error:#}"))
     }
 }
 

@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::schemas::{Read, Schemas, WriterSchema};
 
 /// A record, truncated for display.
-#[derive(Debug, PartialEq, Eq, Serialize)]
+#[derive(Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct RecordView {
     pub partition: i32,
     pub offset: i64,

@@ -192,10 +192,10 @@ fn in_batch(mut shown: RecordView, batch: &Batch) -> RecordView {
 }
 
 fn unreadable(what: &str) -> ApiError {
-    ApiError {
-        status: StatusCode::SERVICE_UNAVAILABLE,
-        reason: format!("{what} cannot be read now: its storage is slow or failing"),
-    }
+    ApiError::new(
+        StatusCode::SERVICE_UNAVAILABLE,
+        format!("{what} cannot be read now: its storage is slow or failing"),
+    )
 }
 
 async fn begin(cluster: &Cluster, topic: &str, wanted: &SearchParams) -> Result<Cursor, ApiError> {
@@ -492,15 +492,7 @@ mod tests {
             partition,
             offset,
             timestamp,
-            key: None,
-            value: None,
-            headers: Vec::new(),
-            key_bytes: 0,
-            value_bytes: 0,
-            cut: false,
-            key_schema: None,
-            value_schema: None,
-            transaction: None,
+            ..RecordView::default()
         }
     }
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::extract::{Extension, State};
 use drave_admin::inspect::configs::{self, Owner, Source};
 use drave_admin::inspect::health::health_of;
 use drave_admin::inspect::overview::{
@@ -18,7 +17,7 @@ use drave_storage::Unpoisoned;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
-use super::{ApiResult, UncachedJson};
+use super::{ApiResult, Session, UncachedJson};
 use crate::error::{ApiError, PathParams};
 use crate::response_cache::CachedQuery;
 use crate::{Console, history};
@@ -26,10 +25,7 @@ use crate::{Console, history};
 /// Maximum number of topics whose reassignments are listed.
 const MOVING_TOPICS_MAX: usize = 20;
 
-pub(super) async fn state(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
-) -> ApiResult<Value> {
+pub(super) async fn state(Session(console, caller): Session) -> ApiResult<Value> {
     let load = load_state(&console, &caller);
     let shared = console.shared(&caller, CachedQuery::Cluster, load);
     let mut response = Value::clone(&*shared.await?);
@@ -76,10 +72,7 @@ async fn load_state(console: &Console, caller: &Caller) -> Result<Value, ApiErro
     }))
 }
 
-pub(super) async fn history(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
-) -> ApiResult<Arc<Value>> {
+pub(super) async fn history(Session(console, caller): Session) -> ApiResult<Arc<Value>> {
     if !(caller.permissions).allows(Operation::Describe, Resource::Cluster) {
         return Err(ApiError::lacks_acl("describe on the cluster"));
     }
@@ -95,10 +88,7 @@ pub(super) async fn history(
 }
 
 /// Lists the reassignments in progress.
-pub(super) async fn moves(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
-) -> ApiResult<Arc<Value>> {
+pub(super) async fn moves(Session(console, caller): Session) -> ApiResult<Arc<Value>> {
     let load = async {
         let cluster = console.cluster(&caller);
         let (topics, moving) = reassignment_progress::of_first(&cluster, MOVING_TOPICS_MAX).await?;
@@ -109,8 +99,7 @@ pub(super) async fn moves(
 }
 
 pub(super) async fn broker(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
+    Session(console, caller): Session,
     PathParams(broker): PathParams<u32>,
 ) -> ApiResult<Value> {
     console.check_broker(broker)?;

@@ -3,7 +3,6 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use axum::extract::{Extension, State};
 use drave_admin::inspect::groups::group_lag::{self, GroupLag};
 use drave_admin::inspect::groups::of_topic::{TopicGroup, select};
 use drave_admin::inspect::groups::waiting::Waiting;
@@ -18,7 +17,7 @@ use drave_partition::lag::Unread;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::{ApiResult, UncachedJson};
+use super::{ApiResult, Session, UncachedJson};
 use crate::error::{ApiError, PathParams, QueryParams};
 use crate::member_counts::{self, Batches};
 use crate::paging::{Page, rows_of};
@@ -40,8 +39,7 @@ struct LaggingGroup<'a> {
 }
 
 pub(super) async fn list(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
+    Session(console, caller): Session,
     QueryParams(page): QueryParams<Page>,
 ) -> ApiResult<Value> {
     let load = async {
@@ -97,8 +95,7 @@ async fn with_members(console: &Console, caller: &Caller, mut page: Value) -> Va
 
 /// Lists the groups that have offsets in a topic, with their lag in that topic.
 pub(super) async fn of_topic(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
+    Session(console, caller): Session,
     PathParams(topic): PathParams<String>,
     QueryParams(page): QueryParams<Page>,
 ) -> ApiResult<Value> {
@@ -152,8 +149,7 @@ async fn with_lag(broker: &Broker, topic: &str, groups: &[TopicGroup]) -> Vec<Va
 }
 
 pub(super) async fn describe(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
+    Session(console, caller): Session,
     PathParams(group): PathParams<String>,
     QueryParams(page): QueryParams<Page>,
 ) -> ApiResult<Value> {
@@ -237,8 +233,7 @@ fn may_see(permissions: &Permissions, group: &str) -> bool {
 }
 
 pub(super) async fn lag(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
+    Session(console, caller): Session,
     PathParams(group): PathParams<String>,
 ) -> ApiResult<Value> {
     if !may_see(&console.permissions(&caller), &group) {
@@ -250,10 +245,7 @@ pub(super) async fn lag(
 }
 
 /// Returns the lag chart of the groups with the oldest unread records.
-pub(super) async fn furthest_behind(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
-) -> ApiResult<Arc<Value>> {
+pub(super) async fn furthest_behind(Session(console, caller): Session) -> ApiResult<Arc<Value>> {
     let load = async {
         let permissions = console.permissions(&caller);
         let all = lag_history::newest(&console.broker).await.into_iter();

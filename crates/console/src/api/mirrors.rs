@@ -1,21 +1,17 @@
 //! The API endpoint for mirrors.
 
-use axum::extract::{Extension, State};
 use drave_admin::inspect::mirrors::{self, Lag, Summary, faults};
-use drave_http::http_server::Caller;
 use drave_metadata::mirror_api::{Description, PartitionStatus, TopicStatus};
 use serde_json::{Value, json};
 
-use super::{ApiResult, UncachedJson};
-use crate::Console;
+use super::{ApiResult, Session, UncachedJson};
 use crate::error::QueryParams;
 use crate::paging::Page;
 use crate::response_cache::CachedQuery;
 
 /// Returns all mirrors, and one page of their topics.
 pub(super) async fn list(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
+    Session(console, caller): Session,
     QueryParams(page): QueryParams<Page>,
 ) -> ApiResult<Value> {
     let load = async {

@@ -10,8 +10,11 @@ mod subjects;
 mod topics;
 mod transactions;
 
+use axum::extract::rejection::ExtensionRejection;
+use axum::extract::{Extension, FromRequestParts};
 use axum::http::HeaderValue;
 use axum::http::header::CACHE_CONTROL;
+use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
@@ -58,6 +61,21 @@ pub(crate) fn routes() -> Router<Console> {
 
 async fn nothing() -> ApiError {
     ApiError::not_found("unknown API path")
+}
+
+/// Extracts the console's state and the request's caller.
+pub(crate) struct Session(pub(crate) Console, pub(crate) Caller);
+
+impl FromRequestParts<Console> for Session {
+    type Rejection = ExtensionRejection;
+
+    async fn from_request_parts(
+        parts: &mut Parts,
+        state: &Console,
+    ) -> Result<Self, Self::Rejection> {
+        let Extension(caller) = Extension::<Caller>::from_request_parts(parts, state).await?;
+        Ok(Session(state.clone(), caller))
+    }
 }
 
 /// A JSON response that must not be cached.

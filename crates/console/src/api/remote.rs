@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use axum::extract::{Extension, State};
 use drave_admin::inspect::remote;
 use drave_auth::authorizer::Resource;
 use drave_http::http_server::Caller;
@@ -11,7 +10,7 @@ use drave_metadata::restore_api::Step;
 use drave_metadata::state::acls::Operation;
 use serde_json::{Value, json};
 
-use super::{ApiResult, UncachedJson};
+use super::{ApiResult, Session, UncachedJson};
 use crate::Console;
 use crate::error::QueryParams;
 use crate::paging::Page;
@@ -19,8 +18,7 @@ use crate::response_cache::CachedQuery;
 
 /// Returns the status, with one page of topics.
 pub(super) async fn status(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
+    Session(console, caller): Session,
     QueryParams(page): QueryParams<Page>,
 ) -> ApiResult<Value> {
     let load = async {

@@ -1,21 +1,17 @@
 //! API endpoints for ACLs and users. The brokers require Describe on the cluster for both.
 
-use axum::extract::{Extension, State};
 use drave_admin::inspect::{acls, users};
 use drave_config::AuthorizerMode;
-use drave_http::http_server::Caller;
 use drave_metadata::state::acls::Acl;
 use serde_json::{Value, json};
 
-use super::{ApiResult, UncachedJson};
-use crate::Console;
+use super::{ApiResult, Session, UncachedJson};
 use crate::error::QueryParams;
 use crate::paging::Page;
 use crate::response_cache::CachedQuery;
 
 pub(super) async fn list_acls(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
+    Session(console, caller): Session,
     QueryParams(page): QueryParams<Page>,
 ) -> ApiResult<Value> {
     let load = async {
@@ -47,8 +43,7 @@ fn acl_row(acl: &Acl) -> Value {
 }
 
 pub(super) async fn list_users(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
+    Session(console, caller): Session,
     QueryParams(page): QueryParams<Page>,
 ) -> ApiResult<Value> {
     let load = async {

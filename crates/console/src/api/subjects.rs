@@ -6,10 +6,8 @@
 use std::fmt::{self, Write};
 use std::time::Duration;
 
-use axum::extract::{Extension, State};
 use drave_auth::authorizer::Resource;
 use drave_base::limits::CONSOLE_SCHEMA_BYTES_MAX;
-use drave_http::http_server::Caller;
 use drave_http::schema_registry;
 use drave_metadata::state::acls::Operation;
 use drave_registry_client::{COMPATIBILITY_LEVEL, Client, Definition, Deleted, Version, optional};
@@ -22,12 +20,12 @@ use serde_json::{Value, json};
 use tokio::task::block_in_place;
 use tokio::time::{Instant, timeout_at};
 
-use super::{ApiResult, UncachedJson};
+use super::{ApiResult, Session, UncachedJson};
 use crate::error::{ApiError, PathParams, QueryParams};
+use crate::line_diff;
 use crate::paging::Page;
 use crate::response_cache::CachedQuery;
 use crate::schemas::parsed_bytes_max;
-use crate::{Console, line_diff};
 
 /// The listener's name in the audit log.
 const LISTENER: &str = "HTTP";
@@ -41,8 +39,7 @@ const LATEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns one page of the subjects that the caller may describe, in the order of their names.
 pub(super) async fn list(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
+    Session(console, caller): Session,
     QueryParams(page): QueryParams<Page>,
 ) -> ApiResult<Value> {
     let client = schema_registry::client(&console.broker, &caller, LISTENER);
@@ -97,8 +94,7 @@ async fn latest_versions(client: &Client, subjects: &[&str]) -> Vec<Option<(i32,
 /// Returns a topic's key and value subjects. Reads only this broker's memory, so that the topic's
 /// page does not depend on the registry's availability.
 pub(super) async fn of_topic(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
+    Session(console, caller): Session,
     PathParams(topic): PathParams<String>,
 ) -> ApiResult<Value> {
     // The ACLs of a topic apply to its subjects.
@@ -112,8 +108,7 @@ pub(super) async fn of_topic(
 
 /// Returns a subject's compatibility level, and one page of its versions, newest first.
 pub(super) async fn describe(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
+    Session(console, caller): Session,
     PathParams(subject): PathParams<String>,
     QueryParams(page): QueryParams<Page>,
 ) -> ApiResult<Value> {
@@ -162,8 +157,7 @@ fn version_row(version: &Version) -> Value {
 
 /// Returns a version with its references and its indented text.
 pub(super) async fn version(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
+    Session(console, caller): Session,
     PathParams((subject, number)): PathParams<(String, i32)>,
 ) -> ApiResult<Value> {
     let _permit = console.searches.acquire().await;
@@ -187,8 +181,7 @@ pub(super) struct Compared {
 
 /// Returns the differences between the indented texts of two versions.
 pub(super) async fn diff(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
+    Session(console, caller): Session,
     PathParams(subject): PathParams<String>,
     QueryParams(Compared { from, to }): QueryParams<Compared>,
 ) -> ApiResult<Value> {

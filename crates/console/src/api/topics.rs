@@ -1,25 +1,23 @@
 //! API endpoints for topics, partitions and records.
 
-use axum::extract::{Extension, State};
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
 use drave_admin::inspect::configs::{self, Owner, Source};
 use drave_admin::inspect::topics::{self, PartitionLine, TopicLine};
 use drave_admin::inspect::{holds, sizes};
 use drave_auth::authorizer::Resource;
-use drave_http::http_server::Caller;
 use drave_metadata::state::acls::Operation;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::{ApiResult, UncachedJson, remote};
+use super::{ApiResult, Session, UncachedJson, remote};
 use crate::error::{ApiError, PathParams, QueryParams};
 use crate::export::{self, ExportParams};
 use crate::paging::{Page, rows_of};
+use crate::record_counts;
 use crate::record_view::RecordView;
 use crate::records::{self, SearchParams};
 use crate::response_cache::CachedQuery;
-use crate::{Console, record_counts};
 
 #[derive(Serialize)]
 struct SizedTopic<'a> {
@@ -32,8 +30,7 @@ struct SizedTopic<'a> {
 }
 
 pub(super) async fn list(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
+    Session(console, caller): Session,
     QueryParams(page): QueryParams<Page>,
 ) -> ApiResult<Value> {
     let load = async {
@@ -67,8 +64,7 @@ pub(super) async fn list(
 }
 
 pub(super) async fn describe(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
+    Session(console, caller): Session,
     PathParams(topic): PathParams<String>,
     QueryParams(page): QueryParams<Page>,
 ) -> ApiResult<Value> {
@@ -119,8 +115,7 @@ fn sum(partitions: &[PartitionLine], value: fn(&PartitionLine) -> Option<i64>) -
 }
 
 pub(super) async fn configs(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
+    Session(console, caller): Session,
     PathParams(topic): PathParams<String>,
 ) -> ApiResult<Value> {
     let all = configs::all(&console.cluster(&caller), Owner::Topic(&topic)).await?;
@@ -132,8 +127,7 @@ pub(super) async fn configs(
 }
 
 pub(super) async fn holds(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
+    Session(console, caller): Session,
     PathParams(topic): PathParams<String>,
 ) -> ApiResult<Value> {
     // Without this check, every broker would log a denial at each refresh of the topic's page.
@@ -148,8 +142,7 @@ pub(super) async fn holds(
 }
 
 pub(super) async fn find_records(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
+    Session(console, caller): Session,
     PathParams(topic): PathParams<String>,
     QueryParams(wanted): QueryParams<SearchParams>,
 ) -> ApiResult<records::SearchResult> {
@@ -162,8 +155,7 @@ pub(super) async fn find_records(
 }
 
 pub(super) async fn export_records(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
+    Session(console, caller): Session,
     PathParams(topic): PathParams<String>,
     QueryParams(wanted): QueryParams<ExportParams>,
 ) -> Result<Response, ApiError> {
@@ -177,8 +169,7 @@ pub(super) async fn export_records(
 }
 
 pub(super) async fn one_record(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
+    Session(console, caller): Session,
     PathParams((topic, partition, offset)): PathParams<(String, i32, i64)>,
 ) -> ApiResult<RecordView> {
     let _permit = console.searches.acquire().await;

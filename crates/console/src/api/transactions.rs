@@ -1,19 +1,15 @@
 //! The API endpoint for open transactions.
 
-use axum::extract::{Extension, State};
 use drave_admin::inspect::transactions::{self, OpenTransaction};
-use drave_http::http_server::Caller;
 use serde_json::{Value, json};
 
-use super::{ApiResult, UncachedJson};
-use crate::Console;
+use super::{ApiResult, Session, UncachedJson};
 use crate::error::QueryParams;
 use crate::paging::Page;
 use crate::response_cache::CachedQuery;
 
 pub(super) async fn list(
-    State(console): State<Console>,
-    Extension(caller): Extension<Caller>,
+    Session(console, caller): Session,
     QueryParams(page): QueryParams<Page>,
 ) -> ApiResult<Value> {
     let load = async {
