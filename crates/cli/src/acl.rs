@@ -19,8 +19,8 @@ use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest};
 use serde::Serialize;
 use serde_json::json;
 
-use super::Connect;
 use super::output::{OutputArgs, count, print_done, print_list};
+use super::{ClientArgs, Connect};
 
 /// Subcommands of `drave acl`.
 #[derive(Subcommand)]
@@ -32,14 +32,7 @@ pub enum AclCommand {
     /// Remove the allow and deny ACLs that match the arguments exactly
     Remove(Rule),
     /// List all ACLs
-    List {
-        /// Connection options.
-        #[command(flatten)]
-        connect: Connect,
-        /// Output format.
-        #[command(flatten)]
-        output: OutputArgs,
-    },
+    List(ClientArgs),
     /// Check whether ACLs allow an operation, and show the ACL that decides
     Check {
         /// The principal: a user name or Role:NAME
@@ -52,12 +45,9 @@ pub enum AclCommand {
         /// IP address of the client
         #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1")]
         host: IpAddr,
-        /// Connection options.
+        /// Connection options and output format.
         #[command(flatten)]
-        connect: Connect,
-        /// Output format.
-        #[command(flatten)]
-        output: OutputArgs,
+        client: ClientArgs,
     },
 }
 
@@ -242,7 +232,7 @@ pub async fn run(command: AclCommand) -> anyhow::Result<()> {
         AclCommand::Allow(rule) => add(rule, Permission::Allow).await,
         AclCommand::Deny(rule) => add(rule, Permission::Deny).await,
         AclCommand::Remove(rule) => remove(rule).await,
-        AclCommand::List { connect, output } => {
+        AclCommand::List(ClientArgs { connect, output }) => {
             let all = connect
                 .run(async |cluster| acls::list(cluster, None).await)
                 .await?;
@@ -255,8 +245,7 @@ pub async fn run(command: AclCommand) -> anyhow::Result<()> {
             operation,
             resource,
             host,
-            connect,
-            output,
+            client,
         } => {
             ensure!(
                 resource.pattern == PatternType::Literal,
@@ -266,7 +255,7 @@ pub async fn run(command: AclCommand) -> anyhow::Result<()> {
                 let acls = acls::list(cluster, Some((resource.of, resource.name.as_str()))).await?;
                 Ok((acls, super::roles::all(cluster).await?))
             };
-            let (acls, known) = connect.run(about).await?;
+            let (acls, known) = client.connect.run(about).await?;
             let (acls, known): (Acls, Roles) = (acls.into_iter().collect(), known.into());
             let roles = known.of(&user.0);
             let subject = Subject {
@@ -278,7 +267,7 @@ pub async fn run(command: AclCommand) -> anyhow::Result<()> {
             match acls.decide(&subject, roles, operation, requested) {
                 AclDecision::Allowed(acl) => {
                     let done = json!({ "allowed": true, "by": acl.to_string() });
-                    print_done(output, &format!("allowed by {acl}"), done)
+                    print_done(client.output, &format!("allowed by {acl}"), done)
                 }
                 AclDecision::Denied(acl) => bail!("denied by {acl}"),
                 AclDecision::NoMatchingAcl | AclDecision::WithoutAcls => {
@@ -324,7 +313,7 @@ pub(crate) async fn create(
 ) -> anyhow::Result<()> {
     let request = CreateAclsRequest::default().with_creations(creations);
     for result in cluster.wait_and_call(&request).await?.results {
-        let message = result.error_message.as_ref().map(|it| it.as_str());
+        let message = result.error_message.as_deref();
         check(result.error_code, || about.to_owned(), message)?;
     }
     Ok(())
@@ -342,7 +331,7 @@ pub(crate) async fn delete_all_of(cluster: &Cluster, principal: &str) -> anyhow:
         .with_permission_type(ANYTHING);
     let request = DeleteAclsRequest::default().with_filters(vec![filter]);
     for result in cluster.wait_and_call(&request).await?.filter_results {
-        let message = result.error_message.as_ref().map(|it| it.as_str());
+        let message = result.error_message.as_deref();
         check(result.error_code, || principal.to_owned(), message)?;
     }
     Ok(())
@@ -364,7 +353,7 @@ async fn remove(rule: Rule) -> anyhow::Result<()> {
     let delete = async |cluster: &Cluster| -> anyhow::Result<usize> {
         let mut removed = 0;
         for result in cluster.wait_and_call(&request).await?.filter_results {
-            let message = result.error_message.as_ref().map(|it| it.as_str());
+            let message = result.error_message.as_deref();
             check(result.error_code, || rule.resource.to_string(), message)?;
             removed += result.matching_acls.len();
         }

@@ -8,7 +8,6 @@ use drave_admin::inspect::overview::{BrokerLine, load_free_disk_space, named, ov
 use drave_admin::inspect::separate_clusters;
 use drave_client::Cluster;
 
-use super::Connect;
 use super::balance::{self, BalanceArgs};
 use super::configs::{self, ConfigArgs};
 use super::drain::{self, DrainArgs};
@@ -19,51 +18,24 @@ use super::output::{Output, OutputArgs, causes, commas, print_json, print_line, 
 use super::remove;
 use super::upgrade::{self, UpgradeCommand};
 use super::verify::{self, VerifyArgs};
+use super::{ClientArgs, Connect};
 
 /// Subcommands of `drave cluster`.
 #[derive(Subcommand)]
 pub enum ClusterCommand {
     /// Show the brokers, their state, leaders and under-replicated partitions
-    Status {
-        /// Connection options.
-        #[command(flatten)]
-        connect: Connect,
-        /// Output format.
-        #[command(flatten)]
-        output: OutputArgs,
-    },
+    Status(ClientArgs),
     /// Check the cluster's health; the exit code is 0 if healthy, 1 if degraded, 2 if not
     /// available
-    Health {
-        /// Connection options.
-        #[command(flatten)]
-        connect: Connect,
-        /// Output format.
-        #[command(flatten)]
-        output: OutputArgs,
-    },
+    Health(ClientArgs),
     /// Compare the committed records of all replicas; the exit code is 0 if they are identical, 3
     /// if they differ, 4 if a replica could not be compared
     Verify(VerifyArgs),
     /// Show the oldest deletion that each broker has not erased from its disk; the exit code is 3
     /// if a deadline is missed, 4 if a broker has not reported
-    Erasure {
-        /// Connection options.
-        #[command(flatten)]
-        connect: Connect,
-        /// Output format.
-        #[command(flatten)]
-        output: OutputArgs,
-    },
+    Erasure(ClientArgs),
     /// Show the supported and finalized levels of Kafka's feature flags
-    Features {
-        /// Connection options.
-        #[command(flatten)]
-        connect: Connect,
-        /// Output format.
-        #[command(flatten)]
-        output: OutputArgs,
-    },
+    Features(ClientArgs),
     /// Show and alter dynamic broker configs, including topic defaults
     Config(ConfigArgs),
     /// Add a live broker to the voters of the metadata group
@@ -91,39 +63,31 @@ fn gib(bytes: u64) -> String {
 
 /// Runs a `drave cluster` subcommand, and returns the exit status of the process.
 pub async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
+    let success = |()| ExitCode::SUCCESS;
     match command {
-        ClusterCommand::Status { connect, output } => {
+        ClusterCommand::Status(ClientArgs { connect, output }) => {
             let shown = connect.run(async |cluster| status(cluster, output).await);
-            shown.await.map(|()| ExitCode::SUCCESS)
+            shown.await.map(success)
         }
-        ClusterCommand::Health { connect, output } => health(&connect, output).await,
+        ClusterCommand::Health(ClientArgs { connect, output }) => health(&connect, output).await,
         ClusterCommand::Verify(args) => verify::run(args).await,
-        ClusterCommand::Erasure { connect, output } => {
+        ClusterCommand::Erasure(ClientArgs { connect, output }) => {
             connect
                 .run(async |cluster| erasure::run(cluster, output).await)
                 .await
         }
-        ClusterCommand::Features { connect, output } => {
+        ClusterCommand::Features(ClientArgs { connect, output }) => {
             let shown = connect.run(async |cluster| features::run(cluster, output).await);
-            shown.await.map(|()| ExitCode::SUCCESS)
+            shown.await.map(success)
         }
-        ClusterCommand::Config(args) => {
-            let done = configs::run(args).await;
-            done.map(|()| ExitCode::SUCCESS)
-        }
+        ClusterCommand::Config(args) => configs::run(args).await.map(success),
         ClusterCommand::AddVoter(args) => members::add_voter(args).await,
         ClusterCommand::RemoveVoter(args) => members::remove_voter(args).await,
         ClusterCommand::Drain(args) => drain::drain(args).await,
-        ClusterCommand::Balance(args) => {
-            let done = balance::run(args).await;
-            done.map(|()| ExitCode::SUCCESS)
-        }
+        ClusterCommand::Balance(args) => balance::run(args).await.map(success),
         ClusterCommand::Remove(args) => remove::remove(args).await,
         ClusterCommand::Unregister(args) => members::forget_broker(args).await,
-        ClusterCommand::Upgrade(command) => {
-            let done = upgrade::run(command).await;
-            done.map(|()| ExitCode::SUCCESS)
-        }
+        ClusterCommand::Upgrade(command) => upgrade::run(command).await.map(success),
     }
 }
 

@@ -7,8 +7,18 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use drave_client::{Cluster, PinnedId, Security};
 
+use super::output::OutputArgs;
 use super::profile::{Profile, addresses};
 use super::{command_config, waiting};
+
+/// The connection options and the output format of a subcommand.
+#[derive(Args)]
+pub struct ClientArgs {
+    #[command(flatten)]
+    pub(crate) connect: Connect,
+    #[command(flatten)]
+    pub(crate) output: OutputArgs,
+}
 
 /// Options of all client commands.
 #[derive(Args, Clone)]

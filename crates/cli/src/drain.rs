@@ -80,7 +80,7 @@ async fn cancel(args: MemberArgs) -> anyhow::Result<ExitCode> {
     let altered = args.connect.run(async |cluster| {
         let response = cluster.wait_and_call(&request).await?;
         for result in &response.responses {
-            let message = result.error_message.as_ref().map(|text| text.as_str());
+            let message = result.error_message.as_deref();
             check(result.error_code, || format!("broker {broker}"), message)?;
         }
         Ok(())
@@ -102,7 +102,7 @@ pub(crate) async fn begin(cluster: &Cluster, broker: i32) -> anyhow::Result<()> 
         .unknown_tagged_fields
         .insert(reassignment_options::TAG, field);
     let response = cluster.wait_and_call(&request).await?;
-    let message = response.error_message.as_ref().map(|text| text.as_str());
+    let message = response.error_message.as_deref();
     check(response.error_code, || format!("broker {broker}"), message)
         .map_err(unsafe_change::or_other)
 }

@@ -58,7 +58,7 @@ mod waiting;
 
 use drave_admin::inspect::{reassignment_progress, start_position};
 
-use self::connect::Connect;
+use self::connect::{ClientArgs, Connect};
 
 /// Runs a client command on a single thread.
 pub fn client<T>(command: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {

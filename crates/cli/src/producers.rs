@@ -88,7 +88,7 @@ async fn producers(cluster: &Cluster, topic: &str) -> Result<Vec<ProducerLine>, 
         let response = connection.call(&request, cluster.retry_timeout()).await?;
         for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
             let index = partition.partition_index;
-            let message = partition.error_message.as_ref().map(|text| text.as_str());
+            let message = partition.error_message.as_deref();
             check(partition.error_code, || format!("{topic}-{index}"), message)?;
             lines.extend(partition.active_producers.iter().map(|it| ProducerLine {
                 partition: index,

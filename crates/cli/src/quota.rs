@@ -12,8 +12,8 @@ use kafka_protocol::messages::{AlterClientQuotasRequest, DescribeClientQuotasReq
 use serde::Serialize;
 use serde_json::json;
 
-use super::Connect;
-use super::output::{OutputArgs, print_done, print_list};
+use super::ClientArgs;
+use super::output::{print_done, print_list};
 
 /// Kafka's match types in a quota filter.
 const MATCH_NAME: i8 = 0;
@@ -31,32 +31,19 @@ pub enum QuotaCommand {
         /// for an IP address, connection_creation_rate
         #[arg(required = true, value_name = "QUOTA=NUMBER", value_parser = quota)]
         quotas: Vec<(String, f64)>,
-        /// Connection options.
+        /// Connection options and output format.
         #[command(flatten)]
-        connect: Connect,
-        /// Output format.
-        #[command(flatten)]
-        output: OutputArgs,
+        client: ClientArgs,
     },
     /// List all quotas
-    List {
-        /// Connection options.
-        #[command(flatten)]
-        connect: Connect,
-        /// Output format.
-        #[command(flatten)]
-        output: OutputArgs,
-    },
+    List(ClientArgs),
     /// Delete all quotas of a user, role, client ID or IP address
     Delete {
         /// The entity, as shown by `drave quota list`
         who: QuotaEntity,
-        /// Connection options.
+        /// Connection options and output format.
         #[command(flatten)]
-        connect: Connect,
-        /// Output format.
-        #[command(flatten)]
-        output: OutputArgs,
+        client: ClientArgs,
     },
 }
 
@@ -131,29 +118,24 @@ pub async fn run(command: QuotaCommand) -> anyhow::Result<()> {
         QuotaCommand::Set {
             who,
             quotas,
-            connect,
-            output,
+            client,
         } => {
             let set = async |cluster: &Cluster| set(cluster, &who, &quotas).await;
-            connect.run(set).await?;
+            client.connect.run(set).await?;
             let done = json!({ "who": who.to_string() });
-            print_done(output, &format!("set the quotas of {who}"), done)
+            print_done(client.output, &format!("set the quotas of {who}"), done)
         }
-        QuotaCommand::List { connect, output } => {
+        QuotaCommand::List(ClientArgs { connect, output }) => {
             let quotas = connect.run(list).await?;
             print_list(output, &quotas, &["ENTITY", "QUOTA", "VALUE"], |line| {
                 vec![line.who.clone(), line.quota.clone(), line.value.to_string()]
             })
         }
-        QuotaCommand::Delete {
-            who,
-            connect,
-            output,
-        } => {
+        QuotaCommand::Delete { who, client } => {
             let delete = async |cluster: &Cluster| delete(cluster, &who).await;
-            connect.run(delete).await?;
+            client.connect.run(delete).await?;
             let done = json!({ "who": who.to_string() });
-            print_done(output, &format!("deleted the quotas of {who}"), done)
+            print_done(client.output, &format!("deleted the quotas of {who}"), done)
         }
     }
 }
@@ -207,7 +189,7 @@ async fn alter(
         .entries
         .first()
         .context("the AlterClientQuotas response is empty")?;
-    let message = entry.error_message.as_ref().map(|it| it.as_str());
+    let message = entry.error_message.as_deref();
     check(entry.error_code, || who.to_string(), message)?;
     Ok(())
 }
@@ -261,7 +243,7 @@ async fn describe(
     request: &DescribeClientQuotasRequest,
 ) -> anyhow::Result<Vec<QuotaLine>> {
     let response = cluster.wait_and_call(request).await?;
-    let message = response.error_message.as_ref().map(|it| it.as_str());
+    let message = response.error_message.as_deref();
     check(response.error_code, || "quotas".to_owned(), message)?;
     let mut quotas = Vec::new();
     for entry in response.entries.into_iter().flatten() {

@@ -51,7 +51,7 @@ async fn describe(
     let request = DescribeConfigsRequest::default().with_resources(resources);
     let mut roles = Roles::new();
     for role in cluster.wait_and_call(&request).await?.results {
-        let message = role.error_message.as_ref().map(|it| it.as_str());
+        let message = role.error_message.as_deref();
         let name = role.resource_name.to_string();
         check(role.error_code, || format!("role {name}"), message)?;
         let configs = role.configs.into_iter().map(|config| {

@@ -21,7 +21,7 @@ use serde_json::json;
 
 use super::explained::client_error;
 use super::output::{OutputArgs, print_done, print_list, print_message};
-use super::{Connect, acl, quota, roles};
+use super::{ClientArgs, Connect, acl, quota, roles};
 
 /// The resource types on which a tenant gets all permissions.
 const OWN: [ResourceType; 3] = [
@@ -48,22 +48,12 @@ pub enum TenantCommand {
         /// Per-broker quota shared by all members, as for `drave quota set`; may be repeated
         #[arg(long, value_name = "QUOTA=NUMBER", value_parser = quota::quota)]
         quota: Vec<(String, f64)>,
-        /// Connection options.
+        /// Connection options and output format.
         #[command(flatten)]
-        connect: Connect,
-        /// Output format.
-        #[command(flatten)]
-        output: OutputArgs,
+        client: ClientArgs,
     },
     /// List the tenants with their members and limits
-    List {
-        /// Connection options.
-        #[command(flatten)]
-        connect: Connect,
-        /// Output format.
-        #[command(flatten)]
-        output: OutputArgs,
-    },
+    List(ClientArgs),
     /// Add users to a tenant
     AddMember(Members),
     /// Remove users from a tenant
@@ -72,12 +62,9 @@ pub enum TenantCommand {
     Remove {
         /// The tenant
         name: String,
-        /// Connection options.
+        /// Connection options and output format.
         #[command(flatten)]
-        connect: Connect,
-        /// Output format.
-        #[command(flatten)]
-        output: OutputArgs,
+        client: ClientArgs,
     },
 }
 
@@ -141,8 +128,7 @@ pub async fn run(command: TenantCommand) -> anyhow::Result<()> {
             member,
             partitions_max,
             quota,
-            connect,
-            output,
+            client,
         } => {
             let most = partitions_max.map(|most| (PARTITIONS_MAX.to_owned(), most.to_string()));
             let configs = [(PREFIX.to_owned(), format!("{name}."))].into_iter();
@@ -162,29 +148,24 @@ pub async fn run(command: TenantCommand) -> anyhow::Result<()> {
                 quota::set(cluster, &entity, &quota).await?;
                 acl::create(cluster, OWN.map(|of| prefix_acl(&name, of)).into(), &name).await
             };
-            connect.run(add).await?;
+            client.connect.run(add).await?;
             let done = json!({ "tenant": name });
             let text =
                 format!("tenant {name} has full access to resources with the prefix `{name}.`");
-            print_done(output, &text, done)
+            print_done(client.output, &text, done)
         }
-        TenantCommand::List { connect, output } => {
+        TenantCommand::List(ClientArgs { connect, output }) => {
             let tenants = connect.run(list).await?;
             let heads = ["TENANT", "MEMBERS", "PARTITIONS", "QUOTAS"];
             print_list(output, &tenants, &heads, TenantLine::cells)
         }
         TenantCommand::AddMember(members) => change(members, true).await,
         TenantCommand::RemoveMember(members) => change(members, false).await,
-        TenantCommand::Remove {
-            name,
-            connect,
-            output,
-        } => {
-            connect
-                .run(async |cluster| remove(cluster, &name).await)
-                .await?;
+        TenantCommand::Remove { name, client } => {
+            let remove = async |cluster: &Cluster| remove(cluster, &name).await;
+            client.connect.run(remove).await?;
             let done = json!({ "tenant": name });
-            print_done(output, &format!("removed tenant {name}"), done)
+            print_done(client.output, &format!("removed tenant {name}"), done)
         }
     }
 }

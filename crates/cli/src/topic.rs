@@ -13,7 +13,6 @@ use drave_metadata::state::internal_topic::OFFSETS_TOPIC;
 use serde::Serialize;
 use serde_json::json;
 
-use super::Connect;
 use super::configs::config_value;
 use super::explained::client_error;
 use super::hints;
@@ -22,7 +21,7 @@ use super::output::{
 };
 use super::topic_names::{change_each, confirm_patterns, matching};
 use super::waiting::warn_if_outdated;
-use super::{holds, reassign, sizes, trim};
+use super::{ClientArgs, Connect, holds, reassign, sizes, trim};
 
 const TOPIC_ALREADY_EXISTS: i16 = 36;
 
@@ -36,24 +35,18 @@ pub enum TopicCommand {
         /// Only these topics; * matches any characters, ? matches one
         #[arg(value_name = "NAME")]
         names: Vec<String>,
-        /// Connection options.
+        /// Connection options and output format.
         #[command(flatten)]
-        connect: Connect,
-        /// Output format.
-        #[command(flatten)]
-        output: OutputArgs,
+        client: ClientArgs,
     },
     /// Show topics' partitions, leaders, replicas, offsets and configs
     Describe {
         /// The topics; * matches any characters, ? matches one
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
-        /// Connection options.
+        /// Connection options and output format.
         #[command(flatten)]
-        connect: Connect,
-        /// Output format.
-        #[command(flatten)]
-        output: OutputArgs,
+        client: ClientArgs,
     },
     /// Show topics' effective configs, including defaults, and where each value is set
     #[command(alias = "configs")]
@@ -61,12 +54,9 @@ pub enum TopicCommand {
         /// The topics; * matches any characters, ? matches one
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
-        /// Connection options.
+        /// Connection options and output format.
         #[command(flatten)]
-        connect: Connect,
-        /// Output format.
-        #[command(flatten)]
-        output: OutputArgs,
+        client: ClientArgs,
     },
     /// Show the sizes of partitions on the live brokers, the largest first
     Sizes(sizes::SizesArgs),
@@ -162,36 +152,23 @@ pub async fn run(command: TopicCommand) -> anyhow::Result<()> {
                 .run(async |cluster| create(cluster, args).await)
                 .await
         }
-        TopicCommand::List {
-            names,
-            connect,
-            output,
-        } => {
-            connect
-                .run(async |cluster| list(cluster, &names, output).await)
-                .await
+        TopicCommand::List { names, client } => {
+            let list_all = async |cluster: &Cluster| list(cluster, &names, client.output).await;
+            client.connect.run(list_all).await
         }
-        TopicCommand::Describe {
-            names,
-            connect,
-            output,
-        } => {
+        TopicCommand::Describe { names, client } => {
             let describe_all = async |cluster: &Cluster| {
                 for name in matching(cluster, &names).await? {
-                    describe(cluster, &name, output).await?;
+                    describe(cluster, &name, client.output).await?;
                 }
                 anyhow::Ok(())
             };
-            connect.run(describe_all).await
+            client.connect.run(describe_all).await
         }
-        TopicCommand::Config {
-            names,
-            connect,
-            output,
-        } => {
-            connect
-                .run(async |cluster| show_configs(cluster, &names, output).await)
-                .await
+        TopicCommand::Config { names, client } => {
+            let show_all =
+                async |cluster: &Cluster| show_configs(cluster, &names, client.output).await;
+            client.connect.run(show_all).await
         }
         TopicCommand::Sizes(args) => sizes::run(args).await,
         TopicCommand::Holds(args) => holds::show(args).await,

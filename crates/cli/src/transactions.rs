@@ -12,7 +12,7 @@ use kafka_protocol::messages::{DescribeTransactionsRequest, TransactionalId};
 use serde::Serialize;
 use serde_json::json;
 
-use super::Connect;
+use super::ClientArgs;
 use super::connect::seconds;
 use super::output::{
     Output, OutputArgs, print_done, print_json, print_line, print_list, printable, table,
@@ -28,36 +28,27 @@ pub enum TxnCommand {
         /// Only transactions that have been open for longer than this
         #[arg(long, value_name = "SECONDS", value_parser = seconds)]
         open_for: Option<Duration>,
-        /// Connection options.
+        /// Connection options and output format.
         #[command(flatten)]
-        connect: Connect,
-        /// Output format.
-        #[command(flatten)]
-        output: OutputArgs,
+        client: ClientArgs,
     },
     /// Show the state, producer and partitions of transactions
     Describe {
         /// The transactional ids
         #[arg(required = true, value_name = "ID")]
         ids: Vec<String>,
-        /// Connection options.
+        /// Connection options and output format.
         #[command(flatten)]
-        connect: Connect,
-        /// Output format.
-        #[command(flatten)]
-        output: OutputArgs,
+        client: ClientArgs,
     },
     /// Abort open transactions; their producers are fenced and must be restarted
     Abort {
         /// The transactional ids
         #[arg(required = true, value_name = "ID")]
         ids: Vec<String>,
-        /// Connection options.
+        /// Connection options and output format.
         #[command(flatten)]
-        connect: Connect,
-        /// Output format.
-        #[command(flatten)]
-        output: OutputArgs,
+        client: ClientArgs,
     },
 }
 
@@ -70,40 +61,27 @@ struct PartitionLine {
 /// Runs a `drave txn` subcommand.
 pub async fn run(command: TxnCommand) -> anyhow::Result<()> {
     match command {
-        TxnCommand::List {
-            open_for,
-            connect,
-            output,
-        } => {
-            connect
-                .run(async |cluster| list(cluster, open_for, output).await)
-                .await
+        TxnCommand::List { open_for, client } => {
+            let list_all = async |cluster: &Cluster| list(cluster, open_for, client.output).await;
+            client.connect.run(list_all).await
         }
-        TxnCommand::Describe {
-            ids,
-            connect,
-            output,
-        } => {
+        TxnCommand::Describe { ids, client } => {
             let describe_all = async |cluster: &Cluster| {
                 for id in &ids {
-                    describe(cluster, id, output).await?;
+                    describe(cluster, id, client.output).await?;
                 }
                 anyhow::Ok(())
             };
-            connect.run(describe_all).await
+            client.connect.run(describe_all).await
         }
-        TxnCommand::Abort {
-            ids,
-            connect,
-            output,
-        } => {
+        TxnCommand::Abort { ids, client } => {
             let abort_all = async |cluster: &Cluster| {
                 for id in &ids {
-                    abort(cluster, id, output).await?;
+                    abort(cluster, id, client.output).await?;
                 }
                 anyhow::Ok(())
             };
-            connect.run(abort_all).await
+            client.connect.run(abort_all).await
         }
     }
 }

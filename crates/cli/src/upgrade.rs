@@ -17,7 +17,7 @@ use kafka_protocol::protocol::StrBytes;
 use serde::Serialize;
 use serde_json::json;
 
-use super::Connect;
+use super::ClientArgs;
 use super::output::{Output, OutputArgs, print_done, print_json, print_line, table};
 
 const TIMEOUT_MS: i32 = 10_000;
@@ -26,28 +26,18 @@ const TIMEOUT_MS: i32 = 10_000;
 #[derive(Subcommand)]
 pub enum UpgradeCommand {
     /// Show the cluster's feature level, and the levels that each broker supports
-    Status {
-        #[command(flatten)]
-        connect: Connect,
-        #[command(flatten)]
-        output: OutputArgs,
-    },
+    Status(ClientArgs),
     /// Raise the feature level to the highest that every broker supports; this can't be undone
-    Finalize {
-        #[command(flatten)]
-        connect: Connect,
-        #[command(flatten)]
-        output: OutputArgs,
-    },
+    Finalize(ClientArgs),
 }
 
 pub(crate) async fn run(command: UpgradeCommand) -> anyhow::Result<()> {
     match command {
-        UpgradeCommand::Status { connect, output } => {
+        UpgradeCommand::Status(ClientArgs { connect, output }) => {
             let status = connect.run(async |cluster| Status::of(cluster).await);
             status.await?.print(output)
         }
-        UpgradeCommand::Finalize { connect, output } => {
+        UpgradeCommand::Finalize(ClientArgs { connect, output }) => {
             let finalized = connect.run(async |cluster| finalize(cluster).await);
             let (before, level, status) = finalized.await?;
             let outdated = status.outdated_brokers();
@@ -85,10 +75,7 @@ async fn finalize(cluster: &Cluster) -> anyhow::Result<(i16, i16, Status)> {
             .with_timeout_ms(TIMEOUT_MS)
             .with_feature_updates(vec![update]);
         let response = cluster.wait_and_call(&request).await?;
-        let message = response
-            .error_message
-            .as_ref()
-            .map(|message| message.as_str());
+        let message = response.error_message.as_deref();
         check(response.error_code, || FEATURE.to_owned(), message)?;
     }
     Ok((level, level.max(highest), status))

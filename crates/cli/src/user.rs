@@ -15,8 +15,8 @@ use kafka_protocol::messages::alter_user_scram_credentials_request::{
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use serde_json::json;
 
-use super::Connect;
-use super::output::{OutputArgs, print_done, print_list};
+use super::ClientArgs;
+use super::output::{print_done, print_list};
 
 const ITERATIONS: u32 = 4_096;
 
@@ -30,32 +30,19 @@ pub enum UserCommand {
         /// File with the password [default: read it from standard input, without echo]
         #[arg(long, value_name = "FILE")]
         password_file: Option<PathBuf>,
-        /// Connection options.
+        /// Connection options and output format.
         #[command(flatten)]
-        connect: Connect,
-        /// Output format.
-        #[command(flatten)]
-        output: OutputArgs,
+        client: ClientArgs,
     },
     /// List the users with SCRAM credentials, except the built-in admin
-    List {
-        /// Connection options.
-        #[command(flatten)]
-        connect: Connect,
-        /// Output format.
-        #[command(flatten)]
-        output: OutputArgs,
-    },
+    List(ClientArgs),
     /// Delete a user's SCRAM credentials
     Delete {
         /// The user
         name: String,
-        /// Connection options.
+        /// Connection options and output format.
         #[command(flatten)]
-        connect: Connect,
-        /// Output format.
-        #[command(flatten)]
-        output: OutputArgs,
+        client: ClientArgs,
     },
 }
 
@@ -65,31 +52,26 @@ pub async fn run(command: UserCommand) -> anyhow::Result<()> {
         UserCommand::Add {
             name,
             password_file,
-            connect,
-            output,
+            client,
         } => {
             let password = password(password_file)?;
             let add = async |cluster: &Cluster| add(cluster, &name, &password).await;
-            connect.run(add).await?;
+            client.connect.run(add).await?;
             let done = json!({ "user": name });
-            print_done(output, &format!("set the password of user {name}"), done)
+            let sentence = format!("set the password of user {name}");
+            print_done(client.output, &sentence, done)
         }
-        UserCommand::List { connect, output } => {
+        UserCommand::List(ClientArgs { connect, output }) => {
             let users = connect.run(list).await?;
             print_list(output, &users, &["USER", "MECHANISMS"], |user| {
                 vec![user.name.clone(), user.mechanisms.join(",")]
             })
         }
-        UserCommand::Delete {
-            name,
-            connect,
-            output,
-        } => {
-            connect
-                .run(async |cluster| delete(cluster, &name).await)
-                .await?;
+        UserCommand::Delete { name, client } => {
+            let delete = async |cluster: &Cluster| delete(cluster, &name).await;
+            client.connect.run(delete).await?;
             let done = json!({ "user": name });
-            print_done(output, &format!("deleted user {name}"), done)
+            print_done(client.output, &format!("deleted user {name}"), done)
         }
     }
 }
@@ -173,7 +155,7 @@ async fn alter(
     request: &AlterUserScramCredentialsRequest,
 ) -> anyhow::Result<()> {
     for result in cluster.wait_and_call(request).await?.results {
-        let message = result.error_message.as_ref().map(|it| it.as_str());
+        let message = result.error_message.as_deref();
         check(result.error_code, || format!("user {name}"), message)?;
     }
     Ok(())

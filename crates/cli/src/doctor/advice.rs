@@ -80,48 +80,37 @@ pub(super) fn on_error(
     let address = place.address();
     let text = error.to_string();
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    let fault = error.tls_fault();
-    if fault == Some(TlsFault::WrongHost) {
-        let names = names.join(", ");
-        return format!(
+    let names = names.join(", ");
+    match (error.tls_fault(), error.code()) {
+        (Some(TlsFault::WrongHost), _) => format!(
             "the certificate at {address} is for {names}: connect with one of these names, or \
              issue the broker a certificate for {host}"
-        );
-    }
-    if fault == Some(TlsFault::UnknownIssuer) {
-        return format!(
+        ),
+        (Some(TlsFault::UnknownIssuer), _) => format!(
             "the certificate at {address} is signed by an untrusted CA: set \
              ssl.truststore.location (or ssl.ca.location) to the CA's certificate"
-        );
-    }
-    if fault == Some(TlsFault::BrokerCertificateExpired) {
-        return format!(
+        ),
+        (Some(TlsFault::BrokerCertificateExpired), _) => format!(
             "the certificate at {address} has expired: issue the broker a new certificate (`drave \
              cert broker`)"
-        );
-    }
-    if fault == Some(TlsFault::ClientCertificateExpired) {
-        return format!(
+        ),
+        (Some(TlsFault::ClientCertificateExpired), _) => format!(
             "the broker at {address} rejected the client certificate as expired or not yet valid: \
              issue the client a new certificate (`drave cert client`), or check the broker's clock"
-        );
-    }
-    if fault == Some(TlsFault::CertificateRequired) {
-        return format!(
+        ),
+        (Some(TlsFault::CertificateRequired), _) => format!(
             "the broker at {address} requires a client certificate: set ssl.keystore.location \
              (`drave cert client` issues a certificate)"
-        );
-    }
-    match error.code() {
-        Some(AUTHENTICATION_FAILED) if security.has_kerberos() => format!(
+        ),
+        (_, Some(AUTHENTICATION_FAILED)) if security.has_kerberos() => format!(
             "{text}: check the ticket with `klist`, the clocks, and that the KDC knows the \
              principal sasl.kerberos.service.name/{host}"
         ),
-        Some(AUTHENTICATION_FAILED) => format!(
+        (_, Some(AUTHENTICATION_FAILED)) => format!(
             "authentication failed at {address}: check the username and password, or reset the \
              password with `drave user add`"
         ),
-        Some(UNSUPPORTED_MECHANISM) => {
+        (_, Some(UNSUPPORTED_MECHANISM)) => {
             format!("{text}: set sasl.mechanism to a mechanism that the broker supports")
         }
         _ => format!("{text}: see the broker's log for details"),

@@ -40,7 +40,7 @@ const PUBLIC: [&str; 4] = [".ms", ".bytes", ".enable", "protocol"];
 
 /// A quoted string, which may contain escaped quotes.
 const QUOTED: &str = r#""((?:[^"\\\n]|\\.)+)""#;
-static TEXT: LazyLock<Regex> = LazyLock::new(|| Regex::new(QUOTED).expect("the pattern is valid"));
+static TEXT: LazyLock<Regex> = LazyLock::new(|| regex(QUOTED));
 /// `label="value"`, `"label": "value"`, `label={"one", "other"}` and `label=value`.
 static FIELD: LazyLock<Regex> = LazyLock::new(|| {
     let labels: Vec<&str> = NAMED.iter().map(|(label, _)| *label).collect();
@@ -49,31 +49,28 @@ static FIELD: LazyLock<Regex> = LazyLock::new(|| {
     let pattern = format!(
         r#"(?:\b|"|%)({labels})"?\s*[=:]\s*(?:(?<texts>{texts})|(?<word>[^\s",;{{}}\[\]]+))"#
     );
-    Regex::new(&pattern).expect("the pattern is valid")
+    regex(&pattern)
 });
 /// A path of 2 or more components, which may name people and projects.
-static PATH: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r#"([\s="(])\.{0,2}(?:/[^\s"/,:)]+){2,}"#).expect("the pattern is valid")
-});
+static PATH: LazyLock<Regex> = LazyLock::new(|| regex(r#"([\s="(])\.{0,2}(?:/[^\s"/,:)]+){2,}"#));
 /// The error in a log line about a mirror. It can name hosts, topics and groups of the source.
-static MIRROR_ERROR: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r"(?m)^(.*?mirror.*?\b(?:error|verdict)=).*$").expect("the pattern is valid")
-});
+static MIRROR_ERROR: LazyLock<Regex> =
+    LazyLock::new(|| regex(r"(?m)^(.*?mirror.*?\b(?:error|verdict)=).*$"));
 /// The error or URL in a log line about remote storage. It can name the bucket and its server.
 static REMOTE_DETAIL: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r"(?m)^(.*?(?:remote|object.store|restor|catalog|bucket).*?\b(?:error|url)=).*$")
-        .expect("the pattern is valid")
+    regex(r"(?m)^(.*?(?:remote|object.store|restor|catalog|bucket).*?\b(?:error|url)=).*$")
 });
 /// The rest of a log line after `retention.groups`, whose values are lists of groups.
-static GROUP_LISTS: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r#"(?m)^(.*?\bretention\.groups"?).*$"#).expect("the pattern is valid")
-});
+static GROUP_LISTS: LazyLock<Regex> =
+    LazyLock::new(|| regex(r#"(?m)^(.*?\bretention\.groups"?).*$"#));
 /// A candidate IP address, which is then parsed as [`IpAddr`].
-static ADDRESS: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r"[0-9]{1,3}(?:\.[0-9]{1,3}){3}|\w*:[\w:.]*:[\w:.]*").expect("the pattern is valid")
-});
-static IPV4: LazyLock<Regex> =
-    LazyLock::new(|| Regex::new(r"[0-9]{1,3}(?:\.[0-9]{1,3}){3}").expect("the pattern is valid"));
+static ADDRESS: LazyLock<Regex> =
+    LazyLock::new(|| regex(r"[0-9]{1,3}(?:\.[0-9]{1,3}){3}|\w*:[\w:.]*:[\w:.]*"));
+static IPV4: LazyLock<Regex> = LazyLock::new(|| regex(r"[0-9]{1,3}(?:\.[0-9]{1,3}){3}"));
+
+fn regex(pattern: &str) -> Regex {
+    Regex::new(pattern).expect("the pattern is valid")
+}
 
 /// Names that the doctor's checks mention in prose, where no label identifies them.
 #[derive(Default)]

@@ -16,8 +16,8 @@ use drave_metadata::mirror_api::Action;
 use serde_json::json;
 
 use self::session::MirrorArgs;
-use super::Connect;
-use super::output::{OutputArgs, print_done};
+use super::ClientArgs;
+use super::output::print_done;
 
 /// Subcommands of `drave mirror`.
 #[derive(Subcommand)]
@@ -27,14 +27,7 @@ pub enum MirrorCommand {
     /// Change a mirror's settings or credentials; omitted options keep their values
     Update(settings::UpdateArgs),
     /// List the mirrors with their state and lag
-    List {
-        /// Connection options.
-        #[command(flatten)]
-        connect: Connect,
-        /// Output format.
-        #[command(flatten)]
-        output: OutputArgs,
-    },
+    List(ClientArgs),
     /// Show a mirror's state, lag and problems, and the records that are lost or repeated
     Describe(describe::DescribeArgs),
     /// Compare the copied records with the source; exits with 3 if they differ, and with 4 if some
@@ -58,7 +51,9 @@ pub async fn run(command: MirrorCommand) -> anyhow::Result<ExitCode> {
         MirrorCommand::Verify(args) => return verify::run(args).await,
         MirrorCommand::Create(args) => settings::create(args).await,
         MirrorCommand::Update(args) => settings::update(args).await,
-        MirrorCommand::List { connect, output } => describe::list(connect, output).await,
+        MirrorCommand::List(ClientArgs { connect, output }) => {
+            describe::list(connect, output).await
+        }
         MirrorCommand::Describe(args) => describe::run(args).await,
         MirrorCommand::Promote(args) => promote::run(args).await,
         MirrorCommand::Resync(args) => resync::run(args).await,
