@@ -278,26 +278,16 @@ impl Permissions {
     /// Checks a permission with lasting effect, such as access to another user's token. Neither the
     /// absence of ACLs nor audit mode grants it.
     pub fn allows_by_acl(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        let Some(Limited {
-            authorizer,
-            subject,
-        }) = &self.0
-        else {
-            return true;
-        };
-        authorizer.has_acl(subject, operation, resource)
+        let limited = self.0.as_ref();
+        limited.is_none_or(|it| it.authorizer.has_acl(&it.subject, operation, resource))
     }
 
     /// Whether the operation is allowed on at least one topic. Always true in audit mode.
     pub fn allows_any_topic(&self, operation: Operation) -> bool {
-        let Some(Limited {
-            authorizer,
-            subject,
-        }) = &self.0
-        else {
-            return true;
-        };
-        authorizer.mode == AuthorizerMode::Audit || authorizer.allows_any_topic(subject, operation)
+        self.0.as_ref().is_none_or(|it| {
+            it.authorizer.mode == AuthorizerMode::Audit
+                || it.authorizer.allows_any_topic(&it.subject, operation)
+        })
     }
 
     /// Whether the operation is allowed on all existing and future topics.

@@ -11,6 +11,13 @@ pub struct RecordId {
     pub sequence: u64,
 }
 
+impl RecordId {
+    /// The id of a producer's record.
+    pub fn new(producer: u32, sequence: u64) -> RecordId {
+        RecordId { producer, sequence }
+    }
+}
+
 /// Size of a value without filler: producer, sequence and checksum.
 pub const VALUE_BYTES_MIN: usize = 4 + 8 + 4;
 
@@ -49,10 +56,7 @@ pub fn decode(value: &[u8]) -> Result<RecordId, String> {
     let (sequence, _) = rest
         .split_first_chunk::<8>()
         .expect("the value's length was checked above");
-    let id = RecordId {
-        producer: u32::from_be_bytes(*producer),
-        sequence: u64::from_be_bytes(*sequence),
-    };
+    let id = RecordId::new(u32::from_be_bytes(*producer), u64::from_be_bytes(*sequence));
     if u32::from_be_bytes(*crc) != crc_fast::crc32_iscsi(body) || value != encode(id, value.len()) {
         return Err(format!(
             "a value of {} bytes whose checksum does not match",
@@ -69,10 +73,7 @@ mod tests {
     #[test]
     fn a_value_round_trips_its_id_and_detects_any_bit_flip() {
         for bytes in [0, 16, 17, 24, 100] {
-            let id = RecordId {
-                producer: 7,
-                sequence: 1 << 33,
-            };
+            let id = RecordId::new(7, 1 << 33);
             let value = encode(id, bytes);
             assert_eq!(value.len(), bytes.max(VALUE_BYTES_MIN));
             assert_eq!(decode(&value), Ok(id));

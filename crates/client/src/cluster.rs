@@ -18,7 +18,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Request, StrBytes};
 
-use super::connection::{Connection, STEP_TIMEOUT};
+use super::connection::{Connection, STEP_TIMEOUT, unreachable};
 use super::error::{ClientError, check, check_topic};
 use super::pinned_id::PinnedId;
 use super::sasl::AUTHENTICATION_FAILED;
@@ -47,6 +47,7 @@ pub fn metadata_request() -> MetadataRequest {
 #[derive(Clone)]
 pub struct Cluster(Arc<Inner>);
 
+#[derive(Default)]
 struct Inner {
     bootstrap: Vec<String>,
     client_id: String,
@@ -103,16 +104,8 @@ impl Cluster {
             bootstrap: addresses.map(str::to_owned).collect(),
             client_id: client_id.to_owned(),
             security,
-            pinned_id: None,
-            brokers: Mutex::new(BTreeMap::new()),
-            connections: Mutex::new(HashMap::new()),
-            late: Mutex::default(),
-            timeouts: AtomicUsize::new(0),
-            first: AtomicUsize::new(0),
-            leaderless: Mutex::default(),
             retry_timeout,
-            waits: Arc::default(),
-            is_unreachable: AtomicBool::new(false),
+            ..Inner::default()
         }))
     }
 
@@ -177,14 +170,9 @@ impl Cluster {
             client_id: client_id.to_owned(),
             security: self.0.security.clone(),
             brokers: Mutex::new(self.0.brokers.lock().unpoisoned().clone()),
-            connections: Mutex::new(HashMap::new()),
-            late: Mutex::default(),
-            timeouts: AtomicUsize::new(0),
-            first: AtomicUsize::new(0),
-            leaderless: Mutex::default(),
             retry_timeout: self.0.retry_timeout,
             waits: self.0.waits.clone(),
-            is_unreachable: AtomicBool::new(false),
+            ..Inner::default()
         }))
     }
 
@@ -220,11 +208,8 @@ impl Cluster {
     /// Returns a connection to a broker of the newest metadata.
     pub async fn broker(&self, id: i32) -> Result<Connection, ClientError> {
         let address = self.0.brokers.lock().unpoisoned().get(&id).cloned();
-        let address = address.ok_or_else(|| ClientError::Unreachable {
-            address: format!("broker {id}"),
-            reason: "the broker is not in the cluster metadata".to_owned(),
-            tls: None,
-        })?;
+        let reason = "the broker is not in the cluster metadata";
+        let address = address.ok_or_else(|| unreachable(&format!("broker {id}"), reason))?;
         // A broker's advertised address may not be reachable from here, so the error names the
         // broker.
         let connected = self.connection(&address).await;
@@ -265,11 +250,8 @@ impl Cluster {
                 Err(error) => failure = failure.or(Some(error)),
             }
         }
-        Err(failure.unwrap_or_else(|| ClientError::Unreachable {
-            address: "bootstrap".to_owned(),
-            reason: "no bootstrap server is configured".to_owned(),
-            tls: None,
-        }))
+        Err(failure
+            .unwrap_or_else(|| unreachable("bootstrap", "no bootstrap server is configured")))
     }
 
     fn is_connected(&self, address: &str) -> bool {

@@ -86,10 +86,8 @@ impl<R: Decodable + HeaderVersion> PendingResponse<R> {
     pub async fn answer(self, timeout: Duration) -> Result<R, ClientError> {
         let bytes = self.connection.0.answer(self.response, timeout).await?;
         let integers_max = self.connection.0.integers_max();
-        decode(&bytes, self.version, integers_max).map_err(|reason| ClientError::Malformed {
-            address: self.connection.address().to_owned(),
-            reason,
-        })
+        decode(&bytes, self.version, integers_max)
+            .map_err(|reason| ClientError::malformed(self.connection.address(), reason))
     }
 }
 
@@ -326,9 +324,11 @@ impl Inner {
         header
             .encode(&mut frame, R::header_version(version))
             .and_then(|()| request.encode(&mut frame, version))
-            .map_err(|error| ClientError::Malformed {
-                address: self.address.clone(),
-                reason: format!("cannot encode the request: {error:#}"),
+            .map_err(|error| {
+                ClientError::malformed(
+                    &self.address,
+                    format!("cannot encode the request: {error:#}"),
+                )
             })?;
         let bytes = frame.len() as u32 - 4;
         frame[..4].copy_from_slice(&bytes.to_be_bytes());
@@ -404,10 +404,8 @@ impl Inner {
                 if refused { 0 } else { version },
                 self.integers_max(),
             );
-            let response = decoded.map_err(|reason| ClientError::Malformed {
-                address: self.address.clone(),
-                reason,
-            })?;
+            let response =
+                decoded.map_err(|reason| ClientError::malformed(&self.address, reason))?;
             if response.error_code == 0 {
                 let keys = response.api_keys.iter();
                 let features = response.finalized_features.iter();

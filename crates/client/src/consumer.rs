@@ -445,8 +445,5 @@ impl Shared {
 }
 
 fn decode_batches(bytes: Bytes, address: &str) -> Result<Vec<Batch>, ClientError> {
-    batches(bytes).map_err(|error| ClientError::Malformed {
-        address: address.to_owned(),
-        reason: format!("{error:#}"),
-    })
+    batches(bytes).map_err(|error| ClientError::malformed(address, format!("{error:#}")))
 }

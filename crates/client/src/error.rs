@@ -87,6 +87,11 @@ pub enum ClientError {
 }
 
 impl ClientError {
+    pub(super) fn malformed(address: &str, reason: String) -> ClientError {
+        let address = address.to_owned();
+        ClientError::Malformed { address, reason }
+    }
+
     /// Whether a retry, possibly with another broker, may succeed.
     pub fn is_retriable(&self) -> bool {
         match self {

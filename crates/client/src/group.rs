@@ -378,10 +378,7 @@ fn encode(message: &impl Encodable) -> Result<Bytes, ClientError> {
     let mut bytes = BytesMut::new();
     bytes.put_i16(PROTOCOL_VERSION);
     let encoded = message.encode(&mut bytes, PROTOCOL_VERSION);
-    encoded.map_err(|error| ClientError::Malformed {
-        address: "this client".to_owned(),
-        reason: format!("{error:#}"),
-    })?;
+    encoded.map_err(|error| ClientError::malformed("this client", format!("{error:#}")))?;
     Ok(bytes.freeze())
 }
 
@@ -391,9 +388,8 @@ fn decode<T: Decodable + Default>(mut bytes: Bytes, from: &Connection) -> Result
         return Ok(T::default());
     }
     bytes.advance(2);
-    T::decode(&mut bytes, PROTOCOL_VERSION).map_err(|error| ClientError::Malformed {
-        address: from.address().to_owned(),
-        reason: format!("consumer protocol: {error:#}"),
+    T::decode(&mut bytes, PROTOCOL_VERSION).map_err(|error| {
+        ClientError::malformed(from.address(), format!("consumer protocol: {error:#}"))
     })
 }
 

@@ -230,18 +230,11 @@ pub async fn stable_offsets(
         .retry(cluster.retry_timeout(), || async {
             let coordinator = cluster.coordinator(group).await?;
             let response = coordinator.call(&request, REQUEST_TIMEOUT).await?;
-            check(
-                response.error_code,
-                || format!("offsets of group {group}"),
-                None,
-            )?;
+            let about = || format!("offsets of group {group}");
+            check(response.error_code, about, None)?;
             let mut offsets = BTreeMap::new();
             for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
-                check(
-                    partition.error_code,
-                    || format!("offsets of group {group}"),
-                    None,
-                )?;
+                check(partition.error_code, about, None)?;
                 if partition.committed_offset >= 0 {
                     offsets.insert(partition.partition_index, partition.committed_offset);
                 }

@@ -132,9 +132,8 @@ impl ShareSession {
             }
             let acquired = match check(data.error_code, about, None) {
                 Ok(()) if data.acquired_records.is_empty() => continue,
-                Ok(()) => acquired(data).map_err(|error| ClientError::Malformed {
-                    address: self.leader.address().to_owned(),
-                    reason: format!("{error:#}"),
+                Ok(()) => acquired(data).map_err(|error| {
+                    ClientError::malformed(self.leader.address(), format!("{error:#}"))
                 }),
                 Err(error) => Err(error),
             };

@@ -24,7 +24,7 @@ pub async fn list(
         .with_operation(ANYTHING)
         .with_permission_type(ANYTHING);
     let response = cluster.wait_and_call(&request).await?;
-    let message = response.error_message.as_ref().map(|it| it.as_str());
+    let message = response.error_message.as_deref();
     check(response.error_code, || "ACLs".to_owned(), message)?;
     let mut found = Vec::new();
     for resource in response.resources {

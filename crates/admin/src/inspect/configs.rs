@@ -141,7 +141,7 @@ pub async fn all(cluster: &Cluster, owner: Owner<'_>) -> anyhow::Result<Vec<Effe
     };
     let mut all = Vec::new();
     for result in response.results {
-        let message = result.error_message.as_ref().map(|it| it.as_str());
+        let message = result.error_message.as_deref();
         check(result.error_code, || format!("configs of {owner}"), message)
             .map_err(|error| error.for_topic(owner.topic()))?;
         all.extend(result.configs.into_iter().map(|config| EffectiveConfig {

@@ -57,7 +57,7 @@ async fn list(cluster: &Cluster) -> anyhow::Result<Vec<OngoingTopicReassignment>
         .with_topics(None);
     let list = || async {
         let response = cluster.call(&request).await?;
-        let message = response.error_message.as_ref().map(|text| text.as_str());
+        let message = response.error_message.as_deref();
         check(response.error_code, || "reassignments".to_owned(), message)?;
         Ok(response)
     };

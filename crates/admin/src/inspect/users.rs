@@ -35,7 +35,7 @@ async fn describe(
 ) -> anyhow::Result<Vec<UserLine>> {
     let request = DescribeUserScramCredentialsRequest::default().with_users(users);
     let mut response = cluster.wait_and_call(&request).await?;
-    let message = response.error_message.as_ref().map(|it| it.as_str());
+    let message = response.error_message.as_deref();
     check(response.error_code, || "users".to_owned(), message)?;
     (response.results).retain(|user| user.error_code != ResponseError::ResourceNotFound.code());
     let users = response.results.into_iter().map(|user| {

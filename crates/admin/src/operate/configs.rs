@@ -51,7 +51,7 @@ async fn send_alter(
         .with_resources(vec![resource])
         .with_validate_only(validate_only);
     for response in cluster.wait_and_call(&request).await?.responses {
-        let message = response.error_message.as_ref().map(|it| it.as_str());
+        let message = response.error_message.as_deref();
         check(response.error_code, || owner.to_string(), message)
             .map_err(|error| error.for_topic(owner.topic()))?;
     }

@@ -74,7 +74,7 @@ async fn send(
         .map(|it| (reassignment_options::TAG, it.encode()));
     request.unknown_tagged_fields.extend(field);
     let response = cluster.wait_and_call(&request).await?;
-    let message = response.error_message.as_ref().map(|text| text.as_str());
+    let message = response.error_message.as_deref();
     match wanted.keys().next() {
         Some(topic) if wanted.len() == 1 => check_topic(response.error_code, topic, message)?,
         _ => check(response.error_code, || "reassignments".to_owned(), message)?,
@@ -83,7 +83,7 @@ async fn send(
     for topic in &response.responses {
         for partition in &topic.partitions {
             let (index, code) = (partition.partition_index, partition.error_code);
-            let message = partition.error_message.as_ref().map(|text| text.as_str());
+            let message = partition.error_message.as_deref();
             if plan.is_some() && OUTDATED.iter().any(|error| error.code() == code) {
                 let reason = message.unwrap_or("The partition has changed.").to_owned();
                 outdated.insert((topic.name.to_string(), index), reason);
@@ -161,7 +161,7 @@ async fn elect(
     let failed = results.filter(|it| it.error_code != 0 && !tolerated.contains(&it.error_code));
     let failed: Vec<String> = failed
         .map(|it| {
-            let reason = it.error_message.as_ref().map(|text| text.as_str());
+            let reason = it.error_message.as_deref();
             let reason = reason.unwrap_or("the election failed");
             format!("{topic}-{}: {reason}", it.partition_id)
         })

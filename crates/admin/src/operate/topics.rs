@@ -40,7 +40,7 @@ pub async fn create(cluster: &Cluster, name: &str, wanted: &TopicSpec) -> Result
         .with_topics(vec![topic])
         .with_timeout_ms(timeout_ms(cluster));
     for made in cluster.wait_and_call(&request).await?.topics {
-        let message = made.error_message.as_ref().map(|message| message.as_str());
+        let message = made.error_message.as_deref();
         check_topic(made.error_code, name, message)?;
     }
     Ok(())
@@ -63,7 +63,7 @@ pub async fn add_partitions(cluster: &Cluster, name: &str, partitions: i32) -> a
         .with_topics(vec![topic])
         .with_timeout_ms(timeout_ms(cluster));
     for response in cluster.wait_and_call(&request).await?.results {
-        let message = response.error_message.as_ref().map(|text| text.as_str());
+        let message = response.error_message.as_deref();
         check_topic(response.error_code, name, message)?;
     }
     wait_for_leaders(cluster, name).await?;
@@ -83,7 +83,7 @@ pub async fn delete(cluster: &Cluster, name: &str) -> Result<(), ClientError> {
     };
     let request = request.with_timeout_ms(timeout_ms(cluster));
     for response in cluster.wait_and_call(&request).await?.responses {
-        let message = response.error_message.as_ref().map(|text| text.as_str());
+        let message = response.error_message.as_deref();
         check_topic(response.error_code, name, message)?;
     }
     Ok(())

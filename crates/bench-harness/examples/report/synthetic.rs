@@ -200,7 +200,6 @@ fn scenario(plan: &Plan) -> ScenarioReport {
         Some(_) => (Verdict::default(), Availability::default()),
     };
     ScenarioReport {
-        unread_replicas: Vec::new(),
         name: plan.name.to_owned(),
         description: plan.description.to_owned(),
         verdict,
@@ -208,8 +207,7 @@ fn scenario(plan: &Plan) -> ScenarioReport {
         faults: history.faults,
         notes: plan.notes.iter().map(|note| (*note).to_owned()).collect(),
         skipped: plan.skipped.map(str::to_owned),
-        not_started: None,
-        broken_off: None,
+        ..ScenarioReport::default()
     }
 }
 
@@ -231,10 +229,7 @@ fn history(plan: &Plan) -> History {
         // Records are distributed round-robin over partitions and producers.
         let turn = number + number / u64::from(PARTITIONS);
         let partition = (turn % u64::from(PARTITIONS)) as u32;
-        let id = RecordId {
-            producer: (number % 3) as u32,
-            sequence: number / 3,
-        };
+        let id = RecordId::new((number % 3) as u32, number / 3);
         if let Some(injected) = plan.blows.get(forgotten)
             && sent_us >= injected.at_us
         {

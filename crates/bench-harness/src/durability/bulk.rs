@@ -89,8 +89,5 @@ pub(super) async fn verify(cluster: &Cluster, partitions: u32, records: u64) -> 
 }
 
 fn record_id(partition: usize, sequence: u64) -> RecordId {
-    RecordId {
-        producer: partition as u32,
-        sequence,
-    }
+    RecordId::new(partition as u32, sequence)
 }

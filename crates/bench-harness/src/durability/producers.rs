@@ -31,7 +31,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(65);
 pub(super) const PAUSE: Duration = Duration::from_millis(100);
 
 /// Progress counters and id allocators that all clients of a scenario share.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Counters {
     /// Acknowledged records.
     pub(super) acknowledged: AtomicU64,
@@ -55,16 +55,9 @@ pub(super) struct Counters {
 impl Counters {
     pub(super) fn new(partitions: u32) -> Counters {
         Counters {
-            acknowledged: AtomicU64::new(0),
             last_us: (0..partitions).map(|_| AtomicU64::new(0)).collect(),
-            worst_gap_us: AtomicU64::new(0),
             read_to: (0..partitions).map(|_| AtomicI64::new(0)).collect(),
-            last_shared_us: AtomicU64::new(0),
-            last_delivery_us: AtomicU64::new(0),
-            had_backlog: AtomicBool::new(false),
-            http_requests: Mutex::default(),
-            next_producer: AtomicU32::new(0),
-            next_transaction: AtomicU32::new(0),
+            ..Counters::default()
         }
     }
 
@@ -138,9 +131,7 @@ impl ProducerHistory {
             *self.repeated.entry(error).or_default() += count;
         }
     }
-}
 
-impl ProducerHistory {
     /// Adds the history of other producers.
     pub(super) fn append(&mut self, mut other: ProducerHistory) {
         self.kinds.append(&mut other.kinds);
@@ -222,10 +213,7 @@ async fn run_producer(
     };
     let ended = write(task, kind, recorded, &producer, stop).await;
     recorded.lock().unpoisoned().repeated = producer.retries();
-    match ended {
-        Ok(()) => "stopped".to_owned(),
-        Err(error) => error,
-    }
+    ended.err().unwrap_or_else(|| "stopped".to_owned())
 }
 
 /// Sends records at the configured rate until the scenario stops, then waits for the ones in
@@ -243,10 +231,7 @@ async fn write(
         tokio::select! {
             due = pace.due(sequence) => {
                 for _ in 0..due {
-                    let id = RecordId {
-                        producer: kind.producer,
-                        sequence,
-                    };
+                    let id = RecordId::new(kind.producer, sequence);
                     // Records are distributed over the partitions round-robin.
                     let partition = if task.keyed {
                         Key::of(id).partition(task.partitions)

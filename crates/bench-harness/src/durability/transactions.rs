@@ -23,7 +23,7 @@ use drave_client::{ClientError, Cluster, Producer, ProducerConfig, TransactionMa
 /// How long records are added to a transaction.
 const LENGTH: Duration = Duration::from_millis(100);
 /// Maximum number of partitions in a transaction.
-pub(super) const PARTITIONS: u32 = 3;
+const PARTITIONS: u32 = 3;
 /// One transaction in N is aborted.
 pub(super) const ABORTED_ONE_IN: u32 = 5;
 /// `transaction.timeout.ms`.
@@ -59,6 +59,32 @@ pub(super) async fn init_transactions(
     id: &str,
 ) -> Result<TransactionManager, ClientError> {
     TransactionManager::init(cluster.clone(), id, TIMEOUT, RESPONSE_TIMEOUT).await
+}
+
+/// Starts a producer that writes in the manager's transactions.
+pub(super) async fn start_producer(
+    task: &ProducerTask,
+    kind: ProducerKind,
+    recorded: &Arc<Mutex<RecordedWrites>>,
+    manager: &TransactionManager,
+) -> Result<Producer, ClientError> {
+    let config = ProducerConfig {
+        acks: kind.acks,
+        idempotent: kind.idempotent,
+        transactional: Some(manager.identity().clone()),
+        request_timeout: REQUEST_TIMEOUT,
+        delivery_timeout: DELIVERY_TIMEOUT,
+        ..ProducerConfig::default()
+    };
+    let report = reporter(task, recorded);
+    Producer::new(task.cluster.clone(), &task.topic, config, report).await
+}
+
+/// The partitions of the transaction with this number.
+pub(super) fn partitions_of(task: &ProducerTask, number: u32) -> Vec<i32> {
+    let count = task.partitions.min(PARTITIONS);
+    let partitions = (0..count).map(|n| (number.wrapping_add(n) % task.partitions) as i32);
+    partitions.collect()
 }
 
 /// Writes transactions until the scenario stops.
@@ -104,16 +130,7 @@ async fn run_producer(
     transactions: &mut Vec<Transaction>,
     stop: &watch::Receiver<bool>,
 ) -> Result<(), String> {
-    let config = ProducerConfig {
-        acks: kind.acks,
-        idempotent: kind.idempotent,
-        transactional: Some(manager.identity().clone()),
-        request_timeout: REQUEST_TIMEOUT,
-        delivery_timeout: DELIVERY_TIMEOUT,
-        ..ProducerConfig::default()
-    };
-    let report = reporter(task, recorded);
-    let producer = Producer::new(task.cluster.clone(), &task.topic, config, report)
+    let producer = start_producer(task, kind, recorded, manager)
         .await
         .map_err(|error| error.to_string())?;
     let ended = write(task, kind, recorded, manager, &producer, transactions, stop).await;
@@ -136,9 +153,7 @@ async fn write(
     while !*stop.borrow() {
         let counter = &task.counters.next_transaction;
         let number = counter.fetch_add(1, Ordering::Relaxed);
-        let count = task.partitions.min(PARTITIONS);
-        let partitions = (0..count).map(|n| (number.wrapping_add(n) % task.partitions) as i32);
-        let partitions: Vec<i32> = partitions.collect();
+        let partitions = partitions_of(task, number);
         manager
             .add_partitions(&task.topic, &partitions, RESPONSE_TIMEOUT)
             .await
@@ -152,10 +167,7 @@ async fn write(
         let until = Instant::now() + LENGTH;
         while Instant::now() < until {
             for _ in 0..pace.due(sequence).await {
-                let id = RecordId {
-                    producer: kind.producer,
-                    sequence,
-                };
+                let id = RecordId::new(kind.producer, sequence);
                 let partition = partitions[sequence as usize % partitions.len()] as u32;
                 if send_record(task, recorded, producer, id, partition, Some(number))? {
                     sequence += 1

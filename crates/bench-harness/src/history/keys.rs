@@ -29,10 +29,7 @@ impl Key {
     /// All records of the key, in the order in which they are sent.
     pub fn records(self) -> impl Iterator<Item = RecordId> {
         let first = self.number / KEYS * KEYS * RECORDS + self.number % KEYS;
-        (0..RECORDS).map(move |nth| RecordId {
-            producer: self.producer,
-            sequence: first + nth * KEYS,
-        })
+        (0..RECORDS).map(move |nth| RecordId::new(self.producer, first + nth * KEYS))
     }
 
     /// Returns the key's tombstone: the last record of an even key, or the second of an odd key.
@@ -91,10 +88,7 @@ mod tests {
     #[test]
     fn a_key_has_four_records_including_one_tombstone() {
         for sequence in 0..5 * KEYS * RECORDS {
-            let id = RecordId {
-                producer: 3,
-                sequence,
-            };
+            let id = RecordId::new(3, sequence);
             let key = Key::of(id);
             assert!(key.records().any(|record| record == id));
             assert!(key.records().all(|record| Key::of(record) == key));

@@ -230,6 +230,14 @@ mod tests {
         links
     }
 
+    fn delayed_links(delay: Duration) -> Links {
+        let link = Link {
+            delay,
+            ..Link::default()
+        };
+        links(0, link)
+    }
+
     fn milliseconds(milliseconds: u64) -> Duration {
         Duration::from_millis(milliseconds)
     }
@@ -308,13 +316,7 @@ mod tests {
     #[test]
     fn a_packet_does_not_overtake_earlier_delayed_packets() {
         let delay = milliseconds(50);
-        let mut links = links(
-            0,
-            Link {
-                delay,
-                ..Link::default()
-            },
-        );
+        let mut links = delayed_links(delay);
         let now = Instant::now();
         assert_eq!(links.take(1, &packet(0), now), None);
         links.set(DIRECTION, Link::default());
@@ -328,13 +330,7 @@ mod tests {
     #[test]
     fn the_number_of_packets_in_flight_is_bounded() {
         let delay = milliseconds(50);
-        let mut links = links(
-            0,
-            Link {
-                delay,
-                ..Link::default()
-            },
-        );
+        let mut links = delayed_links(delay);
         let now = Instant::now();
         for number in 0..IN_FLIGHT_MAX as u32 + 5 {
             assert_eq!(links.take(1, &packet(number), now), None);

@@ -36,7 +36,7 @@ pub const REPORT_BYTES_MAX: u64 = 1 << 30;
 pub type Environment = Vec<(String, String)>;
 
 /// Results of one run of the durability benchmark.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Report {
     /// [`FORMAT_VERSION`] of the binary that wrote the report.
     pub version: u32,
@@ -69,7 +69,7 @@ pub struct TargetReport {
 }
 
 /// Results of one scenario on one cluster.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ScenarioReport {
     /// Name of the scenario.
     pub name: String,

@@ -387,8 +387,6 @@ mod tests {
         };
         ScenarioReport {
             name: name.to_owned(),
-            description: String::new(),
-            unread_replicas: Vec::new(),
             verdict: Verdict {
                 counts: Counts {
                     acknowledged,
@@ -401,11 +399,7 @@ mod tests {
                 faults: vec![impact],
                 ..Availability::default()
             },
-            faults: Vec::new(),
-            notes: Vec::new(),
-            skipped: None,
-            not_started: None,
-            broken_off: None,
+            ..ScenarioReport::default()
         }
     }
 
@@ -533,12 +527,8 @@ mod tests {
         let report = Report {
             result: RunResult::Passed,
             version: crate::report::FORMAT_VERSION,
-            title: String::new(),
-            started: String::new(),
-            seed: 0,
-            command: String::new(),
-            circumstances: Vec::new(),
             targets: vec![target(&["a", "b", "a"]), target(&["c", "a", "b"])],
+            ..Report::default()
         };
         let rows = rows(&report);
         let places: Vec<_> = rows

@@ -29,11 +29,7 @@ pub(super) fn run(args: &CheckHistoryArgs) -> anyhow::Result<RunResult> {
         version: FORMAT_VERSION,
         result: RunResult::Inconclusive,
         title: "Recheck of saved histories".to_owned(),
-        started: String::new(),
-        seed: 0,
-        command: String::new(),
-        circumstances: Vec::new(),
-        targets: Vec::new(),
+        ..Report::default()
     };
     for file in &args.files {
         let saved = open(file).with_context(|| format!("{}", file.display()))?;

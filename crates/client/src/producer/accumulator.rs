@@ -13,6 +13,7 @@ use crate::batch::BatchBuilder;
 const DUPLICATES_KNOWN: usize = 5;
 
 /// Open, closed and unacknowledged batches of one partition.
+#[derive(Default)]
 pub(super) struct Accumulator {
     pub(super) leader: i32,
     /// The latest leader epoch from a former leader's hint (KIP-951).
@@ -59,17 +60,8 @@ impl Accumulator {
         Accumulator {
             leader,
             hinted_epoch: -1,
-            open: None,
-            full: VecDeque::new(),
-            retry: BTreeMap::new(),
-            retried_end: 0,
-            retry_at: None,
-            in_flight: BTreeSet::new(),
-            last_sent: VecDeque::new(),
             in_flight_to: -1,
-            known_to_leader: false,
-            sent: 0,
-            last_bytes: 0,
+            ..Accumulator::default()
         }
     }
 

@@ -319,10 +319,7 @@ impl Writer {
         counters.count(partition, records as usize, answered_us);
         let sequence = results.steady_writes.len() as u64;
         results.steady_writes.push(Write {
-            id: RecordId {
-                producer: 0,
-                sequence,
-            },
+            id: RecordId::new(0, sequence),
             partition: partition as u32,
             transaction: None,
             sent_us,

@@ -243,10 +243,7 @@ async fn write(
         sleep(TICK).await;
         let due = (began.elapsed().as_secs_f64() * f64::from(rate)) as u64;
         while sequence < due {
-            let id = RecordId {
-                producer: 0,
-                sequence,
-            };
+            let id = RecordId::new(0, sequence);
             let partition = sequence as usize % sent.len();
             producer
                 .send(partition, None, Some(&record::encode(id, VALUE_BYTES)))

@@ -21,10 +21,11 @@ use self::actions::{Action, ActionPicker};
 use self::source::Source;
 pub(super) use self::source::committed;
 use super::producers::{
-    DELIVERY_TIMEOUT, PAUSE, ProducerHistory, ProducerTask, REQUEST_TIMEOUT, RecordedWrites, TICK,
-    flush, reporter, send_record,
+    PAUSE, ProducerHistory, ProducerTask, RecordedWrites, TICK, flush, send_record,
 };
-use super::transactions::{END_TIMEOUT, PARTITIONS, RESPONSE_TIMEOUT, init_transactions};
+use super::transactions::{
+    END_TIMEOUT, RESPONSE_TIMEOUT, init_transactions, partitions_of, start_producer,
+};
 use crate::history::{
     Assignment, Derived, Ending, Fenced, OffsetCommit, Poll, ProducerKind, Transaction, Transforms,
     is_transformed,
@@ -32,8 +33,7 @@ use crate::history::{
 use crate::poison::Unpoisoned;
 use crate::record::RecordId;
 use drave_client::{
-    ClientError, HEARTBEAT_INTERVAL, Member, MemberState, Producer, ProducerConfig,
-    TransactionManager,
+    ClientError, HEARTBEAT_INTERVAL, Member, MemberState, Producer, TransactionManager,
 };
 
 /// `session.timeout.ms`: the lowest that Kafka accepts by default.
@@ -124,16 +124,7 @@ impl Transformer {
         let began_us = task.clock.now_us();
         let kind = task.next_producer();
         let recorded = RecordedWrites::new(task.partitions);
-        let config = ProducerConfig {
-            acks: kind.acks,
-            idempotent: kind.idempotent,
-            transactional: Some(manager.identity().clone()),
-            request_timeout: REQUEST_TIMEOUT,
-            delivery_timeout: DELIVERY_TIMEOUT,
-            ..ProducerConfig::default()
-        };
-        let report = reporter(task, &recorded);
-        let producer = Producer::new(task.cluster.clone(), &task.topic, config, report).await?;
+        let producer = start_producer(task, kind, &recorded, &manager).await?;
         let topics = [task.topic.clone()];
         let member = Member::new(&task.cluster, &group(&task.topic), &topics);
         Ok(Transformer {
@@ -258,9 +249,7 @@ impl Transformer {
             producer: self.kind.producer,
             ending: Ending::Aborted,
         });
-        let count = task.partitions.min(PARTITIONS);
-        let partitions = (0..count).map(|n| (number.wrapping_add(n) % task.partitions) as i32);
-        let partitions: Vec<i32> = partitions.collect();
+        let partitions = partitions_of(&task, number);
         if !polled.is_empty() {
             let added = self
                 .manager
@@ -293,10 +282,7 @@ impl Transformer {
         partitions: &[i32],
     ) -> Result<(), String> {
         for (partition, offset) in polled {
-            let id = RecordId {
-                producer: self.kind.producer,
-                sequence: self.sequence,
-            };
+            let id = RecordId::new(self.kind.producer, self.sequence);
             self.sequence += 1;
             let to = partitions[id.sequence as usize % partitions.len()] as u32;
             let (partition, offset) = (*partition, *offset);
