@@ -17,10 +17,10 @@ use std::time::Duration;
 
 use anyhow::Context;
 use drave_groups::coordinator::RecoveredEnd;
-use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::peer_calls::{self, Service, peer_request};
 use drave_metadata::state::feature_level::RECOVERY_SERVICES;
 use drave_metadata::state::image::PARTITION_GROUP_MIN;
-use drave_raft::{COMMAND_TAG_MIN, FormatError, GroupId, restoration};
+use drave_raft::{COMMAND_TAG_MIN, GroupId, restoration};
 use drave_storage::{DataDirectory, SharedStore};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -89,15 +89,8 @@ struct Rewind {
     ends: Vec<RecoveredEnd>,
 }
 
-impl PeerRequest for Rewind {
-    /// Whether all changes are committed.
-    type Response = bool;
-    const SERVICE: Service = Service::RewindOffsets;
-
-    fn refuse(_: Option<FormatError>) -> bool {
-        false
-    }
-}
+// The response is whether all changes are committed.
+peer_request!(Rewind, bool, Service::RewindOffsets);
 
 /// Registers the service that other brokers call, and starts the task. The task ends when nothing
 /// is left to reconcile.

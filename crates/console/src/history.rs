@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use drave_broker::broker::Broker;
 use drave_kafka_server::request_metrics::RequestMetrics;
-use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::peer_calls::{self, Service, peer_request};
 use drave_metrics::process::Process;
 use drave_protocol::api_key::ApiKey;
-use drave_raft::{FormatError, RaftNode};
+use drave_raft::RaftNode;
 use drave_storage::{DurationCounts, Unpoisoned};
 use serde::{Deserialize, Serialize};
 
@@ -130,14 +130,7 @@ impl History {
 #[derive(Serialize, Deserialize)]
 struct Samples;
 
-impl PeerRequest for Samples {
-    type Response = Vec<Sample>;
-    const SERVICE: Service = Service::History;
-
-    fn refuse(_error: Option<FormatError>) -> Vec<Sample> {
-        Vec::new()
-    }
-}
+peer_request!(Samples, Vec<Sample>, Service::History);
 
 /// Registers the peer service that returns this broker's samples.
 pub(crate) fn serve(raft: &RaftNode, history: &Arc<History>) {

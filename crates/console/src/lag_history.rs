@@ -11,9 +11,9 @@ use std::time::Duration;
 use drave_base::limits::{CONSOLE_LAG_OFFSETS_MAX, CONSOLE_LAG_SAMPLES_MAX};
 use drave_broker::broker::Broker;
 use drave_broker::lag;
-use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::peer_calls::{self, Service, peer_request};
 use drave_partition::lag::Unread;
-use drave_raft::{FormatError, RaftNode};
+use drave_raft::RaftNode;
 use drave_storage::Unpoisoned;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -117,15 +117,12 @@ enum SamplesRequest {
     AllOf(Vec<Arc<str>>),
 }
 
-impl PeerRequest for SamplesRequest {
-    /// The samples, each with its group and time.
-    type Response = Vec<(Arc<str>, i64, Unread)>;
-    const SERVICE: Service = Service::LagHistory;
-
-    fn refuse(_: Option<FormatError>) -> Self::Response {
-        Vec::new()
-    }
-}
+// The response has the samples, each with its group and time.
+peer_request!(
+    SamplesRequest,
+    Vec<(Arc<str>, i64, Unread)>,
+    Service::LagHistory
+);
 
 /// Registers the peer service that returns this broker's lag samples.
 pub(crate) fn serve(raft: &RaftNode, history: &Arc<LagHistory>) {

@@ -10,11 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drave_broker::broker::Broker;
-use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::peer_calls::{self, Service, peer_request};
 use drave_partition::Partitions;
 use drave_partition::isolation::Isolation;
 use drave_partition::registry::TopicHandle;
-use drave_raft::FormatError;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
@@ -28,15 +27,8 @@ type PartitionCounts = Vec<(usize, i64)>;
 #[derive(Serialize, Deserialize)]
 struct CountsRequest(Vec<String>);
 
-impl PeerRequest for CountsRequest {
-    /// For each topic in request order, the partitions that the broker leads.
-    type Response = Vec<PartitionCounts>;
-    const SERVICE: Service = Service::RecordCounts;
-
-    fn refuse(_: Option<FormatError>) -> Self::Response {
-        Vec::new()
-    }
-}
+// The response has the partitions that the broker leads, for each topic in request order.
+peer_request!(CountsRequest, Vec<PartitionCounts>, Service::RecordCounts);
 
 /// Registers the peer service that counts the records in this broker's partitions.
 pub(crate) fn serve(broker: &Broker) {

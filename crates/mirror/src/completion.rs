@@ -15,12 +15,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::peer_calls::{self, Service, peer_request};
 use drave_metadata::state::feature_level::RAISED_OFFSETS;
 use drave_metadata::state::image::Image;
 use drave_metadata::state::mirror_changes::MirrorChange;
 use drave_metadata::state::mirrors::{Mirror, Phase};
-use drave_raft::{FormatError, GroupId};
+use drave_raft::GroupId;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
@@ -44,15 +44,8 @@ struct Raise {
     starts: BTreeMap<Key, i64>,
 }
 
-impl PeerRequest for Raise {
-    /// Whether all changes are committed.
-    type Response = bool;
-    const SERVICE: Service = Service::MirrorRaiseOffsets;
-
-    fn refuse(_: Option<FormatError>) -> bool {
-        false
-    }
-}
+// The response is whether all changes are committed.
+peer_request!(Raise, bool, Service::MirrorRaiseOffsets);
 
 pub(crate) fn serve(broker: &Arc<Mirroring>) {
     let raise = |broker: Arc<Mirroring>, _, request: Raise| async move {

@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
-use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::peer_calls::{self, Service, peer_request};
 use drave_partition::Partition;
 use drave_partition::tiers::chain::Node;
 use drave_partition::tiers::manifest::ChainKind::{self, Rebuilt, Stable, Unstable};
-use drave_raft::{FormatError, GroupId, Selection};
+use drave_raft::{GroupId, Selection};
 use drave_storage::Unpoisoned;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -34,12 +34,7 @@ const PARTITIONS_MAX: usize = 8;
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Repair(pub BTreeMap<u64, Range<i64>>);
 
-impl PeerRequest for Repair {
-    type Response = ();
-    const SERVICE: Service = Service::RemoteRepair;
-
-    fn refuse(_: Option<FormatError>) {}
-}
+peer_request!(Repair, (), Service::RemoteRepair);
 
 /// The newest request. The collector requests unfinished repairs again.
 pub(crate) type Requests = Mutex<Option<Repair>>;

@@ -10,9 +10,9 @@ use std::time::Duration;
 use drave_auth::peers::PeerTls;
 use drave_broker::broker::Broker;
 use drave_config::{Config, HostPort};
-use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::peer_calls::{self, PeerRequest, Service, peer_request};
 use drave_metadata::state::feature_level;
-use drave_raft::{FormatError, GroupId, Guest, GuestError, ReplicaId, Security};
+use drave_raft::{GroupId, Guest, GuestError, ReplicaId, Security};
 use drave_storage::DataDirectory;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
@@ -51,15 +51,8 @@ struct Described {
     copies: Vec<ReplicaReport>,
 }
 
-impl PeerRequest for Describe {
-    /// `None` if the broker is stopping, or cannot read a log.
-    type Response = Option<Described>;
-    const SERVICE: Service = Service::RunningReplicas;
-
-    fn refuse(_: Option<FormatError>) -> Option<Described> {
-        None
-    }
-}
+// The response is `None` if the broker is stopping, or cannot read a log.
+peer_request!(Describe, Option<Described>, Service::RunningReplicas);
 
 /// Registers the service that `drave recover` calls.
 pub(crate) fn serve(broker: &Arc<Broker>) {

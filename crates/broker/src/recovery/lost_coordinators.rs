@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
-use drave_metadata::peer_calls::{self, PeerRequest, Service};
-use drave_raft::{FormatError, GroupId};
+use drave_metadata::peer_calls::{self, Service, peer_request};
+use drave_raft::GroupId;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
@@ -23,15 +23,8 @@ struct Restart {
     term: Option<u64>,
 }
 
-impl PeerRequest for Restart {
-    /// Whether the broker's replica was empty.
-    type Response = bool;
-    const SERVICE: Service = Service::RestartCoordinator;
-
-    fn refuse(_: Option<FormatError>) -> bool {
-        false
-    }
-}
+// The response is whether the broker's replica was empty.
+peer_request!(Restart, bool, Service::RestartCoordinator);
 
 /// Registers the service that other brokers call.
 pub(super) fn serve(broker: &Arc<Broker>) {

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use drave_base::limits::LOG_READ_BYTES_MIN;
-use drave_raft::{FormatError, GroupId, blocking, restoration};
+use drave_raft::{GroupId, blocking, restoration};
 use drave_storage::generation::DirectoryKey;
 use drave_storage::{SharedStore, StorageError};
 use futures_util::future::join_all;
@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use tracing::warn;
 use uuid::Uuid;
 
-use crate::peer_calls::{self, PeerRequest, Service};
+use crate::peer_calls::{self, Service, peer_request};
 use crate::schemas_topic::{self, is_registry};
 use crate::state::command::{Command, Refusal};
 use crate::state::image::{Place, Topic};
@@ -48,15 +48,8 @@ struct CopyState {
     is_recovered: bool,
 }
 
-impl PeerRequest for IsCopyLost {
-    /// `None` if the replica is not on the broker, or cannot be checked.
-    type Response = Option<CopyState>;
-    const SERVICE: Service = Service::IsCopyLost;
-
-    fn refuse(_: Option<FormatError>) -> Option<CopyState> {
-        None
-    }
-}
+// The response is `None` if the replica is not on the broker, or cannot be checked.
+peer_request!(IsCopyLost, Option<CopyState>, Service::IsCopyLost);
 
 /// Registers the service that other brokers call.
 pub(crate) fn serve(metadata: &Arc<Metadata>, store: &SharedStore) {

@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use drave_raft::{FormatError, GroupId};
+use drave_raft::GroupId;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use crate::Metadata;
-use crate::peer_calls::{self, PeerRequest, Service};
+use crate::peer_calls::{self, Service, peer_request};
 use crate::placement::majority;
 use crate::state::image::Placement;
 
@@ -23,15 +23,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Serialize, Deserialize)]
 struct CheckQuorums(Vec<u64>);
 
-impl PeerRequest for CheckQuorums {
-    /// The groups that the broker leads with a quorum.
-    type Response = Vec<u64>;
-    const SERVICE: Service = Service::CheckQuorums;
-
-    fn refuse(_: Option<FormatError>) -> Vec<u64> {
-        Vec::new()
-    }
-}
+// The response has the groups that the broker leads with a quorum.
+peer_request!(CheckQuorums, Vec<u64>, Service::CheckQuorums);
 
 /// Registers the service that other brokers call.
 pub(crate) fn serve(metadata: &Arc<Metadata>) {

@@ -17,10 +17,10 @@ use std::time::Duration;
 
 use drave_base::planted_bugs::{READ_OFFSETS_IN_PAUSE, SKIP_COMMIT_PAUSE};
 use drave_groups::coordinator::commit_pause::Quiescence;
-use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::peer_calls::{self, Service, peer_request};
 use drave_metadata::state::feature_level::OFFSET_SNAPSHOTS;
 use drave_metadata::state::image::{Image, Topic};
-use drave_raft::{FormatError, GroupId, Selection};
+use drave_raft::{GroupId, Selection};
 use futures_util::future::{join_all, try_join_all};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
@@ -39,16 +39,8 @@ enum Commits {
     Resume(u64, Option<Quiescence>),
 }
 
-impl PeerRequest for Commits {
-    /// The response also reports whether the coordinator has transactional ids. `None` is a
-    /// failure.
-    type Response = Option<(Quiescence, bool)>;
-    const SERVICE: Service = Service::RemoteCommits;
-
-    fn refuse(_: Option<FormatError>) -> Self::Response {
-        None
-    }
-}
+// The response also reports whether the coordinator has transactional ids. `None` is a failure.
+peer_request!(Commits, Option<(Quiescence, bool)>, Service::RemoteCommits);
 
 #[derive(Serialize, Deserialize)]
 enum Ends {
@@ -64,14 +56,7 @@ enum Ends {
 /// The leader epoch and the point of each partition, by Raft group.
 type Points = BTreeMap<u64, (i32, Point)>;
 
-impl PeerRequest for Ends {
-    type Response = Points;
-    const SERVICE: Service = Service::RemoteEnds;
-
-    fn refuse(_: Option<FormatError>) -> Points {
-        Points::new()
-    }
-}
+peer_request!(Ends, Points, Service::RemoteEnds);
 
 pub(crate) fn serve(remote: &Arc<Remote>) {
     peer_calls::serve(&remote.raft, remote, |remote, _, request: Commits| {

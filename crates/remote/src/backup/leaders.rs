@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drave_base::scaled;
-use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::peer_calls::{self, Service, peer_request};
 use drave_metadata::state::feature_level::CONSISTENT_BACKUPS;
 use drave_partition::Partition;
 use drave_partition::tiers::manifest::{ChainKind, Manifest};
-use drave_raft::{FormatError, GroupId, Selection};
+use drave_raft::{GroupId, Selection};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
@@ -55,15 +55,8 @@ struct Flush {
     wait: Duration,
 }
 
-impl PeerRequest for Flush {
-    /// The high watermarks, by group and leader epoch.
-    type Response = BTreeMap<(u64, i32), i64>;
-    const SERVICE: Service = Service::RemoteFlush;
-
-    fn refuse(_: Option<FormatError>) -> Self::Response {
-        BTreeMap::new()
-    }
-}
+// The response has the high watermarks, by group and leader epoch.
+peer_request!(Flush, BTreeMap<(u64, i32), i64>, Service::RemoteFlush);
 
 /// Like [`Flush`], but flushes only if the given partition needs it. Requires feature level 12.
 #[derive(Serialize, Deserialize)]
@@ -72,30 +65,24 @@ struct FlushPartition {
     wait: Duration,
 }
 
-impl PeerRequest for FlushPartition {
-    /// The leader epoch and the high watermark.
-    type Response = Option<(i32, i64)>;
-    const SERVICE: Service = Service::RemoteFlushPartition;
-
-    fn refuse(_: Option<FormatError>) -> Self::Response {
-        None
-    }
-}
+// The response has the leader epoch and the high watermark.
+peer_request!(
+    FlushPartition,
+    Option<(i32, i64)>,
+    Service::RemoteFlushPartition
+);
 
 #[derive(Serialize, Deserialize)]
 struct Manifests {
     groups: Vec<u64>,
 }
 
-impl PeerRequest for Manifests {
-    /// The manifests, each with its group and leader epoch.
-    type Response = Vec<((u64, i32), Arc<Manifest>)>;
-    const SERVICE: Service = Service::RemoteManifests;
-
-    fn refuse(_: Option<FormatError>) -> Self::Response {
-        Vec::new()
-    }
-}
+// The response has the manifests, each with its group and leader epoch.
+peer_request!(
+    Manifests,
+    Vec<((u64, i32), Arc<Manifest>)>,
+    Service::RemoteManifests
+);
 
 /// The equivalent of [`Manifests`] from feature level 11 on.
 #[derive(Serialize, Deserialize)]
@@ -104,14 +91,7 @@ struct Reports(Vec<u64>);
 /// A partition's group and leader epoch, manifest and markers.
 type Confirmed = ((u64, i32), Arc<Manifest>, Markers);
 
-impl PeerRequest for Reports {
-    type Response = Vec<Confirmed>;
-    const SERVICE: Service = Service::RemoteReports;
-
-    fn refuse(_: Option<FormatError>) -> Self::Response {
-        Vec::new()
-    }
-}
+peer_request!(Reports, Vec<Confirmed>, Service::RemoteReports);
 
 pub(crate) fn serve(remote: &Arc<Remote>) {
     peer_calls::serve(&remote.raft, remote, |remote, _, request| {

@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use drave_base::limits::REMOTE_BLOCK_BYTES_MAX;
 use drave_config::memory::Memory;
-use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::peer_calls::{self, Service, peer_request};
 use drave_partition::Partition;
 use drave_partition::tiers::chain::ObjectId;
 use drave_partition::tiers::manifest::Upload;
-use drave_raft::{FormatError, GroupId, Selection};
+use drave_raft::{GroupId, Selection};
 use drave_storage::Unpoisoned;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -37,12 +37,7 @@ const READS_MAX: usize = 8;
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Repack(pub Vec<ObjectId>);
 
-impl PeerRequest for Repack {
-    type Response = ();
-    const SERVICE: Service = Service::RemoteRepack;
-
-    fn refuse(_: Option<FormatError>) {}
-}
+peer_request!(Repack, (), Service::RemoteRepack);
 
 /// The newest request. The collector requests unfinished repacks again.
 pub(crate) type Requests = std::sync::Mutex<Option<Repack>>;

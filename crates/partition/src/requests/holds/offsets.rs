@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::peer_calls::{self, Service, peer_request};
 use drave_metadata::state::image::Image;
 use drave_metadata::state::internal_topic::coordinator_position;
-use drave_raft::{FormatError, GroupId, RaftNode};
+use drave_raft::{GroupId, RaftNode};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -38,15 +38,9 @@ pub struct Request {
     pub queries: Vec<Query>,
 }
 
-impl PeerRequest for Request {
-    /// The offset of each query. Empty unless a quorum has confirmed the coordinator's leader.
-    type Response = Vec<Option<i64>>;
-    const SERVICE: Service = Service::HoldingOffsets;
-
-    fn refuse(_: Option<FormatError>) -> Self::Response {
-        Vec::new()
-    }
-}
+// The response has the offset of each query, and is empty unless a quorum has confirmed the
+// coordinator's leader.
+peer_request!(Request, Vec<Option<i64>>, Service::HoldingOffsets);
 
 /// A query is missing if a coordinator has not responded to it.
 pub(super) type Offsets = BTreeMap<Query, Option<i64>>;
