@@ -327,15 +327,15 @@ fn readiness_applies_retention_and_its_holds_to_the_remote_records_of_a_standby(
 #[test]
 fn readiness_does_not_pass_while_the_index_of_remote_records_is_unreadable() {
     let (source, mut site) = (Site::start(&[NO_BACKUP]), Site::start(&[NO_BACKUP]));
-    let orders = source.create("orders", &[("segment.ms", "1")]);
+    let orders = source.create("orders", &[]);
     commit(&source.kafka, "orders", "billing", 0, "");
     let mirror = Mirror::create(&site.cluster, &source.cluster.bootstrap(), "");
     mirror.wait_copied("orders", 0);
     let copy = site.topic("orders");
     copy.set("remote.storage.enable", "true");
-    // Old blocks stay separate, and are listed in an index page.
+    // Blocks of this size are not merged, so the oldest ones are listed in an index page.
     for offset in 0..50 {
-        orders.write_with(1, 20, now_ms() - 6 * DAY_MS + offset * DAY_MS / 10);
+        orders.write_batches(1, 120_000);
         copy.wait_offset(LATEST, offset + 1);
         copy.wait_uploaded();
     }
