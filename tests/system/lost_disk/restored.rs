@@ -53,13 +53,20 @@ fn last_line(log: &Path) -> String {
     log.lines().last().expect("a line").to_owned()
 }
 
-fn assert_names(line: &str, data: &Path) {
-    for words in [
-        "error: data directory",
-        &data.display().to_string(),
-        "older than the state that other brokers have seen",
-        "rename the data directory",
-    ] {
+/// The cause and the remedy in the error of an outdated data directory.
+const OUTDATED: [&str; 2] = [
+    "older than the state that other brokers have seen",
+    "rename the data directory",
+];
+/// The cause and the remedy in the error of a copy whose original is running.
+const COPIED: [&str; 2] = [
+    "a copy of this directory is running",
+    "drave recover new-cluster",
+];
+
+fn assert_names(line: &str, data: &Path, [cause, remedy]: [&str; 2]) {
+    let path = data.display().to_string();
+    for words in ["error: data directory", &path, cause, remedy] {
         assert!(line.contains(words), "{words}: {line}");
     }
 }
@@ -94,11 +101,11 @@ fn restoring_an_old_copy_of_a_disk_loses_no_acknowledged_record() {
     restore_dir(&kept, &data);
     cluster.node_mut(2).start();
     cluster.node_mut(3).start();
-    assert_names(&refusal(&mut cluster, 3), &data);
+    assert_names(&refusal(&mut cluster, 3), &data, OUTDATED);
     // The restored broker still exits when the brokers that saw its later state are down.
     cluster.node_mut(2).kill();
     cluster.node_mut(3).start();
-    assert_names(&refusal(&mut cluster, 3), &data);
+    assert_names(&refusal(&mut cluster, 3), &data, OUTDATED);
 
     cluster.node_mut(1).start();
     cluster.node_mut(2).start();
@@ -210,10 +217,10 @@ fn a_cloned_broker_cannot_run_alongside_the_original() {
     cluster.start_and_wait([3]);
     wait_fully_replicated(&cluster, 3);
 
-    assert_names(&run_copy(&cluster, 3, &clone), &clone);
+    assert_names(&run_copy(&cluster, 3, &clone), &clone, COPIED);
     // A copy made while the broker runs lists all of the broker's incarnations.
     fs::copy(data.join("identity.json"), second.join("identity.json")).expect("copied");
-    assert_names(&run_copy(&cluster, 3, &second), &second);
+    assert_names(&run_copy(&cluster, 3, &second), &second, COPIED);
 
     assert!(cluster.node_mut(3).exit_status().is_none());
     write(&kafka, EACH, 2 * EACH);
