@@ -1,14 +1,22 @@
 //! Client authentication with certificates from `drave cert` (mTLS).
 
 use std::fs;
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
+use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Output};
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
 use crate::clients::{compat, install};
 use crate::cluster::kafka::eventually;
 use crate::cluster::ports::free_ports;
-use crate::cluster::{Cluster, drave};
+use crate::cluster::{Cluster, drave, signal};
 
 /// A broker, with the certificate files of its clients.
 struct Certified {
@@ -69,6 +77,8 @@ impl Certified {
             &format!("--ssl-truststore-location={trusted}"),
             &format!("--ssl-crl-location={revoked}"),
             "--super-users=User:CN=operator",
+            &format!("--rest-listen=127.0.0.1:{}", free_ports(1)[0]),
+            "--rest-consume-enable=true",
         ];
         let mut cluster = Cluster::prepared(1, &flags);
         cluster.node_mut(1).enable_registry();
@@ -105,6 +115,27 @@ impl Certified {
         run("kcat", &[&connect, &settings[..], arguments].concat())
     }
 
+    /// Completes a handshake with the certificate of `client`.
+    fn connect(&self, client: &str, address: &str) -> Tls {
+        let (own, mut roots) = (self.file(&format!("{client}.pem")), RootCertStore::empty());
+        let certificate = |file: &str| CertificateDer::from_pem_file(file).unwrap();
+        roots.add(certificate(&self.file("ca.pem"))).unwrap();
+        let key = PrivateKeyDer::from_pem_file(&own).unwrap();
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        let config = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(roots)
+            .with_client_auth_cert(vec![certificate(&own)], key)
+            .unwrap();
+        let host = "127.0.0.1".try_into().unwrap();
+        let mut tls = ClientConnection::new(Arc::new(config), host).unwrap();
+        let mut socket = TcpStream::connect(address).unwrap();
+        (socket.set_read_timeout(Some(Duration::from_secs(30)))).unwrap();
+        tls.complete_io(&mut socket).unwrap();
+        BufReader::new(StreamOwned::new(tls, socket))
+    }
+
     fn java(&self, tool: &str, arguments: &[&str]) -> Output {
         let (bootstrap, config) = (self.cluster.address(1), self.file("alice.properties"));
         let connect = [
@@ -118,6 +149,97 @@ impl Certified {
             &[&["java-tool", tool], arguments, &connect].concat(),
         )
     }
+}
+
+type Tls = BufReader<StreamOwned<ClientConnection, TcpStream>>;
+
+fn api_versions(tls: &mut Tls) -> io::Result<()> {
+    (tls.get_mut()).write_all(&[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0, 0])?;
+    let mut length = [0; 4];
+    tls.read_exact(&mut length)?;
+    tls.read_exact(&mut vec![0; u32::from_be_bytes(length) as usize])
+}
+
+/// Sends an HTTP request, and returns the head of its response.
+fn http(tls: &mut Tls, request: &str) -> io::Result<String> {
+    let headers = "Host: localhost\r\nAccept: text/event-stream\r\n";
+    write!(tls.get_mut(), "{request} HTTP/1.1\r\n{headers}\r\n")?;
+    let mut head = String::new();
+    while !head.ends_with("\r\n\r\n") {
+        if tls.read_line(&mut head)? == 0 {
+            return Err(ErrorKind::UnexpectedEof.into());
+        }
+    }
+    Ok(head)
+}
+
+#[test]
+fn only_a_revocation_closes_the_open_connections_on_every_listener() {
+    let certified = Certified::start();
+    let operator = |line: &str| certified.drave("operator", &Vec::from_iter(line.split(' ')));
+    eventually("the operator to be let in", || {
+        operator("cluster health").status.success().then_some(())
+    });
+    succeeds(operator("topic create orders"));
+    succeeds(operator("acl allow CN=alice read topic:orders"));
+    let node = certified.cluster.node(1);
+    let (rest, registry) = (node.flag("rest-listen"), certified.cluster.registry(1));
+    let [mut alice, mut other] = ["alice", "operator"].map(|it| {
+        [&*node.address(), &rest, registry.address()].map(|at| certified.connect(it, at))
+    });
+    let assert_served = |[kafka, rest, registry]: &mut [Tls; 3]| {
+        api_versions(kafka).unwrap();
+        http(rest, "HEAD /").unwrap();
+        http(registry, "HEAD /").unwrap();
+    };
+    assert_served(&mut alice);
+    assert_served(&mut other);
+    let reload = || {
+        let log = || fs::read_to_string(node.log()).unwrap();
+        let reloads = || log().matches("keystore for clients").count();
+        let before = reloads();
+        signal("HUP", node.pid());
+        eventually("a reload", || (reloads() > before).then_some(()));
+    };
+    let change = |command, name| {
+        let (ca, file) = (certified.file(""), certified.file(name));
+        succeeds(run(drave(), &["cert", command, "--ca", &ca, &file]));
+    };
+
+    change("renew", "broker-1.pem");
+    change("renew", "operator.pem");
+    // The operator's connections have another certificate with the same subject.
+    change("revoke", "operator.pem");
+    let other_ca = fs::read(certificates().path().join("ca.pem")).unwrap();
+    for name in ["revoked.pem", "ca.pem", "broker-1.pem"] {
+        let file = certified.file(name);
+        let good = fs::read(&file).unwrap();
+        fs::rename(&file, certified.file("moved")).unwrap();
+        reload();
+        fs::rename(certified.file("moved"), &file).unwrap();
+        for content in [&good[..good.len() / 2], &other_ca, &good] {
+            fs::write(&file, content).unwrap();
+            reload();
+            assert_served(&mut alice);
+            assert_served(&mut other);
+        }
+    }
+
+    let mut stream = certified.connect("alice", &rest);
+    let head = http(&mut stream, "GET /topics/orders/records").unwrap();
+    assert!(head.starts_with("HTTP/1.1 200"), "{head}");
+    let mut console = certified.connect("alice", &node.http());
+    // Connections are closed in the order in which they were opened.
+    let mut last = certified.connect("alice", &node.address());
+    api_versions(&mut last).unwrap();
+    change("revoke", "alice.pem");
+    reload();
+    for mut connection in alice.into_iter().chain([stream, last]) {
+        let end = connection.read_to_end(&mut Vec::new());
+        assert!(!end.is_err_and(|it| it.kind() == ErrorKind::WouldBlock));
+    }
+    http(&mut console, "GET /health").unwrap_err();
+    assert_served(&mut other);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Rolling restarts enable and disable TLS between brokers.
+//! TLS between brokers: enabling and disabling it, and renewing and revoking certificates.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::cluster::kafka::eventually;
 use crate::cluster::ledger::{Writers, check, wait_in_sync};
-use crate::cluster::{Cluster, Node, drave};
+use crate::cluster::{Cluster, Node, drave, signal};
 use crate::steps::StartBrokers;
 
 const TOPIC: &str = "written";
@@ -112,6 +112,65 @@ fn rolling_restarts_enable_and_disable_peer_tls_without_losing_records() {
     });
     wait_plaintext(&cluster, 2);
     assert!(check(&kafka, TOPIC, &writers.stop()) > 0);
+}
+
+#[test]
+fn a_revocation_cuts_off_a_running_broker_unless_it_has_a_new_certificate() {
+    let folder = tempfile::tempdir().expect("a folder");
+    certificates(folder.path());
+    let file = |name: &str| folder.path().join(name).display().to_string();
+    let change = |command, name| made(&[command, "--ca", &file(""), &file(name)]);
+    made(&["revoke", "--ca", &file("")]);
+    let mut cluster = Cluster::prepared(3, &[]);
+    for node in cluster.nodes_mut() {
+        node.set_flag(KEY, &file(&format!("broker-{}.pem", node.id)));
+        node.set_flag(TRUSTED, &file("ca.pem"));
+        node.set_flag("peer-ssl-crl-location", &file("revoked.pem"));
+    }
+    let cluster = cluster.start_all();
+    cluster.kafka().create(TOPIC, 3, &[]);
+    let mut writers = Writers::with_pauses(TOPIC, Duration::from_millis(2));
+    (0..3).for_each(|partition| writers.follow(&cluster.bootstrap(), partition));
+    let reload = || {
+        for id in 1..=3 {
+            let reloads = || {
+                log(&cluster, id)
+                    .matches("reloaded the inter-broker")
+                    .count()
+            };
+            let before = reloads();
+            signal("HUP", cluster.node(id).pid());
+            eventually("a reload", || (reloads() > before).then_some(()));
+        }
+    };
+    let wait_dead = |dead: &str| {
+        let expected = format!("\"brokers_dead\":[{dead}]");
+        let has_it = |id| cluster.node(id).get("/health").contains(&expected);
+        eventually(&expected, || (has_it(1) && has_it(2)).then_some(()));
+        writers.wait_acked(10);
+    };
+    let has_closed = |id| log(&cluster, id).contains("connections of a revoked certificate");
+
+    fs::copy(file("broker-2.pem"), file("old-2.pem")).expect("a copy");
+    change("renew", "broker-2.pem");
+    reload();
+    assert!(!(1..=3).any(has_closed));
+
+    change("revoke", "broker-3.pem");
+    reload();
+    wait_dead("3");
+    fs::remove_file(file("broker-3.pem")).expect("removed");
+    let broker = ["broker", "--id", "3", "--name", "localhost", "--ca"];
+    made(&[&broker[..], &[&file("")]].concat());
+    reload();
+    wait_dead("");
+
+    // Broker 2 is still connected to broker 1 with its old certificate, and must reconnect.
+    change("revoke", "old-2.pem");
+    reload();
+    wait_dead("");
+    wait_in_sync(&cluster.addresses(), &[TOPIC]);
+    assert!(check(&cluster.kafka(), TOPIC, &writers.stop()) > 0);
 }
 
 #[test]

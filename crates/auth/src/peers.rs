@@ -17,8 +17,8 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use drave_config::Config;
 use drave_raft::{PeerIdentity, PeerStream, Secured, Security, hang_up};
 use drave_tls::{
-    Certificate, ClientAuth, Connector, Identity, Keystore, Protocols, Purpose, Reason,
-    ServerCheck, Source, Trust, Truststore, explained, server_config,
+    Certificate, ClientAuth, Connector, Identity, Keystore, OpenConnections, Protocols, Purpose,
+    Reason, ServerCheck, Source, Trust, Truststore, explained, server_config,
 };
 use futures_util::future::BoxFuture;
 use rustls::ServerConfig;
@@ -142,6 +142,7 @@ pub struct PeerTls {
     watched: Watched,
     is_optional: bool,
     keys: ArcSwap<Keys>,
+    open: OpenConnections,
     /// When this broker's inter-broker certificate expires.
     pub expiry: Arc<Expiry>,
     /// The address and reason of each refused peer.
@@ -184,6 +185,7 @@ impl PeerTls {
             watched,
             is_optional,
             keys: ArcSwap::from_pointee(keys),
+            open: OpenConnections::default(),
             refusals: broadcast::Sender::new(REFUSALS_QUEUED_MAX),
         })))
     }
@@ -204,7 +206,7 @@ impl PeerTls {
         }
     }
 
-    /// Reloads the files for new connections whenever one changes.
+    /// Reloads the files whenever one changes.
     pub async fn watch(self: Arc<Self>) {
         let watched = self.watched.clone();
         let reload = move || {
@@ -230,19 +232,21 @@ impl PeerTls {
                 current.identity.clone()
             }
         };
-        let keys = Keys::new(identity, trust)?;
+        let keys = Keys::new(identity, Arc::clone(&trust))?;
         self.expiry.renew(keys.identity.certificate());
         self.keys.store(Arc::new(keys));
+        self.open.close_revoked(&trust);
         info!(keystore = %self.stores.keystore.source, "reloaded the inter-broker TLS files");
         Ok(())
     }
-}
 
-fn secured(stream: TlsStream<ReadAhead<PeerStream>>) -> Secured {
-    let certificates = stream.get_ref().1.peer_certificates();
-    Secured {
-        identities: identities_in(certificates.unwrap_or_default()),
-        stream: Box::new(stream),
+    fn secured(&self, mut stream: TlsStream<ReadAhead<PeerStream>>) -> Secured {
+        let (socket, tls) = stream.get_mut();
+        socket.revocation = self.open.add(tls);
+        Secured {
+            identities: identities_in(tls.peer_certificates().unwrap_or_default()),
+            stream: Box::new(stream),
+        }
     }
 }
 
@@ -252,7 +256,7 @@ impl Security for PeerTls {
             let connector = self.keys.load().client.clone();
             // The server name is neither sent nor verified.
             let stream = connector.connect("drave", ReadAhead::new(stream)).await?;
-            Ok(secured(TlsStream::Client(stream)))
+            Ok(self.secured(TlsStream::Client(stream)))
         })
     }
 
@@ -264,7 +268,7 @@ impl Security for PeerTls {
                 .into_fallible()
                 .await
             {
-                Ok(stream) => Ok(secured(TlsStream::Server(stream))),
+                Ok(stream) => Ok(self.secured(TlsStream::Server(stream))),
                 Err((error, mut stream)) => {
                     // Lets the peer read the alert.
                     hang_up(&mut stream).await.ok();

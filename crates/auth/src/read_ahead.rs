@@ -9,6 +9,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BytesMut};
 use drave_base::limits::TLS_READ_AHEAD_BYTES;
+use drave_tls::Revocation;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
 /// A stream that reads ahead while the caller's reads are filled completely.
@@ -18,6 +19,8 @@ pub struct ReadAhead<S> {
     unread: BytesMut,
     /// Whether the stream has filled a read since it last had no data.
     is_busy: bool,
+    /// Fails all further reads, for an owner that does not await the revocation itself.
+    pub(crate) revocation: Revocation,
 }
 
 impl<S> ReadAhead<S> {
@@ -26,6 +29,7 @@ impl<S> ReadAhead<S> {
             stream,
             unread: BytesMut::new(),
             is_busy: false,
+            revocation: Revocation::default(),
         }
     }
 }
@@ -37,6 +41,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for ReadAhead<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
+        if Pin::new(&mut this.revocation).poll(context).is_ready() {
+            return Poll::Ready(Err(io::Error::other("the certificate is revoked")));
+        }
         if !this.is_busy {
             ready!(Pin::new(&mut this.stream).poll_read(context, buffer))?;
             this.is_busy = buffer.remaining() == 0;

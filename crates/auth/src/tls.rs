@@ -14,7 +14,8 @@ use drave_base::limits::HANDSHAKES_PER_CORE_MAX;
 use drave_config::tls_settings::TlsSettings;
 use drave_raft::hang_up;
 use drave_tls::{
-    Certificate, ClientAuth, Identity, Purpose, Refusal, Trust, explained, server_config,
+    Certificate, ClientAuth, Identity, OpenConnections, Purpose, Refusal, Revocation, Trust,
+    explained, server_config,
 };
 use rustls::ServerConfig;
 use rustls::pki_types::UnixTime;
@@ -75,6 +76,7 @@ pub struct Tls {
     advertised: String,
     watched: Watched,
     served: ArcSwap<Served>,
+    open: OpenConnections,
     /// Limits the number of handshakes that use the CPU concurrently.
     turns: Semaphore,
     /// When the served certificate expires.
@@ -106,12 +108,13 @@ impl Tls {
             advertised: advertised.to_owned(),
             watched,
             served: ArcSwap::from_pointee(served),
+            open: OpenConnections::default(),
             turns: Semaphore::new(HANDSHAKES_PER_CORE_MAX * cores),
             expiry,
         }))
     }
 
-    /// Reloads the files for new connections whenever one changes.
+    /// Reloads the files whenever one changes.
     pub async fn watch(self: Arc<Self>) {
         let watched = self.watched.clone();
         watched
@@ -136,8 +139,12 @@ impl Tls {
 
     fn reload_trust(&self) -> anyhow::Result<()> {
         let identity = self.served.load().identity.clone();
-        let served = Served::new(&self.settings, identity, self.settings.trust()?)?;
+        let trust = self.settings.trust()?;
+        let served = Served::new(&self.settings, identity, trust.clone())?;
         self.served.store(Arc::new(served));
+        if let Some(trust) = trust {
+            self.open.close_revoked(&trust);
+        }
         Ok(())
     }
 
@@ -204,6 +211,11 @@ impl Tls {
                 Err(error)
             }
         }
+    }
+
+    /// Completes when the client's certificate is revoked. The caller must then drop the stream.
+    pub fn revocation(&self, stream: &Stream) -> Revocation {
+        self.open.add(stream.get_ref().1)
     }
 
     /// Whether every client is authenticated by its certificate alone.

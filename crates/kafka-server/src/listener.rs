@@ -235,8 +235,15 @@ async fn accept(
                     if is_certified {
                         dispatch.certified(&connection);
                     }
+                    let (revocation, connection) = (tls.revocation(&stream), Arc::new(connection));
                     let halves = tokio::io::split(stream);
-                    serve(halves, (Arc::new(connection), login_permit.flatten()), dispatch, options, budget, stop).await;
+                    let served = serve(halves, (connection.clone(), login_permit.flatten()), dispatch.clone(), options, budget, stop);
+                    // A waiting Fetch must not return later records, so requests do not complete.
+                    tokio::select! {
+                        biased;
+                        () = revocation => dispatch.closed(&connection),
+                        () = served => {}
+                    }
                 }
                 Err(error) if is_about_certificate(&error) => {
                     dispatch.uncertified(peer.ip(), &error.to_string());

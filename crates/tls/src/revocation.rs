@@ -188,6 +188,11 @@ impl Crls {
         self.0.is_empty()
     }
 
+    /// Whether any CRL lists the certificate, even an outdated one.
+    pub(crate) fn lists(&self, certificate: &Certificate) -> bool {
+        self.0.iter().any(|it| it.x509.lists(&certificate.x509))
+    }
+
     /// Returns the CRLs of the CAs in `path`, including corrupt ones. Omits CRLs from another key
     /// of the same CA, which the validator would treat as corrupt if they lack key identifiers.
     pub(crate) fn for_validator(&self, path: &[&Certificate]) -> Vec<&drave_x509::Crl> {

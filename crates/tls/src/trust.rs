@@ -127,7 +127,21 @@ impl Trust {
         host.map_or(Ok(()), check_host)
     }
 
-    /// Checks that neither a truststore entry nor any of its issuers in the truststore is revoked.
+    /// Returns the refusal of a chain that was accepted earlier, if the chain is revoked now.
+    pub(crate) fn revocation(&self, chain: &[CertificateDer<'_>]) -> Option<Refusal> {
+        let ((leaf, others), now) = (chain.split_first()?, UnixTime::now());
+        let presented = Vec::from_iter(chain.iter().filter_map(|it| Certificate::parse(it).ok()));
+        // Most chains need no signature verification.
+        (presented.iter().chain(&self.entries)).find(|it| self.crls.lists(it))?;
+        let refusal = (self.verify(leaf, others, Purpose::Client, None, now)).err()?;
+        if matches!(refusal.reason, Reason::Revoked(_)) {
+            return Some(refusal);
+        }
+        // Validation stops at an expiry or an unknown CA, before it reaches the CRLs.
+        (presented.iter()).find_map(|it| self.check_entry(it, seconds(now)).err())
+    }
+
+    /// Checks that neither a certificate nor any of its issuers in the truststore is revoked.
     fn check_entry(&self, entry: &Certificate, now_s: i64) -> Result<(), Refusal> {
         if self.crls.is_empty() {
             return Ok(());

@@ -400,3 +400,51 @@ async fn a_broker_with_a_revoked_certificate_is_rejected_and_audited() {
     };
     assert!(PeerTls::of(&with_crl).is_err());
 }
+
+#[tokio::test]
+async fn only_a_revocation_closes_a_connection_between_brokers_in_either_direction() {
+    let (keys, next) = (Keys::new(), Keys::new());
+    let crl = |revoked: &[&str]| keys.authority.revoke(None, revoked, 1).unwrap();
+    let config = Config {
+        peer_ssl_crl_location: Some(keys.write("crl.pem", &crl(&[]))),
+        ..keys.good(1)
+    };
+    let one = PeerTls::of(&config).unwrap().unwrap();
+    let pem = keys.issue(uri(2, None));
+    let two = PeerTls::of(&keys.config(2, &pem)).unwrap().unwrap();
+    let (listener, address) = bind().await;
+    let connect = async |from: &PeerTls, to: &PeerTls| {
+        let near = TcpStream::connect(address).await.unwrap();
+        let (far, _) = listener.accept().await.unwrap();
+        let (near, far) = tokio::join!(from.connect(near), to.accept(far));
+        (near.unwrap().stream, far.unwrap().stream)
+    };
+    let (outgoing, incoming) = (connect(&one, &two).await, connect(&two, &one).await);
+    let mut ends = [outgoing, (incoming.1, incoming.0)];
+
+    let (old_ca, new_ca) = (keys.authority.certificate(), next.authority.certificate());
+    for (file, text) in [
+        ("crl.pem", &crl(&[&keys.issue(uri(2, None))])[..]),
+        ("crl.pem", &crl(&[&pem])[..200]),
+        ("crl.pem", &crl(&[])),
+        ("broker-1.pem", &keys.issue(uri(1, None))),
+        ("ca.pem", ""),
+        ("ca.pem", &[old_ca, new_ca].concat()),
+        ("broker-1.pem", &next.issue(uri(1, None))),
+        ("ca.pem", new_ca),
+    ] {
+        keys.write(file, text);
+        one.reload().unwrap();
+        for (at_one, at_two) in &mut ends {
+            at_two.write_u8(7).await.unwrap();
+            assert_eq!(at_one.read_u8().await.unwrap(), 7, "{file}");
+        }
+    }
+    keys.write("crl.pem", &crl(&[&pem]));
+    one.reload().unwrap();
+    for (at_one, at_two) in &mut ends {
+        at_two.write_u8(7).await.unwrap();
+        let error = at_one.read_u8().await.unwrap_err();
+        assert!(error.to_string().contains("revoked"), "{error}");
+    }
+}

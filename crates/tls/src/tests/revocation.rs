@@ -238,3 +238,72 @@ fn a_crl_with_10_000_entries_is_enforced() {
         [true, false]
     );
 }
+
+fn open(connections: &OpenConnections, chain: &[&Issued]) -> Revocation {
+    let chain = Vec::from_iter(chain.iter().map(|it| it.certificate.der().clone()));
+    connections.add_chain(&chain)
+}
+
+fn reload(connections: &OpenConnections, entries: &[&Issued], crls: &[&str]) {
+    connections.close_revoked(&trust_with(entries, Some(crls.concat())).unwrap().into());
+}
+
+fn is_closed(revocation: &mut Revocation) -> bool {
+    let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+    std::pin::Pin::new(revocation).poll(&mut context).is_ready()
+}
+
+fn expired(name: &str, by: &Issued) -> Issued {
+    issue(name, Some(by), |it| {
+        it.not_after = date_time_ymd(2020, 1, 1)
+    })
+}
+
+#[test]
+fn a_revoked_certificate_or_ca_closes_its_connections_even_after_an_expiry_or_a_ca_rotation() {
+    let (root, next) = (ca("root", None), ca("next", None));
+    let issuing = ca("issuing", Some(&root));
+    for eve in [leaf("eve", &issuing), expired("eve", &issuing)] {
+        let crls = [(&issuing, &eve), (&root, &issuing)];
+        for crl in crls.map(|(by, revoked)| sign(by, current(1, &[revoked]))) {
+            for (entries, chain) in [
+                (&[&root][..], &[&eve, &issuing][..]),
+                (&[&root, &issuing], &[&eve]),
+                (&[&next], &[&eve, &issuing]),
+            ] {
+                let connections = OpenConnections::default();
+                let mut revoked = open(&connections, chain);
+                let mut other = open(&connections, &[&leaf("alice", &root)]);
+                assert!(!is_closed(&mut revoked));
+                reload(&connections, entries, &[&crl]);
+                assert!(is_closed(&mut revoked) && is_closed(&mut revoked));
+                assert!(!is_closed(&mut other));
+                // This handshake began before the reload.
+                assert!(is_closed(&mut open(&connections, chain)));
+            }
+        }
+    }
+}
+
+#[test]
+fn an_expiry_a_removed_ca_and_a_lifted_hold_close_no_connection() {
+    let (root, next) = (ca("root", None), ca("next", None));
+    let (held, unused) = (leaf("held", &root), ca("unused", Some(&root)));
+    let connections = OpenConnections::default();
+    let mut kept = [
+        open(&connections, &[&leaf("alice", &next)]),
+        open(&connections, &[&expired("bob", &root)]),
+        open(&connections, &[&leaf("carol", &root), &unused]),
+        open(&connections, &[&held]),
+    ];
+    // Closed connections are forgotten, and open ones are not.
+    (0..100).for_each(|_| drop(open(&connections, &[&held])));
+    let hold = sign(&root, params(1, 2020, &[&held]));
+    let lifted = sign(&root, params(2, 2021, &[&unused]));
+    for entries in [&[&root, &next][..], &[&root], &[&root, &unused]] {
+        reload(&connections, entries, &[&hold, &lifted]);
+        assert!(!kept.iter_mut().any(is_closed));
+    }
+    reload(&connections, &[&root], &[&hold]);
+    assert_eq!(kept.each_mut().map(is_closed), [false, false, false, true]);
+}
