@@ -10,6 +10,7 @@ pub(crate) mod connection_limits;
 #[cfg(test)]
 mod fuzz_tests;
 pub mod hosts;
+mod input;
 mod login_cache;
 
 use std::sync::Arc;

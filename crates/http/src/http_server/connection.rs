@@ -1,9 +1,11 @@
 //! Accepts and serves the connections of an HTTP listener, with or without TLS.
 
 use std::convert::Infallible;
+use std::future::{pending, poll_fn};
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use axum::http::header::CONNECTION;
@@ -18,7 +20,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, join, split};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -26,6 +28,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
 use super::connection_limits::{Connections, Slot};
+use super::input::Input;
 
 /// The sender of a request.
 #[derive(Clone)]
@@ -69,7 +72,7 @@ pub(crate) async fn serve_all(
         let served = serve(
             http.clone(),
             tls.clone(),
-            (stream, address),
+            (stream, address, slot.clone()),
             handler,
             stopping,
         );
@@ -123,22 +126,26 @@ async fn accept(listener: &TcpListener) -> (TcpStream, IpAddr) {
     }
 }
 
-/// Serves a connection until it closes.
+/// Serves a connection until it closes, or until its certificate is revoked.
 async fn serve(
     http: http1::Builder,
     tls: Option<Arc<Tls>>,
-    (stream, address): (TcpStream, IpAddr),
+    (stream, address, slot): (TcpStream, IpAddr, Arc<Slot>),
     handler: Handler,
     stopping: Stopping,
 ) {
     let client = |principal| Client { address, principal };
     let Some(tls) = tls else {
-        return serve_requests(http, stream, client(None), handler, stopping).await;
+        return serve_requests(http, (stream, &slot), client(None), handler, stopping).await;
     };
     match tls.accept_http(stream).await {
         Ok(stream) => {
             let client = client(tls.principal(&stream).ok().flatten());
-            serve_requests(http, stream, client, handler, stopping).await;
+            tokio::select! {
+                biased;
+                () = tls.revocation(&stream) => {}
+                () = serve_requests(http, (stream, &slot), client, handler, stopping) => {}
+            }
         }
         Err(error) => debug!(%error, "tls handshake with an http client failed"),
     }
@@ -146,7 +153,7 @@ async fn serve(
 
 async fn serve_requests(
     http: http1::Builder,
-    stream: impl AsyncRead + AsyncWrite + Unpin,
+    (stream, slot): (impl AsyncRead + AsyncWrite + Unpin, &Slot),
     client: Client,
     handler: Handler,
     stopping: Stopping,
@@ -161,10 +168,19 @@ async fn serve_requests(
             response
         })
     });
-    let mut connection = pin!(http.serve_connection(TokioIo::new(stream), service));
+    let (input, output) = split(stream);
+    let input = Input::new(input);
+    let input_end = poll_fn(|context| match slot.has_input_ended.receiver_count() {
+        0 => Poll::Pending,
+        _ => input.poll_end(context),
+    });
+    let report_input_end = input_end.map(|()| slot.has_input_ended.send_replace(true));
+    let mut connection = pin!(http.serve_connection(TokioIo::new(join(&input, output)), service));
     let served = tokio::select! {
         biased;
         served = connection.as_mut() => served,
+        // Polled after the handler, which may have begun to wait.
+        never = report_input_end.then(|_| pending()) => never,
         () = stop.then(|()| sleep(IDLE_GRACE)) => {
             connection.as_mut().graceful_shutdown();
             connection.await

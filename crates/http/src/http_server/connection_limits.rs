@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use drave_base::limits::{API_BODIES_BYTES_MAX, API_SMALL_BODY_BYTES_MAX};
 use drave_storage::Unpoisoned;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
 /// Maximum time for a client to send its next request, send a body, or read a response.
@@ -54,6 +54,8 @@ pub(crate) struct Slot {
     connections: Arc<Connections>,
     id: u64,
     close: Arc<Notify>,
+    /// The connection looks for the end of its input only while this has a receiver.
+    pub(super) has_input_ended: watch::Sender<bool>,
 }
 
 /// A share of the budget for large bodies, which is returned on drop.
@@ -97,6 +99,7 @@ impl Connections {
             connections: self.clone(),
             id,
             close,
+            has_input_ended: watch::Sender::new(false),
         }
     }
 }
@@ -147,6 +150,12 @@ impl Slot {
                 () = sleep_until(deadline) => {}
             }
         }
+    }
+
+    /// Returns when the client has closed or half-closed the connection. Only the connection's task
+    /// may call this.
+    pub(crate) async fn input_ended(&self) {
+        drop(self.has_input_ended.subscribe().wait_for(|it| *it).await);
     }
 
     fn deadline(&self) -> Option<Instant> {

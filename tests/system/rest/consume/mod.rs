@@ -1,6 +1,8 @@
 //! HTTP consume: pages, cursors and event streams.
 
+mod abandoned;
 mod cursors;
+mod events;
 mod limits;
 mod pages;
 mod security;
