@@ -14,6 +14,7 @@ use drave_metadata::peer_calls::{self, PeerRequest, Service};
 use drave_partition::batch_error::Refused;
 use drave_partition::incoming::{Acks, Incoming, Queued};
 use drave_partition::registry::{PartitionSlot, TopicHandle};
+pub use drave_protocol::limits::RECORD_ERRORS_MAX;
 use drave_raft::{CallError, FormatError};
 use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
@@ -28,6 +29,8 @@ const PRODUCE_VERSION: i16 = 13;
 const APPEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// The RPC timeout, which exceeds `APPEND_TIMEOUT`.
 const CALL_TIMEOUT: Duration = Duration::from_secs(12);
+/// The index in [`Verdict::Refused`] if the topic accepts no records. Older brokers ignore it.
+pub const ANY_RECORD: i32 = -1;
 
 /// Sent between brokers.
 #[derive(Serialize, Deserialize)]
@@ -64,6 +67,12 @@ pub enum Verdict {
 }
 
 impl Verdict {
+    /// A refusal that does not depend on the records.
+    pub fn refuse_any(reason: String) -> Verdict {
+        let records = vec![(ANY_RECORD, String::new())];
+        Verdict::Refused { reason, records }
+    }
+
     /// Whether the batch was refused because it does not follow its producer's last batch. Version
     /// 0.5 reports that only in the reason.
     pub fn is_out_of_sequence(&self) -> bool {
@@ -158,6 +167,9 @@ fn not_appended(refused: Refused) -> Verdict {
     let reason = reason(&refused);
     if error.is_some_and(|it| it.is_retriable() && it != ResponseError::CorruptMessage) {
         return Verdict::Unavailable(reason);
+    }
+    if let Some(ResponseError::PolicyViolation | ResponseError::InvalidTopicException) = error {
+        return Verdict::refuse_any(reason);
     }
     let records = refused.records.into_iter();
     let records = records.map(|it| (it.index, it.message)).collect();

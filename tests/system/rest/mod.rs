@@ -8,6 +8,7 @@ mod restarts;
 mod routes;
 mod schemas;
 mod security;
+mod status;
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -75,6 +76,11 @@ impl Http {
             0 => Err(io::ErrorKind::UnexpectedEof.into()),
             _ => Ok(line.trim_end().to_owned()),
         }
+    }
+
+    fn head_lines(&mut self) -> Vec<String> {
+        let lines = std::iter::repeat_with(|| self.line().unwrap());
+        lines.take_while(|it| !it.is_empty()).collect()
     }
 
     /// Reads the head of a response. Returns the status and the length of the body.

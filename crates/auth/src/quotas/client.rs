@@ -92,6 +92,23 @@ impl Client {
         }
     }
 
+    /// Records bytes to send, unless the quota is already exceeded: then the delay is not zero.
+    /// Unlike [`Self::may_fetch`], this lets a caller find that out before it reads any records.
+    pub fn try_send(&self, bytes: usize, now: Instant) -> Delay {
+        let wait = |Limited { quota, usage }: &Limited<Rate>| {
+            let mut usage = usage.lock().unpoisoned();
+            let time = usage.add(0.0, *quota, now);
+            if time.is_zero() {
+                usage.add(bytes as f64, *quota, now);
+            }
+            time
+        };
+        Delay {
+            quota: quota::CONSUMER,
+            time: self.fetched.as_ref().map(wait).unwrap_or_default(),
+        }
+    }
+
     /// Records the thread time of a request.
     pub fn work(&self, time: Duration, now: Instant) -> Delay {
         let percent = time.as_secs_f64() * 100.0;

@@ -17,7 +17,7 @@ use drave_base::limits::{REST_BATCH_BYTES_MAX, REST_RECORD_OVERHEAD_BYTES};
 use drave_broker::broker::Broker;
 use drave_broker::broker_records::Target;
 use drave_broker::collectors::RestMetrics;
-use drave_broker::rest_records::Verdict;
+use drave_broker::rest_records::{ANY_RECORD, RECORD_ERRORS_MAX, Verdict};
 use drave_client::partition_of;
 use drave_config::memory::Memory;
 use drave_partition::registry::TopicHandle;
@@ -61,20 +61,16 @@ impl Pending {
     }
 }
 
-/// How the records of a request depend on each other.
-pub(super) enum Grouping {
-    /// If the topic refuses a record, the request's other records in that batch fail too.
-    Together,
-    Separate,
-    /// The flag is set when a record of the stream times out. Its later records are then not sent.
-    Stream(Arc<AtomicBool>),
-}
+/// Is set when a record of a stream times out. The stream's later records are then not sent.
+pub(super) type Gap = Arc<AtomicBool>;
 
 /// What the records of one request share.
 struct Ticket {
     deadline: Instant,
     batch_bytes_max: usize,
-    grouping: Grouping,
+    /// With conditional append, the records for one partition are written or refused together.
+    is_conditional: bool,
+    gap: Option<Gap>,
     /// The part of a very large request that stays in the listener's budget.
     _excess: Charge,
 }
@@ -90,17 +86,12 @@ struct Queued {
 }
 
 impl Queued {
-    /// Identifies the request, if its records are refused together.
-    fn unit(&self) -> Option<*const Ticket> {
-        matches!(self.ticket.grouping, Grouping::Together).then(|| Arc::as_ptr(&self.ticket))
-    }
-
     fn is_with(&self, other: &Queued) -> bool {
-        self.unit().is_some() && self.unit() == other.unit()
+        self.ticket.is_conditional && Arc::ptr_eq(&self.ticket, &other.ticket)
     }
 
     fn follows_gap(&self) -> bool {
-        matches!(&self.ticket.grouping, Grouping::Stream(gap) if gap.load(Ordering::Relaxed))
+        (self.ticket.gap.as_ref()).is_some_and(|it| it.load(Ordering::Relaxed))
     }
 }
 
@@ -164,7 +155,7 @@ impl Batcher {
         self: &Arc<Self>,
         topic: &TopicHandle,
         records: Vec<Record>,
-        grouping: Grouping,
+        gap: Option<Gap>,
         mut charge: Charge,
     ) -> Result<Vec<Pending>> {
         let targets = self.targets(topic, &records)?;
@@ -204,7 +195,8 @@ impl Batcher {
             } else {
                 topic.settings.max_message_bytes.min(REST_BATCH_BYTES_MAX)
             },
-            grouping,
+            is_conditional,
+            gap,
             _excess: charge,
         });
         let enqueue = |(record, to): (Record, Target)| {
@@ -264,8 +256,8 @@ impl Batcher {
     }
 
     async fn run(self: Arc<Self>, to: Target) {
-        let (mut pause, mut obstacle) = (RETRY_MIN, None);
-        while let Some(batch) = self.take(to, obstacle.as_deref()) {
+        let (mut pause, mut obstacle, mut count_max) = (RETRY_MIN, None, usize::MAX);
+        while let Some(batch) = self.take(to, count_max, obstacle.as_deref()) {
             let records: Vec<&Record> = batch.iter().map(|it| &it.record).collect();
             // The batch can have much younger records than its first.
             let deadline = batch[0].ticket.deadline.max(Instant::now() + STALLED_AFTER);
@@ -284,7 +276,7 @@ impl Batcher {
                         (queued, Ok(written))
                     };
                     self.finish(to, (base_offset..).zip(batch).map(written));
-                    (pause, obstacle) = (RETRY_MIN, None);
+                    (pause, obstacle, count_max) = (RETRY_MIN, None, count_max.saturating_mul(2));
                 }
                 Verdict::Unavailable(reason) => {
                     obstacle = Some(reason);
@@ -292,7 +284,13 @@ impl Batcher {
                     sleep(pause).await;
                     pause = RETRY_MAX.min(pause * 2);
                 }
-                Verdict::Refused { reason, records } => self.refuse(to, batch, &reason, &records),
+                Verdict::Refused { reason, records } => {
+                    // A refusal names few records, so a large batch could be sent very many times.
+                    if records.len() >= RECORD_ERRORS_MAX {
+                        count_max = 2 * RECORD_ERRORS_MAX;
+                    }
+                    self.refuse(to, batch, &reason, &records);
+                }
                 Verdict::Unknown(reason) => {
                     let error = Error::unknown(&reason);
                     self.finish(to, batch.into_iter().map(|it| (it, Err(error.clone()))));
@@ -304,7 +302,7 @@ impl Batcher {
 
     /// Fails the expired records, and takes the next batch. Removes the queue if it is empty.
     /// `obstacle` is the reason why the previous attempt has failed.
-    fn take(&self, to: Target, obstacle: Option<&str>) -> Option<Vec<Queued>> {
+    fn take(&self, to: Target, count_max: usize, obstacle: Option<&str>) -> Option<Vec<Queued>> {
         let (now, has_stopped) = (Instant::now(), self.delivery.has_stopped());
         let (mut queues, first) = loop {
             let mut queues = self.queues.lock().unpoisoned();
@@ -328,7 +326,8 @@ impl Batcher {
         let mut batch = vec![first];
         while let Some(next) = queue.pop_front_if(|next| {
             bytes += next.record.bytes();
-            let may_share = next.is_with(&batch[0]) || (next.is_shared && batch[0].is_shared);
+            let is_shared = next.is_shared && batch[0].is_shared && batch.len() < count_max;
+            let may_share = is_shared || next.is_with(&batch[0]);
             may_share && bytes <= next.ticket.batch_bytes_max && !next.follows_gap()
         }) {
             batch.push(next);
@@ -343,29 +342,26 @@ impl Batcher {
     }
 
     /// Fails the records that have caused the refusal of a batch, and those that depend on them.
-    /// Queues the others again. If the cause is not known, each request is tried alone.
+    /// Queues the others again. If the cause is not known, each record is tried alone.
     fn refuse(&self, to: Target, mut batch: Vec<Queued>, reason: &str, invalid: &[(i32, String)]) {
-        let unit = |index: usize, queued: &Queued| queued.unit().ok_or(index);
-        let mut causes = HashMap::new();
-        for (index, reason) in invalid {
-            if let Ok(index) = usize::try_from(*index)
-                && let Some(queued) = batch.get(index)
-            {
-                causes.entry(unit(index, queued)).or_insert(&**reason);
-            }
-        }
+        let causes: HashMap<usize, &str> = (invalid.iter())
+            .filter_map(|(index, reason)| Some((usize::try_from(*index).ok()?, &**reason)))
+            .filter(|it| it.0 < batch.len())
+            .collect();
+        let is_whole =
+            batch[0].ticket.is_conditional || invalid.iter().any(|it| it.0 == ANY_RECORD);
+        let common_cause = (is_whole || batch.len() == 1).then_some(reason);
         if causes.is_empty() {
-            if batch[1..].iter().all(|it| it.is_with(&batch[0])) {
-                causes.insert(unit(0, &batch[0]), reason);
-            }
             batch.iter_mut().for_each(|it| it.is_shared = false);
         }
         let (mut refused, mut others) = (Vec::new(), Vec::new());
         for (index, queued) in batch.into_iter().enumerate() {
-            match causes.get(&unit(index, &queued)) {
+            match causes.get(&index).copied().or(common_cause) {
                 Some(reason) => {
                     let message = format!("the record's batch was refused: {reason}");
-                    refused.push((queued, Err(Error::new(code::RECORD_REFUSED, message))));
+                    let mut error = Error::new(code::RECORD_REFUSED, message);
+                    error.may_be_valid = is_whole;
+                    refused.push((queued, Err(error)));
                 }
                 None => others.push(queued),
             }
@@ -386,7 +382,7 @@ impl Batcher {
             counter.fetch_add(1, Ordering::Relaxed);
             if !result.as_ref().is_err_and(Error::is_retriable) {
                 has_progressed = true;
-            } else if let Grouping::Stream(gap) = &queued.ticket.grouping {
+            } else if let Some(gap) = &queued.ticket.gap {
                 gap.store(true, Ordering::Relaxed);
             }
             bytes += queued.bytes;

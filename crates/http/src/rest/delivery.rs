@@ -145,11 +145,7 @@ impl Delivery {
 
     async fn attempt(&self, to: Target, records: &[&Record], producer: Producer) -> Verdict {
         if self.broker.partitions.registry().by_id(&to.topic).is_none() {
-            let reason = "the topic was deleted".to_owned();
-            return Verdict::Refused {
-                reason,
-                records: Vec::new(),
-            };
+            return Verdict::refuse_any("the topic was deleted".to_owned());
         }
         let current = || Some(self.broker.raft.need_leader(to.group)?.leader.broker);
         let Some(leader) = current() else {

@@ -47,6 +47,20 @@ pub(super) struct Error {
     pub message: String,
     #[serde(skip)]
     pub may_be_written: bool,
+    /// Whether the cause is not in the record, so that a valid record fails too.
+    #[serde(skip)]
+    pub may_be_valid: bool,
+    #[serde(flatten)]
+    pub overtaken: Option<Box<Overtaken>>,
+}
+
+/// What a consumer has missed, because records were deleted before it read them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(super) struct Overtaken {
+    /// The number of offsets, in all partitions.
+    pub lost: i64,
+    /// Continues after the lost offsets.
+    pub cursor: String,
 }
 
 pub(super) type Result<T> = std::result::Result<T, Error>;
@@ -59,6 +73,8 @@ impl Error {
             code,
             message,
             may_be_written: false,
+            may_be_valid: matches!(code, code::NOT_AUTHORIZED | code::TOPIC_NOT_FOUND),
+            overtaken: None,
         }
     }
 

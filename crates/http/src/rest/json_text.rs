@@ -1,11 +1,14 @@
-//! Works on JSON as text: splits a stream into objects, and removes formatting. A tree would take
-//! many times the memory, and would round numbers.
+//! Works on JSON as text: splits a stream into objects, validates, and removes formatting. A tree
+//! would take many times the memory, and would round numbers.
 
 use bytes::{Buf, Bytes, BytesMut};
+use serde::de::IgnoredAny;
 
 use super::error::{Error, Result, code};
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+/// Some parsers refuse deeper JSON.
+const DEPTH_MAX: usize = 60;
 
 /// Returns the length of a byte order mark at the start of a text. Refuses other encodings.
 pub(super) fn mark_length(text: &[u8]) -> Result<usize> {
@@ -20,16 +23,10 @@ pub(super) fn mark_length(text: &[u8]) -> Result<usize> {
 
 /// Removes the whitespace of valid JSON, and the escapes that are not necessary. The partition of
 /// a key must not depend on its formatting.
-pub(super) fn compact(mut json: &str) -> Vec<u8> {
+pub(super) fn compact(json: &str) -> Vec<u8> {
     let mut compacted = Vec::with_capacity(json.len());
-    loop {
-        let (tokens, rest) = json.split_at(json.find('"').unwrap_or(json.len()));
+    for (tokens, string) in pieces(json) {
         compacted.extend(tokens.bytes().filter(|it| !it.is_ascii_whitespace()));
-        let Some(length) = string_length(rest) else {
-            return compacted;
-        };
-        let string;
-        (string, json) = rest.split_at(length);
         // Half of a surrogate pair cannot be decoded, and stays as it is.
         let decoded = string
             .contains('\\')
@@ -39,6 +36,39 @@ pub(super) fn compact(mut json: &str) -> Vec<u8> {
             None => compacted.extend_from_slice(string.as_bytes()),
         }
     }
+    compacted
+}
+
+/// Whether `text` is JSON that strict parsers accept: it is not deeply nested, its numbers are
+/// finite as doubles, and its strings have no half of a surrogate pair.
+pub(super) fn is_strict(text: &str) -> bool {
+    let mut depth = 0;
+    let mut is_shallow = |byte| {
+        match byte {
+            b'[' | b'{' => depth += 1,
+            b']' | b'}' => depth -= 1,
+            _ => {}
+        }
+        depth <= DEPTH_MAX
+    };
+    let is_infinite = |token: &str| token.trim_ascii().parse().is_ok_and(f64::is_infinite);
+    serde_json::from_str::<IgnoredAny>(text).is_ok()
+        && pieces(text).all(|(tokens, string)| {
+            tokens.bytes().all(&mut is_shallow)
+                && !tokens.split(['[', ']', '}', ',', ':']).any(is_infinite)
+                && (!string.contains("\\u") || serde_json::from_str::<String>(string).is_ok())
+        })
+}
+
+/// Splits valid JSON into pairs: the text before a string, and the string with its quotes. The
+/// last pair may have no string.
+fn pieces(mut json: &str) -> impl Iterator<Item = (&str, &str)> {
+    std::iter::from_fn(move || {
+        let (tokens, rest) = json.split_at(json.find('"').unwrap_or(json.len()));
+        let string;
+        (string, json) = rest.split_at(string_length(rest).unwrap_or(rest.len()));
+        Some((tokens, string)).filter(|it| *it != ("", ""))
+    })
 }
 
 /// The length of the string at the start of `json`, with both quotes.

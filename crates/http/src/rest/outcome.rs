@@ -7,9 +7,9 @@ use super::error::{Error, Result, code};
 pub(super) struct Outcome {
     pub written: u64,
     may_be_written: bool,
-    /// Whether a stream has ended before its body.
-    pub is_truncated: bool,
-    /// The first retriable error, or else the first error.
+    /// Whether a valid record may be missing, also because a stream has ended before its body.
+    pub is_incomplete: bool,
+    /// The first retriable error, or else the first of a valid record, or else the first.
     error: Option<Error>,
 }
 
@@ -20,18 +20,20 @@ impl Outcome {
             return;
         };
         self.may_be_written |= error.may_be_written;
-        if (self.error.as_ref()).is_none_or(|it| error.is_retriable() && !it.is_retriable()) {
+        self.is_incomplete |= error.may_be_valid;
+        let rank = |it: &Error| (it.is_retriable(), it.may_be_valid);
+        if (self.error.as_ref()).is_none_or(|it| rank(error) > rank(it)) {
             self.error = Some(error.clone());
         }
     }
 
-    /// The error of the whole request. There is none if every record that can be written is
-    /// written, and if there is such a record.
+    /// The error of the whole request. There is none if every valid record is written, and if
+    /// there is such a record.
     pub(super) fn failure(&self) -> Option<Error> {
         let error = self.error.as_ref()?;
         let has_effect = self.written > 0 || self.may_be_written;
         Some(match (has_effect, error.is_retriable()) {
-            (true, false) if !self.is_truncated => return None,
+            (true, false) if !self.is_incomplete => return None,
             (true, _) => Error::new(code::RECORD_RETRIABLE, &error.message)
                 .within("the request is incomplete, and a retry can duplicate records"),
             (false, true) => Error::new(code::UNAVAILABLE, &error.message),
@@ -51,7 +53,10 @@ mod tests {
     fn the_status_says_whether_a_retry_helps_and_whether_it_is_safe() {
         let refused = &Err(Error::new(code::RECORD_REFUSED, ""));
         let (late, unknown) = (&Err(Error::not_written("")), &Err(Error::unknown("")));
+        let denied = &Err(Error::new(code::NOT_AUTHORIZED, ""));
         for (results, status) in [
+            ([&Ok(()), denied], Some(500)),
+            ([refused, denied], Some(403)),
             ([&Ok(()), &Ok(())], None),
             ([&Ok(()), refused], None),
             ([refused, refused], Some(422)),

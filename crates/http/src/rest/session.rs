@@ -20,7 +20,7 @@ use drave_metadata::state::acls::Operation;
 use drave_metadata::state::names::kafka_uuid;
 use drave_partition::registry::TopicHandle;
 
-use super::batcher::{Batcher, Grouping, Pending};
+use super::batcher::{Batcher, Gap, Pending};
 use super::consume::shared::Readers;
 use super::delivery::POLL;
 use super::error::{Error, Result, code};
@@ -258,7 +258,7 @@ impl Session {
         slot: &Slot,
         topic: &str,
         records: Vec<Record>,
-        grouping: Grouping,
+        gap: Option<Gap>,
     ) -> Result<Vec<Pending>> {
         let broker = &self.rest.broker;
         let is_deleted = |it| !(broker.accounts).credential_exists(&broker.metadata.image(), it);
@@ -269,7 +269,7 @@ impl Session {
         let bytes = records.iter().map(Record::bytes).sum();
         slot.begin_wait();
         let batcher = &self.rest.batcher;
-        let pending = batcher.submit(&topic, records, grouping, slot.empty_charge());
+        let pending = batcher.submit(&topic, records, gap, slot.empty_charge());
         let pending = pending.await?;
         slot.note_activity();
         if let Some(quotas) = &self.quotas {

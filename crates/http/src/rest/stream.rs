@@ -5,7 +5,7 @@
 //! waits where a request would be refused, and never continues after a record that has timed out.
 
 use std::convert::Infallible;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
@@ -23,7 +23,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::batcher::{DELIVERY_TIMEOUT, Grouping};
+use super::batcher::{DELIVERY_TIMEOUT, Gap};
 use super::delivery::POLL;
 use super::error::{Error, JSON, Result, code, respond, to_json};
 use super::json_text::Splitter;
@@ -133,8 +133,7 @@ struct Source {
     window: Arc<Semaphore>,
     /// The session of a token or a certificate, and when it was opened.
     proven: Option<(Session, Instant)>,
-    /// See [`Grouping::Stream`].
-    gap: Arc<AtomicBool>,
+    gap: Gap,
 }
 
 /// A record of a stream, or an error. The permit is its part of [`Source::window`].
@@ -214,8 +213,8 @@ impl Source {
     async fn submit(&mut self, session: &Session, json: Bytes) -> Result<Submitted> {
         let entry = prepare(session, &self.slot, &self.topic, json).await?;
         let (record, entry) = entry.split();
-        let grouping = Grouping::Stream(self.gap.clone());
-        let pending = session.submit(&self.slot, &self.topic, vec![record], grouping);
+        let gap = Some(self.gap.clone());
+        let pending = session.submit(&self.slot, &self.topic, vec![record], gap);
         Ok(entry.with(pending.await?.remove(0)))
     }
 
@@ -267,8 +266,10 @@ impl Source {
         };
         let ended = all.await;
         self.slot.begin_wait();
-        self.progress
-            .update(|it| (it.is_reading, it.outcome.is_truncated) = (false, ended.is_err()));
+        self.progress.update(|state| {
+            state.is_reading = false;
+            state.outcome.is_incomplete |= ended.is_err();
+        });
         if let Err(error) = ended {
             discard(self.body);
             let error = error.within(format_args!("the stream ends after record {count}"));

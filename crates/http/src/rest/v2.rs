@@ -6,7 +6,7 @@ use drave_base::limits::REST_RECORD_OVERHEAD_BYTES;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::batcher::{Grouping, Written};
+use super::batcher::Written;
 use super::error::{Error, Result, V2_JSON, code, respond_charged, to_json};
 use super::outcome::Outcome;
 use super::record::{Bounded, Format, Record, RequestHeaders, add_weight, decode_headers, integer};
@@ -132,7 +132,7 @@ pub(super) async fn produce(
     reserve(&mut charge, records.len() * REST_RECORD_OVERHEAD_BYTES / 2)?;
     let mut offsets = Vec::with_capacity(records.len());
     let mut outcome = Outcome::default();
-    let submitted = session.submit(&exchange.slot, topic, records, Grouping::Together);
+    let submitted = session.submit(&exchange.slot, topic, records, None);
     for pending in submitted.await? {
         let result = pending.result().await;
         outcome.add(&result);

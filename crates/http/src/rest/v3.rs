@@ -12,7 +12,7 @@ use drave_metadata::state::acls::Operation;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::batcher::{Grouping, Pending};
+use super::batcher::Pending;
 use super::error::{Error, JSON, Result, code, respond_charged, to_json};
 use super::outcome::Outcome;
 use super::record::{Bounded, Format, Record, RequestHeaders, add_weight, decode_headers, integer};
@@ -350,12 +350,7 @@ pub(super) async fn batch(
     }
     // The queues charge the records. The response must not be refused after they were written.
     reserve(&mut charge, count * 2 * REST_RECORD_OVERHEAD_BYTES)?;
-    let grouping = if is_conditional {
-        Grouping::Together
-    } else {
-        Grouping::Separate
-    };
-    let pending = session.submit(&exchange.slot, topic, records, grouping);
+    let pending = session.submit(&exchange.slot, topic, records, None);
     let mut pending = pending.await?.into_iter();
     let (mut results, mut outcome) = (Results::default(), Outcome::default());
     for (id, entry) in prepared {

@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::start;
+use crate::cluster::Cluster;
 use crate::cluster::corruption::copy;
 use crate::cluster::kafka::eventually;
 use crate::recover::{create, write};
@@ -64,6 +65,53 @@ fn a_cursor_fails_after_retention_or_the_recreation_of_its_topic() {
     kafka.create("orders", 1, &[]);
     (0..3).for_each(|_| write(&kafka, "orders", 0, "new"));
     assert_error(http.fetch(&next), 41002, "recreated");
+}
+
+/// Starts a broker whose 3 partitions each have 5 records, with values such as 24 for offset 4 of
+/// partition 2.
+fn filled() -> Cluster {
+    let cluster = start(1, &[]);
+    cluster.kafka().create("orders", 3, &[]);
+    let record = |it: i32| json!({ "partition": it / 5, "value": it / 5 * 10 + it % 5 });
+    let records = Vec::from_iter((0..15).map(record));
+    Http::to(&cluster, 1).written("orders", "json", &json!({ "records": records }));
+    cluster
+}
+
+fn delete_before(cluster: &Cluster, offsets: [i64; 3]) {
+    for (partition, offset) in (0..).zip(offsets) {
+        let range = format!("--partitions {partition} --before-offset {offset}");
+        succeeds(&cluster.cli(1, &format!("topic trim orders {range} --yes")));
+    }
+}
+
+#[test]
+fn a_partition_stays_at_its_beginning_until_it_is_read() {
+    let cluster = filled();
+    let mut http = Http::to(&cluster, 1);
+    let firsts = ["beginning", "-9", "1d"].map(|it| http.page(&format!("from={it}&max_bytes=1")));
+    delete_before(&cluster, [1, 3, 4]);
+    for (values, next) in firsts {
+        assert_eq!(values, json!([0]));
+        assert_eq!(http.page(&next).0, json!([13, 14, 24, 1, 2, 3, 4]));
+    }
+}
+
+#[test]
+fn an_overtaken_cursor_gets_the_lost_count_and_a_cursor_that_continues() {
+    let cluster = filled();
+    let mut http = Http::to(&cluster, 1);
+    let (_, next) = http.page("from=1&max_bytes=1");
+    delete_before(&cluster, [2, 3, 4]);
+    let (status, error) = http.fetch(&next);
+    assert_eq!((status, &error["lost"]), (410, &json!(2 + 3)), "{error}");
+    // Retention continues meanwhile.
+    delete_before(&cluster, [2, 4, 4]);
+    let next = format!("cursor={}", error["cursor"].as_str().unwrap());
+    assert_eq!(http.page(&next).0, json!([14, 24, 2, 3, 4]));
+    // A position beyond the end has lost nothing, and has no continuation.
+    let (status, error) = http.fetch("from=6");
+    assert_eq!((status, error.get("cursor")), (410, None));
 }
 
 #[test]

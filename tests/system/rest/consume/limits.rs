@@ -95,3 +95,31 @@ fn a_consumer_past_its_quota_gets_no_records_until_the_quota_is_removed() {
     succeeds(&cluster.cli(1, "quota delete client:drave-rest"));
     assert_eq!(stream.streamed(), json!(["next"]));
 }
+
+#[test]
+fn parallel_streams_share_one_quota() {
+    const QUOTA: usize = 50_000;
+    let cluster = start(1, &[]);
+    succeeds(&cluster.cli(
+        1,
+        &format!("quota set client:drave-rest consumer_byte_rate={QUOTA}"),
+    ));
+    cluster.kafka().create("orders", 1, &[]);
+    let records = vec![json!({ "value": "x".repeat(200) }); 5_000];
+    Http::to(&cluster, 1).written("orders", "string", &json!({ "records": records }));
+    let begun = std::time::Instant::now();
+    let streams = [(); 30]
+        .map(|()| Http::to(&cluster, 1))
+        .map(|it| it.request_events(""));
+    let first_page = |mut stream: Http| {
+        assert_eq!(stream.head().unwrap().0, 200);
+        stream.event_text().len()
+    };
+    let bytes: usize = streams.into_iter().map(first_page).sum();
+    // A window of 11 s has a burst of 10 to 11 s, and one more page.
+    let windows = 1 + begun.elapsed().as_secs() as usize / 11;
+    assert!(
+        (QUOTA / 2..windows * 13 * QUOTA).contains(&bytes),
+        "{bytes}"
+    );
+}

@@ -98,6 +98,41 @@ fn a_record_falls_back_to_text_or_base64_and_cannot_forge_an_event() {
 }
 
 #[test]
+fn json_that_a_strict_parser_refuses_or_reads_as_infinite_is_text() {
+    let cluster = start(1, &[]);
+    cluster.kafka().create("orders", 1, &[]);
+    let digits = "9".repeat(400);
+    let texts = [
+        "12e4567",
+        r#"{"a": [0, -1E+999 ]}"#,
+        &digits,
+        r#"["\ud83d"]"#,
+        r#"{"\ude00":1}"#,
+    ];
+    let values = ["1e308", "1e-999", r#"["1e999", "\ud83d\ude00", "\\ud83d"]"#];
+    for text in texts.iter().chain(&values) {
+        write(&cluster.kafka(), "orders", 0, text);
+    }
+    let parsed = values.map(|it| serde_json::from_str(it).unwrap());
+    let expected = [&texts.map(|it| json!(it))[..], &parsed].concat();
+    assert_eq!(Http::to(&cluster, 1).page("").0, json!(expected));
+}
+
+#[test]
+fn a_read_starts_at_the_timestamp_of_a_record() {
+    let cluster = start(1, &[]);
+    let (kafka, mut http) = (cluster.kafka(), Http::to(&cluster, 1));
+    kafka.create("orders", 1, &[("retention.ms", "-1")]);
+    for value in 0..3 {
+        let mut batch = RawBatch::of(&[RawRecord::of(value.to_string())]);
+        batch.timestamp = 1_700_000_000_000 + value;
+        assert_eq!(kafka.produce("orders", 0, batch.encode()).error_code, 0);
+    }
+    let timestamp = http.fetch("").1["records"][1]["timestamp"].take();
+    assert_eq!(http.page(&format!("from={timestamp}")).0, json!([1, 2]));
+}
+
+#[test]
 fn redpandas_route_returns_an_array_in_the_accepted_format() {
     let cluster = start(1, &[]);
     cluster.kafka().create("orders", 2, &[]);

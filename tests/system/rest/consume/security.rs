@@ -99,8 +99,15 @@ fn only_the_pages_of_listed_origins_can_read_and_they_cannot_write() {
             "{request} HTTP/1.1\r\nHost: {host}\r\nOrigin: {origin}\r\n\r\n"
         ))
         .unwrap();
-        let lines = std::iter::repeat_with(|| http.line().unwrap());
-        let head = Vec::from_iter(lines.take_while(|it| !it.is_empty()));
+        let head = http.head_lines();
+        let allows = |name| {
+            head.iter()
+                .any(|it| it.contains("allow-headers") && it.contains(name))
+        };
+        assert_eq!(
+            ["cache-control", "content-type"].map(allows),
+            [is_shared; 2]
+        );
         assert!(head[0].contains(&status.to_string()), "{origin}: {head:?}");
         assert_eq!(
             head.contains(&format!("access-control-allow-origin: {origin}")),

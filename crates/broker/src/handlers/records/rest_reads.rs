@@ -45,9 +45,13 @@ const CONFIRMATION_WAIT: Duration = Duration::from_secs(3);
 pub struct Position {
     /// The next offset to read.
     pub offset: i64,
-    /// The leader epoch of the offset before it, or -1. It reveals a truncation of the log.
+    /// The leader epoch of the offset before it, which reveals a truncation of the log. It is -1 if
+    /// unknown, or [`BEGINNING`].
     pub epoch: i32,
 }
+
+/// The epoch of a position that follows the log start offset until its first record is read.
+pub const BEGINNING: i32 = -2;
 
 /// Positions in the partitions of one leader.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -124,7 +128,14 @@ async fn wait(broker: Arc<Broker>, Wait(from, time): Wait) {
     tokio::time::timeout(time, changes.next()).await.ok();
 }
 
-async fn read(broker: Arc<Broker>, Read(from, weight_max): Read) -> BTreeMap<i32, Outcome> {
+async fn read(broker: Arc<Broker>, Read(mut from, weight_max): Read) -> BTreeMap<i32, Outcome> {
+    for (index, position) in &mut from.partitions {
+        if position.epoch == BEGINNING
+            && let Some(Readable { view, .. }) = led(&broker, from.topic, *index)
+        {
+            position.offset = position.offset.max(view.log_start_offset());
+        }
+    }
     let mut responses = fetch_all(&broker, &from, weight_max).await;
     let (mut outcomes, mut weight_left) = (BTreeMap::new(), weight_max);
     for (index, position) in from.partitions {
@@ -150,7 +161,7 @@ async fn read(broker: Arc<Broker>, Read(from, weight_max): Read) -> BTreeMap<i32
         } else {
             let is_empty = response.records.is_empty();
             let work = move || {
-                let decoded = decode(&view, response, position.offset, weight_left);
+                let decoded = decode(&view, response, position, weight_left);
                 decoded.unwrap_or_else(|it| Outcome::Invalid(it.to_string()))
             };
             if is_empty {
@@ -210,11 +221,11 @@ async fn fetch_all(
     partitions.map(|it| (it.index, it)).collect()
 }
 
-/// Decodes the committed records from `offset` on.
+/// Decodes the committed records from a position on.
 fn decode(
     view: &PartitionView,
     response: FetchPartitionResponse,
-    mut offset: i64,
+    from: Position,
     mut weight_left: usize,
 ) -> anyhow::Result<Outcome> {
     let bytes = Bytes::from(response.records.concat());
@@ -224,7 +235,7 @@ fn decode(
     });
     let mut committed = drave_client::batches(bytes.clone())?;
     drave_client::remove_aborted(&mut committed, aborted.collect());
-    let mut records = Vec::new();
+    let (mut records, mut offset) = (Vec::new(), from.offset);
     for batch in Batches::of(&bytes) {
         let (base, end) = (
             batch.base_offset(),
@@ -252,10 +263,14 @@ fn decode(
         }
         offset = offset.max(end);
     }
-    let epoch = view.read().log.epoch_at(offset - 1);
+    let is_behind = offset < response.last_stable_offset;
+    let epoch = match from.epoch {
+        BEGINNING if is_behind && offset == from.offset => BEGINNING,
+        _ => view.read().log.epoch_at(offset - 1),
+    };
     Ok(Outcome::Records {
         records,
         next: Position { offset, epoch },
-        is_behind: offset < response.last_stable_offset,
+        is_behind,
     })
 }

@@ -1,4 +1,4 @@
-//! Server-sent events. An event has a page of records, and the cursor after them as its id.
+//! Server-sent events. An event has an array of records, and the cursor after them as its id.
 //!
 //! An EventSource reconnects after a stream ends, but never after an error status. A temporary
 //! error is therefore an event of a stream with status 200.
@@ -13,11 +13,16 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 
 use super::budget::Charge;
+use super::cursor::Cursor;
 use super::reader::{Reader, is_temporary};
-use super::request::EVENT_STREAM;
 use crate::api_listener::Slot;
 use crate::rest::error::{Result, code, respond, to_json};
 
+/// Without a charset, some clients decode Latin-1.
+const MEDIA_TYPE: &str = "text/event-stream; charset=utf-8";
+/// A page is split into events of this size, because clients limit the length of a line.
+pub(super) const EVENT_BYTES_MAX: usize = 32 << 10;
+const DATA_START: &str = "data: [";
 /// Keeps proxies from closing an idle stream, and reveals a client that has left.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 const HEARTBEAT: Bytes = Bytes::from_static(b":\n");
@@ -32,6 +37,7 @@ pub(super) async fn stream(mut reader: Reader, slot: Arc<Slot>) -> Result<Respon
     };
     // Even without records: a client that has started at the end must resume there.
     let first = event(RETRY, &reader, &records, charge);
+    let client = slot.clone();
     let others = stream::unfold(Some(reader), move |reader| {
         slot.touch();
         async move {
@@ -47,14 +53,24 @@ pub(super) async fn stream(mut reader: Reader, slot: Arc<Slot>) -> Result<Respon
             Some((chunk, Some(reader)))
         }
     });
+    let others = others.take_until(async move { client.input_ended().await });
     let chunks = stream::iter([first]).chain(others).map(Ok::<_, Infallible>);
-    Ok(respond(EVENT_STREAM, Body::from_stream(chunks)))
+    Ok(respond(MEDIA_TYPE, Body::from_stream(chunks)))
+}
+
+fn event(fields: &str, reader: &Reader, records: &[u8], charge: Charge) -> Bytes {
+    let (start, end) = ([fields, DATA_START].concat(), event_end(&reader.cursor));
+    charge.attach([start.as_bytes(), records, end.as_bytes()].concat())
 }
 
 /// The id comes last, because some clients keep the id of an incomplete event.
-fn event(fields: &str, reader: &Reader, records: &[u8], charge: Charge) -> Bytes {
-    let end = format!("]\nid: {}\n\n", reader.cursor.text());
-    charge.attach([fields.as_bytes(), b"data: [", records, end.as_bytes()].concat())
+fn event_end(cursor: &Cursor) -> String {
+    format!("]\nid: {}\n\n", cursor.text())
+}
+
+/// Replaces the comma between two records, so that the second record starts another event.
+pub(super) fn boundary(cursor: &Cursor) -> String {
+    event_end(cursor) + DATA_START
 }
 
 fn error_event(json: &[u8]) -> Bytes {
@@ -64,5 +80,5 @@ fn error_event(json: &[u8]) -> Bytes {
 /// Turns the response for a temporary error into a stream.
 pub(super) async fn reconnect_after(refusal: Response) -> Response {
     let json = axum::body::to_bytes(refusal.into_body(), usize::MAX).await;
-    respond(EVENT_STREAM, error_event(&json.unwrap_or_default()))
+    respond(MEDIA_TYPE, error_event(&json.unwrap_or_default()))
 }

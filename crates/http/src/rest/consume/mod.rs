@@ -41,7 +41,7 @@ const CORS_HEADERS: &[(&str, &str)] = &[
     ("access-control-allow-credentials", "true"),
     (
         "access-control-allow-headers",
-        "authorization, last-event-id",
+        "authorization, cache-control, content-type, last-event-id",
     ),
 ];
 
@@ -70,7 +70,7 @@ pub(super) async fn handle(rest: &Arc<Rest>, exchange: &mut Exchange) -> Option<
     let mut response = if is_preflight {
         Response::default()
     } else {
-        let served = Box::pin(serve(rest, exchange, from, is_stream)).await;
+        let served = Box::pin(serve(rest, exchange, from)).await;
         served.unwrap_or_else(|error| error.response())
     };
     if is_stream && is_temporary(response.status().as_u16().into()) {
@@ -91,7 +91,6 @@ async fn serve(
     rest: &Arc<Rest>,
     exchange: &mut Exchange,
     from: (&str, Option<i32>),
-    is_stream: bool,
 ) -> Result<Response> {
     let Exchange {
         head, client, slot, ..
@@ -118,10 +117,15 @@ async fn serve(
         waits: Waits::default(),
         _permit: permit,
     };
-    if is_stream {
+    if reader.request.is_stream {
         return events::stream(reader, slot.clone()).await;
     }
-    let mut page = reader.next(reader.request.wait).await?;
+    // A client that has only half-closed its connection still gets a page.
+    let mut page = tokio::select! {
+        biased;
+        page = reader.next(reader.request.wait) => page?,
+        () = slot.input_ended() => reader.next(Duration::ZERO).await?,
+    };
     // Without a cursor, the client could not skip the aborted records that this request has read.
     while from.1.is_some() && page.records.is_empty() && page.has_more {
         if *rest.broker.http_stopping.borrow() {

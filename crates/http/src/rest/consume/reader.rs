@@ -3,25 +3,29 @@
 //! Every read authenticates and authorizes the client again, and the cursor passes only the records
 //! that are in a page.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use axum::http::HeaderMap;
+use drave_auth::quotas::{self, Delay};
 use drave_base::limits::REST_READ_RECORD_BYTES_MAX;
-use drave_broker::rest_reads::{Outcome, Position};
+use drave_broker::broker::Broker;
+use drave_broker::rest_reads::{BEGINNING, Outcome, Position};
 use drave_metadata::state::acls::Operation;
 use drave_partition::registry::TopicHandle;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 
 use super::budget::Charge;
-use super::cursor::Cursor;
+use super::cursor::{Cursor, beginning};
+use super::events::{self, EVENT_BYTES_MAX};
 use super::leaders::{self, Waits};
 use super::render::Renderer;
 use super::request::Request;
 use crate::http_server::connection::Client;
-use crate::rest::error::{Error, Result, code};
+use crate::rest::error::{Error, Overtaken, Result, code};
 use crate::rest::session::{Rest, Session};
 use crate::schema_registry::Decoder;
 
@@ -31,6 +35,8 @@ const TRUNCATED: u32 = 41003;
 /// A request retries at least this long, so that it outlasts a failover.
 const RETRY_TIME: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// A reader can exceed its quota by one page, so a page is a small part of the quota's burst.
+const PAGES_PER_BURST: usize = 10;
 
 pub(super) struct Reader {
     pub rest: Arc<Rest>,
@@ -42,7 +48,7 @@ pub(super) struct Reader {
 }
 
 pub(super) struct Page {
-    /// JSON objects, separated by commas.
+    /// JSON objects, separated by commas or by an [`events::boundary`].
     pub records: Vec<u8>,
     pub charge: Charge,
     /// Whether a partition has advanced, and has more to read.
@@ -137,20 +143,47 @@ async fn other_topic(session: &Session, name: &str, cursor: &Cursor) -> Error {
     Error::new(OTHER_TOPIC, message)
 }
 
-/// The weight that the caller's quotas allow now.
+/// The size of a page that the caller's quotas allow now.
 fn allowance(session: &Session) -> Result<usize> {
     let Some(quotas) = &session.quotas else {
         return Ok(usize::MAX);
     };
     let now = std::time::Instant::now();
-    let mut delay = (quotas.send(0, now)).or_longer(quotas.work(Duration::ZERO, now));
+    let delay = (quotas.send(0, now)).or_longer(quotas.work(Duration::ZERO, now));
+    throttle(&session.rest.broker, quotas, delay)?;
+    Ok(quotas.fetch_bytes_max() / PAGES_PER_BURST)
+}
+
+/// Fails unless the delay is zero.
+fn throttle(broker: &Broker, quotas: &quotas::Client, mut delay: Delay) -> Result<()> {
     if delay.time.is_zero() {
-        return Ok(quotas.fetch_bytes_max());
+        return Ok(());
     }
     delay.time = RETRY_PAUSE;
-    (session.rest.broker.quotas.throttled).count(&quotas.user, delay);
+    broker.quotas.throttled.count(&quotas.user, delay);
     let message = format_args!("the quota {} is exceeded: retry later", delay.quota);
     Err(Error::new(code::THROTTLED, message))
+}
+
+/// Counts the deleted offsets that the cursor has not passed, in all partitions.
+fn overtaken(
+    broker: &Broker,
+    cursor: &Cursor,
+    outcomes: &BTreeMap<i32, Outcome>,
+) -> Option<Box<Overtaken>> {
+    let (mut next, mut lost) = (cursor.clone(), 0_i64);
+    for (index, partition) in cursor.in_turn() {
+        let Position { offset, epoch } = cursor.positions[index];
+        if let Some(&Outcome::OutOfRange(start, _)) = outcomes.get(&partition)
+            && offset < start
+            && epoch != BEGINNING
+        {
+            lost = lost.saturating_add(start - offset);
+            next.positions[index] = beginning(broker, start);
+        }
+    }
+    let cursor = (lost > 0).then(|| next.text())?;
+    Some(Box::new(Overtaken { lost, cursor }))
 }
 
 async fn read_page(
@@ -162,9 +195,11 @@ async fn read_page(
     let Rest {
         broker, readers, ..
     } = &*session.rest;
-    let weight_max = request.weight_max.min(allowance(session)?);
+    let allowance = allowance(session)?;
+    let weight_max = request.weight_max.min(allowance);
     let leaders = leaders::of(broker, topic, cursor);
     let (mut outcomes, charges) = leaders::read(&leaders, &readers.budget, weight_max).await;
+    let overtaken = overtaken(broker, cursor, &outcomes);
     let renderer = Renderer {
         session,
         decoder: Decoder::new(broker, &session.caller, request.notation),
@@ -172,11 +207,11 @@ async fn read_page(
         formats: request.formats,
     };
     // Schemas and escapes can expand records far beyond their charge.
-    let json_max = charges.iter().map(Charge::bytes).max().unwrap_or(0) / 2;
+    let json_max = allowance.min(charges.iter().map(Charge::bytes).max().unwrap_or(0) / 2);
     let (mut json, mut weight, mut count) = (Vec::new(), 0, 0);
-    let (mut obstacle, mut has_more) = (None, false);
+    let (mut obstacle, mut has_more, mut event_start) = (None, false, 0);
     'partitions: for (index, partition) in cursor.in_turn() {
-        let offset = cursor.positions[index].offset;
+        let Position { offset, epoch } = cursor.positions[index];
         let (records, next) = match outcomes.remove(&partition) {
             Some(Outcome::Records {
                 records,
@@ -186,10 +221,19 @@ async fn read_page(
                 has_more |= is_behind;
                 (records, next)
             }
+            // Retention has advanced during the read.
+            Some(Outcome::OutOfRange(start, _)) if epoch == BEGINNING && offset < start => {
+                has_more = true;
+                let offset = start;
+                (Vec::new(), Position { offset, epoch })
+            }
             other => {
                 let place = format_args!("offset {offset} of {}-{partition}", request.topic);
                 match error_of(other).within(place) {
                     error if is_temporary(error.code) => obstacle = Some(error),
+                    error if error.code == OUT_OF_RANGE => {
+                        return Err(Error { overtaken, ..error });
+                    }
                     error => return Err(error),
                 }
                 continue;
@@ -201,14 +245,18 @@ async fn read_page(
                 cursor.turn = (index + 1) % cursor.positions.len();
             } else if weight > weight_max || json.len() > json_max {
                 continue 'partitions;
-            } else {
+            }
+            let offset = record.offset + 1;
+            let rendered = renderer.render(partition, record).await?;
+            let is_full = json.len() - event_start + rendered.len() > EVENT_BYTES_MAX;
+            if count > 0 && request.is_stream && is_full {
+                json.extend(events::boundary(cursor).bytes());
+                event_start = json.len();
+            } else if count > 0 {
                 json.push(b',');
             }
-            cursor.positions[index] = Position {
-                offset: record.offset + 1,
-                epoch,
-            };
-            json.extend(renderer.render(partition, record).await?);
+            json.extend(rendered);
+            cursor.positions[index] = Position { offset, epoch };
             count += 1;
             tokio::task::consume_budget().await;
         }
@@ -222,8 +270,10 @@ async fn read_page(
     if !charge.require(json.len()) {
         return Err(out_of_memory());
     }
-    if let Some(quotas) = &session.quotas {
-        quotas.send(json.len(), std::time::Instant::now());
+    // Other readers may have used up the quota since the allowance.
+    if let Some(quotas) = session.quotas.as_ref().filter(|_| count > 0) {
+        let delay = quotas.try_send(json.len(), std::time::Instant::now());
+        throttle(broker, quotas, delay)?;
     }
     readers.records.fetch_add(count, Relaxed);
     Ok(Page {

@@ -5,15 +5,19 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use drave_broker::rest_reads::Record;
 use drave_registry_client::{KEY_HEADER, VALUE_HEADER};
-use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use crate::rest::error::{Error, Result, code};
+use crate::rest::json_text::is_strict;
 use crate::rest::session::Session;
 use crate::schema_registry::Decoder;
 
-/// Deeper JSON is returned as a string, because it can make a client reject the whole response.
-const DEPTH_MAX: usize = 60;
+/// JSON allows these characters in a string, but some clients end a line at them.
+const LINE_BREAKS: [(char, &str); 3] = [
+    ('\u{85}', "\\u0085"),
+    ('\u{2028}', "\\u2028"),
+    ('\u{2029}', "\\u2029"),
+];
 
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -80,7 +84,13 @@ impl Renderer<'_> {
                 json.push(b'}');
             }
             json.extend(b"]}");
-            Ok(json)
+            let mut json = String::from_utf8(json).expect("JSON is UTF-8");
+            for (character, escape) in LINE_BREAKS {
+                if json.contains(character) {
+                    json = json.replace(character, escape);
+                }
+            }
+            Ok(json.into_bytes())
         };
         self.session.decode(weight, write).await
     }
@@ -97,7 +107,8 @@ fn put_field(json: &mut Vec<u8>, name: &str, bytes: Option<Bytes>, format: Forma
         return put(json, &prefix, ());
     };
     let used = match (format, std::str::from_utf8(&bytes)) {
-        (Format::Json, Ok(text)) if is_json(text) => {
+        // Other JSON could make a client reject the whole response.
+        (Format::Json, Ok(text)) if is_strict(text) => {
             // In valid JSON, a line break is whitespace. It would end the data of an event.
             let pieces = prefix.into_iter().chain(text.split(['\r', '\n']));
             pieces.for_each(|it| json.extend(it.as_bytes()));
@@ -113,20 +124,4 @@ fn put_field(json: &mut Vec<u8>, name: &str, bytes: Option<Bytes>, format: Forma
         }
     };
     put(json, &[",\"", name, "_format\":"], used);
-}
-
-fn is_json(text: &str) -> bool {
-    let (mut depth, mut is_in_string, mut is_escaped) = (0, false, false);
-    let is_shallow = |byte| {
-        match byte {
-            _ if is_escaped => is_escaped = false,
-            b'\\' => is_escaped = true,
-            b'"' => is_in_string = !is_in_string,
-            b'[' | b'{' if !is_in_string => depth += 1,
-            b']' | b'}' if !is_in_string => depth -= 1,
-            _ => {}
-        }
-        depth <= DEPTH_MAX
-    };
-    serde_json::from_str::<IgnoredAny>(text).is_ok() && text.bytes().all(is_shallow)
 }

@@ -1,5 +1,6 @@
 //! The parameters of a read, and the cursor at which it starts.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::extract::Query;
@@ -10,12 +11,12 @@ use drave_admin::inspect::start_position::StartPosition;
 use drave_base::limits::{REST_PAGE_BYTES_MAX, REST_READ_PARTITIONS_MAX};
 use drave_base::units::Unit;
 use drave_broker::rest_reads::Position;
-use drave_client::list_readable_offsets;
+use drave_client::{EARLIEST, LATEST, list_readable_offsets};
 use drave_metadata::state::acls::Operation;
 use drave_schema::Notation;
 use serde::Deserialize;
 
-use super::cursor::Cursor;
+use super::cursor::{Cursor, beginning};
 use super::render::Format;
 use crate::rest::error::{Error, Result, code};
 use crate::rest::session::Session;
@@ -30,6 +31,9 @@ const WAIT_MAX: Duration = Duration::from_secs(50);
 #[serde(deny_unknown_fields)]
 struct Parameters {
     cursor: Option<String>,
+    /// event-source-polyfill sends this instead of the header.
+    #[serde(rename = "lastEventId")]
+    last_event_id: Option<String>,
     #[serde(alias = "offset")]
     from: Option<String>,
     partition: Option<i32>,
@@ -43,6 +47,7 @@ struct Parameters {
 
 pub(super) struct Request {
     pub topic: String,
+    pub is_stream: bool,
     pub wait: Duration,
     pub weight_max: usize,
     /// Of the key and of the value.
@@ -75,6 +80,7 @@ pub(super) async fn parse(
     let format = given.format.or(accepted).unwrap_or(Format::Json);
     let request = Request {
         topic: topic.to_owned(),
+        is_stream: accepts(&head.headers, EVENT_STREAM),
         wait: Duration::from_millis(wait_ms).min(WAIT_MAX),
         weight_max: REST_PAGE_BYTES_MAX.min(given.max_bytes.unwrap_or(usize::MAX)),
         formats: [given.key_format.unwrap_or(format), format],
@@ -86,11 +92,10 @@ pub(super) async fn parse(
     };
     let partition = partition.or(given.partition);
     // An EventSource reconnects to its first URL.
-    let resumed = head
-        .headers
-        .get("last-event-id")
-        .filter(|it| !it.is_empty());
-    let resumed = resumed.map(|it| it.to_str().unwrap_or_default());
+    let header = head.headers.get("last-event-id");
+    let header = header.map(|it| it.to_str().unwrap_or("invalid"));
+    let mut ids = header.into_iter().chain(given.last_event_id.as_deref());
+    let resumed = ids.find(|it| !it.is_empty());
     let cursor = match resumed.or(given.cursor.as_deref()) {
         Some(text) => Cursor::parse(text)
             .ok_or_else(|| invalid("invalid cursor: pass the one from the previous response"))?,
@@ -113,7 +118,7 @@ async fn start(
     let from = text
         .parse::<StartPosition>()
         .or_else(|_| text.replace(' ', "+").parse::<StartPosition>());
-    let from = from.map_err(|error| invalid(error).within("from"))?;
+    let mut from = from.map_err(|error| invalid(error).within("from"))?;
     let topic = session.topic(Operation::Read, name)?;
     let partitions = match partition {
         Some(it) if topic.partition(it).is_none() => {
@@ -127,19 +132,29 @@ async fn start(
         }
         None => Vec::from_iter(0..topic.partitions.len() as i32),
     };
-    let offsets = if let StartPosition::Offset(offset) = from {
+    let list = |time| list_readable_offsets(&session.rest.cluster, name, &partitions, time);
+    let unavailable = |error| Error::new(code::UNAVAILABLE, error);
+    // Only the log end offsets tell a timestamp from a very large offset.
+    if from.interpret(&BTreeMap::new()) != from {
+        from = from.interpret(&Box::pin(list(LATEST)).await.map_err(unavailable)?);
+    }
+    let positions = if let StartPosition::Offset(offset) = from {
         // An offset outside of the log is an error, so it must not be clamped.
-        vec![offset; partitions.len()]
+        vec![Position { offset, epoch: -1 }; partitions.len()]
     } else {
-        let list = |time| list_readable_offsets(&session.rest.cluster, name, &partitions, time);
-        let listed = Box::pin(from.resolve(list)).await;
-        Vec::from_iter(
-            listed
-                .map_err(|it| Error::new(code::UNAVAILABLE, it))?
-                .into_values(),
-        )
+        let offsets = Box::pin(from.resolve(list)).await.map_err(unavailable)?;
+        let starts = match from {
+            StartPosition::Beginning => offsets.clone(),
+            StartPosition::End => BTreeMap::new(),
+            _ => Box::pin(list(EARLIEST)).await.map_err(unavailable)?,
+        };
+        let position = |(partition, offset)| match starts.get(&partition) {
+            Some(start) if offset <= *start => beginning(&session.rest.broker, offset),
+            _ => Position { offset, epoch: -1 },
+        };
+        offsets.into_iter().map(position).collect()
     };
-    if offsets.len() != partitions.len() {
+    if positions.len() != partitions.len() {
         return Err(Error::new(
             code::UNAVAILABLE,
             "the topic is changing: retry",
@@ -149,10 +164,6 @@ async fn start(
         topic: topic.topic.id,
         partition,
         turn: 0,
-        positions: Vec::from_iter(
-            offsets
-                .into_iter()
-                .map(|offset| Position { offset, epoch: -1 }),
-        ),
+        positions,
     })
 }
