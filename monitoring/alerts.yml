@@ -207,6 +207,40 @@ groups:
           summary: "{{ $labels.instance }} has dropped records that share groups could not process: their dead-letter queue does not take them"
           runbook_url: docs/RUNBOOKS.md#draverecordsdropped
 
+      # The count moves between brokers, and never returns to 0.
+      - alert: DraveRecordsDiscarded
+        expr: |
+          sum by (job, group, topic) (
+            max by (job, group, topic, partition) (max_over_time(drave_share_discarded_records[1h])) > 0
+            unless
+            max by (job, group, topic, partition) (max_over_time(drave_share_discarded_records[1h]))
+              == max by (job, group, topic, partition) (max_over_time(drave_share_discarded_records[1h] offset 1h))
+          )
+        labels:
+          severity: warning
+        annotations:
+          summary: Group {{ $labels.group }} has discarded records of {{ $labels.topic }} at its delivery limit
+          runbook_url: docs/RUNBOOKS.md#draverecordsdiscarded
+
+      - alert: DraveDeadLettersWaiting
+        expr: sum by (job, group, topic) (drave_share_pending_dead_letters) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} records of {{ $labels.topic }} wait for the dead-letter queue of group {{ $labels.group }}"
+          runbook_url: docs/RUNBOOKS.md#dravedeadletterswaiting
+
+      # The value is briefly 0 whenever a waiting record becomes due.
+      - alert: DraveQueueAtLimit
+        expr: max by (job, group, topic) (max_over_time(drave_share_waiting_limit_reached[2m])) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Group {{ $labels.group }} has stopped reading {{ $labels.topic }} at the limit of waiting records
+          runbook_url: docs/RUNBOOKS.md#dravequeueatlimit
+
       # Every record waits for one or two of them.
       - alert: DraveSyncsSlow
         expr: |

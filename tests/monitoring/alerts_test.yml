@@ -235,6 +235,26 @@ tests:
         eval_time: 110m
         exp_samples: []
 
+  - name: a queue discards records, waits for its dead-letter queue, and stops at its limit
+    interval: 1m
+    input_series:
+      - { series: 'drave_share_discarded_records{job="drave", instance="a", group="g", topic="t", partition="0"}', values: 0x10 1x90 }
+      - { series: 'drave_share_discarded_records{job="drave", instance="b", group="g", topic="t", partition="0"}', values: _x100 1x90 }
+      - { series: 'drave_share_discarded_records{job="drave", instance="a", group="well", topic="t", partition="0"}', values: 0x190 }
+      - { series: 'drave_share_pending_dead_letters{job="drave", instance="a", group="g", topic="t", partition="0"}', values: 50x60 0x130 }
+      - { series: 'drave_share_pending_dead_letters{job="drave", instance="a", group="well", topic="t", partition="0"}', values: 0x17 3x3 0x170 }
+      - { series: 'drave_share_waiting_limit_reached{job="drave", instance="a", group="g", topic="t", partition="0"}', values: 1x17 0 1x40 0x130 }
+      - { series: 'drave_share_waiting_limit_reached{job="drave", instance="a", group="well", topic="t", partition="0"}', values: 0x17 1 0x170 }
+    promql_expr_test:
+      - expr: count by (alertname, group) (ALERTS{alertstate="firing", group!=""})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="DraveRecordsDiscarded", group="g"}', value: 1 }
+          - { labels: '{alertname="DraveDeadLettersWaiting", group="g"}', value: 1 }
+          - { labels: '{alertname="DraveQueueAtLimit", group="g"}', value: 1 }
+      # A failover is no new loss.
+      - { expr: 'ALERTS{group!=""}', eval_time: 110m, exp_samples: [] }
+
   - name: corruption that is repaired on a and not on b, an overdue pass on b, no scrubber on c
     interval: 1m
     input_series:

@@ -13,6 +13,7 @@ use drave_metadata::peer_calls::{self, Service, peer_request};
 use drave_metadata::state::feature_level::RETENTION_HOLDS;
 use drave_partition::Partitions;
 use drave_partition::lag::Unread;
+use drave_protocol::extensions::share_counts::ShareCounts;
 use drave_protocol::extensions::waiting_records::WaitingRecords;
 use drave_raft::{GroupId, RaftNode};
 use drave_remote::Remote;
@@ -48,6 +49,8 @@ pub struct Lag {
     pub expired: Option<i64>,
     /// The waiting records of a share group whose configs make records wait.
     pub waiting: Option<WaitingRecords>,
+    /// The counts of a share group.
+    pub counts: Option<ShareCounts>,
 }
 
 /// Returns the lag of the consumer groups that this broker coordinates, and of the share groups in
@@ -77,10 +80,11 @@ pub async fn of_groups(broker: &Broker) -> Vec<Lag> {
     let unread = unread_at(broker, &positions).await;
     let all = groups.into_iter().zip(positions).zip(unread);
     let mut lags = Vec::from_iter(all.map(|(((group, shared), position), unread)| {
+        let at = (position.topic, position.partition);
         Lag {
+            counts: shared.and_then(|_| broker.partitions.share_counts(&group, at)),
             expired: match shared {
-                Some(_) => (broker.partitions)
-                    .expired_of_share_group(&group, (position.topic, position.partition)),
+                Some(_) => broker.partitions.expired_of_share_group(&group, at),
                 None => unread.and_then(|it| it.expired),
             },
             group,

@@ -103,15 +103,11 @@ impl Snapshot {
             sum.committed += it.committed;
             let waiting = sum.waiting.into_iter().chain(it.waiting);
             sum.waiting = waiting.reduce(|a, b| a.and(b));
-            sum.expired = sum
-                .expired
-                .into_iter()
-                .chain(it.expired)
-                .reduce(i64::saturating_add);
-            sum.records = match (sum.records, it.records) {
-                (Some(a), Some(b)) => Some(a + b),
-                (a, b) => a.or(b),
-            };
+            let add = |a: Option<i64>, b| a.into_iter().chain(b).reduce(i64::saturating_add);
+            sum.expired = add(sum.expired, it.expired);
+            sum.records = add(sum.records, it.records);
+            sum.discarded = add(sum.discarded, it.discarded);
+            sum.pending_dead_letters = add(sum.pending_dead_letters, it.pending_dead_letters);
             sum.seconds = match (sum.seconds, it.seconds) {
                 (Some(a), Some(b)) => Some(a.max(b)),
                 (a, b) => a.or(b),
@@ -153,10 +149,9 @@ mod tests {
             topic: topic.to_owned(),
             partition: Some(0),
             committed: 1,
-            expired: None,
-            waiting: None,
             records,
             seconds,
+            ..GroupLag::default()
         };
         let snapshot = Snapshot {
             partitions: vec![

@@ -159,6 +159,8 @@ pub(crate) struct GroupLag {
     pub expired: Option<i64>,
     /// The waiting records of a share group whose configs make records wait.
     pub waiting: Option<WaitingRecords>,
+    pub discarded: Option<i64>,
+    pub pending_dead_letters: Option<i64>,
 }
 
 /// Values of one replica on this broker.
@@ -306,6 +308,8 @@ fn named(image: &Image, lags: Vec<Lag>) -> Vec<GroupLag> {
             committed: lag.position.offset,
             expired: lag.expired,
             waiting: lag.waiting,
+            discarded: lag.counts.map(|it| it.discarded),
+            pending_dead_letters: lag.counts.map(|it| it.pending_dead_letters),
             records: lag.unread.map(|it| it.records),
             seconds: lag.unread.and_then(|it| it.seconds),
         })

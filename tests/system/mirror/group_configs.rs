@@ -117,3 +117,20 @@ fn a_dead_letter_topic_that_is_not_copied_is_a_warning() {
     mirror.wait_synced();
     assert!(!mirror.run("describe --wait").contains("dead-letter topic"));
 }
+
+#[test]
+fn a_dead_letter_topic_with_a_wrong_prefix_is_copied_with_a_warning() {
+    let any_prefix = ["--errors-deadletterqueue-topic-name-prefix=jobs"];
+    let source = crate::cluster::Cluster::start_with(1, &any_prefix);
+    let (theirs, (destination, ours)) = (source.kafka(), start(1));
+    wait_for_feature(&theirs, "share.version");
+    theirs.create(TOPIC, 1, &[]);
+    ours.create("jobs-dlq", 1, &[]);
+    write(&theirs, TOPIC, 10);
+    assert_eq!(alter(&theirs, "workers", TOPIC, 0), code::NONE);
+    let name = "errors.deadletterqueue.topic.name";
+    set(&theirs, "workers", name, Some("jobs-dlq"));
+    let mirror = Mirror::create(&destination, &source.bootstrap(), "--topics jobs");
+    assert!(mirror.run("describe --wait").contains("rejects or limits"));
+    assert_eq!(get(&ours, "workers", name).as_deref(), Some("jobs-dlq"));
+}

@@ -1,4 +1,4 @@
-//! Dead-letter queues of share groups (KIP-1191): their content, when records are dropped instead,
+//! Dead-letter queues of share groups (KIP-1191): their content, when records wait or are dropped,
 //! and their durability when brokers fail.
 
 use kafka_protocol::messages::CreateTopicsRequest;
@@ -9,11 +9,12 @@ use kafka_protocol::records::RecordBatchDecoder;
 
 use super::requests::{Caller, alter, beat, delete, forget, start_offset};
 use super::{ACCEPT, NON_EMPTY_GROUP, REJECT, RELEASE, another, shared, unique, values, write};
+use crate::cli;
 use crate::cluster::batch::{self, Batch};
 use crate::cluster::groups::{configure, wait_for_feature};
 use crate::cluster::kafka::{Kafka, code, eventually, text, topic_name};
 use crate::cluster::{Cluster, shared as shared_cluster};
-use crate::steps::ProduceOk;
+use crate::steps::{ProduceOk, StartBrokers};
 
 const ENABLE: &str = "errors.deadletterqueue.group.enable";
 const TOPIC: &str = "errors.deadletterqueue.topic.name";
@@ -141,33 +142,71 @@ fn records_that_are_rejected_or_exceed_the_delivery_limit_go_to_the_dead_letter_
 }
 
 #[test]
-fn records_are_dropped_if_their_dead_letter_queue_is_not_allowed() {
-    let kafka = shared();
-    let internal = configure(&kafka, &unique("internal"), TOPIC, Some("__internal"));
-    assert_eq!(internal, code::INVALID_CONFIG);
-    for (name, prefix, configs) in [
-        ("missing", "dlq.", None),
-        ("disabled", "dlq.", Some(&[][..])),
-        ("wrong-prefix", "letters.", Some(&[(ENABLE, "true")][..])),
-    ] {
-        let topic = unique(name);
-        let queue = format!("{prefix}{topic}");
-        if let Some(configs) = configs {
-            kafka.create(&queue, 1, configs);
-        }
-        let mut member = member(&kafka, &topic, &queue, true);
-        write(&kafka, &topic, 0, &values("a", 2));
-        assert_eq!(member.acquire(5_000), [(0, 1, 1)], "{name}");
-        assert_eq!(member.acknowledge(&[(0, 1, &[REJECT])]), code::NONE);
-        assert_progress(&kafka, &mut member, 2);
-        match configs {
-            Some(_) => assert_eq!(kafka.end(&queue, 0), 0, "{name}"),
-            None => assert_ne!(
-                kafka.metadata(&[&queue]).expect("metadata").topics[0].error_code,
-                0
-            ),
-        }
+fn a_name_that_no_dead_letter_queue_can_have_is_refused() {
+    let (kafka, group) = (shared(), unique("misnamed"));
+    let set = |name| configure(&kafka, &group, TOPIC, Some(name));
+    assert_eq!(set("__internal"), code::INVALID_CONFIG);
+    assert_eq!(["dlq.later", ""].map(set), [code::NONE; 2]);
+    // Kafka accepts these names, and drops the records.
+    if !shared_cluster().is_external() {
+        assert_eq!(["jobs-dlq", "dlq.a b"].map(set), [code::INVALID_CONFIG; 2]);
     }
+}
+
+#[test]
+fn records_wait_for_correct_configs_and_are_dropped_only_without_a_queue() {
+    let prefix = "errors-deadletterqueue-topic-name-prefix";
+    let mut cluster = Cluster::start_with(1, &[]);
+    let kafka = cluster.kafka();
+    wait_for_feature(&kafka, "share.version");
+    let mut member = member(&kafka, "work", "dlq.work", false);
+    write(&kafka, "work", 0, &values("a", 2));
+    assert_eq!(member.acquire(5_000), [(0, 1, 1)]);
+    assert_eq!(member.acknowledge(&[(0, 1, &[REJECT])]), code::NONE);
+    let run = |cluster: &Cluster, line: &str| {
+        let output = cli::run_at(&cluster.bootstrap(), &Vec::from_iter(line.split(' ')));
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    };
+    let assert_waiting = |cluster: &Cluster, pending: usize, reason: &str| {
+        let labels = r#"{group="work",topic="work",partition="0"}"#;
+        let metric = format!("drave_share_pending_dead_letters{labels} {pending}\n");
+        eventually(&metric, || {
+            cluster.node(1).metrics().contains(&metric).then_some(())
+        });
+        let described = run(cluster, "group describe work");
+        assert!(
+            described.contains(&format!("{pending} pending dead letter")),
+            "{described}"
+        );
+        for printed in [described, run(cluster, "doctor")] {
+            assert!(printed.contains(reason), "{printed}");
+        }
+    };
+    assert_waiting(&cluster, 2, "the dead-letter topic does not exist");
+    kafka.create("dlq.work", 1, &[("cleanup.policy", "compact")]);
+    assert_waiting(&cluster, 2, ENABLE);
+    run(
+        &cluster,
+        &format!("topic alter dlq.work --config {ENABLE}=true"),
+    );
+    assert_waiting(&cluster, 2, "is compacted");
+    assert_eq!(configure(&kafka, "work", COPIES, Some("true")), code::NONE);
+    expect_counts(&cluster, 2, 0);
+    assert_progress(&kafka, &mut member, 2);
+    assert!(!run(&cluster, "doctor").contains("dead-letter"));
+
+    // A stored name that has become wrong still loads.
+    let broker = cluster.node_mut(1);
+    assert!(broker.terminate().success());
+    broker.set_flag(prefix, "failed.");
+    cluster.start_and_wait([1]);
+    let mut member = another(&kafka, "work", "other");
+    write(&kafka, "work", 0, &values("b", 1));
+    assert_eq!(member.acquire(5_000), [(4, 4, 1)]);
+    assert_eq!(member.acknowledge(&[(4, 4, &[REJECT])]), code::NONE);
+    assert_waiting(&cluster, 1, "must begin with 'failed.'");
+    assert_eq!(configure(&kafka, "work", TOPIC, None), code::NONE);
+    expect_counts(&cluster, 0, 1);
 }
 
 #[test]

@@ -41,6 +41,8 @@ pub struct ResetLine {
 pub struct GroupOffsets {
     name: String,
     is_share: bool,
+    /// Empty for a consumer group.
+    shared: share::Progress,
     members: usize,
     pause: PauseStatus,
     /// Whether the coordinator knows the group.
@@ -129,7 +131,7 @@ impl Plan {
                 self.warnings.extend(times::future_warning(*number));
             }
         }
-        let mut unread = BTreeMap::new();
+        let (mut unread, mut repeated) = (BTreeMap::new(), 0);
         for partition in partitions {
             let of = |offsets: &Offsets| offsets.get(topic)?.get(partition).copied();
             let wanted = match to {
@@ -152,10 +154,18 @@ impl Plan {
             }
             let after = self.after.entry(topic.to_owned()).or_default();
             after.insert(*partition, offset);
+            if let Some(before) = of(&group.before).filter(|_| group.is_share) {
+                let at = (topic.to_owned(), *partition);
+                repeated += group.shared.repeated(&at, before, offset, *end);
+            }
             // A share group continues at the log start offset.
             if offset < *end && !group.is_share {
                 unread.insert(*partition, (offset, *first..*end));
             }
+        }
+        if let Ok(repeated @ 1..) = usize::try_from(repeated) {
+            let records = count(repeated, "settled record");
+            (self.warnings).push(format!("{topic}: the reset repeats up to {records}"));
         }
         // The reset itself does not need the permissions for this estimate.
         if !unread.is_empty()
@@ -193,13 +203,15 @@ impl GroupOffsets {
         let is_share = group
             .as_ref()
             .is_some_and(|it| it.protocol == share::PROTOCOL);
+        let (before, shared) = committed(cluster, name, is_share).await?;
         Ok(GroupOffsets {
             name: name.to_owned(),
             is_share,
             exists: group.is_some(),
             members: group.as_ref().map_or(0, |it| it.members.len()),
             pause: group.and_then(|it| it.pause).unwrap_or_default(),
-            before: committed(cluster, name, is_share).await?,
+            before,
+            shared,
         })
     }
 
@@ -302,22 +314,27 @@ impl GroupOffsets {
     pub async fn set(&self, cluster: &Cluster, plan: &Plan) -> Result<(), ClientError> {
         let after = &plan.after;
         if self.is_share {
-            share::set_offsets(cluster, &self.name, after).await
+            share::set_offsets(cluster, &self.name, &self.before, after).await
         } else {
             commit_offsets(cluster, &self.name, after).await
         }
     }
 }
 
-async fn committed(cluster: &Cluster, name: &str, is_share: bool) -> Result<Offsets, ClientError> {
-    let topics = if is_share {
-        share::fetch_progress(cluster, name).await?.offsets
+async fn committed(
+    cluster: &Cluster,
+    name: &str,
+    is_share: bool,
+) -> Result<(Offsets, share::Progress), ClientError> {
+    let (topics, shared) = if is_share {
+        let shared = share::fetch_progress(cluster, name).await?;
+        (shared.offsets.clone(), shared)
     } else {
-        fetch_offsets(cluster, name).await?
+        (fetch_offsets(cluster, name).await?, Default::default())
     };
     let topics = topics.into_iter().map(|(topic, partitions)| {
         let committed = partitions.into_iter().filter(|(_, offset)| *offset >= 0);
         (topic.to_string(), committed.collect())
     });
-    Ok(topics.collect())
+    Ok((topics.collect(), shared))
 }

@@ -3,17 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drave_base::log_message_rate;
 use drave_metadata::controller::planning::{Assignment, NewTopic};
 use drave_metadata::state::command::Reply;
 use drave_metadata::state::group_configs::{self, DEAD_LETTER_COPIES, DEAD_LETTER_TOPIC};
 use drave_metadata::state::image::Image;
+use drave_metadata::state::mirrors::Phase;
 use drave_metadata::state::topic_configs::{
     DEAD_LETTERS_ENABLE, TopicSettings, topic_config, topic_values,
 };
 use drave_raft::GroupId;
-use kafka_protocol::ResponseError;
-use tracing::warn;
 use uuid::Uuid;
 
 use crate::broker::Broker;
@@ -36,32 +34,43 @@ pub(super) struct Destination {
 /// Why there is no destination.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Fault {
+    /// The group no longer has a dead-letter topic, so its dead letters are dropped.
+    Unset,
     /// The topic does not exist, and has to be created.
     Missing(String),
-    /// The group, topic or broker configs do not allow the destination.
+    /// The configs do not allow the destination, so the dead letters wait. The reason omits the
+    /// topic's name, because reading it requires DescribeConfigs on the group.
     Refused(String),
-    /// A transient failure; the caller retries.
-    Transient,
+    /// A failure of the cluster; the caller retries.
+    Failed(String),
 }
 
 impl Broker {
     /// Returns the destination for a group's dead letters from the source partition `index`.
-    /// Creates the topic if that is allowed. [`Fault::Refused`] is based on up-to-date metadata.
+    /// Creates the topic if that is allowed. [`Fault::Unset`] is based on up-to-date metadata.
     pub(super) async fn dead_letter_queue(
         self: &Arc<Self>,
         group: &str,
         index: i32,
     ) -> Result<Destination, Fault> {
         let seen = self.find_queue(&self.metadata.image(), group, index);
-        if seen.is_ok() {
+        if let Ok(_) | Err(Fault::Refused(_)) = seen {
             return seen;
         }
         // The topic or a config may be newer than this broker's metadata image.
         let caught_up = self.metadata.catch_up(CATCH_UP_TIMEOUT).await;
-        caught_up.map_err(|_| Fault::Transient)?;
+        caught_up.map_err(|error| Fault::Failed(error.to_string()))?;
         match self.find_queue(&self.metadata.image(), group, index) {
             Err(Fault::Missing(topic)) => Err(self.create_queue(topic).await),
             found => found,
+        }
+    }
+
+    /// Returns the reason if the configs keep a group's dead letters from being written.
+    pub(crate) fn dead_letter_fault(&self, group: &str) -> Option<String> {
+        match self.find_queue(&self.metadata.image(), group, 0) {
+            Err(Fault::Refused(reason)) => Some(reason),
+            _ => None,
         }
     }
 
@@ -80,38 +89,26 @@ impl Broker {
             Ok(Reply::Refused(refusal)) => Some(refusal),
             _ => None,
         };
-        if let Some(refusal) = &refusal
-            && refusal.code == ResponseError::InvalidReplicationFactor.code()
-            && let Some(withheld) = log_message_rate::pass("dead-letter topic not created")
-        {
-            warn!(
-                reason = refusal.message.as_str(),
-                withheld, "too few brokers are available to create a dead-letter topic, retrying"
-            );
-        }
-        match refusal.filter(|refusal| !is_transient(refusal.code)) {
-            Some(refusal) => Fault::Refused(refusal.message),
-            None => Fault::Transient,
-        }
+        let reason = refusal.map_or("a timeout".to_owned(), |it| it.message);
+        Fault::Failed(format!(
+            "the dead-letter topic is not created yet: {reason}"
+        ))
     }
 
     fn find_queue(&self, image: &Image, group: &str, index: i32) -> Result<Destination, Fault> {
-        let refused = |reason: String| Err(Fault::Refused(reason));
+        let refused = |fault: &str| Err(Fault::Refused(format!("the dead-letter topic {fault}")));
         let name = group_configs::text(image, group, DEAD_LETTER_TOPIC).unwrap_or_default();
-        let prefix = &self.config.errors_deadletterqueue_topic_name_prefix;
         if name.is_empty() {
-            return refused(
-                "errors.deadletterqueue.topic.name is no longer set for the group".into(),
-            );
+            return Err(Fault::Unset);
         }
-        if name.starts_with("__") || !name.starts_with(prefix.as_str()) {
-            return refused(format!("topic {name} does not begin with {prefix}"));
+        if let Some(fault) = group_configs::dead_letter_name_fault(name, &self.config) {
+            return refused(&fault);
         }
         let Some(topic) = image.topics.get(name) else {
             return if self.config.errors_deadletterqueue_auto_create_topics_enable {
                 Err(Fault::Missing(name.to_owned()))
             } else {
-                refused(format!("topic {name} does not exist"))
+                refused("does not exist")
             };
         };
         let row =
@@ -119,43 +116,31 @@ impl Broker {
         let values = topic_values(row, Some(topic), image, &self.config);
         let value = values.first().map(|(_, value, _)| value.as_str());
         if !value.is_some_and(|value| value.eq_ignore_ascii_case("true")) {
-            return refused(format!(
-                "topic {name} does not set {DEAD_LETTERS_ENABLE}=true"
+            return refused(&format!("does not set {DEAD_LETTERS_ENABLE}=true"));
+        }
+        if image.mirrors.phase(name, topic.id) == Some(Phase::Mirroring) {
+            return refused("is a read-only mirror");
+        }
+        let settings = TopicSettings::of(topic, image, &self.config);
+        let has_copies = group_configs::is_on(image, group, DEAD_LETTER_COPIES);
+        if settings.compaction.is_some() && !has_copies {
+            return refused(&format!(
+                "is compacted, which requires {DEAD_LETTER_COPIES}=true"
             ));
         }
         // As in Kafka, all dead letters of a source partition go to the same partition.
         let at = usize::try_from(index).unwrap_or(0) % topic.partitions.len().max(1);
-        let placement = topic.partitions.get(at).ok_or(Fault::Transient)?;
+        let Some(placement) = topic.partitions.get(at) else {
+            return refused("has no partitions");
+        };
         Ok(Destination {
             target: Target {
                 topic: topic.id,
-                partition: i32::try_from(at).map_err(|_| Fault::Transient)?,
+                partition: at as i32,
                 group: GroupId(placement.group),
             },
-            batch_bytes_max: TopicSettings::of(topic, image, &self.config).max_message_bytes,
-            has_copies: group_configs::is_on(image, group, DEAD_LETTER_COPIES),
+            batch_bytes_max: settings.max_message_bytes,
+            has_copies,
         })
-    }
-}
-
-/// Whether a retry of the topic creation may succeed. Another broker may have created the topic,
-/// and the replication factor is rejected while too many brokers are down or cordoned.
-fn is_transient(code: i16) -> bool {
-    let error = ResponseError::try_from_code(code);
-    error.is_none_or(|error| {
-        error.is_retriable()
-            || error == ResponseError::TopicAlreadyExists
-            || error == ResponseError::InvalidReplicationFactor
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn topic_creation_is_retried_while_too_few_brokers_are_available() {
-        assert!(is_transient(ResponseError::InvalidReplicationFactor.code()));
-        assert!(!is_transient(ResponseError::InvalidTopicException.code()));
     }
 }

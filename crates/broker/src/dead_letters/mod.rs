@@ -6,7 +6,8 @@
 //! dead-letter topic and then archives them. If the leader fails between these steps, the next
 //! leader writes them again. Delivery is therefore at least once, and no consumer waits for it.
 //!
-//! A pending record that is deleted from its partition leaves that state. It is counted as dropped.
+//! Records stay pending while the configs are wrong. A pending record is counted as dropped if it
+//! is deleted from its partition, or if the group no longer names a dead-letter topic.
 //!
 //! - [`destination`]: finds the partition for a group's dead letters, or the reason why there is
 //!   none.

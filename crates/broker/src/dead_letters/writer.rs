@@ -30,14 +30,30 @@ pub(super) async fn write(broker: Arc<Broker>, replica: Arc<Partition>, group: S
         if letters.is_empty() {
             return;
         }
-        let written = write_some(&broker, &replica, &source, &letters).await;
-        let outcome = written.ok_or("the dead-letter queue or the source records are unavailable");
+        let outcome = match broker.dead_letter_queue(&source.group, replica.index).await {
+            Ok(to) => (write_some(&broker, &replica, &source, &to, &letters).await)
+                .ok_or("the dead-letter queue or the source records are unavailable".to_owned()),
+            Err(Fault::Unset) => {
+                let reason = "errors.deadletterqueue.topic.name is no longer set for the group";
+                note_loss(&broker, &source, letters.len() as u64, reason);
+                Ok(letters.len())
+            }
+            // One group's configs must not make the cluster unhealthy, so this is no stuck task.
+            Err(Fault::Refused(reason)) => {
+                if let Some(withheld) = log_message_rate::pass("dead letters wait") {
+                    let group = &source.group;
+                    warn!(group, reason, withheld, "dead letters are waiting");
+                }
+                Ok(0)
+            }
+            Err(Fault::Missing(reason) | Fault::Failed(reason)) => Err(reason),
+        };
         broker.raft.retries().report(
             "the delivery of dead letters",
             Some(replica.group()),
             &outcome,
         );
-        let Some(count) = written else { return };
+        let Ok(count @ 1..) = outcome else { return };
         let archived = shares.archive(&sharing, revision, &letters[..count]);
         if let Err(error) = archived.await {
             debug!(
@@ -54,23 +70,16 @@ async fn write_some(
     broker: &Arc<Broker>,
     replica: &Arc<Partition>,
     source: &Source,
+    to: &Destination,
     letters: &[DeadLetter],
 ) -> Option<usize> {
-    let to = match broker.dead_letter_queue(&source.group, replica.index).await {
-        Ok(destination) => destination,
-        Err(Fault::Refused(reason)) => {
-            note_loss(broker, source, letters.len() as u64, &reason);
-            return Some(letters.len());
-        }
-        Err(Fault::Missing(_) | Fault::Transient) => return None,
-    };
     if !to.has_copies {
-        return append(broker, source, &to, letters, None).await;
+        return append(broker, source, to, letters, None).await;
     }
-    let originals = read(broker, replica, letters, &to).await?;
+    let originals = read(broker, replica, letters, to).await?;
     let searched = letters.partition_point(|it| it.offset < originals.end_offset);
     let letters = &letters[..searched.max(1)];
-    append(broker, source, &to, letters, Some(&originals)).await
+    append(broker, source, to, letters, Some(&originals)).await
 }
 
 /// Appends `letters` until a transient error occurs. Returns how many were handled, if any. A batch

@@ -11,6 +11,7 @@ mod exposure;
 mod hosts;
 mod mirrors;
 mod port;
+mod queues;
 mod registry;
 mod remote;
 
@@ -20,6 +21,7 @@ use std::time::Duration;
 
 use clap::Args;
 use drave_admin::inspect::controller::REQUEST_TIMEOUT;
+use drave_admin::inspect::groups::share;
 use drave_admin::inspect::health::{health_of, two_replicas_warning};
 use drave_admin::inspect::overview::{
     BrokerLine, Overview, State, load_free_disk_space, visible_overview,
@@ -345,11 +347,24 @@ async fn connected_broker_id(connection: &Connection, ids: &[u32]) -> Option<u32
     None
 }
 
-/// Reports paused groups, because an interrupted reset leaves its group paused.
+/// Checks share groups, and reports paused groups: an interrupted reset leaves its group paused.
 async fn examine_groups(cluster: &Cluster, found: &mut Examination) {
     let Ok(Ok(listed)) = tokio::time::timeout(HINT_TIMEOUT, groups::list(cluster)).await else {
         return;
     };
+    let deadline = tokio::time::Instant::now() + HINT_TIMEOUT;
+    for line in (listed.lines.iter()).filter(|it| it.protocol == share::PROTOCOL) {
+        let progress = share::fetch_progress(cluster, &line.group);
+        match tokio::time::timeout_at(deadline, progress).await {
+            Ok(Ok(progress)) => queues::check(&line.group, &progress, found),
+            Ok(Err(_)) => continue,
+            Err(_) => {
+                found.warn("share groups", "not all were checked in time".to_owned());
+                break;
+            }
+        }
+        found.names.groups.push(line.group.clone());
+    }
     for line in listed.lines.into_iter().filter(|it| it.paused) {
         let name = line.group;
         let (finding, problem) = if line.pause_ignored {

@@ -43,6 +43,7 @@ pub(super) async fn run(cluster: &Cluster, name: &str, output: OutputArgs) -> an
     }
     let mut silent = reading.offsets.iter().filter_map(silence_of);
     silent.try_for_each(|sentence| print_line(&sentence))?;
+    super::waiting::print_failures(&reading)?;
     super::waiting::print(&reading.offsets)?;
     let Some(rebalances) = reading.rebalances.filter(|it| !it.is_empty()) else {
         return Ok(());
@@ -149,6 +150,7 @@ mod tests {
                 fetched_seconds_ago,
                 is_watched,
                 waiting: None,
+                counts: None,
             };
             silence_of(&line)
         };

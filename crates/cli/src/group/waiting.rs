@@ -1,8 +1,27 @@
-//! The waiting records of a share group in `drave group describe`.
+//! The waiting and failed records of a share group in `drave group describe`.
 
-use drave_admin::inspect::groups::group_lag::Line;
+use drave_admin::inspect::groups::group_lag::{GroupLag, Line};
+use drave_base::utc;
 
-use crate::output::{print_line, table};
+use crate::output::{count, print_line, table};
+
+pub(super) fn print_failures(group: &GroupLag) -> anyhow::Result<()> {
+    for (line, counts) in group.offsets.iter().filter_map(|it| Some((it, it.counts?))) {
+        let at = format!("{}-{}", line.topic, line.partition);
+        if let Ok(discarded @ 1..) = usize::try_from(counts.discarded) {
+            let records = count(discarded, "record");
+            let time = utc::text(counts.discarded_at_ms);
+            print_line(&format!(
+                "{at} has discarded {records} at the delivery limit, most recently at {time}"
+            ))?;
+        }
+        if let Ok(pending @ 1..) = usize::try_from(counts.pending_dead_letters) {
+            let letters = count(pending, "pending dead letter");
+            print_line(&format!("{at} has {letters}"))?;
+        }
+    }
+    (group.dead_letter_fault.iter()).try_for_each(|fault| print_line(fault))
+}
 
 pub(super) fn print(lines: &[Line]) -> anyhow::Result<()> {
     let rows: Vec<_> = lines.iter().filter_map(row).collect();

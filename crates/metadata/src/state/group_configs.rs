@@ -6,6 +6,7 @@ mod offset_reset;
 
 use std::collections::BTreeSet;
 
+use drave_config::Config;
 use drave_config::dynamic::split;
 use kafka_protocol::ResponseError;
 
@@ -16,6 +17,7 @@ use crate::state::feature_level::{
     DEAD_LETTERS, FeatureLevel, PAUSED_GROUPS, RECOVERY_LAG, SHARE_QUEUES, SHARE_RENEWAL_SWITCH,
 };
 use crate::state::image::Image;
+use crate::state::names::topic_name_fault;
 
 /// `consumer.session.timeout.ms`
 pub const SESSION_TIMEOUT_MS: &str = "consumer.session.timeout.ms";
@@ -355,6 +357,19 @@ pub fn check_level(name: &str, level: FeatureLevel) -> Result<(), Refusal> {
     } else {
         Ok(())
     }
+}
+
+/// Completes "the dead-letter topic ..." if no dead-letter topic can have this name.
+pub fn dead_letter_name_fault(name: &str, config: &Config) -> Option<String> {
+    let prefix = &config.errors_deadletterqueue_topic_name_prefix;
+    if !name.starts_with(prefix.as_str()) {
+        let setting = "errors.deadletterqueue.topic.name.prefix";
+        return Some(format!(
+            "must begin with '{prefix}' (the broker's {setting})"
+        ));
+    }
+    (name.starts_with("__") || topic_name_fault(name).is_some())
+        .then(|| "has an invalid name".into())
 }
 
 /// Checks the name of a config and its value.

@@ -106,12 +106,27 @@ pub(super) const SERIES: &[Series] = &[
         samples: |now| whole(Some(now.share_waiting_bytes)),
     },
     Series {
+        name: "share_discarded_records",
+        kind: MetricType::Gauge,
+        labels: &["group", "topic", "partition"],
+        help: "Records that reached the delivery limit of a share group without a dead-letter \
+               queue. The count survives failovers and resets. Requires feature level 15.",
+        samples: |now| per_lag(now, |lag| lag.discarded.map(Value::Gauge)),
+    },
+    Series {
+        name: "share_pending_dead_letters",
+        kind: MetricType::Gauge,
+        labels: &["group", "topic", "partition"],
+        help: "Records that wait for a share group's dead-letter queue. Requires feature level 15.",
+        samples: |now| per_lag(now, |lag| lag.pending_dead_letters.map(Value::Gauge)),
+    },
+    Series {
         name: "dead_letters",
         kind: MetricType::Counter,
         labels: &["outcome"],
         help: "Records that share groups could not process, reported by the partition leader: \
-               written to the dead-letter queue, or dropped because the queue cannot accept them \
-               or they were deleted first.",
+               written to the dead-letter queue, or dropped because the queue refused them, was \
+               unset, or they were deleted first.",
         samples: |now| per_label(now.dead_letters, Value::Counter),
     },
 ];

@@ -70,6 +70,9 @@ impl Control<'_> {
             if topic.is_some_and(|it| !image.topics.contains_key(it)) {
                 warning = Some(NO_DEAD_LETTERS);
             }
+            // An unusable name is stored too, so that failed records wait instead of being dropped.
+            let fault = |it| group_configs::dead_letter_name_fault(it, &broker.config);
+            is_exact &= topic.and_then(fault).is_none();
             if is_accepted && value != group_configs::text(&image, group, name) {
                 changes.push((name.to_owned(), value.map(str::to_owned)));
             }

@@ -52,6 +52,8 @@ mod version {
     pub(super) const EXPIRED: u8 = 12;
     /// The fences of paused share groups.
     pub(super) const FENCES: u8 = 13;
+    /// The numbers of records that share groups have discarded.
+    pub(super) const DISCARDED: u8 = 14;
 }
 /// Encodes that the log has set no bound on producers.
 const NO_BOUND: i64 = -1;
@@ -281,6 +283,7 @@ pub(crate) fn encode(shared: &Shared) -> Bytes {
     let bound = producers.bound.map_or(NO_BOUND, i64::from);
     let revisions = producers.revisions();
     let used = [
+        (version::DISCARDED, !shared.shares.discarded.is_empty()),
         (version::FENCES, !shared.shares.fences.is_empty()),
         (version::EXPIRED, !shared.shares.expired.is_empty()),
         (version::CONDITIONS, !shared.conditions.is_empty()),
@@ -320,12 +323,13 @@ pub(crate) fn encode(shared: &Shared) -> Bytes {
         .field(version::CONDITIONS, &shared.conditions)
         .field(version::EXPIRED, &shared.shares.expired)
         .field(version::FENCES, &shared.shares.fences)
+        .field(version::DISCARDED, &shared.shares.discarded)
         .finish()
 }
 
 /// Decodes a checkpoint of any version.
 pub(crate) fn decode(index: u64, bytes: &[u8], found: &mut Keys) -> Result<Shared, FormatError> {
-    let mut fields = FieldsReader::fixed(version::FIRST..=version::FENCES, bytes)?;
+    let mut fields = FieldsReader::fixed(version::FIRST..=version::DISCARDED, bytes)?;
     let (clock, mut log, mut producers): (i64, LogCheckpoint, Producers) = fields.first()?;
     let bound = fields.field(version::BOUND)?.unwrap_or(NO_BOUND);
     if bound != NO_BOUND {
@@ -348,6 +352,7 @@ pub(crate) fn decode(index: u64, bytes: &[u8], found: &mut Keys) -> Result<Share
     let conditions = fields.field(version::CONDITIONS)?.unwrap_or_default();
     shares.expired = fields.field(version::EXPIRED)?.unwrap_or_default();
     shares.fences = fields.field(version::FENCES)?.unwrap_or_default();
+    shares.discarded = fields.field(version::DISCARDED)?.unwrap_or_default();
     fields.finish()?;
     found.clear();
     Ok(Shared {
@@ -413,6 +418,7 @@ impl StateMachine for PartitionMachine {
                 let applied = updates.map(|it| {
                     let discarded = shared.shares.letters_discarded_by(&it, log_start_offset);
                     shared.discarded_letters.add(&it.group, discarded);
+                    shared.shares.count_discarded(&it, entry.stamp);
                     shared.shares.apply(it, log_start_offset)
                 });
                 Reply::Shared(applied.collect())

@@ -19,6 +19,7 @@ pub mod refusals;
 pub mod registry_status;
 pub mod replica_progress;
 pub mod report;
+pub mod share_counts;
 pub mod stalled_replicas;
 pub mod starting_broker;
 pub mod waiting_records;
@@ -76,6 +77,13 @@ pub const REASSIGNMENT_OPTIONS: i32 = 7_286;
 pub const VERIFY: i32 = 7_289;
 /// [`waiting_records`], in the partitions of the DescribeShareGroupOffsets response.
 pub const WAITING_RECORDS: i32 = 7_291;
+/// [`share_counts`], in the partitions of the DescribeShareGroupOffsets response.
+pub const SHARE_COUNTS: i32 = 7_293;
+/// Why a dead-letter topic is unusable, as text, in the groups of the same response.
+pub const DEAD_LETTER_FAULT: i32 = 7_293;
+/// Marks a forward reset in the partitions of the AlterShareGroupOffsets request. A retry then
+/// keeps the settled records too, although the start offset has already moved.
+pub const FORWARD_RESET: i32 = 7_293;
 /// [`rebalances`], in the requests that describe groups, and in the groups of their responses.
 pub const REBALANCES: i32 = 7_290;
 /// [`group_pause`], in the requests that list or describe groups, and in their responses' groups.

@@ -7,6 +7,7 @@ use std::ops::Range;
 use drave_client::{Cluster, EARLIEST, LATEST, available_offsets, topic_name};
 use drave_protocol::extensions::group_pause::PauseStatus;
 use drave_protocol::extensions::rebalances::Rebalance;
+use drave_protocol::extensions::share_counts::ShareCounts;
 use drave_protocol::lag::{expired_offsets, unread_offsets};
 use drave_protocol::readers::{self, Reader};
 use futures_util::future::join_all;
@@ -42,6 +43,9 @@ pub struct GroupLag {
     /// The status of the pause; `None` unless the group has `consumer.paused`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pause: Option<PauseStatus>,
+    /// Why a share group's dead letters have to wait, if its configs are wrong.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dead_letter_fault: Option<String>,
 }
 
 /// One partition that the group reads.
@@ -79,6 +83,9 @@ pub struct Line {
     /// The waiting records of a share group whose configs make records wait.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting: Option<Waiting>,
+    /// The counts of a share group.
+    #[serde(flatten)]
+    pub counts: Option<ShareCounts>,
 }
 
 impl Line {
@@ -147,12 +154,7 @@ pub async fn without_ages(cluster: &Cluster, name: &str) -> anyhow::Result<Group
     let mut committed: BTreeMap<(String, i32), Option<i64>> =
         owners.keys().map(|owned| (owned.clone(), None)).collect();
     let is_share = group.protocol == share::PROTOCOL;
-    let Progress {
-        expired,
-        offsets,
-        lags,
-        waiting,
-    } = if is_share {
+    let progress = if is_share {
         share::fetch_progress(cluster, name).await?
     } else {
         Progress {
@@ -160,7 +162,7 @@ pub async fn without_ages(cluster: &Cluster, name: &str) -> anyhow::Result<Group
             ..Progress::default()
         }
     };
-    for (topic, partitions) in offsets {
+    for (topic, partitions) in progress.offsets {
         committed.extend(partitions.into_iter().map(|(partition, offset)| {
             let offset = Some(offset).filter(|offset| *offset >= 0);
             ((topic.to_string(), partition), offset)
@@ -174,12 +176,11 @@ pub async fn without_ages(cluster: &Cluster, name: &str) -> anyhow::Result<Group
         topics.values_mut().for_each(|topic| topic.readers.clear());
     }
     let lines = committed.into_iter().map(|(at, offset)| {
-        let (owner, reported_lag) = (owners.get(&at).copied(), lags.get(&at).copied());
-        let reported_expired = expired.get(&at).copied();
-        let waiting = waiting.get(&at).copied().map(Waiting::from);
-        let mut line = topics[&at.0].line(at, offset, reported_lag, owner);
-        line.waiting = waiting;
-        line.expired = reported_expired.or(line.expired);
+        let (owner, reported_lag) = (owners.get(&at).copied(), progress.lags.get(&at).copied());
+        let mut line = topics[&at.0].line(at.clone(), offset, reported_lag, owner);
+        line.waiting = progress.waiting.get(&at).copied().map(Waiting::from);
+        line.counts = progress.counts.get(&at).copied();
+        line.expired = progress.expired.get(&at).copied().or(line.expired);
         line
     });
     Ok(GroupLag {
@@ -190,6 +191,7 @@ pub async fn without_ages(cluster: &Cluster, name: &str) -> anyhow::Result<Group
         members: group.members.len(),
         rebalances: group.rebalances.clone(),
         pause: group.pause.clone().filter(|it| it.paused),
+        dead_letter_fault: progress.dead_letter_fault,
     })
 }
 
@@ -271,6 +273,7 @@ impl Topic {
             fetched_seconds_ago: fetched.map(|reader| reader.fetched_ms_ago as f64 / 1_000.0),
             is_watched: readers.is_some(),
             waiting: None,
+            counts: None,
         }
     }
 }

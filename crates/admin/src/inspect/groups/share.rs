@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use drave_client::{ByTopic, ClientError, Cluster, check, str_bytes};
 use drave_protocol::extensions::group_pause::PauseStatus;
+use drave_protocol::extensions::share_counts::ShareCounts;
 use drave_protocol::extensions::waiting_records::WaitingRecords;
-use drave_protocol::extensions::{EXPIRED_RECORDS, rebalances};
+use drave_protocol::extensions::{DEAD_LETTER_FAULT, EXPIRED_RECORDS, FORWARD_RESET, rebalances};
 use drave_protocol::newer_versions;
 use kafka_protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
@@ -76,7 +78,24 @@ pub struct Progress {
     /// The number of expired unread records of each partition that has any.
     pub(crate) expired: BTreeMap<(String, i32), i64>,
     /// The waiting records of each partition whose leader reports them.
-    pub(crate) waiting: BTreeMap<(String, i32), WaitingRecords>,
+    pub waiting: BTreeMap<(String, i32), WaitingRecords>,
+    /// The counts of each partition, from feature level 15 on.
+    pub counts: BTreeMap<(String, i32), ShareCounts>,
+    /// Why the group's dead letters have to wait, if its configs are wrong.
+    pub dead_letter_fault: Option<String>,
+}
+
+impl Progress {
+    /// The most settled records that a reset from `before` to `after` delivers again. Only brokers
+    /// that report counts keep the settled records in a forward reset.
+    pub(crate) fn repeated(&self, at: &(String, i32), before: i64, after: i64, end: i64) -> i64 {
+        let ahead = match self.counts.get(at) {
+            Some(_) if after > before => 0,
+            Some(counts) => counts.settled_ahead,
+            None => self.lags.get(at).map_or(0, |lag| end - before - lag),
+        };
+        ((before - after).max(0) + ahead.max(0)).min(end - after)
+    }
 }
 
 /// Requests a share group's start offsets and lag from its coordinator.
@@ -91,28 +110,26 @@ pub async fn fetch_progress(cluster: &Cluster, name: &str) -> Result<Progress, C
         groups.try_for_each(|group| check(group.error_code, about, None))
     };
     let response = call_coordinator(cluster, name, &request, check).await?;
-    let (mut offsets, mut lags) = (Vec::new(), BTreeMap::new());
-    let (mut expired, mut waiting) = (BTreeMap::new(), BTreeMap::new());
-    for topic in response.groups.into_iter().flat_map(|group| group.topics) {
+    let group = response.groups.into_iter().next().unwrap_or_default();
+    let mut found = Progress::default();
+    let fault = group.unknown_tagged_fields.get(&DEAD_LETTER_FAULT);
+    found.dead_letter_fault = fault.map(|it| String::from_utf8_lossy(it).into_owned());
+    for topic in group.topics {
         for partition in &topic.partitions {
-            let at = (topic.topic_name.to_string(), partition.partition_index);
-            let field = partition.unknown_tagged_fields.get(&EXPIRED_RECORDS);
-            let field = field.and_then(|it| <[u8; 8]>::try_from(&it[..]).ok());
-            expired.extend(field.map(|it| (at.clone(), i64::from_be_bytes(it))));
-            let reported = WaitingRecords::decode(&partition.unknown_tagged_fields);
-            waiting.extend(reported.map(|it| (at.clone(), it)));
-            lags.extend(newer_versions::lag(partition).map(|lag| (at, lag)));
+            let at = || (topic.topic_name.to_string(), partition.partition_index);
+            let fields = &partition.unknown_tagged_fields;
+            let expired = fields.get(&EXPIRED_RECORDS);
+            let expired = expired.and_then(|it| <[u8; 8]>::try_from(&it[..]).ok());
+            (found.expired).extend(expired.map(|it| (at(), i64::from_be_bytes(it))));
+            (found.waiting).extend(WaitingRecords::decode(fields).map(|it| (at(), it)));
+            (found.counts).extend(ShareCounts::decode(fields).map(|it| (at(), it)));
+            (found.lags).extend(newer_versions::lag(partition).map(|lag| (at(), lag)));
         }
         let partitions = topic.partitions.iter();
         let started = partitions.map(|it| (it.partition_index, it.start_offset));
-        offsets.push((topic.topic_name, started.collect()));
+        found.offsets.push((topic.topic_name, started.collect()));
     }
-    Ok(Progress {
-        expired,
-        offsets,
-        lags,
-        waiting,
-    })
+    Ok(found)
 }
 
 /// Deletes the share group's offsets in these topics.
@@ -140,15 +157,21 @@ pub async fn delete_offsets(
         .map(|_| ())
 }
 
-/// Sets the share group's start offsets.
+/// Changes the share group's start offsets from `before` to `offsets`.
 pub(crate) async fn set_offsets(
     cluster: &Cluster,
     name: &str,
+    before: &ByTopic<BTreeMap<i32, i64>>,
     offsets: &ByTopic<BTreeMap<i32, i64>>,
 ) -> Result<(), ClientError> {
     let topics = offsets.iter().map(|(topic, partitions)| {
         let partitions = partitions.iter().map(|(partition, offset)| {
+            let before = before.get(topic).and_then(|it| it.get(partition));
+            let forward = before
+                .filter(|it| *it < offset)
+                .map(|_| (FORWARD_RESET, Bytes::new()));
             AlterShareGroupOffsetsRequestPartition::default()
+                .with_unknown_tagged_fields(forward.into_iter().collect())
                 .with_partition_index(*partition)
                 .with_start_offset(*offset)
         });

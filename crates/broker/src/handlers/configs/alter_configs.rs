@@ -284,7 +284,6 @@ async fn alter(
         (None, ConfigResource::Role(name)) => image.roles.configs().get(name),
         (None, ConfigResource::Topic(_)) => None,
     };
-    let bounds = Bounds::of(&broker.config);
     let mut changes = Vec::with_capacity(requested.operations.len());
     for operation in &requested.operations {
         if let ConfigResource::Role(_) = resource {
@@ -292,7 +291,7 @@ async fn alter(
             continue;
         }
         if let ConfigResource::Group(_) = resource {
-            let change = group_change(operation, &bounds)?;
+            let change = group_change(operation, &broker.config)?;
             if change.is_some() {
                 group_configs::check_level(operation.name, image.feature_level)?;
             }
@@ -319,7 +318,7 @@ async fn alter(
     match requested.kind {
         TOPIC => topic_configs::check_together(&configs, &image, &broker.config)?,
         BROKER => tiering::check_defaults(&changes, &image)?,
-        GROUP => bounds.check_together(&configs)?,
+        GROUP => Bounds::of(&broker.config).check_together(&configs)?,
         ROLE => role_configs::check(&image, name, &changes)?,
         _ => {}
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use drave_base::log_levels;
+use drave_config::Config;
 use drave_metadata::state::command::Refusal;
 use drave_metadata::state::group_configs::{self, Bounds};
 use drave_metadata::state::topic_configs::{self, Kind};
@@ -71,12 +72,19 @@ pub(super) fn alter_levels(
 /// Like [`change`], but for a config of a group.
 pub(super) fn group_change(
     operation: &Operation<'_>,
-    bounds: &Bounds,
+    config: &Config,
 ) -> Result<Option<String>, Refusal> {
     let (name, value) = (operation.name, plain_change(operation)?);
     if let Some(value) = &value {
         group_configs::check(name, value)?;
-        bounds.check(name, value)?;
+        Bounds::of(config).check(name, value)?;
+        if name == group_configs::DEAD_LETTER_TOPIC
+            && !value.is_empty()
+            && let Some(fault) = group_configs::dead_letter_name_fault(value, config)
+        {
+            let message = format!("Invalid value {value} for {name}: the topic {fault}.");
+            return Err(invalid_config(message));
+        }
     }
     Ok(value)
 }

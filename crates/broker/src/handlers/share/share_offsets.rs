@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use drave_groups::coordinator::JoinPause;
 use drave_groups::group_type::GroupType;
+use drave_metadata::state::feature_level::SHARE_ACCOUNTING;
 use drave_metadata::state::image::Image;
 use drave_partition::share::peers::Outcomes;
 use drave_partition::share::sessions::TopicPartition;
 use drave_partition::share::stored::ShareChange;
-use drave_protocol::extensions::EXPIRED_RECORDS;
+use drave_protocol::extensions::{DEAD_LETTER_FAULT, EXPIRED_RECORDS, FORWARD_RESET};
 use drave_protocol::newer_versions::with_lag;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_share_group_offsets_response::{
@@ -91,8 +92,10 @@ pub(crate) async fn describe(
 ) -> DescribeShareGroupOffsetsResponse {
     let broker = &broker;
     let groups = round_trips::each(request.groups, ITEMS_MAX, |group| async move {
-        let response =
+        let mut response =
             DescribeShareGroupOffsetsResponseGroup::default().with_group_id(group.group_id.clone());
+        let fault = broker.dead_letter_fault(&group.group_id);
+        (response.unknown_tagged_fields).extend(fault.map(|it| (DEAD_LETTER_FAULT, it.into())));
         match describe_group(broker, group).await {
             Ok(topics) => response.with_topics(topics),
             Err(error) => response
@@ -125,6 +128,7 @@ async fn describe_group(
             let field = offset.expired.to_be_bytes().to_vec();
             (described.unknown_tagged_fields).insert(EXPIRED_RECORDS, field.into());
         }
+        (described.unknown_tagged_fields).extend(offset.and_then(|it| Some(it.counts?.encode())));
         with_lag(described, offset.map_or(-1, |offset| offset.lag))
     };
     let Some(topics) = requested.topics else {
@@ -190,7 +194,12 @@ pub(crate) async fn alter(
         for partition in &topic.partitions {
             let start_offset = partition.start_offset.max(0);
             let at = (found.id, partition.partition_index);
-            changes.insert(at, ShareChange::Reset { start_offset });
+            let is_forward = partition.unknown_tagged_fields.contains_key(&FORWARD_RESET);
+            if is_forward && image.feature_level >= SHARE_ACCOUNTING {
+                changes.insert(at, ShareChange::Advance { start_offset });
+            } else {
+                changes.insert(at, ShareChange::Reset { start_offset });
+            }
         }
     }
     let changed = match change(&broker, &request.group_id, changes, Scope::Available).await {
@@ -237,10 +246,8 @@ async fn change(
     scope: Scope,
 ) -> Result<Outcomes, ResponseError> {
     let (partitions, mut outcomes) = (&broker.partitions, Outcomes::new());
-    let is_live = partitions.is_group_paused(group)
-        && changes
-            .values()
-            .all(|it| matches!(it, ShareChange::Reset { .. }));
+    let is_live =
+        partitions.is_group_paused(group) && changes.values().all(|it| *it != ShareChange::Delete);
     let _pause = if is_live {
         None
     } else {

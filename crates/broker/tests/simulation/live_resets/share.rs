@@ -177,6 +177,8 @@ impl Round {
         let pause = self.configure(PAUSED, Some("true"));
         join3(self.delay_metadata(), pause, self.wait_drained()).await;
         self.reset().await;
+        // A forward reset keeps a settled target. The second reset is never a forward reset.
+        self.reset().await;
         info!(target: "simulation", group = %self.group, offset = self.target, "reset");
         if !self.has_stale_leader {
             sleep(self.cluster.random_ms(0, 2_000)).await;

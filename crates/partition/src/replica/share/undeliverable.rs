@@ -17,6 +17,8 @@ pub struct DeliveryRules {
     pub deliveries_max: u16,
     /// Whether undeliverable records go to a dead-letter queue.
     pub has_dead_letters: bool,
+    /// Whether the feature level allows [`RecordState::Discarded`].
+    pub counts_discards: bool,
 }
 
 impl DeliveryRules {
@@ -40,6 +42,8 @@ impl DeliveryRules {
                 deliveries,
                 is_rejected,
             }
+        } else if self.counts_discards && !is_rejected {
+            RecordState::Discarded
         } else {
             RecordState::Settled
         }
@@ -87,7 +91,7 @@ impl SharePartition {
     }
 
     /// Number of records that wait for the dead-letter queue.
-    pub(super) fn archiving_count(&self) -> i64 {
+    pub(crate) fn archiving_count(&self) -> i64 {
         let records = self.records.iter();
         let archiving = records.filter(|(_, state)| matches!(state, RecordState::Archiving { .. }));
         archiving.map(|(span, _)| span.len()).sum()

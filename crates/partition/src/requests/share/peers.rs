@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drave_metadata::peer_calls::{self, PeerRequest, Service};
-use drave_metadata::state::feature_level::{RETENTION_HOLDS, SHARE_TICKETS};
+use drave_metadata::state::feature_level::{RETENTION_HOLDS, SHARE_ACCOUNTING, SHARE_TICKETS};
+use drave_protocol::extensions::share_counts::ShareCounts;
 use drave_raft::FormatError;
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
@@ -75,6 +76,8 @@ enum Request {
     },
     /// Replaces `Describe` from feature level 14 on.
     DescribeExpired { group: String },
+    /// Replaces `DescribeExpired` from feature level 15 on.
+    DescribeCounts { group: String },
 }
 
 /// Sent between brokers: never reorder the variants.
@@ -89,6 +92,8 @@ enum Response {
     IsAdded(Option<bool>),
     /// Like `Described`, with each [`SharedOffset::expired`].
     WithExpired(Vec<(TopicPartition, SharedOffset, i64)>),
+    /// Like `WithExpired`, with each [`SharedOffset::counts`].
+    WithCounts(Vec<(TopicPartition, SharedOffset, i64, Option<ShareCounts>)>),
 }
 
 /// A share group's progress in a partition.
@@ -103,6 +108,9 @@ pub struct SharedOffset {
     /// Records that were deleted before they were settled. Sent separately.
     #[serde(skip)]
     pub expired: i64,
+    /// `None` below feature level 15. Sent separately.
+    #[serde(skip)]
+    pub counts: Option<ShareCounts>,
 }
 
 /// A share group's offsets in all partitions.
@@ -136,6 +144,11 @@ async fn handle_request(partitions: &Arc<Partitions>, request: Request) -> Respo
         Request::DescribeExpired { group } => {
             let known = partitions.describe_shared(&group).into_iter();
             Response::WithExpired(known.map(|(at, it)| (at, it, it.expired)).collect())
+        }
+        Request::DescribeCounts { group } => {
+            let known = partitions.describe_shared(&group).into_iter();
+            let known = known.map(|(at, it)| (at, it, it.expired, it.counts));
+            Response::WithCounts(known.collect())
         }
         Request::Change { group, changes } => {
             let changes = changes.into_iter();
@@ -209,11 +222,13 @@ impl Partitions {
         });
         let known = slots.filter_map(|(at, replica)| {
             let (start_offset, lag) = replica.shares.position(group, isolation)?;
+            let expired = replica.view.read().shares.expired(group);
             let offset = SharedOffset {
                 leader_epoch: replica.serving_epoch().unwrap_or(-1),
                 start_offset,
                 lag,
-                expired: replica.view.read().shares.expired(group),
+                expired,
+                counts: self.share_counts(group, at),
             };
             Some((at, offset))
         });
@@ -251,6 +266,12 @@ impl Partitions {
         Some(self.replica(at).ok()?.view.read().shares.expired(group))
     }
 
+    /// A share group's [`SharedOffset::counts`], according to the local replica.
+    pub fn share_counts(&self, group: &str, at: TopicPartition) -> Option<ShareCounts> {
+        let counts = self.replica(at).ok()?.view.read().shares.counts(group);
+        counts.filter(|_| self.image().feature_level >= SHARE_ACCOUNTING)
+    }
+
     pub(super) fn replica(
         &self,
         (topic, index): TopicPartition,
@@ -267,9 +288,17 @@ impl Partitions {
         &self,
         group: &str,
         at: TopicPartition,
-        (change, ticket): (ShareChange, Option<Ticket>),
+        (mut change, ticket): (ShareChange, Option<Ticket>),
     ) -> Result<(), ResponseError> {
         let replica = self.replica(at)?;
+        // The state machine can't decide this: a repeated proposal would no longer move forward.
+        if let ShareChange::Reset { start_offset } = change
+            && self.image().feature_level >= SHARE_ACCOUNTING
+            && (replica.view.read().shares.get(group))
+                .is_some_and(|it| it.start_offset < start_offset)
+        {
+            change = ShareChange::Advance { start_offset };
+        }
         Ok(replica.shares.change_with(group, change, ticket).await?)
     }
 
@@ -340,7 +369,9 @@ impl Partitions {
     pub async fn shared_offsets(&self, group: &str) -> SharedOffsets {
         let image = self.image();
         let group = group.to_owned();
-        let request = if image.feature_level >= RETENTION_HOLDS {
+        let request = if image.feature_level >= SHARE_ACCOUNTING {
+            Request::DescribeCounts { group }
+        } else if image.feature_level >= RETENTION_HOLDS {
             Request::DescribeExpired { group }
         } else {
             Request::Describe { group }
@@ -355,6 +386,12 @@ impl Partitions {
                 Ok(Response::Described(known)) => known,
                 Ok(Response::WithExpired(known)) => (known.into_iter())
                     .map(|(at, it, expired)| (at, SharedOffset { expired, ..it }))
+                    .collect(),
+                Ok(Response::WithCounts(known)) => (known.into_iter())
+                    .map(|(at, mut it, expired, counts)| {
+                        (it.expired, it.counts) = (expired, counts);
+                        (at, it)
+                    })
                     .collect(),
                 _ => {
                     silent.insert(broker);

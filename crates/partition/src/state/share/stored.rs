@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use drave_base::limits::PARTITION_SHARE_GROUPS_MAX;
+use drave_protocol::extensions::share_counts::ShareCounts;
 use serde::{Deserialize, Serialize};
 
 use super::ranges::{Ranges, Span};
@@ -29,6 +30,9 @@ pub enum RecordState {
         /// Whether a consumer has rejected the record.
         is_rejected: bool,
     },
+    /// The record has reached the delivery limit, and the group has no dead-letter queue. It is
+    /// counted, and stored as [`RecordState::Settled`]. From feature level 15 on.
+    Discarded,
 }
 
 /// State of a partition for one share group, as Kafka's share-partition. Persisted.
@@ -56,6 +60,9 @@ pub struct SharePartitions {
     /// Each group's highest [`ShareChange::Fence`]. A separate checkpoint field.
     #[serde(skip)]
     pub(crate) fences: BTreeMap<String, u64>,
+    /// Each group's number of discarded records, and the last time. A separate checkpoint field.
+    #[serde(skip)]
+    pub(crate) discarded: BTreeMap<String, (i64, i64)>,
 }
 
 /// A change for one group. Persisted.
@@ -104,6 +111,11 @@ pub enum ShareChange {
         /// The index of the fence. The fence of a later pause is kept.
         metadata_index: u64,
     },
+    /// Raises the start offset, and keeps the state of later records. Requires feature level 15.
+    Advance {
+        /// Earlier records are skipped.
+        start_offset: i64,
+    },
 }
 
 impl SharePartitions {
@@ -132,6 +144,7 @@ impl SharePartitions {
     /// Applies a change. Returns `false` if it is outdated, or there are too many groups.
     pub(crate) fn apply(&mut self, update: ShareUpdate, log_start_offset: i64) -> bool {
         let ShareUpdate { group, change } = update;
+        let mut begun = SharePartition::default();
         let (start_offset, partitions) = match change {
             ShareChange::Begin { .. } | ShareChange::BeginTopic { .. }
                 if self.by_group.contains_key(&group) =>
@@ -140,6 +153,10 @@ impl SharePartitions {
             }
             ShareChange::Begin { start_offset } | ShareChange::Reset { start_offset } => {
                 (start_offset, None)
+            }
+            ShareChange::Advance { start_offset } => {
+                begun = self.by_group.remove(&group).unwrap_or_default();
+                (start_offset.max(begun.start_offset), None)
             }
             ShareChange::BeginTopic {
                 start_offset,
@@ -157,6 +174,7 @@ impl SharePartitions {
             ShareChange::Delete => {
                 self.by_group.remove(&group);
                 self.initial_partitions.remove(&group);
+                self.discarded.remove(&group);
                 self.expired.remove(&group);
                 self.fences.remove(&group);
                 return true;
@@ -181,11 +199,8 @@ impl SharePartitions {
         }
         self.expired.remove(&group);
         self.last_revision += 1;
-        let begun = SharePartition {
-            revision: self.last_revision,
-            start_offset: start_offset.max(log_start_offset),
-            records: Ranges::default(),
-        };
+        begun.revision = self.last_revision;
+        begun.advance(start_offset.max(log_start_offset));
         self.by_group.insert(group, begun);
         true
     }
@@ -215,8 +230,35 @@ impl SharePartitions {
             ShareChange::Reset { .. } | ShareChange::Delete => {
                 letters_before(&known.records, i64::MAX)
             }
+            ShareChange::Advance { start_offset } => letters_before(&known.records, *start_offset),
             _ => 0,
         }
+    }
+
+    /// Called before an update is applied. A repeated update counts nothing.
+    pub(crate) fn count_discarded(&mut self, update: &ShareUpdate, now_ms: i64) {
+        if let ShareChange::Store { revision, records } = &update.change
+            && let Some(known) = self.get(&update.group)
+            && known.revision == *revision
+        {
+            let spans = records.iter().filter(|it| *it.1 == RecordState::Discarded);
+            if let count @ 1.. = spans.map(|(span, _)| known.unsettled(span)).sum::<i64>() {
+                let total = self.discarded.entry(update.group.clone()).or_default();
+                *total = (total.0 + count, now_ms);
+            }
+        }
+    }
+
+    /// Returns a group's counts, or `None` if the group has no state in this partition.
+    pub(crate) fn counts(&self, group: &str) -> Option<ShareCounts> {
+        let (known, discarded) = (self.get(group)?, self.discarded.get(group));
+        let end = known.records.end().unwrap_or(known.start_offset);
+        Some(ShareCounts {
+            settled_ahead: end - known.start_offset - known.lag(end),
+            pending_dead_letters: known.archiving_count(),
+            discarded: discarded.map_or(0, |it| it.0),
+            discarded_at_ms: discarded.map_or(0, |it| it.1),
+        })
     }
 
     /// The number of records that were deleted before the group settled them, since its start
@@ -265,12 +307,16 @@ fn letters_before(records: &Ranges<RecordState>, end: i64) -> u64 {
 impl SharePartition {
     fn store(&mut self, records: &Ranges<RecordState>) {
         for (span, state) in records.iter() {
+            let state = match state {
+                RecordState::Discarded => &RecordState::Settled,
+                other => other,
+            };
             let known = self.records.within(span);
             // A settled or archiving record never becomes available again, in any order of changes.
             let kept = known.filter(|(_, before)| match before {
                 RecordState::Available { .. } => false,
                 RecordState::Archiving { .. } => *state != RecordState::Settled,
-                RecordState::Settled => true,
+                RecordState::Settled | RecordState::Discarded => true,
             });
             let kept: Vec<(Span, RecordState)> =
                 kept.map(|(span, before)| (span, *before)).collect();
@@ -281,11 +327,15 @@ impl SharePartition {
         }
     }
 
-    /// Number of records before `end_offset` that are not settled.
-    pub(crate) fn lag(&self, end_offset: i64) -> i64 {
+    /// Number of records before `end` that are not settled.
+    pub(crate) fn lag(&self, end: i64) -> i64 {
+        self.unsettled(Span { start: 0, end })
+    }
+
+    fn unsettled(&self, span: Span) -> i64 {
         let rest = Span {
-            start: self.start_offset,
-            end: end_offset.max(self.start_offset),
+            start: span.start.max(self.start_offset),
+            end: span.end.max(self.start_offset),
         };
         let known = self.records.within(rest);
         let settled = known.filter(|(_, state)| **state == RecordState::Settled);
