@@ -49,7 +49,10 @@ public final class Members {
             try {
                 for (var record : poll.apply(Duration.ofSeconds(1))) {
                     System.out.println(group + " " + record.partition() + " " + record.offset());
+                    Thread.sleep(Math.max(0, Long.parseLong(record.value()) * 1000 - System.currentTimeMillis()));
                 }
+            } catch (InterruptedException error) {
+                return;
             } catch (IllegalStateException error) {
                 // The background thread of 3.9's preview consumer can revoke a partition during a poll.
                 if (!group.startsWith("java-3.9.consumer") || !error.getMessage().startsWith("No current assignment")) {

@@ -2,8 +2,11 @@
 
 All groups read one topic, and have the same coordinator, so each kill affects all of them. A
 driver takes BOOTSTRAP CLIENT MODE..., runs two members of the group CLIENT.MODE for each mode, and
-prints "GROUP PARTITION OFFSET" for each record. The members commit automatically. rskafka has no
+prints "GROUP PARTITION OFFSET" for each record. It then processes the record until the Unix time in
+its value. The members commit automatically, or after each batch in a "manual" mode. rskafka has no
 consumer groups.
+
+The topic's last partition has no committed offset, and gets records only during the first pause.
 """
 
 import os
@@ -31,7 +34,10 @@ from confluent_kafka import Producer
 HERE = Path(__file__).parent
 CLIENTS, BUILT = os.environ["CLIENTS"], os.environ["BUILT"]
 TOPIC, PARTITIONS, BACKLOG = "orders", 2, 200
+BUSY, IDLE, IDLE_RECORDS = f"{TOPIC}:0,1", PARTITIONS, 5
 READ_SECONDS = 240
+# A slow batch outlasts two heartbeat intervals of each protocol, and thus most live resets.
+BATCH_SECONDS, COMMIT_SECONDS = 18, 6
 CLASSIC = ["eager", "cooperative", "eager-static", "cooperative-static"]
 CONSUMER = ["consumer", "consumer-static"]
 JAVA = ["java", "-XX:TieredStopAtLevel=1", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp"]
@@ -43,8 +49,8 @@ DRIVERS = {
     "java-3.9": ([*JAVA, f"{BUILT}:{CLIENTS}/java/earlier/*", "Members"], CLASSIC + CONSUMER),
     "librdkafka": (PYTHON, [*CLASSIC, *CONSUMER, "share"]),
     "kafka-python": (PYTHON, CLASSIC),
-    "aiokafka": (PYTHON, ["eager", "eager-static"]),
-    "franz-go": (GO, [*CLASSIC, *CONSUMER, "share"]),
+    "aiokafka": (PYTHON, ["eager", "eager-static", "eager-manual"]),
+    "franz-go": (GO, [*CLASSIC, *CONSUMER, "share", "cooperative-manual", "consumer-manual"]),
     "sarama": (GO, ["eager", "eager-static"]),
     "kafka-go": (GO, ["eager"]),
     "kafkajs": (NODE, ["eager"]),
@@ -85,17 +91,31 @@ class Checker:
         self.read: dict[tuple[str, int], list[int]] = defaultdict(list)
         self.end = 0
         self.target = BACKLOG - 10
+        self.busy_until = 0
+        self.producing = threading.Lock()
+        self.producer = Producer(
+            {"bootstrap.servers": drave.bootstrap, "enable.idempotence": True, "log_level": 0}
+        )
+
+    def send(self, *partitions: int) -> None:
+        for partition in partitions:
+            self.producer.produce(TOPIC, str(self.busy_until), partition=partition)
+        self.producer.flush()
 
     def produce(self) -> None:
-        producer = Producer(
-            {"bootstrap.servers": self.drave.bootstrap, "enable.idempotence": True, "log_level": 0}
-        )
         while True:
-            for partition in range(PARTITIONS):
-                producer.produce(TOPIC, b"order", partition=partition)
-            producer.flush()
-            self.end += 1
+            with self.producing:
+                self.send(*range(PARTITIONS))
+                self.end += 1
             time.sleep(0 if self.end < BACKLOG else 0.5)
+
+    def begin_slow_batch(self) -> None:
+        """Returns when the members have had two seconds to receive a slow record."""
+        self.busy_until, end = int(time.time()) + BATCH_SECONDS, self.end
+        wait_for("slow records", lambda: self.end > end + 4)
+
+    def end_slow_batch(self) -> None:
+        time.sleep(max(0, self.busy_until + COMMIT_SECONDS - time.time()))
 
     def collect(self, driver: subprocess.Popen[str]) -> None:
         for line in driver.stdout or []:
@@ -163,13 +183,52 @@ class Checker:
                 if first != [target] or min(offsets) < target or missing:
                     self.fail(group, f"expected {target}, read {read[:5]}, missed {missing}")
 
+    def committed(self, group: str) -> dict[int, int]:
+        rows = self.drave.query("group", "describe", group)["offsets"]
+        return {it["partition"]: it["committed"] for it in rows if it["committed"] is not None}
+
+    def idle_partition(self) -> None:
+        """Checks that records arrive which the idle partition gets during a pause."""
+
+        def pause(group: str) -> str:
+            try:
+                return self.run("pause", group)
+            except CommandError as error:
+                if f"no committed offset for {TOPIC}-{IDLE}," not in str(error):
+                    raise
+            log(f"{group}: the pause needs --missing-offsets")
+            return self.run("pause", group, "--missing-offsets", "end")
+
+        self.finish({it: self.pool.submit(pause, it) for it in self.groups})
+        self.send(*[IDLE] * IDLE_RECORDS)
+        self.finish(self.begin("resume"))
+        wanted, deadline = set(range(IDLE_RECORDS)), time.monotonic() + READ_SECONDS
+        for group in self.groups:
+            while set(self.read[group, IDLE]) != wanted and time.monotonic() < deadline:
+                time.sleep(0.1)
+            if set(self.read[group, IDLE]) != wanted:
+                self.fail(group, f"read {self.read[group, IDLE]} of the idle partition")
+
+    def skip(self) -> None:
+        """Checks that the commit of a slow batch does not undo a forward reset."""
+        self.begin_slow_batch()
+        with self.producing:
+            self.finish(self.begin("reset-offsets", "--topic", BUSY, "--to-latest", "--live"))
+            self.end_slow_batch()
+            for group in self.groups:
+                offsets = self.committed(group)
+                if any(offsets.get(it) != self.end for it in range(PARTITIONS)):
+                    self.fail(group, f"was reset to {self.end}, and has committed {offsets}")
+
     def stepwise(self, kills: bool) -> None:
+        self.begin_slow_batch()
         pauses = self.begin("pause")
         if kills:
             wait_for("a pause", lambda: "(paused)" in self.drave.run("group", "list"))
             self.kill_coordinator()
             self.kill_coordinator()
         self.finish(pauses)
+        self.end_slow_batch()
         self.read.clear()
         if kills:
             self.kill_coordinator()
@@ -178,7 +237,7 @@ class Checker:
         # The round without a kill skips records, and the other rounds repeat records.
         self.target -= 10
         target = self.target if kills else drained_at + 3
-        self.finish(self.begin("reset-offsets", "--topic", TOPIC, "--to-offset", target))
+        self.finish(self.begin("reset-offsets", "--topic", BUSY, "--to-offset", target))
         if kills:
             self.kill_coordinator()
         for (group, _), read in list(self.read.items()):
@@ -191,7 +250,7 @@ class Checker:
     def live(self, kill_delay: int | None) -> None:
         before, self.target = self.target, self.target - 10
         self.read.clear()
-        resets = self.begin("reset-offsets", "--topic", TOPIC, "--to-offset", self.target, "--live")
+        resets = self.begin("reset-offsets", "--topic", BUSY, "--to-offset", self.target, "--live")
         if kill_delay is not None:
             self.kill_coordinator(kill_delay)
         self.finish(resets)
@@ -204,13 +263,13 @@ def main() -> None:
     with ExitStack() as stack:
         work = stack.enter_context(work_directory("live-reset"))
         drave = stack.enter_context(drave_cluster(work / "drave", "--coordinator-groups=1"))
-        drave.run("topic", "create", TOPIC, "--partitions", PARTITIONS)
+        drave.run("topic", "create", TOPIC, "--partitions", PARTITIONS + 1)
         checker = Checker(drave, groups)
         threading.Thread(target=checker.produce, daemon=True).start()
         wait_for("the backlog", lambda: checker.end >= BACKLOG)
         for group in groups:
             if not group.endswith("share"):
-                drave.run("group", "reset-offsets", group, "--topic", TOPIC, "--to-latest")
+                drave.run("group", "reset-offsets", group, "--topic", BUSY, "--to-latest")
         for client in clients:
             errors = stack.enter_context((work / f"{client}.log").open("w"))
             for command in commands(client, drave.bootstrap):
@@ -218,6 +277,10 @@ def main() -> None:
                 stack.callback(driver.kill)
                 threading.Thread(target=checker.collect, args=[driver], daemon=True).start()
         checker.expect_start()
+        log("pause and resume, with a partition without records")
+        checker.idle_partition()
+        log("reset --live --to-latest during a slow batch")
+        checker.skip()
         for kills in [False, True]:
             log("pause, reset and resume" + (", with a kill at each step" if kills else ""))
             checker.stepwise(kills)

@@ -2,12 +2,17 @@
 const [bootstrap, client, ...modes] = process.argv.slice(2);
 const brokers = bootstrap.split(',');
 const topic = 'orders';
-const report = (group, partition, offset) => console.log(`${group} ${partition} ${offset}`);
+
+async function report(group, partition, { offset, value }) {
+  console.log(`${group} ${partition} ${offset}`);
+  const left = Number(value.toString()) * 1000 - Date.now();
+  if (left > 0) await new Promise((resolve) => setTimeout(resolve, left));
+}
 
 async function consume(group, consumer) {
   await consumer.connect();
   await consumer.subscribe({ topic });
-  await consumer.run({ eachMessage: async ({ partition, message }) => report(group, partition, message.offset) });
+  await consumer.run({ eachMessage: async ({ partition, message }) => report(group, partition, message) });
 }
 
 const members = {
@@ -36,7 +41,7 @@ const members = {
       const consumer = new Consumer(settings);
       try {
         for await (const record of await consumer.consume({ topics: [topic], mode: 'committed' })) {
-          report(groupId, record.partition, record.offset);
+          await report(groupId, record.partition, record);
         }
       } catch (error) {
         console.error(new Date(), groupId, error);

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log"
 	"os"
+	"strconv"
 	"strings"
 	"time"
 
@@ -32,6 +33,11 @@ func main() {
 	select {}
 }
 
+func process(value []byte) {
+	deadline, _ := strconv.ParseInt(string(value), 10, 64)
+	time.Sleep(time.Until(time.Unix(deadline, 0)))
+}
+
 func franz(group, instance string) {
 	options := []kgo.Opt{kgo.ConsumerGroup(group)}
 	switch {
@@ -45,14 +51,25 @@ func franz(group, instance string) {
 	if instance != "" {
 		options = append(options, kgo.InstanceID(instance))
 	}
+	isManual := strings.Contains(group, "manual")
+	if isManual {
+		options = append(options, kgo.DisableAutoCommit())
+	}
 	logger := kgo.WithLogger(kgo.BasicLogger(os.Stderr, kgo.LogLevelInfo, nil))
 	client, err := kgo.NewClient(append(options, kgo.SeedBrokers(seeds...), kgo.ConsumeTopics(topic), logger)...)
 	if err != nil {
 		log.Fatal(err)
 	}
 	for {
-		for _, record := range client.PollFetches(context.Background()).Records() {
+		records := client.PollFetches(context.Background()).Records()
+		for _, record := range records {
 			fmt.Println(group, record.Partition, record.Offset)
+			process(record.Value)
+		}
+		if isManual {
+			if err := client.CommitRecords(context.Background(), records...); err != nil {
+				log.Print(err)
+			}
 		}
 	}
 }
@@ -65,6 +82,7 @@ func (handler) Cleanup(sarama.ConsumerGroupSession) error { return nil }
 func (h handler) ConsumeClaim(session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim) error {
 	for record := range claim.Messages() {
 		fmt.Println(h.group, record.Partition, record.Offset)
+		process(record.Value)
 		session.MarkMessage(record, "")
 	}
 	return nil
@@ -94,6 +112,7 @@ func kafkaGo(group, _ string) {
 			log.Print(err)
 		} else {
 			fmt.Println(group, record.Partition, record.Offset)
+			process(record.Value)
 		}
 	}
 }

@@ -5,8 +5,11 @@ import logging
 import os
 import sys
 import threading
+import time
+from contextlib import suppress
 
 from aiokafka import AIOKafkaConsumer
+from aiokafka.errors import KafkaError
 from confluent_kafka import Consumer, ShareConsumer
 from kafka import KafkaConsumer
 from kafka.coordinator.assignors.cooperative_sticky import CooperativeStickyAssignor
@@ -17,6 +20,10 @@ TOPIC = "orders"
 
 def report(group: str, partition: int | None, offset: int | None) -> None:
     os.write(1, f"{group} {partition} {offset}\n".encode())
+
+
+def seconds_left(value: bytes | None) -> float:
+    return max(0, int(value or 0) - time.time())
 
 
 def librdkafka(group: str, instance: str | None) -> None:
@@ -36,6 +43,7 @@ def librdkafka(group: str, instance: str | None) -> None:
                 print(group, record.error(), file=sys.stderr)
             elif record is not None:
                 report(group, record.partition(), record.offset())
+                time.sleep(seconds_left(record.value()))
 
 
 def kafka_python(group: str, instance: str | None) -> None:
@@ -48,15 +56,26 @@ def kafka_python(group: str, instance: str | None) -> None:
         **(cooperative if "cooperative" in group else {}),
     ):
         report(group, record.partition, record.offset)
+        time.sleep(seconds_left(record.value))
 
 
 def aiokafka(group: str, instance: str | None) -> None:
     async def consume() -> None:
         async with AIOKafkaConsumer(
-            TOPIC, bootstrap_servers=BOOTSTRAP, group_id=group, group_instance_id=instance
+            TOPIC,
+            bootstrap_servers=BOOTSTRAP,
+            group_id=group,
+            group_instance_id=instance,
+            enable_auto_commit="manual" not in group,
         ) as consumer:
-            async for record in consumer:
-                report(group, record.partition, record.offset)
+            while True:
+                for partition, records in (await consumer.getmany(timeout_ms=1000)).items():
+                    for record in records:
+                        report(group, record.partition, record.offset)
+                    await asyncio.sleep(seconds_left(records[-1].value))
+                    if "manual" in group:
+                        with suppress(KafkaError):
+                            await consumer.commit({partition: records[-1].offset + 1})
 
     asyncio.run(consume())
 

@@ -7,6 +7,7 @@ use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
+use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::*;
 
 use crate::cluster::groups::{at_coordinator, wait_for_feature};
@@ -133,11 +134,36 @@ impl Member {
             .with_reason(Some(text(reason)));
         // Version 3 needs no second request, before which a short session could expire.
         let response = call!(self, if reason.is_empty() { 3 } else { 9 }, request);
-        self.id = response.member_id.to_string();
+        (self.id, self.epoch) = (response.member_id.to_string(), response.generation_id);
         match response.error_code {
             MEMBER_ID_REQUIRED => self.join_classic(reason),
             error => error,
         }
+    }
+
+    /// Joins, and completes the rebalance. The only member of a classic group assigns both
+    /// partitions to itself. Returns whether the member has partitions.
+    pub(super) fn rebalance(&mut self) -> bool {
+        assert_eq!(self.join(), code::NONE);
+        if self.protocol != "classic" {
+            let mut members = consumer_group(&self.kafka, self.protocol)
+                .members
+                .into_iter();
+            let own = members.find(|it| it.member_id.as_str() == self.id);
+            return own.is_some_and(|it| !it.assignment.topic_partitions.is_empty());
+        }
+        let both = b"\0\0\0\0\0\x01\0\x06orders\0\0\0\x02\0\0\0\0\0\0\0\x01\0\0\0\0";
+        let assignment = SyncGroupRequestAssignment::default()
+            .with_member_id(text(&self.id))
+            .with_assignment(both[..].into());
+        let request = SyncGroupRequest::default()
+            .with_group_id(GroupId(text(self.protocol)))
+            .with_member_id(text(&self.id))
+            .with_generation_id(self.epoch)
+            .with_assignments(vec![assignment]);
+        let response = call!(self, 3, request);
+        assert_eq!(response.error_code, code::NONE);
+        response.assignment == both[..]
     }
 
     /// Commits an offset for both partitions, and expects no error.

@@ -1,5 +1,7 @@
 //! `drave group pause`, `resume` and `reset-offsets --live`.
 
+mod hazards;
+
 use super::member::{Member, TOPIC, consumer_group, start};
 use crate::cluster::Cluster;
 use crate::cluster::batch::Batch;
@@ -21,7 +23,7 @@ fn start_with_records() -> Cluster {
             "--console-allow=configs",
         ],
     );
-    wait_for_level(&cluster, 14);
+    wait_for_level(&cluster, 15);
     let batch = Batch::of(&[("k", "v"); 10]).encode();
     assert_eq!(
         cluster.kafka().produce(TOPIC, 0, batch).error_code,
@@ -44,9 +46,9 @@ fn expect(cluster: &Cluster, line: &str, status: i32, part: &str) {
 fn a_consumer_group_is_reset_only_after_its_members_and_transactions_have_finished() {
     let cluster = start_with_records();
     let kafka = cluster.kafka();
-    commit(&kafka, TOPIC, "consumer", 5, "");
     let mut member = Member::new(&cluster, "consumer", "slow");
     assert_eq!(member.join(), code::NONE);
+    member.commit(member.epoch, 5);
     let mut producer = Producer::start(&kafka, Protocol::One, "copier", 60_000);
     assert_eq!(producer.commit_offset("consumer", TOPIC, 8), code::NONE);
     let reset = "group reset-offsets consumer --shift-by -2";
@@ -67,7 +69,6 @@ fn a_consumer_group_is_reset_only_after_its_members_and_transactions_have_finish
     expect(&cluster, reset, 1, "an open transaction");
     assert_eq!(producer.end(true), code::NONE);
     expect(&cluster, "group pause consumer", 0, "paused group consumer");
-    assert_ne!(producer.commit_offset("consumer", TOPIC, 9), code::NONE);
 
     expect(&cluster, "group list", 0, "Stable (paused)");
     expect(&cluster, "group describe consumer", 0, "paused and drained");
@@ -88,6 +89,7 @@ fn drained_member(cluster: &Cluster) -> (Member, i32) {
     let mut member = Member::new(cluster, "consumer", "late");
     assert_eq!(member.join(), code::NONE);
     let before = member.epoch;
+    member.commit(before, 5);
     expect(
         cluster,
         "group pause consumer --drain-timeout 0",

@@ -1,16 +1,18 @@
 //! Pauses and resumes a group through its config `consumer.paused`.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::bail;
-use drave_client::{ClientError, Cluster};
+use drave_client::{ClientError, Cluster, commit_with_metadata};
 use drave_metadata::state::group_configs::PAUSED;
-use drave_protocol::extensions::group_pause::PauseStatus;
+use drave_protocol::extensions::group_pause::{IF_MISSING, PauseStatus};
 use tokio::time::{Instant, sleep};
 
 use super::configs;
 use crate::inspect::configs::Owner;
 use crate::inspect::groups::members;
+use crate::inspect::start_position::StartPosition;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -21,9 +23,18 @@ pub async fn status(cluster: &Cluster, name: &str) -> anyhow::Result<PauseStatus
         .pause
         .unwrap_or_default();
     if let Some(reason) = &status.cannot_pause {
-        bail!("group {name} cannot be paused, because {reason}: stop its application instead");
+        bail!("group {name} cannot be paused, because {reason}");
     }
     Ok(status)
+}
+
+/// Commits a position for the partitions of a running group's topics that have no committed offset.
+pub async fn store_missing(cluster: &Cluster, name: &str, at: StartPosition) -> anyhow::Result<()> {
+    let (group, mut offsets) = (members::describe(cluster, name).await?, BTreeMap::new());
+    for topic in BTreeSet::from_iter(group.owners().into_keys().map(|it| it.0)) {
+        offsets.insert(topic.clone(), at.offsets(cluster, &topic).await?);
+    }
+    Ok(commit_with_metadata(cluster, name, &offsets, IF_MISSING).await?)
 }
 
 /// Fails if a reset of the group is unsafe even after its drain.

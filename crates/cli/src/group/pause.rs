@@ -14,6 +14,7 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use crate::output::{OutputArgs, print_done, print_message};
+use crate::start_position::StartPosition;
 use crate::waiting::with_timeout;
 use crate::{Connect, units};
 
@@ -24,6 +25,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub struct PauseArgs {
     /// The group
     name: String,
+    /// First commit this position for the partitions without a committed offset: beginning, end,
+    /// or a time such as 15m. The group skips their earlier records
+    #[arg(long, value_name = "POSITION")]
+    missing_offsets: Option<StartPosition>,
     #[command(flatten)]
     drain: DrainArgs,
     #[command(flatten)]
@@ -45,7 +50,7 @@ pub struct ResumeArgs {
 
 #[derive(Args)]
 pub(super) struct DrainArgs {
-    /// How long to wait for the members of the paused group to finish their records
+    /// How long to wait for the members of the paused group to release their partitions
     // The default exceeds the clients' default `max.poll.interval.ms`.
     #[arg(long, default_value_t = 330, value_name = "SECONDS")]
     #[arg(value_parser = units::any::<u64>(Unit::SECOND))]
@@ -84,6 +89,10 @@ impl DrainArgs {
                  assignors, or consumers that assign their partitions manually"
             );
             print_message("note", &text);
+        } else if group.protocol != share::PROTOCOL {
+            let text = "a pause is a rebalance: an application can still be processing its last \
+                        batch, and may receive it again";
+            print_message("note", text);
         }
         let events = group.rebalances.unwrap_or_default();
         let evicted = before.iter().find(|old| {
@@ -132,6 +141,10 @@ pub(super) fn stays_paused(name: &str) -> String {
 
 pub(super) async fn pause(args: PauseArgs) -> anyhow::Result<()> {
     let (connect, name) = (&args.connect, &args.name);
+    if let Some(at) = args.missing_offsets {
+        let store = async |cluster: &Cluster| group_pause::store_missing(cluster, name, at).await;
+        connect.run(store).await?;
+    }
     connect
         .run(async |cluster| group_pause::status(cluster, name).await)
         .await?;

@@ -134,6 +134,8 @@ pub(crate) struct AssignedGroup {
     image: Arc<Image>,
     /// Members, subscriptions or topics have changed since the last target assignment.
     needs_target: bool,
+    /// The coordinator has admitted the pause, or a pause would revoke nothing.
+    may_pause: bool,
     /// The assignment epoch at the last reset, whose offsets may not be stored yet.
     reset_epoch: Option<i32>,
     /// A change that bumps the group epoch only if it changes the next target assignment.
@@ -199,6 +201,7 @@ impl AssignedGroup {
             image,
             // Topics may have changed while the coordinator had no leader.
             needs_target: !stored.members.is_empty(),
+            may_pause: stored.members.values().all(|it| it.target.is_empty()),
             reset_epoch: None,
             target_cause: Some(Reason::CoordinatorChanged.into()),
             queue: Vec::new(),
@@ -323,12 +326,7 @@ impl AssignedGroup {
                 are_others && self.permissions.values().any(|it| !it.is_unrestricted());
             self.needs_target |= sees_others;
         }
-        let was_paused = self.is_paused();
-        let before = std::mem::replace(&mut self.image, image.clone());
-        if self.is_paused() != was_paused {
-            self.needs_target = true;
-            self.target_cause = Some(Reason::of_pause(!was_paused).into());
-        }
+        let before = self.follow_pause(|it| std::mem::replace(&mut it.image, image.clone()));
         self.follow_image(&before);
     }
 

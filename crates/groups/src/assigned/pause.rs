@@ -3,18 +3,47 @@
 //! The members of a paused share group keep their assignments, because they still have records to
 //! acknowledge. The partition leaders stop the deliveries instead.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use drave_metadata::state::group_configs::{PAUSED, is_on};
+use drave_metadata::state::image::{Image, Topic};
 
 use super::kind::Kind;
 use super::stored::Member;
 use super::{AWAY, AssignedGroup};
 use crate::command::TopicCommit;
 use crate::membership::Committer;
+use crate::rebalances::Reason;
 
 impl AssignedGroup {
-    /// Whether this is a consumer group that has seen `consumer.paused`.
+    /// Whether this is a consumer group that has seen `consumer.paused`, and may follow it.
     pub(super) fn is_paused(&self) -> bool {
-        matches!(self.state.kind, Kind::Consumer) && is_on(&self.image, &self.id, PAUSED)
+        self.may_pause && self.state.kind == Kind::Consumer && is_on(&self.image, &self.id, PAUSED)
+    }
+
+    /// The topics that a pause would take from the members; none once the pause has begun.
+    pub(crate) fn topics_to_revoke<'a>(&self, image: &'a Image) -> Vec<&'a Arc<Topic>> {
+        let is_running = self.state.kind == Kind::Consumer && !self.is_paused();
+        let members = self.state.members.values().take_while(|_| is_running);
+        let ids = BTreeSet::from_iter(members.flat_map(|it| it.target.topics().map(|it| it.0)));
+        ids.iter().filter_map(|id| image.topic_by_id(id)).collect()
+    }
+
+    /// Applies a newer image, and the coordinator's decision on its `consumer.paused`.
+    pub(crate) fn observe_with_pause(&mut self, image: &Arc<Image>, is_admitted: bool) {
+        self.follow_pause(|group| group.may_pause = is_admitted);
+        self.observe(image);
+    }
+
+    /// Makes a change, after which a new target is due if the pause has begun or ended.
+    pub(super) fn follow_pause<T>(&mut self, change: impl FnOnce(&mut Self) -> T) -> T {
+        let (was_paused, result) = (self.is_paused(), change(self));
+        if self.is_paused() != was_paused {
+            self.needs_target = true;
+            self.target_cause = Some(Reason::of_pause(!was_paused).into());
+        }
+        result
     }
 
     /// Whether a member has given up all partitions because of the pause.

@@ -152,11 +152,11 @@ impl Members {
         self.bytes - self.assignment_bytes - own
     }
 
-    /// An unparsable subscription is assumed to include every topic.
-    pub(super) fn subscribe_to(&self, topic: &str) -> bool {
+    /// The subscribed topics; `None` if a subscription is unparsable.
+    pub(super) fn topics(&self) -> Option<&BTreeSet<String>> {
         let protocols = self.by_id.values().flat_map(|it| &it.record.protocols);
         let topics = self.topics.get_or_init(|| subscription::topics(protocols));
-        topics.as_ref().is_none_or(|topics| topics.contains(topic))
+        topics.as_ref()
     }
 
     /// Whether all members support a protocol.

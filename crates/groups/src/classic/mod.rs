@@ -225,8 +225,9 @@ impl ClassicGroup {
         self.members.values().map(Member::record)
     }
 
+    /// An unparsable subscription is assumed to include every topic.
     pub(crate) fn is_subscribed(&self, topic: &str) -> bool {
-        self.members.subscribe_to(topic)
+        self.members.topics().is_none_or(|it| it.contains(topic))
     }
 
     /// Removes members; returns one result for each, in order.

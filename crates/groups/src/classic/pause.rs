@@ -10,15 +10,15 @@
 //! coordinator thus keeps the group paused even if its own metadata is older than the pause.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use drave_base::planted_bugs::DRAIN_EARLY;
-use drave_metadata::state::group_configs::{PAUSED, is_on};
-use drave_metadata::state::image::Image;
+use drave_metadata::state::image::{Image, Topic};
 
 use super::members::Ownership;
 use super::{ClassicGroup, Join, Phase};
-use crate::assigned::embedded::read_subscription;
+use crate::assigned::embedded::{read_assignment, read_subscription};
 use crate::live_group::Millis;
 use crate::membership::{Committer, Membership};
 use crate::rebalances::Reason;
@@ -55,10 +55,19 @@ impl ClassicGroup {
         self.paused_at.filter(|_| self.cannot_pause().is_none())
     }
 
-    /// Follows `consumer.paused`. Returns whether it has changed.
-    pub(crate) fn observe(&mut self, image: &Image, now: Millis) -> bool {
+    /// The topics that a pause would take from the members; none once the pause has begun.
+    pub(crate) fn topics_to_revoke<'a>(&self, image: &'a Image) -> Vec<&'a Arc<Topic>> {
+        let assignments = self.members().map(|it| it.assignment.clone());
+        let is_running = self.paused_at.is_none()
+            && (assignments.map(read_assignment)).any(|it| it.is_none_or(|it| !it.is_empty()));
+        let names = self.members.topics().filter(|_| is_running).into_iter();
+        names.flatten().filter_map(|it| image.topic(it)).collect()
+    }
+
+    /// Follows `consumer.paused`, if the coordinator admits it. Returns whether that has changed.
+    pub(crate) fn observe(&mut self, image: &Image, is_admitted: bool, now: Millis) -> bool {
         let is_stale = self.paused_at.is_some_and(|at| image.applied_index < at);
-        let is_paused = is_stale || is_on(image, &self.id, PAUSED);
+        let is_paused = is_stale || is_admitted;
         if is_paused == self.paused_at.is_some() {
             return false;
         }

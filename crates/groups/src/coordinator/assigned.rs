@@ -47,11 +47,13 @@ impl Coordinator {
                 self.convert_classic(&mut locked, &heartbeat)?;
             }
             let requested = heartbeat.group_type();
+            if locked.group().group_type() == requested {
+                self.observe(&mut locked);
+            }
             let live = match locked.group() {
                 Group::Assigned(live) if live.state().kind.group_type() == requested => live,
                 _ => return Err(not_found(&mut locked, requested)),
             };
-            live.observe(&self.image.borrow());
             live.read_tasks(&mut heartbeat)?;
             // The heartbeat only postpones a deadline, so the timer needs no update.
             if let Some(accepted) = live.keep_alive(&heartbeat, self.now()) {

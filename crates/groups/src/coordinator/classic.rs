@@ -69,22 +69,17 @@ impl Coordinator {
                 locked.entry().convert(Group::Classic(classic.into()));
             }
         }
+        self.observe(&mut locked);
         let entry = locked.entry();
         let (token, response) = entry.wait();
         match &mut entry.group {
-            Group::Classic(classic) => {
-                classic.observe(&self.image.borrow(), self.now());
-                classic.join(join, token, self.now());
-            }
-            Group::Assigned(consumer) => {
-                consumer.observe(&self.image.borrow());
-                match consumer.as_heartbeat(join) {
-                    Ok(heartbeat) => consumer.heartbeat(heartbeat, token, self.now()),
-                    Err(why) => {
-                        entry.respond(token, Response::Classic(classic::Response::Join(Err(why))))
-                    }
+            Group::Classic(classic) => classic.join(join, token, self.now()),
+            Group::Assigned(consumer) => match consumer.as_heartbeat(join) {
+                Ok(heartbeat) => consumer.heartbeat(heartbeat, token, self.now()),
+                Err(why) => {
+                    entry.respond(token, Response::Classic(classic::Response::Join(Err(why))))
                 }
-            }
+            },
         }
         self.flush(&mut locked);
         Ok(response)
@@ -115,15 +110,12 @@ impl Coordinator {
             let mut locked = self.lock(group)?;
             let assigned = sync.assignments.values().map(|bytes| bytes.len()).sum();
             self.check_capacity(&locked, false, assigned)?;
+            self.observe(&mut locked);
             let entry = locked.entry();
             let (token, response) = entry.wait();
             match &mut entry.group {
-                Group::Classic(classic) => {
-                    classic.observe(&self.image.borrow(), self.now());
-                    classic.sync(sync, token, self.now());
-                }
+                Group::Classic(classic) => classic.sync(sync, token, self.now()),
                 Group::Assigned(consumer) => {
-                    consumer.observe(&self.image.borrow());
                     let synced = consumer.classic_sync(sync, self.now());
                     entry.respond(token, Response::Classic(classic::Response::Sync(synced)));
                 }
@@ -145,9 +137,9 @@ impl Coordinator {
         generation: i32,
     ) -> Result<(), ResponseError> {
         let mut locked = self.lock(group)?;
+        let is_changed = self.observe(&mut locked);
         match locked.group() {
             Group::Classic(classic) => {
-                let is_changed = classic.observe(&self.image.borrow(), self.now());
                 let response = classic.heartbeat(identity, generation, self.now());
                 // The heartbeat itself only postpones a deadline, so the timer needs no update.
                 if is_changed {
@@ -156,7 +148,6 @@ impl Coordinator {
                 response
             }
             Group::Assigned(consumer) => {
-                consumer.observe(&self.image.borrow());
                 let response = consumer.classic_heartbeat(identity, generation, self.now());
                 self.flush(&mut locked);
                 response

@@ -1,7 +1,7 @@
 //! Deletes expired offsets, and offsets of deleted topics. Each step waits until its proposal is
 //! committed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use drave_base::limits::COORDINATOR_BYTES_MAX;
@@ -9,6 +9,7 @@ use drave_metadata::Metadata;
 use drave_metadata::broker::confirmation::{Confirmed, Decision, Premise};
 use drave_metadata::state::changes::TopicChange;
 use drave_metadata::state::feature_level::UNSUBSCRIBED_EXPIRY;
+use drave_metadata::state::group_configs::{PAUSED, is_on};
 use drave_metadata::state::image::Image;
 use tokio::sync::watch;
 use tracing::{debug, info, warn};
@@ -29,11 +30,11 @@ enum Expiry {
 }
 
 impl Coordinator {
-    /// Deletes the offsets of deleted topics, until the image's sender is dropped.
+    /// Updates offsets when topics are deleted or grow, until the image's sender is dropped.
     pub(crate) async fn clean_up_offsets(self: Arc<Self>, mut image: watch::Receiver<Arc<Image>>) {
         let mut serves = self.serves.subscribe();
         let mut seen = image.borrow().clone();
-        let mut was_serving = false;
+        let (mut was_serving, mut pauses) = (false, BTreeMap::new());
         loop {
             let serving = *serves.borrow_and_update();
             if serving && !was_serving {
@@ -43,6 +44,7 @@ impl Coordinator {
                 seen = now;
             }
             was_serving = serving;
+            self.start_added_partitions(&mut pauses).await;
             tokio::select! {
                 changed = serves.changed() => if changed.is_err() { return },
                 changed = image.changed() => {
@@ -82,7 +84,7 @@ impl Coordinator {
         match expiry {
             Expiry::Groups(it) => it.groups.iter().any(|id| {
                 let group = state.groups.get(id);
-                group.is_some_and(|group| holds_retention(image, id, group))
+                group.is_some_and(|group| keeps_offsets(image, id, group))
             }),
             Expiry::Topics(it) => it.groups.iter().any(|it| {
                 let mut topics = it.topics.iter();
@@ -192,17 +194,17 @@ fn due_groups(
         let mut topics = group.offsets.topics.values();
         group.needs_expiry(now, retention_ms)
             && !is_live
-            && !holds_retention(image, id, group)
+            && !keeps_offsets(image, id, group)
             && !topics.any(|it| is_mirrored(image, &it.name, now, retention_ms))
     });
     one_command(expired.map(|(id, _)| id.clone()), String::len)
 }
 
-/// Whether the group has offsets in a topic that lists it in `retention.groups`. If those offsets
-/// expired, the group would skip the records that were kept for it.
-fn holds_retention(image: &Image, id: &str, group: &GroupState) -> bool {
+/// Whether the group is paused, or has offsets in a topic that lists it in `retention.groups`. If
+/// those offsets expired, the group would skip the records that wait for it.
+fn keeps_offsets(image: &Image, id: &str, group: &GroupState) -> bool {
     let mut topics = group.offsets.topics.keys();
-    topics.any(|topic| image.is_retained_for(topic, id))
+    is_on(image, id, PAUSED) || topics.any(|topic| image.is_retained_for(topic, id))
 }
 
 /// Whether the topic is mirrored, or was promoted less than `retention_ms` ago. The committed

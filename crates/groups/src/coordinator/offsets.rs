@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use drave_metadata::state::feature_level::GROUP_DETAILS;
+use drave_protocol::extensions::group_pause::IF_MISSING;
 use drave_storage::Unpoisoned;
 use kafka_protocol::ResponseError;
 use uuid::Uuid;
@@ -82,9 +83,9 @@ impl Coordinator {
         self.outcome(write).await.map(drop)
     }
 
-    /// As [`Coordinator::commit`], for a client's request, which may also reset a drained group.
-    /// From feature level 11 on, `retention_ms` replaces `offsets.retention.minutes` for these
-    /// offsets.
+    /// As [`Coordinator::commit`], for a client's request, which may also reset a drained group, or
+    /// store offsets [`IF_MISSING`]. From feature level 11 on, `retention_ms` replaces
+    /// `offsets.retention.minutes` for these offsets.
     pub async fn commit_with_retention(
         &self,
         group: &str,
@@ -99,10 +100,18 @@ impl Coordinator {
             supports_epochs,
             ..Committer::new(identity, generation)
         };
+        let is_admin = generation < 0 && *identity == Identity::default();
+        let mut partitions = topics.iter().flat_map(|it| &it.partitions);
+        if is_admin && !topics.is_empty() && partitions.all(|it| it.metadata == IF_MISSING) {
+            for mut topic in topics {
+                (topic.partitions.iter_mut()).for_each(|it| it.metadata.clear());
+                self.restore_offsets(group, topic).await?;
+            }
+            return Ok(());
+        }
         let writes = {
             let mut locked = self.lock(group)?;
             let late = self.take_late(&mut locked, committer, &mut topics);
-            let is_admin = generation < 0 && *identity == Identity::default();
             if is_admin && self.allows_reset(&mut locked) {
                 for partition in topics.iter_mut().flat_map(|it| &mut it.partitions) {
                     partition.leader_epoch = CommittedOffset::RESET_EPOCH;
@@ -116,7 +125,10 @@ impl Coordinator {
             if let Group::Classic(classic) = locked.group() {
                 classic.extend_session(&identity.member_id, self.now());
             }
-            let mut write = |topics: Vec<TopicCommit>, is_late: bool| {
+            let mut write = |mut topics: Vec<TopicCommit>, is_late: bool| {
+                if !is_admin {
+                    self.skip_below_reset(group, &mut topics);
+                }
                 let options = CommitOptions {
                     retention_ms,
                     keeps_existing: false,
@@ -134,8 +146,8 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Stores the offsets of a restored topic, except where the group already has an offset. The
-    /// group may have members that consume other topics.
+    /// Stores offsets, such as those of a restored topic, except where the group already has an
+    /// offset. The group may have members.
     pub async fn restore_offsets(
         &self,
         group: &str,

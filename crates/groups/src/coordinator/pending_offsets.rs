@@ -137,9 +137,11 @@ impl Coordinator {
             if !late.is_empty() {
                 return Err(ResponseError::IllegalGeneration);
             }
-            // A producer that names no member would otherwise overwrite a reset.
-            if epoch < 0 && self.is_released(&mut locked) {
-                return Err(ResponseError::UnknownMemberId);
+            if locked.group().membership().has_members() {
+                if epoch < 0 {
+                    self.admit_anonymous(group, &mut pending.commit.topics)?;
+                }
+                self.skip_below_reset(group, &mut pending.commit.topics);
             }
             locked.write(GroupCommand::CommitPendingOffsets(pending))
         };

@@ -25,7 +25,7 @@
 //! | 12 | conditional append; the schema registry, schema validation and the mirroring of schemas |
 //! | 13 | planned reassignments that name their premises; catalogs of version 4; snapshots of group offsets; mirrors that follow group offsets after a promotion, and skip schema ids; retained schema versions and `validateNewSchemas` |
 //! | 14 | the level in the identity of each data directory; recoveries that fence unknown directories; paused groups; retention holds; the count of expired records of share groups; the accounts of restores and mirrors |
-//! | 15 | compaction rounds that are limited by their distinct keys; an implied erasure lag of at least 1 day; forced promotions that raise copied offsets |
+//! | 15 | compaction rounds that are limited by their distinct keys; an implied erasure lag of at least 1 day; forced promotions that raise copied offsets; the mark on offsets of transactions that name no member; forward resets and the count of discarded records in share groups; HTTP cursors that follow the log start offset |
 
 use drave_raft::Levels;
 use serde::{Deserialize, Serialize};
@@ -140,6 +140,12 @@ pub const ROUNDS_BY_KEYS: FeatureLevel = FeatureLevel(15);
 pub const ERASURE_LAG_FLOOR: FeatureLevel = FeatureLevel(15);
 /// From this level on, a forced promotion raises copied group offsets to the log start offset.
 pub const RAISED_OFFSETS: FeatureLevel = FeatureLevel(15);
+/// From this level on, a committed offset shows whether its transaction has named no member.
+pub const ANONYMOUS_COMMITS: FeatureLevel = FeatureLevel(15);
+/// From this level on, share groups count discarded records, and a forward reset keeps their state.
+pub const SHARE_ACCOUNTING: FeatureLevel = FeatureLevel(15);
+/// From this level on, a cursor of HTTP consume can follow the log start offset.
+pub const BEGINNING_CURSORS: FeatureLevel = FeatureLevel(15);
 /// Name of the level in Kafka's ApiVersions and UpdateFeatures.
 pub const FEATURE: &str = "drave.version";
 

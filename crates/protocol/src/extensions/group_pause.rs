@@ -15,8 +15,11 @@ use super::readers::{put_text, text};
 /// The tag of this field.
 pub const TAG: i32 = super::GROUP_PAUSE;
 const FORMAT: u8 = 1;
+/// If all offsets of a non-member's OffsetCommit have this metadata, the group may have members,
+/// and only partitions without a committed offset are stored. The metadata itself is not stored.
+pub const IF_MISSING: &str = "drave.if-missing";
 
-/// A group's pause, according to its coordinator. ListGroups has only the first two fields.
+/// A group's pause, according to its coordinator. ListGroups omits the reasons.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct PauseStatus {
     /// The group's `consumer.paused`.
@@ -30,7 +33,7 @@ pub struct PauseStatus {
 }
 
 impl PauseStatus {
-    /// Whether the group is paused, and no member can process a record or commit an offset.
+    /// Whether the group is paused, and no member owns a partition or has an open transaction.
     pub fn is_drained(&self) -> bool {
         self.paused && self.cannot_pause.is_none() && self.draining.is_none()
     }

@@ -1,6 +1,5 @@
 //! The drain of a paused classic group.
 
-use drave_metadata::state::group_configs::PAUSED;
 use drave_metadata::state::image::Image;
 
 use super::*;
@@ -12,11 +11,11 @@ const OWNING: &[u8] = b"\0\x01\0\0\0\0\xff\xff\xff\xff\0\0\0\x01\0\x01t\0\0\0\x0
 
 impl TestScenario {
     fn observe(&mut self, index: u64, is_paused: bool) {
-        let mut image = Image::default();
-        let configs = BTreeMap::from([(PAUSED.to_owned(), is_paused.to_string())]);
-        image.group_configs.insert("g".to_owned(), configs);
-        image.applied_index = index;
-        self.group.observe(&image, self.now);
+        let image = Image {
+            applied_index: index,
+            ..Image::default()
+        };
+        self.group.observe(&image, is_paused, self.now);
         self.collect();
     }
 
