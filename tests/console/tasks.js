@@ -6,7 +6,7 @@ import { once } from 'node:events';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { createInterface } from 'node:readline';
-import { PLAIN_HOST, browser, cell, hostile, look, open, problems, row, until } from './browser.js';
+import { PLAIN_HOST, browser, cell, hostile, look, open, outcome, problems, row, until } from './browser.js';
 
 const { DRAVE, PYTHON, SHOTS } = process.env;
 const SETTINGS = { DRAVE_CONSOLE_ALLOW: 'produce,offsets,configs', DRAVE_CONSOLE_HOSTS: PLAIN_HOST, DRAVE_DISK_BALLAST_ENABLE: 'false' };
@@ -116,6 +116,24 @@ const TASKS = {
     await button(page, 'Reset 1 partition').click();
     await page.getByText('Reset the offsets of 1 partition').waitFor();
     assert.equal(committed(), 24);
+  },
+
+  async tail({ page, go, drave }) {
+    drave('topic create orders --partitions 1');
+    await go('topics/orders/records?from=end');
+    await page.waitForRequest(/next=/);
+    outcome.expectsErrors = true;
+    const outages = { 'the broker is not responding': (route) => route.abort(), starting: (route) => route.fulfill({ status: 503, body: 'starting' }) };
+    for (const [reason, respond] of Object.entries(outages)) {
+      await page.route(/\/records\?/, respond);
+      await page.getByText(`Retrying: ${reason}`).waitFor();
+      drave('produce orders', `while ${reason}\n`);
+      await page.unrouteAll();
+      await row(page, 'Records', `while ${reason}`);
+    }
+    await page.getByText('2 found').waitFor();
+    assert.equal(await page.getByText('Retrying').count(), 0);
+    outcome.expectsErrors = false;
   },
 
   async zones({ site, drave, fill }) {

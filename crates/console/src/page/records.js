@@ -111,6 +111,8 @@ function Row({ topic, record }) {
 /** The record by itself, which has what a list leaves out. */
 const wholeOf = (topic, { partition, offset }) => ask(`topics/${encodeURIComponent(topic)}/records/${partition}/${offset}`);
 
+const pause = () => new Promise((wake) => setTimeout(wake, 1000));
+
 const PLACES = [
   ['newest', 'Newest'],
   ['beginning', 'Beginning'],
@@ -141,14 +143,23 @@ export function Records({ route, known }) {
       while (!own.signal.aborted && (isLive || (!state.done && state.records.length < most))) {
         const asked = { partition, key, value, header, expression, count: isLive ? 200 : wanted };
         const start = state.next ? { next: state.next } : { from };
-        const answer = await ask(`topics/${encodeURIComponent(topic)}/records`, { ...asked, ...start }, own.signal);
+        const answer = await ask(`topics/${encodeURIComponent(topic)}/records`, { ...asked, ...start }, own.signal).catch((error) => {
+          // A live tail keeps its position while the broker restarts.
+          if (!isLive || !(error instanceof TypeError || error.cause >= 500)) throw error;
+          setProblem(`Retrying: ${error instanceof TypeError ? 'the broker is not responding' : error.message}`);
+        });
+        if (!answer) {
+          await pause();
+          continue;
+        }
+        setProblem('');
         const records = isLive ? [...answer.records.reverse(), ...state.records] : [...state.records, ...answer.records];
         const { unread } = state;
         state = { ...answer, records: isLive ? records.slice(0, SHOWN_MAX) : records, searched: state.searched + answer.searched };
         state.unread = answer.unread ? { ...answer.unread, count: answer.unread.count + (unread?.count ?? 0) } : unread;
         state.isStalled = !answer.done && answer.searched === 0;
         setFound(state);
-        if (isLive && answer.done) await new Promise((wake) => setTimeout(wake, 1000));
+        if (isLive && answer.done) await pause();
       }
     } catch (error) {
       if (!own.signal.aborted) setProblem(error.message);
