@@ -1,11 +1,13 @@
 //! The client commands, as operators and scripts use them. All tests share one cluster.
 
 mod cancellation;
+mod copy;
 mod deletion;
 mod everyday;
 mod expect_offset;
 mod first_use;
 mod resets;
+mod slow_output;
 mod until;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -304,6 +306,49 @@ fn consume_starts_at_the_requested_position() {
     let lines: BTreeSet<&str> = read.lines().collect();
     let expected = [format!("{other}\tx"), format!("{topic}\t4")];
     assert_eq!(lines, expected.iter().map(String::as_str).collect());
+}
+
+#[test]
+fn consume_without_a_group_follows_added_partitions() {
+    let topic = unique("widened");
+    stdout_of(&["topic", "create", &topic, "--partitions", "1"], b"");
+    stdout_of(&["produce", &topic], b"0\n");
+    let consume = ["consume", &topic, "--from", "-1", "-f", r"%p %s\n"];
+    let mut reader = Reader::start(&[&consume[..], &["--timeout-ms", "30000"]].concat());
+    eventually("the first record", || reader.read().pop());
+    stdout_of(&["topic", "alter", &topic, "--partitions", "2"], b"");
+    eventually("the new partition", || {
+        let produced = run(&["produce", &topic, "-p", "1"], b"1\n2\n");
+        produced.status.success().then_some(())
+    });
+    eventually("the new records, or the exit", || {
+        (reader.read().len() == 3 || reader.child.try_wait().unwrap().is_some()).then_some(())
+    });
+    assert_eq!(reader.read(), [(0, 0), (1, 1), (1, 2)]);
+}
+
+#[test]
+fn consume_refuses_a_start_time_in_seconds() {
+    let topic = unique("seconds");
+    stdout_of(&["produce", &topic], b"a\n");
+    for group in [&[][..], &["--group", &topic]] {
+        let consume = ["consume", &topic, "-e", "--from", "1697530400"];
+        let error = refused(&[&consume[..], group].concat(), b"");
+        assert!(error.contains("--from 1697530400000"), "{error}");
+    }
+    let consume = ["consume", &topic, "-e", "--from", "1697530400000"];
+    assert_eq!(stdout_of(&consume, b""), "a\n");
+}
+
+#[test]
+fn produce_creates_no_topic_for_an_unreadable_file() {
+    let (topic, folder) = (unique("unread"), tempfile::tempdir().unwrap());
+    for path in [&folder.path().join("missing"), folder.path()] {
+        let path = path.to_str().unwrap();
+        let error = refused(&["produce", &topic, "--file", path], b"");
+        assert!(error.contains(path), "{error}");
+        assert!(!stdout_of(&["topic", "list"], b"").contains(&topic));
+    }
 }
 
 #[test]

@@ -89,6 +89,10 @@ impl Cancellation {
         Ok(Cancellation(requested))
     }
 
+    pub(crate) fn is_requested(&self) -> bool {
+        *self.0.borrow()
+    }
+
     /// Resolves once a signal has arrived.
     pub(crate) async fn requested(&self) {
         let mut requested = self.0.clone();

@@ -91,6 +91,10 @@ impl ConsumerMember {
 
     /// Sends a heartbeat and returns whether the assignment still matches the owned partitions.
     pub(super) async fn heartbeat(&mut self) -> Result<MemberState, ClientError> {
+        // The heartbeat of a removed member would join the group, with outdated offsets.
+        if self.epoch == JOIN {
+            return Ok(MemberState::Rebalancing);
+        }
         let outcome = self.beat(false).await;
         self.state_after(outcome)
     }
@@ -104,11 +108,12 @@ impl ConsumerMember {
         self.state_after(outcome)
     }
 
-    /// Commits offsets before the member leaves, and retries retriable errors.
+    /// Commits offsets before the member leaves or rejoins, and retries retriable errors. Fails
+    /// unless the offsets are stored.
     pub(super) async fn commit_with_retry(
         &mut self,
         offsets: &ByTopic<BTreeMap<i32, i64>>,
-    ) -> Result<MemberState, ClientError> {
+    ) -> Result<(), ClientError> {
         let deadline = Instant::now() + REBALANCE_TIMEOUT.min(self.cluster.retry_timeout());
         loop {
             let outcome = self.commit_once(offsets).await;
@@ -118,14 +123,14 @@ impl ConsumerMember {
                         return Err(error.clone());
                     }
                 }
-                _ => return self.state_after(outcome),
+                _ => return outcome,
             }
             sleep(RETRY_PAUSE).await;
             // The heartbeat response returns the current member epoch.
             if let Err(error) = self.beat(false).await
                 && self.is_removed(&error)
             {
-                return Ok(MemberState::Rebalancing);
+                return Err(error);
             }
         }
     }
@@ -182,8 +187,11 @@ impl ConsumerMember {
         &mut self,
         offsets: &ByTopic<BTreeMap<i32, i64>>,
     ) -> Result<(), ClientError> {
-        if offsets.is_empty() || self.epoch == JOIN {
+        if offsets.is_empty() {
             return Ok(());
+        }
+        if self.epoch == JOIN {
+            return self.coordinator.check(UNKNOWN_MEMBER_ID, None);
         }
         let committer = Committer {
             generation: self.epoch,

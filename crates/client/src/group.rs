@@ -263,11 +263,12 @@ impl Member {
         self.state_after(outcome)
     }
 
-    /// Commits offsets before the member leaves, and retries retriable errors.
+    /// Commits offsets before the member leaves or rejoins, and retries retriable errors. Fails
+    /// unless the offsets are stored.
     pub async fn commit_with_retry(
         &mut self,
         offsets: &ByTopic<BTreeMap<i32, i64>>,
-    ) -> Result<MemberState, ClientError> {
+    ) -> Result<(), ClientError> {
         // After this deadline, the partitions are assigned to another member.
         let deadline =
             tokio::time::Instant::now() + SESSION_TIMEOUT.min(self.cluster.retry_timeout());
@@ -279,7 +280,7 @@ impl Member {
                         return Err(error.clone());
                     }
                 }
-                _ => return self.state_after(outcome),
+                _ => return outcome,
             }
             self.coordinator.forget();
             tokio::time::sleep(RETRY_PAUSE).await;

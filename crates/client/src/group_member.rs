@@ -96,11 +96,12 @@ impl GroupMember {
         }
     }
 
-    /// Commits offsets before the member leaves, and retries retriable errors.
+    /// Commits offsets before the member leaves or rejoins, and retries retriable errors. Fails
+    /// unless the offsets are stored.
     pub async fn commit_with_retry(
         &mut self,
         offsets: &ByTopic<BTreeMap<i32, i64>>,
-    ) -> Result<MemberState, ClientError> {
+    ) -> Result<(), ClientError> {
         match &mut self.protocol {
             Protocol::Classic(member) => member.commit_with_retry(offsets).await,
             Protocol::Consumer(member) => member.commit_with_retry(offsets).await,

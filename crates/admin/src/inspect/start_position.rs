@@ -24,7 +24,7 @@ pub enum StartPosition {
 /// The error for text that is not a valid [`StartPosition`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "expected beginning, end, an offset, -N for the last N records, or {}",
+    "expected beginning, end, an offset, -N for the last N offsets, or {}",
     times::EXPECTED
 )]
 pub struct StartPositionError;

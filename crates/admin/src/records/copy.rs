@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use drave_base::utc;
 use drave_client::{NewRecord, Producer};
 use drave_protocol::conditional_append::EXPECTED_OFFSET_HEADER;
 use futures_util::future::LocalBoxFuture;
@@ -34,6 +35,7 @@ pub fn copy_records<'a>(
         let separator = options.key_separator.as_ref();
         let separator = separator.filter(|_| options.format != InputFormat::Json);
         let warn = |text: String| options.warn.iter().for_each(|warn| warn(&text));
+        let mut expired_before = options.retention_ms.map(|it| utc::now_ms() - it);
         while let Some(mut record) = input.next().await? {
             if record.is_blank(options) {
                 continue;
@@ -47,6 +49,17 @@ pub fn copy_records<'a>(
                         "line {line} lacks the separator {separator:?}, so it has no key"
                     ));
                 }
+            }
+            if let Some(time) = record.timestamp
+                && expired_before.take_if(|limit| time < *limit).is_some()
+            {
+                warn(format!(
+                    "line {} has the timestamp {}, which is older than the retention.ms of topic \
+                     {topic}: retention can delete such records within minutes. To keep them, \
+                     raise retention.ms",
+                    record.line,
+                    utc::text(time)
+                ));
             }
             record.encode(options)?;
             if let Some(first_offset) = options.expected_offset {

@@ -18,7 +18,6 @@ const LIMITS: DecoderLimits = DecoderLimits {
     schema_bytes: usize::MAX,
     lookups: usize::MAX,
     references: IMPORTS_MAX,
-    // A group member sends no heartbeats meanwhile.
     load_timeout: Duration::from_secs(10),
 };
 const WARNINGS_MAX: u64 = 10;

@@ -58,6 +58,8 @@ pub struct InputOptions {
     pub encoders: [Option<Encoder>; 2],
     /// The offset that the first record must get, for a conditional append.
     pub expected_offset: Option<u64>,
+    /// The age at which the topic deletes a record, if it is known.
+    pub retention_ms: Option<i64>,
     /// Reports a likely mistake in the input.
     pub warn: Option<fn(&str)>,
 }

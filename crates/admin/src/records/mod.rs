@@ -19,7 +19,7 @@ pub use encode::Encoder;
 pub use escaping::Escaping;
 pub use format::{FORMAT_HELP, Format};
 pub use input::{InputFormat, InputOptions};
-pub use print::{Columns, Printer, Style};
+pub use print::{Columns, Printer, Progress, Style};
 
 struct RecordAt<'a> {
     topic: &'a str,

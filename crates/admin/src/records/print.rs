@@ -1,9 +1,10 @@
 //! Prints fetched records as text or JSON.
 
 use std::io::Write;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use drave_client::Fetched;
-use futures_util::future::LocalBoxFuture;
+use tokio::runtime::Handle;
 
 use super::decode::Decoding;
 use super::escaping::Escaping;
@@ -13,8 +14,6 @@ use super::{RecordAt, json_line, push_number};
 /// Placeholders for null keys and values. Only JSON output distinguishes null from this text.
 const NO_KEY: &[u8] = b"<no key>";
 const TOMBSTONE: &[u8] = b"<tombstone>";
-/// Buffer size at which output is written before all fetched records have been formatted.
-const WRITE_BYTES: usize = 64 << 10;
 
 /// The output for each record.
 pub enum Style {
@@ -41,11 +40,24 @@ pub struct Columns {
     pub key: bool,
 }
 
+/// Lets another thread follow and stop [`Printer::print`].
+#[derive(Default)]
+pub struct Progress {
+    /// Advances only past the records that were written, so that a consumer can commit it.
+    pub next_offset: AtomicI64,
+    /// Makes the printer return before its next record.
+    pub is_stopped: AtomicBool,
+}
+
 /// Prints records, up to a limit.
 pub struct Printer {
     style: Style,
     escaping: Escaping,
     records_left: Option<u64>,
+    /// Buffer size at which output is written before all fetched records have been formatted.
+    pub write_bytes: usize,
+    /// Decodes schema-encoded keys and values to JSON.
+    pub decoding: Option<Decoding>,
     buffer: Vec<u8>,
     /// The offset that follows the records in `buffer`.
     buffered_end: Option<i64>,
@@ -58,6 +70,8 @@ impl Printer {
             style,
             escaping,
             records_left: records_max,
+            write_bytes: 64 << 10,
+            decoding: None,
             buffer: Vec::new(),
             buffered_end: None,
         }
@@ -68,16 +82,15 @@ impl Printer {
         self.records_left == Some(0)
     }
 
-    /// Prints and flushes records. `next_offset` advances only past the records that were written,
-    /// also after an error, so that a consumer can commit it.
+    /// Prints and flushes records. Blocks on the output and on the schema registry.
     pub fn print(
         &mut self,
         output: &mut dyn Write,
         (topic, fetched): (&str, &Fetched),
-        next_offset: &mut i64,
+        progress: &Progress,
     ) -> anyhow::Result<()> {
-        let printed = self.print_batches(output, (topic, fetched), next_offset);
-        self.write(output, next_offset)?;
+        let printed = self.print_batches(output, (topic, fetched), progress);
+        self.write(output, progress)?;
         printed
     }
 
@@ -85,7 +98,7 @@ impl Printer {
         &mut self,
         output: &mut dyn Write,
         (topic, fetched): (&str, &Fetched),
-        next_offset: &mut i64,
+        progress: &Progress,
     ) -> anyhow::Result<()> {
         for batch in fetched.batches.iter().filter(|batch| !batch.is_control()) {
             for record in batch.decompress()?.records() {
@@ -93,51 +106,7 @@ impl Printer {
                 if !(fetched.from_offset..fetched.next_offset).contains(&record.offset) {
                     continue;
                 }
-                if self.is_finished() {
-                    return Ok(());
-                }
-                let at = RecordAt {
-                    topic,
-                    partition: fetched.partition,
-                    record,
-                };
-                self.print_record(output, &at, next_offset)?;
-            }
-        }
-        self.buffered_end = Some(fetched.next_offset);
-        Ok(())
-    }
-
-    /// Like [`Printer::print`], but decodes schema-encoded keys and values to JSON.
-    pub fn print_decoded<'a>(
-        &'a mut self,
-        output: &'a mut dyn Write,
-        records: (&'a str, &'a Fetched),
-        next_offset: &'a mut i64,
-        decoding: &'a mut Decoding,
-    ) -> LocalBoxFuture<'a, anyhow::Result<()>> {
-        Box::pin(async move {
-            let printed = self.decode_batches(output, records, next_offset, decoding);
-            let printed = printed.await;
-            self.write(output, next_offset)?;
-            printed
-        })
-    }
-
-    async fn decode_batches(
-        &mut self,
-        output: &mut dyn Write,
-        (topic, fetched): (&str, &Fetched),
-        next_offset: &mut i64,
-        decoding: &mut Decoding,
-    ) -> anyhow::Result<()> {
-        for batch in fetched.batches.iter().filter(|batch| !batch.is_control()) {
-            for record in batch.decompress()?.records() {
-                let record = record?;
-                if !(fetched.from_offset..fetched.next_offset).contains(&record.offset) {
-                    continue;
-                }
-                if self.is_finished() {
+                if self.is_finished() || progress.is_stopped.load(Ordering::Relaxed) {
                     return Ok(());
                 }
                 let mut at = RecordAt {
@@ -145,37 +114,30 @@ impl Printer {
                     partition: fetched.partition,
                     record,
                 };
-                let [key, value] = decoding.decode(&at).await?;
+                let [key, value] = match &mut self.decoding {
+                    Some(decoding) => Handle::current().block_on(decoding.decode(&at))?,
+                    None => [None, None],
+                };
                 at.record.key = key.as_deref().map(str::as_bytes).or(record.key);
                 at.record.value = value.as_deref().map(str::as_bytes).or(record.value);
-                self.print_record(output, &at, next_offset)?;
+                self.buffered_end = Some(record.offset.saturating_add(1));
+                self.push(&at);
+                if self.buffer.len() >= self.write_bytes {
+                    self.write(output, progress)?;
+                }
             }
         }
         self.buffered_end = Some(fetched.next_offset);
         Ok(())
     }
 
-    fn print_record(
-        &mut self,
-        output: &mut dyn Write,
-        at: &RecordAt<'_>,
-        next_offset: &mut i64,
-    ) -> std::io::Result<()> {
-        self.buffered_end = Some(at.record.offset.saturating_add(1));
-        self.push(at);
-        if self.buffer.len() >= WRITE_BYTES {
-            self.write(output, next_offset)?;
-        }
-        Ok(())
-    }
-
-    fn write(&mut self, output: &mut dyn Write, next_offset: &mut i64) -> std::io::Result<()> {
+    fn write(&mut self, output: &mut dyn Write, progress: &Progress) -> std::io::Result<()> {
         let Some(end) = self.buffered_end.take() else {
             return Ok(());
         };
         let written = output.write_all(&self.buffer).and_then(|()| output.flush());
         self.buffer.clear();
-        written.map(|()| *next_offset = end)
+        written.map(|()| progress.next_offset.store(end, Ordering::Relaxed))
     }
 
     fn push(&mut self, at: &RecordAt<'_>) {
@@ -223,6 +185,8 @@ mod tests {
     use super::*;
     use crate::records::batch_of;
 
+    const WRITE_BYTES: usize = 1_000;
+
     /// Prints offsets 1 to 3 of a response that ends at 9. Returns `(succeeded, next_offset)`.
     fn print(value: &[u8], records_max: Option<u64>, output: &mut dyn Write) -> (bool, i64) {
         let record = NewRecord {
@@ -243,9 +207,11 @@ mod tests {
             ..Columns::default()
         };
         let mut printer = Printer::new(Style::Columns(columns), Escaping::Off, records_max);
-        let mut next_offset = 1;
-        let printed = printer.print(output, ("orders", &fetched), &mut next_offset);
-        (printed.is_ok(), next_offset)
+        printer.write_bytes = WRITE_BYTES;
+        let progress = Progress::default();
+        progress.next_offset.store(1, Ordering::Relaxed);
+        let printed = printer.print(output, ("orders", &fetched), &progress);
+        (printed.is_ok(), progress.next_offset.into_inner())
     }
 
     #[test]

@@ -1,32 +1,42 @@
 //! `drave consume`: prints records.
+//!
+//! The output can block for any time, so another thread writes it. A group member meanwhile sends
+//! heartbeats, and commits the records that have been written.
 
 mod decode_hint;
+mod membership;
 mod topic_reader;
 mod until;
 
 use std::io::IsTerminal;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use anyhow::{anyhow, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use clap::{Args, ValueEnum};
 use drave_admin::records::{
-    Columns, Decoding, Escaping, FORMAT_HELP, Format, Parts, Printer, Style,
+    Columns, Decoding, Escaping, FORMAT_HELP, Format, Parts, Printer, Progress, Style,
 };
 use drave_base::units::Unit;
-use drave_client::{GroupMember, HEARTBEAT_INTERVAL, MemberState};
-use tokio::time::{Instant, MissedTickBehavior};
+use drave_client::{Fetched, GroupMember, HEARTBEAT_INTERVAL};
+use tokio::time::{Instant, Interval, MissedTickBehavior};
 
+use self::membership::{Membership, NOT_COMMITTED};
 use self::topic_reader::TopicReader;
 use super::Connect;
 use super::cancellation::Cancellation;
 use super::notation::NotationArg;
-use super::output::{Output, OutputArgs, print_message};
+use super::output::{Output, OutputArgs, is_broken_pipe, print_message};
 use super::registry_connect::RegistryConnect;
 use super::start_position::StartPosition;
 use super::waiting::{with_messages, with_timeout};
 use crate::units;
 
-const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
+/// By default, a group takes at most this long to remove a dead member.
+const SESSION_TIMEOUT_MAX: Duration = Duration::from_secs(60);
+/// A rebalance waits for the current write, so a group member's writes are small.
+const GROUP_WRITE_BYTES: usize = 2 << 10;
 const INCOMPLETE: &str = "stopped before the end: the output is incomplete";
 
 /// Arguments of `drave consume`.
@@ -41,7 +51,7 @@ pub struct ConsumeArgs {
     /// Start with the first record instead of new ones
     #[arg(long, conflicts_with = "from")]
     from_beginning: bool,
-    /// Where to start: beginning, end, an offset, -N for the last N records of each partition,
+    /// Where to start: beginning, end, an offset, -N for the last N offsets of each partition,
     /// or a time (2026-12-17T18:00:00Z, or 15m for 15 minutes ago)
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true)]
     from: Option<StartPosition>,
@@ -132,7 +142,8 @@ pub async fn run(mut args: ConsumeArgs) -> anyhow::Result<()> {
     args.until = args
         .until
         .or(args.exit_at_end.then_some(StartPosition::End));
-    let decoding = decoding(&args).await?;
+    let mut printer = printer(&args);
+    printer.decoding = decoding(&args).await?;
     let cluster = args.connect.cluster();
     let mut reader = TopicReader::new(&args, &cluster);
     // `--timeout-ms` also limits the time to find the topics.
@@ -141,7 +152,7 @@ pub async fn run(mut args: ConsumeArgs) -> anyhow::Result<()> {
     let Some(group) = &args.group else {
         with_timeout(&cluster, patience, reader.read_all(&args)).await?;
         let cancellation = Cancellation::start()?;
-        let printing = print_records(&args, &mut reader, None, decoding, &cancellation);
+        let printing = print_records(&args, &mut reader, None, printer, &cancellation);
         return with_messages(&cluster, printing).await;
     };
     // Joining may be slow, because it depends on the other members. A missing topic or coordinator
@@ -152,57 +163,92 @@ pub async fn run(mut args: ConsumeArgs) -> anyhow::Result<()> {
         Ok(found.await.map(drop)?)
     };
     with_timeout(&cluster, patience, findable).await?;
-    let mut member = GroupMember::new(&cluster, group, &args.topics).await?;
+    printer.write_bytes = GROUP_WRITE_BYTES;
+    let mut membership = Membership {
+        member: GroupMember::new(&cluster, group, &args.topics).await?,
+        group,
+        commit_at: Instant::now(),
+        must_rejoin: true,
+    };
     let cancellation = Cancellation::start()?;
     let joined = tokio::select! {
-        joined = with_timeout(&cluster, args.connect.timeout, reader.join_group(&mut member, group)) => joined.map(|()| true),
+        joined = with_timeout(&cluster, args.connect.timeout, membership.rejoin(&mut reader)) => joined.map(|()| true),
         () = cancellation.requested() => Ok(false),
     };
     let outcome = match joined {
         Ok(true) => {
-            let shared = Some((&mut member, group.as_str()));
-            let printing = print_records(&args, &mut reader, shared, decoding, &cancellation);
-            let printed = with_messages(&cluster, printing).await;
-            let commit = async { Ok(member.commit_with_retry(&reader.offsets).await?) };
-            printed.and(with_messages(&cluster, commit).await.map(|_| ()))
+            let shared = Some(&mut membership);
+            let printing = print_records(&args, &mut reader, shared, printer, &cancellation);
+            // `main` would turn a closed pipe into status 0.
+            let printed = match with_messages(&cluster, printing).await {
+                Err(error) if is_broken_pipe(&error) && args.until.is_none() => Ok(()),
+                Err(error) if is_broken_pipe(&error) => Err(anyhow!("{INCOMPLETE}: {error}")),
+                printed => printed,
+            };
+            let commit = membership.member.commit_with_retry(&reader.offsets);
+            let commit = async { commit.await.context(NOT_COMMITTED) };
+            printed.and(with_messages(&cluster, commit).await)
         }
         Ok(false) if args.until.is_some() => Err(anyhow!(INCOMPLETE)),
         joined => joined.map(|_| ()),
     };
     // Leave even after an error, so that the partitions are reassigned now and not after the
     // session timeout.
-    let leave = async { Ok(member.leave().await?) };
+    let leave = async { Ok(membership.member.leave().await?) };
     outcome.and(with_messages(&cluster, leave).await)
 }
 
-/// Prints records until one of the limits is reached. As a group member, also sends heartbeats,
-/// commits offsets and rejoins after a rebalance.
+/// Prints records until one of the limits is reached. With `--until`, a group member then stays
+/// until the other members have committed their partitions, or it takes these over.
 async fn print_records(
     args: &ConsumeArgs,
     reader: &mut TopicReader,
-    mut group: Option<(&mut GroupMember, &str)>,
-    mut decoding: Option<Decoding>,
+    mut group: Option<&mut Membership<'_>>,
+    mut printer: Printer,
     cancellation: &Cancellation,
 ) -> anyhow::Result<()> {
-    let mut printer = printer(args);
-    let idle = args.timeout_ms.map(Duration::from_millis);
-    let idle = idle.or(args.until.map(|_| args.connect.timeout));
-    let mut idle_since = Instant::now();
+    let (mut idle_since, mut is_idle, mut is_complete) = (Instant::now(), false, false);
     // A program that reads the output expects the bytes, so the hint is only for a terminal.
-    let mut may_hint = decoding.is_none() && std::io::stdout().is_terminal();
-    // Commit immediately, so that a successor can start where this member started.
-    let mut commit_at = Instant::now();
-    let mut heartbeat = tokio::time::interval(HEARTBEAT_INTERVAL);
-    heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    while !printer.is_finished() && !reader.stop_at_ends() {
-        let idle_end = async {
-            match idle {
-                Some(idle) => tokio::time::sleep_until(idle_since + idle).await,
-                None => std::future::pending().await,
+    let mut may_hint = printer.decoding.is_none() && std::io::stdout().is_terminal();
+    let mut tick = tokio::time::interval(HEARTBEAT_INTERVAL);
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut left = Vec::new();
+    while !printer.is_finished() && !cancellation.is_requested() {
+        if let Some(group) = group.as_mut().filter(|it| it.must_rejoin) {
+            tokio::select! {
+                joined = group.rejoin(reader) => joined?,
+                () = cancellation.requested() => break,
             }
-        };
+            (idle_since, left) = (Instant::now(), Vec::new());
+        }
+        if reader.stop_at_ends() {
+            if let (Some(group), Some(until)) = (&mut group, args.until) {
+                // The other members may be waiting for this member's commit.
+                group.commit_at = Instant::now();
+                let now_left = reader.left_to_others(group.group, until).await?;
+                if let (None, Some((first, _))) = (left.first(), now_left.first()) {
+                    print_message("waiting", &format!("for the group to commit {first}"));
+                }
+                if now_left != left {
+                    (idle_since, is_idle, left) = (Instant::now(), false, now_left);
+                }
+            }
+            is_complete = left.is_empty();
+        }
+        if is_complete || is_idle {
+            break;
+        }
+        let takeover = left.first().map_or(Duration::ZERO, |_| SESSION_TIMEOUT_MAX);
+        let idle = args.timeout_ms.map(Duration::from_millis);
+        let idle = idle.or(args.until.map(|_| args.connect.timeout + takeover));
+        let patience = idle.map_or(Duration::MAX, |it| it.saturating_sub(idle_since.elapsed()));
         tokio::select! {
-            fetched = reader.next() => {
+            fetched = tokio::time::timeout(patience, reader.next()) => {
+                let Ok(fetched) = fetched else {
+                    reader.check_end(idle.unwrap_or_default())?;
+                    is_idle = true;
+                    continue;
+                };
                 let (topic, fetched) = fetched?;
                 let Some(fetched) = reader.ends.limit(&topic, fetched) else { continue };
                 if may_hint && let Some(has_schema) = decode_hint::has_schema(&fetched) {
@@ -211,61 +257,76 @@ async fn print_records(
                         print_message("hint", decode_hint::TEXT);
                     }
                 }
-                let offsets = reader.offsets.entry(topic.clone()).or_default();
-                let next_offset = offsets.entry(fetched.partition).or_insert(fetched.from_offset);
-                let (mut output, records) = (std::io::stdout(), (topic.as_str(), &fetched));
-                match &mut decoding {
-                    Some(it) => {
-                        printer.print_decoded(&mut output, records, next_offset, it).await?;
-                    }
-                    None => printer.print(&mut output, records, next_offset)?,
-                }
+                let (records, group) = ((topic, fetched), group.as_deref_mut());
+                printer = print(printer, records, reader, group, &mut tick, cancellation).await?;
                 idle_since = Instant::now();
             }
             // Retention can move a partition past its end without delivering a record.
-            _ = heartbeat.tick(), if group.is_some() || args.until.is_some() => {
-                let Some((member, name)) = &mut group else { continue };
-                let mut state = member.heartbeat().await?;
-                if state == MemberState::Rebalancing || Instant::now() >= commit_at {
-                    let committed = member.commit(&reader.offsets).await?;
-                    commit_at = Instant::now() + COMMIT_INTERVAL;
-                    if committed == MemberState::Rebalancing || member.needs_rejoin().await {
-                        state = MemberState::Rebalancing;
-                    }
-                }
-                if state == MemberState::Rebalancing {
-                    tokio::select! {
-                        shared = reader.join_group(member, name) => shared?,
-                        () = cancellation.requested() => {
-                            ensure!(args.until.is_none(), INCOMPLETE);
-                            break;
-                        }
-                    }
-                    commit_at = Instant::now();
-                    idle_since = Instant::now();
-                }
-            }
-            () = idle_end => {
-                reader.check_end(idle.unwrap_or_default())?;
-                reader.warn_of_open_transactions().await;
-                break;
-            }
-            () = cancellation.requested() => break,
+            _ = tick.tick() => match &mut group {
+                Some(group) => group.heartbeat(reader).await?,
+                None if args.until.is_some() || args.partition.is_some() => {}
+                None => reader.follow_added_partitions().await,
+            },
+            () = cancellation.requested() => {}
         }
     }
+    if let Some((partition, _)) = left.first() {
+        bail!("{INCOMPLETE}: {partition} is not assigned to this member, and is not committed");
+    }
+    if is_idle && !is_complete {
+        reader.warn_of_open_transactions().await;
+    }
     ensure!(
-        args.until.is_none() || printer.is_finished() || reader.stop_at_ends(),
+        args.until.is_none() || printer.is_finished() || is_complete,
         INCOMPLETE
     );
     if !printer.is_finished() {
         reader.ends.warn_of_open_transactions();
     }
-    let failures = decoding.map_or(0, |it| it.failures());
+    let failures = printer.decoding.map_or(0, |it| it.failures());
     ensure!(
         failures == 0,
         "{failures} of the keys and values could not be decoded, and were printed unchanged"
     );
     Ok(())
+}
+
+/// Prints on another thread, and advances the reader's offset past the written records. After a
+/// signal or a rebalance, finishes the current write and drops the remaining records.
+async fn print(
+    mut printer: Printer,
+    (topic, fetched): (String, Fetched),
+    reader: &mut TopicReader,
+    mut group: Option<&mut Membership<'_>>,
+    tick: &mut Interval,
+    cancellation: &Cancellation,
+) -> anyhow::Result<Printer> {
+    let progress = Arc::new(Progress {
+        next_offset: fetched.from_offset.into(),
+        ..Progress::default()
+    });
+    let (name, partition, shared) = (topic.clone(), fetched.partition, progress.clone());
+    let mut printing = tokio::task::spawn_blocking(move || {
+        let printed = printer.print(&mut std::io::stdout(), (&name, &fetched), &shared);
+        printed.map(|()| printer)
+    });
+    loop {
+        let printed = tokio::select! {
+            printed = &mut printing => Some(printed),
+            _ = tick.tick() => None,
+        };
+        let offsets = reader.offsets.entry(topic.clone()).or_default();
+        offsets.insert(partition, progress.next_offset.load(Ordering::Relaxed));
+        if let Some(printed) = printed {
+            return printed?;
+        }
+        let mut must_stop = cancellation.is_requested();
+        if let Some(group) = &mut group {
+            group.heartbeat(reader).await?;
+            must_stop |= group.must_rejoin;
+        }
+        progress.is_stopped.store(must_stop, Ordering::Relaxed);
+    }
 }
 
 fn printer(args: &ConsumeArgs) -> Printer {

@@ -6,20 +6,22 @@ use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use drave_client::{
-    ByTopic, ClientError, Cluster, Consumer, ConsumerConfig, Fetched, GroupMember, LATEST,
-    list_offsets, stable_offsets,
+    ByTopic, ClientError, Cluster, Consumer, ConsumerConfig, EARLIEST, Fetched, GroupMember,
+    LATEST, list_offsets, stable_offsets,
 };
+use tokio::time::{Instant, timeout};
 
 use super::{ConsumeArgs, until};
 use crate::output::{commas, print_message};
 use crate::start_position::StartPosition;
 
-/// Time limit for the search for open transactions.
+/// Time limit for the search for open transactions or added partitions.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+const METADATA_INTERVAL: Duration = Duration::from_secs(5);
 
-/// One consumer for each topic, and the next offsets.
+/// The consumers of the topics, and the next offsets.
 pub(super) struct TopicReader {
     cluster: Cluster,
     start: StartPosition,
@@ -28,6 +30,8 @@ pub(super) struct TopicReader {
     /// Index of the consumer that is polled first. Rotates, so that a busy topic does not block
     /// the others.
     first: usize,
+    /// When to look for added partitions.
+    metadata_at: Instant,
     /// With `--until`, a group's start position, which is resolved before the ends.
     starts: ByTopic<BTreeMap<i32, i64>>,
     pub(super) ends: until::Ends,
@@ -48,6 +52,7 @@ impl TopicReader {
             },
             consumers: Vec::new(),
             first: 0,
+            metadata_at: Instant::now() + METADATA_INTERVAL,
             starts: BTreeMap::new(),
             ends: until::Ends::default(),
             offsets: BTreeMap::new(),
@@ -57,6 +62,7 @@ impl TopicReader {
     /// Starts to read all partitions of the topics, or only `--partition`.
     pub(super) async fn read_all(&mut self, args: &ConsumeArgs) -> anyhow::Result<()> {
         for topic in &args.topics {
+            self.refuse_seconds(topic).await?;
             let mut offsets = self.start.offsets(&self.cluster, topic).await?;
             if let Some(partition) = args.partition {
                 let last = offsets.len().saturating_sub(1);
@@ -69,6 +75,76 @@ impl TopicReader {
         }
         self.ends = until::Ends::find(&self.cluster, args).await?;
         self.begin().await
+    }
+
+    /// A time in seconds since 1970 would be read as an offset, and clamped to the log end.
+    async fn refuse_seconds(&self, topic: &str) -> anyhow::Result<()> {
+        if let StartPosition::Offset(number @ 1_000_000_000..10_000_000_000) = self.start {
+            let ends = list_offsets(&self.cluster, topic, LATEST).await?;
+            ensure!(
+                ends.values().any(|end| *end >= number / 2),
+                "offset {number} is far beyond the end of topic {topic}: for a time, use \
+                 milliseconds, as in --from {number}000"
+            );
+        }
+        Ok(())
+    }
+
+    /// Starts to read added partitions from their beginning. Failures are left to a later call.
+    pub(super) async fn follow_added_partitions(&mut self) {
+        if Instant::now() < self.metadata_at {
+            return;
+        }
+        let follow = async {
+            for (topic, offsets) in &mut self.offsets {
+                let leaders = self.cluster.leaders(topic, false).await.unwrap_or_default();
+                let added = (offsets.len()..leaders.len()).map(|it| (it as i32, 0));
+                let added = BTreeMap::from_iter(added);
+                if !added.is_empty() {
+                    let (cluster, config) =
+                        (self.cluster.with_own_connections(), self.config.clone());
+                    let consumer = Consumer::start(cluster, topic, &added, config).await?;
+                    self.consumers.push((topic.clone(), consumer));
+                    offsets.extend(added);
+                }
+            }
+            anyhow::Ok(())
+        };
+        drop(timeout(CHECK_TIMEOUT, follow).await);
+        self.metadata_at = Instant::now() + METADATA_INTERVAL;
+    }
+
+    /// The partitions that this member does not own and that the group has not committed up to
+    /// `until`, with their next offsets.
+    pub(super) async fn left_to_others(
+        &self,
+        group: &str,
+        until: StartPosition,
+    ) -> anyhow::Result<Vec<(String, Option<i64>)>> {
+        let mut left = Vec::new();
+        for (topic, ends) in &self.ends.offsets {
+            let is_own = |it: &i32| {
+                self.offsets
+                    .get(topic)
+                    .is_some_and(|own| own.contains_key(it))
+            };
+            let others = Vec::from_iter(ends.keys().copied().filter(|it| !is_own(it)));
+            if others.is_empty() {
+                continue;
+            }
+            let mut next = self.starts[topic].clone();
+            next.extend(stable_offsets(&self.cluster, group, topic, &others).await?);
+            let firsts = list_offsets(&self.cluster, topic, EARLIEST).await?;
+            // A time lowers only the ends of the partitions that this member has read.
+            let limits = until.offsets(&self.cluster, topic).await?;
+            for partition in &others {
+                let next = next.get(partition).max(firsts.get(partition));
+                if next < ends.get(partition).min(limits.get(partition)) {
+                    left.push((format!("{topic}-{partition}"), next.copied()));
+                }
+            }
+        }
+        Ok(left)
     }
 
     /// Stops reading the partitions that have reached `--until`. Returns whether all have.
@@ -86,6 +162,7 @@ impl TopicReader {
         for topic in &args.topics {
             let found = cluster.retry(cluster.retry_timeout(), || cluster.leaders(topic, false));
             found.await?;
+            self.refuse_seconds(topic).await?;
             if args.until.is_some() {
                 let start = self.start.offsets(cluster, topic).await?;
                 self.starts.insert(topic.clone(), start);
@@ -189,7 +266,7 @@ impl TopicReader {
             anyhow::Ok(())
         };
         // The records are already printed, so a failed check does not fail the command.
-        drop(tokio::time::timeout(CHECK_TIMEOUT, check).await);
+        drop(timeout(CHECK_TIMEOUT, check).await);
     }
 
     fn sentence(&self) -> String {

@@ -12,10 +12,11 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::{Args, ValueEnum};
+use drave_admin::inspect::configs::{self, Owner};
 use drave_admin::inspect::times;
 use drave_admin::records::{InputFormat, InputOptions, copy_records};
 use drave_base::units::Unit;
-use drave_client::{BatchReport, Compression, Producer, ProducerConfig};
+use drave_client::{BatchReport, Cluster, Compression, Producer, ProducerConfig};
 use drave_primitives::Unpoisoned;
 use indicatif::{ProgressBar, ProgressStyle};
 use kafka_protocol::ResponseError;
@@ -194,6 +195,9 @@ pub async fn run(args: ProduceArgs) -> anyhow::Result<()> {
     };
     let start = async { start.await.with_context(|| format!("topic {}", args.topic)) };
     let producer = with_timeout(&cluster, timeout, start).await?;
+    if args.timestamp.is_some() || args.input == Input::Json {
+        options.retention_ms = retention_ms(&cluster, &args.topic).await;
+    }
     let mut is_flushed = false;
     let copy = async {
         let copied = copy_input(&args, &options, &producer, &counters).await;
@@ -206,7 +210,24 @@ pub async fn run(args: ProduceArgs) -> anyhow::Result<()> {
     print_outcome(&args, &counters, outcome, is_flushed)
 }
 
+/// The age at which the topic deletes records by their producer's timestamp. `None` also if the
+/// configs cannot be read, because a producer does not need that permission.
+async fn retention_ms(cluster: &Cluster, topic: &str) -> Option<i64> {
+    let configs = configs::all(cluster, Owner::Topic(topic)).await.ok()?;
+    let value = |name: &str| Some(&configs.iter().find(|it| it.name == name)?.value);
+    let applies = value("cleanup.policy")?.contains("delete")
+        && value("message.timestamp.type")? == "CreateTime";
+    let retention_ms = value("retention.ms")?.parse().ok()?;
+    (applies && retention_ms >= 0).then_some(retention_ms)
+}
+
 fn check_options(args: &ProduceArgs) -> anyhow::Result<()> {
+    // Fail before the topic is created. Opening and closing a FIFO would stop its writer.
+    if let Some(path) = &args.file {
+        let readable = rustix::fs::access(path, rustix::fs::Access::READ_OK);
+        readable.with_context(|| path.display().to_string())?;
+        ensure!(!path.is_dir(), "{} is a directory", path.display());
+    }
     match args.input {
         Input::Lines => ensure!(!args.repartition, "--repartition requires --input json"),
         Input::Json => ensure!(!args.keep_bytes, "--keep-bytes requires --input lines"),
@@ -291,6 +312,7 @@ fn input_options(args: &ProduceArgs) -> InputOptions {
         partition: args.partition,
         encoders: [None, None],
         expected_offset: args.expect_offset,
+        retention_ms: None,
         warn: Some(|text| print_message("warning", text)),
     }
 }

@@ -1,0 +1,209 @@
+//! `drave consume --group` with an output that blocks or closes, and beside other members.
+
+use std::fs::File;
+use std::io::Read;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use super::Reader;
+use crate::cluster::kafka::eventually;
+use crate::cluster::{self, Cluster};
+use crate::security::{run, succeeds};
+
+const SESSION_TIMEOUT: Duration = Duration::from_secs(6);
+/// The records of one partition are more than a pipe holds.
+const RECORDS: usize = 4_000;
+const LINE_BYTES: usize = 100;
+
+/// A broker with the topic `jobs`, which the group `workers` reads.
+struct Jobs {
+    cluster: Cluster,
+    lines: Vec<String>,
+}
+
+impl Jobs {
+    fn new(partitions: usize) -> Jobs {
+        let session = SESSION_TIMEOUT.as_millis();
+        let session = format!("--group-consumer-session-timeout-ms={session}");
+        let cluster = Cluster::start_with(
+            1,
+            &[&session, "--group-consumer-heartbeat-interval-ms=1000"],
+        );
+        cluster.kafka().create("jobs", partitions as i32, &[]);
+        let lines = Vec::from_iter((0..partitions * RECORDS).map(|it| format!("{it:099}")));
+        let jobs = Jobs { cluster, lines };
+        for (partition, lines) in jobs.lines.chunks(RECORDS).enumerate() {
+            jobs.run(&format!("produce jobs -p {partition}"), &lines.join("\n"));
+        }
+        let features = || jobs.run("cluster features --output json", "");
+        eventually("the consumer protocol", || {
+            let features: Vec<serde_json::Value> = serde_json::from_str(&features()).unwrap();
+            let is_enabled =
+                |it: &serde_json::Value| it["name"] == "group.version" && it["level"] == 1;
+            features.iter().any(is_enabled).then_some(())
+        });
+        jobs
+    }
+
+    fn run(&self, line: &str, input: &str) -> String {
+        let line = format!("{line} -b {}", self.cluster.bootstrap());
+        succeeds(&run(
+            cluster::drave(),
+            &Vec::from_iter(line.split(' ')),
+            input,
+        ))
+    }
+
+    /// Starts a member whose output blocks until the test reads it.
+    fn member(&self, options: &[&str]) -> Reader {
+        let folder = tempfile::tempdir().unwrap();
+        let child = Command::new(cluster::drave())
+            .args(["consume", "jobs", "-g", "workers", "--from-beginning"])
+            .args(options)
+            .env("DRAVE_BOOTSTRAP", self.cluster.bootstrap())
+            .stdout(Stdio::piped())
+            .stderr(File::create(folder.path().join("err")).unwrap())
+            .spawn()
+            .unwrap();
+        let member = Reader { child, folder };
+        eventually("the join", || {
+            member.text("err").contains("reading: ").then_some(())
+        });
+        member
+    }
+
+    fn committed(&self) -> usize {
+        let group = self.run("group describe workers --output json", "");
+        let group: serde_json::Value = serde_json::from_str(&group).unwrap();
+        let offsets = group["offsets"].as_array().unwrap().iter();
+        offsets
+            .filter_map(|it| it["committed"].as_u64())
+            .sum::<u64>() as usize
+    }
+
+    fn assert_printed_once_and_committed(&self, printed: &str) {
+        let mut lines = Vec::from_iter(printed.lines());
+        lines.sort_unstable();
+        assert!(lines == self.lines, "{} lines", lines.len());
+        assert_eq!(self.committed(), self.lines.len());
+    }
+}
+
+/// Reads the first line, after which the member fills the pipe.
+fn first_line(member: &mut Reader) -> String {
+    let mut line = vec![0; LINE_BYTES];
+    member
+        .child
+        .stdout
+        .as_mut()
+        .unwrap()
+        .read_exact(&mut line)
+        .unwrap();
+    String::from_utf8(line).unwrap()
+}
+
+/// Returns the rest of the output, after the exit with this status.
+fn finish(member: &mut Reader, status: i32) -> String {
+    let printed = member.child.stdout.take().map(std::io::read_to_string);
+    let found = member.child.wait().unwrap().code();
+    assert_eq!(found, Some(status), "{}", member.text("err"));
+    printed.map_or_else(String::new, Result::unwrap)
+}
+
+#[test]
+fn a_member_commits_and_stays_in_its_group_while_its_output_blocks() {
+    let jobs = Jobs::new(1);
+    let mut member = jobs.member(&["-e"]);
+    let first = first_line(&mut member);
+    std::thread::sleep(SESSION_TIMEOUT + Duration::from_secs(2));
+    let committed = jobs.committed();
+    assert!((1..RECORDS).contains(&committed), "{committed}");
+    jobs.assert_printed_once_and_committed(&(first + &finish(&mut member, 0)));
+    assert_eq!(member.text("err"), "reading: jobs 0\n");
+}
+
+#[test]
+fn a_closed_pipe_fails_a_member_that_must_reach_the_end() {
+    let jobs = Jobs::new(1);
+    for (options, status) in [(&["-e"][..], 1), (&[], 0)] {
+        let before = if status == 1 { 0 } else { jobs.committed() };
+        let mut member = jobs.member(options);
+        assert_eq!(first_line(&mut member).trim_end(), jobs.lines[before]);
+        drop(member.child.stdout.take());
+        finish(&mut member, status);
+        let in_pipe = 1 + (64 << 10) / LINE_BYTES;
+        assert!(jobs.committed() <= before + in_pipe);
+    }
+}
+
+#[test]
+fn a_signal_commits_exactly_the_records_that_were_written() {
+    let jobs = Jobs::new(1);
+    let mut member = jobs.member(&["-e"]);
+    let mut printed = first_line(&mut member);
+    cluster::signal("INT", member.child.id());
+    // Read slowly, so that the output is incomplete however late the signal is noticed.
+    let mut line = [0; LINE_BYTES];
+    while member
+        .child
+        .stdout
+        .as_mut()
+        .unwrap()
+        .read_exact(&mut line)
+        .is_ok()
+    {
+        printed += std::str::from_utf8(&line).unwrap();
+        std::thread::sleep(Duration::from_millis(3));
+    }
+    finish(&mut member, 1);
+    assert_eq!(jobs.committed(), printed.lines().count());
+    jobs.assert_printed_once_and_committed(&(printed + &finish(&mut jobs.member(&["-e"]), 0)));
+}
+
+#[test]
+fn members_that_rebalance_during_a_blocked_write_print_each_record_once() {
+    let jobs = Jobs::new(2);
+    let mut one = jobs.member(&["-e"]);
+    let first = first_line(&mut one);
+    let mut other = jobs.member(&["-e"]);
+    std::thread::sleep(SESSION_TIMEOUT + Duration::from_secs(2));
+    let printed = std::thread::scope(|scope| {
+        let of_other = scope.spawn(|| finish(&mut other, 0));
+        let of_one = finish(&mut one, 0);
+        assert_eq!(jobs.committed(), 2 * RECORDS);
+        first + &of_one + &of_other.join().unwrap()
+    });
+    assert!(other.text("err").contains("reading: jobs "));
+    jobs.assert_printed_once_and_committed(&printed);
+}
+
+#[test]
+fn a_member_fails_beside_a_blocked_member_and_takes_over_from_a_dead_one() {
+    let jobs = Jobs::new(1);
+    let mut owner = jobs.member(&[]);
+    first_line(&mut owner);
+    let mut impatient = jobs.member(&["-e", "--timeout-ms", "500"]);
+    assert_eq!(finish(&mut impatient, 1), "");
+    assert!(impatient.text("err").contains("jobs-0 is not assigned"));
+    drop(owner);
+    let committed = jobs.committed();
+    let printed = finish(&mut jobs.member(&["-e"]), 0);
+    assert_eq!(printed.lines().count(), RECORDS - committed);
+    assert_eq!(jobs.committed(), RECORDS);
+}
+
+#[test]
+fn a_removed_member_fails_if_its_last_commit_is_refused() {
+    let jobs = Jobs::new(1);
+    // The only record to print is larger than a pipe's buffer.
+    let mut member = jobs.member(&["--max-messages", "1", "-f", &"%s".repeat(2_000)]);
+    first_line(&mut member);
+    cluster::signal("STOP", member.child.id());
+    eventually("the session timeout", || {
+        let group = jobs.run("group describe workers", "");
+        group.contains("Empty").then_some(())
+    });
+    cluster::signal("CONT", member.child.id());
+    finish(&mut member, 1);
+    assert!(member.text("err").contains("were not committed"));
+}
