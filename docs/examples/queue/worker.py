@@ -16,6 +16,8 @@ settings = {
     "bootstrap.servers": "127.0.0.1:9092",
     "group.id": "workers",
     "share.acknowledgement.mode": "explicit",
+    # The locks of all jobs of a poll expire together. Raise this number only if all jobs are fast.
+    "max.poll.records": 1,
 }
 with ShareConsumer(settings) as consumer:
     consumer.subscribe(["jobs"])

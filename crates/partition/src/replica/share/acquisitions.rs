@@ -174,7 +174,9 @@ impl Acquisitions {
             // A member can still be processing a deleted record.
             _ if matches!(hold, Some(Hold::Acquired { .. })) => Status::Held,
             _ if offset < stored.start_offset => Status::Finished,
-            Some(RecordState::Settled | RecordState::Archiving { .. }) => Status::Finished,
+            Some(RecordState::Settled | RecordState::Discarded | RecordState::Archiving { .. }) => {
+                Status::Finished
+            }
             _ if hold.is_some() => Status::Held,
             Some(RecordState::Available { deliveries }) => Status::Available {
                 failures: *deliveries,
@@ -222,7 +224,9 @@ impl Acquisitions {
             let mut deliveries = 0;
             match stored.records.at_or_after(start) {
                 Some((known, state)) if known.start <= start => match state {
-                    RecordState::Settled | RecordState::Archiving { .. } => {
+                    RecordState::Settled
+                    | RecordState::Discarded
+                    | RecordState::Archiving { .. } => {
                         start = known.end;
                         continue;
                     }
@@ -462,13 +466,14 @@ impl Acquisitions {
         }
     }
 
-    /// When the first lock of a member expires.
-    pub(super) fn deadline_of(&self, holder: &str) -> Option<Millis> {
-        let ends = self.holds.iter().filter_map(|(_, hold)| match hold {
-            Hold::Acquired { member, until, .. } if **member == *holder => Some(*until),
-            _ => None,
-        });
-        ends.min()
+    /// The records that a member has acquired, and when their locks expire.
+    pub(super) fn locks_of(&self, holder: &str) -> impl Iterator<Item = (Span, Millis)> {
+        self.holds
+            .iter()
+            .filter_map(move |(span, hold)| match hold {
+                Hold::Acquired { member, until, .. } if **member == *holder => Some((span, *until)),
+                _ => None,
+            })
     }
 
     /// When the next lock expires.

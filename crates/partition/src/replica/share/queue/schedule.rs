@@ -22,9 +22,9 @@ use crate::replica::share::acquisitions::{
 use crate::state::share::ranges::{Ranges, Span};
 use crate::state::share::stored::{RecordState, SharePartition};
 
-/// The size of a member's first delivery in an ordered group. Each delivery may be twice as large
-/// as the previous delivery. Otherwise the first member would take the keys of all later members.
-const FIRST_DELIVERY_RECORDS: usize = 16;
+/// A delivery above this size is at most twice as large as the member's previous delivery.
+/// Otherwise one member could take a whole burst, or the keys of all later members.
+const SMALL_DELIVERY_RECORDS: usize = 16;
 /// A fetch reads and delivers this many ready records even beyond [`Schedule::window_end`].
 /// Otherwise a few old records could delay all later records.
 const READY_RECORDS_MIN: usize = 16;
@@ -78,12 +78,14 @@ pub enum Step {
     Wait(Option<Duration>),
 }
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 struct Member {
     /// When the member is forgotten, unless it fetches again.
     until: Millis,
     /// The number of records in the member's previous delivery.
     delivered: usize,
+    /// The number of records that were delivered in the last quarter of a lock duration, by time.
+    recent: BTreeMap<Millis, usize>,
 }
 
 #[derive(Debug)]
@@ -101,7 +103,7 @@ pub(super) struct Schedule {
     unlocked: Vec<(Span, Millis)>,
     /// The pending dead letters. They count as locks, and the stored state has no index for them.
     letters: Vec<Span>,
-    /// The members that have recently fetched, if the group is ordered.
+    /// The members that have recently fetched.
     members: BTreeMap<Arc<str>, Member>,
     /// Whether a limit kept the last fetch from reading ahead.
     is_limited: bool,
@@ -212,11 +214,18 @@ impl Schedule {
         let letters: i64 = self.letters.iter().map(|span| span.len()).sum();
         let capacity = demand.limits.acquired_max - ledger.locks.count() - letters;
         let capacity = usize::try_from(capacity).unwrap_or(0);
-        let mut wanted = usize::try_from(demand.limits.records_max).unwrap_or(0);
-        if self.backlog.rules.is_ordered {
-            wanted = wanted.min(FIRST_DELIVERY_RECORDS.max(2 * self.register(demand)));
-        }
-        let members = self.members.len().max(1);
+        let member = self.register(demand);
+        let wanted = usize::try_from(demand.limits.records_max).unwrap_or(0);
+        let wanted = wanted.min(SMALL_DELIVERY_RECORDS.max(2 * member.delivered));
+        // Twice the work of a quarter of the lock duration ends well before the locks expire.
+        // Records that a client has prefetched count as part of that work.
+        let locks = ledger.locks.locks_of(&demand.member);
+        let held: usize = locks.map(|(span, _)| span.len() as usize).sum();
+        let finished = member.recent.values().sum::<usize>().saturating_sub(held);
+        // The minimum is one record per response, because a member can have many partitions.
+        let paced_min = usize::from(demand.limits.is_response_empty);
+        let paced = (2 * finished).saturating_sub(held).max(paced_min);
+        let members = self.members.len();
         let ready = self.backlog.ready_count(demand.deliver_from);
         let window_end = self.window_end(ledger, demand);
         self.is_limited = false;
@@ -230,7 +239,7 @@ impl Schedule {
             self.is_limited = true;
         }
         let fair_share = ready.min(capacity).div_ceil(members);
-        let mut selected = self.select(demand, wanted.min(fair_share));
+        let mut selected = self.select(demand, wanted.min(paced).min(fair_share));
         let within_window = selected.partition_point(|offset| *offset < window_end);
         selected.truncate(within_window.max(READY_RECORDS_MIN));
         if !selected.is_empty() {
@@ -247,7 +256,7 @@ impl Schedule {
     /// Limits the wait of a member that fetches while its own records may block their keys. A
     /// client such as franz-go prefetches, and can't send acknowledgements until that fetch ends.
     pub(super) fn prefetch_wait(&self, ledger: &Ledger<'_>, demand: &Demand) -> Option<Duration> {
-        let until = ledger.locks.deadline_of(&demand.member)?;
+        let until = ledger.locks.locks_of(&demand.member).map(|it| it.1).min()?;
         let held_ms = (self.backlog.now() + demand.lock_ms).saturating_sub(until);
         let wait = Duration::from_millis(PREFETCH_WAIT_MS_MIN.max(held_ms / 4));
         self.backlog.has_blocked().then_some(wait)
@@ -261,8 +270,8 @@ impl Schedule {
         self.verify_from
     }
 
-    /// Counts a member as active. Returns the size of its previous delivery.
-    fn register(&mut self, demand: &Demand) -> usize {
+    /// Counts a member as active.
+    fn register(&mut self, demand: &Demand) -> &Member {
         let now = self.backlog.now();
         self.members.retain(|_, member| member.until > now);
         if self.members.len() >= SHARE_MEMBERS_TRACKED_MAX {
@@ -270,7 +279,8 @@ impl Schedule {
         }
         let member = self.members.entry(Arc::clone(&demand.member)).or_default();
         member.until = now + demand.lock_ms;
-        member.delivered
+        member.recent.retain(|at, _| at + demand.lock_ms / 4 > now);
+        member
     }
 
     fn next_read(&mut self, stored: &SharePartition, demand: &Demand) -> Option<i64> {
@@ -365,6 +375,9 @@ impl Schedule {
         }
         if let Some(member) = self.members.get_mut(&demand.member) {
             member.delivered = offsets.len();
+            // Rounding limits a member to 17 entries.
+            let at = now - now % (demand.lock_ms / 64).max(1);
+            *member.recent.entry(at).or_default() += offsets.len();
         }
         acquired
     }

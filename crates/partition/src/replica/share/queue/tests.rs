@@ -28,6 +28,7 @@ const WINDOW_BYTES: usize = 1_000;
 const DELIVERY: DeliveryRules = DeliveryRules {
     deliveries_max: 5,
     has_dead_letters: true,
+    counts_discards: true,
 };
 const ALL_RULES: QueueRules = QueueRules {
     backoff_ms: 10,
@@ -282,6 +283,16 @@ impl Model {
         self.commit(usize::MAX);
     }
 
+    /// Fetches records, works for `job_ms` on each, and accepts them. Returns their number.
+    fn work(&mut self, member: &str, job_ms: Millis) -> usize {
+        let offsets = self.fetch(member, 500);
+        self.now += job_ms * offsets.len() as Millis;
+        for offset in &offsets {
+            self.finish(*offset, Verdict::Settle);
+        }
+        offsets.len()
+    }
+
     fn archive(&mut self) {
         let letters = Vec::from_iter(self.group().dead_letters());
         self.submit(undeliverable::archived(&letters));
@@ -402,6 +413,7 @@ fn a_group_stops_reading_ahead_only_above_the_limit() {
         assert_eq!(model.waiting().is_limit_reached, is_limited);
         model.now += 1;
         model.fetch("a", 9);
+        model.fetch("a", 9);
         assert_eq!(model.delivered, BTreeSet::from([0, count as i64]));
     }
 }
@@ -452,7 +464,7 @@ fn a_fetch_reads_beyond_the_cache_only_if_few_records_are_ready() {
             model.with(|it, ledger| it.plan(ledger, &other)),
             Step::Read(0)
         );
-        assert_eq!(model.fetch("a", 500).len(), 8);
+        assert_eq!(model.fetch("a", 500), [0]);
         assert_eq!(model.schedule.backlog.count(), read, "{keys} keys");
     }
 }
@@ -460,15 +472,56 @@ fn a_fetch_reads_beyond_the_cache_only_if_few_records_are_ready() {
 #[test]
 fn a_delivery_exceeds_the_cache_only_for_its_first_records() {
     for (window, count) in [(20, 20), (2, 16)] {
+        let mut model = Model::new(ALL_RULES, [(None, 0); 100]);
+        (model.page_records, model.schedule.record_bytes) = (100, WINDOW_BYTES / window);
+        let sizes = [0; 6].map(|job_ms| model.work("a", job_ms));
+        assert_eq!(sizes, [1, 2, 6, 16, count, count]);
+    }
+}
+
+#[test]
+fn deliveries_grow_while_jobs_are_fast_and_shrink_when_they_are_slow() {
+    for is_ordered in [false, true] {
         let rules = QueueRules {
-            is_ordered: false,
+            is_ordered,
             ..ALL_RULES
         };
-        let mut model = Model::new(rules, [(None, 0); 30]);
-        (model.page_records, model.schedule.record_bytes) = (30, WINDOW_BYTES / window);
-        assert_eq!(model.fetch("a", 500).len(), count);
-        assert_eq!(model.fetch("a", 500).len(), 30 - count);
+        let mut model = Model::new(rules, (0..400).map(|key| (Some(key), 0)));
+        let sizes = [0, 0, 0, 0, 0, 0].map(|job_ms| model.work("fast", job_ms));
+        assert_eq!(sizes, [1, 2, 6, 16, 32, 64]);
+        let sizes = [1, 1, 1, 1, 1, 20, 20].map(|job_ms| model.work("slow", job_ms));
+        assert_eq!(sizes, [1, 2, 6, 16, 1, 2, 1]);
     }
+}
+
+#[test]
+fn a_member_that_prefetches_finishes_its_records_before_their_locks_expire() {
+    for job_ms in 1..LOCK_MS / 2 {
+        let mut model = Model::new(ALL_RULES, [(None, 0); 100]);
+        let mut running = model.fetch("a", 500);
+        while !running.is_empty() {
+            let prefetched = model.fetch("a", 500);
+            model.now += job_ms * running.len() as Millis;
+            for offset in std::mem::replace(&mut running, prefetched) {
+                model.finish(offset, Verdict::Settle);
+                assert_eq!(model.status(offset), Status::Finished, "{job_ms} ms");
+            }
+        }
+        assert_eq!(model.group().start_offset, 100);
+    }
+}
+
+#[test]
+fn a_partition_adds_to_a_response_only_after_the_member_has_finished_records() {
+    let mut model = Model::new(ALL_RULES, [(None, 0); 9]);
+    let mut demand = model.demand("a", 500);
+    demand.limits.is_response_empty = false;
+    model.read(0);
+    let step = model.with(|it, ledger| it.plan(ledger, &demand));
+    assert!(matches!(step, Step::Wait(_)), "{step:?}");
+    model.work("a", 0);
+    let step = model.with(|it, ledger| it.plan(ledger, &demand));
+    assert_eq!(step, Step::Deliver(vec![1, 2]));
 }
 
 fn random_rules(random: &mut StdRng) -> QueueRules {
