@@ -4,4 +4,6 @@ mod authorization;
 mod combinations;
 pub(crate) mod fixture;
 mod key_shared;
+mod operations;
+mod pace;
 mod rules;

@@ -245,6 +245,9 @@ async fn fetch(
         if is_urgent || Instant::now() >= deadline {
             return confirmed(member, fetched).await;
         }
+        if let Some(turn) = partitions.share_turn(&member.group, wanted) {
+            deadline = deadline.min(Instant::now() + turn);
+        }
         let mut wait = DelayedFetch::register(views, member.settings.isolation, 1);
         for (sharing, releases) in shared {
             wait.watch_releases(sharing, releases);

@@ -3,4 +3,5 @@
 mod pause;
 pub mod peers;
 pub mod sessions;
+mod turns;
 pub(crate) mod waiting;

@@ -68,6 +68,11 @@ impl ShareSessions {
         (all.len(), all.values().map(|it| it.partitions.len()).sum())
     }
 
+    /// The number of sessions of a group.
+    pub(super) fn count_of(&self, group: &str) -> usize {
+        self.lock().keys().filter(|key| key.0 == group).count()
+    }
+
     /// Continues the member's session, or replaces it with a new one. Returns the session's
     /// partitions in rotating order, so that no partition starves.
     pub fn fetch(
