@@ -4,6 +4,7 @@ import random
 import shutil
 import statistics
 import time
+import urllib.request
 from collections.abc import Callable
 from pathlib import Path
 
@@ -83,10 +84,10 @@ def waiting(directory: Path) -> None:
         compare("a fetch of 1 record while 10,000 wait", measure)
 
 
-def rate(cluster: Cluster, client: str, workers: int, keys: int, records: int) -> float:
+def rate(cluster: Cluster, client: str, workers: int, keys: int, records: int, empty: int = 0) -> float:
     """Records per second from the first delivery of a backlog until its last acknowledgement."""
     rng = random.Random(1)
-    with Queue(cluster, f"{client}-{workers}", ["share.ordering=key"]) as queue:
+    with Queue(cluster, f"{client}-{workers}", ["share.ordering=key"], empty=empty) as queue:
         queue.start(client, workers)
         queue.wait_members(workers)
         for _ in range(records):
@@ -105,18 +106,59 @@ def parallel(directory: Path) -> None:
             print(f"measured: 32 workers of {client}, 10 ms per record: {records_s:.0f} records/s, {records_s / 100:.1f} times one consumer")
 
 
-def hot_key(directory: Path) -> None:
-    """Each record of a single key takes a round trip."""
+def instant(directory: Path) -> None:
+    """Deliveries have to grow quickly. The workers also print a line for each record."""
+    records = 100_000
     with drave_cluster(directory) as cluster:
         for client in CLIENTS:
-            records_s = rate(cluster, client, workers=2, keys=1, records=100)
+            with Queue(cluster, client, [f"share.retry.backoff.ms={NEVER_MS}"]) as queue:
+                queue.start(client, 4)
+                queue.wait_members(4)
+                cluster.run("produce", client, stdin="ACCEPT:0\n" * records)
+                queue.wait_deliveries(records)
+            elapsed_ms = max(it.answered_ms for it in queue.deliveries) - min(it.received_ms for it in queue.deliveries)
+            print(f"measured: 4 workers of {client}, instant jobs: {1000 * records / elapsed_ms:.0f} records/s")
+
+
+def share_fetches(cluster: Cluster) -> float:
+    count = 0.0
+    for port in cluster.ports.values():
+        with urllib.request.urlopen(f"http://127.0.0.1:{port + 2}/metrics") as response:
+            lines = response.read().decode().splitlines()
+        count += sum(float(it.split()[-1]) for it in lines if it.startswith("drave_requests_total") and '"ShareFetch"' in it)
+    return count
+
+
+def idle(directory: Path) -> None:
+    """One worker of three partitions, first without records, and then with a scheduled record."""
+    seconds = 5
+    with drave_cluster(directory) as cluster:
+        for client in CLIENTS:
+            with Queue(cluster, client, ALL_CONFIGS, empty=2) as queue:
+                queue.start(client, 1)
+                for state, delay_ms in (("an empty queue", 0), ("a scheduled record", NEVER_MS)):
+                    queue.produce(None, "ACCEPT:0", delay_ms)
+                    queue.wait_deliveries(1)
+                    time.sleep(2)
+                    fetches, cpu = share_fetches(cluster), cpu_seconds(cluster)
+                    time.sleep(seconds)
+                    cpu_percent = 100 * (cpu_seconds(cluster) - cpu) / seconds
+                    fetches_s = (share_fetches(cluster) - fetches) / seconds
+                    print(f"measured: idle {client} with {state}: {fetches_s:.0f} fetches/s, {cpu_percent:.1f}% of a core for all brokers")
+
+
+def hot_key(directory: Path) -> None:
+    """Each record of a single key takes a round trip. The other two leaders have no records."""
+    with drave_cluster(directory) as cluster:
+        for client in CLIENTS:
+            records_s = rate(cluster, client, workers=1, keys=1, records=100, empty=2)
             print(f"measured: one key with {client}, 10 ms per record: {records_s:.0f} records/s")
 
 
 def due(directory: Path) -> None:
     with drave_cluster(directory) as cluster:
         for client in CLIENTS:
-            with Queue(cluster, client, ALL_CONFIGS) as queue:
+            with Queue(cluster, client, ALL_CONFIGS, empty=2) as queue:
                 queue.start(client, 1)
                 queue.produce(None, "ACCEPT:0")
                 queue.wait_deliveries(1)

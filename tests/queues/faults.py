@@ -1,29 +1,30 @@
-"""Workers fail and hang while leaders are killed. `drave bench check` then checks their history."""
+"""Workers are slow, fail and hang while leaders are killed. `drave bench check` checks their history."""
 
 import json
 import random
 import subprocess
 import time
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from pathlib import Path
 
 import zstandard
 from clusters import DRAVE, Cluster, drave_cluster, has_started, log, wait_for
-from jobs import Queue
+from jobs import CLIENTS, HEARTBEAT_SECONDS, Queue
 
 # Most backoffs outlast a failover.
-RULES = {"backoff_ms": 600, "backoff_max_ms": 2000, "is_ordered": True, "is_scheduled": True}
+RULES = {"backoff_ms": 600, "backoff_max_ms": 2000, "is_scheduled": True}
 LOCK_MS = 3000
 CONFIGS = [
     f"share.retry.backoff.ms={RULES['backoff_ms']}",
     f"share.retry.backoff.max.ms={RULES['backoff_max_ms']}",
-    "share.ordering=key",
     "share.delivery.time=timestamp",
-    f"share.record.lock.duration.ms={LOCK_MS}",
     "share.delivery.count.limit=10",
 ]
+ORDERED = "share.ordering=key"
 # The steps of the jobs, and their weights.
-STEPS = {"ACCEPT:2": 80, "REJECT:2": 3, "RELEASE:2 ACCEPT:2": 12, "RELEASE:2 RELEASE:2 RELEASE:2 ACCEPT:2": 5}
+STEPS = {"ACCEPT:2": 78, "ACCEPT:1000": 2, "REJECT:2": 3, "RELEASE:2 ACCEPT:2": 12, "RELEASE:2 RELEASE:2 RELEASE:2 ACCEPT:2": 5}
 HANG = f"ACCEPT:{LOCK_MS + 500} ACCEPT:2"
 KILLS = 3
 RECORDS_MAX = 3000
@@ -47,7 +48,7 @@ def is_settled(queue: Queue) -> bool:
     return len(settled) == started == sum(map(len, queue.jobs))
 
 
-def check(queue: Queue, file: Path) -> None:
+def check(queue: Queue, file: Path, is_ordered: bool = True) -> None:
     last_counts = {(it.worker, it.partition, it.offset): it.delivery_count for it in queue.deliveries}
     for it in queue.deliveries:
         job = queue.jobs[it.partition][it.offset]
@@ -64,7 +65,7 @@ def check(queue: Queue, file: Path) -> None:
         "repeated": {},
         "stopped_us": 0,
         "shares": {"deliveries_max": 0, "had_time": True, "deliveries": [], "lost_fetches": []},
-        "queues": [{**RULES, "jobs": jobs} for jobs in queue.jobs],
+        "queues": [{**RULES, "is_ordered": is_ordered, "jobs": jobs} for jobs in queue.jobs],
     }
     file.write_bytes(zstandard.compress(json.dumps({"version": 1, "target": "drave", "scenario": queue.name, "history": history}).encode()))
     # The exit status is always 1, because a history without `writes` counts as inconclusive.
@@ -75,11 +76,11 @@ def check(queue: Queue, file: Path) -> None:
     assert verdict["counts"]["shared"] + verdict["counts"]["shared_again"] == len(queue.deliveries), verdict
 
 
-def run(directory: Path, workers: dict[str, int], partitions: int) -> None:
+def run(directory: Path, workers: dict[str, int], partitions: int, empty: int = 0) -> None:
     rng = random.Random(1)
     with (
         drave_cluster(directory, f"--group-share-min-record-lock-duration-ms={LOCK_MS}") as cluster,
-        Queue(cluster, directory.name, CONFIGS, partitions) as queue,
+        Queue(cluster, directory.name, [*CONFIGS, ORDERED, f"share.record.lock.duration.ms={LOCK_MS}"], partitions, empty) as queue,
         ThreadPoolExecutor() as threads,
     ):
         for client, count in workers.items():
@@ -103,3 +104,33 @@ def run(directory: Path, workers: dict[str, int], partitions: int) -> None:
     refused = sum(it.outcome == "refused" for it in queue.deliveries)
     assert refused, "no worker lost its locks"
     print(f"measured: {queue.name}: {produced} records, {len(queue.deliveries)} deliveries, {refused} lost locks, {KILLS} killed leaders")
+
+
+def slow(directory: Path) -> None:
+    """Without faults, default workers share a burst of one-second jobs, and run each job once."""
+    # Whether the queue is ordered, its workers, and its partitions with and without records.
+    shapes = {"shared": (False, 4, 1, 0), "ordered": (True, 4, 1, 0), "wide": (False, 1, 36, 6)}
+    with drave_cluster(directory) as cluster, ExitStack() as stack:
+        queues = []
+        for client in CLIENTS:
+            for shape, (is_ordered, workers, partitions, empty) in shapes.items():
+                queue = stack.enter_context(Queue(cluster, f"{client}-{shape}", CONFIGS + [ORDERED] * is_ordered, partitions, empty))
+                queue.start(client, workers)
+                queues.append((queue, is_ordered, workers))
+        for queue, _, workers in queues:
+            queue.wait(f"{workers} members", lambda it=queue, count=workers: it.describe()["members"] == count)
+        time.sleep(HEARTBEAT_SECONDS + 1)
+        for queue, _, workers in queues:
+            for key in range(60 * workers):
+                queue.produce(key + 1, "ACCEPT:1000")
+        for queue, is_ordered, workers in queues:
+            jobs = 60 * workers
+            queue.wait_deliveries(jobs)
+            runs = Counter(it.worker for it in queue.deliveries)
+            lost = sum(it.outcome != "confirmed" or it.delivery_count > 1 for it in queue.deliveries)
+            held_ms = max(it.answered_ms - it.received_ms for it in queue.deliveries)
+            print(f"measured: {queue.name}: jobs per worker {sorted(runs.values())}, {lost} repeated, longest poll {held_ms} ms")
+            assert not lost, "a job ran more than once"
+            assert len(runs) == workers and min(runs.values()) >= 30, "the workers did not share the jobs"
+            assert is_settled(queue)
+            check(queue, directory / f"{queue.name}.json.zst", is_ordered)

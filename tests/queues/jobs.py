@@ -46,12 +46,13 @@ class Delivery(NamedTuple):
 
 
 class Queue(ExitStack):
-    def __init__(self, cluster: Cluster, name: str, configs: list[str], partitions: int = 1, batch_records: int = 10_000) -> None:
+    def __init__(self, cluster: Cluster, name: str, configs: list[str], partitions: int = 1, empty: int = 0, batch_records: int = 10_000) -> None:
+        """The topic also has `empty` partitions without records."""
         super().__init__()
         self.cluster, self.name = cluster, name
         flags = [f"--config={it}" for it in ("share.auto.offset.reset=earliest", *configs)]
         wait_for("the group's configs", lambda: cluster.run("group", "config", name, *flags))
-        cluster.run("topic", "create", name, "--partitions", partitions)
+        cluster.run("topic", "create", name, "--partitions", partitions + empty)
         settings = {"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True, "log_level": 0}
         self.producer = Producer(settings | {"compression.type": "lz4", "batch.num.messages": batch_records})
         # By partition and offset, in the format of crates/queue-checker.

@@ -12,9 +12,12 @@ from jobs import CLIENTS
 
 STEPS: dict[str, Callable[[Path], None]] = {
     **{client: partial(faults.run, workers={client: 4}, partitions=1) for client in CLIENTS},
-    "mixed": partial(faults.run, workers=dict.fromkeys(CLIENTS, 1), partitions=12),
+    "mixed": partial(faults.run, workers=dict.fromkeys(CLIENTS, 1), partitions=12, empty=3),
+    "slow": faults.slow,
+    "instant": costs.instant,
     "parallel": costs.parallel,
     "hot-key": costs.hot_key,
+    "idle": costs.idle,
     "waiting": costs.waiting,
     "due": costs.due,
 }

@@ -1,6 +1,6 @@
 //! The load of the scenario `job-queue`: a share group with backoff, order by key and scheduled
-//! delivery, on its own topic of one partition. Its workers release records, and sometimes hang
-//! until their locks have expired.
+//! delivery, on its own topic, of which only partition 0 has records. Its workers release records,
+//! run jobs of a second, and sometimes hang until their locks have expired.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -75,7 +75,7 @@ impl JobQueue {
         ));
         configs.push(("share.delivery.count.limit", "10".to_owned()));
         wait_for_configs(cluster, &configs).await?;
-        create_topic(cluster, NAME, 1, BROKERS, &[]).await?;
+        create_topic(cluster, NAME, 2 * BROKERS, BROKERS, &[]).await?;
         let shared = Arc::new(Shared {
             history: Mutex::new(history),
             is_writing: AtomicBool::new(true),
@@ -190,9 +190,9 @@ struct Worker {
 impl Worker {
     async fn run(mut self) -> anyhow::Result<()> {
         while self.shared.is_working.load(Ordering::Relaxed) {
-            if let Some(mut session) = self.open().await {
+            if let Some((mut session, partitions)) = self.open().await {
                 while self.shared.is_working.load(Ordering::Relaxed)
-                    && let Some(records) = fetch(&mut session).await
+                    && let Some(records) = fetch(&mut session, &partitions).await
                 {
                     if !records.is_empty() {
                         self.process(&mut session, &records).await?;
@@ -204,11 +204,13 @@ impl Worker {
         Ok(())
     }
 
-    async fn open(&mut self) -> Option<ShareSession> {
+    /// Returns a session with the leader of partition 0, and all partitions of that leader.
+    async fn open(&mut self) -> Option<(ShareSession, BTreeSet<i32>)> {
         self.member.heartbeat().await.ok()?;
         let leaders = self.cluster.leaders(NAME, false).await.ok()?;
         let leader = self.cluster.broker(*leaders.first()?).await.ok()?;
-        Some(self.member.session(leader))
+        let led = (0..leaders.len() as i32).filter(|it| leaders[*it as usize] == leaders[0]);
+        Some((self.member.session(leader), led.collect()))
     }
 
     /// Acknowledges the records, and adds their deliveries to the history.
@@ -221,6 +223,7 @@ impl Worker {
         let may_fail = self.shared.is_writing.load(Ordering::Relaxed);
         let pause = match self.rng.random_range(0..100_u64) {
             0 if may_fail => LOCK + PAUSE,
+            1 if may_fail => LOCK / 2,
             choice => Duration::from_millis(choice / 5),
         };
         sleep(pause).await;
@@ -260,9 +263,10 @@ impl Worker {
 }
 
 /// Returns `None` after an error.
-async fn fetch(session: &mut ShareSession) -> Option<Vec<AcquiredRecord>> {
-    let (partitions, none) = (BTreeSet::from([0]), BTreeMap::new());
-    let mut fetched = session.fetch(&partitions, &none, &FETCH).await.ok()?;
-    let acquired = fetched.acquired.remove(&0).transpose().ok()?;
-    Some(acquired.unwrap_or_default().records)
+async fn fetch(session: &mut ShareSession, led: &BTreeSet<i32>) -> Option<Vec<AcquiredRecord>> {
+    let fetched = session.fetch(led, &BTreeMap::new(), &FETCH).await.ok()?;
+    let acquired: Result<Vec<_>, _> = fetched.acquired.into_values().collect();
+    Some(Vec::from_iter(
+        acquired.ok()?.into_iter().flat_map(|it| it.records),
+    ))
 }
