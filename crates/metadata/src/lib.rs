@@ -410,6 +410,14 @@ impl Metadata {
         drop(timeout_at(deadline, formed).await);
     }
 
+    /// Registers the handler of an inter-broker service.
+    fn serve<R: peer_calls::PeerRequest, F: Future<Output = R::Response> + Send + 'static>(
+        self: &Arc<Self>,
+        handler: impl Fn(Arc<Metadata>, ReplicaId, R) -> F + Clone + Send + Sync + 'static,
+    ) {
+        peer_calls::serve(&self.raft, self, handler);
+    }
+
     /// This broker's replica of the metadata group, once it is open.
     fn group(&self) -> Option<Group<MetadataMachine>> {
         self.raft.group_of(METADATA_GROUP)

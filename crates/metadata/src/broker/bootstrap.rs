@@ -151,20 +151,21 @@ async fn open_with(
     };
     let raft = Arc::downgrade(&metadata.raft);
     let own = metadata.settings.peer_address.clone();
-    let machine = MetadataMachine::new(published)
-        .sharing(metadata.deleted.clone(), metadata.answered.clone());
-    let machine = machine.leaving_behind(move |address| {
+    let mut machine = MetadataMachine::new(published);
+    machine.deleted = metadata.deleted.clone();
+    machine.answered = metadata.answered.clone();
+    machine.is_left_behind = Box::new(move |address| {
         let raft = raft.upgrade();
         // This broker's own address never belongs to the original cluster. Another broker's address
         // is assumed to belong to the original cluster until that broker connects.
         *address != own && raft.is_some_and(|raft| raft.is_left_behind(address))
     });
     let raft = Arc::downgrade(&metadata.raft);
-    let machine = machine.observed_by(Box::new(move |before, now| {
+    machine.observer = Box::new(move |before, now| {
         if let Some(raft) = raft.upgrade() {
             log_changes(&raft, before, now);
         }
-    }));
+    });
     metadata.raft.open_group(spec, machine).await?;
     Ok(())
 }
@@ -184,7 +185,7 @@ fn serve(metadata: &Arc<Metadata>, empty_at_start: bool) {
             InitialVoterStatus::OtherInitialVoters
         }
     };
-    peer_calls::serve(&metadata.raft, metadata, handler);
+    metadata.serve(handler);
 }
 
 /// Returns the initial voters once all are connected, have no state and are configured alike.

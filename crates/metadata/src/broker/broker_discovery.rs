@@ -36,18 +36,14 @@ impl PeerRequest for ListBrokersRequest {
 
 /// Registers the service that other brokers call.
 pub(crate) fn serve(metadata: &Arc<Metadata>) {
-    peer_calls::serve(
-        &metadata.raft,
-        metadata,
-        |metadata, _, ListBrokersRequest| async move {
-            let image = metadata.image();
-            let brokers = image.brokers.iter();
-            let brokers = brokers.map(|(id, broker)| (*id, broker.peer_address.clone()));
-            brokers
-                .filter(|(_, address)| !metadata.raft.is_left_behind(address))
-                .collect()
-        },
-    );
+    metadata.serve(|metadata, _, ListBrokersRequest| async move {
+        let image = metadata.image();
+        let brokers = image.brokers.iter();
+        let brokers = brokers.map(|(id, broker)| (*id, broker.peer_address.clone()));
+        brokers
+            .filter(|(_, address)| !metadata.raft.is_left_behind(address))
+            .collect()
+    });
 }
 
 /// Requests the broker list from every connected broker, and passes it to the transport.

@@ -32,11 +32,8 @@ peer_request!(IsServed, bool, Service::IsServed);
 
 /// Registers the service that other brokers call.
 pub(crate) fn serve(metadata: &Arc<Metadata>) {
-    peer_calls::serve(
-        &metadata.raft,
-        metadata,
-        |metadata, _, IsServed(index)| async move { metadata.served.has_reached(index) },
-    );
+    metadata
+        .serve(|metadata, _, IsServed(index)| async move { metadata.served.has_reached(index) });
 }
 
 impl Metadata {

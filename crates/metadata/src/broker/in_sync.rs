@@ -184,17 +184,13 @@ pub(crate) fn serve(metadata: &Arc<Metadata>) {
 }
 
 fn serve_reports<R: PeerRequest<Response = ()> + Into<IsrReport>>(metadata: &Arc<Metadata>) {
-    peer_calls::serve(
-        &metadata.raft,
-        metadata,
-        |metadata, from, report: R| async move {
-            let peers = metadata.raft.peers();
-            let sender = peers.iter().find(|peer| peer.broker == from.broker);
-            if let Some(sender) = sender {
-                (metadata.in_sync).receive(from.broker, sender.incarnation, report.into());
-            }
-        },
-    );
+    metadata.serve(|metadata, from, report: R| async move {
+        let peers = metadata.raft.peers();
+        let sender = peers.iter().find(|peer| peer.broker == from.broker);
+        if let Some(sender) = sender {
+            (metadata.in_sync).receive(from.broker, sender.incarnation, report.into());
+        }
+    });
 }
 
 /// Publishes this broker's findings locally and to the other brokers.

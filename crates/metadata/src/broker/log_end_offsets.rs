@@ -37,11 +37,7 @@ impl PeerRequest for LogEndsRequest {
 
 /// Registers the service that other brokers call.
 pub(crate) fn serve(metadata: &Arc<Metadata>) {
-    peer_calls::serve(
-        &metadata.raft,
-        metadata,
-        |metadata, _, LogEndsRequest| async move { known(&metadata) },
-    );
+    metadata.serve(|metadata, _, LogEndsRequest| async move { known(&metadata) });
 }
 
 /// Returns the log ends of all replicas if this broker is the leader, and otherwise only its own

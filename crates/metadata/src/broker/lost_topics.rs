@@ -58,7 +58,7 @@ pub(crate) fn serve(metadata: &Arc<Metadata>, store: &SharedStore) {
         let store = store.upgrade();
         async move { local_copy(&metadata, store, place).await }
     };
-    peer_calls::serve(&metadata.raft, metadata, check);
+    metadata.serve(check);
 }
 
 async fn local_copy(

@@ -55,15 +55,11 @@ peer_request!(WaitApplied, (), Service::WaitApplied);
 
 /// Registers the service that other brokers call.
 pub(crate) fn serve(metadata: &Arc<Metadata>) {
-    peer_calls::serve(
-        &metadata.raft,
-        metadata,
-        |metadata, _, WaitApplied(index)| async move {
-            let deadline = Instant::now() + LAG_WAIT_MAX;
-            metadata.wait_applied(index, deadline).await;
-            metadata.served.wait(index, deadline).await;
-        },
-    );
+    metadata.serve(|metadata, _, WaitApplied(index)| async move {
+        let deadline = Instant::now() + LAG_WAIT_MAX;
+        metadata.wait_applied(index, deadline).await;
+        metadata.served.wait(index, deadline).await;
+    });
 }
 
 /// Waits until all live brokers have applied `index`, or until [`LAG_WAIT_MAX`] or `deadline`.

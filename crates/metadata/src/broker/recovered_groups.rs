@@ -32,7 +32,7 @@ pub(crate) fn serve(metadata: &Arc<Metadata>) {
         groups.retain(|group| metadata.leads_with_quorum(GroupId(*group)));
         groups
     };
-    peer_calls::serve(&metadata.raft, metadata, check);
+    metadata.serve(check);
 }
 
 impl Metadata {

@@ -22,11 +22,7 @@ const TIME_MS: &str = "time.ms";
 impl Image {
     /// When the cluster last continued after `drave recover`, in ms since 1970.
     pub fn recovered_at_ms(&self) -> Option<i64> {
-        self.broker_configs
-            .get(RESOURCE)?
-            .get(TIME_MS)?
-            .parse()
-            .ok()
+        self.broker_config(RESOURCE, TIME_MS)?.parse().ok()
     }
 
     /// Removes that time from a copy of the broker configs.

@@ -70,21 +70,17 @@ impl PeerRequest for Request {
 
 /// Registers the service that other brokers call.
 pub(crate) fn serve(metadata: &Arc<Metadata>) {
-    peer_calls::serve(
-        &metadata.raft,
-        metadata,
-        |metadata, _, request| async move {
-            match request {
-                Request::DiscardData { broker } => match check_discard(&metadata, broker).await {
-                    Ok(()) => Response::Granted,
-                    Err(reason) => Response::Refused(reason),
-                },
-                Request::GroupsWithout { broker } => {
-                    Response::Groups(groups_without(&metadata, broker).await)
-                }
+    metadata.serve(|metadata, _, request| async move {
+        match request {
+            Request::DiscardData { broker } => match check_discard(&metadata, broker).await {
+                Ok(()) => Response::Granted,
+                Err(reason) => Response::Refused(reason),
+            },
+            Request::GroupsWithout { broker } => {
+                Response::Groups(groups_without(&metadata, broker).await)
             }
-        },
-    );
+        }
+    });
 }
 
 /// Checks that the other brokers have all of `broker`'s data. The error gives the reason.

@@ -109,15 +109,10 @@ fn compare_peers(metadata: &Metadata, image: &Image, logged: &mut Option<Differe
         return;
     }
     if !difference.is_none() {
-        let Difference {
-            missing,
-            unknown,
-            moved,
-        } = &difference;
         warn!(
-            ?missing,
-            ?unknown,
-            ?moved,
+            missing = ?difference.missing,
+            unknown = ?difference.unknown,
+            moved = ?difference.moved,
             "the peers setting differs from the cluster's brokers; this has no effect unless this \
              broker starts with an empty disk"
         );

@@ -31,10 +31,7 @@ pub(crate) fn next_step(
     peers: &[PeerStatus],
     status: &GroupStatus,
 ) -> Step {
-    let is_alive = |replica: &ReplicaId| {
-        let mut peers = peers.iter();
-        peers.any(|peer| peer.has_live(*replica))
-    };
+    let is_alive = |replica: &ReplicaId| peers.iter().any(|peer| peer.has_live(*replica));
     let placed = &placement.replicas;
     let (voters, learners) = (&status.voters, &status.learners);
     let new: Vec<_> = (wanted_members(placement, voters).into_iter())

@@ -22,7 +22,7 @@ const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
 
 /// A broker's throttle rate; `None` if it is unlimited.
 fn rate(image: &Image, broker: u32, name: &str) -> Option<u64> {
-    let of = |broker: &str| image.broker_configs.get(broker)?.get(name);
+    let of = |broker: &str| image.broker_config(broker, name);
     let value = of(&broker.to_string()).or_else(|| of(""))?;
     value.parse().ok().filter(|rate| *rate < i64::MAX as u64)
 }

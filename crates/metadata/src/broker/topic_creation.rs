@@ -105,8 +105,9 @@ impl Metadata {
                            another topic, and delete it";
             return Err(Refusal::new(ResponseError::TopicAlreadyExists, message));
         }
-        let brokers = image.brokers.keys().filter(|it| !image.is_cordoned(**it));
-        let replicas = self.settings.internal_replicas(brokers.count());
+        let replicas = self
+            .settings
+            .internal_replicas(image.open_brokers().count());
         let topic = NewTopic {
             name: SCHEMAS_TOPIC.to_owned(),
             id: Uuid::new_v4(),

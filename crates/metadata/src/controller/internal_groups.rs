@@ -54,8 +54,7 @@ impl Settings {
 impl Image {
     /// Whether the controller chooses the voters of the metadata.
     pub(crate) fn voters_follow(&self) -> bool {
-        let all = self.broker_configs.get("");
-        let value = all.and_then(|all| all.get(QUORUM_AUTO_JOIN));
+        let value = self.broker_config("", QUORUM_AUTO_JOIN);
         value.is_none_or(|value| !value.eq_ignore_ascii_case("false"))
     }
 

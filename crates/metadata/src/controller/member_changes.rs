@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use drave_raft::{Group, GroupStatus, PeerStatus, ProposeError, ReplicaId};
+use drave_raft::{Group, GroupStatus, PeerStatus, ReplicaId};
 use kafka_protocol::ResponseError;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::info;
@@ -15,7 +15,7 @@ use crate::Metadata;
 use crate::controller::propose::{catch_up, propose};
 use crate::controller::request::{MemberChange, Response};
 use crate::controller::voter_selection;
-use crate::state::command::{Command, Refusal, Reply};
+use crate::state::command::{Command, Reply};
 use crate::state::image::METADATA_GROUP;
 use crate::state::machine::MetadataMachine;
 
@@ -26,24 +26,8 @@ const STOP_NOTICED: Duration = Duration::from_millis(1_500);
 /// Maximum time between the fencing of a broker that shuts down and its exit.
 const SHUTDOWN: Duration = Duration::from_secs(10);
 
-/// Why a change failed.
-enum Fault {
-    Refused(Refusal),
-    NotLeader,
-    Unknown,
-}
-
-impl From<ProposeError> for Fault {
-    fn from(error: ProposeError) -> Self {
-        match error {
-            ProposeError::NotLeader { .. } => Fault::NotLeader,
-            ProposeError::Unknown
-            | ProposeError::Closed
-            | ProposeError::TooLarge
-            | ProposeError::LacksVoters => Fault::Unknown,
-        }
-    }
-}
+/// The error is the response to a change that has failed.
+type Changed = Result<(), Response>;
 
 /// Executes a membership change as the controller. Only one change runs at a time.
 pub(crate) async fn change(
@@ -87,9 +71,8 @@ pub(crate) async fn change(
     }
     let reply = match changed {
         Ok(()) => Reply::Done,
-        Err(Fault::Refused(refusal)) => Reply::Refused(refusal),
-        Err(Fault::NotLeader) => return Response::NotLeader,
-        Err(Fault::Unknown) => return Response::Unknown,
+        Err(Response::Reply { reply, .. }) => reply,
+        Err(failed) => return failed,
     };
     let index = group.status().applied.unwrap_or(0);
     Response::Reply { index, reply }
@@ -114,7 +97,7 @@ impl Members<'_> {
         peers.find(|peer| peer.broker == broker)?.replica
     }
 
-    async fn add_voter(&self, broker: u32, directory: Option<u128>) -> Result<(), Fault> {
+    async fn add_voter(&self, broker: u32, directory: Option<u128>) -> Changed {
         let live = self.live_replica(broker);
         let Some(replica) = live.filter(|live| directory.is_none_or(|id| id == live.directory))
         else {
@@ -154,7 +137,7 @@ impl Members<'_> {
         Ok(leader_term.change_voters(voters, self.time_left()).await?)
     }
 
-    async fn remove_voter(&self, broker: u32, directory: Option<u128>) -> Result<(), Fault> {
+    async fn remove_voter(&self, broker: u32, directory: Option<u128>) -> Changed {
         let mut voters = voters(&self.group.status());
         let matches = |voter: &&ReplicaId| {
             voter.broker == broker && directory.is_none_or(|id| id == voter.directory)
@@ -190,7 +173,7 @@ impl Members<'_> {
                 self.time_left(),
             );
             transfer.await;
-            return Err(Fault::NotLeader);
+            return Err(Response::NotLeader);
         }
         let leader_term = self.group.leader_term()?;
         if self.live_replica(broker) == Some(voter) {
@@ -201,7 +184,7 @@ impl Members<'_> {
         Ok(())
     }
 
-    async fn forget(&self, broker: u32) -> Result<(), Fault> {
+    async fn forget(&self, broker: u32) -> Changed {
         let image = self.metadata.image();
         let status = self.group.status();
         let replicas_of = |members: &[ReplicaId]| -> Vec<ReplicaId> {
@@ -256,27 +239,24 @@ impl Members<'_> {
             known.is_none_or(|known| known.fenced)
         });
         if !matches!(timeout_at(self.deadline, fenced).await, Ok(Ok(_))) {
-            return Err(Fault::NotLeader);
+            return Err(Response::NotLeader);
         }
         // No request may plan replicas for the broker while it is being removed.
         let placing = timeout_at(self.deadline, self.metadata.placing.lock()).await;
-        let _placing = placing.map_err(|_| Fault::NotLeader)?;
+        let _placing = placing.map_err(|_| Response::NotLeader)?;
         let command = Command::ForgetBroker {
             broker,
             incarnation,
         };
         match propose(self.group, command, self.time_left()).await {
             Response::Reply {
-                reply: Reply::Refused(refusal),
-                ..
-            } => Err(Fault::Refused(refusal)),
-            Response::Reply { .. } => {
+                reply: Reply::Done, ..
+            } => {
                 // Until this point, a failed removal leaves the broker cordoned.
                 self.uncordon(broker).await;
                 Ok(())
             }
-            Response::NotLeader => Err(Fault::NotLeader),
-            Response::Unknown => Err(Fault::Unknown),
+            failed => Err(failed),
         }
     }
 
@@ -308,23 +288,19 @@ fn majority_fault(voters: &[ReplicaId], is_alive: impl Fn(ReplicaId) -> bool) ->
     }
 }
 
-fn refuse<T>(error: ResponseError, message: String) -> Result<T, Fault> {
-    Err(Fault::Refused(Refusal::new(error, message)))
+fn refuse(error: ResponseError, message: String) -> Changed {
+    Err(Response::refused(error, message))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::broker::replacement::tests::on;
 
     #[test]
     fn a_majority_of_the_remaining_voters_must_be_alive() {
-        let voters = |brokers: &[u32]| -> Vec<ReplicaId> {
-            let directory = 1;
-            let voter = |&broker| ReplicaId { broker, directory };
-            brokers.iter().map(voter).collect()
-        };
         let fault = |of: &[u32], alive: &[u32]| {
-            majority_fault(&voters(of), |voter| alive.contains(&voter.broker))
+            majority_fault(&on(of), |voter| alive.contains(&voter.broker))
         };
         assert_eq!(fault(&[1, 2], &[1, 2]), None);
         assert_eq!(fault(&[1, 2, 3], &[1, 2]), None);

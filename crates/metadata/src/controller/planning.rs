@@ -17,6 +17,7 @@ use crate::state::feature_level::ARRIVALS;
 use crate::state::image::{Image, Place, PlacementChange};
 use crate::state::internal_topic::{OFFSETS_TOPIC, not_writable};
 use crate::state::names;
+use crate::state::reassignments::unknown_partition;
 
 /// A requested topic. Its name and counts are not validated yet.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -114,13 +115,8 @@ pub(crate) fn plan_topic(
         let message = format!("Creation of internal topic {name} is prohibited.");
         return Err(Refusal::new(ResponseError::InvalidRequest, message));
     }
-    if let Some(existing) = image.topics.get(&name) {
-        if existing.id != id {
-            return Err(Refusal::new(
-                ResponseError::TopicAlreadyExists,
-                format!("Topic '{name}' already exists."),
-            ));
-        }
+    let existing = image.topics.get(&name);
+    if let Some(existing) = existing.filter(|it| it.id == id) {
         // A repeated request gets the same reply as before.
         let placements = existing
             .partitions
@@ -134,7 +130,7 @@ pub(crate) fn plan_topic(
             configs,
         });
     }
-    if name == OFFSETS_TOPIC {
+    if existing.is_some() || name == OFFSETS_TOPIC {
         let message = format!("Topic '{name}' already exists.");
         return Err(Refusal::new(ResponseError::TopicAlreadyExists, message));
     }
@@ -180,23 +176,19 @@ pub(crate) fn validate_topic(
     let earlier = || planned.get(&key);
     if let Some(other) = names::colliding(&image.topics, &topic.name).or_else(|| earlier().cloned())
     {
-        return Err(Refusal::new(
-            ResponseError::InvalidTopicException,
-            format!(
-                "Topic '{}' collides with existing topic '{other}'.",
-                topic.name
-            ),
-        ));
+        return Err(Refusal::collision(&topic.name, &other));
     }
     planned.insert(key, topic.name.clone());
     Ok(topic.into())
 }
 
-/// Validates and places new partitions of a topic.
+/// Validates and places new partitions of a topic, in a cluster with `counted` partitions.
 pub(crate) fn plan_partitions(
     image: &Image,
     planner: &mut Planner,
     new: &NewPartitions,
+    counted: usize,
+    partitions_max: usize,
 ) -> Result<Command, Refusal> {
     let Some(topic) = image.topic_by_id(&new.topic) else {
         return Err(Refusal::new(
@@ -248,6 +240,8 @@ pub(crate) fn plan_partitions(
             placement::assign(image, brokers)?
         }
     };
+    check_total(counted, added, partitions_max)?;
+    check_tenant(image, &topic.name, added, &mut BTreeMap::new())?;
     Ok(Command::CreatePartitions {
         topic: topic.id,
         first: existing as u32,
@@ -262,12 +256,7 @@ pub(crate) fn plan_move(image: &Image, moved: RequestedMove) -> Result<Placement
         brokers,
         changes_factor,
     } = moved;
-    let Some(placed) = image.placement(place) else {
-        return Err(Refusal::new(
-            ResponseError::UnknownTopicOrPartition,
-            "This server does not host this topic-partition.",
-        ));
-    };
+    let placed = image.placement(place).ok_or_else(unknown_partition)?;
     let Some(brokers) = brokers else {
         return Ok(PlacementChange {
             place,
@@ -368,7 +357,7 @@ pub(crate) fn check_tenant(
     }
 }
 
-fn check_count(partitions: usize) -> Result<(), Refusal> {
+pub(crate) fn check_count(partitions: usize) -> Result<(), Refusal> {
     if partitions == 0 {
         return Err(Refusal::new(
             ResponseError::InvalidPartitions,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use drave_raft::{Group, ProposeError};
+use drave_raft::Group;
 use tokio::time::Instant;
 
 use crate::Metadata;
@@ -49,13 +49,6 @@ pub(crate) async fn propose(
             index: proposed.index,
             reply: proposed.reply,
         },
-        Err(ProposeError::NotLeader { .. }) => Response::NotLeader,
-        // If this replica is closing, the next leader may still commit the proposed entry.
-        Err(
-            ProposeError::Unknown
-            | ProposeError::Closed
-            | ProposeError::TooLarge
-            | ProposeError::LacksVoters,
-        ) => Response::Unknown,
+        Err(error) => error.into(),
     }
 }

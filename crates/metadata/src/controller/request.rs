@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use drave_raft::FormatError;
+use drave_raft::{FormatError, ProposeError};
 use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
 
@@ -65,11 +65,7 @@ impl PeerRequest for Request {
         let Some(error) = error else {
             return Response::NotLeader;
         };
-        let refusal = Refusal::new(ResponseError::InvalidRequest, error.to_string());
-        Response::Reply {
-            index: 0,
-            reply: Reply::Refused(refusal),
-        }
+        Response::refused(ResponseError::InvalidRequest, error.to_string())
     }
 }
 
@@ -119,6 +115,30 @@ pub(crate) enum Response {
     NotLeader,
     /// The change may have been made.
     Unknown,
+}
+
+impl Response {
+    /// The response to a request for which nothing was proposed.
+    pub(crate) fn unproposed(reply: Reply) -> Response {
+        Response::Reply { index: 0, reply }
+    }
+
+    pub(crate) fn refused(error: ResponseError, message: impl Into<String>) -> Response {
+        Response::unproposed(Reply::Refused(Refusal::new(error, message)))
+    }
+}
+
+impl From<ProposeError> for Response {
+    fn from(error: ProposeError) -> Response {
+        match error {
+            ProposeError::NotLeader { .. } => Response::NotLeader,
+            // If this replica is closing, the next leader may still commit the proposed entry.
+            ProposeError::Unknown
+            | ProposeError::Closed
+            | ProposeError::TooLarge
+            | ProposeError::LacksVoters => Response::Unknown,
+        }
+    }
 }
 
 /// A change by an operator. Sent between brokers: never reorder the variants.

@@ -19,7 +19,6 @@ use crate::controller::planning::{self, ConditionalMove, NewTopic};
 use crate::controller::propose::{catch_up, propose, propose_and_wait};
 use crate::controller::request::{ATTEMPT_TIMEOUT, Request, Response};
 use crate::controller::upgrade;
-use crate::peer_calls;
 use crate::state::command::{Command, Planned, Refusal, Reply, RequestId};
 use crate::state::feature_level::{MOVES, PLANNED_MOVES};
 use crate::state::machine::MetadataMachine;
@@ -29,11 +28,9 @@ const BROKERS_WAIT: Duration = Duration::from_secs(2);
 
 /// Registers the service that other brokers call.
 pub(crate) fn serve(metadata: &Arc<Metadata>) {
-    peer_calls::serve(
-        &metadata.raft,
-        metadata,
-        |metadata, _, request| async move { handle(&metadata, request, ATTEMPT_TIMEOUT).await },
-    );
+    metadata.serve(|metadata, _, request| async move {
+        handle(&metadata, request, ATTEMPT_TIMEOUT).await
+    });
 }
 
 /// Handles a request as the controller, or replies that this broker does not lead.
@@ -100,13 +97,9 @@ async fn execute(
     timeout: Duration,
 ) -> Response {
     match request {
-        Request::Once { .. } => Response::Reply {
-            index: 0,
-            reply: Reply::Refused(Refusal::new(
-                ResponseError::InvalidRequest,
-                "a request has two ids",
-            )),
-        },
+        Request::Once { .. } => {
+            Response::refused(ResponseError::InvalidRequest, "a request has two ids")
+        }
         Request::Submit(command) => {
             if let Command::FenceBroker {
                 broker,
@@ -120,21 +113,7 @@ async fn execute(
         Request::CreateTopics {
             topics,
             validate_only,
-        } => {
-            let Some(mut load) = begin_placing(metadata, &group, timeout).await else {
-                return Response::NotLeader;
-            };
-            create_topics(
-                metadata,
-                &group,
-                &mut load,
-                id,
-                topics,
-                validate_only,
-                timeout,
-            )
-            .await
-        }
+        } => create_topics(metadata, &group, id, topics, validate_only, timeout).await,
         Request::CreatePartitions {
             partitions,
             validate_only,
@@ -144,35 +123,11 @@ async fn execute(
             };
             let image = metadata.image();
             load.update(&image);
-            let partitions_max = metadata.settings.partitions_max;
+            let (counted, max) = (load.partitions(), metadata.settings.partitions_max);
             let mut planner = load.planner(&metadata.capacity.disks.load());
-            let planned = planning::plan_partitions(&image, &mut planner, &partitions);
-            let planned = planned.and_then(|command| {
-                if let Command::CreatePartitions {
-                    topic, placements, ..
-                } = &command
-                {
-                    planning::check_total(load.partitions(), placements.len(), partitions_max)?;
-                    if let Some(name) = image.topic_names.get(topic) {
-                        planning::check_tenant(
-                            &image,
-                            name,
-                            placements.len(),
-                            &mut BTreeMap::new(),
-                        )?;
-                    }
-                }
-                Ok(command)
-            });
-            match planned {
-                Err(refusal) => Response::Reply {
-                    index: 0,
-                    reply: Reply::Refused(refusal),
-                },
-                Ok(_) if validate_only => Response::Reply {
-                    index: 0,
-                    reply: Reply::Done,
-                },
+            match planning::plan_partitions(&image, &mut planner, &partitions, counted, max) {
+                Err(refusal) => Response::unproposed(Reply::Refused(refusal)),
+                Ok(_) if validate_only => Response::unproposed(Reply::Done),
                 Ok(command) => propose_and_wait(metadata, &group, once(id, command), timeout).await,
             }
         }
@@ -248,10 +203,7 @@ async fn drain(
     let recovered = metadata.recovered_groups(hosted.collect()).await;
     let moves = match plan_drain(&image, &reports, broker, &metadata.raft.peers(), &recovered) {
         Ok(moves) => planning::planned_from(&image, moves),
-        Err(refusal) => {
-            let reply = Reply::Refused(refusal);
-            return Response::Reply { index: 0, reply };
-        }
+        Err(refusal) => return Response::unproposed(Reply::Refused(refusal)),
     };
     let cordon = Command::set_cordon(broker, true);
     match propose_and_wait(metadata, group, cordon, timeout).await {
@@ -263,12 +215,14 @@ async fn drain(
 async fn create_topics(
     metadata: &Metadata,
     group: &Group<MetadataMachine>,
-    load: &mut Load,
     id: Option<RequestId>,
     topics: Vec<NewTopic>,
     validate_only: bool,
     timeout: Duration,
 ) -> Response {
+    let Some(mut load) = begin_placing(metadata, group, timeout).await else {
+        return Response::NotLeader;
+    };
     let image = metadata.image();
     load.update(&image);
     let mut planner = load.planner(&metadata.capacity.disks.load());
@@ -285,14 +239,7 @@ async fn create_topics(
         let planned = planning::plan_topic(&image, &mut planner, voters, topic);
         let planned = planned.and_then(|topic| {
             partitions += topic.placements.len();
-            if partitions > PARTITIONS_PER_COMMAND_MAX {
-                return Err(Refusal::new(
-                    ResponseError::PolicyViolation,
-                    format!(
-                        "At most {PARTITIONS_PER_COMMAND_MAX} partitions can be created at once."
-                    ),
-                ));
-            }
+            planning::check_count(partitions)?;
             if !image.topics.contains_key(&topic.name) {
                 let partitions_max = metadata.settings.partitions_max;
                 planning::check_total(load.partitions(), partitions, partitions_max)?;
@@ -360,20 +307,18 @@ pub(crate) async fn move_replicas(
     timeout: Duration,
 ) -> Response {
     let image = metadata.image();
-    let reply = |index, reply| Response::Reply { index, reply };
-    let refuse = |error, why: String| reply(0, Reply::Refused(Refusal::new(error, why)));
     if !image.is_formed() {
         // The caller retries until the new cluster has its feature level.
         return Response::NotLeader;
     }
     if image.feature_level < MOVES {
         let why = "Partition reassignment requires feature level 5: see `drave cluster upgrade`.";
-        return refuse(ResponseError::UnsupportedVersion, why.to_owned());
+        return Response::refused(ResponseError::UnsupportedVersion, why);
     }
     if moves.len() > PARTITIONS_PER_COMMAND_MAX {
         let why =
             format!("At most {PARTITIONS_PER_COMMAND_MAX} partitions can be reassigned at once.");
-        return refuse(ResponseError::PolicyViolation, why);
+        return Response::refused(ResponseError::PolicyViolation, why);
     }
     let mut accepted = Vec::new();
     let mut plan = |(wanted, expected): ConditionalMove| {
@@ -386,7 +331,7 @@ pub(crate) async fn move_replicas(
     };
     let planned: Vec<Result<(), Refusal>> = moves.into_iter().map(&mut plan).collect();
     if accepted.is_empty() {
-        return reply(0, Reply::Moves(planned));
+        return Response::unproposed(Reply::Moves(planned));
     }
     let planned = planned.into_iter().map(|it| it.map(|()| None)).collect();
     let command = if image.feature_level >= PLANNED_MOVES {

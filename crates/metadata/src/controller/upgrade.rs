@@ -77,27 +77,19 @@ pub(crate) async fn raise(
         Ok(()) => Reply::Done,
         Err(refusal) => Reply::Refused(refusal),
     };
-    Response::Reply { index: 0, reply }
+    Response::unproposed(reply)
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use drave_raft::Levels;
 
     use super::*;
-    use crate::broker::replacement::tests::{peers, registration, replica};
+    use crate::broker::replacement::tests::{on, peers, with_brokers};
 
     #[test]
     fn the_feature_level_is_raised_only_if_every_broker_supports_it() {
-        let both = [replica(1, 1), replica(2, 1)];
-        let brokers = both.map(|replica| (replica.broker, Arc::new(registration(replica))));
-        let image = Image {
-            brokers: brokers.into_iter().collect(),
-            ..Image::default()
-        };
-        let mut seen = peers(&both);
+        let (image, mut seen) = (with_brokers(2), peers(&on(&[1, 2])));
         let known = |max| Levels { min: 1, max };
         seen[0].levels = known(2);
         let refusal = |peers: &[PeerStatus], level| {

@@ -39,10 +39,7 @@ pub(crate) async fn note_choice(
         .wait_applied(applied, Instant::now() + CHANGE_TIMEOUT)
         .await;
     let image = metadata.image();
-    let brokers = image.brokers.keys();
-    let open = brokers
-        .filter(|broker| !image.is_cordoned(**broker))
-        .count();
+    let open = image.open_brokers().count();
     let is_expected =
         voters.len() == voters_wanted(open) && (!chooses || image.would_keep_voters(voters));
     let follows = is_expected || (image.voters_follow() && !chooses);

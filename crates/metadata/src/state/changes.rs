@@ -33,22 +33,13 @@ impl Image {
     /// their number.
     pub fn topics_since<'a>(&'a self, before: &'a Image) -> impl Iterator<Item = TopicChange<'a>> {
         let difference = before.topics.diff(&self.topics);
-        difference.map(|item| match item {
-            DiffItem::Add(_, now) => TopicChange {
-                before: None,
-                now: Some(now),
-            },
-            DiffItem::Update {
-                old: (_, before),
-                new: (_, now),
-            } => TopicChange {
-                before: Some(before),
-                now: Some(now),
-            },
-            DiffItem::Remove(_, before) => TopicChange {
-                before: Some(before),
-                now: None,
-            },
+        difference.map(|item| {
+            let (before, now) = match item {
+                DiffItem::Add(_, now) => (None, Some(now)),
+                DiffItem::Update { old, new } => (Some(old.1), Some(new.1)),
+                DiffItem::Remove(_, before) => (Some(before), None),
+            };
+            TopicChange { before, now }
         })
     }
 

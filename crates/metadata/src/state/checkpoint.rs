@@ -212,7 +212,10 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<State, FormatError> {
     for group in rebalanced.unwrap_or_default() {
         moves.entry(group).and_modify(|it| it.is_rebalance = true);
     }
-    restore_moves(image, moves);
+    image.edit_placements(
+        |it| moves.contains_key(&it.group),
+        |it| it.moving = moves.get(&it.group).cloned(),
+    );
     Arc::make_mut(&mut image.remote).account =
         fields.field(version::RESTORE_ACCOUNT)?.unwrap_or_default();
     let mirror_sources = fields.field(version::MIRROR_SOURCES)?.unwrap_or_default();
@@ -222,25 +225,6 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<State, FormatError> {
     fields.finish()?;
     image.clients = Clients::restore(&mut image.broker_configs);
     Ok(state)
-}
-
-fn restore_moves(image: &mut Image, mut moves: Moves) {
-    for placement in Arc::make_mut(&mut image.coordinators) {
-        placement.moving = moves.remove(&placement.group);
-    }
-    let topics = image.topics.iter();
-    let moving = topics.filter(|(_, topic)| {
-        let mut partitions = topic.partitions.iter();
-        partitions.any(|placed| moves.contains_key(&placed.group))
-    });
-    let moving: Vec<String> = moving.map(|(name, _)| name.clone()).collect();
-    for name in moving {
-        if let Some(topic) = image.topics.get_mut(&name) {
-            for placement in &mut Arc::make_mut(topic).partitions {
-                placement.moving = moves.remove(&placement.group);
-            }
-        }
-    }
 }
 
 /// The first format. Placements never changed then, so each has only its initial replicas.

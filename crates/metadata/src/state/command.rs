@@ -316,6 +316,12 @@ impl Refusal {
         }
     }
 
+    /// The refusal of a topic whose name collides with that of the `existing` topic.
+    pub(crate) fn collision(name: &str, existing: &str) -> Self {
+        let message = format!("Topic '{name}' collides with existing topic '{existing}'.");
+        Self::new(ResponseError::InvalidTopicException, message)
+    }
+
     /// Returns the refusal for a reply of the wrong type, from a controller on another version.
     pub fn unexpected(reply: &Reply) -> Self {
         Self::new(

@@ -93,8 +93,7 @@ impl Image {
     /// Whether the cluster-wide config disables the balancer, and no broker's config enables it.
     fn is_balancer_paused(&self) -> bool {
         let is = |resource: &str, wanted: &str| {
-            let configs = self.broker_configs.get(resource);
-            let value = configs.and_then(|configs| configs.get(BALANCER_ENABLE));
+            let value = self.broker_config(resource, BALANCER_ENABLE);
             value.is_some_and(|value| value.trim().eq_ignore_ascii_case(wanted))
         };
         is("", "false") && !(self.brokers.keys()).any(|broker| is(&broker.to_string(), "true"))

@@ -198,22 +198,35 @@ impl Image {
     /// Updates all placements to the brokers' current directories. Needed only when a broker
     /// registers for the first time or with another directory.
     pub(crate) fn update_placements(&mut self) {
-        let brokers = &self.brokers;
-        let is_outdated = |placed: &[Placement]| placed.iter().any(|it| it.is_outdated(brokers));
-        if is_outdated(&self.coordinators) {
-            for placement in Arc::make_mut(&mut self.coordinators) {
-                placement.update(brokers);
-            }
+        let brokers = self.brokers.clone();
+        self.edit_placements(|it| it.is_outdated(&brokers), |it| it.update(&brokers));
+    }
+
+    /// Edits the selected placements. Topics without such a placement stay shared.
+    pub(crate) fn edit_placements(
+        &mut self,
+        is_selected: impl Fn(&Placement) -> bool,
+        edit: impl Fn(&mut Placement),
+    ) {
+        let has_selected = |placed: &[Placement]| placed.iter().any(&is_selected);
+        let edit_selected = |placed: &mut [Placement]| {
+            placed
+                .iter_mut()
+                .filter(|it| is_selected(it))
+                .for_each(&edit);
+        };
+        if has_selected(&self.coordinators) {
+            edit_selected(Arc::make_mut(&mut self.coordinators).as_mut_slice());
         }
-        let outdated = (self.topics.iter()).filter(|(_, topic)| is_outdated(&topic.partitions));
-        let outdated: Vec<String> = outdated.map(|(name, _)| name.clone()).collect();
-        for name in outdated {
-            if let Some(topic) = self.topics.get_mut(&name) {
-                for placement in &mut Arc::make_mut(topic).partitions {
-                    placement.update(brokers);
-                }
-            }
+        let topics = (self.topics.iter()).filter(|(_, topic)| has_selected(&topic.partitions));
+        for name in Vec::from_iter(topics.map(|(name, _)| name.clone())) {
+            edit_selected(&mut Arc::make_mut(&mut self.topics[&name]).partitions);
         }
+    }
+
+    /// A dynamic config of a broker. The empty resource name selects the cluster-wide default.
+    pub(crate) fn broker_config(&self, resource: &str, name: &str) -> Option<&String> {
+        self.broker_configs.get(resource)?.get(name)
     }
 }
 

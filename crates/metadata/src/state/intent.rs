@@ -14,14 +14,20 @@ use crate::state::topic_configs::{CORDONED, FILL};
 impl Image {
     /// Whether a broker gets no new replicas.
     pub fn is_cordoned(&self, broker: u32) -> bool {
-        let of = |name: &str| self.broker_configs.get(name)?.get(CORDONED);
+        let of = |name: &str| self.broker_config(name, CORDONED);
         let value = of(&broker.to_string()).or_else(|| of(""));
         value.is_some_and(|value| !value.is_empty())
     }
 
+    /// The registered brokers that may get new replicas.
+    pub(crate) fn open_brokers(&self) -> impl Iterator<Item = u32> {
+        let brokers = self.brokers.keys().copied();
+        brokers.filter(|it| !self.is_cordoned(*it))
+    }
+
     /// The broker's own `balancer.fill`, if it is set.
     pub fn fill(&self, broker: u32) -> Option<bool> {
-        let value = self.broker_configs.get(&broker.to_string())?.get(FILL)?;
+        let value = self.broker_config(&broker.to_string(), FILL)?;
         Some(value.eq_ignore_ascii_case("true"))
     }
 

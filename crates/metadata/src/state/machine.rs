@@ -6,7 +6,7 @@
 //! Owned by the group's apply task. Readers get a new image through a watch channel after each
 //! batch of applied entries.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -26,23 +26,25 @@ use crate::state::feature_level::{ERASURE, ERASURE_LAG_FLOOR, FeatureLevel, SCHE
 use crate::state::image::{BrokerRegistration, COORDINATOR_GROUP_MIN, Image, Placement, Topic};
 use crate::state::internal_topic;
 use crate::state::names;
+use crate::state::reassignments::check_replicas;
 use crate::state::remote::{RemoteChange, RemoteRefusal, Step};
 use crate::state::reply_cache::ReplyCache;
 use crate::state::retention_holds::RESTORE_HOLD;
 
-/// Receives the previous and the new image.
+/// Receives the previous and the new image. Unlike a reader of the channel, it skips no image.
 type Observer = Box<dyn Fn(&Image, &Image) + Send + Sync>;
 
 pub(crate) struct MetadataMachine {
     state: State,
     /// Topic names by [`names::collision_key`], derived from the image.
     collisions: BTreeMap<String, String>,
-    deleted: RecentDeletions,
-    answered: watch::Sender<ReplyCache>,
+    /// The recent deletions and replies are shared with the controller.
+    pub(crate) deleted: RecentDeletions,
+    pub(crate) answered: watch::Sender<ReplyCache>,
     published: watch::Sender<Arc<Image>>,
     /// Returns whether an address belongs to the cluster that this one was copied from.
-    is_left_behind: Box<dyn Fn(&HostPort) -> bool + Send + Sync>,
-    observer: Observer,
+    pub(crate) is_left_behind: Box<dyn Fn(&HostPort) -> bool + Send + Sync>,
+    pub(crate) observer: Observer,
 }
 
 impl MetadataMachine {
@@ -56,35 +58,6 @@ impl MetadataMachine {
             published,
             is_left_behind: Box::new(|_| false),
             observer: Box::new(|_, _| {}),
-        }
-    }
-
-    /// Sets the predicate that identifies addresses of the cluster that this one was copied from.
-    pub(crate) fn leaving_behind(
-        self,
-        is_left_behind: impl Fn(&HostPort) -> bool + Send + Sync + 'static,
-    ) -> Self {
-        Self {
-            is_left_behind: Box::new(is_left_behind),
-            ..self
-        }
-    }
-
-    /// Sets the observer of published images. Unlike a reader of the channel, it skips no image.
-    pub(crate) fn observed_by(self, observer: Observer) -> Self {
-        Self { observer, ..self }
-    }
-
-    /// Shares the recent deletions and replies with the controller.
-    pub(crate) fn sharing(
-        self,
-        deleted: RecentDeletions,
-        answered: watch::Sender<ReplyCache>,
-    ) -> Self {
-        Self {
-            deleted,
-            answered,
-            ..self
         }
     }
 
@@ -361,13 +334,7 @@ impl MetadataMachine {
         }
         let collision_key = names::collision_key(&topic.name);
         if let Some(other) = self.collisions.get(&collision_key) {
-            return refuse(
-                ResponseError::InvalidTopicException,
-                format!(
-                    "Topic '{}' collides with existing topic '{other}'.",
-                    topic.name
-                ),
-            );
+            return Err(Refusal::collision(&topic.name, other));
         }
         if topic.id.is_nil() || self.state.image.topic_names.contains_key(&topic.id) {
             return refuse(
@@ -445,12 +412,7 @@ impl MetadataMachine {
         first: u32,
         placements: Vec<Vec<ReplicaId>>,
     ) -> Result<(), Refusal> {
-        let image = &self.state.image;
-        let existing = image
-            .topic_names
-            .get(&topic)
-            .and_then(|name| image.topics.get(name));
-        let Some(existing) = existing.cloned() else {
+        let Some(existing) = self.state.image.topic_by_id(&topic).cloned() else {
             return refuse(
                 ResponseError::UnknownTopicId,
                 "this topic id does not exist",
@@ -592,19 +554,8 @@ fn refuse<T>(error: ResponseError, message: impl Into<String>) -> Result<T, Refu
     Err(Refusal::new(error, message))
 }
 
-/// Checks that each partition has at least one replica, and at most one per broker.
 fn check_placements(placements: &[Vec<ReplicaId>]) -> Result<(), Refusal> {
-    for replicas in placements {
-        let brokers: BTreeSet<u32> = replicas.iter().map(|replica| replica.broker).collect();
-        if replicas.is_empty() || brokers.len() != replicas.len() {
-            return refuse(
-                ResponseError::InvalidReplicaAssignment,
-                "a partition needs at least one replica, and its replicas must be on different \
-                 brokers",
-            );
-        }
-    }
-    Ok(())
+    placements.iter().try_for_each(|it| check_replicas(it))
 }
 
 impl StateMachine for MetadataMachine {

@@ -493,14 +493,7 @@ fn new_mirror(id: Uuid, settings: &Settings, credentials: &Credentials) -> Mirro
         id,
         settings: settings.clone(),
         credentials: credentials.clone(),
-        is_paused: false,
-        promotion: None,
-        acls: BTreeSet::new(),
-        state: MirrorState::default(),
-        schemas: None,
-        source_id: None,
-        comparison: Arc::default(),
-        accepts_unknown: BTreeSet::new(),
+        ..Mirror::default()
     }
 }
 

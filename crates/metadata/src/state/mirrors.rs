@@ -152,7 +152,7 @@ impl Mirrors {
 }
 
 /// A link to a source cluster.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Mirror {
     /// Random id, which identifies a repeated creation.
     pub id: Uuid,

@@ -82,16 +82,7 @@ pub fn summarize(names: impl IntoIterator<Item = String>) -> (usize, String) {
 
 /// Formats a UUID as Kafka's cluster ids: 22 characters of URL-safe base64.
 pub fn kafka_uuid(id: Uuid) -> String {
-    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    // 128 bits and four zero bits to fill the last character.
-    let bits = id.as_u128();
-    (0..22)
-        .map(|at| match at {
-            21 => (bits << 4) & 63,
-            at => (bits >> (122 - 6 * at)) & 63,
-        })
-        .map(|index| char::from(ALPHABET[index as usize]))
-        .collect()
+    BASE64_URL_SAFE_NO_PAD.encode(id.as_bytes())
 }
 
 /// Parses the format of [`kafka_uuid`].

@@ -13,6 +13,7 @@
 //! reassignment.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use drave_raft::ReplicaId;
 use kafka_protocol::ResponseError;
@@ -129,20 +130,13 @@ impl Image {
             Place::Partition { topic, index } => {
                 let name = self.topic_names.get(&topic);
                 let topic = name.and_then(|name| self.topics.get_mut(name));
-                topic.and_then(|it| {
-                    std::sync::Arc::make_mut(it)
-                        .partitions
-                        .get_mut(index as usize)
-                })
+                topic.and_then(|it| Arc::make_mut(it).partitions.get_mut(index as usize))
             }
             Place::Coordinator(position) => {
-                std::sync::Arc::make_mut(&mut self.coordinators).get_mut(position as usize)
+                Arc::make_mut(&mut self.coordinators).get_mut(position as usize)
             }
         };
-        found.ok_or_else(|| {
-            let message = "This server does not host this topic-partition.";
-            Refusal::new(ResponseError::UnknownTopicOrPartition, message)
-        })
+        found.ok_or_else(unknown_partition)
     }
 
     /// Applies each change independently, and replies with their outcomes.
@@ -172,14 +166,7 @@ impl Image {
         match change.replicas {
             None => placement.cancel_move(since)?,
             Some(to) => {
-                let distinct: BTreeSet<u32> = to.iter().map(|replica| replica.broker).collect();
-                if to.is_empty() || distinct.len() != to.len() {
-                    return Err(Refusal::new(
-                        ResponseError::InvalidReplicaAssignment,
-                        "a partition needs at least one replica, and its replicas must be on \
-                         different brokers",
-                    ));
-                }
+                check_replicas(&to)?;
                 // All brokers must compute the same replicas, including those with an earlier
                 // version.
                 let to = if level >= ARRIVALS {
@@ -201,6 +188,23 @@ impl Image {
     pub(crate) fn end_move(&mut self, place: Place, since: u64) -> Result<(), Refusal> {
         self.placement_mut(place)?.end_move(since)
     }
+}
+
+/// Checks that a partition has at least one replica, and at most one per broker.
+pub(crate) fn check_replicas(replicas: &[ReplicaId]) -> Result<(), Refusal> {
+    let brokers: BTreeSet<u32> = replicas.iter().map(|replica| replica.broker).collect();
+    if replicas.is_empty() || brokers.len() != replicas.len() {
+        return Err(Refusal::new(
+            ResponseError::InvalidReplicaAssignment,
+            "a partition needs at least one replica, and its replicas must be on different brokers",
+        ));
+    }
+    Ok(())
+}
+
+pub(crate) fn unknown_partition() -> Refusal {
+    let message = "This server does not host this topic-partition.";
+    Refusal::new(ResponseError::UnknownTopicOrPartition, message)
 }
 
 #[cfg(test)]

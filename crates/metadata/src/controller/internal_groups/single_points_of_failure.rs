@@ -30,7 +30,7 @@ impl Metadata {
             groups: count(shown.len()),
             without_leader: count(leaderless.count()),
             under_replicated: count(behind.count()),
-            default_replicas: count(self.settings.default_replicas(open_brokers(image))),
+            default_replicas: count(self.settings.default_replicas(image.open_brokers().count())),
             cordoned: (image.brokers.keys().copied())
                 .filter(|broker| image.is_cordoned(*broker))
                 .collect(),
@@ -94,8 +94,7 @@ pub fn describe_shared_address(brokers: &[u32], address: &dyn Display) -> String
 /// rack is not expected to survive the failure of that rack.
 fn check_racks(image: &Image, voters: &[u32]) -> Vec<String> {
     let rack = |broker: u32| image.brokers.get(&broker)?.rack.as_deref();
-    let open = image.brokers.keys().filter(|it| !image.is_cordoned(**it));
-    let mut racks: Vec<Option<&str>> = open.map(|broker| rack(*broker)).collect();
+    let mut racks: Vec<Option<&str>> = image.open_brokers().map(rack).collect();
     racks.sort_unstable();
     // A broker without a rack counts as a rack of its own.
     racks.dedup_by(|one, other| one.is_some() && one == other);
@@ -133,12 +132,6 @@ fn check_racks(image: &Image, voters: &[u32]) -> Vec<String> {
     voters.into_iter().chain(groups).collect()
 }
 
-/// Brokers that may get replicas.
-fn open_brokers(image: &Image) -> usize {
-    let brokers = image.brokers.keys();
-    brokers.filter(|it| !image.is_cordoned(**it)).count()
-}
-
 fn check_voters(image: &Image, voters: &[u32]) -> Option<String> {
     let lost = match voters {
         [voter] => {
@@ -150,7 +143,7 @@ fn check_voters(image: &Image, voters: &[u32]) -> Option<String> {
         ),
         _ => return None,
     };
-    let mended = match voters_wanted(open_brokers(image)) {
+    let mended = match voters_wanted(image.open_brokers().count()) {
         1 => "start a third broker",
         _ if image.voters_follow() => {
             "voters are added automatically once every broker has been up for a while"
@@ -162,10 +155,7 @@ fn check_voters(image: &Image, voters: &[u32]) -> Option<String> {
 
 fn check_coordinators(image: &Image) -> Option<String> {
     // A reassignment adds no redundancy until it is complete.
-    let present = |placed: &Placement| -> Vec<u32> {
-        let replicas = placed.origin().unwrap_or(&placed.replicas).iter();
-        replicas.map(|replica| replica.broker).collect()
-    };
+    let present = |placed: &Placement| brokers_of(placed.origin().unwrap_or(&placed.replicas));
     let placed = image.coordinators.iter().map(present);
     let weak: Vec<Vec<u32>> = placed.filter(|brokers| brokers.len() < 3).collect();
     let needed: BTreeSet<u32> = weak.iter().flatten().copied().collect();
@@ -175,7 +165,7 @@ fn check_coordinators(image: &Image) -> Option<String> {
         1 => name_brokers(&needed),
         _ => format!("any of {}", name_brokers(&needed)),
     };
-    let mended = match open_brokers(image) {
+    let mended = match image.open_brokers().count() {
         0..=2 => "start a third broker",
         _ if image.feature_level < ARRIVALS => "see `drave cluster upgrade`",
         _ => "replicas are added automatically once every broker has been up for a while",
