@@ -45,6 +45,22 @@ macro_rules! heap_of_fields {
 }
 pub(crate) use heap_of_fields;
 
+/// Implements [`Heap`] for enums. The variants before the semicolon have one field, and the others
+/// own no memory.
+macro_rules! heap_of_variants {
+    ($($name:ident { $($variant:ident),* $(; $($other:ident),*)? })*) => {$(
+        impl $crate::heap::Heap for $name {
+            fn heap_bytes(&self) -> usize {
+                match self {
+                    $(Self::$variant(it) => $crate::heap::Heap::heap_bytes(it),)*
+                    $($(Self::$other { .. })|* => 0,)?
+                }
+            }
+        }
+    )*};
+}
+pub(crate) use heap_of_variants;
+
 /// Implements [`Heap`] for types that own no memory.
 macro_rules! no_heap {
     ($($name:ty),*) => {$(

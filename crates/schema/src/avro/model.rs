@@ -4,7 +4,7 @@ use std::ops::Index;
 
 use indexmap::{IndexMap, IndexSet};
 
-use crate::heap::{Heap, heap_of_fields, no_heap};
+use crate::heap::{heap_of_fields, heap_of_variants, no_heap};
 use crate::json::{Json, Object};
 
 /// The position of a type in its [`Model`].
@@ -216,14 +216,4 @@ heap_of_fields! {
     Fixed { named; size }
 }
 
-impl Heap for Kind {
-    fn heap_bytes(&self) -> usize {
-        match self {
-            Kind::Primitive(_) | Kind::Array(_) | Kind::Map(_) => 0,
-            Kind::Union(it) => it.heap_bytes(),
-            Kind::Record(it) => it.heap_bytes(),
-            Kind::Enum(it) => it.heap_bytes(),
-            Kind::Fixed(it) => it.heap_bytes(),
-        }
-    }
-}
+heap_of_variants! { Kind { Union, Record, Enum, Fixed; Primitive, Array, Map } }

@@ -13,7 +13,7 @@ use serde::de::{DeserializeSeed, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use self::object::LISTED_MAX;
 pub use self::object::Members;
 use crate::Error;
-use crate::heap::{Heap, allocation};
+use crate::heap::{Heap, allocation, heap_of_variants};
 use crate::limits::{charge, check_size};
 
 /// How much of the text a syntax error quotes.
@@ -71,8 +71,19 @@ impl Json {
 
     /// The value of an object's key.
     pub fn get(&self, key: &str) -> Option<&Json> {
+        self.as_object()?.get(key)
+    }
+
+    pub(crate) fn as_object(&self) -> Option<&Object> {
         match self {
-            Json::Object(object) => object.get(key),
+            Json::Object(object) => Some(object),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn as_array(&self) -> Option<&[Json]> {
+        match self {
+            Json::Array(items) => Some(items),
             _ => None,
         }
     }
@@ -122,16 +133,7 @@ impl Json {
     }
 }
 
-impl Heap for Json {
-    fn heap_bytes(&self) -> usize {
-        match self {
-            Json::Null | Json::Bool(_) => 0,
-            Json::Number(text) | Json::String(text) => text.heap_bytes(),
-            Json::Array(items) => items.heap_bytes(),
-            Json::Object(object) => object.heap_bytes(),
-        }
-    }
-}
+heap_of_variants! { Json { Number, String, Array, Object; Null, Bool } }
 
 /// Quotes the text at the error's position. The parser's message alone does not reveal a comment,
 /// a typographic quotation mark or an invisible character.

@@ -19,7 +19,7 @@ use super::resolve::{Draft, Place, Resolver};
 use super::text::{path, quote};
 use crate::budget::Budget;
 use crate::decimal::Decimal;
-use crate::json::{Json, Object};
+use crate::json::Json;
 use crate::limits::{charge, parsed_bytes};
 use crate::{Error, SchemaType, Strictness};
 
@@ -159,7 +159,7 @@ impl<'a> Builder<'a> {
     }
 
     fn values(&mut self) -> Result<(), Error> {
-        let listed = self.read("enum", Draft::V4, "an array", as_array)?;
+        let listed = self.read("enum", Draft::V4, "an array", Json::as_array)?;
         let constant = self.get("const", Draft::V6).map(std::slice::from_ref);
         for list in listed.into_iter().chain(constant) {
             let mut values = Values {
@@ -255,7 +255,7 @@ impl<'a> Builder<'a> {
             ("dependentRequired", Draft::V2019),
             ("dependentSchemas", Draft::V2019),
         ] {
-            let Some(object) = self.read(keyword, since, "an object", as_object)? else {
+            let Some(object) = self.read(keyword, since, "an object", Json::as_object)? else {
                 continue;
             };
             let mut dependencies = IndexMap::new();
@@ -390,13 +390,13 @@ impl<'a> Builder<'a> {
     }
 
     fn subschemas(&mut self, keyword: &str, since: Draft) -> Result<Option<Vec<Id>>, Error> {
-        let list = self.read(keyword, since, "an array of schemas", as_array)?;
+        let list = self.read(keyword, since, "an array of schemas", Json::as_array)?;
         list.map(|list| list.iter().map(|it| self.schema(it)).collect())
             .transpose()
     }
 
     fn subschemas_by_name(&mut self, keyword: &str) -> Result<Option<IndexMap<String, Id>>, Error> {
-        let object = self.read(keyword, Draft::V4, "an object", as_object)?;
+        let object = self.read(keyword, Draft::V4, "an object", Json::as_object)?;
         let entry = |(name, json): (&String, _)| Ok((name.clone(), self.schema(json)?));
         object
             .map(|object| object.iter().map(entry).collect())
@@ -467,20 +467,6 @@ fn locate(json: &Json, target: &Json) -> Option<Vec<String>> {
     Some(segments)
 }
 
-fn as_array(json: &Json) -> Option<&[Json]> {
-    match json {
-        Json::Array(items) => Some(items),
-        _ => None,
-    }
-}
-
-fn as_object(json: &Json) -> Option<&Object> {
-    match json {
-        Json::Object(object) => Some(object),
-        _ => None,
-    }
-}
-
 fn as_bool(json: &Json) -> Option<bool> {
     match json {
         Json::Bool(value) => Some(*value),
@@ -500,7 +486,7 @@ fn as_count(json: &Json) -> Option<usize> {
 }
 
 fn as_names(json: &Json) -> Option<IndexSet<String>> {
-    (as_array(json)?.iter())
+    (json.as_array()?.iter())
         .map(|it| it.as_str().map(str::to_owned))
         .collect()
 }

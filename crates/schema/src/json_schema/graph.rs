@@ -12,7 +12,7 @@ use indexmap::{IndexMap, IndexSet};
 use super::pattern::Patterns;
 use crate::Error;
 use crate::decimal::Decimal;
-use crate::heap::{Heap, heap_of_fields};
+use crate::heap::{heap_of_fields, heap_of_variants};
 use crate::json::Json;
 
 /// An index into [`Graph::nodes`].
@@ -81,30 +81,17 @@ impl Node {
     }
 }
 
-impl Heap for Node {
-    fn heap_bytes(&self) -> usize {
-        match self {
-            Node::All(it) | Node::AnyOf(it) | Node::OneOf(it) => it.heap_bytes(),
-            Node::Values(it) => it.heap_bytes(),
-            Node::Bound(Bound { limit: it, .. }) | Node::MultipleOf(it) => it.heap_bytes(),
-            Node::Pattern(it) | Node::Unresolved(it) => it.heap_bytes(),
-            Node::Properties(it) => it.heap_bytes(),
-            Node::Required(it) => it.heap_bytes(),
-            Node::Dependencies(it) => it.heap_bytes(),
-            Node::Items(it) => it.heap_bytes(),
-            Node::Not(_)
-            | Node::Conditional(_)
-            | Node::Types(_)
-            | Node::PropertyNames(_)
-            | Node::UnusedAdditionalItems(_)
-            | Node::UniqueItems
-            | Node::Contains(_)
-            | Node::Unevaluated(_) => 0,
-        }
+heap_of_variants! {
+    Node {
+        All, AnyOf, OneOf, Values, Bound, MultipleOf, Pattern, Unresolved, Properties, Required,
+        Dependencies, Items;
+        Not, Conditional, Types, PropertyNames, UnusedAdditionalItems, UniqueItems, Contains,
+        Unevaluated
     }
 }
 
 heap_of_fields! {
+    Bound { limit; keyword }
     Graph { nodes, patterns, defaults; root, has_unevaluated }
     Values { members; types }
     Properties { named, patterns; rest }

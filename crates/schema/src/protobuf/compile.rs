@@ -22,17 +22,12 @@ use crate::budget::Budget;
 use crate::limits::{charge, descriptor_bytes, parsed_bytes, unmetered};
 use crate::{Error, Import, SchemaType, Strictness};
 
-pub(super) struct Compiled {
-    pub(super) file: File,
-    pub(super) types: Types,
-    pub(super) is_descriptor: bool,
-}
-
+/// Also returns whether the text is a descriptor.
 pub(super) fn compile(
     text: &str,
     imports: &[Import],
     strictness: Strictness,
-) -> Result<Compiled, Error> {
+) -> Result<(File, Types, bool), Error> {
     let (root, is_descriptor) = parse(text)?;
     let mut files = vec![(String::new(), root)];
     let mut known = HashSet::new();
@@ -70,11 +65,7 @@ pub(super) fn compile(
         }
         qualify(&mut file, &types)?;
     }
-    Ok(Compiled {
-        file,
-        types,
-        is_descriptor,
-    })
+    Ok((file, types, is_descriptor))
 }
 
 /// Returns the tree, and whether the text is a descriptor.

@@ -5,7 +5,7 @@ use super::ast::{
     Range, Reserved, Service, Setting, Syntax, Type, Value,
 };
 use super::types::{EnumType, Extension, FieldType, FileType, MessageType, Symbol, Types};
-use crate::heap::{Heap, heap_of_fields, no_heap};
+use crate::heap::{heap_of_fields, heap_of_variants, no_heap};
 
 no_heap!(ImportKind, Range, Symbol);
 
@@ -37,48 +37,10 @@ heap_of_fields! {
     Extension { full_name, resolved }
 }
 
-impl Heap for Syntax {
-    fn heap_bytes(&self) -> usize {
-        match self {
-            Syntax::Unstated | Syntax::Proto2 | Syntax::Proto3 => 0,
-            Syntax::Edition(it) => it.heap_bytes(),
-        }
-    }
-}
-
-impl Heap for Type {
-    fn heap_bytes(&self) -> usize {
-        match self {
-            Type::Scalar(_) => 0,
-            Type::Named(it) => it.heap_bytes(),
-        }
-    }
-}
-
-impl Heap for Reserved {
-    fn heap_bytes(&self) -> usize {
-        match self {
-            Reserved::Numbers(_) => 0,
-            Reserved::Name(it) => it.heap_bytes(),
-        }
-    }
-}
-
-impl Heap for Key {
-    fn heap_bytes(&self) -> usize {
-        match self {
-            Key::Field(it) | Key::Extension(it) => it.heap_bytes(),
-        }
-    }
-}
-
-impl Heap for Value {
-    fn heap_bytes(&self) -> usize {
-        match self {
-            Value::Word(it) => it.heap_bytes(),
-            Value::Text(it) => it.heap_bytes(),
-            Value::List(it) => it.heap_bytes(),
-            Value::Message(it) => it.heap_bytes(),
-        }
-    }
+heap_of_variants! {
+    Syntax { Edition; Unstated, Proto2, Proto3 }
+    Type { Named; Scalar }
+    Reserved { Name; Numbers }
+    Key { Field, Extension }
+    Value { Word, Text, List, Message }
 }

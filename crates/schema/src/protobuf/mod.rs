@@ -58,11 +58,7 @@ impl Protobuf {
         imports: &[Import],
         strictness: Strictness,
     ) -> Result<Protobuf, Error> {
-        let compile::Compiled {
-            file,
-            types,
-            is_descriptor,
-        } = compile::compile(text, imports, strictness)?;
+        let (file, types, is_descriptor) = compile::compile(text, imports, strictness)?;
         let file = Box::new(file);
         let schema = Protobuf { file, types };
         if strictness == Strictness::New {

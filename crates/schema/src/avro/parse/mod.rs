@@ -281,10 +281,7 @@ fn text<'a>(object: &'a Object, key: &str) -> Option<&'a str> {
 }
 
 fn strings(json: &Json) -> Option<Vec<&str>> {
-    match json {
-        Json::Array(items) => items.iter().map(Json::as_str).collect(),
-        _ => None,
-    }
+    json.as_array()?.iter().map(Json::as_str).collect()
 }
 
 fn properties(object: &Object, attributes: &[&str]) -> Object {

@@ -53,17 +53,10 @@ const ITEM: Kinds = Kinds {
 };
 
 /// Which schemas name a member or its pattern.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 struct Declared {
     by_reader: bool,
     by_writer: bool,
-}
-
-impl Declared {
-    const NEITHER: Declared = Declared {
-        by_reader: false,
-        by_writer: false,
-    };
 }
 
 impl<'a> Comparison<'a> {
@@ -87,18 +80,12 @@ impl<'a> Comparison<'a> {
                 return Ok(Vec::new());
             }
             let writer = this.property(case, &writers, name)?;
-            let by_writer = writers.iter().any(|it| it.named.contains_key(name));
+            let declared = Declared {
+                by_reader,
+                by_writer: writers.iter().any(|it| it.named.contains_key(name)),
+            };
             this.each(this.schemas_of(graph, &reader, name)?, |this, schema| {
-                this.member(
-                    &PROPERTY,
-                    name,
-                    Declared {
-                        by_reader,
-                        by_writer,
-                    },
-                    schema,
-                    &writer,
-                )
+                this.member(&PROPERTY, name, declared, schema, &writer)
             })
         })?;
 
@@ -173,7 +160,7 @@ impl<'a> Comparison<'a> {
             return Ok(Vec::new());
         };
         let writer = self.cases.of(case.side, writers)?;
-        self.member(kinds, REST, Declared::NEITHER, reader, &writer)
+        self.member(kinds, REST, Declared::default(), reader, &writer)
     }
 
     /// Compares one member, and names a failure after the content models.
