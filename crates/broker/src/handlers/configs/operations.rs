@@ -164,42 +164,32 @@ mod tests {
 
     use super::*;
 
-    fn changed(name: &str, number: i8, value: Option<&str>) -> Result<Option<String>, i16> {
-        change(
-            true,
-            &Operation {
-                name,
-                number,
-                value,
-            },
-            None,
-        )
-        .map_err(|refusal| refusal.code)
-    }
-
     #[test]
     fn config_operations_produce_the_same_values_as_kafka() {
         let invalid = Err(ResponseError::InvalidConfig.code());
-        assert_eq!(
-            changed("retention.ms", SET, Some("5")),
-            Ok(Some("5".into()))
-        );
-        assert_eq!(changed("retention.ms", DELETE, None), Ok(None));
-        assert_eq!(changed("retention.ms", APPEND, Some("5")), invalid);
-        assert_eq!(changed("bogus", DELETE, None), Ok(None));
-        assert_eq!(changed("bogus", SET, Some("5")), invalid);
-        assert_eq!(
-            changed("cleanup.policy", APPEND, Some("delete")),
-            Ok(Some("delete".into()))
-        );
-        assert_eq!(
-            changed("cleanup.policy", APPEND, Some("compact")),
-            Ok(Some("delete,compact".into()))
-        );
-        assert_eq!(changed("cleanup.policy", APPEND, Some("burn")), invalid);
-        assert_eq!(changed("cleanup.policy", SUBTRACT, Some("delete")), invalid);
         let unknown = Err(ResponseError::InvalidRequest.code());
-        assert_eq!(changed("retention.ms", 9, Some("5")), unknown);
+        let (retention, policy) = ("retention.ms", "cleanup.policy");
+        for (name, number, value, expected) in [
+            (retention, SET, Some("5"), Ok(Some("5"))),
+            (retention, DELETE, None, Ok(None)),
+            (retention, APPEND, Some("5"), invalid),
+            ("bogus", DELETE, None, Ok(None)),
+            ("bogus", SET, Some("5"), invalid),
+            (policy, APPEND, Some("delete"), Ok(Some("delete"))),
+            (policy, APPEND, Some("compact"), Ok(Some("delete,compact"))),
+            (policy, APPEND, Some("burn"), invalid),
+            (policy, SUBTRACT, Some("delete"), invalid),
+            (retention, 9, Some("5"), unknown),
+        ] {
+            let operation = Operation {
+                name,
+                number,
+                value,
+            };
+            let changed = change(true, &operation, None).map_err(|refusal| refusal.code);
+            let expected = expected.map(|it| it.map(str::to_owned));
+            assert_eq!(changed, expected, "{name} {number} {value:?}");
+        }
     }
 
     #[test]
