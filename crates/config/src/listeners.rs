@@ -8,6 +8,7 @@ use drave_tls::Secret;
 use super::tls::{self, CLIENT_AUTH, KEYSTORE, ListenerSettings};
 use super::value::Value;
 use super::{ClientAuth, Config, HostPort, canonical};
+use crate::dynamic::split;
 use crate::kerberos::{self, JAAS, RULES, Rules, SERVICE_NAME};
 use crate::protocol::SecurityProtocol;
 use crate::sasl::Mechanism;
@@ -79,10 +80,7 @@ pub fn registry_protocol(config: &Config) -> SecurityProtocol {
 /// The entries of `rest.consume.origins`.
 pub fn consume_origins(config: &Config) -> impl Iterator<Item = &str> {
     let origins = config.rest_consume_origins.as_deref().unwrap_or_default();
-    origins
-        .split(',')
-        .map(str::trim)
-        .filter(|it| !it.is_empty())
+    split(origins).filter(|it| !it.is_empty())
 }
 
 /// The protocol of `rest.listen`, with the same default as [`registry_protocol`].
@@ -437,10 +435,7 @@ fn entries<T>(
     entry: impl Fn(&str) -> Result<(String, T), String>,
 ) -> Result<Vec<(String, T)>, String> {
     let mut names = BTreeSet::new();
-    let texts = text
-        .split(',')
-        .map(str::trim)
-        .filter(|text| !text.is_empty());
+    let texts = split(text).filter(|text| !text.is_empty());
     let entries = texts.map(|text| {
         let (name, value) = entry(text)?;
         if name.is_empty() {

@@ -1,7 +1,5 @@
 //! The errors and warnings of a configuration, collected so that one startup reports them all.
 
-use std::fmt;
-
 /// Findings about a configuration. None of them contains the value of an unknown or secret setting.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
@@ -14,7 +12,8 @@ pub struct Report {
 }
 
 /// A configuration with at least one error.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{}", .0.errors.join("\n"))]
 pub struct ConfigError(pub Report);
 
 impl ConfigError {
@@ -26,11 +25,3 @@ impl ConfigError {
         })
     }
 }
-
-impl fmt::Display for ConfigError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0.errors.join("\n"))
-    }
-}
-
-impl std::error::Error for ConfigError {}

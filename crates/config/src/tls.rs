@@ -45,14 +45,13 @@ pub(crate) const KEYS: [&str; 15] = [
     SUITES,
 ];
 
-impl Value for Option<Secret> {
+impl Value for Secret {
     fn parse(text: &str) -> Result<Self, String> {
-        Ok((!text.is_empty()).then(|| Secret::new(text)))
+        Ok(Secret::new(text))
     }
     /// Unlike other values, a secret does not round-trip.
     fn show(&self) -> String {
-        self.as_ref()
-            .map_or_else(String::new, |it| format!("{it:?}"))
+        format!("{self:?}")
     }
 }
 

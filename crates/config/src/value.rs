@@ -5,7 +5,28 @@ use std::path::PathBuf;
 
 pub use drave_primitives::HostPort;
 
+use crate::dynamic::split;
 use crate::protocol::SecurityProtocol;
+
+/// Implements [`Value`] for an enum from the name of each variant. Names are case-insensitive.
+macro_rules! value_by_name {
+    ($type:ident: $expected:literal, $($variant:ident = $name:literal,)+) => {
+        impl Value for $type {
+            fn parse(text: &str) -> Result<Self, String> {
+                match text.to_ascii_lowercase().as_str() {
+                    $($name => Ok($type::$variant),)+
+                    _ => Err(concat!($expected, " is expected").to_owned()),
+                }
+            }
+
+            fn show(&self) -> String {
+                match self {
+                    $($type::$variant => $name.to_owned(),)+
+                }
+            }
+        }
+    };
+}
 
 /// Setting `peers`: id and peer address of each broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -62,25 +83,12 @@ impl MigrationPolicy {
     }
 }
 
-impl Value for MigrationPolicy {
-    fn parse(text: &str) -> Result<Self, String> {
-        match text.to_ascii_lowercase().as_str() {
-            "upgrade" => Ok(MigrationPolicy::Upgrade),
-            "disabled" => Ok(MigrationPolicy::Disabled),
-            "downgrade" => Ok(MigrationPolicy::Downgrade),
-            "bidirectional" => Ok(MigrationPolicy::Bidirectional),
-            _ => Err("bidirectional, upgrade, downgrade or disabled is expected".to_owned()),
-        }
-    }
-    fn show(&self) -> String {
-        let text = match self {
-            MigrationPolicy::Upgrade => "upgrade",
-            MigrationPolicy::Downgrade => "downgrade",
-            MigrationPolicy::Bidirectional => "bidirectional",
-            MigrationPolicy::Disabled => "disabled",
-        };
-        text.to_owned()
-    }
+value_by_name! {
+    MigrationPolicy: "bidirectional, upgrade, downgrade or disabled",
+    Upgrade = "upgrade",
+    Downgrade = "downgrade",
+    Bidirectional = "bidirectional",
+    Disabled = "disabled",
 }
 
 impl Value for SecurityProtocol {
@@ -92,19 +100,6 @@ impl Value for SecurityProtocol {
     }
     fn show(&self) -> String {
         self.name().to_owned()
-    }
-}
-
-impl Value for Option<SecurityProtocol> {
-    fn parse(text: &str) -> Result<Self, String> {
-        if text.is_empty() {
-            Ok(None)
-        } else {
-            SecurityProtocol::parse(text).map(Some)
-        }
-    }
-    fn show(&self) -> String {
-        self.map_or_else(String::new, |protocol| protocol.show())
     }
 }
 
@@ -121,13 +116,12 @@ pub enum AuthorizerMode {
     Auto,
 }
 
-impl AuthorizerMode {
-    const ALL: [(AuthorizerMode, &str); 4] = [
-        (AuthorizerMode::Off, "off"),
-        (AuthorizerMode::Audit, "audit"),
-        (AuthorizerMode::On, "on"),
-        (AuthorizerMode::Auto, "auto"),
-    ];
+value_by_name! {
+    AuthorizerMode: "auto, on, off or audit",
+    Off = "off",
+    Audit = "audit",
+    On = "on",
+    Auto = "auto",
 }
 
 /// Whether clients must present certificates: Kafka's `ssl.client.auth`.
@@ -141,23 +135,11 @@ pub enum ClientAuth {
     Required,
 }
 
-impl Value for ClientAuth {
-    fn parse(text: &str) -> Result<Self, String> {
-        match text.to_ascii_lowercase().as_str() {
-            "none" => Ok(ClientAuth::None),
-            "requested" => Ok(ClientAuth::Requested),
-            "required" => Ok(ClientAuth::Required),
-            _ => Err("none, requested or required is expected".to_owned()),
-        }
-    }
-    fn show(&self) -> String {
-        let text = match self {
-            ClientAuth::None => "none",
-            ClientAuth::Requested => "requested",
-            ClientAuth::Required => "required",
-        };
-        text.to_owned()
-    }
+value_by_name! {
+    ClientAuth: "none, requested or required",
+    None = "none",
+    Requested = "requested",
+    Required = "required",
 }
 
 /// Handling of a change that cannot be recorded in the audit log.
@@ -169,40 +151,10 @@ pub enum AuditFailurePolicy {
     Reject,
 }
 
-impl Value for AuditFailurePolicy {
-    fn parse(text: &str) -> Result<Self, String> {
-        match text.to_ascii_lowercase().as_str() {
-            "continue" => Ok(AuditFailurePolicy::Continue),
-            "reject" => Ok(AuditFailurePolicy::Reject),
-            _ => Err("continue or reject is expected".to_owned()),
-        }
-    }
-    fn show(&self) -> String {
-        let text = match self {
-            AuditFailurePolicy::Continue => "continue",
-            AuditFailurePolicy::Reject => "reject",
-        };
-        text.to_owned()
-    }
-}
-
-impl Value for Option<AuthorizerMode> {
-    fn parse(text: &str) -> Result<Self, String> {
-        if text.is_empty() {
-            return Ok(None);
-        }
-        let mut all = AuthorizerMode::ALL.into_iter();
-        let found = all.find(|(_, name)| name.eq_ignore_ascii_case(text));
-        let expected = "auto, on, off or audit is expected";
-        found
-            .map(|(it, _)| Some(it))
-            .ok_or_else(|| expected.to_owned())
-    }
-    fn show(&self) -> String {
-        let mut all = AuthorizerMode::ALL.iter();
-        let found = all.find(|(it, _)| Some(*it) == *self);
-        found.map_or_else(String::new, |(_, name)| (*name).to_owned())
-    }
+value_by_name! {
+    AuditFailurePolicy: "continue or reject",
+    Continue = "continue",
+    Reject = "reject",
 }
 
 /// A kind of change that users can make in the console.
@@ -262,10 +214,7 @@ impl ConsoleChanges {
 
 impl Value for ConsoleChanges {
     fn parse(text: &str) -> Result<Self, String> {
-        let words = text
-            .split(',')
-            .map(str::trim)
-            .filter(|word| !word.is_empty());
+        let words = split(text).filter(|word| !word.is_empty());
         let changes = words.map(|word| {
             let mut all = ConsoleChange::ALL.into_iter();
             let found = all.find(|change| {
@@ -361,41 +310,6 @@ impl Value for PathBuf {
     }
 }
 
-impl Value for Option<String> {
-    fn parse(text: &str) -> Result<Self, String> {
-        Ok(Some(text.to_owned()).filter(|text| !text.is_empty()))
-    }
-    fn show(&self) -> String {
-        self.clone().unwrap_or_default()
-    }
-}
-
-impl Value for Option<bool> {
-    fn parse(text: &str) -> Result<Self, String> {
-        if text.is_empty() {
-            Ok(None)
-        } else {
-            bool::parse(text).map(Some)
-        }
-    }
-    fn show(&self) -> String {
-        self.as_ref().map_or_else(String::new, bool::to_string)
-    }
-}
-
-impl Value for Option<u64> {
-    fn parse(text: &str) -> Result<Self, String> {
-        if text.is_empty() {
-            Ok(None)
-        } else {
-            u64::parse(text).map(Some)
-        }
-    }
-    fn show(&self) -> String {
-        self.as_ref().map_or_else(String::new, u64::to_string)
-    }
-}
-
 impl Value for HostPort {
     fn parse(text: &str) -> Result<Self, String> {
         text.parse::<HostPort>().map_err(|error| error.to_string())
@@ -405,16 +319,14 @@ impl Value for HostPort {
     }
 }
 
-impl Value for Option<HostPort> {
+/// An empty text means that the setting is not set.
+impl<T: Value> Value for Option<T> {
     fn parse(text: &str) -> Result<Self, String> {
-        if text.is_empty() {
-            Ok(None)
-        } else {
-            HostPort::parse(text).map(Some)
-        }
+        (!text.is_empty()).then(|| T::parse(text)).transpose()
     }
+
     fn show(&self) -> String {
-        self.as_ref().map_or_else(String::new, HostPort::to_string)
+        self.as_ref().map_or_else(String::new, T::show)
     }
 }
 

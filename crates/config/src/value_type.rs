@@ -1,6 +1,5 @@
 //! Kafka's type of each setting, for DescribeConfigs: tools parse and show values by it.
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use super::listeners::{Addresses, Names, Protocols};
@@ -61,7 +60,6 @@ value_types! {
     AuditFailurePolicy: String,
     ClientAuth: String,
     PathBuf: String,
-    SocketAddr: String,
     HostPort: String,
     Option<HostPort>: String,
     Peers: List,
