@@ -137,24 +137,18 @@ pub(crate) fn dirty_ratio(status: &CleaningStatus) -> f64 {
 }
 
 /// Samples of the compacted partitions that this broker leads.
-pub(crate) fn per_compacted<'a>(
-    now: &'a Snapshot,
+pub(crate) fn per_compacted(
+    now: &Snapshot,
     value: fn(&CleaningStatus) -> Option<f64>,
-) -> Vec<Sample<'a>> {
-    let sample = |partition: &'a PartitionMetrics| {
-        let value = value(partition.cleaning.as_ref()?)?;
-        Some((Value::Real(value), partition_labels(partition)))
-    };
-    let samples = now.partitions.iter().filter_map(sample);
-    let samples = samples.map(|(value, labels)| Sample { labels, value });
-    samples.collect()
+) -> Vec<Sample<'_>> {
+    of_partitions(now, |it| value(it.cleaning.as_ref()?).map(Value::Real))
 }
 
 pub(crate) fn per_partition(
     now: &Snapshot,
     value: fn(&PartitionMetrics) -> i64,
 ) -> Vec<Sample<'_>> {
-    of_partitions(now, |offsets| Value::Gauge(value(offsets)))
+    of_partitions(now, |it| Some(Value::Gauge(value(it))))
 }
 
 /// Omits the partitions without a value.
@@ -162,43 +156,29 @@ pub(crate) fn per_known_partition(
     now: &Snapshot,
     value: fn(&PartitionMetrics) -> Option<i64>,
 ) -> Vec<Sample<'_>> {
-    let sample = |partition| {
-        let (value, labels) = (Value::Gauge(value(partition)?), partition_labels(partition));
-        Some(Sample { labels, value })
-    };
-    now.partitions.iter().filter_map(sample).collect()
+    of_partitions(now, |it| value(it).map(Value::Gauge))
 }
 
 pub(crate) fn per_partition_total(
     now: &Snapshot,
     value: fn(&PartitionMetrics) -> u64,
 ) -> Vec<Sample<'_>> {
-    of_partitions(now, |offsets| Value::Counter(value(offsets)))
+    of_partitions(now, |it| Some(Value::Counter(value(it))))
 }
 
-fn of_partitions(
-    now: &Snapshot,
-    value: impl Fn(&PartitionMetrics) -> Value<'static>,
-) -> Vec<Sample<'_>> {
-    let sample = |offsets| Sample {
-        labels: partition_labels(offsets),
-        value: value(offsets),
+fn of_partitions<'a>(
+    now: &'a Snapshot,
+    value: impl Fn(&PartitionMetrics) -> Option<Value<'static>>,
+) -> Vec<Sample<'a>> {
+    let sample = |it: &'a PartitionMetrics| {
+        let value = value(it)?;
+        let labels = vec![Cow::Borrowed(it.topic.as_str()), label(it.partition)];
+        Some(Sample { labels, value })
     };
-    now.partitions.iter().map(sample).collect()
-}
-
-fn partition_labels(offsets: &PartitionMetrics) -> Vec<Cow<'_, str>> {
-    vec![
-        Cow::Borrowed(offsets.topic.as_str()),
-        label(offsets.partition),
-    ]
+    now.partitions.iter().filter_map(sample).collect()
 }
 
 /// One counter for each HTTP status.
-pub(crate) fn per_status(responses: &BTreeMap<u16, u64>) -> Vec<Sample<'_>> {
-    let sample = |(status, count): (&u16, &u64)| Sample {
-        labels: vec![status.to_string().into()],
-        value: Value::Counter(*count),
-    };
-    responses.iter().map(sample).collect()
+pub(crate) fn per_status(responses: &BTreeMap<u16, u64>) -> Vec<Sample<'static>> {
+    per_label(responses, |count| Value::Counter(*count))
 }

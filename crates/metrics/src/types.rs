@@ -21,7 +21,28 @@ pub struct Series {
     pub labels: &'static [&'static str],
     /// Description for Prometheus and docs/MONITORING.md.
     pub help: &'static str,
-    pub(crate) samples: fn(&Snapshot) -> Vec<Sample<'_>>,
+    pub(crate) samples: Samples,
+}
+
+type Samples = fn(&Snapshot) -> Vec<Sample<'_>>;
+
+/// A gauge without labels.
+pub(crate) const fn gauge(name: &'static str, help: &'static str, samples: Samples) -> Series {
+    Series {
+        name,
+        kind: MetricType::Gauge,
+        labels: &[],
+        help,
+        samples,
+    }
+}
+
+/// A counter without labels.
+pub(crate) const fn counter(name: &'static str, help: &'static str, samples: Samples) -> Series {
+    Series {
+        kind: MetricType::Counter,
+        ..gauge(name, help, samples)
+    }
 }
 
 /// A value with its labels.

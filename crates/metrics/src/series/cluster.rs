@@ -3,72 +3,56 @@
 use prometheus_client::metrics::MetricType;
 
 use crate::samples::{one, per_label, per_peer, real, whole};
-use crate::types::{Series, Value};
+use crate::types::{Series, Value, counter, gauge};
 
 pub(super) const SERIES: &[Series] = &[
-    Series {
-        name: "partitions_without_leader",
-        kind: MetricType::Gauge,
-        labels: &[],
-        help: "Partitions with a replica on this broker and no leader. They cannot be written or \
-               read.",
-        samples: |now| one(Value::Gauge(now.unhealthy.without_leader as i64)),
-    },
-    Series {
-        name: "partitions_offline",
-        kind: MetricType::Gauge,
-        labels: &[],
-        help: "Leaderless partitions with a replica on this broker and no live majority of \
-               replicas. They stay offline until brokers return.",
-        samples: |now| one(Value::Gauge(now.unhealthy.offline as i64)),
-    },
-    Series {
-        name: "partitions_under_replicated",
-        kind: MetricType::Gauge,
-        labels: &[],
-        help: "Partitions with a replica that is down or out of sync, among those that this \
-               broker leads or that have no leader.",
-        samples: |now| one(Value::Gauge(now.unhealthy.under_replicated as i64)),
-    },
-    Series {
-        name: "partitions_under_min_isr",
-        kind: MetricType::Gauge,
-        labels: &[],
-        help: "Partitions with fewer in-sync replicas than min.insync.replicas, among those that \
-               this broker leads or that have no leader.",
-        samples: |now| one(Value::Gauge(now.unhealthy.under_min_isr as i64)),
-    },
-    Series {
-        name: "leader_changes",
-        kind: MetricType::Counter,
-        labels: &[],
-        help: "Times that this broker became the leader of a Raft group; the sum over all brokers counts every change.",
-        samples: |now| one(Value::Counter(now.leaderships_won)),
-    },
-    Series {
-        name: "metadata_age_seconds",
-        kind: MetricType::Gauge,
-        labels: &[],
-        help: "Time since this broker last received a controller's changes; 0 while it does, absent \
-               until the first controller is known.",
-        samples: |now| real(now.metadata_age_ms.map(|age| age as f64 / 1_000.0)),
-    },
-    Series {
-        name: "replicas_behind",
-        kind: MetricType::Gauge,
-        labels: &[],
-        help: "Replicas on any broker that are down or out of sync, in partitions that this \
-               broker leads or that have no leader.",
-        samples: |now| one(Value::Gauge(now.replicas_behind as i64)),
-    },
-    Series {
-        name: "replicas_catching_up",
-        kind: MetricType::Gauge,
-        labels: &[],
-        help: "Replicas assigned to this broker that are being rebuilt or know no leader, \
-               including those of internal Raft groups.",
-        samples: |now| whole(now.replicas_catching_up.map(u64::from)),
-    },
+    gauge(
+        "partitions_without_leader",
+        "Partitions with a replica on this broker and no leader. They cannot be written or \
+         read.",
+        |now| one(Value::Gauge(now.unhealthy.without_leader as i64)),
+    ),
+    gauge(
+        "partitions_offline",
+        "Leaderless partitions with a replica on this broker and no live majority of \
+         replicas. They stay offline until brokers return.",
+        |now| one(Value::Gauge(now.unhealthy.offline as i64)),
+    ),
+    gauge(
+        "partitions_under_replicated",
+        "Partitions with a replica that is down or out of sync, among those that this \
+         broker leads or that have no leader.",
+        |now| one(Value::Gauge(now.unhealthy.under_replicated as i64)),
+    ),
+    gauge(
+        "partitions_under_min_isr",
+        "Partitions with fewer in-sync replicas than min.insync.replicas, among those that \
+         this broker leads or that have no leader.",
+        |now| one(Value::Gauge(now.unhealthy.under_min_isr as i64)),
+    ),
+    counter(
+        "leader_changes",
+        "Times that this broker became the leader of a Raft group; the sum over all brokers counts every change.",
+        |now| one(Value::Counter(now.leaderships_won)),
+    ),
+    gauge(
+        "metadata_age_seconds",
+        "Time since this broker last received a controller's changes; 0 while it does, absent \
+         until the first controller is known.",
+        |now| real(now.metadata_age_ms.map(|age| age as f64 / 1_000.0)),
+    ),
+    gauge(
+        "replicas_behind",
+        "Replicas on any broker that are down or out of sync, in partitions that this \
+         broker leads or that have no leader.",
+        |now| one(Value::Gauge(now.replicas_behind as i64)),
+    ),
+    gauge(
+        "replicas_catching_up",
+        "Replicas assigned to this broker that are being rebuilt or know no leader, \
+         including those of internal Raft groups.",
+        |now| whole(now.replicas_catching_up.map(u64::from)),
+    ),
     Series {
         name: "groups_led",
         kind: MetricType::Gauge,

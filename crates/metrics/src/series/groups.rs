@@ -3,8 +3,7 @@
 use prometheus_client::metrics::MetricType;
 
 use crate::samples::{held_bytes, per_label, per_lag, per_reason, per_waiting_reason, whole};
-use crate::snapshot::Snapshot;
-use crate::types::{Sample, Series, Value};
+use crate::types::{Series, Value, gauge};
 
 pub(super) const SERIES: &[Series] = &[
     Series {
@@ -67,7 +66,7 @@ pub(super) const SERIES: &[Series] = &[
         kind: MetricType::Gauge,
         labels: &["group"],
         help: "1 for each group that has consumer.paused=true, reported by its coordinator.",
-        samples: paused,
+        samples: |now| per_label(now.paused_groups.iter().map(|it| (it, 1)), Value::Gauge),
     },
     Series {
         name: "share_waiting_records",
@@ -97,14 +96,12 @@ pub(super) const SERIES: &[Series] = &[
             })
         },
     },
-    Series {
-        name: "share_waiting_bytes",
-        kind: MetricType::Gauge,
-        labels: &[],
-        help: "Memory that is charged for the records that share groups have read ahead on this \
-               broker.",
-        samples: |now| whole(Some(now.share_waiting_bytes)),
-    },
+    gauge(
+        "share_waiting_bytes",
+        "Memory that is charged for the records that share groups have read ahead on this \
+         broker.",
+        |now| whole(Some(now.share_waiting_bytes)),
+    ),
     Series {
         name: "share_discarded_records",
         kind: MetricType::Gauge,
@@ -130,11 +127,3 @@ pub(super) const SERIES: &[Series] = &[
         samples: |now| per_label(now.dead_letters, Value::Counter),
     },
 ];
-
-fn paused(now: &Snapshot) -> Vec<Sample<'_>> {
-    let samples = now.paused_groups.iter().map(|group| Sample {
-        labels: vec![group.as_str().into()],
-        value: Value::Gauge(1),
-    });
-    samples.collect()
-}

@@ -5,7 +5,7 @@ use prometheus_client::metrics::MetricType;
 use crate::samples::{
     dirty_ratio, one, per_compacted, per_known_partition, per_partition, per_partition_total,
 };
-use crate::types::{Series, Value};
+use crate::types::{Series, Value, counter, gauge};
 
 pub(super) const SERIES: &[Series] = &[
     Series {
@@ -59,67 +59,51 @@ pub(super) const SERIES: &[Series] = &[
             })
         },
     },
-    Series {
-        name: "cleaner_dirty_ratio_max",
-        kind: MetricType::Gauge,
-        labels: &[],
-        help: "Highest drave_partition_dirty_ratio among the partitions that this broker leads.",
-        samples: |now| {
+    gauge(
+        "cleaner_dirty_ratio_max",
+        "Highest drave_partition_dirty_ratio among the partitions that this broker leads.",
+        |now| {
             let all = now.partitions.iter().filter_map(|it| it.cleaning.as_ref());
             one(Value::Real(all.map(dirty_ratio).fold(0.0, f64::max)))
         },
-    },
-    Series {
-        name: "cleaner_backlog_bytes",
-        kind: MetricType::Gauge,
-        labels: &[],
-        help: "Dirty bytes of the replicas whose compaction is due or unfinished.",
-        samples: |now| one(Value::Gauge(now.cleaner_backlog.bytes as i64)),
-    },
-    Series {
-        name: "cleaner_backlog_seconds",
-        kind: MetricType::Gauge,
-        labels: &[],
-        help: "Longest time for which the compaction of a replica has been due or unfinished.",
-        samples: |now| one(Value::Real(now.cleaner_backlog.delay_ms as f64 / 1_000.0)),
-    },
-    Series {
-        name: "cleaner_backlog_growing",
-        kind: MetricType::Gauge,
-        labels: &[],
-        help: "1 while the log cleaner's backlog is growing, else 0.",
-        samples: |now| one(Value::Gauge(now.cleaner_backlog.is_growing.into())),
-    },
-    Series {
-        name: "cleaner_rounds",
-        kind: MetricType::Counter,
-        labels: &[],
-        help: "Compaction rounds that this broker has completed.",
-        samples: |now| one(Value::Counter(now.cleaned.rounds)),
-    },
-    Series {
-        name: "cleaner_read_bytes",
-        kind: MetricType::Counter,
-        labels: &[],
-        help: "Bytes of record batches that compaction has read, including previously compacted \
-               batches.",
-        samples: |now| one(Value::Counter(now.cleaned.read_bytes)),
-    },
-    Series {
-        name: "cleaner_left_bytes",
-        kind: MetricType::Counter,
-        labels: &[],
-        help: "Bytes that compaction has retained and rewritten. Divide by \
-               drave_cleaner_read_bytes for the retained fraction.",
-        samples: |now| one(Value::Counter(now.cleaned.left_bytes)),
-    },
-    Series {
-        name: "cleaner_postponed",
-        kind: MetricType::Counter,
-        labels: &[],
-        help: "Attempts to compact a log, or to copy a compacted log, that were postponed for lack of disk space.",
-        samples: |now| one(Value::Counter(now.cleaner_postponements)),
-    },
+    ),
+    gauge(
+        "cleaner_backlog_bytes",
+        "Dirty bytes of the replicas whose compaction is due or unfinished.",
+        |now| one(Value::Gauge(now.cleaner_backlog.bytes as i64)),
+    ),
+    gauge(
+        "cleaner_backlog_seconds",
+        "Longest time for which the compaction of a replica has been due or unfinished.",
+        |now| one(Value::Real(now.cleaner_backlog.delay_ms as f64 / 1_000.0)),
+    ),
+    gauge(
+        "cleaner_backlog_growing",
+        "1 while the log cleaner's backlog is growing, else 0.",
+        |now| one(Value::Gauge(now.cleaner_backlog.is_growing.into())),
+    ),
+    counter(
+        "cleaner_rounds",
+        "Compaction rounds that this broker has completed.",
+        |now| one(Value::Counter(now.cleaned.rounds)),
+    ),
+    counter(
+        "cleaner_read_bytes",
+        "Bytes of record batches that compaction has read, including previously compacted \
+         batches.",
+        |now| one(Value::Counter(now.cleaned.read_bytes)),
+    ),
+    counter(
+        "cleaner_left_bytes",
+        "Bytes that compaction has retained and rewritten. Divide by \
+         drave_cleaner_read_bytes for the retained fraction.",
+        |now| one(Value::Counter(now.cleaned.left_bytes)),
+    ),
+    counter(
+        "cleaner_postponed",
+        "Attempts to compact a log, or to copy a compacted log, that were postponed for lack of disk space.",
+        |now| one(Value::Counter(now.cleaner_postponements)),
+    ),
     Series {
         name: "partition_pending_entries",
         kind: MetricType::Gauge,
@@ -127,20 +111,16 @@ pub(super) const SERIES: &[Series] = &[
         help: "Log entries of this replica that are stored but not yet committed and applied.",
         samples: |now| per_partition(now, |offsets| offsets.pending_entries as i64),
     },
-    Series {
-        name: "replicas_parked",
-        kind: MetricType::Gauge,
-        labels: &[],
-        help: "Idle partition replicas that have released their Raft instance.",
-        samples: |now| one(Value::Gauge(now.replicas_parked as i64)),
-    },
-    Series {
-        name: "replicas_running_bytes",
-        kind: MetricType::Gauge,
-        labels: &[],
-        help: "Estimated memory of the Raft instances of the partition replicas that are not parked.",
-        samples: |now| one(Value::Gauge(now.replicas_running_bytes as i64)),
-    },
+    gauge(
+        "replicas_parked",
+        "Idle partition replicas that have released their Raft instance.",
+        |now| one(Value::Gauge(now.replicas_parked as i64)),
+    ),
+    gauge(
+        "replicas_running_bytes",
+        "Estimated memory of the Raft instances of the partition replicas that are not parked.",
+        |now| one(Value::Gauge(now.replicas_running_bytes as i64)),
+    ),
     Series {
         name: "partition_received_bytes",
         kind: MetricType::Counter,

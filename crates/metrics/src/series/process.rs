@@ -5,8 +5,8 @@ use std::borrow::Cow;
 use drave_base::version;
 use prometheus_client::metrics::MetricType;
 
-use crate::samples::{one, real, whole};
-use crate::types::{Sample, Series, Value};
+use crate::samples::{one, per_label, real, whole};
+use crate::types::{Sample, Series, Value, counter, gauge};
 
 pub(super) const SERIES: &[Series] = &[
     Series {
@@ -14,14 +14,7 @@ pub(super) const SERIES: &[Series] = &[
         kind: MetricType::Gauge,
         labels: &["file"],
         help: "Days until the certificate in the file expires.",
-        samples: |now| {
-            let each = now.certificates.iter();
-            each.map(|(file, days)| Sample {
-                labels: vec![Cow::Borrowed(file.as_str())],
-                value: Value::Real(*days),
-            })
-            .collect()
-        },
+        samples: |now| per_label(&now.certificates, |days| Value::Real(*days)),
     },
     Series {
         name: "build_info",
@@ -37,45 +30,30 @@ pub(super) const SERIES: &[Series] = &[
             vec![Sample { labels, value }]
         },
     },
-    Series {
-        name: "process_cpu_seconds",
-        kind: MetricType::Counter,
-        labels: &[],
-        help: "Total user and system CPU time.",
-        samples: |now| {
-            now.process
-                .cpu_seconds
-                .into_iter()
-                .flat_map(|seconds| one(Value::Seconds(seconds)))
-                .collect()
+    counter(
+        "process_cpu_seconds",
+        "Total user and system CPU time.",
+        |now| {
+            let seconds = now.process.cpu_seconds;
+            seconds.map_or_else(Vec::new, |it| one(Value::Seconds(it)))
         },
-    },
-    Series {
-        name: "process_resident_memory_bytes",
-        kind: MetricType::Gauge,
-        labels: &[],
-        help: "Resident memory of the process.",
-        samples: |now| whole(now.process.resident_bytes),
-    },
-    Series {
-        name: "process_start_time_seconds",
-        kind: MetricType::Gauge,
-        labels: &[],
-        help: "Start time of the process, in seconds since the Unix epoch.",
-        samples: |now| real(now.process.started_at),
-    },
-    Series {
-        name: "process_open_fds",
-        kind: MetricType::Gauge,
-        labels: &[],
-        help: "Open file descriptors.",
-        samples: |now| whole(now.process.open_files),
-    },
-    Series {
-        name: "process_max_fds",
-        kind: MetricType::Gauge,
-        labels: &[],
-        help: "Maximum number of open file descriptors.",
-        samples: |now| whole(now.process.open_files_max),
-    },
+    ),
+    gauge(
+        "process_resident_memory_bytes",
+        "Resident memory of the process.",
+        |now| whole(now.process.resident_bytes),
+    ),
+    gauge(
+        "process_start_time_seconds",
+        "Start time of the process, in seconds since the Unix epoch.",
+        |now| real(now.process.started_at),
+    ),
+    gauge("process_open_fds", "Open file descriptors.", |now| {
+        whole(now.process.open_files)
+    }),
+    gauge(
+        "process_max_fds",
+        "Maximum number of open file descriptors.",
+        |now| whole(now.process.open_files_max),
+    ),
 ];

@@ -1,14 +1,12 @@
 //! The metrics of tiered storage and backup. They are absent on a cluster without a bucket.
 
-use std::borrow::Cow;
-
 use drave_metadata::remote_api::Backup;
 use drave_remote::metrics::Calls;
 use prometheus_client::metrics::MetricType;
 
-use crate::samples::{per_known_partition, real, whole};
+use crate::samples::{per_known_partition, per_label, real, whole};
 use crate::snapshot::Snapshot;
-use crate::types::{Sample, Series, Value};
+use crate::types::{Sample, Series, Value, gauge};
 
 pub(super) const SERIES: &[Series] = &[
     Series {
@@ -33,41 +31,29 @@ pub(super) const SERIES: &[Series] = &[
         help: "Bytes uploaded to the object store (put) and downloaded from it (get).",
         samples: |now| per_operation(now, |it| it.bytes),
     },
-    Series {
-        name: "remote_cache_bytes",
-        kind: MetricType::Gauge,
-        labels: &[],
-        help: "Memory that the cache of remote records and indexes uses.",
-        samples: |now| whole(now.remote.cache_bytes),
-    },
+    gauge(
+        "remote_cache_bytes",
+        "Memory that the cache of remote records and indexes uses.",
+        |now| whole(now.remote.cache_bytes),
+    ),
     Series {
         name: "remote_problems",
         kind: MetricType::Gauge,
         labels: &["activity"],
         help: "1 while an activity of remote storage fails on this broker, otherwise 0.",
-        samples: |now| {
-            let sample = |(activity, fails): (&String, &bool)| Sample {
-                labels: vec![Cow::Owned(activity.clone())],
-                value: Value::Gauge((*fails).into()),
-            };
-            now.remote.problems.iter().map(sample).collect()
-        },
+        samples: |now| per_label(&now.remote.problems, |fails| Value::Gauge((*fails).into())),
     },
-    Series {
-        name: "remote_backup_lag_seconds",
-        kind: MetricType::Gauge,
-        labels: &[],
-        help: "Age of the oldest change that a restore could lose. Before the first backup, the \
-               time for which this broker has waited for it. Absent if backup is off.",
-        samples: |now| backup_seconds(now, |it| it.lag_ms),
-    },
-    Series {
-        name: "remote_backup_interval_seconds",
-        kind: MetricType::Gauge,
-        labels: &[],
-        help: "The setting remote.backup.interval.ms; absent if backup is off.",
-        samples: |now| backup_seconds(now, |it| it.interval_ms),
-    },
+    gauge(
+        "remote_backup_lag_seconds",
+        "Age of the oldest change that a restore could lose. Before the first backup, the \
+         time for which this broker has waited for it. Absent if backup is off.",
+        |now| backup_seconds(now, |it| it.lag_ms),
+    ),
+    gauge(
+        "remote_backup_interval_seconds",
+        "The setting remote.backup.interval.ms; absent if backup is off.",
+        |now| backup_seconds(now, |it| it.interval_ms),
+    ),
     Series {
         name: "partition_local_log_start_offset",
         kind: MetricType::Gauge,
@@ -92,11 +78,8 @@ pub(super) const SERIES: &[Series] = &[
 ];
 
 fn per_operation(now: &Snapshot, value: fn(&Calls) -> u64) -> Vec<Sample<'static>> {
-    let sample = |calls: &Calls| Sample {
-        labels: vec![Cow::Borrowed(calls.operation)],
-        value: Value::Counter(value(calls)),
-    };
-    now.remote.calls.iter().map(sample).collect()
+    let calls = now.remote.calls.iter();
+    per_label(calls.map(|it| (it.operation, value(it))), Value::Counter)
 }
 
 fn backup_seconds(now: &Snapshot, ms: fn(Backup) -> u64) -> Vec<Sample<'static>> {

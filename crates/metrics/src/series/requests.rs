@@ -5,7 +5,7 @@ use drave_kafka_server::refused_clients::RefusedClient;
 use prometheus_client::metrics::MetricType;
 
 use crate::samples::{api_name, one, per_api, per_label, per_throttled};
-use crate::types::{Sample, Series, Value};
+use crate::types::{Sample, Series, Value, counter, gauge};
 
 pub(super) const SERIES: &[Series] = &[
     Series {
@@ -62,20 +62,14 @@ pub(super) const SERIES: &[Series] = &[
         help: "Total throttle time that quotas imposed on clients.",
         samples: |now| per_throttled(now, |user| Value::Seconds(user.time.as_secs_f64())),
     },
-    Series {
-        name: "connections",
-        kind: MetricType::Gauge,
-        labels: &[],
-        help: "Open client connections.",
-        samples: |now| one(Value::Gauge(now.connections as i64)),
-    },
-    Series {
-        name: "denials",
-        kind: MetricType::Counter,
-        labels: &[],
-        help: "Operations that ACLs denied, or would have denied with authorizer=audit.",
-        samples: |now| one(Value::Counter(now.denials)),
-    },
+    gauge("connections", "Open client connections.", |now| {
+        one(Value::Gauge(now.connections as i64))
+    }),
+    counter(
+        "denials",
+        "Operations that ACLs denied, or would have denied with authorizer=audit.",
+        |now| one(Value::Counter(now.denials)),
+    ),
     Series {
         name: "console_refusals",
         kind: MetricType::Counter,
@@ -98,14 +92,12 @@ pub(super) const SERIES: &[Series] = &[
             per_label([("written", written), ("lost", lost)], Value::Counter)
         },
     },
-    Series {
-        name: "open_listeners",
-        kind: MetricType::Gauge,
-        labels: &[],
-        help: "Non-loopback listeners without authentication, on which every client has all \
-               permissions.",
-        samples: |now| one(Value::Gauge(now.open_listeners as i64)),
-    },
+    gauge(
+        "open_listeners",
+        "Non-loopback listeners without authentication, on which every client has all \
+         permissions.",
+        |now| one(Value::Gauge(now.open_listeners as i64)),
+    ),
     Series {
         name: "request_bytes",
         kind: MetricType::Counter,
@@ -128,20 +120,16 @@ pub(super) const SERIES: &[Series] = &[
                wait time of fetches and group requests.",
         samples: |now| per_api(now, |api| Value::Histogram(&api.durations)),
     },
-    Series {
-        name: "request_bytes_in_use",
-        kind: MetricType::Gauge,
-        labels: &[],
-        help: "Bytes of requests that are being read or processed; limited by \
-               request_bytes_in_flight_max.",
-        samples: |now| one(Value::Gauge(now.request_bytes_in_use as i64)),
-    },
-    Series {
-        name: "request_bytes_max",
-        kind: MetricType::Gauge,
-        labels: &[],
-        help: "Limit of drave_request_bytes_in_use, above which the broker stops reading from \
-               client sockets.",
-        samples: |now| one(Value::Gauge(now.request_bytes_max as i64)),
-    },
+    gauge(
+        "request_bytes_in_use",
+        "Bytes of requests that are being read or processed; limited by \
+         request_bytes_in_flight_max.",
+        |now| one(Value::Gauge(now.request_bytes_in_use as i64)),
+    ),
+    gauge(
+        "request_bytes_max",
+        "Limit of drave_request_bytes_in_use, above which the broker stops reading from \
+         client sockets.",
+        |now| one(Value::Gauge(now.request_bytes_max as i64)),
+    ),
 ];

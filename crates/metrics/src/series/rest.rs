@@ -2,8 +2,8 @@
 
 use prometheus_client::metrics::MetricType;
 
-use crate::samples::{one, per_status};
-use crate::types::{Sample, Series, Value};
+use crate::samples::{one, per_label, per_status};
+use crate::types::{Series, Value, counter, gauge};
 
 pub(super) const SERIES: &[Series] = &[
     Series {
@@ -13,63 +13,48 @@ pub(super) const SERIES: &[Series] = &[
         help: "Requests completed on rest.listen, by HTTP status.",
         samples: |now| per_status(&now.rest.listener.responses),
     },
-    Series {
-        name: "rest_connections",
-        kind: MetricType::Gauge,
-        labels: &[],
-        help: "Open connections to rest.listen.",
-        samples: |now| one(Value::Gauge(now.rest.listener.connections as i64)),
-    },
+    gauge(
+        "rest_connections",
+        "Open connections to rest.listen.",
+        |now| one(Value::Gauge(now.rest.listener.connections as i64)),
+    ),
     Series {
         name: "rest_records",
         kind: MetricType::Counter,
         labels: &["result"],
         help: "Records that rest.listen has accepted, by result: written, failed or unknown.",
         samples: |now| {
-            let sample = |result: &'static str, count: u64| Sample {
-                labels: vec![result.into()],
-                value: Value::Counter(count),
-            };
-            vec![
-                sample("written", now.rest.written),
-                sample("failed", now.rest.failed),
-                sample("unknown", now.rest.unknown),
-            ]
+            let counts = [
+                ("written", now.rest.written),
+                ("failed", now.rest.failed),
+                ("unknown", now.rest.unknown),
+            ];
+            per_label(counts, Value::Counter)
         },
     },
-    Series {
-        name: "rest_queued_bytes",
-        kind: MetricType::Gauge,
-        labels: &[],
-        help: "Memory of the records from rest.listen that wait for their partition's leader.",
-        samples: |now| one(Value::Gauge(now.rest.queued_bytes as i64)),
-    },
-    Series {
-        name: "rest_consumers",
-        kind: MetricType::Gauge,
-        labels: &[],
-        help: "Open reads and event streams on rest.listen.",
-        samples: |now| one(Value::Gauge(now.rest.consumers as i64)),
-    },
-    Series {
-        name: "rest_refused_consumers",
-        kind: MetricType::Counter,
-        labels: &[],
-        help: "Reads that rest.listen has refused because it had too many consumers.",
-        samples: |now| one(Value::Counter(now.rest.refused_consumers)),
-    },
-    Series {
-        name: "rest_consumed_records",
-        kind: MetricType::Counter,
-        labels: &[],
-        help: "Records that rest.listen has returned to consumers.",
-        samples: |now| one(Value::Counter(now.rest.consumed)),
-    },
-    Series {
-        name: "rest_unsent_bytes",
-        kind: MetricType::Gauge,
-        labels: &[],
-        help: "Memory of the records that wait for consumers on rest.listen.",
-        samples: |now| one(Value::Gauge(now.rest.unsent_bytes as i64)),
-    },
+    gauge(
+        "rest_queued_bytes",
+        "Memory of the records from rest.listen that wait for their partition's leader.",
+        |now| one(Value::Gauge(now.rest.queued_bytes as i64)),
+    ),
+    gauge(
+        "rest_consumers",
+        "Open reads and event streams on rest.listen.",
+        |now| one(Value::Gauge(now.rest.consumers as i64)),
+    ),
+    counter(
+        "rest_refused_consumers",
+        "Reads that rest.listen has refused because it had too many consumers.",
+        |now| one(Value::Counter(now.rest.refused_consumers)),
+    ),
+    counter(
+        "rest_consumed_records",
+        "Records that rest.listen has returned to consumers.",
+        |now| one(Value::Counter(now.rest.consumed)),
+    ),
+    gauge(
+        "rest_unsent_bytes",
+        "Memory of the records that wait for consumers on rest.listen.",
+        |now| one(Value::Gauge(now.rest.unsent_bytes as i64)),
+    ),
 ];
