@@ -21,6 +21,16 @@ impl RecordId {
 /// Size of a value without filler: producer, sequence and checksum.
 pub const VALUE_BYTES_MIN: usize = 4 + 8 + 4;
 
+/// The increment of the state of SplitMix64.
+pub(crate) const SPLITMIX_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
+
+/// The output of SplitMix64 (Steele, Lea, Flood 2014): a pseudo-random function of `state`.
+pub(crate) fn splitmix(state: u64) -> u64 {
+    let word = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let word = (word ^ (word >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    word ^ (word >> 31)
+}
+
 /// Encodes a value of `bytes` bytes: the id, filler that is derived from the id, and a CRC-32C
 /// of both.
 pub fn encode(id: RecordId, bytes: usize) -> Vec<u8> {
@@ -29,12 +39,9 @@ pub fn encode(id: RecordId, bytes: usize) -> Vec<u8> {
     value.extend(id.sequence.to_be_bytes());
     let mut state = (u64::from(id.producer) << 40) ^ id.sequence;
     while value.len() + 4 < bytes {
-        // SplitMix64 (Steele, Lea, Flood 2014) makes values of different ids differ throughout.
-        state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut word = state;
-        word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        word = (word ^ (word >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        let word = (word ^ (word >> 31)).to_be_bytes();
+        // Values of different ids differ throughout.
+        state = state.wrapping_add(SPLITMIX_STEP);
+        let word = splitmix(state).to_be_bytes();
         let left = (bytes - 4 - value.len()).min(word.len());
         value.extend(&word[..left]);
     }
@@ -44,18 +51,10 @@ pub fn encode(id: RecordId, bytes: usize) -> Vec<u8> {
 
 /// Returns the id in a value, or why the value is invalid.
 pub fn decode(value: &[u8]) -> Result<RecordId, String> {
-    let Some((body, crc)) = value.split_last_chunk::<4>() else {
-        return Err(format!("a value of {} bytes", value.len()));
-    };
-    let (Some((producer, rest)), true) = (
-        body.split_first_chunk::<4>(),
-        value.len() >= VALUE_BYTES_MIN,
-    ) else {
-        return Err(format!("a value of {} bytes", value.len()));
-    };
-    let (sequence, _) = rest
-        .split_first_chunk::<8>()
-        .expect("the value's length was checked above");
+    let too_short = || format!("a value of {} bytes", value.len());
+    let (body, crc) = value.split_last_chunk::<4>().ok_or_else(too_short)?;
+    let (producer, rest) = body.split_first_chunk::<4>().ok_or_else(too_short)?;
+    let sequence = rest.first_chunk::<8>().ok_or_else(too_short)?;
     let id = RecordId::new(u32::from_be_bytes(*producer), u64::from_be_bytes(*sequence));
     if u32::from_be_bytes(*crc) != crc_fast::crc32_iscsi(body) || value != encode(id, value.len()) {
         return Err(format!(

@@ -39,8 +39,8 @@ pub(super) fn impacts(
             name: fault.name.clone(),
             from_us: fault.from_us,
             until_us: fault.until_us,
-            outage: spread(interrupted().map(|it| it.outage_us).collect()),
-            recovery: spread(interrupted().map(|it| it.recovery_us).collect()),
+            outage: Spread::of(interrupted().map(|it| it.outage_us)),
+            recovery: Spread::of(interrupted().map(|it| it.recovery_us)),
             partitions,
         }
     };
@@ -86,15 +86,5 @@ fn partition_impact(
         interrupted,
         outage_us,
         recovery_us: recovered.until_us - fault.from_us,
-    })
-}
-
-fn spread(mut times: Vec<u64>) -> Option<Spread> {
-    times.sort_unstable();
-    let worst_us = *times.last()?;
-    Some(Spread {
-        count: times.len() as u64,
-        median_us: times[(times.len() - 1) / 2],
-        worst_us,
     })
 }

@@ -92,36 +92,18 @@ pub(super) fn timeline(history: &History) -> Timeline {
     let ends_us = answered_us.chain(ends_us).chain([history.stopped_us]);
     let end_us = ends_us.max().unwrap_or(0);
     let bucket_us = bucket_us(end_us);
-    let bucket = |write: &Write| (write.answered_us / bucket_us) as usize;
-
-    // All latencies share one vector, grouped by bucket with a counting sort.
-    let mut ends = vec![0; (end_us / bucket_us) as usize + 1];
-    acknowledged(history).for_each(|write| ends[bucket(write)] += 1);
-    let mut next = Vec::with_capacity(ends.len());
-    let mut total = 0;
-    for end in &mut ends {
-        next.push(total);
-        total += *end;
-        *end = total;
-    }
-    let starts = next.clone();
-    let mut waits_us = vec![0; total];
+    let mut waits_us = vec![Vec::new(); (end_us / bucket_us) as usize + 1];
     for write in acknowledged(history) {
-        let next = &mut next[bucket(write)];
-        waits_us[*next] = waited_us(write);
-        *next += 1;
+        waits_us[(write.answered_us / bucket_us) as usize].push(waited_us(write));
     }
-
-    let ranges = (0..).zip(starts.into_iter().zip(ends));
-    let buckets = ranges.map(|(number, (start, end)): (u64, _)| {
-        let waits_us = &mut waits_us[start..end];
-        Bucket {
+    let buckets = (0_u64..)
+        .zip(waits_us)
+        .map(|(number, mut waits_us)| Bucket {
             from_us: number * bucket_us,
             acknowledged: waits_us.len() as u64,
-            p50_us: percentile(waits_us, 500),
-            p99_us: percentile(waits_us, 990),
-        }
-    });
+            p50_us: percentile(&mut waits_us, 500),
+            p99_us: percentile(&mut waits_us, 990),
+        });
     Timeline {
         bucket_us,
         buckets: buckets.collect(),

@@ -107,6 +107,20 @@ pub struct Spread {
     pub worst_us: u64,
 }
 
+impl Spread {
+    /// Returns `None` if there are no durations.
+    pub(crate) fn of(times_us: impl Iterator<Item = u64>) -> Option<Spread> {
+        let mut times_us: Vec<u64> = times_us.collect();
+        times_us.sort_unstable();
+        let worst_us = *times_us.last()?;
+        Some(Spread {
+            count: times_us.len() as u64,
+            median_us: times_us[(times_us.len() - 1) / 2],
+            worst_us,
+        })
+    }
+}
+
 /// Number of occurrences of an error.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ErrorCount {

@@ -244,7 +244,7 @@ impl FileSystem {
 
     /// Creates a file without opening it.
     pub(super) fn mknod(&self, folder: u64, name: &OsStr, new: Creation) -> io::Result<FileAttr> {
-        let kind = NodeKind::File(Arc::new(FileNode::empty()));
+        let kind = NodeKind::File(Arc::default());
         self.make(folder, name, kind, |path| {
             fs::File::create_new(path)?;
             set_mode_and_owner(path, new)
@@ -501,8 +501,5 @@ fn timespec(time: Option<SystemTime>) -> io::Result<rustix::fs::Timespec> {
     let since = time
         .duration_since(SystemTime::UNIX_EPOCH)
         .map_err(|_| Errno::INVAL)?;
-    Ok(rustix::fs::Timespec {
-        tv_sec: i64::try_from(since.as_secs()).map_err(|_| Errno::INVAL)?,
-        tv_nsec: since.subsec_nanos().into(),
-    })
+    Ok(rustix::fs::Timespec::try_from(since).map_err(|_| Errno::INVAL)?)
 }

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 /// A file, independent of its names.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct FileNode {
     content: Mutex<Content>,
     /// `Some` while any process has the file open.
@@ -30,13 +30,6 @@ impl FileNode {
             content: Mutex::new(content),
             open: Mutex::default(),
         })
-    }
-
-    pub(super) fn empty() -> Self {
-        Self {
-            content: Mutex::default(),
-            open: Mutex::default(),
-        }
     }
 
     /// Opens the backing file and keeps it open.

@@ -10,7 +10,7 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest, MetadataRequest};
 use rand::RngExt;
 
-use super::operation_client::{OperationClient, missing_result};
+use super::operation_client::{OperationClient, first_result};
 use drave_client::{ClientError, Cluster, Connection, check, topic_name};
 
 /// Number of topic names that clients contend for.
@@ -61,10 +61,7 @@ async fn create(
     let object = Object::Topic(name.to_owned());
     let exists = ResponseError::TopicAlreadyExists.code();
     let interpret = |answer: kafka_protocol::messages::CreateTopicsResponse| {
-        let made = answer
-            .topics
-            .first()
-            .ok_or_else(|| missing_result(connection))?;
+        let made = first_result(connection, &answer.topics)?;
         match made.error_code {
             code if code == exists => Ok(OperationResult::AlreadyExists),
             code => check(code, || name.to_owned(), None).map(|()| OperationResult::Done),
@@ -89,10 +86,7 @@ async fn delete(
     let request = deletion(&[name.to_owned()]);
     let object = Object::Topic(name.to_owned());
     let interpret = |answer: kafka_protocol::messages::DeleteTopicsResponse| {
-        let gone = answer
-            .responses
-            .first()
-            .ok_or_else(|| missing_result(connection))?;
+        let gone = first_result(connection, &answer.responses)?;
         match gone.error_code {
             code if is_unknown(code) => Ok(OperationResult::UnknownTopic),
             code => check(code, || name.to_owned(), None).map(|()| OperationResult::Done),
@@ -121,10 +115,7 @@ async fn look_up(
         .with_allow_auto_topic_creation(false);
     let object = Object::Topic(name.to_owned());
     let interpret = |answer: kafka_protocol::messages::MetadataResponse| {
-        let found = answer
-            .topics
-            .first()
-            .ok_or_else(|| missing_result(connection))?;
+        let found = first_result(connection, &answer.topics)?;
         match found.error_code {
             code if is_unknown(code) => Ok(OperationResult::Exists(false)),
             // The topic exists, but has no leader at the moment.

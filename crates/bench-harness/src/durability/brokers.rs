@@ -451,13 +451,9 @@ fn configs(
             client,
             peer,
             http,
-            rest: None,
             folder,
             data,
-            cleans: false,
-            has_distant_peers: false,
-            memory_bytes: None,
-            bucket: None,
+            ..BrokerConfig::default()
         });
     }
     Ok(configs)

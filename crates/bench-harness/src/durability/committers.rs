@@ -14,7 +14,7 @@ use kafka_protocol::messages::{
 };
 use rand::RngExt;
 
-use super::operation_client::{OperationClient, RESPONSE_TIMEOUT, missing_result};
+use super::operation_client::{OperationClient, RESPONSE_TIMEOUT, first_result};
 use drave_client::{ClientError, Cluster, Connection, check, str_bytes, topic_name};
 
 /// Number of groups that clients contend for.
@@ -107,10 +107,8 @@ async fn commit_offset(
         .with_retention_time_ms(-1)
         .with_topics(vec![offsets]);
     let interpret = |answer: OffsetCommitResponse| {
-        let mut partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
-        let stored = partitions
-            .next()
-            .ok_or_else(|| missing_result(connection))?;
+        let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+        let stored = first_result(connection, partitions)?;
         check(stored.error_code, || group.to_owned(), None).map(|()| OperationResult::Done)
     };
     let asked = OperationKind::CommitOffset(offset);
@@ -135,10 +133,8 @@ async fn fetch_offset(
         .with_topics(Some(vec![offsets]));
     let interpret = |answer: OffsetFetchResponse| {
         check(answer.error_code, || group.to_owned(), None)?;
-        let mut partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
-        let found = partitions
-            .next()
-            .ok_or_else(|| missing_result(connection))?;
+        let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+        let found = first_result(connection, partitions)?;
         check(found.error_code, || group.to_owned(), None)?;
         let offset = Some(found.committed_offset).filter(|offset| *offset >= 0);
         Ok(OperationResult::Offset(offset))

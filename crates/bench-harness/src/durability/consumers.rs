@@ -15,6 +15,7 @@ use super::clock::Clock;
 use super::producers::Counters;
 use drave_client::{
     ClientError, Cluster, Consumer, ConsumerConfig, Fetched, LATEST, Record, list_offsets, records,
+    stable_offsets,
 };
 
 /// Pause before a failed consumer starts again.
@@ -24,6 +25,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// retained.
 const READS_FOR: Duration = Duration::from_millis(300);
 const LAGS_FOR: Duration = Duration::from_secs(2);
+/// `max.partition.fetch.bytes`, which limits the size of a transaction.
+const TRANSACTION_FETCH_BYTES: i32 = 64 << 10;
 /// Time limit for consumers to reach the log end after the load stops. It exceeds the checker's
 /// time limit for a record to become readable.
 const READ_TO_END_TIMEOUT: Duration = Duration::from_micros(READABLE_US_MAX + 5_000_000);
@@ -104,6 +107,24 @@ pub(super) fn config() -> ConsumerConfig {
         read_committed: true,
         ..ConsumerConfig::default()
     }
+}
+
+/// Starts the consumer of a transactional group member at the group's committed offsets. Also
+/// returns these offsets.
+pub(super) async fn resume(
+    cluster: &Cluster,
+    group: &str,
+    topic: &str,
+    partitions: &[i32],
+) -> Result<(Consumer, BTreeMap<i32, i64>), ClientError> {
+    let mut positions: BTreeMap<i32, i64> = partitions.iter().map(|it| (*it, 0)).collect();
+    if !partitions.is_empty() {
+        positions.extend(stable_offsets(cluster, group, topic, partitions).await?);
+    }
+    let mut config = config();
+    config.partition_bytes_max = TRANSACTION_FETCH_BYTES;
+    let consumer = Consumer::start(cluster.clone(), topic, &positions, config).await?;
+    Ok((consumer, positions))
 }
 
 /// Waits until a consumer has reached the end of every partition, or the checker's time limit has

@@ -6,7 +6,6 @@ use rustix::process::Signal;
 use super::brokers::Brokers;
 use super::deployment::Deployment;
 use super::verb::Verb;
-use crate::network::Link;
 
 /// The brokers of one scenario.
 pub(super) enum Driver<'a> {
@@ -48,7 +47,7 @@ impl Driver<'_> {
                 Verb::Kill | Verb::Reset => brokers.kill(id),
                 Verb::Stop => brokers.stop(id).await?,
                 Verb::Pause => brokers.signal(id, Signal::STOP)?,
-                Verb::Isolate => set_links(brokers, id, Link::CUT)?,
+                Verb::Isolate => brokers.network()?.cut(id),
             }
         }
         // All processes end before the disks lose power, so that nothing is synced in between.
@@ -74,18 +73,9 @@ impl Driver<'_> {
             match verb {
                 Verb::Kill | Verb::Stop | Verb::Reset => brokers.start_process(id)?,
                 Verb::Pause => brokers.signal(id, Signal::CONT)?,
-                Verb::Isolate => set_links(brokers, id, Link::default())?,
+                Verb::Isolate => brokers.network()?.heal(id),
             }
         }
         Ok(())
     }
-}
-
-/// Changes the links between a broker and all others.
-fn set_links(brokers: &Brokers, id: u32, link: Link) -> anyhow::Result<()> {
-    for other in brokers.ids().filter(|other| *other != id) {
-        brokers.network()?.set(id, other, link);
-        brokers.network()?.set(other, id, link);
-    }
-    Ok(())
 }

@@ -44,7 +44,7 @@ pub enum Implementation {
 }
 
 /// Addresses and folders of one broker.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct BrokerConfig {
     pub(super) id: u32,
     /// Client listener, `HOST:PORT`.
@@ -170,52 +170,48 @@ impl Implementation {
     ) -> anyhow::Result<Vec<OsString>> {
         match self {
             Implementation::Drave { program } => {
-                // Another build may not support these flags.
-                let packing = program.is_none().then_some("--pack-interval-ms=2000");
-                let balancing = program.is_none().then_some("--balancer-enable=false");
-                let sharing = program
-                    .is_none()
-                    .then(|| format!("{LOCAL_BROKERS}={}", all.len()));
+                let is_this_build = program.is_none();
                 let program = program.clone().map_or_else(std::env::current_exe, Ok);
                 let program = program.context("cannot find the path of the drave binary")?;
                 let peers: Vec<String> = all
                     .iter()
                     .map(|config| format!("{}@{}", config.id, config.peer))
                     .collect();
-                let mut command = vec![program.into_os_string(), "server".into()];
-                command.extend(
-                    [
-                        format!("--node-id={}", config.id),
-                        format!("--listen={}", config.client),
-                        format!("--advertise={}", config.advertised),
-                        format!("--peer-listen={}", config.peer),
-                        format!("--http-listen={}", config.http),
-                        format!("--peers={}", peers.join(",")),
-                        format!("--data={}", config.data.display()),
-                        "--group-share-min-record-lock-duration-ms=1000".to_owned(),
-                    ]
-                    .map(OsString::from),
-                );
-                command.extend(packing.map(OsString::from));
-                command.extend(balancing.map(OsString::from));
-                command.extend(sharing.map(OsString::from));
+                let mut flags = vec![
+                    format!("--node-id={}", config.id),
+                    format!("--listen={}", config.client),
+                    format!("--advertise={}", config.advertised),
+                    format!("--peer-listen={}", config.peer),
+                    format!("--http-listen={}", config.http),
+                    format!("--peers={}", peers.join(",")),
+                    format!("--data={}", config.data.display()),
+                    "--group-share-min-record-lock-duration-ms=1000".to_owned(),
+                ];
+                // Another build may not support these flags.
+                if is_this_build {
+                    flags.push("--pack-interval-ms=2000".to_owned());
+                    flags.push("--balancer-enable=false".to_owned());
+                    flags.push(format!("{LOCAL_BROKERS}={}", all.len()));
+                }
                 if let Some(bytes) = config.memory_bytes {
-                    command.push(format!("--memory-max-bytes={bytes}").into());
+                    flags.push(format!("--memory-max-bytes={bytes}"));
                 }
                 if let Some(address) = &config.rest {
-                    command.push(format!("--rest-listen={address}").into());
+                    flags.push(format!("--rest-listen={address}"));
                 }
                 if config.cleans {
-                    command.push(format!("--log-cleaner-backoff-ms={CLEANER_BACKOFF_MS}").into());
-                    let interval =
-                        format!("--log-retention-check-interval-ms={RETENTION_CHECK_MS}");
-                    command.push(interval.into());
+                    flags.extend([
+                        format!("--log-cleaner-backoff-ms={CLEANER_BACKOFF_MS}"),
+                        format!("--log-retention-check-interval-ms={RETENTION_CHECK_MS}"),
+                    ]);
                 }
                 if let Some(bucket) = &config.bucket {
-                    let url = format!("--remote-log-storage-url=file://{}", bucket.display());
-                    command.push(url.into());
-                    command.extend(REMOTE_FLAGS.map(OsString::from));
+                    let bucket = bucket.display();
+                    flags.push(format!("--remote-log-storage-url=file://{bucket}"));
+                    flags.extend(REMOTE_FLAGS.map(str::to_owned));
                 }
+                let mut command = vec![program.into_os_string(), "server".into()];
+                command.extend(flags.into_iter().map(OsString::from));
                 Ok(command)
             }
             Implementation::Kafka { libs, .. } => {

@@ -145,12 +145,16 @@ fn result_of_error(error: &ClientError) -> OperationResult {
     }
 }
 
-/// Builds the error for a response without a result for the requested object.
-pub(super) fn missing_result(connection: &Connection) -> ClientError {
-    ClientError::Malformed {
+/// Returns the first of a response's results. Fails if the response has no result.
+pub(super) fn first_result<T>(
+    connection: &Connection,
+    results: impl IntoIterator<Item = T>,
+) -> Result<T, ClientError> {
+    let missing = || ClientError::Malformed {
         address: connection.address().to_owned(),
         reason: "the response has no result for the request".to_owned(),
-    }
+    };
+    results.into_iter().next().ok_or_else(missing)
 }
 
 #[cfg(test)]

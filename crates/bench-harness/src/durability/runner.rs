@@ -326,12 +326,7 @@ impl Runner {
         let mut aged = ageing.run(&mut brokers, seed, progress).await?;
         let note = |id| format!("the disk of broker {id} does not support hole punching");
         aged.notes.extend(fault_injection.without_holes.map(note));
-        Ok(ScenarioOutcome {
-            history: aged.history,
-            verdict: Some(aged.verdict),
-            notes: aged.notes,
-            broken_off: None,
-        })
+        Ok(aged)
     }
 
     /// Produces to a separate topic for [`Implementation::warm_up`].

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::{Measurement, Progress, ProgressReporter, RandomValues, Usage, histogram};
 use crate::poison::Unpoisoned;
+use crate::record::splitmix;
 use drave_client::{BatchReport, ClientError, Cluster, NewRecord, Producer, ProducerConfig};
 
 /// Number of records to send before yielding to the thread's other tasks.
@@ -74,13 +75,6 @@ impl Counted {
     }
 }
 
-/// A deterministic pseudo-random function of `number`.
-fn scattered(number: u64) -> u64 {
-    let mixed = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    mixed ^ (mixed >> 31)
-}
-
 /// Sends records and measures the time until each is acknowledged.
 pub fn produce<'a>(
     cluster: &'a Cluster,
@@ -136,7 +130,7 @@ async fn produce_records(
             let turn = sent..due.min(sent + RECORDS_PER_TURN);
             sent = turn.end;
             let keys = load.keys.map(|keys| {
-                let key = |number| (scattered(number) % keys).to_be_bytes();
+                let key = |number| (splitmix(number) % keys).to_be_bytes();
                 turn.clone().map(key).collect::<Vec<_>>()
             });
             let records = turn.enumerate().map(|(at, number)| {

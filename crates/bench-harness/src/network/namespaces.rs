@@ -120,7 +120,7 @@ fn ip(arguments: &[&str], input: &str) -> io::Result<Vec<u8>> {
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
-        .map_err(|error| io_error(error.kind(), &format!("cannot run `ip`: {error}")))?;
+        .map_err(|error| io::Error::new(error.kind(), format!("cannot run `ip`: {error}")))?;
     let mut stdin = process.stdin.take().expect("piped");
     // Fails if `ip` has already exited; its standard error has the reason.
     stdin.write_all(input.as_bytes()).ok();
@@ -131,9 +131,5 @@ fn ip(arguments: &[&str], input: &str) -> io::Result<Vec<u8>> {
     }
     let complaint = String::from_utf8_lossy(&ended.stderr);
     let line = format!("ip {}: {}", arguments.join(" "), complaint.trim());
-    Err(io_error(io::ErrorKind::Other, &line))
-}
-
-fn io_error(kind: io::ErrorKind, line: &str) -> io::Error {
-    io::Error::new(kind, line.to_owned())
+    Err(io::Error::other(line))
 }

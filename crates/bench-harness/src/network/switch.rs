@@ -5,7 +5,6 @@ use super::links::{Direction, Links};
 use crate::poison::Unpoisoned;
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 use rustix::io::{Errno, write};
-use std::fmt;
 use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -20,6 +19,7 @@ const PACKET_BYTES_MAX: usize = 65_535;
 const BATCH_PACKETS: usize = 64;
 
 /// Handle of the switch thread.
+#[derive(Debug)]
 pub(super) struct Switch {
     links: Arc<Mutex<Links>>,
     stop: Arc<OwnedFd>,
@@ -50,12 +50,6 @@ impl Switch {
     /// Locks the links. No packets are forwarded until the guard is dropped.
     pub(super) fn links(&self) -> MutexGuard<'_, Links> {
         self.links.lock().unpoisoned()
-    }
-}
-
-impl fmt::Debug for Switch {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Switch").finish_non_exhaustive()
     }
 }
 

@@ -55,10 +55,7 @@ pub(super) fn lanes(scale: &Scale, run: &Availability, faults: &[Fault]) -> Mark
 
 /// Plots one partition.
 fn bar(scale: &Scale, run: &Availability, lane: &PartitionAvailability, top: f64) -> Markup {
-    let buckets = run.timeline.buckets.len() as u64;
-    let end = scale
-        .time
-        .at(run.timeline.bucket_us.saturating_mul(buckets));
+    let end = scale.time.at(plot::end_us(run));
     let gap = lane.longest_gap.map(|gap| units::duration(gap.length_us()));
     let class = if lane.outages.is_empty() {
         "named"

@@ -255,16 +255,11 @@ fn interrupted(fault: &FaultImpact) -> String {
 }
 
 fn outage(fault: &FaultImpact) -> String {
-    fault.outage.map_or_else(
-        || "none".to_owned(),
-        |outage| {
-            format!(
-                "{} / {}",
-                units::duration(outage.median_us),
-                units::duration(outage.worst_us)
-            )
-        },
-    )
+    let Some(outage) = fault.outage else {
+        return "none".to_owned();
+    };
+    let [median, worst] = [outage.median_us, outage.worst_us].map(units::duration);
+    format!("{median} / {worst}")
 }
 
 /// Time from the beginning of the fault to the recovery of the last partition.

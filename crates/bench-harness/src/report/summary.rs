@@ -94,7 +94,7 @@ impl ScenarioReport {
     /// Outages of the interrupted partitions whose leader was a victim, over all faults. `None`:
     /// there was no such outage.
     pub fn failover(&self) -> Option<Spread> {
-        spread(self.outages())
+        Spread::of(self.outages())
     }
 
     /// Duration of each outage, for each fault and each partition that failed over.
@@ -206,19 +206,12 @@ pub(super) fn longest_gap(run: &ScenarioReport) -> String {
 
 /// Median and maximum failover time.
 pub(super) fn failover(run: &ScenarioReport) -> String {
-    match run.failover() {
-        None => "none".to_owned(),
-        Some(Spread {
-            median_us,
-            worst_us,
-            ..
-        }) => format!(
-            "{} / {}{}",
-            units::duration(median_us),
-            if run.stayed_out() { "over " } else { "" },
-            units::duration(worst_us)
-        ),
-    }
+    let Some(spread) = run.failover() else {
+        return "none".to_owned();
+    };
+    let over = if run.stayed_out() { "over " } else { "" };
+    let [median, worst] = [spread.median_us, spread.worst_us].map(units::duration);
+    format!("{median} / {over}{worst}")
 }
 
 /// Formats a gap's duration, as a lower bound if the producers stopped before the gap ended.
@@ -312,16 +305,11 @@ fn availability(target: &TargetReport) -> String {
     if let Some((gap, name)) = gaps.max_by_key(|(gap, _)| gap.length_us()) {
         words += &format!("; longest gap {} ({name})", length(gap));
     }
-    if let Some(failover) = spread(run().flat_map(ScenarioReport::outages)) {
-        words += &format!(
-            "; worst failover {}{}",
-            if run().any(ScenarioReport::stayed_out) {
-                "over "
-            } else {
-                ""
-            },
-            units::duration(failover.worst_us)
-        );
+    if let Some(failover) = Spread::of(run().flat_map(ScenarioReport::outages)) {
+        let stayed_out = run().any(ScenarioReport::stayed_out);
+        let over = if stayed_out { "over " } else { "" };
+        let worst = units::duration(failover.worst_us);
+        words += &format!("; worst failover {over}{worst}");
     }
     words
 }
@@ -336,16 +324,6 @@ fn kinds<'a>(runs: impl Iterator<Item = &'a ScenarioReport>) -> String {
     let words = counts.iter();
     let words = words.map(|(kind, count)| format!("{} {}", units::count(*count), kind.label()));
     words.collect::<Vec<_>>().join(", ")
-}
-
-fn spread(values: impl Iterator<Item = u64>) -> Option<Spread> {
-    let mut values: Vec<u64> = values.collect();
-    values.sort_unstable();
-    Some(Spread {
-        count: values.len() as u64,
-        median_us: *values.get(values.len().checked_sub(1)? / 2)?,
-        worst_us: *values.last()?,
-    })
 }
 
 #[cfg(test)]

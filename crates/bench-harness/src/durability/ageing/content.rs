@@ -3,6 +3,8 @@
 
 use std::sync::LazyLock;
 
+use crate::record::{SPLITMIX_STEP, splitmix};
+
 /// Largest value; it fits into a batch of Kafka's default `max.message.bytes`.
 pub(super) const VALUE_BYTES_MAX: u32 = 900_000;
 /// Maximum bits in a key; the minimum is 1. Low keys are overwritten frequently, high keys rarely.
@@ -39,10 +41,7 @@ pub(super) fn content(stream: u64, sequence: u64, value_bytes: u32) -> Content {
     }
 }
 
-/// SplitMix64 (Steele, Lea, Flood 2014).
+/// The output of SplitMix64 at this index.
 fn mix(number: u64) -> u64 {
-    let mut word = number.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    word = (word ^ (word >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    word ^ (word >> 31)
+    splitmix(number.wrapping_add(1).wrapping_mul(SPLITMIX_STEP))
 }

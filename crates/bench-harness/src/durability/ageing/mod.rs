@@ -37,9 +37,10 @@ use super::clock::Clock;
 use super::driver::Driver;
 use super::producers::Counters;
 use super::progress::Progress;
+use super::runner::ScenarioOutcome;
 use super::scenario::Scenario;
 use super::testbed::{Testbed, wait_topics_in_sync};
-use crate::checker::{FindingKind, Verdict};
+use crate::checker::FindingKind;
 use crate::history::History;
 use crate::poison::Unpoisoned;
 
@@ -59,21 +60,15 @@ pub struct Ageing {
     pub remote_storage: bool,
 }
 
-pub(super) struct Aged {
-    /// The faults, and the writes from which the availability is measured.
-    pub(super) history: History,
-    pub(super) verdict: Verdict,
-    pub(super) notes: Vec<String>,
-}
-
 impl Ageing {
-    /// Runs the scenario on a new cluster. Fails if its topics can't be created.
+    /// Runs the scenario on a new cluster. Fails if its topics can't be created. The history has
+    /// the faults, and the writes from which the availability is measured.
     pub(super) async fn run(
         &self,
         brokers: &mut Brokers,
         seed: u64,
         progress: &Progress,
-    ) -> anyhow::Result<Aged> {
+    ) -> anyhow::Result<ScenarioOutcome> {
         let cluster = Cluster::with_retry_timeout(&brokers.bootstrap(), "drave-bench", STALL_LIMIT);
         let state = Arc::new(State {
             clock: Clock::start(),
@@ -156,7 +151,7 @@ impl Ageing {
         mut testbed: Testbed<'_>,
         state: &State,
         stopped_us: u64,
-    ) -> anyhow::Result<Aged> {
+    ) -> anyhow::Result<ScenarioOutcome> {
         report_exited(testbed.local()?, state);
         let mut results = std::mem::take(&mut *state.results.lock().unpoisoned());
         for ledger in results.topics.iter().flat_map(|topic| &topic.ledgers) {
@@ -194,11 +189,11 @@ impl Ageing {
             stopped_us,
             ..History::default()
         };
-        let verdict = results.findings.verdict(counts);
-        Ok(Aged {
+        Ok(ScenarioOutcome {
             history,
-            verdict,
+            verdict: Some(results.findings.verdict(counts)),
             notes,
+            broken_off: None,
         })
     }
 }
@@ -258,12 +253,7 @@ fn report_exited(brokers: &mut Brokers, state: &State) -> Vec<u32> {
     for id in brokers.ids() {
         if let Some(why) = brokers.exit_reason(id) {
             let sample = || format!("broker {id}, {why}");
-            state
-                .results
-                .lock()
-                .unpoisoned()
-                .findings
-                .violation(FindingKind::BrokerExited, sample);
+            state.violation(FindingKind::BrokerExited, sample);
             exited.push(id);
         }
     }

@@ -85,12 +85,7 @@ pub(super) async fn read_replica(state: &State, cluster: &Cluster, topic: &Topic
         }
         if let Err(error) = cursor.read_to_end(broker).await {
             let sample = || format!("{}-{partition} on broker {broker}: {error:#}", topic.name);
-            state
-                .results
-                .lock()
-                .unpoisoned()
-                .findings
-                .violation(FindingKind::Unreadable, sample);
+            state.violation(FindingKind::Unreadable, sample);
         }
     }
 }
@@ -202,12 +197,7 @@ impl<'a> Cursor<'a> {
             Err(error) => {
                 let name = ledger.lock().unpoisoned().name().to_owned();
                 let sample = || format!("{name}, offset {}: {error:#}", self.position);
-                self.state
-                    .results
-                    .lock()
-                    .unpoisoned()
-                    .findings
-                    .violation(FindingKind::Corrupted, sample);
+                self.state.violation(FindingKind::Corrupted, sample);
                 self.position = end;
                 return Ok(0);
             }

@@ -45,6 +45,12 @@ pub(super) struct State {
 }
 
 impl State {
+    /// See [`Findings::violation`].
+    pub(super) fn violation(&self, kind: FindingKind, sample: impl FnOnce() -> String) {
+        let mut results = self.results.lock().unpoisoned();
+        results.findings.violation(kind, sample);
+    }
+
     /// Reports work that failed or did not complete within its time limit.
     pub(super) fn stalled(&self, what: &str, error: &anyhow::Error) {
         let seconds = self.clock.now_us() / 1_000_000;

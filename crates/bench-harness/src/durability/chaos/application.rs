@@ -13,15 +13,13 @@ use crate::durability::consumers;
 use crate::durability::transactions::{END_TIMEOUT, RESPONSE_TIMEOUT, init_transactions};
 use drave_client::{
     Cluster, Consumer, Fetched, HEARTBEAT_INTERVAL, Member, MemberState, Producer, ProducerConfig,
-    TransactionManager, records, stable_offsets,
+    TransactionManager, records,
 };
 
 /// `session.timeout.ms`: the lowest that Kafka accepts by default.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(6);
 /// How long records are polled for one transaction.
 const POLL: Duration = Duration::from_millis(100);
-/// `max.partition.fetch.bytes`, which limits the size of a transaction.
-const FETCH_BYTES: i32 = 64 << 10;
 /// Pause after an error.
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -67,7 +65,8 @@ impl Application {
             loop {
                 let assigned = member.join().await?.remove(&self.from);
                 let partitions = assigned.unwrap_or_default();
-                let mut source = self.source(cluster, &partitions).await?;
+                let (mut source, _) =
+                    consumers::resume(cluster, &self.from, &self.from, &partitions).await?;
                 let mut heartbeat = Instant::now() + HEARTBEAT_INTERVAL;
                 loop {
                     if Instant::now() >= heartbeat {
@@ -87,18 +86,6 @@ impl Application {
         // Leaving reassigns the partitions immediately, not after the session timeout.
         member.leave().await.ok();
         ended
-    }
-
-    /// Reads the partitions from the group's committed offsets.
-    async fn source(&self, cluster: &Cluster, partitions: &[i32]) -> anyhow::Result<Consumer> {
-        let mut positions: BTreeMap<i32, i64> = partitions.iter().map(|it| (*it, 0)).collect();
-        if !partitions.is_empty() {
-            let committed = stable_offsets(cluster, &self.from, &self.from, partitions);
-            positions.extend(committed.await?);
-        }
-        let mut config = consumers::config();
-        config.partition_bytes_max = FETCH_BYTES;
-        Ok(Consumer::start(cluster.clone(), &self.from, &positions, config).await?)
     }
 
     /// Copies the polled records and commits their offsets in one transaction.

@@ -10,6 +10,19 @@ use crate::durability::brokers::BROKERS;
 use crate::durability::testbed::Testbed;
 use crate::durability::verb::Verb;
 
+pub(super) const LOSSY: Link = Link {
+    lost: 0.1,
+    delay: Duration::ZERO,
+    jitter: Duration::ZERO,
+    bytes_per_second: None,
+};
+pub(super) const SLOW: Link = Link {
+    lost: 0.0,
+    delay: Duration::from_millis(50),
+    jitter: Duration::from_millis(20),
+    bytes_per_second: None,
+};
+
 pub(super) async fn isolate_leader(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
     let leader = testbed.leader().await?;
     isolate(testbed, leader).await?;
@@ -90,23 +103,14 @@ pub(super) async fn one_way_loss(testbed: &mut Testbed<'_>) -> anyhow::Result<()
 
 /// Drops 10% of the packets between all brokers.
 pub(super) async fn lossy(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
-    let link = Link {
-        lost: 0.1,
-        ..Link::default()
-    };
     let name = "10% packet loss between brokers";
-    degrade(testbed, name.to_owned(), link).await
+    degrade(testbed, name.to_owned(), LOSSY).await
 }
 
 /// Delays packets between all brokers as between continents.
 pub(super) async fn slow(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
-    let link = Link {
-        delay: Duration::from_millis(50),
-        jitter: Duration::from_millis(20),
-        ..Link::default()
-    };
     let name = "packets between brokers are delayed by 30 to 70 ms";
-    degrade(testbed, name.to_owned(), link).await
+    degrade(testbed, name.to_owned(), SLOW).await
 }
 
 /// Degrades all links for 10 s, and adds a note with the packet counts.

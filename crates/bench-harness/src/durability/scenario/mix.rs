@@ -6,25 +6,13 @@ use rustix::process::Signal;
 use tokio::time::{Instant, sleep_until};
 
 use super::disks::{SLOWER, restart_exited_brokers};
+use super::links::{LOSSY, SLOW};
 use super::plan::{self, Fault, Planned};
 use super::requests;
 use crate::durability::brokers::BROKERS;
 use crate::durability::testbed::Testbed;
 use crate::network::Link;
 use crate::proxy::RequestFaults;
-
-const LOSSY: Link = Link {
-    lost: 0.1,
-    delay: Duration::ZERO,
-    jitter: Duration::ZERO,
-    bytes_per_second: None,
-};
-const SLOW: Link = Link {
-    lost: 0.0,
-    delay: Duration::from_millis(50),
-    jitter: Duration::from_millis(20),
-    bytes_per_second: None,
-};
 
 /// Executes one schedule, and waits until the cluster has recovered from it.
 pub(super) async fn mix(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {

@@ -169,16 +169,13 @@ impl Scenario {
             disks: disks.then_some(disk),
             clocks: matches!(self, Scenario::ClockJump | Scenario::Mix),
             requests: requests.then_some(disk.seed),
-            cleaning: false,
-            remote_storage: false,
-            disk_bytes: None,
-            without_holes: None,
             memory_bytes: self.is_overload().then_some(memory::BUDGET_BYTES),
             rest: matches!(self, Scenario::RollingRestart | Scenario::KillRolling),
             more_brokers: match self {
                 Scenario::Move | Scenario::MoveAndKill => reassignments::MORE_BROKERS,
                 _ => 0,
             },
+            ..FaultInjection::default()
         }
     }
 

@@ -107,20 +107,13 @@ pub(super) async fn reassign(
     let request = AlterPartitionReassignmentsRequest::default()
         .with_timeout_ms(10_000)
         .with_topics(vec![topic]);
+    let about = || "partition reassignment".to_owned();
     let attempt = || async {
         let answer = cluster.call(&request).await?;
-        check(
-            answer.error_code,
-            || "partition reassignment".to_owned(),
-            None,
-        )?;
+        check(answer.error_code, about, None)?;
         let topics = answer.responses.iter();
         for partition in topics.flat_map(|topic| &topic.partitions) {
-            check(
-                partition.error_code,
-                || "partition reassignment".to_owned(),
-                None,
-            )?;
+            check(partition.error_code, about, None)?;
         }
         Ok(())
     };

@@ -13,8 +13,6 @@ use drave_client::{ClientError, Cluster, Consumer, stable_offsets};
 
 /// How long records are polled for one transaction.
 const POLL: Duration = Duration::from_millis(100);
-/// `max.partition.fetch.bytes`, which limits the size of a transaction.
-const FETCH_BYTES: i32 = 64 << 10;
 
 /// The assigned partitions, read from the group's committed offsets.
 pub(super) struct Source {
@@ -30,16 +28,10 @@ impl Source {
         partitions: &[i32],
     ) -> Result<Source, ClientError> {
         let group = group(&task.topic);
-        let mut positions: BTreeMap<i32, i64> = partitions.iter().map(|it| (*it, 0)).collect();
-        if !partitions.is_empty() {
-            let committed = stable_offsets(&task.cluster, &group, &task.topic, partitions);
-            positions.extend(committed.await?);
-        }
-        let mut config = consumers::config();
-        config.partition_bytes_max = FETCH_BYTES;
+        let (consumer, positions) =
+            consumers::resume(&task.cluster, &group, &task.topic, partitions).await?;
         Ok(Source {
-            consumer: Consumer::start(task.cluster.clone(), &task.topic, &positions, config)
-                .await?,
+            consumer,
             positions,
             failed: false,
         })
