@@ -144,11 +144,6 @@ pub(super) fn losses(copies: &Copies<'_>, best: &ReplicaReport) -> Vec<Loss> {
 /// Returns the number of records in `copy` from the index `fork` onward. One of the two logs starts
 /// a term or ends at `fork`, so the report of that log has the offset.
 fn records_after(copy: &ReplicaReport, other: &ReplicaReport, fork: u64) -> Option<i64> {
-    let offset = |copy: &ReplicaReport, at: u64| {
-        let mut offsets = copy.offsets.iter();
-        offsets.find(|(index, _)| *index == at).map(|it| it.1)
-    };
-    let end = offset(copy, copy.term_history.end())?;
-    let from = offset(copy, fork).or_else(|| offset(other, fork))?;
-    Some(end - from)
+    let from = copy.offset_at(fork).or_else(|| other.offset_at(fork))?;
+    Some(copy.end_offset()? - from)
 }

@@ -159,9 +159,12 @@ impl ReplicaReport {
 
     /// For a partition: the offset after its last record.
     pub(super) fn end_offset(&self) -> Option<i64> {
-        let mut offsets = self.offsets.iter();
-        let end = offsets.find(|(index, _)| *index == self.term_history.end());
-        end.map(|(_, offset)| *offset)
+        self.offset_at(self.term_history.end())
+    }
+
+    /// For a partition: the offset at a log index, if the report has it.
+    pub(super) fn offset_at(&self, index: u64) -> Option<i64> {
+        self.offsets.iter().find(|it| it.0 == index).map(|it| it.1)
     }
 }
 

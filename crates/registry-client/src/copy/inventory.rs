@@ -299,13 +299,6 @@ pub(super) fn if_drave<T>(result: anyhow::Result<T>) -> anyhow::Result<Option<T>
     }
 }
 
-fn if_accessible<T>(result: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
-    match result {
-        Err(error) if is_inaccessible(&error) => Ok(None),
-        result => result.map(Some),
-    }
-}
-
 fn is_too_large(error: &anyhow::Error) -> bool {
     error.is::<TooLarge>() || ApiError::of(error).is_some_and(|it| it.status.as_u16() == 413)
 }
@@ -320,8 +313,10 @@ async fn list_versions(client: &Client) -> anyhow::Result<BTreeMap<Key, Entry>> 
 }
 
 async fn list_contexts(client: &Client) -> anyhow::Result<Vec<String>> {
-    let listed = client.get::<Vec<String>>("/contexts").await;
-    Ok(if_accessible(listed)?.unwrap_or_default())
+    match client.get::<Vec<String>>("/contexts").await {
+        Err(error) if is_inaccessible(&error) => Ok(Vec::new()),
+        listed => listed,
+    }
 }
 
 /// Completes the listed versions of a subject. Also returns its unreadable versions and its config.
