@@ -122,7 +122,6 @@ mod tests {
             name in "[a._]{1,4}",
         ) {
             let expected = topics.iter().find(|it| collision_key(it) == collision_key(&name));
-            proptest::prop_assert_eq!(topics.iter().find(|it| collision_key(it) == collision_key(&name)), expected);
             let map: OrdMap<String, ()> = topics.iter().map(|it| (it.clone(), ())).collect();
             proptest::prop_assert_eq!(colliding(&map, &name), expected.cloned());
         }
