@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drave_client::{ClientError, Cluster, topic_name};
+use drave_client::{Cluster, topic_name};
 use drave_protocol::cleaning_status::{self, CleaningStatus};
 use futures_util::future::join_all;
+use kafka_protocol::messages::DescribeLogDirsRequest;
 use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
-use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use serde::Serialize;
 
 use super::controller::REQUEST_TIMEOUT;
@@ -48,9 +48,7 @@ pub(crate) async fn of_topic(
         connection.call(request, REQUEST_TIMEOUT).await
     };
     let responses = join_all(leaders.iter().map(|id| query_leader(*id))).await;
-    let responses = responses
-        .into_iter()
-        .filter_map(Result::<DescribeLogDirsResponse, ClientError>::ok);
+    let responses = responses.into_iter().flatten();
     let topics = responses
         .flat_map(|response| response.results)
         .flat_map(|directory| directory.topics);

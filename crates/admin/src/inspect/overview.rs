@@ -26,6 +26,7 @@ use futures_util::stream::FuturesUnordered;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::messages::{DescribeClusterResponse, DescribeLogDirsRequest, MetadataResponse};
+use kafka_protocol::protocol::Request;
 use serde::Serialize;
 
 use super::controller::{REQUEST_TIMEOUT, sentence, state, try_describe};
@@ -297,30 +298,15 @@ impl BrokerResponses {
         Hidden::of(self.described.as_ref()?)
     }
 
-    fn progress(&self) -> Option<ReplicaProgress> {
+    /// A tagged field of the DescribeCluster response.
+    fn field(&self, tag: i32) -> Option<&[u8]> {
         let fields = &self.described.as_ref()?.unknown_tagged_fields;
-        ReplicaProgress::decode(fields.get(&replica_progress::TAG)?)
-    }
-
-    fn machine(&self) -> Option<Machine> {
-        let fields = &self.described.as_ref()?.unknown_tagged_fields;
-        Machine::decode(fields.get(&machine::TAG)?)
-    }
-
-    fn internal_groups(&self) -> Option<InternalGroups> {
-        let fields = &self.described.as_ref()?.unknown_tagged_fields;
-        InternalGroups::decode(fields.get(&internal_groups::TAG)?)
-    }
-
-    fn placement(&self) -> Option<PlacementState> {
-        let fields = &self.described.as_ref()?.unknown_tagged_fields;
-        PlacementState::decode(fields.get(&placement_state::TAG)?)
+        fields.get(&tag).map(|field| &field[..])
     }
 
     fn sentences(&self, tag: i32) -> Vec<String> {
-        let fields = self.described.as_ref().map(|it| &it.unknown_tagged_fields);
-        let field = fields.and_then(|fields| fields.get(&tag));
-        field.map_or_else(Vec::new, |field| stalled_replicas::decode(field))
+        let field = self.field(tag);
+        field.map_or_else(Vec::new, stalled_replicas::decode)
     }
 
     /// All brokers in the responses, including fenced ones.
@@ -423,17 +409,17 @@ pub async fn visible_overview(cluster: &Cluster) -> anyhow::Result<Overview> {
         broker.refuses_because = response.map_or_else(Vec::new, |it| it.sentences(refusals::TAG));
         broker.refused_clients = response.map_or_else(Vec::new, |it| it.sentences(REFUSED_CLIENTS));
         let described = response.and_then(|it| it.described.as_ref());
-        broker.erasure = described.and_then(|it| {
-            ErasureStatus::decode(it.unknown_tagged_fields.get(&erasure_status::TAG)?)
-        });
+        let field = |tag: i32| response.and_then(|it| it.field(tag));
+        broker.erasure = field(erasure_status::TAG).and_then(ErasureStatus::decode);
         broker.is_stale = response.is_some_and(|it| it.state().age_ms != Some(0));
         broker.is_disk_full =
             described.is_some_and(|it| refusals::is_disk_full(&it.unknown_tagged_fields));
-        if let Some((response, machine)) = response.and_then(|it| Some((it, it.machine()?))) {
+        let machine = field(machine::TAG).and_then(Machine::decode);
+        if let Some((response, machine)) = response.zip(machine) {
             broker.clock_ahead_ms = Some(machine.now_ms - response.described_at_ms);
             broker.open_files_max = Some(machine.open_files_max);
         }
-        if let Some(placement) = response.and_then(BrokerResponses::placement) {
+        if let Some(placement) = field(placement_state::TAG).and_then(PlacementState::decode) {
             broker.disk_privileged_bytes = placement.privileged_bytes;
             broker.disk_max_load = Some(placement.disk_load_max);
             broker.emptied = placement.is_emptied;
@@ -441,7 +427,7 @@ pub async fn visible_overview(cluster: &Cluster) -> anyhow::Result<Overview> {
                 not_enough_capacity = placement.shortages;
             }
         }
-        let progress = response.and_then(BrokerResponses::progress);
+        let progress = field(replica_progress::TAG).and_then(ReplicaProgress::decode);
         let progress = progress.filter(|_| best.controller().is_some());
         broker.groups = progress.map(|progress| progress.placed);
         broker.catching_up = progress.map(|progress| progress.catching_up);
@@ -467,7 +453,8 @@ pub async fn visible_overview(cluster: &Cluster) -> anyhow::Result<Overview> {
         ..Overview::default()
     };
     // Without a controller, the state of the internal groups is as stale as that of the partitions.
-    let internal = best.internal_groups();
+    let internal = best.field(internal_groups::TAG);
+    let internal = internal.and_then(InternalGroups::decode);
     if let Some(internal) = internal.filter(|_| best.controller().is_some()) {
         overview.default_replicas = Some(internal.default_replicas);
         overview.coordinator_groups = internal.groups;
@@ -481,24 +468,36 @@ pub async fn visible_overview(cluster: &Cluster) -> anyhow::Result<Overview> {
     Ok(overview)
 }
 
+/// Sends a request to every broker that is up. Returns the responses that arrive, by broker id.
+pub async fn call_live<R: Request>(
+    cluster: &Cluster,
+    brokers: &[BrokerLine],
+    request: &R,
+) -> BTreeMap<i32, R::Response> {
+    let mut calls = Vec::new();
+    for broker in brokers.iter().filter(|it| it.state == State::Up) {
+        calls.push(async move {
+            let connection = cluster.connection(&broker.address).await.ok()?;
+            let response = connection.call(request, REQUEST_TIMEOUT).await.ok()?;
+            Some((broker.id, response))
+        });
+    }
+    join_all(calls).await.into_iter().flatten().collect()
+}
+
 /// Queries the free disk space of every live broker. Brokers that don't respond are skipped.
 pub async fn load_free_disk_space(cluster: &Cluster, brokers: &mut [BrokerLine]) {
     let request = &DescribeLogDirsRequest::default().with_topics(Some(Vec::new()));
-    let up = (brokers.iter_mut()).filter(|broker| broker.state == State::Up);
-    join_all(up.map(|broker| async move {
-        let connection = cluster.connection(&broker.address).await.ok()?;
-        let response = connection.call(request, REQUEST_TIMEOUT).await.ok()?;
-        let directories = response.results.iter();
-        let free = directories.map(|directory| directory.usable_bytes).min()?;
-        broker.disk_free_bytes = u64::try_from(free).ok();
-        let sizes = response
-            .results
-            .iter()
-            .map(|directory| directory.total_bytes);
-        broker.disk_bytes = u64::try_from(sizes.min()?).ok();
-        Some(())
-    }))
-    .await;
+    let responses = call_live(cluster, brokers, request).await;
+    for broker in brokers {
+        let Some(response) = responses.get(&broker.id) else {
+            continue;
+        };
+        let free = response.results.iter().map(|it| it.usable_bytes).min();
+        let total = response.results.iter().map(|it| it.total_bytes).min();
+        broker.disk_free_bytes = free.and_then(|it| u64::try_from(it).ok());
+        broker.disk_bytes = total.and_then(|it| u64::try_from(it).ok());
+    }
 }
 
 /// Joins the first [`NAMES_MAX`] names, and appends an ellipsis if there are more.

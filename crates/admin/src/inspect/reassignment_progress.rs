@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use drave_client::{Cluster, check, topic_name};
-use futures_util::future::join_all;
 use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use kafka_protocol::messages::list_partition_reassignments_response::OngoingTopicReassignment;
 use kafka_protocol::messages::{
@@ -12,7 +11,7 @@ use kafka_protocol::messages::{
 use serde::Serialize;
 
 use super::controller::REQUEST_TIMEOUT;
-use super::overview::{BrokerLine, Overview, State, visible_overview};
+use super::overview::{BrokerLine, Overview, State, call_live, visible_overview};
 
 /// The reassignment of one partition.
 #[derive(Debug, Default, Serialize)]
@@ -177,20 +176,9 @@ async fn sizes(
         .with_topic(topic_name(topic))
         .with_partitions(partitions);
     let request = &DescribeLogDirsRequest::default().with_topics(Some(vec![requested]));
-    let up = brokers.iter().filter(|broker| broker.state == State::Up);
-    let responses = up.map(|broker| async move {
-        let connection = cluster.connection(&broker.address).await.ok()?;
-        Some((
-            broker.id,
-            connection.call(request, REQUEST_TIMEOUT).await.ok()?,
-        ))
-    });
     let mut sizes = BTreeMap::new();
-    for (id, response) in join_all(responses).await.into_iter().flatten() {
-        let topics = response
-            .results
-            .iter()
-            .flat_map(|directory| &directory.topics);
+    for (id, response) in call_live(cluster, brokers, request).await {
+        let topics = response.results.iter().flat_map(|it| &it.topics);
         for partition in topics.flat_map(|topic| &topic.partitions) {
             let size = u64::try_from(partition.partition_size).unwrap_or(0);
             sizes.insert((id, partition.partition_index), size);

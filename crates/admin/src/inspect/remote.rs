@@ -25,19 +25,6 @@ pub async fn query<T: DeserializeOwned>(
     address: Option<&str>,
     query: &Query,
 ) -> Result<T, ClientError> {
-    let (address, json) = call(cluster, address, query).await?;
-    serde_json::from_slice(&json).map_err(|error| ClientError::Malformed {
-        address,
-        reason: error.to_string(),
-    })
-}
-
-/// Returns the address of the broker that responded, and the response message.
-async fn call(
-    cluster: &Cluster,
-    address: Option<&str>,
-    query: &Query,
-) -> Result<(String, Vec<u8>), ClientError> {
     let message = serde_json::to_vec(query).expect("a query contains no maps");
     let resource = DescribeConfigsResource::default()
         .with_resource_type(REMOTE)
@@ -50,10 +37,12 @@ async fn call(
         let mut result = response.results.pop().unwrap_or_default();
         check_response(result.error_code, result.error_message.as_deref())?;
         let field = result.unknown_tagged_fields.remove(&RESOURCE_MESSAGE);
-        Ok((
-            broker.address().to_owned(),
-            field.unwrap_or_default().into(),
-        ))
+        serde_json::from_slice::<T>(&field.unwrap_or_default()).map_err(|error| {
+            ClientError::Malformed {
+                address: broker.address().to_owned(),
+                reason: error.to_string(),
+            }
+        })
     };
     cluster.retry(cluster.retry_timeout(), attempt).await
 }

@@ -1,11 +1,10 @@
 //! The checks of `drave doctor` for the schema registry.
 
 use drave_admin::inspect::controller::REQUEST_TIMEOUT;
-use drave_admin::inspect::overview::{BrokerLine, State};
+use drave_admin::inspect::overview::{BrokerLine, call_live};
 use drave_client::Cluster;
 use drave_metadata::schemas_topic::SCHEMAS_TOPIC;
 use drave_protocol::extensions::registry_status::{self, RegistryStatus};
-use futures_util::future::join_all;
 use kafka_protocol::messages::DescribeClusterRequest;
 
 /// A finding, and the advice if it is a problem.
@@ -15,15 +14,11 @@ type Finding = (String, Option<String>);
 pub(super) async fn check(cluster: &Cluster, brokers: &[BrokerLine]) -> Vec<Finding> {
     let request = &DescribeClusterRequest::default()
         .with_unknown_tagged_field(registry_status::TAG, Vec::new().into());
-    let fetch_status = async |broker: &BrokerLine| {
-        let connection = cluster.connection(&broker.address).await.ok()?;
-        let response = connection.call(request, REQUEST_TIMEOUT).await.ok()?;
+    let responses = call_live(cluster, brokers, request).await;
+    let statuses = Vec::from_iter(responses.iter().filter_map(|(id, response)| {
         let status = response.unknown_tagged_fields.get(&registry_status::TAG)?;
-        Some((broker.id, RegistryStatus::decode(status)?))
-    };
-    let up = brokers.iter().filter(|it| it.state == State::Up);
-    let statuses = join_all(up.map(fetch_status)).await;
-    let statuses: Vec<(i32, RegistryStatus)> = statuses.into_iter().flatten().collect();
+        Some((*id, RegistryStatus::decode(status)?))
+    }));
     if statuses.is_empty() {
         return Vec::new();
     }

@@ -5,12 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use drave_client::Cluster;
 use drave_config::Config;
 use drave_metadata::placement::{Broker, Disk, Load, Partition, Planner, Reassignment};
-use futures_util::future::join_all;
 use kafka_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
 use kafka_protocol::messages::{DescribeLogDirsRequest, MetadataResponse};
 
-use crate::inspect::controller::REQUEST_TIMEOUT;
-use crate::inspect::overview::{BrokerLine, Overview, State, is_coordinators, overview};
+use crate::inspect::overview::{BrokerLine, Overview, State, call_live, is_coordinators, overview};
 use crate::inspect::reassignment_progress::{self, ReassignmentProgress};
 use crate::operate::reassignments::broker_ids;
 
@@ -160,15 +158,10 @@ async fn log_directories(
     overview: &Overview,
 ) -> BTreeMap<i32, DescribeLogDirsResult> {
     let request = &DescribeLogDirsRequest::default().with_topics(None);
-    let mut calls = Vec::new();
-    for broker in overview.brokers.iter().filter(|it| it.state == State::Up) {
-        calls.push(async move {
-            let connection = cluster.connection(&broker.address).await.ok()?;
-            let response = connection.call(request, REQUEST_TIMEOUT).await.ok()?;
-            Some((broker.id, response.results.into_iter().next()?))
-        });
-    }
-    join_all(calls).await.into_iter().flatten().collect()
+    let responses = call_live(cluster, &overview.brokers, request).await;
+    let responses = responses.into_iter();
+    let directories = responses.filter_map(|(id, it)| Some((id, it.results.into_iter().next()?)));
+    directories.collect()
 }
 
 fn disk(broker: &BrokerLine, directory: &DescribeLogDirsResult) -> Option<Disk> {
