@@ -63,32 +63,31 @@ fn gib(bytes: u64) -> String {
 
 /// Runs a `drave cluster` subcommand, and returns the exit status of the process.
 pub async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
-    let success = |()| ExitCode::SUCCESS;
     match command {
         ClusterCommand::Status(ClientArgs { connect, output }) => {
-            let shown = connect.run(async |cluster| status(cluster, output).await);
-            shown.await.map(success)
+            let show = async |cluster: &Cluster| status(cluster, output).await;
+            connect.run(show).await
         }
-        ClusterCommand::Health(ClientArgs { connect, output }) => health(&connect, output).await,
-        ClusterCommand::Verify(args) => verify::run(args).await,
+        ClusterCommand::Health(args) => return health(&args.connect, args.output).await,
+        ClusterCommand::Verify(args) => return verify::run(args).await,
         ClusterCommand::Erasure(ClientArgs { connect, output }) => {
-            connect
-                .run(async |cluster| erasure::run(cluster, output).await)
-                .await
+            let show = async |cluster: &Cluster| erasure::run(cluster, output).await;
+            return connect.run(show).await;
         }
         ClusterCommand::Features(ClientArgs { connect, output }) => {
-            let shown = connect.run(async |cluster| features::run(cluster, output).await);
-            shown.await.map(success)
+            let show = async |cluster: &Cluster| features::run(cluster, output).await;
+            connect.run(show).await
         }
-        ClusterCommand::Config(args) => configs::run(args).await.map(success),
+        ClusterCommand::Config(args) => configs::run(args).await,
         ClusterCommand::AddVoter(args) => members::add_voter(args).await,
         ClusterCommand::RemoveVoter(args) => members::remove_voter(args).await,
         ClusterCommand::Drain(args) => drain::drain(args).await,
-        ClusterCommand::Balance(args) => balance::run(args).await.map(success),
+        ClusterCommand::Balance(args) => balance::run(args).await,
         ClusterCommand::Remove(args) => remove::remove(args).await,
         ClusterCommand::Unregister(args) => members::forget_broker(args).await,
-        ClusterCommand::Upgrade(command) => upgrade::run(command).await.map(success),
-    }
+        ClusterCommand::Upgrade(command) => upgrade::run(command).await,
+    }?;
+    Ok(ExitCode::SUCCESS)
 }
 
 async fn status(cluster: &Cluster, output: OutputArgs) -> anyhow::Result<()> {
@@ -121,17 +120,13 @@ async fn status(cluster: &Cluster, output: OutputArgs) -> anyhow::Result<()> {
         row
     });
     print_line(&format!("\n{}", table(&header, rows).trim_fmt()))?;
-    let mut unheard = overview.brokers.iter().filter_map(|broker| {
-        let reason = broker.no_answer_because.as_ref()?;
-        Some(format!(
-            "broker {} is unreachable from this host: {reason}",
-            broker.id
-        ))
+    let unreachable = overview.brokers.iter().filter_map(|broker| {
+        let (id, why) = (broker.id, broker.no_answer_because.as_ref()?);
+        Some(format!("broker {id} is unreachable from this host: {why}"))
     });
-    unheard.try_for_each(|line| print_line(&line))?;
-    overview
-        .refusals()
-        .try_for_each(|reason| print_line(&reason))?;
+    for line in unreachable.chain(overview.refusals()) {
+        print_line(&line)?;
+    }
     if overview.coordinators_under_replicated > 0 {
         print_line(&format!(
             "{} of {} coordinator groups under-replicated",

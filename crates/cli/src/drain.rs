@@ -1,21 +1,16 @@
 //! `drave cluster drain`: reassigns all replicas of a broker to other brokers.
 
-use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::ensure;
 use clap::Args;
+use drave_admin::inspect::configs::Owner;
 use drave_admin::inspect::overview::visible_overview;
 use drave_admin::inspect::visibility::Hidden;
-use drave_admin::operate::timeout_ms;
-use drave_client::{Cluster, check, str_bytes};
+use drave_admin::operate::{configs, timeout_ms};
+use drave_client::{Cluster, check};
 use drave_protocol::reassignment_options::{self, ReassignmentOptions};
-use kafka_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
-use kafka_protocol::messages::{
-    AlterPartitionReassignmentsRequest, IncrementalAlterConfigsRequest,
-};
+use kafka_protocol::messages::AlterPartitionReassignmentsRequest;
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -28,8 +23,6 @@ const POLL: Duration = Duration::from_millis(500);
 
 /// Kafka's config that excludes a broker from new replica placements.
 const CORDONED: &str = "cordoned.log.dirs";
-const BROKER_RESOURCE: i8 = 4;
-const DELETE: i8 = 1;
 
 /// Arguments of `drave cluster drain`.
 #[derive(Args)]
@@ -43,7 +36,7 @@ pub struct DrainArgs {
 }
 
 /// Reassigns the broker's replicas, and waits until the broker is empty.
-pub(crate) async fn drain(args: DrainArgs) -> anyhow::Result<ExitCode> {
+pub(crate) async fn drain(args: DrainArgs) -> anyhow::Result<()> {
     if args.cancel {
         return cancel(args.member).await;
     }
@@ -58,40 +51,17 @@ pub(crate) async fn drain(args: DrainArgs) -> anyhow::Result<ExitCode> {
     let moved = moved.await?;
     let replicas = count(moved, "replica");
     let sentence = format!("broker {broker} is drained, {replicas} moved");
-    print_done(
-        args.output,
-        &sentence,
-        json!({ "broker": broker, "moved": moved }),
-    )?;
-    Ok(ExitCode::SUCCESS)
+    let done = json!({ "broker": broker, "moved": moved });
+    print_done(args.output, &sentence, done)
 }
 
-async fn cancel(args: MemberArgs) -> anyhow::Result<ExitCode> {
-    let broker = args.broker.to_string();
-    let config = AlterableConfig::default()
-        .with_name(str_bytes(CORDONED))
-        .with_config_operation(DELETE)
-        .with_value(None);
-    let resource = AlterConfigsResource::default()
-        .with_resource_type(BROKER_RESOURCE)
-        .with_resource_name(str_bytes(&broker))
-        .with_configs(vec![config]);
-    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-    let altered = args.connect.run(async |cluster| {
-        let response = cluster.wait_and_call(&request).await?;
-        for result in &response.responses {
-            let message = result.error_message.as_deref();
-            check(result.error_code, || format!("broker {broker}"), message)?;
-        }
-        Ok(())
-    });
-    altered.await?;
-    print_done(
-        args.output,
-        &format!("broker {broker} is uncordoned and can get replicas again"),
-        json!({ "broker": args.broker }),
-    )?;
-    Ok(ExitCode::SUCCESS)
+async fn cancel(args: MemberArgs) -> anyhow::Result<()> {
+    let broker = args.broker;
+    let (owner, cordon) = (Owner::Broker(u32::try_from(broker)?), [CORDONED.to_owned()]);
+    let uncordon = async |cluster: &Cluster| configs::alter(cluster, owner, &[], &cordon).await;
+    args.connect.run(uncordon).await?;
+    let sentence = format!("broker {broker} is uncordoned and can get replicas again");
+    print_done(args.output, &sentence, json!({ "broker": broker }))
 }
 
 pub(crate) async fn begin(cluster: &Cluster, broker: i32) -> anyhow::Result<()> {

@@ -166,15 +166,11 @@ impl Directory {
 
     /// Reads `cluster.json`. The processes may have exited.
     pub(crate) fn running(&self) -> anyhow::Result<Option<Running>> {
+        let shown = || self.file().display().to_string();
         match std::fs::read(self.file()) {
-            Ok(bytes) => {
-                let running = serde_json::from_slice(&bytes);
-                running
-                    .map(Some)
-                    .with_context(|| format!("{}", self.file().display()))
-            }
+            Ok(bytes) => serde_json::from_slice(&bytes).map(Some).with_context(shown),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error).with_context(|| format!("{}", self.file().display())),
+            Err(error) => Err(error).with_context(shown),
         }
     }
 
@@ -447,16 +443,10 @@ fn open_log(path: &Path) -> anyhow::Result<File> {
 
 /// Last line of a broker's log, which usually explains why the broker exited.
 pub(crate) fn last_line(log: &Path) -> String {
-    let text = std::fs::read(log).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-    let last = text
-        .unwrap_or_default()
-        .lines()
-        .last()
-        .unwrap_or("its log is empty")
-        .to_owned();
-    last.strip_prefix("error: ")
-        .map(str::to_owned)
-        .unwrap_or(last)
+    let bytes = std::fs::read(log).unwrap_or_default();
+    let text = String::from_utf8_lossy(&bytes);
+    let last = text.lines().last().unwrap_or("its log is empty");
+    last.strip_prefix("error: ").unwrap_or(last).to_owned()
 }
 
 /// Sends SIGTERM to all processes, and SIGKILL to those that still run after the timeout.
@@ -498,21 +488,25 @@ mod tests {
         assert!(!process.is_alive());
     }
 
+    /// Why a cluster of 1 broker cannot start.
+    fn refusal(data: &Path, base_port: u16) -> String {
+        let mut plan = Plan {
+            directory: Directory(data.to_owned()),
+            nodes: 1,
+            base_port,
+            lifetime: Lifetime::Supervised,
+            secrets: None,
+        };
+        plan.check().err().unwrap().to_string()
+    }
+
     #[test]
     fn a_directory_with_a_different_broker_count_is_rejected() {
         let data = tempfile::tempdir().unwrap();
         for node in 1..=3 {
             std::fs::create_dir_all(data.path().join(format!("node-{node}/data"))).unwrap();
         }
-        let directory = Directory(data.path().to_owned());
-        let mut plan = Plan {
-            directory,
-            nodes: 1,
-            base_port: 39_092,
-            lifetime: Lifetime::Supervised,
-            secrets: None,
-        };
-        let refused = plan.check().err().unwrap().to_string();
+        let refused = refusal(data.path(), 39_092);
         assert!(
             refused.contains("a cluster of 3 nodes, but --nodes is 1"),
             "{refused}"
@@ -524,15 +518,7 @@ mod tests {
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = taken.local_addr().unwrap().port();
         let data = tempfile::tempdir().unwrap();
-        let directory = Directory(data.path().to_owned());
-        let mut plan = Plan {
-            directory,
-            nodes: 1,
-            base_port: port.min(65_000),
-            lifetime: Lifetime::Supervised,
-            secrets: None,
-        };
-        let refused = plan.check().err().unwrap().to_string();
+        let refused = refusal(data.path(), port.min(65_000));
         assert!(
             port > 65_000 || refused.contains(&format!("port {port} ")),
             "{refused}"

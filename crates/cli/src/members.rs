@@ -1,8 +1,6 @@
 //! `drave cluster add-voter|remove-voter|unregister`: changes the voters of the metadata
 //! group and the brokers of the cluster.
 
-use std::process::ExitCode;
-
 use anyhow::Context;
 use clap::Args;
 use drave_client::{Cluster, check, topic_name};
@@ -32,52 +30,42 @@ pub struct MemberArgs {
     pub(crate) output: OutputArgs,
 }
 
-pub(crate) async fn add_voter(args: MemberArgs) -> anyhow::Result<ExitCode> {
-    let broker = args.broker;
+pub(crate) async fn add_voter(args: MemberArgs) -> anyhow::Result<()> {
+    apply(&args, start_voting, "is now a voter").await
+}
+
+pub(crate) async fn remove_voter(args: MemberArgs) -> anyhow::Result<()> {
+    apply(&args, stop_voting, "is no longer a voter").await
+}
+
+pub(crate) async fn forget_broker(args: MemberArgs) -> anyhow::Result<()> {
+    apply(&args, forget, "is unregistered").await
+}
+
+/// Applies a change to the broker, and prints its `outcome`.
+async fn apply(
+    args: &MemberArgs,
+    change: impl AsyncFn(&Cluster, i32) -> anyhow::Result<()>,
+    outcome: &str,
+) -> anyhow::Result<()> {
+    let done = format!("broker {} {outcome}", args.broker);
+    let work = async |cluster: &Cluster| {
+        change(cluster, args.broker).await?;
+        print_result(cluster, args.output, &done).await
+    };
+    args.connect.run(work).await
+}
+
+/// Adds a broker to the voters of the metadata group.
+async fn start_voting(cluster: &Cluster, broker: i32) -> anyhow::Result<()> {
     let request = AddRaftVoterRequest::default()
         .with_cluster_id(None)
         .with_timeout_ms(TIMEOUT_MS)
         .with_voter_id(broker);
-    let changed = args.connect.run(async |cluster| {
-        let response = cluster.wait_and_call(&request).await?;
-        let message = response.error_message.as_deref();
-        check(response.error_code, || format!("broker {broker}"), message)?;
-        print_result(
-            cluster,
-            args.output,
-            &format!("broker {broker} is now a voter"),
-        )
-        .await
-    });
-    changed.await.map(|()| ExitCode::SUCCESS)
-}
-
-pub(crate) async fn remove_voter(args: MemberArgs) -> anyhow::Result<ExitCode> {
-    let broker = args.broker;
-    let changed = args.connect.run(async |cluster| {
-        stop_voting(cluster, broker).await?;
-        print_result(
-            cluster,
-            args.output,
-            &format!("broker {broker} is no longer a voter"),
-        )
-        .await
-    });
-    changed.await.map(|()| ExitCode::SUCCESS)
-}
-
-pub(crate) async fn forget_broker(args: MemberArgs) -> anyhow::Result<ExitCode> {
-    let broker = args.broker;
-    let changed = args.connect.run(async |cluster| {
-        forget(cluster, broker).await?;
-        print_result(
-            cluster,
-            args.output,
-            &format!("broker {broker} is unregistered"),
-        )
-        .await
-    });
-    changed.await.map(|()| ExitCode::SUCCESS)
+    let response = cluster.wait_and_call(&request).await?;
+    let message = response.error_message.as_deref();
+    check(response.error_code, || format!("broker {broker}"), message)?;
+    Ok(())
 }
 
 /// Removes a broker from the voters of the metadata group.
@@ -96,11 +84,8 @@ pub(crate) async fn forget(cluster: &Cluster, broker: i32) -> anyhow::Result<()>
     let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(broker));
     let response = cluster.wait_and_call(&request).await?;
     let message = response.error_message.as_deref();
-    Ok(check(
-        response.error_code,
-        || format!("broker {broker}"),
-        message,
-    )?)
+    check(response.error_code, || format!("broker {broker}"), message)?;
+    Ok(())
 }
 
 /// Prints the result, the new voters, and the number of voter failures that are tolerated.

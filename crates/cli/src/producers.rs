@@ -39,10 +39,8 @@ struct ProducerLine {
 
 /// Runs `drave producers`.
 pub async fn run(args: ProducersArgs) -> anyhow::Result<()> {
-    let connect = args.connect.clone();
-    connect
-        .run(async |cluster| print(cluster, &args).await)
-        .await
+    let show = async |cluster: &Cluster| print(cluster, &args).await;
+    args.connect.run(show).await
 }
 
 async fn print(cluster: &Cluster, args: &ProducersArgs) -> anyhow::Result<()> {

@@ -2,7 +2,6 @@
 //! election.
 
 use std::collections::BTreeMap;
-use std::io::IsTerminal;
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -16,7 +15,7 @@ use tokio::time::sleep;
 use super::Connect;
 use super::assignment::spread;
 use super::output::{OutputArgs, commas, count, print_done, print_line, print_list, print_message};
-use super::reassignment_progress::{self, ReassignmentProgress};
+use super::reassignment_progress;
 use super::waiting;
 
 /// Interval for polling the progress of reassignments.
@@ -281,10 +280,8 @@ async fn check_not_cancelled(
     Ok(())
 }
 
+/// Hidden if standard error is not a terminal.
 fn progress_bar() -> ProgressBar {
-    if !std::io::stderr().is_terminal() {
-        return ProgressBar::hidden();
-    }
     let style = ProgressStyle::with_template("{bar:30} {bytes} of {total_bytes}, {msg}, {elapsed}");
     let style = style.unwrap_or_else(|_| ProgressStyle::default_bar());
     ProgressBar::new(0).with_style(style)
@@ -311,33 +308,25 @@ async fn status(cluster: &Cluster, args: &ReassignArgs) -> anyhow::Result<()> {
         "COPIED",
         "WAITING FOR",
     ];
-    print_list(
-        args.output,
-        &moving,
-        &header,
-        |it: &ReassignmentProgress| {
-            let waits_for = it.waits_for.join("; ");
-            vec![
-                it.partition.to_string(),
-                commas(&it.replicas),
-                commas(&it.adding),
-                commas(&it.removing),
-                format!("{:.0}%", it.share() * 100.0),
-                if waits_for.is_empty() {
-                    "-".to_owned()
-                } else {
-                    waits_for
-                },
-            ]
-        },
-    )
+    print_list(args.output, &moving, &header, |it| {
+        vec![
+            it.partition.to_string(),
+            commas(&it.replicas),
+            commas(&it.adding),
+            commas(&it.removing),
+            format!("{:.0}%", it.share() * 100.0),
+            match it.waits_for.as_slice() {
+                [] => "-".to_owned(),
+                reasons => reasons.join("; "),
+            },
+        ]
+    })
 }
 
 /// Waits until each partition is led by its preferred leader.
 pub(crate) async fn elect(args: ElectArgs) -> anyhow::Result<()> {
-    let connect = args.connect.clone();
-    let elected = connect.run(async |cluster| elect_preferred(cluster, &args.topic).await);
-    let counted = elected.await?;
+    let elect = async |cluster: &Cluster| elect_preferred(cluster, &args.topic).await;
+    let counted = args.connect.run(elect).await?;
     let partitions = count(counted, "partition");
     let done = format!(
         "{partitions} of {}: each is led by its preferred leader",

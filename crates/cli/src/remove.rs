@@ -1,6 +1,5 @@
 //! `drave cluster remove`: decommissions a broker by draining and unregistering it.
 
-use std::process::ExitCode;
 use std::time::Duration;
 
 use drave_admin::inspect::overview::{Overview, State, visible_overview};
@@ -19,7 +18,7 @@ const POLL: Duration = Duration::from_millis(500);
 
 /// Drains the broker, waits until the operator has stopped it, and unregisters it. Refuses to start
 /// if the other brokers cannot take its replicas or would lack a quorum.
-pub(crate) async fn remove(args: MemberArgs) -> anyhow::Result<ExitCode> {
+pub(crate) async fn remove(args: MemberArgs) -> anyhow::Result<()> {
     let broker = args.broker;
     let begun = args.connect.run(async |cluster| {
         let overview = visible_overview(cluster).await?;
@@ -56,12 +55,9 @@ pub(crate) async fn remove(args: MemberArgs) -> anyhow::Result<ExitCode> {
     }
     let forgotten = connect.run(async |cluster| members::forget(cluster, broker).await);
     forgotten.await?;
-    print_done(
-        args.output,
-        &format!("broker {broker} was removed from the cluster"),
-        json!({ "broker": broker, "moved": moved }),
-    )?;
-    Ok(ExitCode::SUCCESS)
+    let sentence = format!("broker {broker} was removed from the cluster");
+    let done = json!({ "broker": broker, "moved": moved });
+    print_done(args.output, &sentence, done)
 }
 
 /// Refuses to remove a voter if the remaining live voters would not be a majority.

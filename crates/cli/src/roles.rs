@@ -7,6 +7,7 @@ use drave_protocol::extensions::ROLE;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::{DescribeConfigsRequest, ListConfigResourcesRequest};
+use kafka_protocol::protocol::StrBytes;
 
 /// Configs of each role by its name.
 pub(crate) type Roles = BTreeMap<String, BTreeMap<String, String>>;
@@ -19,13 +20,11 @@ pub(crate) async fn all(cluster: &Cluster) -> anyhow::Result<Roles> {
         return Ok(Roles::new());
     }
     check(known.error_code, || "roles".to_owned(), None)?;
-    let resources = known.config_resources.into_iter().map(|role| {
-        DescribeConfigsResource::default()
-            .with_resource_type(ROLE)
-            .with_resource_name(role.resource_name)
-            .with_configuration_keys(None)
-    });
-    describe(cluster, resources.collect()).await
+    let names = known
+        .config_resources
+        .into_iter()
+        .map(|it| it.resource_name);
+    describe(cluster, names.collect()).await
 }
 
 /// Returns the configs of a role; empty if the role does not exist.
@@ -33,22 +32,21 @@ pub(crate) async fn one(
     cluster: &Cluster,
     name: &str,
 ) -> anyhow::Result<Option<BTreeMap<String, String>>> {
-    let resource = DescribeConfigsResource::default()
-        .with_resource_type(ROLE)
-        .with_resource_name(str_bytes(name))
-        .with_configuration_keys(None);
-    let configs = describe(cluster, vec![resource]).await?.remove(name);
+    let configs = describe(cluster, vec![str_bytes(name)]).await?.remove(name);
     Ok(configs.filter(|configs| !configs.is_empty()))
 }
 
-async fn describe(
-    cluster: &Cluster,
-    resources: Vec<DescribeConfigsResource>,
-) -> anyhow::Result<Roles> {
-    if resources.is_empty() {
+async fn describe(cluster: &Cluster, names: Vec<StrBytes>) -> anyhow::Result<Roles> {
+    if names.is_empty() {
         return Ok(Roles::new());
     }
-    let request = DescribeConfigsRequest::default().with_resources(resources);
+    let resources = names.into_iter().map(|name| {
+        DescribeConfigsResource::default()
+            .with_resource_type(ROLE)
+            .with_resource_name(name)
+            .with_configuration_keys(None)
+    });
+    let request = DescribeConfigsRequest::default().with_resources(resources.collect());
     let mut roles = Roles::new();
     for role in cluster.wait_and_call(&request).await?.results {
         let message = role.error_message.as_deref();

@@ -147,10 +147,13 @@ pub struct AlterArgs {
 pub async fn run(command: TopicCommand) -> anyhow::Result<()> {
     match command {
         TopicCommand::Create(args) => {
-            let connect = args.connect.clone();
-            connect
-                .run(async |cluster| create(cluster, args).await)
-                .await
+            let create_all = async |cluster: &Cluster| {
+                for name in &args.names {
+                    create(cluster, name, &args).await?;
+                }
+                anyhow::Ok(())
+            };
+            args.connect.run(create_all).await
         }
         TopicCommand::List { names, client } => {
             let list_all = async |cluster: &Cluster| list(cluster, &names, client.output).await;
@@ -181,14 +184,7 @@ pub async fn run(command: TopicCommand) -> anyhow::Result<()> {
     }
 }
 
-async fn create(cluster: &Cluster, args: CreateArgs) -> anyhow::Result<()> {
-    for name in &args.names {
-        create_one(cluster, name, &args).await?;
-    }
-    Ok(())
-}
-
-async fn create_one(cluster: &Cluster, name: &str, args: &CreateArgs) -> anyhow::Result<()> {
+async fn create(cluster: &Cluster, name: &str, args: &CreateArgs) -> anyhow::Result<()> {
     let wanted = TopicSpec {
         partitions: args.partitions,
         replication_factor: args.replication_factor,

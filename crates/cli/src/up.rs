@@ -170,14 +170,8 @@ pub async fn up(args: UpArgs) -> anyhow::Result<()> {
         return outcome;
     }
     if started.iter_mut().any(|node| node.process.is_alive()) {
-        eprintln!(
-            "stopping {} …",
-            if nodes == 1 {
-                "the broker"
-            } else {
-                "the brokers"
-            }
-        );
+        let brokers = if nodes == 1 { "broker" } else { "brokers" };
+        eprintln!("stopping the {brokers} …");
     }
     let processes: Vec<Process> = started.iter().map(|node| node.process.clone()).collect();
     let killed = tokio::select! {
@@ -456,14 +450,12 @@ fn print_welcome(plan: &Plan, data: &Path) -> anyhow::Result<()> {
         ),
         None => String::new(),
     };
-    let remote = local_bucket::saved(data)?.map(|url| format!("\n  remote storage      {url}"));
-    let remote = remote.unwrap_or_default();
-    let registry = plan
-        .registry()?
-        .map(|url| format!("\n  schema registry     {url}"));
-    let registry = registry.unwrap_or_default();
-    let rest = (plan.rest()?).map(|url| format!("\n  HTTP produce        {url}"));
-    let rest = rest.unwrap_or_default();
+    let line = |label: &str, url: Option<String>| {
+        url.map_or_else(String::new, |url| format!("\n  {label:<20}{url}"))
+    };
+    let remote = line("remote storage", local_bucket::saved(data)?);
+    let registry = line("schema registry", plan.registry()?);
+    let rest = line("HTTP produce", plan.rest()?);
     print_line(&format!(
         "drave is up: {} {brokers}, data in {}
 

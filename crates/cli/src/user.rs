@@ -1,6 +1,6 @@
 //! `drave user`: manages users and their SCRAM credentials.
 
-use std::io::{IsTerminal, Read};
+use std::io::IsTerminal;
 use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
@@ -79,15 +79,8 @@ pub async fn run(command: UserCommand) -> anyhow::Result<()> {
 fn password(file: Option<PathBuf>) -> anyhow::Result<String> {
     let text = match file {
         Some(file) => text::read_file(&file).with_context(|| file.display().to_string())?,
-        None => {
-            if std::io::stdin().is_terminal() {
-                typed()?
-            } else {
-                let mut text = String::new();
-                std::io::stdin().read_to_string(&mut text)?;
-                text
-            }
-        }
+        None if std::io::stdin().is_terminal() => typed()?,
+        None => std::io::read_to_string(std::io::stdin())?,
     };
     let password = text.trim_end_matches(['\r', '\n']);
     ensure!(!password.is_empty(), "the password is empty");

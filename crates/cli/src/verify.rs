@@ -23,9 +23,9 @@ use super::{Connect, waiting};
 /// Partitions that are compared or repaired at the same time.
 pub(crate) const CONCURRENT_PARTITIONS: usize = 4;
 /// The exit status if a difference remains.
-pub(crate) const EXIT_DIFFERENT: u8 = 3;
+const EXIT_DIFFERENT: u8 = 3;
 /// The exit status if no difference was found, but not every replica was compared.
-pub(crate) const EXIT_INCOMPLETE: u8 = 4;
+const EXIT_INCOMPLETE: u8 = 4;
 
 /// Arguments of `drave cluster verify`.
 #[derive(Args)]
@@ -101,13 +101,16 @@ pub(crate) async fn run(args: VerifyArgs) -> anyhow::Result<ExitCode> {
         Output::Json => print_json(&report)?,
         Output::Table => print_line(&report.summary())?,
     }
-    Ok(match report {
-        Report { different: 1.., .. } => ExitCode::from(EXIT_DIFFERENT),
-        Report {
-            incomplete: 1.., ..
-        } => ExitCode::from(EXIT_INCOMPLETE),
+    Ok(exit_status(report.different, report.incomplete))
+}
+
+/// The exit status for these numbers of partitions.
+pub(crate) fn exit_status(different: usize, incomplete: usize) -> ExitCode {
+    match (different, incomplete) {
+        (1.., _) => ExitCode::from(EXIT_DIFFERENT),
+        (_, 1..) => ExitCode::from(EXIT_INCOMPLETE),
         _ => ExitCode::SUCCESS,
-    })
+    }
 }
 
 /// Lists the partitions of one topic, or of all topics that have records.

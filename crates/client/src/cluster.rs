@@ -388,10 +388,7 @@ impl Cluster {
             .with_key(str_bytes(key))
             .with_key_type(key_type);
         let response = self.call_briefly(&self.any().await?, &request).await?;
-        let message = response
-            .error_message
-            .as_ref()
-            .map(|message| message.as_str());
+        let message = response.error_message.as_deref();
         check(response.error_code, about, message)?;
         self.connection(&host_port(&response.host, response.port))
             .await

@@ -7,7 +7,7 @@ use drave_gssapi::Error;
 use kafka_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use kafka_protocol::protocol::StrBytes;
 
-use super::connection::Connection;
+use super::connection::{Connection, unreachable};
 use super::error::{ClientError, check};
 use super::kerberos::Kerberos;
 use super::scram::Exchange;
@@ -100,16 +100,13 @@ impl Login<'_> {
         let (mut exchange, mut challenge) = (None, Vec::new());
         loop {
             let step = kerberos.step(host_of(address), exchange, challenge);
-            let unreachable = |reason: String| ClientError::Unreachable {
-                address: address.to_owned(),
-                reason: format!("{}: {reason}", self.about()),
-                tls: None,
-            };
+            let transient =
+                |reason: &str| unreachable(address, format!("{}: {reason}", self.about()));
             let (next, message, is_last) = match tokio::time::timeout(self.timeout, step).await {
                 Ok(Ok(stepped)) => stepped,
-                Ok(Err(error @ Error::Transient(_))) => return Err(unreachable(error.to_string())),
+                Ok(Err(error @ Error::Transient(_))) => return Err(transient(&error.to_string())),
                 Ok(Err(error)) => return Err(self.failed(&error.to_string())),
-                Err(_) => return Err(unreachable("timed out waiting for the KDC".to_owned())),
+                Err(_) => return Err(transient("timed out waiting for the KDC")),
             };
             (exchange, challenge) = (Some(next), self.step(message).await?.into());
             if is_last {

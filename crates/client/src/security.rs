@@ -127,20 +127,18 @@ impl Security {
     /// Uses TLS if there is a connector, and SASL if there is an account.
     pub fn new(tls: Option<Connector>, account: Option<Account>) -> Security {
         Security {
-            dial: None,
-            restrictions: None,
             tls,
             sasl: account.map(|it| Arc::new(Sasl::Password(it))),
+            ..Security::default()
         }
     }
 
     /// Uses SASL OAUTHBEARER, and TLS if there is a connector.
     pub fn with_bearer(tls: Option<Connector>, bearer: Bearer) -> Security {
         Security {
-            dial: None,
-            restrictions: None,
             tls,
             sasl: Some(Arc::new(Sasl::Bearer(bearer))),
+            ..Security::default()
         }
     }
 

@@ -276,12 +276,7 @@ impl TransactionManager {
 
     /// Whether the cluster supports transactions.
     pub async fn are_supported(cluster: &Cluster) -> Result<bool, ClientError> {
-        let version = cluster.any().await?.version::<AddPartitionsToTxnRequest>();
-        match version {
-            Ok(_) => Ok(true),
-            Err(ClientError::Unsupported(AddPartitionsToTxnRequest::KEY)) => Ok(false),
-            Err(error) => Err(error),
-        }
+        Ok(cluster.any().await?.has::<AddPartitionsToTxnRequest>())
     }
 }
 

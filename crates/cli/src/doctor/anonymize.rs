@@ -131,18 +131,14 @@ fn names(files: &Files, known: &KnownNames) -> HashMap<String, String> {
             }
         }
     }
-    let hosts = known.hosts.iter().map(|host| (host, "host"));
-    let user = known.user.iter().map(|user| (user, "user"));
-    let mirrors = known.mirrors.iter().map(|mirror| (mirror, "mirror"));
-    let groups = known.groups.iter().map(|group| (group, "group"));
-    let clients = known.clients.iter().map(|client| (client, "client"));
-    for (value, kind) in hosts
-        .chain(user)
-        .chain(mirrors)
-        .chain(groups)
-        .chain(clients)
-    {
-        if let Some(name) = name_in(value, true) {
+    for (values, kind) in [
+        (known.hosts.as_slice(), "host"),
+        (known.user.as_slice(), "user"),
+        (known.mirrors.as_slice(), "mirror"),
+        (known.groups.as_slice(), "group"),
+        (known.clients.as_slice(), "client"),
+    ] {
+        for name in values.iter().filter_map(|value| name_in(value, true)) {
             // JSON files contain the escaped form.
             found.insert((name.replace('\\', "\\\\").replace('"', "\\\""), kind));
             found.insert((name.to_owned(), kind));
@@ -241,11 +237,17 @@ mod tests {
 
     use super::*;
 
+    fn anonymized(files: &[(&str, &str)], known: &KnownNames) -> Files {
+        let owned = |&(name, text): &(&str, &str)| (name.to_owned(), text.to_owned());
+        let mut files: Files = files.iter().map(owned).collect();
+        anonymize(&mut files, known);
+        files
+    }
+
     #[test]
     fn mirror_errors_do_not_reveal_the_source_cluster() {
         let line = "WARN retrying mirror=\"legacy\" error=kafka.example:9092: can't connect\n";
-        let mut files = Files::from([("log.txt".to_owned(), line.to_owned())]);
-        anonymize(&mut files, &KnownNames::default());
+        let files = anonymized(&[("log.txt", line)], &KnownNames::default());
         assert_eq!(
             files["log.txt"],
             "WARN retrying mirror=\"mirror-1\" error=…\n"
@@ -254,28 +256,18 @@ mod tests {
 
     #[test]
     fn a_name_gets_the_same_pseudonym_everywhere() {
-        let text = |text: &str| text.to_owned();
-        let mut files = Files::from([
-            (
-                text("metrics.txt"),
-                text("a{topic=\"orders\",partition=\"0\"} 1\nb{group=\"billing/ü x\"} 2"),
-            ),
-            (
-                text("log.txt"),
-                text(
-                    "orders-0 is led, orders_old is not; billing/ü x at kafka-1.example.com:9092 client=10.1.2.3:55 principal=User:alice user=bob",
-                ),
-            ),
-            (
-                text("cluster.json"),
-                text("{\"address\": \"kafka-1.example.com:9092\", \"rack\": \"a\"}"),
-            ),
-            (
-                text("b/settings.toml"),
-                text("super.users = \"User:carol\"\nretention.ms = \"5\"\nnode_id = \"2\""),
-            ),
-        ]);
-        anonymize(&mut files, &KnownNames::default());
+        let metrics = "a{topic=\"orders\",partition=\"0\"} 1\nb{group=\"billing/ü x\"} 2";
+        let log = "orders-0 is led, orders_old is not; billing/ü x at kafka-1.example.com:9092 \
+                   client=10.1.2.3:55 principal=User:alice user=bob";
+        let cluster = "{\"address\": \"kafka-1.example.com:9092\", \"rack\": \"a\"}";
+        let settings = "super.users = \"User:carol\"\nretention.ms = \"5\"\nnode_id = \"2\"";
+        let files = [
+            ("metrics.txt", metrics),
+            ("log.txt", log),
+            ("cluster.json", cluster),
+            ("b/settings.toml", settings),
+        ];
+        let files = anonymized(&files, &KnownNames::default());
         assert_eq!(
             files["metrics.txt"],
             "a{topic=\"topic-1\",partition=\"0\"} 1\nb{group=\"group-1\"} 2"
@@ -301,16 +293,12 @@ drave_raft::log: at [fe80::1]:9092 and 2001:db8::2: refused; tcp:10.1.2.3:55; gr
 "a broker behind TLS, for alpha.example, beta.example, logged in as dora""#;
         let metrics = r#"a{topic="4711471",partition="0"} 1
 b{group="say \"boo\""} 2"#;
-        let mut files = Files::from(
-            [("log.txt", log), ("metrics.txt", metrics)]
-                .map(|(name, text)| (name.to_owned(), text.to_owned())),
-        );
         let known = KnownNames {
             hosts: vec!["alpha.example".to_owned(), "beta.example".to_owned()],
             user: Some("dora".to_owned()),
             ..KnownNames::default()
         };
-        anonymize(&mut files, &known);
+        let files = anonymized(&[("log.txt", log), ("metrics.txt", metrics)], &known);
         let all = format!("{} {}", files["log.txt"], files["metrics.txt"]);
         for name in [
             "gone", "lost", "carol", "fe80", "db8", "10.1", "4711471", "boo", "alpha", "beta",
@@ -333,13 +321,11 @@ b{group="say \"boo\""} 2"#;
     fn a_known_name_is_replaced_in_free_text_and_in_json() {
         let user = r#"corp\"emil""#;
         let text = serde_json::json!({ "found": format!("welcome, {user}") }).to_string();
-        let mut files = Files::from([("doctor.json".to_owned(), text)]);
         let known = KnownNames {
-            hosts: Vec::new(),
             user: Some(user.to_owned()),
             ..KnownNames::default()
         };
-        anonymize(&mut files, &known);
+        let files = anonymized(&[("doctor.json", text.as_str())], &known);
         let text = &files["doctor.json"];
         assert!(
             text.contains("welcome, user-") && !text.contains("emil"),

@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 
 use super::session::{MirrorArgs, Selection, Session, progress_bar};
 use crate::output::{Output, causes, count, print_json, print_line, printable};
-use crate::verify::{CONCURRENT_PARTITIONS, EXIT_DIFFERENT, EXIT_INCOMPLETE};
+use crate::verify::{CONCURRENT_PARTITIONS, exit_status};
 
 /// Progress bar steps per partition.
 const STEPS: u64 = 1000;
@@ -93,11 +93,7 @@ pub(super) async fn run(args: VerifyArgs) -> anyhow::Result<ExitCode> {
         Output::Json => print_json(&report)?,
         Output::Table => report.print()?,
     }
-    Ok(match (report.different, report.incomplete) {
-        (1.., _) => ExitCode::from(EXIT_DIFFERENT),
-        (_, 1..) => ExitCode::from(EXIT_INCOMPLETE),
-        _ => ExitCode::SUCCESS,
-    })
+    Ok(exit_status(report.different, report.incomplete))
 }
 
 /// Compares partitions until one fails, so that an unreachable source times out only once.
@@ -203,21 +199,15 @@ impl Report {
     }
 
     fn print(&self) -> anyhow::Result<()> {
-        for Compared {
-            topic,
-            partition,
-            difference,
-            error,
-            ..
-        } in &self.findings
-        {
-            if let Some(Difference { offset, reason }) = difference {
+        for it in &self.findings {
+            let name = format!("{}-{}", it.topic, it.partition);
+            if let Some(Difference { offset, reason }) = &it.difference {
                 print_line(&format!(
-                    "{topic}-{partition}: first difference at offset {offset}: {reason}"
+                    "{name}: first difference at offset {offset}: {reason}"
                 ))?;
             }
-            if let Some(error) = error {
-                print_line(&format!("{topic}-{partition}: not verified: {error}"))?;
+            if let Some(error) = &it.error {
+                print_line(&format!("{name}: not verified: {error}"))?;
             }
         }
         if self.compacted_records > 0 {

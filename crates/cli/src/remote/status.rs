@@ -20,15 +20,9 @@ pub struct StatusArgs {
 
 pub(super) async fn run(StatusArgs { partitions, remote }: StatusArgs) -> anyhow::Result<()> {
     let session = remote.session();
-    let status: Status = session
-        .query(
-            None,
-            Query::Status {
-                topic: None,
-                partitions,
-            },
-        )
-        .await?;
+    let topic = None;
+    let query = Query::Status { topic, partitions };
+    let status: Status = session.query(None, query).await?;
     if session.output.output == Output::Json {
         return print_json(&status);
     } else if status.url.is_none() && status.brokers.is_empty() {
@@ -41,26 +35,17 @@ pub(super) async fn run(StatusArgs { partitions, remote }: StatusArgs) -> anyhow
     for problem in faults(&status) {
         print_line(&format!("Problem: {problem}"))?;
     }
-    let (header, rows): (&[&str], Vec<_>) = if partitions {
-        let header = &[
-            "TOPIC",
-            "PARTITION",
-            "START",
-            "LOCAL START",
-            "REMOTE END",
-            "END",
-        ];
-        (
-            header,
-            status.topics.iter().flat_map(partition_rows).collect(),
-        )
+    let (mut header, mut rows) = (vec!["TOPIC"], Vec::new());
+    if partitions {
+        header.extend(["PARTITION", "START", "LOCAL START", "REMOTE END", "END"]);
+        rows.extend(status.topics.iter().flat_map(partition_rows));
     } else {
-        let row = |it: &TopicStatus| {
-            [vec![it.name.clone(), it.mode.to_string()], sizes(it.sizes)].concat()
-        };
-        (&["TOPIC", "MODE"], status.topics.iter().map(row).collect())
-    };
-    let header = [header, &["LOCAL", "REMOTE", "PENDING"]].concat();
+        header.push("MODE");
+        for it in &status.topics {
+            rows.push([vec![it.name.clone(), it.mode.to_string()], sizes(it.sizes)].concat());
+        }
+    }
+    header.extend(["LOCAL", "REMOTE", "PENDING"]);
     print_line(&format!("\n{}", table(&header, rows).trim_fmt()))
 }
 

@@ -2,9 +2,10 @@
 
 use anyhow::{Context, ensure};
 use clap::{Args, value_parser};
-use drave_registry_client::{Client, Deleted, Deletion, optional};
+use drave_registry_client::{Client, Deletion, optional};
 use serde_json::json;
 
+use super::read::visibility;
 use super::{Common, with_hint};
 use crate::confirm::confirm;
 use crate::output::{commas, print_done};
@@ -71,11 +72,7 @@ pub(super) async fn run(args: DeleteArgs) -> anyhow::Result<()> {
 
 /// The versions that the command deletes. Fails if there are none.
 async fn selected(client: &Client, args: &DeleteArgs) -> anyhow::Result<Vec<i32>> {
-    let deleted = if args.permanent {
-        Deleted::Shown
-    } else {
-        Deleted::Hidden
-    };
+    let deleted = visibility(args.permanent);
     match args.subject_version {
         Some(number) => {
             client.version(&args.subject, Some(number), deleted).await?;

@@ -55,7 +55,7 @@ fn schema_id(text: &str) -> Result<SchemaId, String> {
     id.map_err(|_| "expected a number or a GUID".to_owned())
 }
 
-fn visibility(shows_deleted: bool) -> Deleted {
+pub(super) fn visibility(shows_deleted: bool) -> Deleted {
     if shows_deleted {
         Deleted::Shown
     } else {
