@@ -282,11 +282,13 @@ mod tests {
         }
     }
 
-    fn passes(expression: &str, value: &str) -> bool {
-        let record = record(value);
+    fn evaluate(expression: &str, record: &Record) -> Result<bool, String> {
         let contents = (record.key.as_ref(), record.value.as_ref());
-        let passes = (Expression::parse(expression).unwrap()).passes(&record, 3, contents);
-        passes.unwrap()
+        (Expression::parse(expression).unwrap()).passes(record, 3, contents)
+    }
+
+    fn passes(expression: &str, value: &str) -> bool {
+        evaluate(expression, &record(value)).unwrap()
     }
 
     #[test]
@@ -319,19 +321,15 @@ mod tests {
             headers: vec![("trace".to_owned(), Some("1e3".into()))],
             ..record(r#"{"total":1}"#)
         };
-        let evaluate = |expression: &str| {
-            let contents = (record.key.as_ref(), record.value.as_ref());
-            (Expression::parse(expression).unwrap()).passes(&record, 0, contents)
-        };
         for fits in ["key == '12'", "int(key) > 11", "headers.trace == '1e3'"] {
-            assert_eq!(evaluate(fits), Ok(true), "{fits}");
+            assert_eq!(evaluate(fits, &record), Ok(true), "{fits}");
         }
         for (mistake, expected) in [
             ("key.startswith('1')", "startswith"),
             ("key.matches('(')", "regex"),
             ("value.total", "does not return a boolean"),
         ] {
-            let result = evaluate(mistake);
+            let result = evaluate(mistake, &record);
             assert!(
                 result.as_ref().is_err_and(|it| it.contains(expected)),
                 "{result:?}"
@@ -367,7 +365,6 @@ mod tests {
             "1,".repeat(CONSOLE_EXPRESSION_VALUE_BYTES_MAX / 2 - 2)
         );
         let record = record(&many);
-        let contents = (record.key.as_ref(), record.value.as_ref());
         for slow in [
             "value.all(a, a + value.size() > 0)",
             "value.all(a, a > 0)",
@@ -375,8 +372,7 @@ mod tests {
             "value.exists(a, (value + value).size() < 0)",
         ] {
             let began = thread_cpu_ns();
-            let expression = Expression::parse(slow).unwrap();
-            expression.passes(&record, 0, contents).ok();
+            evaluate(slow, &record).ok();
             let took = Duration::from_nanos(thread_cpu_ns() - began);
             assert!(took < Duration::from_secs(2), "{slow}: {took:?}");
         }
@@ -384,9 +380,7 @@ mod tests {
             value: Some(vec![b'x'; CONSOLE_EXPRESSION_VALUE_BYTES_MAX + 1].into()),
             ..record.clone()
         };
-        let contents = (None, larger.value.as_ref());
-        let evaluate = |text| (Expression::parse(text).unwrap()).passes(&larger, 0, contents);
-        assert!(evaluate("value != ''").is_err());
-        assert_eq!(evaluate("offset > 0"), Ok(true));
+        assert!(evaluate("value != ''", &larger).is_err());
+        assert_eq!(evaluate("offset > 0", &larger), Ok(true));
     }
 }

@@ -23,8 +23,12 @@ struct File {
     packed: OnceLock<Bytes>,
 }
 
+/// A file of `page/`. Its path is `/console/NAME` by default.
 macro_rules! file {
-    ($path:literal, $name:literal, $content_type:literal) => {
+    ($name:literal, $content_type:literal) => {
+        file!(concat!("/console/", $name), $name, $content_type)
+    };
+    ($path:expr, $name:literal, $content_type:literal) => {
         File {
             path: $path,
             content_type: concat!($content_type, "; charset=utf-8"),
@@ -36,41 +40,29 @@ macro_rules! file {
 
 static FILES: [File; 24] = [
     file!("/", "index.html", "text/html"),
-    file!("/console/style.css", "style.css", "text/css"),
-    file!("/console/main.js", "main.js", "text/javascript"),
-    file!("/console/ask.js", "ask.js", "text/javascript"),
-    file!("/console/change.js", "change.js", "text/javascript"),
-    file!("/console/parts.js", "parts.js", "text/javascript"),
-    file!("/console/cluster.js", "cluster.js", "text/javascript"),
-    file!("/console/topics.js", "topics.js", "text/javascript"),
-    file!("/console/records.js", "records.js", "text/javascript"),
-    file!("/console/export.js", "export.js", "text/javascript"),
-    file!("/console/produce.js", "produce.js", "text/javascript"),
-    file!("/console/reset.js", "reset.js", "text/javascript"),
-    file!("/console/time.js", "time.js", "text/javascript"),
-    file!("/console/groups.js", "groups.js", "text/javascript"),
-    file!("/console/lag.js", "lag.js", "text/javascript"),
-    file!("/console/mirrors.js", "mirrors.js", "text/javascript"),
-    file!("/console/remote.js", "remote.js", "text/javascript"),
-    file!("/console/schemas.js", "schemas.js", "text/javascript"),
-    file!("/console/security.js", "security.js", "text/javascript"),
-    file!(
-        "/console/transactions.js",
-        "transactions.js",
-        "text/javascript"
-    ),
-    file!("/console/settings.js", "settings.js", "text/javascript"),
-    file!(
-        "/console/vendor/preact.js",
-        "vendor/preact.js",
-        "text/javascript"
-    ),
-    file!(
-        "/console/vendor/uplot.js",
-        "vendor/uplot.js",
-        "text/javascript"
-    ),
-    file!("/console/vendor/uplot.css", "vendor/uplot.css", "text/css"),
+    file!("style.css", "text/css"),
+    file!("main.js", "text/javascript"),
+    file!("ask.js", "text/javascript"),
+    file!("change.js", "text/javascript"),
+    file!("parts.js", "text/javascript"),
+    file!("cluster.js", "text/javascript"),
+    file!("topics.js", "text/javascript"),
+    file!("records.js", "text/javascript"),
+    file!("export.js", "text/javascript"),
+    file!("produce.js", "text/javascript"),
+    file!("reset.js", "text/javascript"),
+    file!("time.js", "text/javascript"),
+    file!("groups.js", "text/javascript"),
+    file!("lag.js", "text/javascript"),
+    file!("mirrors.js", "text/javascript"),
+    file!("remote.js", "text/javascript"),
+    file!("schemas.js", "text/javascript"),
+    file!("security.js", "text/javascript"),
+    file!("transactions.js", "text/javascript"),
+    file!("settings.js", "text/javascript"),
+    file!("vendor/preact.js", "text/javascript"),
+    file!("vendor/uplot.js", "text/javascript"),
+    file!("vendor/uplot.css", "text/css"),
 ];
 
 pub(crate) fn routes() -> Router<Console> {
