@@ -279,14 +279,8 @@ fn dispatch(
             broker,
             scram_credentials::alter_user_scram_credentials,
         ),
-        ApiKey::SaslHandshake => call.on(
-            &Session::new(broker, connection),
-            authentication::sasl_handshake,
-        ),
-        ApiKey::SaslAuthenticate => call.on(
-            &Session::new(broker, connection),
-            authentication::sasl_authenticate,
-        ),
+        ApiKey::SaslHandshake => call.on(&session(), authentication::sasl_handshake),
+        ApiKey::SaslAuthenticate => call.on(&session(), authentication::sasl_authenticate),
         ApiKey::CreateDelegationToken => {
             call.change(operator(), &session(), delegation_tokens::create_token)
         }

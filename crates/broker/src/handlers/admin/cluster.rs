@@ -224,14 +224,11 @@ pub(crate) async fn describe_log_dirs(
             let size = disk_reports::replica_size(&measured, &topic, index, group);
             (topic, index, i64::try_from(size).unwrap_or(i64::MAX))
         };
-        Ok(groups.into_iter().map(size).collect())
+        Ok(Vec::from_iter(groups.into_iter().map(size)))
     });
-    let sizes: Vec<(String, i32, i64)> = match sizes.await {
-        Ok(sizes) => sizes,
-        Err(_) => {
-            return DescribeLogDirsResponse::default()
-                .with_error_code(ResponseError::UnknownServerError.code());
-        }
+    let Ok(sizes) = sizes.await else {
+        return DescribeLogDirsResponse::default()
+            .with_error_code(ResponseError::UnknownServerError.code());
     };
     let mut topics: BTreeMap<String, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
     for (topic, index, size) in sizes {

@@ -8,7 +8,7 @@ use drave_base::utc::now_ms;
 use drave_metadata::SUBMIT_TIMEOUT;
 use drave_metadata::broker::log_end_offsets;
 use drave_metadata::controller::request::MemberChange;
-use drave_metadata::state::command::{Refusal, Reply};
+use drave_metadata::state::command::Refusal;
 use drave_metadata::state::names::{METADATA_TOPIC, kafka_uuid};
 use drave_raft::ReplicaId;
 use kafka_protocol::ResponseError;
@@ -26,6 +26,7 @@ use uuid::Uuid;
 use crate::broker::Broker;
 use crate::handlers::context::Context;
 use crate::handlers::duplicates::distinct_by;
+use crate::handlers::outcome::{done_or_refusal, error_fields};
 
 /// Kafka's usual name for the listener of metadata voters.
 const LISTENER: &str = "CONTROLLER";
@@ -41,9 +42,10 @@ pub(crate) async fn add_raft_voter(
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let cluster_id = request.cluster_id.as_ref();
     let outcome = change(&broker, cluster_id, wanted, timeout.min(SUBMIT_TIMEOUT)).await;
+    let (code, message) = error_fields(outcome);
     AddRaftVoterResponse::default()
-        .with_error_code(code(&outcome))
-        .with_error_message(message(outcome))
+        .with_error_code(code)
+        .with_error_message(message)
 }
 
 pub(crate) async fn remove_raft_voter(
@@ -55,9 +57,10 @@ pub(crate) async fn remove_raft_voter(
     let wanted = wanted.map(|(broker, directory)| MemberChange::RemoveVoter { broker, directory });
     let cluster_id = request.cluster_id.as_ref();
     let outcome = change(&broker, cluster_id, wanted, SUBMIT_TIMEOUT).await;
+    let (code, message) = error_fields(outcome);
     RemoveRaftVoterResponse::default()
-        .with_error_code(code(&outcome))
-        .with_error_message(message(outcome))
+        .with_error_code(code)
+        .with_error_message(message)
 }
 
 pub(crate) async fn unregister_broker(
@@ -68,9 +71,10 @@ pub(crate) async fn unregister_broker(
     let wanted = voter(*request.broker_id, Uuid::nil());
     let wanted = wanted.map(|(broker, _)| MemberChange::ForgetBroker { broker });
     let outcome = change(&broker, None, wanted, SUBMIT_TIMEOUT).await;
+    let (code, message) = error_fields(outcome);
     UnregisterBrokerResponse::default()
-        .with_error_code(code(&outcome))
-        .with_error_message(message(outcome))
+        .with_error_code(code)
+        .with_error_message(message)
 }
 
 /// Broker and directory id of a voter. `None` for an invalid broker id; a nil directory id means
@@ -96,21 +100,7 @@ async fn change(
         let message = "the broker id must not be negative";
         return Err(Refusal::new(ResponseError::InvalidRequest, message));
     };
-    match broker.metadata.change_members(change, timeout).await {
-        Ok(Reply::Done) => Ok(()),
-        Ok(Reply::Refused(refusal)) => Err(refusal),
-        Ok(reply) => Err(Refusal::unexpected(&reply)),
-        Err(error) => Err(error.refusal()),
-    }
-}
-
-fn code(outcome: &Result<(), Refusal>) -> i16 {
-    outcome.as_ref().err().map_or(0, |refusal| refusal.code)
-}
-
-fn message(outcome: Result<(), Refusal>) -> Option<StrBytes> {
-    let refusal = outcome.err()?;
-    Some(StrBytes::from_string(refusal.message))
+    done_or_refusal(broker.metadata.change_members(change, timeout).await)
 }
 
 /// Describes this broker's view of the metadata group, with the log end offsets from its leader.

@@ -34,10 +34,11 @@ use uuid::Uuid;
 use crate::broker::Broker;
 use crate::handlers::configs::alter_configs::check_bucket;
 use crate::handlers::configs::describe_configs::parsed;
+use crate::handlers::configs::resources::invalid_request;
 use crate::handlers::context::Context;
 use crate::handlers::duplicates::{distinct_by, duplicates};
 use crate::handlers::lookup::{missing_topic, not_hosted};
-use crate::handlers::outcome::{done_or_refusal, nullable_text};
+use crate::handlers::outcome::{done_or_refusal, error_fields, nullable_text};
 use crate::handlers::round_trips::{self, ITEMS_MAX};
 use crate::handlers::throttling::check_mutation;
 
@@ -77,11 +78,7 @@ pub(crate) async fn create_topics(
         let name = topic.name.clone();
         if duplicates.contains(&name) {
             if reported.insert(name.clone()) {
-                let message = "Duplicate topic name.";
-                results.push((
-                    name,
-                    Some(Refusal::new(ResponseError::InvalidRequest, message)),
-                ));
+                results.push((name, Some(invalid_request("Duplicate topic name."))));
             }
             continue;
         }
@@ -209,8 +206,7 @@ fn wanted_partitions(broker: &Broker, topic: &CreatableTopic) -> Result<Assignme
         });
     }
     if topic.num_partitions != -1 || topic.replication_factor != -1 {
-        return Err(Refusal::new(
-            ResponseError::InvalidRequest,
+        return Err(invalid_request(
             "Both numPartitions or replicationFactor and replicasAssignments were set. Both \
              cannot be used at the same time.",
         ));
@@ -450,20 +446,13 @@ pub(crate) async fn create_partitions(
         } else if !reported.insert(topic.name) {
             continue;
         } else {
-            Err(Refusal::new(
-                ResponseError::InvalidRequest,
-                "Duplicate topic name.",
-            ))
+            Err(invalid_request("Duplicate topic name."))
         };
-        results.push(match outcome {
-            Ok(()) => {
-                grown.push(name);
-                result.with_error_message(None)
-            }
-            Err(refusal) => result
-                .with_error_code(refusal.code)
-                .with_error_message(nullable_text(refusal.message)),
-        });
+        if outcome.is_ok() {
+            grown.push(name);
+        }
+        let (code, message) = error_fields(outcome);
+        results.push(result.with_error_code(code).with_error_message(message));
     }
     if !request.validate_only {
         broker.partitions.wait_for_leaders(&grown, deadline).await;

@@ -3,9 +3,6 @@
 
 use drave_auth::authorizer::{Permissions, Resource};
 use drave_metadata::state::acls::Operation;
-use kafka_protocol::messages::delete_records_response::{
-    DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
-};
 use kafka_protocol::messages::describe_producers_response::{PartitionResponse, TopicResponse};
 use kafka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
@@ -28,7 +25,8 @@ use kafka_protocol::messages::{
 
 use super::super::context::Context;
 use super::{
-    Authorize, GROUP_DENIED, TOPIC_DENIED, Verdict, message, on_group, on_topic, take_denied,
+    Authorize, GROUP_DENIED, Refusable, TOPIC_DENIED, Verdict, message, on_group, on_topic,
+    take_denied,
 };
 use crate::handlers::unknown_leader::{no_share_acknowledge_hint, no_share_fetch_hint};
 
@@ -83,20 +81,9 @@ impl Authorize for DeleteRecordsRequest {
         let denied = take_denied(&mut self.topics, |it| {
             on_topic(&context.permissions, Operation::Delete, &it.name)
         });
-        Verdict::partly(move |response: &mut DeleteRecordsResponse| {
-            let denied = denied.into_iter().map(|topic| {
-                let partitions = topic.partitions.iter().map(|it| {
-                    DeleteRecordsPartitionResult::default()
-                        .with_partition_index(it.partition_index)
-                        .with_low_watermark(-1)
-                        .with_error_code(TOPIC_DENIED)
-                });
-                DeleteRecordsTopicResult::default()
-                    .with_name(topic.name)
-                    .with_partitions(partitions.collect())
-            });
-            response.topics.extend(denied);
-        })
+        let denied = DeleteRecordsRequest::default().with_topics(denied);
+        let denied = denied.refused(TOPIC_DENIED, None).topics;
+        Verdict::partly(|response: &mut DeleteRecordsResponse| response.topics.extend(denied))
     }
 }
 

@@ -2,9 +2,6 @@
 
 use drave_auth::authorizer::{Permissions, Resource};
 use drave_metadata::state::acls::Operation;
-use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
-use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
-use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kafka_protocol::messages::describe_topic_partitions_request::TopicRequest;
 use kafka_protocol::messages::describe_topic_partitions_response::DescribeTopicPartitionsResponseTopic;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
@@ -19,7 +16,7 @@ use uuid::Uuid;
 
 use super::super::context::Context;
 use super::cluster::cluster_operations;
-use super::{Authorize, TOPIC_DENIED, Verdict, message, on_topic, take_denied};
+use super::{Authorize, Refusable, TOPIC_DENIED, Verdict, message, on_topic, take_denied};
 
 /// The principal's authorized operations on a topic, if they were requested.
 fn topic_operations(permissions: &Permissions, all: i32, name: Option<&TopicName>) -> i32 {
@@ -145,6 +142,8 @@ impl Authorize for CreateTopicsRequest {
         let denied = take_denied(&mut self.topics, |topic| {
             may_create(&permissions, &topic.name)
         });
+        let denied = CreateTopicsRequest::default().with_topics(denied);
+        let denied = denied.refused(TOPIC_DENIED, message(TOPIC_DENIED)).topics;
         Verdict::partly(move |response: &mut CreateTopicsResponse| {
             for topic in response
                 .topics
@@ -157,12 +156,6 @@ impl Authorize for CreateTopicsRequest {
                     topic.configs = Some(Vec::new());
                 }
             }
-            let denied = denied.into_iter().map(|topic| {
-                CreatableTopicResult::default()
-                    .with_name(topic.name)
-                    .with_error_code(TOPIC_DENIED)
-                    .with_error_message(message(TOPIC_DENIED))
-            });
             response.topics.extend(denied);
         })
     }
@@ -173,15 +166,9 @@ impl Authorize for CreatePartitionsRequest {
         let denied = take_denied(&mut self.topics, |it| {
             on_topic(&context.permissions, Operation::Alter, &it.name)
         });
-        Verdict::partly(move |response: &mut CreatePartitionsResponse| {
-            let denied = denied.into_iter().map(|topic| {
-                CreatePartitionsTopicResult::default()
-                    .with_name(topic.name)
-                    .with_error_code(TOPIC_DENIED)
-                    .with_error_message(message(TOPIC_DENIED))
-            });
-            response.results.extend(denied);
-        })
+        let denied = CreatePartitionsRequest::default().with_topics(denied);
+        let denied = denied.refused(TOPIC_DENIED, message(TOPIC_DENIED)).results;
+        Verdict::partly(|response: &mut CreatePartitionsResponse| response.results.extend(denied))
     }
 }
 
@@ -198,27 +185,22 @@ impl Authorize for DeleteTopicsRequest {
                 && (!permissions.is_topic(name) || permissions.authorize(Operation::Delete, topic))
         };
         let denied_names = take_denied(&mut self.topic_names, |name| is_allowed(name));
-        let denied = take_denied(&mut self.topics, |topic| {
+        let mut denied = take_denied(&mut self.topics, |topic| {
             let name = name_of(permissions, topic.name.as_ref(), topic.topic_id);
             name.is_none_or(|name| is_allowed(&name))
         });
-        let result = || {
-            DeletableTopicResult::default()
-                .with_error_code(TOPIC_DENIED)
-                .with_error_message(message(TOPIC_DENIED))
-        };
-        let by_name = denied_names
-            .into_iter()
-            .map(|name| result().with_name(Some(name)));
-        let others = denied.into_iter().map(|topic| {
-            let name = topic.name.or_else(|| {
-                let name = permissions.topic_name(&topic.topic_id)?;
-                let is_seen = permissions.allows(Operation::Describe, Resource::Topic(&name));
-                is_seen.then(|| TopicName(StrBytes::from_string(name)))
-            });
-            result().with_name(name).with_topic_id(topic.topic_id)
-        });
-        let denied: Vec<_> = by_name.chain(others).collect();
+        for topic in denied.iter_mut().filter(|topic| topic.name.is_none()) {
+            topic.name = permissions
+                .topic_name(&topic.topic_id)
+                .filter(|name| permissions.allows(Operation::Describe, Resource::Topic(name)))
+                .map(|name| TopicName(StrBytes::from_string(name)));
+        }
+        let denied = DeleteTopicsRequest::default()
+            .with_topic_names(denied_names)
+            .with_topics(denied);
+        let denied = denied
+            .refused(TOPIC_DENIED, message(TOPIC_DENIED))
+            .responses;
         Verdict::partly(|response: &mut DeleteTopicsResponse| response.responses.extend(denied))
     }
 }

@@ -55,22 +55,15 @@ pub(crate) fn audited(tags: &Tags) -> Value {
 
 /// Runs an action. The request's authorization has checked [`may_operate`].
 pub(super) async fn act(broker: &Broker, tags: &Tags) -> Result<(), Refusal> {
-    match message(tags)? {
-        Action::Restore(request) => Ok(broker
-            .remote
-            .begin_restore(request, Default::default(), Default::default())
-            .await?),
-        Action::RestoreWith(request, options) => Ok(broker
-            .remote
-            .begin_restore(request, options, Default::default())
-            .await?),
-        Action::RestoreChosen(request, options, choice) => Ok(broker
-            .remote
-            .begin_restore(request, options, choice)
-            .await?),
-        Action::CancelRestore => Ok(broker.remote.cancel_restore().await?),
-        Action::Check { id, quick } => broker.remote.begin_check(id, quick),
-    }
+    let remote = &broker.remote;
+    let (request, options, choice) = match message(tags)? {
+        Action::Restore(request) => (request, Default::default(), Default::default()),
+        Action::RestoreWith(request, options) => (request, options, Default::default()),
+        Action::RestoreChosen(request, options, choice) => (request, options, choice),
+        Action::CancelRestore => return Ok(remote.cancel_restore().await?),
+        Action::Check { id, quick } => return remote.begin_check(id, quick),
+    };
+    Ok(remote.begin_restore(request, options, choice).await?)
 }
 
 /// Returns the JSON response to a query.

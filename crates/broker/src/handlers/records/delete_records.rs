@@ -15,15 +15,13 @@ use kafka_protocol::messages::delete_records_response::{
 };
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 
+use crate::handlers::admin::topics::timeout;
 use crate::handlers::context::Context;
 use crate::handlers::lookup;
 use crate::handlers::round_trips::{self, ITEMS_MAX};
 
 /// Kafka's offset for "all records".
 const HIGH_WATERMARK: i64 = -1;
-/// Timeouts of requests are clamped to these bounds.
-const TIMEOUT_MIN_MS: i32 = 1_000;
-const TIMEOUT_MAX_MS: i32 = 60_000;
 
 pub(crate) async fn delete_records(
     partitions: Arc<Partitions>,
@@ -31,8 +29,7 @@ pub(crate) async fn delete_records(
     request: DeleteRecordsRequest,
 ) -> DeleteRecordsResponse {
     let registry = partitions.registry();
-    let timeout_ms = request.timeout_ms.clamp(TIMEOUT_MIN_MS, TIMEOUT_MAX_MS);
-    let timeout = Duration::from_millis(timeout_ms as u64);
+    let timeout = timeout(request.timeout_ms);
     let requested = request
         .topics
         .iter()

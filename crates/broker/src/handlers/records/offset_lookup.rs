@@ -144,11 +144,8 @@ async fn find_all(
                     } else {
                         -1
                     }),
-                Err(error) => result
-                    .with_error_code(error.code())
-                    .with_offset(-1)
-                    .with_timestamp(-1)
-                    .with_leader_epoch(-1),
+                // The offset, the timestamp and the leader epoch default to -1.
+                Err(error) => result.with_error_code(error.code()),
             });
         }
         topics.push(
@@ -296,25 +293,20 @@ fn ends_of_epochs(
     confirmed: &BTreeSet<GroupId>,
 ) -> OffsetForLeaderEpochResponse {
     let registry = partitions.registry();
-    let one_topic =
-        |topic: kafka_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderTopic| {
-            let ends = topic.partitions.iter().map(|requested| {
-                let result = EpochEndOffset::default().with_partition(requested.partition);
-                match end_of(partitions, (&registry, confirmed), &topic.topic, requested) {
-                    Ok((epoch, offset)) => result.with_leader_epoch(epoch).with_end_offset(offset),
-                    Err(error) => result
-                        .with_error_code(error.code())
-                        .with_leader_epoch(-1)
-                        .with_end_offset(-1),
-                }
-            });
-            let ends = ends.collect();
-            OffsetForLeaderTopicResult::default()
-                .with_topic(topic.topic)
-                .with_partitions(ends)
-        };
-    let topics = request.topics.into_iter().map(one_topic).collect();
-    OffsetForLeaderEpochResponse::default().with_topics(topics)
+    let topics = request.topics.iter().map(|topic| {
+        let ends = topic.partitions.iter().map(|requested| {
+            let result = EpochEndOffset::default().with_partition(requested.partition);
+            match end_of(partitions, (&registry, confirmed), &topic.topic, requested) {
+                Ok((epoch, offset)) => result.with_leader_epoch(epoch).with_end_offset(offset),
+                // The leader epoch and the end offset default to -1.
+                Err(error) => result.with_error_code(error.code()),
+            }
+        });
+        OffsetForLeaderTopicResult::default()
+            .with_topic(topic.topic.clone())
+            .with_partitions(ends.collect())
+    });
+    OffsetForLeaderEpochResponse::default().with_topics(topics.collect())
 }
 
 fn end_of(

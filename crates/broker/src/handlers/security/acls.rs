@@ -34,7 +34,7 @@ use crate::broker::Broker;
 use crate::handlers::bulk;
 use crate::handlers::configs::resources::invalid_request;
 use crate::handlers::context::Context;
-use crate::handlers::outcome::{done_or_refusal, nullable_text};
+use crate::handlers::outcome::{done_or_refusal, error_fields, nullable_text};
 
 /// The timeout for this broker's image to catch up with ACL changes.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -126,31 +126,26 @@ pub(crate) async fn create_acls(
         .map(|creation| checked.clone().and_then(|()| read_acl(creation)))
         .collect();
     let valid: Vec<Acl> = acls.iter().flatten().cloned().collect();
-    let outcome = create(&broker, valid).await;
+    let outcome = alter(&broker, valid, Vec::new()).await;
     let results = acls.into_iter().map(|acl| {
-        let refusal = acl.map(drop).and_then(|()| outcome.clone()).err();
+        let (code, message) = error_fields(acl.and_then(|_| outcome.clone()));
         AclCreationResult::default()
-            .with_error_code(refusal.as_ref().map_or(0, |refusal| refusal.code))
-            .with_error_message(refusal.and_then(|refusal| nullable_text(refusal.message)))
+            .with_error_code(code)
+            .with_error_message(message)
     });
     CreateAclsResponse::default().with_results(results.collect())
 }
 
-async fn create(broker: &Broker, add: Vec<Acl>) -> Result<(), Refusal> {
-    if add.is_empty() {
+async fn alter(broker: &Broker, add: Vec<Acl>, remove: Vec<Acl>) -> Result<(), Refusal> {
+    if add.is_empty() && remove.is_empty() {
         return Ok(());
     }
-    if broker.metadata.image().acls.len() + add.len() > ACLS_MAX {
+    if !add.is_empty() && broker.metadata.image().acls.len() + add.len() > ACLS_MAX {
         let message = format!("A cluster can have at most {ACLS_MAX} ACLs.");
         return Err(Refusal::new(ResponseError::PolicyViolation, message));
     }
-    let remove = Vec::new();
-    done_or_refusal(
-        broker
-            .metadata
-            .submit(Command::AlterAcls { add, remove })
-            .await,
-    )
+    let command = Command::AlterAcls { add, remove };
+    done_or_refusal(broker.metadata.submit(command).await)
 }
 
 /// Deletes the ACLs that match each filter, and returns them.
@@ -170,17 +165,7 @@ pub(crate) async fn delete_acls(
     let found: Vec<Result<Vec<Acl>, Refusal>> =
         bulk::run(&broker.partitions, visited_max, find).await?;
     let remove: Vec<Acl> = found.iter().flatten().flatten().cloned().collect();
-    let outcome = if remove.is_empty() {
-        Ok(())
-    } else {
-        let add = Vec::new();
-        done_or_refusal(
-            broker
-                .metadata
-                .submit(Command::AlterAcls { add, remove })
-                .await,
-        )
-    };
+    let outcome = alter(&broker, Vec::new(), remove).await;
     let results = found.into_iter().map(|found| {
         match found.and_then(|found| outcome.clone().map(|()| found)) {
             Ok(acls) => DeleteAclsFilterResult::default()

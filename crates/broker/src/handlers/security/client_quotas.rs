@@ -21,10 +21,11 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 
 use crate::broker::Broker;
+use crate::handlers::changes::refuse;
 use crate::handlers::configs::resources::invalid_request;
 use crate::handlers::context::Context;
 use crate::handlers::groups::group_members::text;
-use crate::handlers::outcome::{done_or_refusal, nullable_text};
+use crate::handlers::outcome::{done_or_refusal, error_fields};
 use crate::handlers::round_trips::{self, ITEMS_MAX};
 
 pub(crate) async fn alter_client_quotas(
@@ -55,15 +56,11 @@ pub(crate) async fn alter_client_quotas(
                 .with_entity_type(part.entity_type)
                 .with_entity_name(part.entity_name)
         });
-        let response = altered::EntryData::default()
-            .with_error_message(None)
-            .with_entity(entity.collect());
-        match outcome {
-            Ok(()) => response,
-            Err(refusal) => response
-                .with_error_code(refusal.code)
-                .with_error_message(nullable_text(refusal.message)),
-        }
+        let (code, message) = error_fields(outcome);
+        altered::EntryData::default()
+            .with_entity(entity.collect())
+            .with_error_code(code)
+            .with_error_message(message)
     });
     AlterClientQuotasResponse::default().with_entries(entries.await)
 }
@@ -153,12 +150,7 @@ pub(crate) async fn describe_client_quotas(
     let response = DescribeClientQuotasResponse::default().with_error_message(None);
     let filter = match Filter::read(&request) {
         Ok(filter) => filter,
-        Err(refusal) => {
-            return response
-                .with_error_code(refusal.code)
-                .with_error_message(nullable_text(refusal.message))
-                .with_entries(None);
-        }
+        Err(refusal) => return refuse(&request, refusal),
     };
     let image = broker.metadata.image();
     let all = &image.clients.quotas;

@@ -31,7 +31,7 @@ use crate::handlers::bulk;
 use crate::handlers::context::Context;
 use crate::handlers::duplicates::{distinct_by, duplicates};
 use crate::handlers::groups::group_members::text;
-use crate::handlers::outcome::{done_or_refusal, nullable_text};
+use crate::handlers::outcome::{done_or_refusal, error_fields, nullable_text};
 use crate::handlers::round_trips;
 
 /// Kafka's range of iterations.
@@ -62,15 +62,11 @@ pub(crate) async fn alter_user_scram_credentials(
             Ok(change) => store(broker, &user, change).await,
             Err(refusal) => Err(refusal),
         };
-        let result = AlterUserScramCredentialsResult::default()
+        let (code, message) = error_fields(outcome);
+        AlterUserScramCredentialsResult::default()
             .with_user(user)
-            .with_error_message(None);
-        match outcome {
-            Ok(()) => result,
-            Err(refusal) => result
-                .with_error_code(refusal.code)
-                .with_error_message(nullable_text(refusal.message)),
-        }
+            .with_error_code(code)
+            .with_error_message(message)
     });
     AlterUserScramCredentialsResponse::default().with_results(results.await)
 }
