@@ -118,7 +118,7 @@ def slow(directory: Path) -> None:
                 queue.start(client, workers)
                 queues.append((queue, is_ordered, workers))
         for queue, _, workers in queues:
-            queue.wait(f"{workers} members", lambda it=queue, count=workers: it.describe()["members"] == count)
+            queue.wait_members(workers, seconds=0)
         time.sleep(HEARTBEAT_SECONDS + 1)
         for queue, _, workers in queues:
             for key in range(60 * workers):

@@ -97,7 +97,7 @@ class Queue(ExitStack):
     def describe(self) -> Any:
         return self.cluster.query("group", "describe", self.name)
 
-    def wait_members(self, count: int) -> None:
+    def wait_members(self, count: int, seconds: int = HEARTBEAT_SECONDS + 1) -> None:
         self.wait(f"{count} members", lambda: self.describe()["members"] == count)
         # Members receive their assignments with a later heartbeat.
-        time.sleep(HEARTBEAT_SECONDS + 1)
+        time.sleep(seconds)
