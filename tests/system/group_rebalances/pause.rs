@@ -221,7 +221,9 @@ fn streams_groups_and_mirrored_groups_are_refused_by_name() {
             .success()
             .then_some(())
     });
-    assert_eq!(Member::new(&copy, "consumer", "a").join(), code::NONE);
+    let mut member = Member::new(&copy, "consumer", "a");
+    assert_eq!(member.join(), code::NONE);
+    member.commit(member.epoch, 0);
     expect(
         &copy,
         "group reset-offsets consumer --topic orders --to-latest --live",

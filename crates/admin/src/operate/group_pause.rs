@@ -30,7 +30,12 @@ pub async fn status(cluster: &Cluster, name: &str) -> anyhow::Result<PauseStatus
 
 /// Commits a position for the partitions of a running group's topics that have no committed offset.
 pub async fn store_missing(cluster: &Cluster, name: &str, at: StartPosition) -> anyhow::Result<()> {
-    let (group, mut offsets) = (members::describe(cluster, name).await?, BTreeMap::new());
+    let (mut group, mut offsets) = (members::describe(cluster, name).await?, BTreeMap::new());
+    // The description of a classic group has no assignments during a rebalance.
+    while group.state.ends_with("Rebalance") {
+        sleep(POLL_INTERVAL).await;
+        group = members::describe(cluster, name).await?;
+    }
     for topic in BTreeSet::from_iter(group.owners().into_keys().map(|it| it.0)) {
         offsets.insert(topic.clone(), at.offsets(cluster, &topic).await?);
     }

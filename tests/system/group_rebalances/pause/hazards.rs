@@ -102,6 +102,18 @@ fn a_group_is_not_paused_until_all_its_partitions_have_offsets() {
 }
 
 #[test]
+fn missing_offsets_are_stored_after_a_rebalance_in_progress() {
+    let cluster = start_with_records();
+    let mut member = running_member(&cluster, "classic");
+    assert_eq!(member.join(), code::NONE);
+    let pause = "group pause classic --drain-timeout 0 --missing-offsets end";
+    expect(&cluster, &format!("{pause} --timeout 1"), 1, "1 s");
+    assert!(member.rebalance());
+    expect(&cluster, pause, 1, "has not released");
+    assert_eq!(offsets(&cluster, 1, "classic"), [10, 0]);
+}
+
+#[test]
 fn a_group_that_was_paused_while_empty_stays_paused_without_offsets() {
     let mut cluster = start_with_records();
     for group in GROUPS {
@@ -189,7 +201,7 @@ fn the_commit_of_a_slow_batch_does_not_undo_a_forward_reset() {
         set_paused(&cluster, group, true);
         drain(&mut member);
         let reset = format!("group reset-offsets {group} --topic orders:0 --to-offset 7 --live");
-        expect(&cluster, &reset, 0, "can still be processing");
+        expect(&cluster, &reset, 0, TOPIC);
         eventually("the resume", || member.rebalance().then_some(()));
         let stored = |cluster: &Cluster, offset| {
             member.commit(member.epoch, offset);
