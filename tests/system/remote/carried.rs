@@ -44,7 +44,7 @@ const BOOKKEEPING: &str = "metadata.next_group metadata.answered image.topic_nam
     coordinator.open_transactions coordinator.snapshot coordinator.bytes partition.clock \
     partition.rounds partition.withheld partition.import partition.manifest \
     partition.appended_bytes partition.restores partition.discarded_letters shares.last_revision \
-    shares.initial_partitions shares.fences share.revision";
+    shares.initial_partitions shares.fences share.revision commit.earlier_reset";
 
 #[derive(Clone, Copy)]
 enum Fate {
@@ -88,7 +88,7 @@ const KINDS: &[(&str, [Fate; 2])] = &[
     ("metadata.next_producer_id partition.producers partition.conditions",
         [Named("idempotent producers"); 2]),
     ("share.records", [Named("acknowledgements and delivery counts"); 2]),
-    ("shares.expired", [Named("counts of expired records"); 2]),
+    ("shares.expired shares.discarded", [Named("counts of expired or discarded records"); 2]),
 ];
 
 fn read(path: &str) -> String {
