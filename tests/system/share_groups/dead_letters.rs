@@ -190,7 +190,16 @@ fn records_wait_for_correct_configs_and_are_dropped_only_without_a_queue() {
         &format!("topic alter dlq.work --config {ENABLE}=true"),
     );
     assert_waiting(&cluster, 2, "is compacted");
+    run(
+        &cluster,
+        "topic alter dlq.work --config max.message.bytes=100",
+    );
     assert_eq!(configure(&kafka, "work", COPIES, Some("true")), code::NONE);
+    assert_waiting(&cluster, 2, "max.message.bytes of at least 604");
+    run(
+        &cluster,
+        "topic alter dlq.work --config max.message.bytes=604",
+    );
     expect_counts(&cluster, 2, 0);
     assert_progress(&kafka, &mut member, 2);
     assert!(!run(&cluster, "doctor").contains("dead-letter"));

@@ -131,7 +131,7 @@ impl Plan {
                 self.warnings.extend(times::future_warning(*number));
             }
         }
-        let (mut unread, mut repeated) = (BTreeMap::new(), 0);
+        let (mut unread, mut repeated, mut skipped) = (BTreeMap::new(), 0, 0);
         for partition in partitions {
             let of = |offsets: &Offsets| offsets.get(topic)?.get(partition).copied();
             let wanted = match to {
@@ -156,6 +156,7 @@ impl Plan {
             after.insert(*partition, offset);
             if let Some(before) = of(&group.before).filter(|_| group.is_share) {
                 let at = (topic.to_owned(), *partition);
+                skipped += group.shared.skipped(&at, before, offset, *end);
                 repeated += group.shared.repeated(&at, before, offset, *end);
             }
             // A share group continues at the log start offset.
@@ -166,6 +167,13 @@ impl Plan {
         if let Ok(repeated @ 1..) = usize::try_from(repeated) {
             let records = count(repeated, "settled record");
             (self.warnings).push(format!("{topic}: the reset repeats up to {records}"));
+        }
+        if let Ok(skipped @ 1..) = usize::try_from(skipped) {
+            self.warnings.push(format!(
+                "{topic}: the forward reset skips up to {}. Later settled records are not \
+                 repeated, unless you reset to the same offset again",
+                count(skipped, "unsettled record")
+            ));
         }
         // The reset itself does not need the permissions for this estimate.
         if !unread.is_empty()
@@ -230,6 +238,25 @@ impl GroupOffsets {
             count(self.members, "member")
         );
         group_pause::check_reset(name, &self.pause)
+    }
+
+    /// Fails if a partition would refuse the reset, because its dead letters cannot be written.
+    pub fn check_dead_letters(&self, plan: &Plan) -> anyhow::Result<()> {
+        let is_blocked = self.shared.counts.iter().any(|((topic, index), counts)| {
+            let is_reset = plan
+                .after
+                .get(topic)
+                .is_some_and(|it| it.contains_key(index));
+            is_reset && counts.pending_dead_letters > 0
+        });
+        match &self.shared.dead_letter_fault {
+            Some(fault) if is_blocked => bail!(
+                "group {} has pending dead letters, because {fault}: correct that first, or drop \
+                 them by deleting the group's errors.deadletterqueue.topic.name",
+                self.name
+            ),
+            _ => Ok(()),
+        }
     }
 
     /// Computes and checks the new offsets. An empty selection means the topics of

@@ -20,6 +20,8 @@ use crate::broker_records::Target;
 /// The timeout for this broker's image to catch up with the controller.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 const CREATE_TIMEOUT: Duration = Duration::from_secs(15);
+/// The largest batch of one dead letter without a key and a value, not counting the group id.
+const HEADERS_BYTES_MAX: usize = 600;
 
 /// A partition of a dead-letter queue.
 #[derive(Clone, Debug)]
@@ -122,6 +124,10 @@ impl Broker {
             return refused("is a read-only mirror");
         }
         let settings = TopicSettings::of(topic, image, &self.config);
+        let needed = HEADERS_BYTES_MAX + group.len();
+        if settings.max_message_bytes < needed {
+            return refused(&format!("needs a max.message.bytes of at least {needed}"));
+        }
         let has_copies = group_configs::is_on(image, group, DEAD_LETTER_COPIES);
         if settings.compaction.is_some() && !has_copies {
             return refused(&format!(

@@ -121,6 +121,8 @@ async fn append(
                 break;
             }
             Err(_) if count > 1 => count_max = count / 2,
+            // Even the headers exceed the limit of the queue's leader, so no record would fit.
+            Err(ResponseError::MessageTooLarge) => break,
             Err(error) => {
                 note_loss(broker, source, 1, &error.to_string());
                 handled += 1;

@@ -272,6 +272,9 @@ async fn plan(
         }
     };
     let planned = group.plan(cluster, &args.topic, &to).await?;
+    if !args.export {
+        group.check_dead_letters(&planned)?;
+    }
     ensure!(
         !planned.after().is_empty(),
         "group {name} does not exist or has no committed offsets: specify topics with --topic"

@@ -41,6 +41,8 @@ fn skipping_one_job_repeats_no_settled_job_even_after_a_failover() {
     let (mut queue, _worker) = stuck(3);
     let (is_done, printed) = attempt(&queue, "group reset-offsets jobs --shift-by 1 --live");
     assert!(is_done && !printed.contains("repeats"), "{printed}");
+    let warning = "skips up to 1 unsettled record. Later settled records are not repeated";
+    assert!(printed.contains(warning), "{printed}");
     let leader = queue.kafka.wait_leader(JOBS, 0);
     queue.cluster.node_mut(leader).kill();
     let mut worker = queue.worker("two");
@@ -80,6 +82,36 @@ fn any_other_reset_prints_how_many_settled_jobs_it_repeats() {
         assert!(is_done && printed.contains(&warning), "{printed}");
     }
     worker.gets(&[1, 2, 3, 5, 6]);
+}
+
+#[test]
+fn a_second_reset_to_the_same_offset_repeats_the_settled_jobs() {
+    let (queue, mut worker) = stuck(1);
+    let reset = || attempt(&queue, "group reset-offsets jobs --to-offset 5 --live").1;
+    let (first, second) = (reset(), reset());
+    assert!(first.contains("skips up to 2 unsettled records"), "{first}");
+    assert!(
+        second.contains("repeats up to 2 settled records"),
+        "{second}"
+    );
+    worker.gets(&[5, 6]);
+}
+
+#[test]
+fn a_live_reset_is_refused_before_the_pause_while_dead_letters_wait() {
+    let queue = Queue::start(&[("errors.deadletterqueue.topic.name", "dlq.missing")]);
+    queue.write("ab");
+    let mut worker = queue.worker("one");
+    worker.gets(&[0, 1]);
+    worker.acknowledges(&[0, 1], REJECT);
+    let (is_done, printed) = attempt(&queue, "group reset-offsets jobs --to-latest --live");
+    assert!(
+        !is_done && printed.contains("topic does not exist"),
+        "{printed}"
+    );
+    queue.run("group reset-offsets jobs --export");
+    queue.write("c");
+    worker.gets(&[2]);
 }
 
 #[test]

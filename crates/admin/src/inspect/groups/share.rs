@@ -86,6 +86,15 @@ pub struct Progress {
 }
 
 impl Progress {
+    /// The most unsettled records that a forward reset skips, if it keeps the settled records.
+    pub(crate) fn skipped(&self, at: &(String, i32), before: i64, after: i64, end: i64) -> i64 {
+        let unsettled = self
+            .counts
+            .get(at)
+            .map(|it| end - before - it.settled_ahead);
+        unsettled.unwrap_or(0).min(after - before).max(0)
+    }
+
     /// The most settled records that a reset from `before` to `after` delivers again. Only brokers
     /// that report counts keep the settled records in a forward reset.
     pub(crate) fn repeated(&self, at: &(String, i32), before: i64, after: i64, end: i64) -> i64 {
