@@ -93,8 +93,36 @@ fn a_partition_stays_at_its_beginning_until_it_is_read() {
     delete_before(&cluster, [1, 3, 4]);
     for (values, next) in firsts {
         assert_eq!(values, json!([0]));
-        assert_eq!(http.page(&next).0, json!([13, 14, 24, 1, 2, 3, 4]));
+        assert_eq!(http.fetch(&next).1["lost"], 3 + 4);
+        let (values, next) = http.page(&next);
+        assert_eq!(values, json!([13, 14, 24, 1, 2, 3, 4]));
+        assert_eq!(http.fetch(&next).1.get("lost"), None);
     }
+}
+
+#[test]
+fn a_stream_reports_the_offsets_that_unread_partitions_have_lost_once() {
+    let cluster = filled();
+    let (_, next) = Http::to(&cluster, 1).page("max_bytes=1");
+    delete_before(&cluster, [0, 3, 5]);
+    let text = Http::to(&cluster, 1).subscribe(&next).event_text();
+    let rest = text.strip_prefix("event: lost\ndata: {\"lost\":8}\nid: ");
+    let (id, rest) = rest.and_then(|it| it.split_once("\n\n")).expect(&text);
+    assert_eq!(rest.matches("\"offset\"").count(), 6, "{rest}");
+    let mut resumed = Http::to(&cluster, 1).subscribe(&format!("cursor={id}"));
+    assert_eq!(resumed.event_text(), rest);
+}
+
+#[test]
+fn the_lost_count_of_an_error_includes_unread_partitions() {
+    let cluster = filled();
+    let mut http = Http::to(&cluster, 1);
+    let (_, next) = http.page("max_bytes=1");
+    delete_before(&cluster, [2, 3, 4]);
+    let (status, error) = http.fetch(&next);
+    assert_eq!((status, &error["lost"]), (410, &json!(1 + 3 + 4)));
+    let (status, page) = http.fetch(&format!("cursor={}", error["cursor"].as_str().unwrap()));
+    assert_eq!((status, page.get("lost")), (200, None));
 }
 
 #[test]
@@ -108,6 +136,7 @@ fn an_overtaken_cursor_gets_the_lost_count_and_a_cursor_that_continues() {
     // Retention continues meanwhile.
     delete_before(&cluster, [2, 4, 4]);
     let next = format!("cursor={}", error["cursor"].as_str().unwrap());
+    assert_eq!(http.fetch(&next).1["lost"], 1);
     assert_eq!(http.page(&next).0, json!([14, 24, 2, 3, 4]));
     // A position beyond the end has lost nothing, and has no continuation.
     let (status, error) = http.fetch("from=6");

@@ -50,7 +50,8 @@ pub struct Position {
     pub epoch: i32,
 }
 
-/// The epoch of a position that follows the log start offset until its first record is read.
+/// The epoch of a position that follows the log start offset until its first record is read. The
+/// sender moves the position after [`Outcome::OutOfRange`], because it counts the skipped offsets.
 pub const BEGINNING: i32 = -2;
 
 /// Positions in the partitions of one leader.
@@ -128,14 +129,7 @@ async fn wait(broker: Arc<Broker>, Wait(from, time): Wait) {
     tokio::time::timeout(time, changes.next()).await.ok();
 }
 
-async fn read(broker: Arc<Broker>, Read(mut from, weight_max): Read) -> BTreeMap<i32, Outcome> {
-    for (index, position) in &mut from.partitions {
-        if position.epoch == BEGINNING
-            && let Some(Readable { view, .. }) = led(&broker, from.topic, *index)
-        {
-            position.offset = position.offset.max(view.log_start_offset());
-        }
-    }
+async fn read(broker: Arc<Broker>, Read(from, weight_max): Read) -> BTreeMap<i32, Outcome> {
     let mut responses = fetch_all(&broker, &from, weight_max).await;
     let (mut outcomes, mut weight_left) = (BTreeMap::new(), weight_max);
     for (index, position) in from.partitions {

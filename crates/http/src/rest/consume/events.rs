@@ -16,7 +16,7 @@ use super::budget::Charge;
 use super::cursor::Cursor;
 use super::reader::{Reader, is_temporary};
 use crate::api_listener::Slot;
-use crate::rest::error::{Result, code, respond, to_json};
+use crate::rest::error::{Overtaken, Result, code, respond, to_json};
 
 /// Without a charset, some clients decode Latin-1.
 const MEDIA_TYPE: &str = "text/event-stream; charset=utf-8";
@@ -36,7 +36,7 @@ pub(super) async fn stream(mut reader: Reader, slot: Arc<Slot>) -> Result<Respon
         Err(_) => (Vec::new(), Charge::new(&reader.rest.readers.budget)),
     };
     // Even without records: a client that has started at the end must resume there.
-    let first = event(RETRY, &reader, &records, charge);
+    let first = event(RETRY, &mut reader, &records, charge);
     let client = slot.clone();
     let others = stream::unfold(Some(reader), move |reader| {
         slot.touch();
@@ -44,8 +44,8 @@ pub(super) async fn stream(mut reader: Reader, slot: Arc<Slot>) -> Result<Respon
             let mut reader = reader.filter(|it| !*it.rest.broker.http_stopping.borrow())?;
             let sent = reader.cursor.clone();
             let chunk = match reader.next(HEARTBEAT_INTERVAL).await {
-                Ok(_) if reader.cursor == sent => HEARTBEAT,
-                Ok(page) => event("", &reader, &page.records, page.charge),
+                Ok(_) if reader.cursor == sent && reader.skipped.is_none() => HEARTBEAT,
+                Ok(page) => event("", &mut reader, &page.records, page.charge),
                 Err(error) if error.code == code::THROTTLED => HEARTBEAT,
                 // After a temporary error, another broker may be able to continue.
                 Err(error) => return Some((error_event(&to_json(&error)), None)),
@@ -58,8 +58,13 @@ pub(super) async fn stream(mut reader: Reader, slot: Arc<Slot>) -> Result<Respon
     Ok(respond(MEDIA_TYPE, Body::from_stream(chunks)))
 }
 
-fn event(fields: &str, reader: &Reader, records: &[u8], charge: Charge) -> Bytes {
-    let (start, end) = ([fields, DATA_START].concat(), event_end(&reader.cursor));
+/// A `lost` event comes first. It has its own id, so that a reconnect never repeats or omits it.
+fn event(fields: &str, reader: &mut Reader, records: &[u8], charge: Charge) -> Bytes {
+    let lost = (reader.skipped.take()).map(|Overtaken { lost, cursor }| {
+        format!("event: lost\ndata: {{\"lost\":{lost}}}\nid: {cursor}\n\n")
+    });
+    let start = lost.unwrap_or_default() + fields + DATA_START;
+    let end = event_end(&reader.cursor);
     charge.attach([start.as_bytes(), records, end.as_bytes()].concat())
 }
 

@@ -114,6 +114,7 @@ async fn serve(
         credentials: (head.headers.clone(), client.clone()),
         request,
         cursor,
+        skipped: None,
         waits: Waits::default(),
         _permit: permit,
     };
@@ -133,11 +134,12 @@ async fn serve(
         }
         page = reader.next(Duration::ZERO).await?;
     }
+    let lost = (reader.skipped).map_or_else(String::new, |it| format!(r#","lost":{}"#, it.lost));
     let (media_type, start, end) = match (from.1, reader.request.formats[1]) {
         (None, _) => (
             JSON,
             r#"{"records":["#,
-            format!(r#"],"cursor":"{}"}}"#, reader.cursor.text()),
+            format!(r#"]{lost},"cursor":"{}"}}"#, reader.cursor.text()),
         ),
         (Some(_), Format::Binary) => (BINARY_V2, "[", "]".to_owned()),
         (Some(_), _) => (JSON_V2, "[", "]".to_owned()),

@@ -43,6 +43,8 @@ pub(super) struct Reader {
     pub credentials: (HeaderMap, Client),
     pub request: Request,
     pub cursor: Cursor,
+    /// The deleted offsets that `cursor` has passed, until a response reports them.
+    pub skipped: Option<Overtaken>,
     pub waits: Waits,
     pub _permit: OwnedSemaphorePermit,
 }
@@ -121,10 +123,10 @@ impl Reader {
                 },
             );
         }
-        let page = session
-            .metered(read_page(&session, &self.request, &topic, &mut cursor))
-            .await?;
-        self.cursor = cursor;
+        let mut skipped = self.skipped.clone();
+        let reading = read_page(&session, &self.request, &topic, &mut cursor, &mut skipped);
+        let page = session.metered(reading).await?;
+        (self.cursor, self.skipped) = (cursor, skipped);
         Ok((page, topic))
     }
 }
@@ -165,24 +167,52 @@ fn throttle(broker: &Broker, quotas: &quotas::Client, mut delay: Delay) -> Resul
     Err(Error::new(code::THROTTLED, message))
 }
 
-/// Counts the deleted offsets that the cursor has not passed, in all partitions.
+/// Moves the positions at the [`BEGINNING`] to their log start offsets, and adds the distance to
+/// `skipped`. Returns whether a position has moved.
+fn follow_log_starts(
+    cursor: &mut Cursor,
+    outcomes: &BTreeMap<i32, Outcome>,
+    skipped: &mut Option<Overtaken>,
+) -> bool {
+    let mut lost = 0_i64;
+    for (index, partition) in cursor.in_turn() {
+        let position = &mut cursor.positions[index];
+        if let Some(&Outcome::OutOfRange(start, _)) = outcomes.get(&partition)
+            && position.offset < start
+            && position.epoch == BEGINNING
+        {
+            lost = lost.saturating_add(start - position.offset);
+            position.offset = start;
+        }
+    }
+    if lost > 0 {
+        let lost = lost.saturating_add(skipped.as_ref().map_or(0, |it| it.lost));
+        let cursor = cursor.text();
+        *skipped = Some(Overtaken { lost, cursor });
+    }
+    lost > 0
+}
+
+/// Counts the deleted offsets that the cursor has not passed, in all partitions, and the `skipped`
+/// offsets.
 fn overtaken(
     broker: &Broker,
     cursor: &Cursor,
     outcomes: &BTreeMap<i32, Outcome>,
+    skipped: Option<&Overtaken>,
 ) -> Option<Box<Overtaken>> {
     let (mut next, mut lost) = (cursor.clone(), 0_i64);
     for (index, partition) in cursor.in_turn() {
-        let Position { offset, epoch } = cursor.positions[index];
+        let offset = cursor.positions[index].offset;
         if let Some(&Outcome::OutOfRange(start, _)) = outcomes.get(&partition)
             && offset < start
-            && epoch != BEGINNING
         {
             lost = lost.saturating_add(start - offset);
             next.positions[index] = beginning(broker, start);
         }
     }
     let cursor = (lost > 0).then(|| next.text())?;
+    let lost = lost.saturating_add(skipped.map_or(0, |it| it.lost));
     Some(Box::new(Overtaken { lost, cursor }))
 }
 
@@ -191,15 +221,23 @@ async fn read_page(
     request: &Request,
     topic: &Arc<TopicHandle>,
     cursor: &mut Cursor,
+    skipped: &mut Option<Overtaken>,
 ) -> Result<Page> {
     let Rest {
         broker, readers, ..
     } = &*session.rest;
     let allowance = allowance(session)?;
     let weight_max = request.weight_max.min(allowance);
-    let leaders = leaders::of(broker, topic, cursor);
-    let (mut outcomes, charges) = leaders::read(&leaders, &readers.budget, weight_max).await;
-    let overtaken = overtaken(broker, cursor, &outcomes);
+    let mut may_repeat = true;
+    let (mut outcomes, charges) = loop {
+        let leaders = leaders::of(broker, topic, cursor);
+        let read = leaders::read(&leaders, &readers.budget, weight_max).await;
+        // By the next page, retention could have overtaken the moved positions again.
+        if !follow_log_starts(cursor, &read.0, skipped) || !std::mem::take(&mut may_repeat) {
+            break read;
+        }
+    };
+    let overtaken = overtaken(broker, cursor, &outcomes, skipped.as_ref());
     let renderer = Renderer {
         session,
         decoder: Decoder::new(broker, &session.caller, request.notation),
@@ -222,10 +260,9 @@ async fn read_page(
                 (records, next)
             }
             // Retention has advanced during the read.
-            Some(Outcome::OutOfRange(start, _)) if epoch == BEGINNING && offset < start => {
+            Some(Outcome::OutOfRange(start, _)) if epoch == BEGINNING && offset == start => {
                 has_more = true;
-                let offset = start;
-                (Vec::new(), Position { offset, epoch })
+                continue;
             }
             other => {
                 let place = format_args!("offset {offset} of {}-{partition}", request.topic);
