@@ -50,6 +50,28 @@ fn a_refused_conditional_batch_is_an_error_even_if_another_partition_was_written
     assert_eq!([0, 1].map(|it| cluster.kafka().end("accounts", it)), [1, 0]);
 }
 
+#[test]
+fn a_conditional_stream_fails_after_a_conflict_but_not_after_an_invalid_record() {
+    let cluster = start(1, &[]);
+    let configs = [
+        ("cleanup.policy", "compact"),
+        ("conditional.append.enable", "true"),
+    ];
+    cluster.kafka().create("accounts", 1, &configs);
+    let key = json!({ "type": "STRING", "data": "k" });
+    // The value is "0".
+    let headers = json!([{ "name": "drave.expected.offset", "value": "MA==" }]);
+    let conflict = json!({ "key": key, "headers": headers }).to_string();
+    for (refused, status) in [(v3_string("no key"), 200), (conflict, 500)] {
+        let mut http = Http::to(&cluster, 1);
+        let path = http.records_path("accounts");
+        let body = json!({ "key": key }).to_string() + &refused;
+        http.send(&path, JSON, body.as_bytes()).unwrap();
+        assert_eq!(http.head().unwrap().0, status, "{refused}");
+    }
+    assert_eq!(cluster.kafka().end("accounts", 0), 2);
+}
+
 /// Uploads two records, and runs a command between them. Returns the status.
 fn interrupted_upload(cluster: &Cluster, topic: &str, command: &str) -> u16 {
     let (kafka, mut http, record) = (cluster.kafka(), Http::to(cluster, 1), v3_string("a"));

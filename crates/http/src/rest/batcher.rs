@@ -360,7 +360,7 @@ impl Batcher {
                 Some(reason) => {
                     let message = format!("the record's batch was refused: {reason}");
                     let mut error = Error::new(code::RECORD_REFUSED, message);
-                    error.may_be_valid = is_whole;
+                    error.may_be_valid = is_whole && !causes.contains_key(&index);
                     refused.push((queued, Err(error)));
                 }
                 None => others.push(queued),
