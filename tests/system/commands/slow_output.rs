@@ -6,7 +6,9 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use super::Reader;
-use crate::cluster::kafka::eventually;
+use crate::cluster::kafka::{code, eventually};
+use crate::cluster::raw_batch::{RawBatch, RawRecord};
+use crate::cluster::transactions::{Producer, Protocol};
 use crate::cluster::{self, Cluster};
 use crate::security::{run, succeeds};
 
@@ -23,14 +25,20 @@ struct Jobs {
 
 impl Jobs {
     fn new(partitions: usize) -> Jobs {
+        Jobs::with_records(partitions, partitions * RECORDS)
+    }
+
+    fn with_records(partitions: usize, records: usize) -> Jobs {
         let session = SESSION_TIMEOUT.as_millis();
         let session = format!("--group-consumer-session-timeout-ms={session}");
         let cluster = Cluster::start_with(
             1,
             &[&session, "--group-consumer-heartbeat-interval-ms=1000"],
         );
-        cluster.kafka().create("jobs", partitions as i32, &[]);
-        let lines = Vec::from_iter((0..partitions * RECORDS).map(|it| format!("{it:099}")));
+        cluster
+            .kafka()
+            .create("jobs", partitions as i32, &[("retention.ms", "-1")]);
+        let lines = Vec::from_iter((0..records).map(|it| format!("{it:099}")));
         let jobs = Jobs { cluster, lines };
         for (partition, lines) in jobs.lines.chunks(RECORDS).enumerate() {
             jobs.run(&format!("produce jobs -p {partition}"), &lines.join("\n"));
@@ -190,6 +198,55 @@ fn a_member_fails_beside_a_blocked_member_and_takes_over_from_a_dead_one() {
     let printed = finish(&mut jobs.member(&["-e"]), 0);
     assert_eq!(printed.lines().count(), RECORDS - committed);
     assert_eq!(jobs.committed(), RECORDS);
+}
+
+#[test]
+fn a_short_timeout_outlasts_the_commit_interval_of_another_member() {
+    let jobs = Jobs::new(1);
+    let mut owner = jobs.member(&["-e"]);
+    let first = first_line(&mut owner);
+    let mut other = jobs.member(&["-e", "--timeout-ms", "500"]);
+    std::thread::sleep(Duration::from_secs(2));
+    let printed = first + &finish(&mut owner, 0) + &finish(&mut other, 0);
+    jobs.assert_printed_once_and_committed(&printed);
+}
+
+/// Returns a member that has committed a record with timestamp 1, but not the transaction marker
+/// after that record. The member's output blocks in an aborted record with timestamp 3.
+fn blocked_at_a_marker(jobs: &Jobs) -> Reader {
+    let kafka = jobs.cluster.kafka();
+    let mut producer = Producer::start(&kafka, Protocol::One, "jobs", 600_000);
+    for (bytes, timestamp, commit) in [(3_000, 1, true), (200_000, 3, false)] {
+        let mut batch = RawBatch::of(&[RawRecord::of("x".repeat(bytes))]);
+        batch.timestamp = timestamp;
+        assert_eq!(producer.produce_raw("jobs", batch), code::NONE);
+        assert_eq!(producer.end(commit), code::NONE);
+    }
+    eventually("both markers", || (kafka.end("jobs", 0) == 4).then_some(()));
+    let owner = jobs.member(&[]);
+    eventually("the commit", || (jobs.committed() == 1).then_some(()));
+    owner
+}
+
+#[test]
+fn a_member_does_not_wait_for_the_commit_of_markers_or_aborted_records() {
+    let jobs = Jobs::with_records(1, 0);
+    let _owner = blocked_at_a_marker(&jobs);
+    for range in [["-e", "--committed-only"], ["--until", "e@3"]] {
+        let mut other = jobs.member(&[range, ["--timeout-ms", "500"]].concat());
+        assert_eq!(finish(&mut other, 0), "");
+    }
+}
+
+#[test]
+fn the_time_of_a_marker_does_not_end_the_wait_for_another_member() {
+    let jobs = Jobs::with_records(1, 0);
+    let _owner = blocked_at_a_marker(&jobs);
+    let mut other = jobs.member(&["--until", "e@4"]);
+    eventually("the wait", || {
+        assert_eq!(other.child.try_wait().unwrap(), None);
+        other.text("err").contains("to commit jobs-0").then_some(())
+    });
 }
 
 #[test]

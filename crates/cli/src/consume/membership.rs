@@ -8,7 +8,7 @@ use tokio::time::{Instant, timeout};
 use super::topic_reader::TopicReader;
 use crate::output::print_message;
 
-const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
+pub(super) const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) const NOT_COMMITTED: &str =
     "the last printed records were not committed, so the group may read them again";
 

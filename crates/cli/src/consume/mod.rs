@@ -22,7 +22,7 @@ use drave_base::units::Unit;
 use drave_client::{Fetched, GroupMember, HEARTBEAT_INTERVAL};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
-use self::membership::{Membership, NOT_COMMITTED};
+use self::membership::{COMMIT_INTERVAL, Membership, NOT_COMMITTED};
 use self::topic_reader::TopicReader;
 use super::Connect;
 use super::cancellation::Cancellation;
@@ -222,10 +222,10 @@ async fn print_records(
             (idle_since, left) = (Instant::now(), Vec::new());
         }
         if reader.stop_at_ends() {
-            if let (Some(group), Some(until)) = (&mut group, args.until) {
+            if let Some(group) = &mut group {
                 // The other members may be waiting for this member's commit.
                 group.commit_at = Instant::now();
-                let now_left = reader.left_to_others(group.group, until).await?;
+                let now_left = reader.left_to_others(group.group).await?;
                 if let (None, Some((first, _))) = (left.first(), now_left.first()) {
                     print_message("waiting", &format!("for the group to commit {first}"));
                 }
@@ -241,6 +241,8 @@ async fn print_records(
         let takeover = left.first().map_or(Duration::ZERO, |_| SESSION_TIMEOUT_MAX);
         let idle = args.timeout_ms.map(Duration::from_millis);
         let idle = idle.or(args.until.map(|_| args.connect.timeout + takeover));
+        // Only their commits show the progress of the other members.
+        let idle = idle.map(|it| left.first().map_or(it, |_| it.max(2 * COMMIT_INTERVAL)));
         let patience = idle.map_or(Duration::MAX, |it| it.saturating_sub(idle_since.elapsed()));
         tokio::select! {
             fetched = tokio::time::timeout(patience, reader.next()) => {

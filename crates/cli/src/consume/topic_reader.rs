@@ -17,8 +17,10 @@ use super::{ConsumeArgs, until};
 use crate::output::{commas, print_message};
 use crate::start_position::StartPosition;
 
-/// Time limit for the search for open transactions or added partitions.
+/// Time limit for the search for open transactions, added partitions or uncommitted records.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+/// The search for an uncommitted record usually ends at the first batch.
+const CHECK_FETCH_BYTES: i32 = 64 << 10;
 const METADATA_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The consumers of the topics, and the next offsets.
@@ -114,13 +116,9 @@ impl TopicReader {
         self.metadata_at = Instant::now() + METADATA_INTERVAL;
     }
 
-    /// The partitions that this member does not own and that the group has not committed up to
-    /// `until`, with their next offsets.
-    pub(super) async fn left_to_others(
-        &self,
-        group: &str,
-        until: StartPosition,
-    ) -> anyhow::Result<Vec<(String, Option<i64>)>> {
+    /// The partitions that this member does not own and in which the group has not committed all
+    /// records up to `--until`, with their next offsets.
+    pub(super) async fn left_to_others(&self, group: &str) -> anyhow::Result<Vec<(String, i64)>> {
         let mut left = Vec::new();
         for (topic, ends) in &self.ends.offsets {
             let is_own = |it: &i32| {
@@ -135,16 +133,48 @@ impl TopicReader {
             let mut next = self.starts[topic].clone();
             next.extend(stable_offsets(&self.cluster, group, topic, &others).await?);
             let firsts = list_offsets(&self.cluster, topic, EARLIEST).await?;
-            // A time lowers only the ends of the partitions that this member has read.
-            let limits = until.offsets(&self.cluster, topic).await?;
-            for partition in &others {
-                let next = next.get(partition).max(firsts.get(partition));
-                if next < ends.get(partition).min(limits.get(partition)) {
-                    left.push((format!("{topic}-{partition}"), next.copied()));
+            let mut behind = BTreeMap::from_iter(others.iter().filter_map(|it| {
+                let next = next.get(it).max(firsts.get(it)).copied().unwrap_or(0);
+                (next < ends[it]).then_some((*it, next))
+            }));
+            if !behind.is_empty() {
+                // After a timeout, the undecided partitions count as incomplete.
+                let check = timeout(CHECK_TIMEOUT, self.remove_complete(topic, &mut behind));
+                check.await.unwrap_or(Ok(()))?;
+            }
+            left.extend((behind.into_iter()).map(|(it, next)| (format!("{topic}-{it}"), next)));
+        }
+        Ok(left)
+    }
+
+    /// Removes the partitions that have no record to print from their offset in `next` on. Offsets
+    /// alone cannot show that, because they also count transaction markers and aborted records.
+    async fn remove_complete(
+        &self,
+        topic: &str,
+        next: &mut BTreeMap<i32, i64>,
+    ) -> anyhow::Result<()> {
+        let mut undecided = self.ends.offsets[topic].clone();
+        undecided.retain(|partition, _| next.contains_key(partition));
+        let (cluster, mut config) = (self.cluster.with_own_connections(), self.config.clone());
+        config.partition_bytes_max = CHECK_FETCH_BYTES;
+        let mut consumer = Consumer::start(cluster, topic, next, config).await?;
+        while !undecided.is_empty() {
+            let fetched = consumer
+                .next()
+                .await
+                .context("the consumer has stopped")??;
+            if let Some(end) = undecided.get(&fetched.partition)
+                && let Some(has_record) = self.ends.has_record(&fetched, *end)
+            {
+                undecided.remove(&fetched.partition);
+                consumer.stop_at(&undecided);
+                if !has_record {
+                    next.remove(&fetched.partition);
                 }
             }
         }
-        Ok(left)
+        Ok(())
     }
 
     /// Stops reading the partitions that have reached `--until`. Returns whether all have.

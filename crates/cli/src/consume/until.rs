@@ -69,7 +69,9 @@ impl Ends {
         if fetched.from_offset >= *end {
             return None;
         }
-        if let Some(first) = self.time.and_then(|time| first_offset_at(&fetched, time))
+        // The printer reports an invalid batch.
+        if let Some(time) = self.time
+            && let Ok(Some((first, _))) = first_record_at(&fetched, time)
             && first < *end
         {
             *end = first;
@@ -80,6 +82,16 @@ impl Ends {
         Some(fetched)
     }
 
+    /// Whether a reader that starts at `fetched` prints a record before `end`. Returns `None` if
+    /// later batches decide that. An invalid batch counts as a record.
+    pub(super) fn has_record(&self, fetched: &Fetched, end: i64) -> Option<bool> {
+        match first_record_at(fetched, i64::MIN) {
+            Ok(Some((offset, at))) => Some(offset < end && self.time.is_none_or(|time| at < time)),
+            Ok(None) => (fetched.next_offset >= end).then_some(false),
+            Err(_) => Some(true),
+        }
+    }
+
     pub(super) fn warn_of_open_transactions(&self) {
         for ((topic, partition), first) in &self.open_transactions {
             warn_of_open_transaction(topic, *partition, *first);
@@ -87,18 +99,17 @@ impl Ends {
     }
 }
 
-/// The offset of the first fetched record at or after `time`. The search ends at an invalid batch,
-/// which the printer reports.
-fn first_offset_at(fetched: &Fetched, time: i64) -> Option<i64> {
+/// The offset and the timestamp of the first fetched record at or after `time`.
+fn first_record_at(fetched: &Fetched, time: i64) -> anyhow::Result<Option<(i64, i64)>> {
     for batch in fetched.batches.iter().filter(|it| !it.is_control()) {
-        for record in batch.decompress().ok()?.records() {
-            let record = record.ok()?;
+        for record in batch.decompress()?.records() {
+            let record = record?;
             if record.offset >= fetched.from_offset && record.timestamp >= time {
-                return Some(record.offset);
+                return Ok(Some((record.offset, record.timestamp)));
             }
         }
     }
-    None
+    Ok(None)
 }
 
 fn warn_of_future(time: i64) {
