@@ -42,7 +42,7 @@ fn deliveries_of_fast_jobs_grow_to_the_requested_size() {
     let queue = Queue::start(&[NO_RETRY]);
     queue.write(&"-".repeat(2_000));
     let mut worker = queue.worker("one");
-    for size in [1, 2, 6, 16, 32, 64, 128, 256, 500, 500] {
+    for size in [1, 2, 5, 11, 22, 44, 88, 176, 352, 500] {
         let offsets = worker.receive();
         assert_eq!(offsets.len(), size);
         worker.acknowledges(&offsets, ACCEPT);

@@ -84,7 +84,7 @@ struct Member {
     until: Millis,
     /// The number of records in the member's previous delivery.
     delivered: usize,
-    /// The number of records that were delivered in the last quarter of a lock duration, by time.
+    /// The number of records that were delivered in the last half of a lock duration, by time.
     recent: BTreeMap<Millis, usize>,
 }
 
@@ -217,14 +217,14 @@ impl Schedule {
         let member = self.register(demand);
         let wanted = usize::try_from(demand.limits.records_max).unwrap_or(0);
         let wanted = wanted.min(SMALL_DELIVERY_RECORDS.max(2 * member.delivered));
-        // Twice the work of a quarter of the lock duration ends well before the locks expire.
+        // A third more than the work of half a lock duration still ends before the locks expire.
         // Records that a client has prefetched count as part of that work.
         let locks = ledger.locks.locks_of(&demand.member);
         let held: usize = locks.map(|(span, _)| span.len() as usize).sum();
         let finished = member.recent.values().sum::<usize>().saturating_sub(held);
-        // The minimum is one record per response, because a member can have many partitions.
-        let paced_min = usize::from(demand.limits.is_response_empty);
-        let paced = (2 * finished).saturating_sub(held).max(paced_min);
+        // One more record is added per response, because a member can have many partitions.
+        let added = usize::from(demand.limits.is_response_empty);
+        let paced = (finished + finished / 3).saturating_sub(held) + added;
         let members = self.members.len();
         let ready = self.backlog.ready_count(demand.deliver_from);
         let window_end = self.window_end(ledger, demand);
@@ -279,7 +279,7 @@ impl Schedule {
         }
         let member = self.members.entry(Arc::clone(&demand.member)).or_default();
         member.until = now + demand.lock_ms;
-        member.recent.retain(|at, _| at + demand.lock_ms / 4 > now);
+        member.recent.retain(|at, _| at + demand.lock_ms / 2 > now);
         member
     }
 
@@ -375,7 +375,7 @@ impl Schedule {
         }
         if let Some(member) = self.members.get_mut(&demand.member) {
             member.delivered = offsets.len();
-            // Rounding limits a member to 17 entries.
+            // Rounding limits a member to about 32 entries.
             let at = now - now % (demand.lock_ms / 64).max(1);
             *member.recent.entry(at).or_default() += offsets.len();
         }

@@ -475,7 +475,7 @@ fn a_delivery_exceeds_the_cache_only_for_its_first_records() {
         let mut model = Model::new(ALL_RULES, [(None, 0); 100]);
         (model.page_records, model.schedule.record_bytes) = (100, WINDOW_BYTES / window);
         let sizes = [0; 6].map(|job_ms| model.work("a", job_ms));
-        assert_eq!(sizes, [1, 2, 6, 16, count, count]);
+        assert_eq!(sizes, [1, 2, 5, 11, count, count]);
     }
 }
 
@@ -488,9 +488,22 @@ fn deliveries_grow_while_jobs_are_fast_and_shrink_when_they_are_slow() {
         };
         let mut model = Model::new(rules, (0..400).map(|key| (Some(key), 0)));
         let sizes = [0, 0, 0, 0, 0, 0].map(|job_ms| model.work("fast", job_ms));
-        assert_eq!(sizes, [1, 2, 6, 16, 32, 64]);
-        let sizes = [1, 1, 1, 1, 1, 20, 20].map(|job_ms| model.work("slow", job_ms));
-        assert_eq!(sizes, [1, 2, 6, 16, 1, 2, 1]);
+        assert_eq!(sizes, [1, 2, 5, 11, 22, 44]);
+        let sizes = [1, 1, 1, 1, 1, 1, 20, 20, 20].map(|job_ms| model.work("slow", job_ms));
+        assert_eq!(sizes, [1, 2, 5, 11, 22, 30, 1, 2, 1]);
+    }
+}
+
+#[test]
+fn deliveries_grow_if_each_takes_less_than_half_the_lock_duration() {
+    let mut model = Model::new(ALL_RULES, [(None, 0); 100]);
+    for size in [1, 2, 3, 5, 7, 10, 14, 19] {
+        let offsets = model.fetch("bulk", 500);
+        assert_eq!(offsets.len(), size);
+        model.now += LOCK_MS / 2 - 1;
+        for offset in offsets {
+            model.finish(offset, Verdict::Settle);
+        }
     }
 }
 
@@ -521,7 +534,7 @@ fn a_partition_adds_to_a_response_only_after_the_member_has_finished_records() {
     assert!(matches!(step, Step::Wait(_)), "{step:?}");
     model.work("a", 0);
     let step = model.with(|it, ledger| it.plan(ledger, &demand));
-    assert_eq!(step, Step::Deliver(vec![1, 2]));
+    assert_eq!(step, Step::Deliver(vec![1]));
 }
 
 fn random_rules(random: &mut StdRng) -> QueueRules {
