@@ -21,7 +21,7 @@ use crate::broker_records::Target;
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 const CREATE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The largest batch of one dead letter without a key and a value, not counting the group id.
-const HEADERS_BYTES_MAX: usize = 600;
+const EMPTY_LETTER_BYTES: usize = 600;
 
 /// A partition of a dead-letter queue.
 #[derive(Clone, Debug)]
@@ -124,7 +124,7 @@ impl Broker {
             return refused("is a read-only mirror");
         }
         let settings = TopicSettings::of(topic, image, &self.config);
-        let needed = HEADERS_BYTES_MAX + group.len();
+        let needed = EMPTY_LETTER_BYTES + group.len();
         if settings.max_message_bytes < needed {
             return refused(&format!("needs a max.message.bytes of at least {needed}"));
         }
