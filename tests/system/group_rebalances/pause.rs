@@ -236,7 +236,9 @@ fn streams_groups_and_mirrored_groups_are_refused_by_name() {
 fn the_pause_of_a_deleted_group_stays_visible() {
     let cluster = start_with_records();
     commit(&cluster.kafka(), TOPIC, "gone", 5, "");
-    expect(&cluster, "group pause gone", 0, "has no members");
+    expect(&cluster, "group pause gone", 1, "orders-1");
+    let pause = "group pause gone --missing-offsets end";
+    expect(&cluster, pause, 0, "has no members");
     expect(&cluster, "group delete gone", 0, "deleted");
     expect(&cluster, "group list", 0, "Empty (paused)");
     expect(&cluster, "group resume gone", 0, "resumed");

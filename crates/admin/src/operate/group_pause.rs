@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::bail;
-use drave_client::{ClientError, Cluster, commit_with_metadata};
+use drave_client::{ClientError, Cluster, commit_with_metadata, last_stable_offsets};
 use drave_metadata::state::group_configs::PAUSED;
 use drave_protocol::extensions::group_pause::{IF_MISSING, PauseStatus};
+use kafka_protocol::ResponseError;
 use tokio::time::{Instant, sleep};
 
 use super::configs;
+use super::group_offsets::GroupOffsets;
 use crate::inspect::configs::Owner;
 use crate::inspect::groups::members;
 use crate::inspect::start_position::StartPosition;
@@ -28,7 +30,8 @@ pub async fn status(cluster: &Cluster, name: &str) -> anyhow::Result<PauseStatus
     Ok(status)
 }
 
-/// Commits a position for the partitions of a running group's topics that have no committed offset.
+/// Commits a position for the partitions of a group's topics that have no committed offset.
+/// Stores nothing if the group cannot be paused for another reason.
 pub async fn store_missing(cluster: &Cluster, name: &str, at: StartPosition) -> anyhow::Result<()> {
     let (mut group, mut offsets) = (members::describe(cluster, name).await?, BTreeMap::new());
     // The description of a classic group has no assignments during a rebalance.
@@ -36,10 +39,22 @@ pub async fn store_missing(cluster: &Cluster, name: &str, at: StartPosition) -> 
         sleep(POLL_INTERVAL).await;
         group = members::describe(cluster, name).await?;
     }
-    for topic in BTreeSet::from_iter(group.owners().into_keys().map(|it| it.0)) {
-        offsets.insert(topic.clone(), at.offsets(cluster, &topic).await?);
+    let mut topics = BTreeSet::from_iter(group.owners().into_keys().map(|it| it.0));
+    if topics.is_empty() {
+        topics.extend(GroupOffsets::find(cluster, name).await?.before.into_keys());
     }
-    Ok(commit_with_metadata(cluster, name, &offsets, IF_MISSING).await?)
+    for topic in topics {
+        // The group has not read the records of an open transaction yet.
+        let mut stable = last_stable_offsets(cluster, &topic).await?;
+        for (partition, wanted) in at.offsets(cluster, &topic).await? {
+            (stable.entry(partition)).and_modify(|it| *it = wanted.min(*it));
+        }
+        offsets.insert(topic, stable);
+    }
+    match commit_with_metadata(cluster, name, &offsets, IF_MISSING).await {
+        Err(error) if error.code() == Some(ResponseError::PolicyViolation.code()) => Ok(()),
+        stored => Ok(stored?),
+    }
 }
 
 /// Fails if a reset of the group is unsafe even after its drain.

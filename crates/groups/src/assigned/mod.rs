@@ -134,7 +134,7 @@ pub(crate) struct AssignedGroup {
     image: Arc<Image>,
     /// Members, subscriptions or topics have changed since the last target assignment.
     needs_target: bool,
-    /// The coordinator has admitted the pause, or a pause would revoke nothing.
+    /// The coordinator has admitted the pause. After a failover, empty targets show that.
     may_pause: bool,
     /// The assignment epoch at the last reset, whose offsets may not be stored yet.
     reset_epoch: Option<i32>,
@@ -201,7 +201,8 @@ impl AssignedGroup {
             image,
             // Topics may have changed while the coordinator had no leader.
             needs_target: !stored.members.is_empty(),
-            may_pause: stored.members.values().all(|it| it.target.is_empty()),
+            may_pause: !members.is_empty()
+                && stored.members.values().all(|it| it.target.is_empty()),
             reset_epoch: None,
             target_cause: Some(Reason::CoordinatorChanged.into()),
             queue: Vec::new(),

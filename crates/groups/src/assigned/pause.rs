@@ -22,12 +22,12 @@ impl AssignedGroup {
         self.may_pause && self.state.kind == Kind::Consumer && is_on(&self.image, &self.id, PAUSED)
     }
 
-    /// The topics that a pause would take from the members; none once the pause has begun.
-    pub(crate) fn topics_to_revoke<'a>(&self, image: &'a Image) -> Vec<&'a Arc<Topic>> {
-        let is_running = self.state.kind == Kind::Consumer && !self.is_paused();
-        let members = self.state.members.values().take_while(|_| is_running);
-        let ids = BTreeSet::from_iter(members.flat_map(|it| it.target.topics().map(|it| it.0)));
-        ids.iter().filter_map(|id| image.topic_by_id(id)).collect()
+    pub(crate) fn topics_to_revoke<'a>(&self, image: &'a Image) -> Option<Vec<&'a Arc<Topic>>> {
+        (self.state.kind == Kind::Consumer && !self.is_paused()).then(|| {
+            let targets = self.state.members.values().map(|it| &it.target);
+            let ids = BTreeSet::from_iter(targets.flat_map(|it| it.topics().map(|it| it.0)));
+            ids.iter().filter_map(|id| image.topic_by_id(id)).collect()
+        })
     }
 
     /// Applies a newer image, and the coordinator's decision on its `consumer.paused`.

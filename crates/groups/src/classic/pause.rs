@@ -55,13 +55,15 @@ impl ClassicGroup {
         self.paused_at.filter(|_| self.cannot_pause().is_none())
     }
 
-    /// The topics that a pause would take from the members; none once the pause has begun.
-    pub(crate) fn topics_to_revoke<'a>(&self, image: &'a Image) -> Vec<&'a Arc<Topic>> {
-        let assignments = self.members().map(|it| it.assignment.clone());
-        let is_running = self.paused_at.is_none()
-            && (assignments.map(read_assignment)).any(|it| it.is_none_or(|it| !it.is_empty()));
-        let names = self.members.topics().filter(|_| is_running).into_iter();
-        names.flatten().filter_map(|it| image.topic(it)).collect()
+    pub(crate) fn topics_to_revoke<'a>(&self, image: &'a Image) -> Option<Vec<&'a Arc<Topic>>> {
+        self.paused_at.is_none().then(|| {
+            let mut assignments = self
+                .members()
+                .map(|it| read_assignment(it.assignment.clone()));
+            let is_running = assignments.any(|it| it.is_none_or(|it| !it.is_empty()));
+            let names = self.members.topics().filter(|_| is_running).into_iter();
+            names.flatten().filter_map(|it| image.topic(it)).collect()
+        })
     }
 
     /// Follows `consumer.paused`, if the coordinator admits it. Returns whether that has changed.

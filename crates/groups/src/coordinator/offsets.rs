@@ -103,9 +103,8 @@ impl Coordinator {
         let is_admin = generation < 0 && *identity == Identity::default();
         let mut partitions = topics.iter().flat_map(|it| &it.partitions);
         if is_admin && !topics.is_empty() && partitions.all(|it| it.metadata == IF_MISSING) {
-            for mut topic in topics {
-                (topic.partitions.iter_mut()).for_each(|it| it.metadata.clear());
-                self.restore_offsets(group, topic).await?;
+            for topic in topics {
+                self.commit_missing(group, topic).await?;
             }
             return Ok(());
         }
@@ -116,6 +115,7 @@ impl Coordinator {
                 for partition in topics.iter_mut().flat_map(|it| &mut it.partitions) {
                     partition.leader_epoch = CommittedOffset::RESET_EPOCH;
                 }
+                locked.entry().members_at_reset = locked.group().member_ids();
                 if let Group::Assigned(assigned) = locked.group() {
                     assigned.begin_reset();
                 }
@@ -127,7 +127,7 @@ impl Coordinator {
             }
             let mut write = |mut topics: Vec<TopicCommit>, is_late: bool| {
                 if !is_admin {
-                    self.skip_below_reset(group, &mut topics);
+                    self.skip_below_reset(&mut locked, &identity.member_id, &mut topics);
                 }
                 let options = CommitOptions {
                     retention_ms,

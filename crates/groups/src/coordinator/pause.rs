@@ -1,6 +1,6 @@
 //! The status of a paused group, and the offset commits that the pause admits or refuses.
 //!
-//! A pause is a rebalance. A group with partitions ignores `consumer.paused` for as long as that
+//! A pause is a rebalance. A group ignores `consumer.paused` for as long as that
 //! rebalance would skip records or repeat transactions. Once begun, a pause lasts until the resume.
 //!
 //! A reset is checked and queued under the group's lock while no member owns a partition. Every
@@ -14,14 +14,19 @@
 //! commits. A transaction's late commit is refused, because its records must be aborted too.
 //!
 //! Some clients rejoin during a batch, so that its commit looks like one of the next owner. A
-//! member's commit below a recent reset therefore succeeds too, and is not stored.
+//! commit below a recent reset is therefore late too, if its member was in the group at the reset.
 
+use std::sync::Arc;
+
+use drave_base::log_message_rate;
 use drave_base::pattern::Pattern;
 use drave_metadata::state::feature_level::{ANONYMOUS_COMMITS, PAUSED_GROUPS};
 use drave_metadata::state::group_configs::{PAUSED, is_on};
-use drave_metadata::state::image::Image;
+use drave_metadata::state::image::{Image, Topic};
 use drave_protocol::extensions::group_pause::PauseStatus;
 use kafka_protocol::ResponseError;
+use tracing::warn;
+use uuid::Uuid;
 
 use super::Coordinator;
 use super::locked::Locked;
@@ -35,15 +40,15 @@ use crate::offsets::CommittedOffset;
 const SLOW_BATCH_MS: i64 = 3_600_000;
 /// How many partitions a refusal names.
 const NAMED_MAX: usize = 20;
-const ANONYMOUS: &str = "its transactions name no group member, so a rebalance can duplicate their \
-    output: stop its application instead";
 
 impl Coordinator {
     /// Passes the newest metadata to a group. Returns whether a classic group's pause has changed.
     pub(super) fn observe(&self, locked: &mut Locked<'_>) -> bool {
         let (id, image) = (locked.id, self.image.borrow().clone());
         let group = locked.group();
-        let is_admitted = is_on(&image, id, PAUSED) && self.hazard(id, group, &image).is_none();
+        let is_admitted = is_on(&image, id, PAUSED)
+            && self.anonymous_offset(id, group, &image).is_none()
+            && self.missing_offsets(id, group, &image).is_none();
         match group {
             Group::Classic(it) => return it.observe(&image, is_admitted, self.now()),
             Group::Assigned(it) => it.observe_with_pause(&image, is_admitted),
@@ -81,17 +86,72 @@ impl Coordinator {
             && self.status_of(locked).allows_reset()
     }
 
-    /// Removes the offsets from a member's commit that would move the group below a recent reset.
-    pub(super) fn skip_below_reset(&self, id: &str, topics: &mut Vec<TopicCommit>) {
+    /// Removes the offsets below a recent reset from a commit that may be of a batch from before
+    /// that reset. Returns whether there were any.
+    pub(super) fn skip_below_reset(
+        &self,
+        locked: &mut Locked<'_>,
+        member: &str,
+        topics: &mut Vec<TopicCommit>,
+    ) -> bool {
+        let (group, entry) = (locked.id, locked.entry());
+        let (earlier, members) = (&entry.members_at_reset, entry.group.membership());
+        // A transaction that names no member can be that of any member.
+        if !(earlier.contains(member)
+            || member.is_empty() && earlier.iter().any(|it| members.has_member(it)))
+        {
+            return false;
+        }
         let (state, since) = (self.state(), self.clock.now_ms() - SLOW_BATCH_MS);
-        let offsets = state.groups.get(id).map(|it| &it.offsets);
+        let (offsets, mut is_below) = (state.groups.get(group).map(|it| &it.offsets), false);
         topics.retain_mut(|topic| {
             topic.partitions.retain(|commit| {
                 let reset = offsets.and_then(|it| it.get(&topic.id, commit.partition)?.reset());
-                reset.is_none_or(|it| commit.offset >= it.offset || it.stamp < since)
+                let keeps = reset.is_none_or(|it| commit.offset >= it.offset || it.stamp < since);
+                is_below |= !keeps;
+                keeps
             });
             !topic.partitions.is_empty()
         });
+        if is_below && let Some(withheld) = log_message_rate::pass("commit below a reset") {
+            warn!(
+                group,
+                member, withheld, "not storing an offset commit below a recent reset"
+            );
+        }
+        is_below
+    }
+
+    /// Stores offsets where the group has none, unless it could not be paused even then.
+    pub(super) async fn commit_missing(
+        &self,
+        id: &str,
+        mut topic: TopicCommit,
+    ) -> Result<(), ResponseError> {
+        let image = self.image.borrow().clone();
+        if self
+            .unsupported(id, self.lock(id)?.group(), &image)
+            .is_some()
+        {
+            return Err(ResponseError::PolicyViolation);
+        }
+        let mut negative = Vec::new();
+        for commit in &mut topic.partitions {
+            commit.metadata.clear();
+            if self.stored(id, &topic.id, commit.partition, |it| it.offset < 0) {
+                negative.push(commit.partition);
+            }
+        }
+        if !negative.is_empty() {
+            self.delete_offsets(id, vec![(topic.id, negative)]).await?;
+        }
+        self.restore_offsets(id, topic).await
+    }
+
+    /// Whether a partition has a committed offset that passes a test.
+    fn stored(&self, id: &str, topic: &Uuid, index: i32, is: fn(&CommittedOffset) -> bool) -> bool {
+        let state = self.state();
+        (state.groups.get(id)).is_some_and(|it| it.offsets.get(topic, index).is_some_and(is))
     }
 
     /// Marks the offsets of a transaction that names no member, so that the group refuses later
@@ -159,13 +219,8 @@ impl Coordinator {
         let (id, image) = (locked.id, self.image.borrow().clone());
         let group = &*locked.group();
         let paused = is_on(&image, id, PAUSED);
-        let cannot_pause = match group {
-            Group::Classic(classic) => classic.cannot_pause(),
-            Group::Assigned(_) => (group.group_type() == GroupType::Streams)
-                .then(|| "it is a streams group, whose state depends on its offsets".to_owned()),
-        };
-        let cannot_pause = (cannot_pause.map(|it| it + ": stop its application instead"))
-            .or_else(|| self.hazard(id, group, &image));
+        let cannot_pause = self.unsupported(id, group, &image);
+        let cannot_pause = cannot_pause.or_else(|| self.missing_offsets(id, group, &image));
         let drains = paused && cannot_pause.is_none() && group.group_type() != GroupType::Share;
         PauseStatus {
             paused,
@@ -181,23 +236,40 @@ impl Coordinator {
         }
     }
 
-    /// Why it is unsafe to revoke the partitions of a running group.
-    fn hazard(&self, id: &str, group: &Group, image: &Image) -> Option<String> {
-        let topics = match group {
-            Group::Classic(it) => it.topics_to_revoke(image),
-            Group::Assigned(it) => it.topics_to_revoke(image),
+    /// Why a group cannot be paused even if it has all its offsets.
+    fn unsupported(&self, id: &str, group: &Group, image: &Image) -> Option<String> {
+        let reason = match group {
+            Group::Classic(classic) => classic.cannot_pause(),
+            Group::Assigned(_) => (group.group_type() == GroupType::Streams)
+                .then(|| "it is a streams group, whose state depends on its offsets".to_owned()),
         };
-        let (state, mut missing) = (self.state(), Vec::new());
-        let offsets = state.groups.get(id).map(|it| &it.offsets);
-        for topic in topics {
-            for index in 0..topic.partitions.len() as i32 {
-                match offsets.and_then(|it| it.get(&topic.id, index)) {
-                    Some(it) if it.is_anonymous() => return Some(ANONYMOUS.to_owned()),
-                    Some(it) if it.offset >= 0 => {}
-                    _ => missing.push(format!("{}-{index}", topic.name)),
-                }
-            }
+        let reason = reason.map(|it| it + ": stop its application instead");
+        reason.or_else(|| self.anonymous_offset(id, group, image))
+    }
+
+    fn anonymous_offset(&self, id: &str, group: &Group, image: &Image) -> Option<String> {
+        let (topic, index) = partitions(group.topics_to_revoke(image)?)
+            .find(|(topic, at)| self.stored(id, &topic.id, *at, CommittedOffset::is_anonymous))?;
+        Some(format!(
+            "its transactions name no group member, as in the last commit of {}-{index}, so a \
+             rebalance can duplicate their output: stop its application instead. If that commit \
+             is from an earlier application, stop the group once, and reset it with `--shift-by 0`",
+            topic.name
+        ))
+    }
+
+    /// A group without partitions may be restarting, and is judged by the topics of its offsets.
+    fn missing_offsets(&self, id: &str, group: &Group, image: &Image) -> Option<String> {
+        let mut topics = group.topics_to_revoke(image)?;
+        if topics.is_empty() {
+            let state = self.state();
+            let ids = state.groups.get(id)?.offsets.topics.keys();
+            topics.extend(ids.filter_map(|it| image.topic_by_id(it)));
         }
+        let mut missing: Vec<_> = partitions(topics)
+            .filter(|(topic, at)| !self.stored(id, &topic.id, *at, |it| it.offset >= 0))
+            .map(|(topic, at)| format!("{}-{at}", topic.name))
+            .collect();
         if missing.len() > NAMED_MAX {
             let more = missing.drain(NAMED_MAX..).count();
             missing.push(format!("and {more} more"));
@@ -229,6 +301,10 @@ impl Coordinator {
             .is_some_and(|it| !it.pending.is_empty());
         has_pending.then(|| "an open transaction has pending offsets of the group".to_owned())
     }
+}
+
+fn partitions(topics: Vec<&Arc<Topic>>) -> impl Iterator<Item = (&Arc<Topic>, i32)> {
+    (topics.into_iter()).flat_map(|it| (0..it.partitions.len() as i32).map(move |at| (it, at)))
 }
 
 /// The name of a mirror that copies the group's offsets in a subscribed topic.

@@ -133,15 +133,14 @@ impl Coordinator {
             if !CHECK_COMMITTER_EARLY.is_planted() {
                 locked.check_commit(committer, &pending.commit.topics)?;
             }
-            let late = self.take_late(&mut locked, committer, &mut pending.commit.topics);
-            if !late.is_empty() {
+            let topics = &mut pending.commit.topics;
+            if !self.take_late(&mut locked, committer, topics).is_empty()
+                || self.skip_below_reset(&mut locked, &identity.member_id, topics)
+            {
                 return Err(ResponseError::IllegalGeneration);
             }
-            if locked.group().membership().has_members() {
-                if epoch < 0 {
-                    self.admit_anonymous(group, &mut pending.commit.topics)?;
-                }
-                self.skip_below_reset(group, &mut pending.commit.topics);
+            if epoch < 0 && locked.group().membership().has_members() {
+                self.admit_anonymous(group, topics)?;
             }
             locked.write(GroupCommand::CommitPendingOffsets(pending))
         };

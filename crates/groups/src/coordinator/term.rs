@@ -49,6 +49,8 @@ pub(super) struct Entry {
     pub conversions: u64,
     /// Membership records in flight. Until they complete, the stored state is outdated.
     pub writes: usize,
+    /// The members that can have a batch from before the last reset. A new leader assumes all.
+    pub members_at_reset: BTreeSet<String>,
     waiting: BTreeMap<Token, oneshot::Sender<Response>>,
     last_token: Token,
     deadline: Option<Millis>,
@@ -124,6 +126,7 @@ impl Term {
     pub(super) fn insert(&mut self, id: &str, group: Group) -> bool {
         self.last_serial += 1;
         let entry = Entry {
+            members_at_reset: group.member_ids(),
             group,
             serial: self.last_serial,
             conversions: 0,

@@ -85,6 +85,8 @@ fn a_group_is_not_paused_until_all_its_partitions_have_offsets() {
         assert!(member.rebalance());
         restart(&mut cluster);
         assert!(member.rebalance());
+        member.leave("restarting");
+        member = running_member(&cluster, group);
         expect(&cluster, &format!("group describe {group}"), 0, refusal);
 
         let pause = format!("group pause {group} --drain-timeout 0");
@@ -111,6 +113,19 @@ fn missing_offsets_are_stored_after_a_rebalance_in_progress() {
     assert!(member.rebalance());
     expect(&cluster, pause, 1, "has not released");
     assert_eq!(offsets(&cluster, 1, "classic"), [10, 0]);
+}
+
+#[test]
+fn a_negative_offset_is_replaced_by_the_last_stable_offset() {
+    let cluster = start_with_records();
+    let kafka = cluster.kafka();
+    commit(&kafka, TOPIC, "consumer", -1, "");
+    let _member = running_member(&cluster, "consumer");
+    let mut producer = Producer::start(&kafka, Protocol::Two, "open", 60_000);
+    assert_eq!(producer.produce(TOPIC, 0, "open"), code::NONE);
+    let pause = "group pause consumer --drain-timeout 0 --missing-offsets end";
+    expect(&cluster, pause, 1, "has not released");
+    assert_eq!(offsets(&cluster, 1, "consumer"), [10, 0]);
 }
 
 #[test]
@@ -156,7 +171,6 @@ fn a_group_whose_transactions_name_no_member_is_not_paused() {
     let mut cluster = start_with_records();
     for group in GROUPS {
         let mut member = running_member(&cluster, group);
-        member.commit(member.epoch, 5);
         let kafka = cluster.kafka();
         let mut producer = Producer::start(&kafka, Protocol::One, group, 60_000);
         assert_eq!(producer.commit_offset(group, TOPIC, 8), code::NONE);
@@ -164,7 +178,11 @@ fn a_group_whose_transactions_name_no_member_is_not_paused() {
         assert_eq!(committed(&kafka, TOPIC, group).0, 8);
         restart(&mut cluster);
         let pause = format!("group pause {group} --drain-timeout 0");
-        expect(&cluster, &pause, 1, "transactions name no group member");
+        let refusal = "name no group member, as in the last commit of orders-0";
+        expect(&cluster, &pause, 1, refusal);
+        let flagged = format!("{pause} --missing-offsets end");
+        expect(&cluster, &flagged, 1, refusal);
+        assert_eq!(offsets(&cluster, 1, group), [8]);
         set_paused(&cluster, group, true);
         expect(&cluster, &format!("group describe {group}"), 0, "ignores");
         assert!(member.rebalance());
@@ -217,10 +235,17 @@ fn the_commit_of_a_slow_batch_does_not_undo_a_forward_reset() {
         assert_eq!([2, 8].map(|it| stored(&cluster, it)), [9, 8]);
         let kafka = cluster.kafka();
         let mut producer = Producer::start(&kafka, Protocol::One, group, 60_000);
-        assert_eq!(producer.commit_offset(group, TOPIC, 2), code::NONE);
-        assert_eq!(producer.end(true), code::NONE);
+        assert_ne!(producer.commit_offset(group, TOPIC, 2), code::NONE);
+        assert_eq!(producer.end(false), code::NONE);
         assert_eq!(committed(&kafka, TOPIC, group).0, 8);
         cluster.node_mut(leader).start();
+
+        // A new process has no batch from before the reset.
+        member.leave("closed");
+        let mut new = Member::new(&cluster, group, "new");
+        assert!(new.rebalance());
+        new.commit(new.epoch, 3);
+        assert_eq!(committed(&kafka, TOPIC, group).0, 3);
     }
 }
 
