@@ -13,7 +13,6 @@ use drave_client::{
 use drave_protocol::extensions::group_pause::PauseStatus;
 use serde::Serialize;
 
-use super::group_pause;
 use super::records::NoPartition;
 use crate::inspect::expiry::count_expiring;
 use crate::inspect::groups::{GROUP_ID_NOT_FOUND, fetch_offsets, members, share};
@@ -237,7 +236,7 @@ impl GroupOffsets {
             "group {name} has {}: stop its consumers first, or pause the group",
             count(self.members, "member")
         );
-        group_pause::check_reset(name, &self.pause)
+        check_reset(name, &self.pause)
     }
 
     /// Fails if a partition would refuse the reset, because its dead letters cannot be written.
@@ -346,6 +345,17 @@ impl GroupOffsets {
             commit_offsets(cluster, &self.name, after).await
         }
     }
+}
+
+/// Fails if a reset of the group is unsafe even after its drain.
+pub fn check_reset(name: &str, status: &PauseStatus) -> anyhow::Result<()> {
+    if let Some(reason) = &status.cannot_reset {
+        bail!(
+            "group {name} cannot be reset while it runs, because {reason}: promote the group's \
+             topics first, or stop its consumers"
+        );
+    }
+    Ok(())
 }
 
 async fn committed(

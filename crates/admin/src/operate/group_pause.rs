@@ -57,17 +57,6 @@ pub async fn store_missing(cluster: &Cluster, name: &str, at: StartPosition) -> 
     }
 }
 
-/// Fails if a reset of the group is unsafe even after its drain.
-pub fn check_reset(name: &str, status: &PauseStatus) -> anyhow::Result<()> {
-    if let Some(reason) = &status.cannot_reset {
-        bail!(
-            "group {name} cannot be reset while it runs, because {reason}: promote the group's \
-             topics first, or stop its consumers"
-        );
-    }
-    Ok(())
-}
-
 /// Sets or deletes `consumer.paused`. Retries if a broker fails, because the change is idempotent.
 pub async fn set_paused(cluster: &Cluster, name: &str, is_paused: bool) -> anyhow::Result<()> {
     let (set, delete) = if is_paused {

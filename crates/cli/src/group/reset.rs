@@ -167,7 +167,7 @@ async fn reset_live(args: &ResetArgs, from_file: Option<&Offsets>) -> anyhow::Re
     let status = connect
         .run(async |cluster| group_pause::status(cluster, name).await)
         .await?;
-    group_pause::check_reset(name, &status)?;
+    group_offsets::check_reset(name, &status)?;
     // Find mistakes in the arguments before the group is stopped.
     let preview = connect
         .run(async |cluster| plan(cluster, args, from_file).await)

@@ -1,7 +1,7 @@
 //! The status of a paused group, and the offset commits that the pause admits or refuses.
 //!
-//! A pause is a rebalance. A group ignores `consumer.paused` for as long as that
-//! rebalance would skip records or repeat transactions. Once begun, a pause lasts until the resume.
+//! A pause is a rebalance. A group ignores `consumer.paused` for as long as that rebalance would
+//! skip records or repeat transactions. Once begun, a pause lasts until the resume.
 //!
 //! A reset is checked and queued under the group's lock while no member owns a partition. Every
 //! later assignment follows it in the log, so the member then fetches the new offsets. That holds
@@ -120,6 +120,13 @@ impl Coordinator {
             );
         }
         is_below
+    }
+
+    /// Ends the protection of the last reset from the commits of slow batches.
+    pub fn accept_commits_below_reset(&self, group: &str) {
+        if let Ok(mut locked) = self.lock(group) {
+            locked.entry().members_at_reset.clear();
+        }
     }
 
     /// Stores offsets where the group has none, unless it could not be paused even then.

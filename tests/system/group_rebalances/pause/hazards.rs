@@ -250,6 +250,25 @@ fn the_commit_of_a_slow_batch_does_not_undo_a_forward_reset() {
 }
 
 #[test]
+fn commits_are_stored_after_a_reset_beyond_the_end_of_the_log() {
+    let cluster = start_three();
+    let kafka = cluster.kafka();
+    for group in GROUPS {
+        let mut member = running_member(&cluster, group);
+        member.commit(member.epoch, 1);
+        for (reset, stored) in [(10, 10), (11, 2)] {
+            set_paused(&cluster, group, true);
+            drain(&mut member);
+            commit(&kafka, TOPIC, group, reset, "");
+            set_paused(&cluster, group, false);
+            eventually("the resume", || member.rebalance().then_some(()));
+            member.commit(member.epoch, 2);
+            assert_eq!(committed(&kafka, TOPIC, group).0, stored, "{group}");
+        }
+    }
+}
+
+#[test]
 fn the_offsets_of_a_paused_group_do_not_expire() {
     let cluster = start(1, &["--offsets-retention-check-interval-ms=100"]);
     wait_for_level(&cluster, 14);

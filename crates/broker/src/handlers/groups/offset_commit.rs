@@ -8,10 +8,13 @@ use std::sync::Arc;
 use drave_base::limits::OFFSET_METADATA_BYTES_MAX;
 use drave_groups::Groups;
 use drave_groups::command::{CommitOffsets, CommitPendingOffsets, PartitionCommit, TopicCommit};
+use drave_metadata::state::group_configs::{PAUSED, is_on};
 use drave_metadata::state::image::{Image, Topic};
 use drave_protocol::wire::TopicRef;
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestPartition;
+use kafka_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
 use kafka_protocol::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
@@ -27,6 +30,7 @@ use super::group_members::{code, identity};
 use super::topic_ids::{self, TOPIC_IDS, topic_ref};
 use crate::broker::Broker;
 use crate::handlers::context::Context;
+use crate::lag::{Position, unread_at};
 use crate::transactions::TransactionalProducer;
 
 /// First version of OffsetCommit that members with the consumer protocol may use.
@@ -45,10 +49,7 @@ pub(crate) async fn offset_commit(
     context: Context,
     request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
-    let by_id = context.version >= TOPIC_IDS;
-    let topics = request.topics.into_iter();
-    let topics = topics.map(|topic| (topic_ref(by_id, topic.name), topic.partitions));
-    let offsets = Offsets::new(&groups, topics.collect());
+    let offsets = Offsets::of(&groups, &context, request.topics);
     let member = identity(&request.member_id, request.group_instance_id.as_ref());
     let generation = request.generation_id_or_member_epoch;
     let committed = match groups.coordinator(&request.group_id) {
@@ -81,6 +82,39 @@ pub(crate) async fn offset_commit(
             .with_partitions(partitions.collect())
     });
     OffsetCommitResponse::default().with_topics(topics.collect())
+}
+
+/// As [`offset_commit`]. After a reset beyond the end of a log, the members continue below the
+/// reset, so the coordinator must not take their commits for late ones.
+pub(crate) async fn offset_commit_or_reset(
+    broker: Arc<Broker>,
+    context: Context,
+    request: OffsetCommitRequest,
+) -> OffsetCommitResponse {
+    let (groups, group) = (Arc::clone(&broker.groups), request.group_id.clone());
+    let mut last_read = Vec::new();
+    if request.generation_id_or_member_epoch < 0 && is_on(&broker.metadata.image(), &group, PAUSED)
+    {
+        for topic in Offsets::of(&groups, &context, request.topics.clone()).valid() {
+            let commits = topic.partitions.iter().filter(|it| it.offset > 0);
+            last_read.extend(commits.map(|it| Position {
+                topic: topic.id,
+                partition: it.partition,
+                offset: it.offset - 1,
+            }));
+        }
+    }
+    let response = offset_commit(groups, context, request).await;
+    let mut results = response.topics.iter().flat_map(|it| &it.partitions);
+    if !last_read.is_empty() && results.any(|it| it.error_code == 0) {
+        let mut unread = unread_at(&broker, &last_read).await.into_iter().flatten();
+        if unread.any(|it| it.records == 0 && it.expired == Some(0))
+            && let Ok(coordinator) = broker.groups.coordinator(&group)
+        {
+            coordinator.accept_commits_below_reset(&group);
+        }
+    }
+    response
 }
 
 /// Handles TxnOffsetCommit. The offsets take effect when the transaction commits.
@@ -191,6 +225,16 @@ struct Offsets<'a> {
 }
 
 impl Offsets<'_> {
+    fn of<'a>(
+        groups: &'a Groups,
+        context: &Context,
+        topics: Vec<OffsetCommitRequestTopic>,
+    ) -> Offsets<'a> {
+        let (by_id, topics) = (context.version >= TOPIC_IDS, topics.into_iter());
+        let topics = topics.map(|topic| (topic_ref(by_id, topic.name), topic.partitions));
+        Offsets::new(groups, topics.collect())
+    }
+
     fn new(
         groups: &Groups,
         topics: Vec<(TopicRef, Vec<OffsetCommitRequestPartition>)>,

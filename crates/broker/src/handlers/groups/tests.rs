@@ -42,6 +42,7 @@ use self::cluster::{Cluster, topic, with_topic};
 use crate::handlers::context::Context;
 use crate::handlers::control_calls::Call;
 use crate::handlers::dispatch::dispatch_to_groups;
+use crate::handlers::round_trips::started;
 
 const GROUP: &str = "readers";
 const LONG: Duration = Duration::from_secs(20);
@@ -81,9 +82,10 @@ where
     let call = Call::new(context, request, Arc::default());
     let key = find(Req::KEY).expect("an API").key;
     let pending = match key {
-        // Bypass dispatch, whose deletions need partitions and an audit log that these nodes lack.
+        // Bypass dispatch, which needs partitions and an audit log that these nodes lack.
         ApiKey::DeleteGroups => call.on(groups, super::group_admin::delete_groups),
         ApiKey::OffsetDelete => call.on(groups, super::group_offsets::offset_delete),
+        ApiKey::OffsetCommit => started(call.on(groups, super::offset_commit::offset_commit)),
         _ => dispatch_to_groups(groups, key, call),
     };
     let response = pending
