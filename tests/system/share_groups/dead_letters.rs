@@ -187,14 +187,8 @@ fn records_wait_for_correct_configs_and_are_dropped_only_without_a_queue() {
     assert_waiting(&cluster, 2, ENABLE);
     run(
         &cluster,
-        &format!("topic alter dlq.work --config {ENABLE}=true"),
+        &format!("topic alter dlq.work --config {ENABLE}=true --config max.message.bytes=100"),
     );
-    assert_waiting(&cluster, 2, "is compacted");
-    run(
-        &cluster,
-        "topic alter dlq.work --config max.message.bytes=100",
-    );
-    assert_eq!(configure(&kafka, "work", COPIES, Some("true")), code::NONE);
     assert_waiting(&cluster, 2, "max.message.bytes of at least 604");
     run(
         &cluster,
@@ -278,7 +272,7 @@ fn expect_counts(cluster: &Cluster, written: u64, dropped: u64) {
 }
 
 #[test]
-fn a_dead_letter_that_the_queue_refuses_is_dropped_without_the_rest_of_its_batch() {
+fn a_dead_letter_without_a_key_has_its_position_as_its_key_in_a_compacted_queue() {
     /// The position of the key length in a batch of one short record, and -1 as a varint.
     const NULL_KEY: (usize, u8) = (65, 1);
     let cluster = Cluster::start_with(1, &[]);
@@ -303,9 +297,9 @@ fn a_dead_letter_that_the_queue_refuses_is_dropped_without_the_rest_of_its_batch
     }
     assert_eq!(member.acquire(5_000), [(0, 4, 1), (5, 9, 1)]);
     assert_eq!(member.acknowledge(&[(0, 9, &[REJECT])]), code::NONE);
-    expect_counts(&cluster, 9, 1);
-    let offsets: Vec<i64> = letters(&kafka, queue).iter().map(Letter::offset).collect();
-    assert_eq!(offsets, [0, 1, 2, 3, 4, 6, 7, 8, 9]);
+    expect_counts(&cluster, 10, 0);
+    let keys = Vec::from_iter(letters(&kafka, queue).into_iter().filter_map(|it| it.key));
+    assert_eq!(keys.join(" "), "0 1 2 3 4 work-0-5 6 7 8 9");
 }
 
 /// Creates a topic with one partition and one replica.

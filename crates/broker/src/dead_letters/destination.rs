@@ -31,6 +31,8 @@ pub(super) struct Destination {
     pub batch_bytes_max: usize,
     /// `errors.deadletterqueue.copy.record.enable`
     pub has_copies: bool,
+    /// A compacted topic refuses records without a key.
+    pub is_compacted: bool,
 }
 
 /// Why there is no destination.
@@ -128,12 +130,6 @@ impl Broker {
         if settings.max_message_bytes < needed {
             return refused(&format!("needs a max.message.bytes of at least {needed}"));
         }
-        let has_copies = group_configs::is_on(image, group, DEAD_LETTER_COPIES);
-        if settings.compaction.is_some() && !has_copies {
-            return refused(&format!(
-                "is compacted, which requires {DEAD_LETTER_COPIES}=true"
-            ));
-        }
         // As in Kafka, all dead letters of a source partition go to the same partition.
         let at = usize::try_from(index).unwrap_or(0) % topic.partitions.len().max(1);
         let Some(placement) = topic.partitions.get(at) else {
@@ -146,7 +142,8 @@ impl Broker {
                 group: GroupId(placement.group),
             },
             batch_bytes_max: settings.max_message_bytes,
-            has_copies,
+            has_copies: group_configs::is_on(image, group, DEAD_LETTER_COPIES),
+            is_compacted: settings.compaction.is_some(),
         })
     }
 }

@@ -14,6 +14,8 @@ use drave_protocol::new_batch::{NewBatch, NewRecord};
 use drave_protocol::record_copy::{self, Copy};
 use tracing::debug;
 
+use super::destination::Destination;
+
 /// Kafka's texts for `__dlq.errors.message`.
 const REJECTED: &str = "Offset rejected by client.";
 const EXHAUSTED: &str = "Offset delivery count exceeded the threshold.";
@@ -77,15 +79,16 @@ impl Originals {
 }
 
 /// Builds a batch from a non-empty prefix of `letters`, and returns it with its record count. The
-/// original key and value are omitted if they would make a record larger than `bytes_max`.
+/// original key and value are omitted if they would make a record too large for the destination.
+/// In a compacted topic, a record without an original key has its position as its key.
 pub(super) fn write(
     source: &Source,
     letters: &[DeadLetter],
     originals: Option<&Originals>,
-    bytes_max: usize,
+    to: &Destination,
     now_ms: i64,
 ) -> (Bytes, usize) {
-    let mut batch = NewBatch::default();
+    let (mut batch, bytes_max) = (NewBatch::default(), to.batch_bytes_max);
     let partition = source.partition.to_string();
     for letter in letters {
         let is_first = batch.count() == 0;
@@ -104,8 +107,10 @@ pub(super) fn write(
             ("__dlq.errors.message", message.as_bytes()),
         ];
         let original = originals.and_then(|it| it.by_offset.get(&letter.offset));
+        let position = format!("{}-{partition}-{offset}", source.topic);
+        let key = to.is_compacted.then_some(position.as_bytes());
         let record = NewRecord {
-            key: original.and_then(|copy| copy.key.as_deref()),
+            key: original.and_then(|copy| copy.key.as_deref()).or(key),
             value: original.and_then(|copy| copy.value.as_deref()),
             headers: &headers,
         };
@@ -120,10 +125,9 @@ pub(super) fn write(
         if !is_first {
             break;
         }
-        let (key, value) = (None, None);
         let without = NewRecord {
             key,
-            value,
+            value: None,
             headers: &headers,
         };
         // If the record is still too large, the topic rejects it.

@@ -93,7 +93,7 @@ async fn append(
 ) -> Option<usize> {
     let build = |letters, originals| {
         let now_ms = broker.partitions.now_ms();
-        records::write(source, letters, originals, to.batch_bytes_max, now_ms)
+        records::write(source, letters, originals, to, now_ms)
     };
     let (mut handled, mut count_max) = (0, letters.len());
     while handled < letters.len() {
