@@ -151,7 +151,7 @@ fn fill(site: &Site) {
                 let setting = SETTINGS.iter().find(|it| it.key == key).unwrap();
                 setting.value(&Config::default())
             }
-            GroupDefault::Text("") => "name".to_owned(),
+            GroupDefault::Text("") => "dlq.name".to_owned(),
             GroupDefault::Text(text) => text.to_owned(),
             GroupDefault::Int(number) => number.to_string(),
             GroupDefault::Long(number) => number.to_string(),
