@@ -4,5 +4,6 @@
 
 mod api_listener;
 pub mod http_server;
+mod limits;
 pub mod rest;
 pub mod schema_registry;

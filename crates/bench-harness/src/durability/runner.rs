@@ -19,6 +19,7 @@ use super::deployment::{Deployment, Stalled};
 use super::driver::Driver;
 use super::implementation::Implementation;
 use super::job_queue::JobQueue;
+use super::outcome::ScenarioOutcome;
 use super::producers::Counters;
 use super::progress::Progress;
 use super::scenario::Scenario;
@@ -26,7 +27,6 @@ use super::share_consumers::ShareGroup;
 use super::testbed::Testbed;
 use super::topics::create_topic;
 use super::{admins, committers, final_reads, memory};
-use crate::checker::Verdict;
 use crate::disk::{NamesPolicy, Options, Torn};
 use crate::history::{Bound, History};
 use crate::load::{self, ProduceLoad};
@@ -59,19 +59,6 @@ pub struct LocalCluster {
     pub names: NamesPolicy,
     /// Size of the `ageing` scenario, which ignores the runner's load and rounds.
     pub ageing: Ageing,
-}
-
-/// Result of a scenario.
-#[derive(Debug, Default)]
-pub struct ScenarioOutcome {
-    /// Input of the checker.
-    pub history: History,
-    /// Findings of a scenario that has its own checker. The general checker skips its history.
-    pub verdict: Option<Verdict>,
-    /// Notes for the report.
-    pub notes: Vec<String>,
-    /// The reason why the scenario ended early, if any. The history covers the time until then.
-    pub broken_off: Option<String>,
 }
 
 impl Runner {

@@ -13,16 +13,13 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 
 use super::budget::Charge;
-use super::cursor::Cursor;
+use super::framing::{DATA_START, event_end};
 use super::reader::{Reader, is_temporary};
 use crate::api_listener::Slot;
 use crate::rest::error::{Overtaken, Result, code, respond, to_json};
 
 /// Without a charset, some clients decode Latin-1.
 const MEDIA_TYPE: &str = "text/event-stream; charset=utf-8";
-/// A page is split into events of this size, because clients limit the length of a line.
-pub(super) const EVENT_BYTES_MAX: usize = 32 << 10;
-const DATA_START: &str = "data: [";
 /// Keeps proxies from closing an idle stream, and reveals a client that has left.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 const HEARTBEAT: Bytes = Bytes::from_static(b":\n");
@@ -66,16 +63,6 @@ fn event(fields: &str, reader: &mut Reader, records: &[u8], charge: Charge) -> B
     let start = lost.unwrap_or_default() + fields + DATA_START;
     let end = event_end(&reader.cursor);
     charge.attach([start.as_bytes(), records, end.as_bytes()].concat())
-}
-
-/// The id comes last, because some clients keep the id of an incomplete event.
-fn event_end(cursor: &Cursor) -> String {
-    format!("]\nid: {}\n\n", cursor.text())
-}
-
-/// Replaces the comma between two records, so that the second record starts another event.
-pub(super) fn boundary(cursor: &Cursor) -> String {
-    event_end(cursor) + DATA_START
 }
 
 fn error_event(json: &[u8]) -> Bytes {

@@ -6,6 +6,7 @@
 mod budget;
 mod cursor;
 mod events;
+mod framing;
 mod leaders;
 mod reader;
 mod render;

@@ -20,11 +20,12 @@ use tokio::time::{Instant, sleep};
 
 use super::budget::Charge;
 use super::cursor::{Cursor, beginning};
-use super::events::{self, EVENT_BYTES_MAX};
+use super::framing;
 use super::leaders::{self, Waits};
 use super::render::Renderer;
 use super::request::Request;
 use crate::http_server::connection::Client;
+use crate::limits::EVENT_BYTES_MAX;
 use crate::rest::error::{Error, Overtaken, Result, code};
 use crate::rest::session::{Rest, Session};
 use crate::schema_registry::Decoder;
@@ -50,7 +51,7 @@ pub(super) struct Reader {
 }
 
 pub(super) struct Page {
-    /// JSON objects, separated by commas or by an [`events::boundary`].
+    /// JSON objects, separated by commas or by an [`framing::boundary`].
     pub records: Vec<u8>,
     pub charge: Charge,
     /// Whether a partition has advanced, and has more to read.
@@ -287,7 +288,7 @@ async fn read_page(
             let rendered = renderer.render(partition, record).await?;
             let is_full = json.len() - event_start + rendered.len() > EVENT_BYTES_MAX;
             if count > 0 && request.is_stream && is_full {
-                json.extend(events::boundary(cursor).bytes());
+                json.extend(framing::boundary(cursor).bytes());
                 event_start = json.len();
             } else if count > 0 {
                 json.push(b',');

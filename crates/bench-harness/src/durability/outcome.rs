@@ -1,0 +1,17 @@
+//! The result of a scenario, before the general checker runs.
+
+use crate::checker::Verdict;
+use crate::history::History;
+
+/// Result of a scenario.
+#[derive(Debug, Default)]
+pub struct ScenarioOutcome {
+    /// Input of the checker.
+    pub history: History,
+    /// Findings of a scenario that has its own checker. The general checker skips its history.
+    pub verdict: Option<Verdict>,
+    /// Notes for the report.
+    pub notes: Vec<String>,
+    /// The reason why the scenario ended early, if any. The history covers the time until then.
+    pub broken_off: Option<String>,
+}
