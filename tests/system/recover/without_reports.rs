@@ -2,7 +2,7 @@
 
 use super::{create, destroy, recover, text, wait_healthy, wait_held, write};
 use crate::cluster::Cluster;
-use crate::cluster::groups::{commit, committed};
+use crate::cluster::groups::{commit, committed, coordinator};
 use crate::cluster::kafka::{Kafka, eventually};
 use crate::security::{fails, succeeds};
 
@@ -16,6 +16,9 @@ const TOPICS: [(&str, &[i32]); 3] = [
 fn five_brokers() -> Cluster {
     let cluster = Cluster::start_with(5, &["--coordinator-groups=2"]);
     let kafka = cluster.kafka();
+    // The topic exists only once the coordinators are placed.
+    eventually("a coordinator", || coordinator(&kafka, "any"));
+    wait_healthy(&cluster);
     succeeds(&cluster.cli(1, "topic reassign __consumer_offsets --replicas 3,4,5"));
     for (topic, replicas) in TOPICS {
         create(&kafka, topic, &[replicas.to_vec()]);
