@@ -27,8 +27,8 @@ impl Outcome {
         }
     }
 
-    /// The error of the whole request. There is none if every valid record is written, and if
-    /// there is such a record.
+    /// The error of the whole request. A request succeeds only if it has a valid record, and all
+    /// its valid records are written.
     pub(super) fn failure(&self) -> Option<Error> {
         let error = self.error.as_ref()?;
         let has_effect = self.written > 0 || self.may_be_written;
