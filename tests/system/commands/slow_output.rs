@@ -250,6 +250,22 @@ fn the_time_of_a_marker_does_not_end_the_wait_for_another_member() {
 }
 
 #[test]
+fn an_offset_beyond_the_log_does_not_end_the_wait_for_another_member() {
+    let jobs = Jobs::with_records(1, 0);
+    let _owner = blocked_at_a_marker(&jobs);
+    let kafka = jobs.cluster.kafka();
+    let mut producer = Producer::start(&kafka, Protocol::One, "reset", 600_000);
+    assert_eq!(producer.commit_offset("workers", "jobs", 500), code::NONE);
+    assert_eq!(producer.end(true), code::NONE);
+    eventually("the commit", || (jobs.committed() == 500).then_some(()));
+    let mut other = jobs.member(&["-e"]);
+    eventually("the wait", || {
+        assert_eq!(other.child.try_wait().unwrap(), None);
+        other.text("err").contains("to commit jobs-0").then_some(())
+    });
+}
+
+#[test]
 fn a_removed_member_fails_if_its_last_commit_is_refused() {
     let jobs = Jobs::new(1);
     // The only record to print is larger than a pipe's buffer.

@@ -71,6 +71,23 @@ fn each_schema_type_is_registered_and_written_in_confluents_wire_format() {
 }
 
 #[test]
+fn a_request_with_many_unknown_ids_is_refused_before_its_records_time_out() {
+    let cluster = start(1, &[]);
+    (cluster.kafka()).create(
+        "orders",
+        1,
+        &[("confluent.value.schema.validation", "true")],
+    );
+    let mut http = Http::to(&cluster, 1);
+    // The magic byte, the id 999, and one more byte.
+    let body = json!({ "records": vec![json!({ "value": "AAAAA+cB" }); 60_000] });
+    let response = http.produce("orders", "binary", &body);
+    assert_error(response, 422, "too many invalid records");
+    let valid = json!({ "value_schema": AVRO, "records": [{ "value": { "a": null } }] });
+    http.written("orders", "avro", &valid);
+}
+
+#[test]
 fn a_stream_follows_the_versions_of_a_subject() {
     let cluster = start(1, &[]);
     cluster.kafka().create("orders", 1, &[]);

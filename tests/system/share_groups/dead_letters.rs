@@ -194,6 +194,11 @@ fn records_wait_for_correct_configs_and_are_dropped_only_without_a_queue() {
         &cluster,
         "topic alter dlq.work --config max.message.bytes=604",
     );
+    assert_waiting(&cluster, 2, "is compacted");
+    run(
+        &cluster,
+        "topic alter dlq.work --config cleanup.policy=delete",
+    );
     expect_counts(&cluster, 2, 0);
     assert_progress(&kafka, &mut member, 2);
     assert!(!run(&cluster, "doctor").contains("dead-letter"));
@@ -258,6 +263,23 @@ fn the_dead_letter_queue_is_auto_created_if_that_is_enabled() {
     let offsets: Vec<i64> = letters.iter().map(Letter::offset).collect();
     assert_eq!(offsets, [0, 1]);
     expect_counts(&cluster, 2, 0);
+}
+
+#[test]
+fn dead_letters_wait_if_the_name_of_their_queue_collides_with_another_topic() {
+    let enable = "--errors-deadletterqueue-auto-create-topics-enable=true";
+    let cluster = Cluster::start_with(1, &[enable]);
+    let kafka = cluster.kafka();
+    wait_for_feature(&kafka, "share.version");
+    kafka.create("dlq.a_b", 1, &[]);
+    let mut member = member(&kafka, "work", "dlq.a.b", false);
+    write(&kafka, "work", 0, &values("a", 1));
+    assert_eq!(member.acquire(5_000), [(0, 0, 1)]);
+    assert_eq!(member.acknowledge(&[(0, 0, &[REJECT])]), code::NONE);
+    eventually("the warning", || {
+        let log = std::fs::read_to_string(cluster.node(1).log()).ok()?;
+        log.contains("dead letters are waiting").then_some(())
+    });
 }
 
 /// Waits until broker 1 has counted exactly these numbers of dead letters.

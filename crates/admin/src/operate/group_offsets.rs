@@ -60,6 +60,8 @@ pub enum To {
     Offset(i64),
     /// The given offsets. Other partitions do not change.
     Offsets(Offsets),
+    /// As [`To::Offsets`], but a partition that has reached its offset does not change.
+    AtLeast(Offsets),
 }
 
 /// A topic or some of its partitions, written as in Kafka's tool: `orders` or `orders:0,2`.
@@ -137,7 +139,8 @@ impl Plan {
                 To::Start(_) => exact.or(resolved.get(partition).copied()),
                 To::Shifted(by) => of(&group.before).map(|it| it.saturating_add(*by)),
                 To::Offset(offset) => Some(*offset),
-                To::Offsets(offsets) => of(offsets),
+                To::AtLeast(offsets) if of(&group.before) >= of(offsets) => continue,
+                To::Offsets(offsets) | To::AtLeast(offsets) => of(offsets),
             };
             let wanted = wanted.with_context(|| to.missing(&format!("{topic}-{partition}")))?;
             let (Some(first), Some(end)) = (firsts.get(partition), ends.get(partition)) else {
@@ -222,6 +225,10 @@ impl GroupOffsets {
         })
     }
 
+    pub(super) fn is_drained_consumer(&self) -> bool {
+        !self.is_share && self.pause.is_drained()
+    }
+
     /// Fails if the group has members that could overwrite the new offsets.
     pub fn check_idle(&self) -> anyhow::Result<()> {
         let name = &self.name;
@@ -290,7 +297,7 @@ impl GroupOffsets {
         to: &To,
     ) -> anyhow::Result<ByTopic<BTreeSet<i32>>> {
         let source = match to {
-            To::Offsets(offsets) => Some(offsets),
+            To::Offsets(offsets) | To::AtLeast(offsets) => Some(offsets),
             To::Shifted(_) => Some(&self.before),
             To::Start(_) | To::Offset(_) => None,
         };
@@ -320,6 +327,14 @@ impl GroupOffsets {
             all.entry(topic).or_default().extend(partitions);
         }
         Ok(all)
+    }
+
+    /// Whether the plan skips records of a share group, and moves no partition backwards.
+    pub fn skips_jobs(&self, plan: &Plan) -> bool {
+        let lines = self.lines(plan);
+        self.is_share
+            && lines.iter().any(|it| it.before < Some(it.after))
+            && (lines.iter()).all(|it| it.before.is_some_and(|before| before <= it.after))
     }
 
     /// Lists the old and new offset of each partition.

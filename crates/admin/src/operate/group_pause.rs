@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::bail;
-use drave_client::{ClientError, Cluster, commit_with_metadata, last_stable_offsets};
+use drave_client::{
+    ClientError, Cluster, commit_offsets, commit_with_metadata, last_stable_offsets,
+};
 use drave_metadata::state::group_configs::PAUSED;
 use drave_protocol::extensions::group_pause::{IF_MISSING, PauseStatus};
 use kafka_protocol::ResponseError;
@@ -40,9 +42,7 @@ pub async fn store_missing(cluster: &Cluster, name: &str, at: StartPosition) -> 
         group = members::describe(cluster, name).await?;
     }
     let mut topics = BTreeSet::from_iter(group.owners().into_keys().map(|it| it.0));
-    if topics.is_empty() {
-        topics.extend(GroupOffsets::find(cluster, name).await?.before.into_keys());
-    }
+    topics.extend(GroupOffsets::find(cluster, name).await?.before.into_keys());
     for topic in topics {
         // The group has not read the records of an open transaction yet.
         let mut stable = last_stable_offsets(cluster, &topic).await?;
@@ -55,6 +55,23 @@ pub async fn store_missing(cluster: &Cluster, name: &str, at: StartPosition) -> 
         Err(error) if error.code() == Some(ResponseError::PolicyViolation.code()) => Ok(()),
         stored => Ok(stored?),
     }
+}
+
+/// Moves the offsets of a drained consumer group that are below their log start offset up to it, and
+/// returns their number. After the resume, `auto.offset.reset` could skip the retained records.
+pub async fn skip_deleted(cluster: &Cluster, name: &str) -> anyhow::Result<usize> {
+    let group = GroupOffsets::find(cluster, name).await?;
+    let (mut moved, mut count) = (BTreeMap::new(), 0);
+    for (topic, committed) in group.before.iter().filter(|_| group.is_drained_consumer()) {
+        let mut firsts = StartPosition::Beginning.offsets(cluster, topic).await?;
+        firsts.retain(|partition, first| committed.get(partition).is_some_and(|it| it < first));
+        count += firsts.len();
+        moved.extend((!firsts.is_empty()).then(|| (topic.clone(), firsts)));
+    }
+    if count > 0 {
+        commit_offsets(cluster, name, &moved).await?;
+    }
+    Ok(count)
 }
 
 /// Sets or deletes `consumer.paused`. Retries if a broker fails, because the change is idempotent.

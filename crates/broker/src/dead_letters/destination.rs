@@ -12,6 +12,7 @@ use drave_metadata::state::topic_configs::{
     DEAD_LETTERS_ENABLE, TopicSettings, topic_config, topic_values,
 };
 use drave_raft::GroupId;
+use kafka_protocol::ResponseError;
 use uuid::Uuid;
 
 use crate::broker::Broker;
@@ -93,6 +94,10 @@ impl Broker {
             Ok(Reply::Refused(refusal)) => Some(refusal),
             _ => None,
         };
+        let invalid = ResponseError::InvalidTopicException.code();
+        if let Some(refusal) = refusal.as_ref().filter(|it| it.code == invalid) {
+            return Fault::Refused(refusal.message.clone());
+        }
         let reason = refusal.map_or("a timeout".to_owned(), |it| it.message);
         Fault::Failed(format!(
             "the dead-letter topic is not created yet: {reason}"
@@ -130,6 +135,11 @@ impl Broker {
         if settings.max_message_bytes < needed {
             return refused(&format!("needs a max.message.bytes of at least {needed}"));
         }
+        let has_copies = group_configs::is_on(image, group, DEAD_LETTER_COPIES);
+        // A record without a value is a tombstone, which the log cleaner removes.
+        if settings.compaction.is_some() && !has_copies {
+            return refused(&format!("is compacted, which needs {DEAD_LETTER_COPIES}"));
+        }
         // As in Kafka, all dead letters of a source partition go to the same partition.
         let at = usize::try_from(index).unwrap_or(0) % topic.partitions.len().max(1);
         let Some(placement) = topic.partitions.get(at) else {
@@ -142,7 +152,7 @@ impl Broker {
                 group: GroupId(placement.group),
             },
             batch_bytes_max: settings.max_message_bytes,
-            has_copies: group_configs::is_on(image, group, DEAD_LETTER_COPIES),
+            has_copies,
             is_compacted: settings.compaction.is_some(),
         })
     }

@@ -131,7 +131,9 @@ impl TopicReader {
                 continue;
             }
             let mut next = self.starts[topic].clone();
-            next.extend(stable_offsets(&self.cluster, group, topic, &others).await?);
+            let mut committed = stable_offsets(&self.cluster, group, topic, &others).await?;
+            until::reset_offsets_beyond_log(&self.cluster, topic, &mut committed).await?;
+            next.extend(committed);
             let firsts = list_offsets(&self.cluster, topic, EARLIEST).await?;
             let mut behind = BTreeMap::from_iter(others.iter().filter_map(|it| {
                 let next = next.get(it).max(firsts.get(it)).copied().unwrap_or(0);

@@ -27,7 +27,7 @@ pub(super) fn check(name: &str, progress: &Progress, found: &mut Examination) {
     }
     if counts().any(|it| it.discarded_at_ms > utc::now_ms() - RECENT_MS) {
         let discarded = count(counts().map(|it| it.discarded as usize).sum(), "record");
-        let advice = "set errors.deadletterqueue.topic.name to keep such records";
+        let advice = "only a group with errors.deadletterqueue.topic.name keeps such records";
         found.warn(
             &check,
             format!("has discarded {discarded} at the delivery limit: {advice}"),

@@ -13,7 +13,7 @@ use drave_client::Cluster;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use crate::output::{OutputArgs, print_done, print_message};
+use crate::output::{OutputArgs, count, print_done, print_message};
 use crate::start_position::StartPosition;
 use crate::waiting::with_timeout;
 use crate::{Connect, units};
@@ -130,6 +130,20 @@ pub(super) async fn set_paused(
     name: &str,
     is_paused: bool,
 ) -> anyhow::Result<()> {
+    if !is_paused {
+        let skip = async |cluster: &Cluster| group_pause::skip_deleted(cluster, name).await;
+        let warning = match connect.run(skip).await {
+            Ok(0) => None,
+            Ok(moved) => Some(format!(
+                "unread records were deleted, so the group continues at the log start offset of {}",
+                count(moved, "partition")
+            )),
+            Err(error) => Some(format!(
+                "if unread records were deleted, the consumers apply auto.offset.reset: {error:#}"
+            )),
+        };
+        warning.inspect(|it| print_message("warning", it));
+    }
     let set = async |cluster: &Cluster| group_pause::set_paused(cluster, name, is_paused).await;
     connect.run(set).await
 }

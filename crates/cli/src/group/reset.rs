@@ -110,7 +110,7 @@ pub(super) async fn run(args: ResetArgs) -> anyhow::Result<()> {
     }
     let verb = if args.dry_run { "would be" } else { "was" };
     if args.live {
-        return print(&args, &reset_live(&args, from_file).await?, verb);
+        return print(&args, &reset_live(&args, from_file, planned).await?, verb);
     }
     if !args.dry_run {
         let (group, after) = &planned;
@@ -139,10 +139,10 @@ fn export(to: &To, (group, planned): &Plan) -> anyhow::Result<()> {
 }
 
 /// Asks the operator, and fails if the preview has become outdated during the prompt.
-async fn confirm(args: &ResetArgs, (group, planned): &Plan) -> anyhow::Result<()> {
+async fn confirm(args: &ResetArgs, preview @ (group, planned): &Plan) -> anyhow::Result<()> {
     let (connect, name) = (&args.connect, &args.name);
     let topics: Vec<String> = planned.after().keys().cloned().collect();
-    let question = if args.live {
+    let question = if args.live && !is_fixed(args, preview) {
         format!("The offsets are computed again after the drain. Reset group {name}?")
     } else {
         format!("Reset group {name}?")
@@ -162,16 +162,16 @@ async fn confirm(args: &ResetArgs, (group, planned): &Plan) -> anyhow::Result<()
     now.check_idle()
 }
 
-async fn reset_live(args: &ResetArgs, from_file: Option<&Offsets>) -> anyhow::Result<Plan> {
+async fn reset_live(
+    args: &ResetArgs,
+    from_file: Option<&Offsets>,
+    preview: Plan,
+) -> anyhow::Result<Plan> {
     let (connect, name) = (&args.connect, &args.name);
     let status = connect
         .run(async |cluster| group_pause::status(cluster, name).await)
         .await?;
     group_offsets::check_reset(name, &status)?;
-    // Find mistakes in the arguments before the group is stopped.
-    let preview = connect
-        .run(async |cluster| plan(cluster, args, from_file).await)
-        .await?;
     if args.dry_run {
         return Ok(preview);
     }
@@ -188,16 +188,24 @@ async fn reset_live(args: &ResetArgs, from_file: Option<&Offsets>) -> anyhow::Re
     );
     print_message("note", &note);
     // The members commit their last offsets during the drain.
+    let replan = async |cluster: &Cluster| {
+        if !is_fixed(args, &preview) {
+            return plan(cluster, args, from_file).await;
+        }
+        let group = GroupOffsets::find(cluster, name).await?;
+        let to = group_offsets::To::AtLeast(preview.1.after().clone());
+        let planned = group.plan(cluster, &args.topic, &to).await?;
+        group.check_dead_letters(&planned)?;
+        let is_needed = !planned.after().is_empty();
+        ensure!(is_needed, "the records to skip were settled meanwhile");
+        Ok((group, planned))
+    };
     let planned = match args.drain.wait(connect, name, &before).await {
         Ok(Some(eviction)) => bail!(
             "no offset was reset, and {}: {eviction}",
             stays_paused(name)
         ),
-        Ok(None) => {
-            connect
-                .run(async |cluster| plan(cluster, args, from_file).await)
-                .await
-        }
+        Ok(None) => connect.run(replan).await,
         Err(error) => Err(error),
     };
     let planned = match planned {
@@ -217,6 +225,12 @@ async fn reset_live(args: &ResetArgs, from_file: Option<&Offsets>) -> anyhow::Re
     let resumed = set_paused(connect, name, false).await;
     resumed.with_context(|| format!("the offsets were reset, but {}", stays_paused(name)))?;
     Ok(planned)
+}
+
+/// Whether the offsets of the preview hold after the drain. If a stuck job finishes during the
+/// drain, a new shift would skip a healthy job.
+fn is_fixed(args: &ResetArgs, (group, planned): &Plan) -> bool {
+    !args.to.to_latest && group.skips_jobs(planned)
 }
 
 /// Stores the offsets of a drained group. Every attempt has the same offsets, so that a retry does

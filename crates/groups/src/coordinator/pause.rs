@@ -122,13 +122,6 @@ impl Coordinator {
         is_below
     }
 
-    /// Ends the protection of the last reset from the commits of slow batches.
-    pub fn accept_commits_below_reset(&self, group: &str) {
-        if let Ok(mut locked) = self.lock(group) {
-            locked.entry().members_at_reset.clear();
-        }
-    }
-
     /// Stores offsets where the group has none, unless it could not be paused even then.
     pub(super) async fn commit_missing(
         &self,
@@ -265,14 +258,16 @@ impl Coordinator {
         ))
     }
 
-    /// A group without partitions may be restarting, and is judged by the topics of its offsets.
+    /// The topics of the stored offsets count too, because a restarting group has no others. A pause
+    /// that was admitted with members is thus also admitted without them.
     fn missing_offsets(&self, id: &str, group: &Group, image: &Image) -> Option<String> {
         let mut topics = group.topics_to_revoke(image)?;
-        if topics.is_empty() {
-            let state = self.state();
-            let ids = state.groups.get(id)?.offsets.topics.keys();
+        if let Some(stored) = self.state().groups.get(id) {
+            let ids = stored.offsets.topics.keys();
             topics.extend(ids.filter_map(|it| image.topic_by_id(it)));
         }
+        topics.sort_by_key(|it| &it.name);
+        topics.dedup_by_key(|it| it.id);
         let mut missing: Vec<_> = partitions(topics)
             .filter(|(topic, at)| !self.stored(id, &topic.id, *at, |it| it.offset >= 0))
             .map(|(topic, at)| format!("{}-{at}", topic.name))

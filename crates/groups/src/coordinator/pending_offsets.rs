@@ -134,9 +134,14 @@ impl Coordinator {
                 locked.check_commit(committer, &pending.commit.topics)?;
             }
             let topics = &mut pending.commit.topics;
-            if !self.take_late(&mut locked, committer, topics).is_empty()
-                || self.skip_below_reset(&mut locked, &identity.member_id, topics)
-            {
+            if !self.take_late(&mut locked, committer, topics).is_empty() {
+                return Err(ResponseError::IllegalGeneration);
+            }
+            let member = &identity.member_id;
+            if self.skip_below_reset(&mut locked, member, topics) {
+                // The abort ends the slow batch. A further such commit follows a deliberate seek.
+                let earlier = &mut locked.entry().members_at_reset;
+                earlier.retain(|it| !member.is_empty() && it != member);
                 return Err(ResponseError::IllegalGeneration);
             }
             if epoch < 0 && locked.group().membership().has_members() {

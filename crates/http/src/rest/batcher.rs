@@ -10,7 +10,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use drave_base::limits::{REST_BATCH_BYTES_MAX, REST_RECORD_OVERHEAD_BYTES};
@@ -36,6 +36,8 @@ pub(super) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(50);
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(20);
 /// No request waits for admission to a partition that has appended nothing for this long.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
+/// How long the refusals of one request's records may delay a partition's other records.
+const REFUSALS_MAX: Duration = Duration::from_secs(2);
 /// The bounds of the retry backoff.
 const RETRY_MIN: Duration = Duration::from_millis(10);
 const RETRY_MAX: Duration = Duration::from_millis(250);
@@ -257,10 +259,12 @@ impl Batcher {
 
     async fn run(self: Arc<Self>, to: Target) {
         let (mut pause, mut obstacle, mut count_max) = (RETRY_MIN, None, usize::MAX);
+        let (mut offender, mut wasted) = (Weak::new(), Duration::ZERO);
         while let Some(batch) = self.take(to, count_max, obstacle.as_deref()) {
             let records: Vec<&Record> = batch.iter().map(|it| &it.record).collect();
+            let begun = Instant::now();
             // The batch can have much younger records than its first.
-            let deadline = batch[0].ticket.deadline.max(Instant::now() + STALLED_AFTER);
+            let deadline = batch[0].ticket.deadline.max(begun + STALLED_AFTER);
             match self.delivery.send(to, &records, deadline).await {
                 Verdict::Appended {
                     base_offset,
@@ -289,7 +293,17 @@ impl Batcher {
                     if records.len() >= RECORD_ERRORS_MAX {
                         count_max = 2 * RECORD_ERRORS_MAX;
                     }
-                    self.refuse(to, batch, &reason, &records);
+                    let Some(ticket) = self.refuse(to, batch, &reason, &records) else {
+                        continue;
+                    };
+                    if !offender.ptr_eq(&ticket) {
+                        (offender, wasted) = (ticket, Duration::ZERO);
+                    }
+                    // A longer attempt has waited for a leader, which is not the request's fault.
+                    wasted += begun.elapsed().min(RETRY_MAX);
+                    if wasted > REFUSALS_MAX {
+                        self.give_up(to, &offender, &reason);
+                    }
                 }
                 Verdict::Unknown(reason) => {
                     let error = Error::unknown(&reason);
@@ -343,7 +357,14 @@ impl Batcher {
 
     /// Fails the records that have caused the refusal of a batch, and those that depend on them.
     /// Queues the others again. If the cause is not known, each record is tried alone.
-    fn refuse(&self, to: Target, mut batch: Vec<Queued>, reason: &str, invalid: &[(i32, String)]) {
+    /// Returns the request of the first failed record.
+    fn refuse(
+        &self,
+        to: Target,
+        mut batch: Vec<Queued>,
+        reason: &str,
+        invalid: &[(i32, String)],
+    ) -> Option<Weak<Ticket>> {
         let causes: HashMap<usize, &str> = (invalid.iter())
             .filter_map(|(index, reason)| Some((usize::try_from(*index).ok()?, &**reason)))
             .filter(|it| it.0 < batch.len())
@@ -366,8 +387,24 @@ impl Batcher {
                 None => others.push(queued),
             }
         }
+        let ticket = refused.first().map(|it| Arc::downgrade(&it.0.ticket));
         self.finish(to, refused);
         self.put_back(to, others);
+        ticket
+    }
+
+    /// Fails the queued records of a request, without finding out which of them are valid.
+    fn give_up(&self, to: Target, ticket: &Weak<Ticket>, reason: &str) {
+        let mut error = Error::new(code::RECORD_REFUSED, reason)
+            .within("the request has too many invalid records");
+        error.may_be_valid = true;
+        let mut queues = self.queues.lock().unpoisoned();
+        let queue = &mut queues.of(to).records;
+        let own: VecDeque<_>;
+        (own, *queue) =
+            (queue.drain(..)).partition(|it| Arc::as_ptr(&it.ticket) == ticket.as_ptr());
+        drop(queues);
+        self.finish(to, own.into_iter().map(|it| (it, Err(error.clone()))));
     }
 
     /// Reports results. Every record leaves the budget here.

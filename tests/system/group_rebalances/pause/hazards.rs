@@ -238,6 +238,9 @@ fn the_commit_of_a_slow_batch_does_not_undo_a_forward_reset() {
         assert_ne!(producer.commit_offset(group, TOPIC, 2), code::NONE);
         assert_eq!(producer.end(false), code::NONE);
         assert_eq!(committed(&kafka, TOPIC, group).0, 8);
+        // An application that seeks back on purpose is not refused again.
+        assert_eq!(producer.commit_offset(group, TOPIC, 2), code::NONE);
+        assert_eq!(producer.end(false), code::NONE);
         cluster.node_mut(leader).start();
 
         // A new process has no batch from before the reset.
@@ -250,22 +253,62 @@ fn the_commit_of_a_slow_batch_does_not_undo_a_forward_reset() {
 }
 
 #[test]
-fn commits_are_stored_after_a_reset_beyond_the_end_of_the_log() {
+fn a_reset_beyond_the_end_of_the_log_is_refused() {
     let cluster = start_three();
     let kafka = cluster.kafka();
     for group in GROUPS {
         let mut member = running_member(&cluster, group);
         member.commit(member.epoch, 1);
-        for (reset, stored) in [(10, 10), (11, 2)] {
-            set_paused(&cluster, group, true);
-            drain(&mut member);
-            commit(&kafka, TOPIC, group, reset, "");
-            set_paused(&cluster, group, false);
-            eventually("the resume", || member.rebalance().then_some(()));
-            member.commit(member.epoch, 2);
-            assert_eq!(committed(&kafka, TOPIC, group).0, stored, "{group}");
-        }
+        set_paused(&cluster, group, true);
+        drain(&mut member);
+        commit(&kafka, TOPIC, group, 10, "");
+        let partition = OffsetCommitRequestPartition::default().with_committed_offset(11);
+        let topic = OffsetCommitRequestTopic::default()
+            .with_name(topic_name(TOPIC))
+            .with_partitions(vec![partition]);
+        let request = OffsetCommitRequest::default()
+            .with_group_id(GroupId(text(group)))
+            .with_topics(vec![topic]);
+        let error = at_coordinator(&kafka, group, |wire| {
+            let response = wire.call(7, &request)?;
+            Ok((code::NONE, response.topics[0].partitions[0].error_code))
+        });
+        assert_eq!(error, code::OFFSET_OUT_OF_RANGE);
+        assert_eq!(committed(&kafka, TOPIC, group).0, 10);
     }
+}
+
+#[test]
+fn a_resume_moves_a_deleted_offset_to_the_log_start() {
+    let cluster = start_with_records();
+    let kafka = cluster.kafka();
+    for (group, start) in GROUPS.into_iter().zip([4, 6]) {
+        let mut member = running_member(&cluster, group);
+        member.commit(member.epoch, start - 1);
+        set_paused(&cluster, group, true);
+        drain(&mut member);
+        assert_eq!(kafka.delete_before(TOPIC, start), (code::NONE, start));
+        let resume = format!("group resume {group}");
+        expect(&cluster, &resume, 0, "log start offset of 1 partition");
+        assert_eq!(offsets(&cluster, 1, group), [start, start - 1]);
+    }
+}
+
+#[test]
+fn a_former_topic_without_all_offsets_cannot_end_a_pause_when_the_members_restart() {
+    let cluster = start_with_records();
+    let kafka = cluster.kafka();
+    kafka.create("former", 2, &[]);
+    commit(&kafka, "former", "consumer", 0, "");
+    let mut member = running_member(&cluster, "consumer");
+    member.commit(member.epoch, 5);
+    let pause = "group pause consumer --drain-timeout 0";
+    expect(&cluster, pause, 1, "no committed offset for former-1, so");
+    let flagged = format!("{pause} --missing-offsets end");
+    expect(&cluster, &flagged, 1, "has not released");
+    drain(&mut member);
+    member.leave("restarting");
+    assert!(!Member::new(&cluster, "consumer", "next").rebalance());
 }
 
 #[test]
@@ -273,6 +316,8 @@ fn the_offsets_of_a_paused_group_do_not_expire() {
     let cluster = start(1, &["--offsets-retention-check-interval-ms=100"]);
     wait_for_level(&cluster, 14);
     let kafka = cluster.kafka();
+    let batch = Batch::of(&[("k", "v"); 5]).encode();
+    assert_eq!(kafka.produce(TOPIC, 0, batch).error_code, code::NONE);
     set_paused(&cluster, "paused", true);
     for group in ["paused", "other"] {
         let partition = OffsetCommitRequestPartition::default().with_committed_offset(5);

@@ -73,6 +73,40 @@ fn a_forward_reset_of_any_client_keeps_settled_jobs_and_so_does_a_marked_retry()
 }
 
 #[test]
+fn an_unmarked_reset_of_a_group_without_a_queue_config_repeats_settled_records_as_in_kafka() {
+    let queue = Queue::start(&[]);
+    queue.write("abcd");
+    let mut worker = queue.worker("one");
+    worker.gets(&[0, 1, 2, 3]);
+    worker.acknowledges(&[1, 2, 3], ACCEPT);
+    worker.acknowledges(&[0], RELEASE);
+    queue.run("group pause jobs");
+    assert_eq!(alter(&queue.kafka, JOBS, JOBS, 2), code::NONE);
+    queue.set((PAUSED, "false"));
+    worker.gets(&[2, 3]);
+}
+
+#[test]
+fn a_job_that_finishes_during_the_drain_does_not_make_the_reset_skip_the_next_job() {
+    let queue = Queue::start(&[ORDERED]);
+    queue.write("aa");
+    let mut worker = queue.worker("one");
+    worker.gets(&[0]);
+    let bootstrap = queue.cluster.bootstrap();
+    let skip = ["group", "reset-offsets", "jobs", "--shift-by=1", "--live"];
+    let reset = std::thread::spawn(move || cli::run_at(&bootstrap, &skip));
+    eventually("the pause", || {
+        queue.run("group list").contains("(paused)").then_some(())
+    });
+    worker.acknowledges(&[0], ACCEPT);
+    let output = reset.join().unwrap();
+    let printed = String::from_utf8_lossy(&output.stderr);
+    assert!(printed.contains("were settled meanwhile"), "{printed}");
+    assert!(!output.status.success());
+    worker.completes(&[1]);
+}
+
+#[test]
 fn any_other_reset_prints_how_many_settled_jobs_it_repeats() {
     let (queue, mut worker) = stuck(1);
     for (target, repeated) in [("--to-earliest --dry-run", 5), ("--shift-by 0", 4)] {

@@ -71,6 +71,10 @@ pub(crate) async fn offset_commit(
         }
         Err(error) => Err(error),
     };
+    respond(&offsets, committed)
+}
+
+fn respond(offsets: &Offsets<'_>, committed: Result<(), ResponseError>) -> OffsetCommitResponse {
     let topics = offsets.results(committed).map(|(topic, results)| {
         let partitions = results.map(|(partition, error_code)| {
             OffsetCommitResponsePartition::default()
@@ -84,18 +88,20 @@ pub(crate) async fn offset_commit(
     OffsetCommitResponse::default().with_topics(topics.collect())
 }
 
-/// As [`offset_commit`]. After a reset beyond the end of a log, the members continue below the
-/// reset, so the coordinator must not take their commits for late ones.
+/// As [`offset_commit`], but refuses to reset a paused group beyond the end of a log. Its members
+/// would continue below such a reset, and the coordinator would take their commits for late ones.
 pub(crate) async fn offset_commit_or_reset(
     broker: Arc<Broker>,
     context: Context,
     request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
-    let (groups, group) = (Arc::clone(&broker.groups), request.group_id.clone());
-    let mut last_read = Vec::new();
-    if request.generation_id_or_member_epoch < 0 && is_on(&broker.metadata.image(), &group, PAUSED)
-    {
-        for topic in Offsets::of(&groups, &context, request.topics.clone()).valid() {
+    let (groups, group) = (Arc::clone(&broker.groups), &request.group_id);
+    if request.generation_id_or_member_epoch < 0 && is_on(&broker.metadata.image(), group, PAUSED) {
+        let (offsets, mut last_read) = (
+            Offsets::of(&groups, &context, request.topics.clone()),
+            Vec::new(),
+        );
+        for topic in offsets.valid() {
             let commits = topic.partitions.iter().filter(|it| it.offset > 0);
             last_read.extend(commits.map(|it| Position {
                 topic: topic.id,
@@ -103,18 +109,18 @@ pub(crate) async fn offset_commit_or_reset(
                 offset: it.offset - 1,
             }));
         }
-    }
-    let response = offset_commit(groups, context, request).await;
-    let mut results = response.topics.iter().flat_map(|it| &it.partitions);
-    if !last_read.is_empty() && results.any(|it| it.error_code == 0) {
-        let mut unread = unread_at(&broker, &last_read).await.into_iter().flatten();
-        if unread.any(|it| it.records == 0 && it.expired == Some(0))
-            && let Ok(coordinator) = broker.groups.coordinator(&group)
-        {
-            coordinator.accept_commits_below_reset(&group);
+        for unread in unread_at(&broker, &last_read).await {
+            let error = match unread {
+                None => ResponseError::CoordinatorLoadInProgress,
+                Some(it) if it.records == 0 && it.expired == Some(0) => {
+                    ResponseError::OffsetOutOfRange
+                }
+                Some(_) => continue,
+            };
+            return respond(&offsets, Err(error));
         }
     }
-    response
+    offset_commit(groups, context, request).await
 }
 
 /// Handles TxnOffsetCommit. The offsets take effect when the transaction commits.

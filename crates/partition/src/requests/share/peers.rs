@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep};
 use super::sessions::TopicPartition;
 use crate::replica::Partition;
 use crate::replica::share::ShareError;
+use crate::replica::share::queue::QueueRules;
 use crate::replica::share::tickets::Ticket;
 use crate::requests::Partitions;
 use crate::state::share::stored::ShareChange;
@@ -294,6 +295,7 @@ impl Partitions {
         // The state machine can't decide this: a repeated proposal would no longer move forward.
         if let ShareChange::Reset { start_offset } = change
             && self.image().feature_level >= SHARE_ACCOUNTING
+            && QueueRules::of(&self.image(), group).is_some()
             && (replica.view.read().shares.get(group))
                 .is_some_and(|it| it.start_offset < start_offset)
         {
