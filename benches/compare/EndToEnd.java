@@ -1,3 +1,5 @@
+import java.io.BufferedReader;
+import java.io.InputStreamReader;
 import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.List;
@@ -17,44 +19,49 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
 /**
  * The clients of end_to_end.go: a producer at a fixed rate, and a consumer group.
  *
- * <p>Arguments: servers, topic, partitions, records per second, seconds of warm-up, measured seconds.
+ * <p>Arguments: servers, topic, partitions. Each line of input starts a round, and has its records per
+ * second and its seconds.
  *
- * <p>Prints "slowing" after the fast part of the warm-up, and "measuring" after the rest. At the end,
- * prints a line for each measured record: the ns from when it was due until it was sent, acknowledged
- * and consumed. A stall does not move the due times, so it counts for every record that it delays.
+ * <p>A round prints "measuring" after 200 ms of unmeasured records. At its end, it prints a line for
+ * each measured record: the ns from when it was due until it was sent, acknowledged and consumed. A
+ * stall does not move the due times, so it counts for every record that it delays.
  */
 public class EndToEnd {
     static final int CONSUMERS = 2, VALUE_BYTES = 1024;
-    /** The first 3/4 of the warm-up are this much faster, to get the code compiled. */
-    static final int WARM_UP_FACTOR = 4;
 
     static String servers, topic;
-    static AtomicLongArray consumed;
+    static volatile AtomicLongArray consumed;
     /** Counts each record twice: for its acknowledgement and for its delivery. */
-    static CountDownLatch pending;
+    static volatile CountDownLatch pending;
     static final AtomicIntegerArray assigned = new AtomicIntegerArray(CONSUMERS);
 
     public static void main(String[] arguments) throws Exception {
         Thread.setDefaultUncaughtExceptionHandler((thread, error) -> fail(error));
         servers = arguments[0];
         topic = arguments[1];
-        int rate = Integer.parseInt(arguments[3]), quarter = rate * Integer.parseInt(arguments[4]) / 4;
-        int fast = 3 * quarter * WARM_UP_FACTOR, first = fast + quarter, count = first + rate * Integer.parseInt(arguments[5]);
-        long[] due = new long[count], sent = new long[count], acknowledged = new long[count];
-        consumed = new AtomicLongArray(count);
-        pending = new CountDownLatch(2 * count);
         var producer = new KafkaProducer<>(Map.<String, Object>of("bootstrap.servers", servers, "linger.ms", 1, "batch.size", 131072),
             new ByteArraySerializer(), new ByteArraySerializer());
         startGroup(Integer.parseInt(arguments[2]));
+        var input = new BufferedReader(new InputStreamReader(System.in));
+        for (String line; (line = input.readLine()) != null; ) {
+            String[] words = line.split(" ");
+            round(producer, Integer.parseInt(words[0]), Integer.parseInt(words[1]));
+        }
+        System.exit(0);
+    }
 
+    static void round(KafkaProducer<byte[], byte[]> producer, int rate, int seconds) throws InterruptedException {
+        int first = rate / 5, count = first + rate * seconds;
+        long[] due = new long[count], sent = new long[count], acknowledged = new long[count];
+        consumed = new AtomicLongArray(count);
+        pending = new CountDownLatch(2 * count);
         var value = ByteBuffer.allocate(VALUE_BYTES);
         new Random(1).nextBytes(value.array());
         long next = System.nanoTime();
         for (int i = 0; i < count; i++) {
             int number = i;
-            next += 1_000_000_000L / (i < fast ? WARM_UP_FACTOR * rate : rate);
+            next += 1_000_000_000L / rate;
             due[i] = next;
-            if (i == fast) System.out.println("slowing");
             if (i == first) System.out.println("measuring");
             while ((sent[i] = System.nanoTime()) < next) LockSupport.parkNanos(next - sent[i]);
             producer.send(new ProducerRecord<>(topic, value.putInt(0, i).array().clone()), (metadata, error) -> {
@@ -70,7 +77,6 @@ public class EndToEnd {
             lines.append((sent[i] - due[i]) + " " + (acknowledged[i] - due[i]) + " " + (consumed.get(i) - due[i]) + "\n");
         }
         System.out.print(lines);
-        System.exit(0);
     }
 
     /** Returns when each consumer has its share of the partitions. */

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	labelWidth, plotWidth, margin, lineHeight, headHeight = 450, 400, 20, 20, 50
+	labelWidth, plotWidth, margin, lineHeight, headHeight = 450, 400, 20, 36, 50
 	// The axis is logarithmic, and ends at this factor on both sides.
 	factorMax = 8
 )
@@ -22,9 +22,9 @@ func position(advantage float64) float64 {
 	return labelWidth + plotWidth*(1+share)/2
 }
 
-// chart draws the median and the interval of each comparison that has a verdict.
+// chart draws the median and the interval of each comparison that has a verdict and a ratio.
 func chart(comparisons []comparison) string {
-	comparisons = slices.DeleteFunc(slices.Clone(comparisons), func(c comparison) bool { return c.verdict < tie })
+	comparisons = slices.DeleteFunc(slices.Clone(comparisons), func(c comparison) bool { return c.verdict < tie || !c.ratios.hasFactor() })
 	width, height := labelWidth+plotWidth+margin, headHeight+lineHeight*len(comparisons)+margin/2
 	var svg strings.Builder
 	add := func(format string, values ...any) { fmt.Fprintf(&svg, format+"\n", values...) }
@@ -41,7 +41,8 @@ func chart(comparisons []comparison) string {
 	}
 	for i, c := range comparisons {
 		y, colour := headHeight+lineHeight*i+lineHeight/2, map[verdict]string{win: "#0969da", tie: "#777", loss: "#d1570f"}[c.verdict]
-		text(labelWidth-margin/2, y+4, "end", strings.ReplaceAll(c.label, "`", ""))
+		text(labelWidth-margin/2, y-3, "end", strings.ReplaceAll(c.load, "`", ""))
+		text(labelWidth-margin/2, y+11, "end", c.label)
 		add(`<path d="M%.0f %dH%.0f" stroke="%s" stroke-width="2"/>`, position(c.advantage(c.ratios.low)), y, position(c.advantage(c.ratios.high)), colour)
 		add(`<circle cx="%.0f" cy="%d" r="4" fill="%s"/>`, position(c.advantage(c.ratios.median)), y, colour)
 	}

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -99,6 +100,11 @@ func (s *side) createTopics(topics ...kmsg.CreateTopicsRequestTopic) (ids []kadm
 	return ids, nil
 }
 
+// forgetTopic keeps a topic from being deleted at the end of the row.
+func (c *cluster) forgetTopic(name string) {
+	c.topics = slices.DeleteFunc(c.topics, func(it string) bool { return it == name })
+}
+
 // checkEndOffsets verifies that the topic has exactly the acknowledged records.
 func (t *topic) checkEndOffsets() error {
 	offsets, err := t.admin.ListEndOffsets(t.ctx, t.name)
@@ -113,6 +119,14 @@ func (t *topic) checkEndOffsets() error {
 	return nil
 }
 
+// checkReplicated is checkEndOffsets for a producer that may not wait for the followers.
+func (p *producer) checkReplicated() error {
+	if p.load.isLeaderAck {
+		return eventually(p.ctx, p.checkEndOffsets)
+	}
+	return p.checkEndOffsets()
+}
+
 // A load describes the records of a producer, and the options that differ from franz-go's defaults.
 type load struct {
 	partitions, valueBytes int
@@ -120,8 +134,10 @@ type load struct {
 	isJSON bool
 	// Unique keys, which spread consecutive records over all partitions.
 	hasKeys bool
-	options []kgo.Opt
-	configs []kmsg.CreateTopicsRequestTopicConfig
+	// acks=1, which excludes idempotence.
+	isLeaderAck bool
+	options     []kgo.Opt
+	configs     []kmsg.CreateTopicsRequestTopicConfig
 }
 
 type producer struct {
@@ -144,11 +160,23 @@ func (s *side) newProducer(l load) (*producer, error) {
 func (t *topic) addProducer(l load) (p *producer, err error) {
 	// Producers that started at the same key would write to the same partitions at the same time.
 	p = &producer{topic: t, load: l, sent: int(t.records.Load()) << 32}
-	p.client, err = t.newClient(append([]kgo.Opt{kgo.DefaultProduceTopic(t.name), kgo.WithHooks(p)}, l.options...)...)
+	options := append([]kgo.Opt{kgo.DefaultProduceTopic(t.name), kgo.WithHooks(p)}, l.options...)
+	if l.isLeaderAck {
+		options = append(options, kgo.RequiredAcks(kgo.LeaderAck()), kgo.DisableIdempotentWrite(), kgo.MaxProduceRequestsInflightPerBroker(5))
+	}
+	p.client, err = t.newClient(options...)
 	if err != nil {
 		return nil, err
 	}
 	return p, p.sendAll(1)
+}
+
+func (t *topic) addProducers(l load, count int) (producers []*producer, err error) {
+	producers = make([]*producer, count)
+	for i := 0; i < count && err == nil; i++ {
+		producers[i], err = t.addProducer(l)
+	}
+	return producers, err
 }
 
 // newClient creates a client that is closed at the end of the row.
@@ -188,7 +216,7 @@ func (p *producer) send(promise func(*kgo.Record, error)) {
 	if p.load.isJSON {
 		pool = jsonBytes()
 	}
-	at := p.sent * p.load.valueBytes % (poolBytes - p.load.valueBytes)
+	at := int(uint32(p.sent)) * p.load.valueBytes % (poolBytes - p.load.valueBytes)
 	record := &kgo.Record{Value: pool[at : at+p.load.valueBytes]}
 	if p.load.hasKeys {
 		record.Key = binary.BigEndian.AppendUint64(nil, uint64(p.sent))
@@ -221,13 +249,14 @@ func (p *producer) sendAll(records int) error {
 	return p.sendWhile(func(sent int) bool { return sent < records })
 }
 
-// A consumer reads all partitions of a topic, without a group.
+// A consumer reads all partitions of a topic.
 type consumer struct {
 	*topic
 	client     *kgo.Client
 	next       []int64
 	read       atomic.Int64
 	firstFetch atomic.Pointer[time.Time]
+	isStopped  atomic.Bool
 }
 
 func (t *topic) newConsumer(options ...kgo.Opt) (*consumer, error) {
@@ -276,24 +305,37 @@ func (t *topic) follow(count, valueBytes int, options ...kgo.Opt) (caughtUp func
 			return nil, err
 		}
 		consumers = append(consumers, c)
-		go func() {
-			var err error
-			for err == nil {
-				err = c.poll(valueBytes)
-			}
-			t.cancel(err)
-		}()
+		go c.pollUntilFailure(valueBytes)
 	}
-	return func() error {
-		return eventually(t.ctx, func() error {
-			for _, c := range consumers {
-				if c.read.Load() != t.records.Load() {
-					return fmt.Errorf("a consumer read %d of %d records", c.read.Load(), t.records.Load())
-				}
+	return func() error { return t.waitForConsumers(consumers) }, nil
+}
+
+// pollUntilFailure fails the side, unless the consumer is stopped first.
+func (c *consumer) pollUntilFailure(valueBytes int) {
+	var err error
+	for err == nil {
+		err = c.poll(valueBytes)
+	}
+	if !c.isStopped.Load() {
+		c.cancel(err)
+	}
+}
+
+func (c *consumer) stop() {
+	c.isStopped.Store(true)
+	c.client.Close()
+}
+
+// waitForConsumers returns when each consumer has read all acknowledged records.
+func (t *topic) waitForConsumers(consumers []*consumer) error {
+	return eventually(t.ctx, func() error {
+		for _, c := range consumers {
+			if c.read.Load() != t.records.Load() {
+				return fmt.Errorf("a consumer read %d of %d records", c.read.Load(), t.records.Load())
 			}
-			return nil
-		})
-	}, nil
+		}
+		return nil
+	})
 }
 
 // readAndClose reads at least this many records, and returns the time from the first fetch.
@@ -308,8 +350,8 @@ func (c *consumer) readAndClose(records int64, valueBytes int) (time.Duration, e
 }
 
 // readAll reads the producer's topic with a new client, and returns the time from its first fetch.
-func (p *producer) readAll() (time.Duration, error) {
-	c, err := p.newConsumer()
+func (p *producer) readAll(options ...kgo.Opt) (time.Duration, error) {
+	c, err := p.newConsumer(options...)
 	if err != nil {
 		return 0, err
 	}

@@ -35,6 +35,8 @@ type cluster struct {
 	admin    *kadm.Client
 	// Topics that are deleted at the end of the row.
 	topics []string
+	// The topic that consecutive replay rows share, if it exists.
+	replayed *topic
 }
 
 func (b *bench) newCluster(name string) (*cluster, error) {

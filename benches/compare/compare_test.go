@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -179,7 +178,7 @@ func TestResultsOfAnotherMethodAreRefused(t *testing.T) {
 
 func TestNumbers(t *testing.T) {
 	for value, wanted := range map[float64]string{0: "0", 0.0123: "0.012", 0.5: "0.500", 9.999: "10.0", 12.34: "12.3", 999.7: "1,000",
-		-123456: "-123,456", 1234567: "1,234,567", math.Inf(1): "∞"} {
+		-123456: "-123,456", 1234567: "1,234,567"} {
 		if got := number(value); got != wanted {
 			t.Errorf("%v is %q instead of %q", value, got, wanted)
 		}
@@ -211,59 +210,153 @@ func TestAFailedSystemLeavesTheRowAndTheOthersContinue(t *testing.T) {
 	}
 }
 
-func TestPagesShowLossesFailuresAndMissedTargets(t *testing.T) {
-	saved := results{Method: methodVersion, Runs: map[string]*run{"": {}}, Rows: map[string]*rowResult{
-		"write-1k": {
-			Samples: map[string][]sample{drave: rounds("mb_s", sample{"cpu_s_gb": 3}, always(80)...), kafka: rounds("mb_s", sample{"cpu_s_gb": 10}, always(100)...)},
-			Errors:  map[string]string{kafkaFsync: "broker 2 has exited"},
-		},
-		"replay-fresh": {Samples: map[string][]sample{
-			drave: rounds("mb_s", sample{"read_per_byte": 0.01}, always(50)...), kafka: rounds("mb_s", sample{"read_per_byte": 1.1}, always(100)...)}},
-		"share-group":  {Samples: map[string][]sample{drave: rounds("records_s", nil, except(always(9), 11, 11, 11, 11)...), kafka: rounds("records_s", nil, always(10)...)}},
-		"tls":          {Samples: map[string][]sample{drave: rounds("mb_s", nil, always(9)...), kafka: rounds("mb_s", nil, always(10)...)}},
-		"transactions": {Samples: map[string][]sample{drave: rounds("transactions_s", nil, always(9)...), kafka: rounds("transactions_s", nil, always(10)...)}},
-		"fixed-20":     {Samples: map[string][]sample{drave: rounds("cpu_ms_request", sample{"memory_gb": 2}, always(5)...), kafka: rounds("cpu_ms_request", sample{"memory_gb": 1}, always(10)...)}},
-		"latency":      {Samples: map[string][]sample{drave: rounds("p50_ms", nil, always(5)...), kafka: rounds("p50_ms", sample{"machine_cpu": 99}, always(300)...)}},
-	}}
-	dir := t.TempDir()
-	readme, page := filepath.Join(dir, "README.md"), filepath.Join(dir, "docs/PERFORMANCE.md")
-	old := []byte("head\n" + beginMarker + "stale\n" + endMarker + "tail\n")
-	if err := errors.Join(saved.save(dir+"/results.json"), replaceFile(readme, old), replaceFile(page, old), replaceFile(filepath.Join(dir, methodPage), old)); err != nil {
+// pair returns a result in which each round of drave and of Kafka has these figures.
+func pair(ours, theirs sample, pairs int) *rowResult {
+	return &rowResult{Samples: map[string][]sample{drave: slices.Repeat([]sample{ours}, pairs), kafka: slices.Repeat([]sample{theirs}, pairs)}}
+}
+
+// pagesOf saves and loads results, and returns their pages by file name, and their report.
+func pagesOf(t *testing.T, rows map[string]*rowResult) map[string]string {
+	dir, old := t.TempDir(), []byte("head\n"+beginMarker+"stale\n"+endMarker+"tail\n")
+	saved := results{Method: methodVersion, Runs: map[string]*run{"": {Versions: map[string]string{drave: "drave 9"}}}, Rows: rows}
+	err := saved.save(dir + "/results.json")
+	for _, name := range []string{readmePage, resultsPage, methodPage} {
+		err = errors.Join(err, replaceFile(filepath.Join(dir, name), old))
+	}
+	r, unreadable := loadResults(dir + "/results.json")
+	if err = errors.Join(err, unreadable); err != nil {
 		t.Fatal(err)
 	}
-	r, err := loadResults(dir + "/results.json")
+	byPath, err := r.pages(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if r.isComplete("write-1k") || !r.isComplete("latency") || r.isComplete("replay") {
-		t.Error("--resume would repeat the wrong rows")
+	pages := map[string]string{"report": r.report()}
+	for path, text := range byPath {
+		pages[strings.TrimPrefix(path, dir+"/")] = text
 	}
-	pages, err := r.pages(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	pages["report"] = r.report()
-	for path, lines := range map[string][]string{
-		readme: {"MB/s | 80.0 | 100 | 0.80× (0.80–0.80) | Kafka |", "with fsync | 80.0 | not measured |  | not measured |",
-			"| 50.0 (from memory) | 100 (from disk) |", "drave wins 2, ties 1 and loses 4.", "head\n" + beginMarker, endMarker + "tail\n"},
-		page: {"| 5.00 | 300 (saturated) |  | saturated, not compared |",
-			"| Peak resident memory, GB | 2.00 | 1.00 | 2.00× (2.00–2.00) | Kafka |", "| Produce, MB/s | 9.00 | 10.0 | 0.90× (0.90–0.90) | Kafka |",
-			"head\n" + beginMarker, endMarker + "tail\n"},
-		filepath.Join(dir, methodPage): {"broker 2 has exited."},
-		// Half the throughput is left of the centre at 650, and 0.3 times the CPU time is right of it.
-		filepath.Join(dir, publishedChart): {`<circle cx="583" cy="120" r="4" fill="#d1570f"/>`, `<circle cx="766" cy="80" r="4" fill="#0969da"/>`},
-		"report": {"| 0.90× (0.90–0.90) | at least 1.1× Kafka | **missed** |", "| at most 0.55× Kafka | met |", "| at most 270,000 | not measured |",
-			"| 0.90× (0.90–1.10) | not behind Kafka | met (tie) |", "| 0.90× (0.90–0.90) | not behind Kafka | **missed** |",
-			"Kafka with fsync was not measured: broker 2 has exited."},
-	} {
-		for _, line := range lines {
-			if !strings.Contains(pages[path], line) || strings.Contains(pages[path], "stale") {
-				t.Errorf("%q is missing from:\n%s", line, pages[path])
-			}
+	return pages
+}
+
+func expect(t *testing.T, text string, isWanted bool, parts ...string) {
+	t.Helper()
+	for _, part := range parts {
+		if strings.Contains(text, part) != isWanted {
+			t.Errorf("%q is %s:\n%s", part, map[bool]string{true: "missing from", false: "in"}[isWanted], text)
 		}
 	}
-	if strings.Contains(pages[readme], "TLS") || strings.Contains(pages[page], "Target") {
-		t.Error("the README shows a smaller loss, or the page shows targets")
+}
+
+func TestPagesShowLossesFailuresAndMissedTargets(t *testing.T) {
+	rows := map[string]*rowResult{
+		"write-1k":     pair(sample{"mb_s": 80, "cpu_s_gb": 3}, sample{"mb_s": 100, "cpu_s_gb": 10}, pairsMin),
+		"replay-fresh": pair(sample{"mb_s": 50, "read_per_byte": 0.01}, sample{"mb_s": 100, "read_per_byte": 1.1}, pairsMin),
+		"share-group":  {Samples: map[string][]sample{drave: rounds("records_s", nil, except(always(9), 11, 11, 11, 11)...), kafka: rounds("records_s", nil, always(10)...)}},
+		"tls":          pair(sample{"mb_s": 9}, sample{"mb_s": 10}, pairsMin),
+		"transactions": pair(sample{"transactions_s": 9}, sample{"transactions_s": 10}, pairsMin),
+		"fixed-20":     pair(sample{"cpu_ms_request": 5, "memory_gb": 2}, sample{"cpu_ms_request": 10, "memory_gb": 1}, pairsMin),
+		"latency":      pair(sample{"p50_ms": 5}, sample{"p50_ms": 300, "machine_cpu": 99}, pairsMin),
+	}
+	rows["write-1k"].Errors = map[string]string{kafkaFsync: "broker 2 has exited"}
+	if r := (results{Rows: rows}); r.isComplete("write-1k") || !r.isComplete("latency") || r.isComplete("replay") {
+		t.Error("--resume would repeat the wrong rows")
+	}
+	pages := pagesOf(t, rows)
+	for _, name := range []string{readmePage, resultsPage, methodPage} {
+		expect(t, pages[name], true, "head\n"+beginMarker, endMarker+"tail\n")
+		expect(t, pages[name], false, "stale", "Target", "wins")
+	}
+	expect(t, pages[readmePage], true, "| MB/s | 80.0 | 100 | 0.80× (0.80–0.80) | Kafka |", "| 50.0 (from memory) | 100 (from disk) |")
+	expect(t, pages[resultsPage], true, "| 5.00 | 300 (saturated) |  | saturated, not compared |", "with fsync | 80.0 | not measured |  | not measured |",
+		"| Peak resident memory, GB | 2.00 | 1.00 | 2.00× (2.00–2.00) | Kafka |", "| Produce, MB/s | 9.00 | 10.0 | 0.90× (0.90–0.90) | Kafka |")
+	expect(t, pages[methodPage], true, "broker 2 has exited.")
+	// Half the throughput is left of the centre at 650, and 0.3 times the CPU time is right of it.
+	expect(t, pages[publishedChart], true, `<circle cx="583" cy="176" r="4" fill="#d1570f"/>`, `<circle cx="766" cy="104" r="4" fill="#0969da"/>`)
+	expect(t, pages["report"], true, "| 0.90× (0.90–0.90) | at least 1.1× Kafka | **missed** |", "| at most 0.55× Kafka | met |",
+		"| at most 270,000 | not measured |", "| 0.90× (0.90–1.10) | not behind Kafka | met (tie) |",
+		"| 0.90× (0.90–0.90) | not behind Kafka | **missed** |", "Kafka with fsync was not measured: broker 2 has exited.")
+}
+
+func TestTheReadmeShowsOnlyConfirmedFiguresWithTheirLoadAndRun(t *testing.T) {
+	ours, theirs := sample{"p99_ms": 5, offeredRate.key: 2000}, sample{"p99_ms": 10, offeredRate.key: 2000}
+	const line = "| End-to-end latency, 100 partitions, 2,000 records/s | p99, ms | 5.00 | 10.0 | 0.50× (0.50–0.50) | "
+	expect(t, pagesOf(t, map[string]*rowResult{"end-to-end": pair(ours, theirs, pairsMin)})[readmePage], true, line+"drave | 1 |", "Run 1 measured drave 9.")
+
+	pages := pagesOf(t, map[string]*rowResult{"end-to-end": pair(ours, theirs, pairsMin-1)})
+	expect(t, pages[readmePage], false, "End-to-end")
+	expect(t, pages[resultsPage], true, line+"too few pairs | 1 |")
+
+	theirs[machineCPU.key] = 95
+	expect(t, pagesOf(t, map[string]*rowResult{"end-to-end": pair(ours, theirs, pairsMin)})[readmePage], false, "End-to-end")
+}
+
+func TestTheFirstTablesShowTheLargestLossOfEachKind(t *testing.T) {
+	pages := pagesOf(t, map[string]*rowResult{
+		"replay-4m":     pair(sample{"again_mb_s": 61, "again_cpu_s_gb": 1.4}, sample{"again_mb_s": 100, "again_cpu_s_gb": 1}, pairsMin),
+		"replay-10m":    pair(sample{"mb_s": 92}, sample{"mb_s": 100}, pairsMin),
+		"small-batches": pair(sample{"cpu_s_gb": 1.9}, sample{"cpu_s_gb": 1}, pairsMin),
+		"compaction":    pair(sample{"mb_s": 93}, sample{"mb_s": 100}, pairsMin),
+		"cloud-latency": pair(sample{"p50_ms": 1.2}, sample{"p50_ms": 1}, pairsMin),
+		"move":          pair(sample{"mb_s": 300}, sample{"mb_s": 100}, pairsMin),
+	})
+	first, rest, _ := strings.Cut(pages[resultsPage], "## All results")
+	for _, text := range []string{pages[readmePage], first} {
+		expect(t, text, true, "| 0.61×", "| 1.90×", "| 0.93×", "| 1.20×")
+		expect(t, text, false, "| 1.40×", "| 0.92×", "| 3.00×")
+	}
+	expect(t, rest, true, "| 0.61×", "| 1.40×", "| 0.92×", "| 3.00×")
+	expect(t, strings.ReplaceAll(pages[readmePage], "\n", " "), true, "in the loads `replay-4m`, `replay-10m`.")
+}
+
+func TestAFigureOfZeroHasAVerdictButNoRatio(t *testing.T) {
+	for _, theirs := range []float64{0, 0.0001} {
+		pages := pagesOf(t, map[string]*rowResult{
+			"replay": pair(sample{"again_read_per_byte": 1, "all_read_per_byte": 2}, sample{"again_read_per_byte": theirs, "all_read_per_byte": 1}, pairsMin)})
+		expect(t, pages[resultsPage], true, "| Second consumer, device bytes read per byte | 1.00 | 0 |  | Kafka | 1 |")
+		expect(t, pages[readmePage], true, "| Six consumers in turn")
+		for _, text := range pages {
+			expect(t, text, false, "∞", "Inf", "NaN", "10,000×")
+		}
+	}
+}
+
+func TestTheEndToEndRateIsTheHighestThatDoesNotSaturate(t *testing.T) {
+	for name, it := range map[string]struct {
+		probe  func(perSecond, number int) sample
+		wanted int
+	}{
+		"CPU time":       {func(r, _ int) sample { return sample{"machine_cpu": float64(r) / 20, "of_offered_rate": 100} }, 1000},
+		"falling behind": {func(r, _ int) sample { return sample{"of_offered_rate": min(100, 4e5/float64(r))} }, 4000},
+		"one disturbance": {func(r, n int) sample {
+			return sample{"machine_cpu": max(float64(r)/20, 100-100*float64(n)), "of_offered_rate": 100}
+		}, 1000},
+		"always overloaded": {func(int, int) sample { return sample{"machine_cpu": 100, "of_offered_rate": 100} }, endToEndRateMin},
+	} {
+		number := -1
+		got, err := highestUnsaturatedRate(func(perSecond int) (sample, error) { number++; return it.probe(perSecond, number), nil })
+		if got != it.wanted || err != nil {
+			t.Error(name, got, err)
+		}
+	}
+}
+
+func TestALoadFailsWithoutRetentionOrPacking(t *testing.T) {
+	before := sample{"deleted_mb": 5, "packed_mb": 5}
+	if work, err := workBetween(before, sample{"deleted_mb": 6, "packed_mb": 8}, true); err != nil || work["packed_mb"] != 3 {
+		t.Error(work, err)
+	}
+	for _, after := range []sample{{"deleted_mb": 5, "packed_mb": 8}, {"deleted_mb": 6, "packed_mb": 5}} {
+		if _, err := workBetween(before, after, true); err == nil {
+			t.Error(after)
+		}
+	}
+}
+
+func TestKcatMustPrintEachRecordOnceAndInOrder(t *testing.T) {
+	for output, isValid := range map[string]bool{"0 0\n1 0\n0 1\n": true, "0 0\n0 1\n": false, "0 0\n0 0\n1 0\n": false, "0 0\n0 2\n1 0\n": false} {
+		if err := checkOffsets([]byte(output), 3); (err == nil) != isValid {
+			t.Errorf("%q: %v", output, err)
+		}
 	}
 }
 
@@ -300,7 +393,7 @@ func TestAStallShowsInTheTailAndInItsSecond(t *testing.T) {
 	}
 	line := timeline{d.between(0, 1000), d.between(1000, 2000)}
 	line[1]["second"] = 1
-	if text := line.slowest(1).csv(); !strings.Contains(text, "\n1,90,70,5,0,") {
+	if text := line.slowest(1).csv(); !strings.Contains(text, "\n1,90,70,5,") {
 		t.Error(text)
 	}
 	if _, err := readDelays(bufio.NewScanner(strings.NewReader(output)), 2001); err == nil {

@@ -54,13 +54,17 @@ func withData(bytes float64, measure func(*producer) (sample, error)) prepare {
 	}
 }
 
-// read measures concurrent consumers that each read the whole topic.
+// read measures concurrent consumers that each read the whole topic with franz-go's defaults.
 func (p *producer) read(consumers int) (sample, error) {
+	return p.measureReads(func() (time.Duration, error) { return p.readAll() }, consumers)
+}
+
+func (p *producer) measureReads(read reader, consumers int) (sample, error) {
 	var group sync.WaitGroup
 	durations, failures, m := make([]float64, consumers), make([]error, consumers), p.meter()
 	for i := range consumers {
 		group.Go(func() {
-			duration, err := p.readAll()
+			duration, err := read()
 			durations[i], failures[i] = duration.Seconds(), err
 		})
 	}
@@ -79,16 +83,11 @@ func (p *producer) readCold(consumers int) (sample, error) {
 	return p.read(consumers)
 }
 
-func coldThenAgain(p *producer) (sample, error) {
-	s, err := p.readCold(1)
-	if err != nil {
-		return nil, err
-	}
-	again, err := p.read(1)
-	for _, key := range []string{"mb_s", "cpu_s_gb", "read_per_byte"} {
-		s["again_"+key] = again[key]
-	}
-	return s, err
+// readAgain ends a round that has read the topic once. drave caches data at its second read, so
+// the next round's read would otherwise not be a first read, even after an eviction.
+func (p *producer) readAgain() error {
+	_, err := p.readAll()
+	return err
 }
 
 // drainBacklog reads the topic from disk, up to its present end, while its producer continues.
@@ -112,7 +111,7 @@ func drainBacklog(p *producer) (sample, error) {
 		return nil, err
 	}
 	s["mb_s"] = bytes / 1e6 / duration.Seconds()
-	return s, nil
+	return s, p.readAgain()
 }
 
 // freshSmallBatches writes a new topic in each round, and reads it before drave has packed it.
@@ -153,7 +152,7 @@ func settledSmallBatches(s *side) (round, error) {
 		if err == nil && s.roundNumber == 0 {
 			measured["written_per_byte"] = (after - before) / p.storedBytes() / brokers
 		}
-		return measured, err
+		return measured, errors.Join(err, p.readAgain())
 	}, errors.Join(err, unknown, s.displaceCache())
 }
 

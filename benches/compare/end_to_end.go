@@ -1,5 +1,4 @@
-// The load in the shape of the OpenMessaging Benchmark. EndToEnd.java has its clients. Each system
-// runs without a pause, because background work would otherwise fall into the other system's rounds.
+// The load in the shape of the OpenMessaging Benchmark. EndToEnd.java has its clients.
 
 package main
 
@@ -7,20 +6,21 @@ import (
 	"bufio"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
-
-	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 const (
-	// Each record is a request. Three Kafka brokers and the clients must not saturate two cores.
-	endToEndRateDefault                    = 100
-	endToEndWarmUpSeconds, endToEndSeconds = 40, 300
+	// The search for the rate doubles it from this value.
+	endToEndRateMin = 125
+	// The search stays below the 90% that count as saturated, because the CPU usage varies.
+	endToEndMachineCPUMax = 80
+	// A round takes this multiple of --round.
+	endToEndRounds                                                  = 3
+	endToEndWarmUpRate, endToEndWarmUpSeconds, endToEndProbeSeconds = 4000, 30, 2
 )
 
 // delays has the ms from when each record was due until it was sent, acknowledged and consumed.
@@ -50,90 +50,98 @@ func (d delays) between(first, end int) sample {
 	return s
 }
 
-// backgroundWork returns the MB per broker that retention has deleted and that drave has packed.
-func (t *topic) backgroundWork() (sample, error) {
-	offsets, err := t.admin.ListStartOffsets(t.ctx, t.name)
-	work := sample{}
-	offsets.Each(func(it kadm.ListedOffset) { work["deleted_mb"] += float64(it.Offset) * 1024 / 1e6 })
-	if err = errors.Join(err, offsets.Error()); err != nil || t.system == kafka {
-		return work, err
-	}
-	packed, err := t.counter(t.ctx, "drave_storage_packed_bytes_total")
-	work["packed_mb"] = packed / 1e6 / brokers
-	return work, err
+// endToEndClients are a producer and a consumer group, in a JVM that stays up until the end of the row.
+type endToEndClients struct {
+	*topic
+	input  io.Writer
+	output *bufio.Scanner
 }
 
-// createAgedTopic creates a topic in the state that a long load leaves. Both systems free space in
-// steps of 16 MiB per partition, so each partition starts at a different distance from its next step.
-func (s *side) createAgedTopic() (*topic, error) {
-	const stepBytes, retainedBytes = 16 << 20, 512 << 10
-	p, err := s.newProducer(load{partitions: 100, valueBytes: 1024,
-		options: []kgo.Opt{uncompressed, kgo.ProducerBatchMaxBytes(128 << 10), kgo.RecordPartitioner(kgo.ManualPartitioner())},
-		configs: []kmsg.CreateTopicsRequestTopicConfig{topicConfig("retention.bytes", retainedBytes), topicConfig("segment.bytes", stepBytes)}})
-	if err != nil {
-		return nil, err
+// run sends records at a fixed rate.
+func (c endToEndClients) run(perSecond, seconds int) (sample, delays, timeline, error) {
+	_, err := fmt.Fprintln(c.input, perSecond, seconds)
+	if c.output.Scan(); err != nil || c.output.Text() != "measuring" {
+		return nil, delays{}, nil, fmt.Errorf("the Java clients have failed: %s", c.output.Text())
 	}
-	defer p.client.Close()
-	for i := range p.partitions {
-		for range s.scaled((retainedBytes + i*stepBytes/p.partitions) / 1024) {
-			p.client.Produce(s.ctx, &kgo.Record{Partition: int32(i), Value: randomBytes()[:1024]}, p.acknowledged)
-		}
-	}
-	return p.topic, errors.Join(p.flush(), syncFileSystem(s.cluster.dir))
-}
-
-func endToEnd(s *side) (round, error) {
-	return func() (sample, error) {
-		t, err := s.createAgedTopic()
-		if err != nil {
-			return nil, err
-		}
-		measured, err := t.measureEndToEnd(s.scaled(endToEndSeconds))
-		// The topic must cause no work while the next system is measured.
-		s.deleteTopics(s.ctx, []*side{s})
-		return measured, err
-	}, nil
-}
-
-func (t *topic) measureEndToEnd(seconds int) (sample, error) {
-	_, output, err := t.startJava("EndToEnd.java", strings.Join(t.addresses, ","), t.name, t.partitions,
-		t.endToEndRate, t.scaled(endToEndWarmUpSeconds), seconds)
-	if err != nil {
-		return nil, err
-	}
-	await := func(line string) error {
-		if output.Scan(); output.Text() != line {
-			return fmt.Errorf("the Java clients failed in the warm-up: %s", output.Text())
-		}
-		return nil
-	}
-	if err := await("slowing"); err != nil {
-		return nil, err
-	}
-	// These requests would delay measured records if they were sent later.
-	workBefore, err := t.backgroundWork()
-	if err = errors.Join(err, await("measuring")); err != nil {
-		return nil, err
-	}
-	m := t.meter()
-	line := t.recordTimeline(seconds)
+	m := c.meter()
+	line := c.recordTimeline(seconds)
 	measured := m.sample()
-	d, err := readDelays(output, seconds*t.endToEndRate)
-	if err = errors.Join(err, t.ctx.Err()); err != nil {
-		return nil, err
+	d, err := readDelays(c.output, seconds*perSecond)
+	if err = errors.Join(err, c.ctx.Err()); err != nil {
+		return nil, d, nil, err
 	}
 	maps.Copy(measured, d.between(0, len(d.sent)))
+	measured[offeredRate.key] = float64(perSecond)
 	measured["of_offered_rate"] = 100 * float64(seconds) / (float64(seconds) + d.consumed[len(d.consumed)-1]/1000)
 	for i, second := range line {
-		maps.Copy(second, d.between(i*t.endToEndRate, (i+1)*t.endToEndRate))
+		maps.Copy(second, d.between(i*perSecond, (i+1)*perSecond))
+		delete(second, "acknowledged") // Only Go's producers count their records.
 	}
-	work, err := t.backgroundWork()
-	for key := range work {
-		if measured[key] = work[key] - workBefore[key]; measured[key] == 0 && t.scale >= 1 {
-			err = errors.Join(err, fmt.Errorf("%s is 0, but the load must include retention and packing", key))
+	return measured, d, line, nil
+}
+
+// highestUnsaturatedRate doubles a rate until it has saturated the machine in two probes in a row.
+// It returns the rate before that, or the first one.
+func highestUnsaturatedRate(probe func(perSecond int) (sample, error)) (int, error) {
+	highest := endToEndRateMin
+	for failures := 0; failures < 2; {
+		s, err := probe(2 * highest)
+		if err != nil {
+			return 0, err
+		}
+		if failures++; s[machineCPU.key] <= endToEndMachineCPUMax && s["of_offered_rate"] >= 90 {
+			highest, failures = 2*highest, 0
 		}
 	}
-	path := filepath.Join(t.profiles, t.system+"-end-to-end.csv")
-	logf("  %s: the slowest seconds of %s:\n%s", t.system, path, line.slowest(5).csv())
-	return measured, errors.Join(err, replaceFile(path, []byte(line.csv())))
+	return highest, nil
+}
+
+// endToEnd warms the clients up, and lowers the rate of all systems to what this one sustains.
+func endToEnd(s *side) (round, error) {
+	t, err := s.createAgedTopic(100, 512<<10)
+	if err != nil {
+		return nil, err
+	}
+	c := endToEndClients{topic: t}
+	if c.input, c.output, err = t.startJava("EndToEnd.java", strings.Join(t.addresses, ","), t.name, t.partitions); err != nil {
+		return nil, err
+	}
+	if _, _, _, err := c.run(endToEndWarmUpRate, s.scaled(endToEndWarmUpSeconds)); err != nil {
+		return nil, err
+	}
+	if s.endToEndRate == 0 {
+		highest, err := highestUnsaturatedRate(func(perSecond int) (sample, error) {
+			if s.searchedRate > 0 && perSecond > s.searchedRate {
+				return sample{}, nil // Another system is saturated at this rate.
+			}
+			measured, _, _, err := c.run(perSecond, endToEndProbeSeconds)
+			logf("  %s: %d records/s use %.0f%% of the machine's CPU time", s.system, perSecond, measured[machineCPU.key])
+			return measured, err
+		})
+		if s.searchedRate = highest; err != nil {
+			return nil, err
+		}
+	}
+	workBefore, err := t.backgroundWork()
+	var all delays
+	var line timeline
+	return func() (sample, error) {
+		measured, d, seconds, err := c.run(max(s.endToEndRate, s.searchedRate), max(1, int(endToEndRounds*s.roundTime.Seconds())))
+		if err != nil || s.roundNumber < 0 {
+			return measured, err
+		}
+		all = delays{append(all.sent, d.sent...), append(all.acknowledged, d.acknowledged...), append(all.consumed, d.consumed...)}
+		if line = line.then(seconds); s.roundNumber < s.pairs-1 {
+			return measured, nil
+		}
+		// The median round hides rare stalls. These figures occur once, so they do not count as many pairs.
+		overall := all.between(0, len(all.sent))
+		measured["all_p999_ms"], measured["all_max_ms"] = overall["p999_ms"], overall["max_ms"]
+		workAfter, unknown := t.backgroundWork()
+		work, err := workBetween(workBefore, workAfter, s.scale >= 1 && len(line) >= pairsMin*endToEndRounds)
+		maps.Copy(measured, work)
+		path := filepath.Join(t.profiles, t.system+"-end-to-end.csv")
+		logf("  %s: the slowest seconds of %s:\n%s", t.system, path, line.slowest(5).csv())
+		return measured, errors.Join(unknown, err, replaceFile(path, []byte(line.csv())))
+	}, err
 }

@@ -97,6 +97,21 @@ func evict(dir string) error {
 	})
 }
 
+// allocatedBytes returns the disk space of the files below dir.
+func allocatedBytes(dir string) (bytes float64, err error) {
+	err = filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
+		var stat unix.Stat_t
+		if err == nil {
+			err = unix.Lstat(path, &stat)
+		}
+		if bytes += 512 * float64(stat.Blocks); errors.Is(err, fs.ErrNotExist) { // A broker has deleted the file.
+			return nil
+		}
+		return err
+	})
+	return bytes, err
+}
+
 func freeBytes(dir string) float64 {
 	var stat unix.Statfs_t
 	_ = unix.Statfs(dir, &stat)

@@ -32,8 +32,10 @@ type bench struct {
 	options
 	repository, dir, slowSync, peerHost string
 	nextPort                            int
-	clusters                            map[string]*cluster
-	results                             *results
+	// The rate that the row end-to-end has found for all systems so far, or 0.
+	searchedRate int
+	clusters     map[string]*cluster
+	results      *results
 	// This run, and its key in the results.
 	current *run
 	started string
@@ -45,7 +47,7 @@ func parseOptions() (o options) {
 	flag.BoolVar(&o.withoutKafka, "without-kafka", false, "do not start Kafka; the binary of --before takes its place")
 	flag.StringVar(&o.rows, "rows", "default", "`names` of rows, separated by commas, in the order in which they run; also default, targets and all")
 	flag.IntVar(&o.pairs, "pairs", pairsMin, "measured rounds of each system; fewer than 15 give no verdicts")
-	flag.IntVar(&o.endToEndRate, "end-to-end-rate", endToEndRateDefault, "`records` per second in the row end-to-end; raise it on a larger machine")
+	flag.IntVar(&o.endToEndRate, "end-to-end-rate", 0, "`records` per second in the row end-to-end (default: the highest rate that saturates no system)")
 	flag.DurationVar(&o.roundTime, "round", time.Second, "duration of a round")
 	flag.DurationVar(&o.settleTime, "settle", 50*time.Second, "idle time for background work, such as packing")
 	flag.DurationVar(&o.warmUpMin, "warm-up", 100*time.Second, "shortest warm-up of Kafka")
@@ -147,7 +149,7 @@ func (b *bench) run() error {
 		return err
 	case flag.NArg() > 0:
 		return fmt.Errorf("unexpected argument %q; --help lists the options", flag.Arg(0))
-	case b.pairs < 1 || b.endToEndRate < 1 || b.scale <= 0 || b.roundTime <= 0:
+	case b.pairs < 1 || b.endToEndRate < 0 || b.scale <= 0 || b.roundTime <= 0:
 		return errors.New("--pairs, --end-to-end-rate, --scale and --round must be positive")
 	case b.publish && b.scale != 1:
 		return errors.New("--publish needs --scale 1, because the pages state the sizes")
@@ -205,6 +207,9 @@ func (b *bench) run() error {
 			break
 		}
 		logf("%4.0f s: %s", time.Since(start).Seconds(), r.name)
+		if !r.sharesTopic {
+			b.deleteReplayedTopics(ctx)
+		}
 		result := b.measure(ctx, r)
 		fmt.Print(result.section(r))
 		// An interruption is not a failure of a system, and must not replace a published row.

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os/exec"
 	"strings"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 )
@@ -38,9 +37,6 @@ func mirrorCatchUp(s *side) (round, error) {
 		if err != nil {
 			return nil, err
 		}
-		seconds, measured := time.Since(m.start).Seconds(), m.sample()
-		measured["mb_s"] = source.storedBytes() / 1e6 / seconds
-		measured["cpu_s_gb"] = m.cpuSeconds() / (source.storedBytes() / 1e9)
-		return measured, mirror("delete", "bench", "--delete-topics", "--yes")
+		return m.perByte(source.storedBytes()), mirror("delete", "bench", "--delete-topics", "--yes")
 	}, err
 }

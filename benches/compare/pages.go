@@ -17,6 +17,8 @@ const (
 	endMarker        = "<!-- end of results -->\n"
 	publishedResults = "docs/performance.json"
 	publishedChart   = "docs/performance.svg"
+	readmePage       = "README.md"
+	resultsPage      = "docs/PERFORMANCE.md"
 	methodPage       = "benches/compare/README.md"
 )
 
@@ -39,9 +41,9 @@ func (r *results) publish(repository string) error {
 
 // pages returns the text of each published file with its generated part replaced.
 func (r *results) pages(repository string) (map[string]string, error) {
-	pages := map[string]string{filepath.Join(repository, publishedChart): chart(mainOf(r.comparisons()))}
+	pages := map[string]string{filepath.Join(repository, publishedChart): chart(featuredOf(r.comparisons()))}
 	figures, loads := r.figuresAndLoads()
-	for name, generated := range map[string]string{"README.md": r.readme(), "docs/PERFORMANCE.md": figures, methodPage: loads} {
+	for name, generated := range map[string]string{readmePage: r.readme(), resultsPage: figures, methodPage: loads} {
 		path := filepath.Join(repository, name)
 		text, err := os.ReadFile(path)
 		if err != nil {
@@ -59,12 +61,30 @@ func (r *results) pages(repository string) (map[string]string, error) {
 
 // A comparison is one published figure of drave and of Kafka.
 type comparison struct {
-	row, run, label, ours, theirs string
-	// The label in the chart and in the README, if this is a main comparison.
-	mainLabel string
-	metric    metric
-	ratios    summary
-	verdict   verdict
+	row, run, load, label, ours, theirs string
+	kind                                kind
+	metric                              metric
+	ratios                              summary
+	verdict                             verdict
+	// Is shown in the first table of docs/PERFORMANCE.md, and in the README.
+	isFeatured, isHeadline bool
+}
+
+// A kind groups comparisons that tell a reader the same, such as the CPU time of all replays.
+type kind struct {
+	activity activity
+	quantity string
+}
+
+// quantity classifies a metric by its key. A metric that fits no class is a class of its own.
+func (m metric) quantity() string {
+	for _, class := range [][]string{{"CPU time", "cpu_", "cores"}, {"device reads", "read_per_byte"}, {"latency", "_ms"},
+		{"throughput", "mb_s", "records_s", "transactions_s"}} {
+		if slices.ContainsFunc(class[1:], func(part string) bool { return strings.Contains(m.key, part) }) {
+			return class[0]
+		}
+	}
+	return m.key
 }
 
 // advantage turns a ratio into the factor by which drave is better.
@@ -84,14 +104,15 @@ func (r *results) comparisons() (all []comparison) {
 				continue
 			}
 			for _, other := range result.others() {
-				c := comparison{row: row.name, run: r.runNumber(result.Run), ours: result.value(drave, m), theirs: result.value(other, m), metric: m}
+				c := comparison{row: row.name, run: r.runNumber(result.Run), load: result.load(row), kind: kind{row.activity, m.quantity()},
+					ours: result.value(drave, m), theirs: result.value(other, m), metric: m}
 				suffix, isKafka := map[string]string{kafka: "", kafkaFsync: ", Kafka with fsync"}[other]
 				if !isKafka || c.ours == "" || c.theirs == "" {
 					continue
 				}
-				if c.label = m.label + suffix; m.chartedAs != "" && (other == kafka || i == 0) {
-					c.mainLabel = m.chartedAs + suffix
-				}
+				// Kafka with fsync is featured only in the first metric of a row.
+				c.label, c.isFeatured = m.label+suffix, m.isFeatured && (other == kafka || i == 0)
+				c.isHeadline = c.isFeatured && m.isHeadline
 				c.ratios, c.verdict = compare(m, result.Samples[drave], result.Samples[other])
 				all = append(all, c)
 			}
@@ -100,51 +121,79 @@ func (r *results) comparisons() (all []comparison) {
 	return all
 }
 
-// mainOf returns the main comparisons, with labels that name their loads.
-func mainOf(all []comparison) (main []comparison) {
-	for _, c := range all {
-		if c.label = c.mainLabel; c.label != "" {
-			main = append(main, c)
-		}
+// load returns the title of a row, with the rate if the run has chosen one.
+func (r *rowResult) load(row row) string {
+	if rates := column(r.Samples[drave], offeredRate.key); rates != nil {
+		return fmt.Sprintf("%s, %s records/s", row.title, number(median(rates)))
 	}
-	return main
+	return row.title
 }
 
-var comparisonHeader = []string{"Three brokers on one machine, `acks=all`", "drave", "Kafka", "drave / Kafka (95% interval)", "Better", "Run"}
+// isLargerLoss compares the factors of two losses. A loss without a factor is the smallest.
+func (c comparison) isLargerLoss(than comparison) bool {
+	return c.ratios.hasFactor() && (!than.ratios.hasFactor() || c.advantage(c.ratios.median) < than.advantage(than.ratios.median))
+}
+
+// withLosses returns the chosen comparisons, and the largest confirmed loss of each kind.
+func withLosses(all []comparison, isChosen func(comparison) bool) (shown, others []comparison) {
+	largest := map[kind]int{}
+	for i, c := range all {
+		if known, ok := largest[c.kind]; c.verdict == loss && (!ok || c.isLargerLoss(all[known])) {
+			largest[c.kind] = i
+		}
+	}
+	for i, c := range all {
+		if isChosen(c) || c.verdict == loss && largest[c.kind] == i {
+			shown = append(shown, c)
+		} else {
+			others = append(others, c)
+		}
+	}
+	return shown, others
+}
+
+func featuredOf(all []comparison) []comparison {
+	shown, _ := withLosses(all, func(c comparison) bool { return c.isFeatured })
+	return shown
+}
+
+var comparisonHeader = []string{"Figure", "drave", "Kafka", "drave / Kafka (95% interval)", "Better", "Run"}
 
 func (c comparison) cells() []string {
 	return []string{c.label, c.ours, c.theirs, ratios(c.ratios), c.verdict.describe(kafka), c.run}
 }
 
-func score(comparisons []comparison) string {
-	counts := map[verdict]int{}
+// tableWithLoads names the load in each line, so that a line can be quoted alone.
+func tableWithLoads(comparisons []comparison) string {
+	lines := [][]string{append([]string{"Load"}, comparisonHeader...)}
 	for _, c := range comparisons {
-		counts[c.verdict]++
+		lines = append(lines, append([]string{c.load}, c.cells()...))
 	}
-	return fmt.Sprintf("drave wins %d, ties %d and loses %d", counts[win], counts[tie], counts[loss])
+	return table(lines)
 }
 
-// readme shows the headline metrics and drave's largest loss in a main metric, and counts the verdicts.
+// readme shows the confirmed headline comparisons and the largest confirmed loss of each kind. It
+// names every other load with a confirmed loss, and the version of drave in each run.
 func (r *results) readme() string {
-	all := r.comparisons()
-	main, worst := mainOf(all), -1
-	for i, c := range main {
-		if c.verdict == loss && (worst < 0 || c.advantage(c.ratios.median) < main[worst].advantage(main[worst].ratios.median)) {
-			worst = i
+	shown, others := withLosses(r.comparisons(), func(c comparison) bool { return c.isHeadline && c.verdict >= tie })
+	var losing, runs []string
+	for _, c := range others {
+		if c.verdict == loss {
+			losing = append(losing, "`"+c.row+"`")
 		}
 	}
-	lines := [][]string{comparisonHeader}
-	for i, c := range main {
-		if c.metric.isHeadline || i == worst {
-			lines = append(lines, c.cells())
-		}
+	text := "[Performance](docs/PERFORMANCE.md) has all results."
+	if losing != nil {
+		text = "[Performance](docs/PERFORMANCE.md#all-results) has the other confirmed losses, in the loads " + strings.Join(slices.Compact(losing), ", ") + "."
 	}
-	text := fmt.Sprintf("Of the %d main comparisons, %s. Of [all %d](docs/PERFORMANCE.md), %s. "+
-		"The rest had too few pairs or a saturated machine. [Each run](docs/PERFORMANCE.md#runs) names its versions and its machine.", len(main), score(main), len(all), score(all))
-	return table(lines) + paragraph(text)
+	for _, started := range r.startTimes() {
+		runs = append(runs, fmt.Sprintf("Run %s measured %s.", r.runNumber(started), r.Runs[started].Versions[drave]))
+	}
+	return tableWithLoads(shown) + paragraph(text+" "+strings.Join(runs, " "))
 }
 
-// figuresAndLoads returns all comparisons with Kafka and their runs, and a description of their loads.
+// figuresAndLoads returns the featured comparisons with Kafka, then all of them and their runs. It
+// also returns a description of their loads.
 func (r *results) figuresAndLoads() (string, string) {
 	all, lines, loads := r.comparisons(), [][]string{comparisonHeader}, ""
 	for _, row := range rows {
@@ -152,13 +201,13 @@ func (r *results) figuresAndLoads() (string, string) {
 		if len(ofRow) == 0 {
 			continue
 		}
-		lines = append(lines, append([]string{"**" + row.title + "**"}, make([]string, len(comparisonHeader)-1)...))
+		lines = append(lines, append([]string{fmt.Sprintf("**%s** (`%s`)", ofRow[0].load, row.name)}, make([]string, len(comparisonHeader)-1)...))
 		for _, c := range ofRow {
 			lines = append(lines, c.cells())
 		}
 		item := paragraph(fmt.Sprintf("- **%s** (`%s`). %s%s", row.title, row.name, row.method, r.Rows[row.name].failures()))
 		loads += strings.ReplaceAll(strings.TrimSpace(item), "\n", "\n  ") + "\n"
 	}
-	return "![The main ratios of the table below](" + filepath.Base(publishedChart) + ")\n\n" + table(lines) +
-		"### Runs\n\n" + r.environment(), loads + "\n"
+	return tableWithLoads(featuredOf(all)) + "![The confirmed ratios of the table above](" + filepath.Base(publishedChart) + ")\n\n" +
+		"## All results\n\n" + table(lines) + "## Runs\n\n" + r.environment(), loads + "\n"
 }

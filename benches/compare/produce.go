@@ -16,14 +16,18 @@ import (
 )
 
 var (
-	kibRecords   = load{partitions: 6, valueBytes: 1024}
-	keyed        = load{partitions: 100, valueBytes: 1024, hasKeys: true}
-	noLinger     = load{partitions: 6, valueBytes: 1024, hasKeys: true, options: []kgo.Opt{kgo.ProducerLinger(0)}}
-	uncompressed = kgo.ProducerBatchCompression(kgo.NoCompression())
+	kibRecords       = load{partitions: 6, valueBytes: 1024}
+	keyed            = load{partitions: 100, valueBytes: 1024, hasKeys: true}
+	noLinger         = load{partitions: 6, valueBytes: 1024, hasKeys: true, options: []kgo.Opt{kgo.ProducerLinger(0)}}
+	uncompressed     = kgo.ProducerBatchCompression(kgo.NoCompression())
+	keyedAtFullSpeed = load{partitions: 288, valueBytes: 1024, hasKeys: true,
+		options: []kgo.Opt{kgo.ProducerLinger(time.Millisecond), kgo.ProducerBatchMaxBytes(16384), kgo.MaxBufferedRecords(1000)}}
 	// One record of 600 bytes in each batch.
 	smallBatches = load{partitions: 100, valueBytes: 600, options: []kgo.Opt{uncompressed, kgo.ProducerBatchMaxBytes(1000),
 		kgo.RecordPartitioner(kgo.RoundRobinPartitioner()), kgo.MaxBufferedRecords(5000)}}
 )
+
+func (l load) withLeaderAck() load { l.isLeaderAck = true; return l }
 
 // withProducer prepares a load whose rounds share one topic and one producer.
 func withProducer(l load, measure func(*producer) (sample, error)) prepare {
@@ -31,6 +35,37 @@ func withProducer(l load, measure func(*producer) (sample, error)) prepare {
 		p, err := s.newProducer(l)
 		return func() (sample, error) { return measure(p) }, err
 	}
+}
+
+// atFullSpeed prepares rounds of one producer, which take a share of --round. A fast machine would
+// fill its disk, so a topic of 1.5 GB is replaced between two rounds.
+func atFullSpeed(l load, share float64) prepare {
+	return func(s *side) (round, error) {
+		p, err := s.newProducer(l)
+		return func() (_ sample, err error) {
+			if p.storedBytes() > 1.5e9 {
+				if p, err = p.replace(); err != nil {
+					return nil, err
+				}
+			}
+			return p.burst(time.Duration(share * float64(s.roundTime)))
+		}, err
+	}
+}
+
+// replace deletes the topic, and returns a producer that has written to a new one.
+func (p *producer) replace() (*producer, error) {
+	p.client.Close()
+	if _, err := p.admin.DeleteTopic(p.ctx, p.name); err != nil {
+		return nil, err
+	}
+	p.forgetTopic(p.name)
+	next, err := p.newProducer(p.load)
+	if err == nil {
+		_, err = next.burst(p.roundTime / 10)
+	}
+	p.waitUntilFreed(p.ctx, []*side{p.side})
+	return next, err
 }
 
 func throughput(p *producer) (sample, error) { return p.burst(p.roundTime) }
@@ -57,19 +92,17 @@ func (p *producer) burst(duration time.Duration, others ...*producer) (sample, e
 	s["cpu_s_gb"] = m.cpuSeconds() / (bytes / 1e9)
 	s["cpu_us_record"] = 1e6 * m.cpuSeconds() / (bytes / float64(p.load.valueBytes))
 	s["batch_bytes"] = bytes / float64(p.batches.Load()-batches)
-	return s, p.checkEndOffsets()
+	return s, p.checkReplicated()
 }
 
 // manyProducers prepares producers with keys, which each write to all partitions at full speed.
 func manyProducers(s *side) (round, error) {
-	l := load{partitions: 288, valueBytes: 1024, hasKeys: true,
-		options: []kgo.Opt{kgo.ProducerLinger(time.Millisecond), kgo.ProducerBatchMaxBytes(16384), kgo.MaxBufferedRecords(1000)}}
-	p, err := s.newProducer(l)
-	others := make([]*producer, 29)
-	for i := 0; i < len(others) && err == nil; i++ {
-		others[i], err = p.addProducer(l)
+	t, err := s.createTopic(keyedAtFullSpeed.partitions)
+	if err != nil {
+		return nil, err
 	}
-	return func() (sample, error) { return p.burst(s.roundTime, others...) }, err
+	producers, err := t.addProducers(keyedAtFullSpeed, 30)
+	return func() (sample, error) { return producers[0].burst(s.roundTime, producers[1:]...) }, err
 }
 
 // atRetentionLimit prepares a full topic, in which each write makes the brokers delete as much.
@@ -186,7 +219,7 @@ func (p *producer) pacedWhile(perSecond float64, more func(measured int) bool) (
 	records = p.records.Load() - records
 	s["batches_record"] = float64(p.batches.Load()-batches) / float64(records)
 	s["requests_record"] = float64(p.requests.Load()-requests) / float64(records)
-	return s, p.checkEndOffsets()
+	return s, p.checkReplicated()
 }
 
 // fixedRate prepares a paced producer, and consumers that each read all of its records.

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -72,31 +73,60 @@ func (s *side) count(name string, step func() error) (instructions, seconds floa
 	return instructions, seconds, nil
 }
 
-// countInstructions counts the instructions of a fixed load, less those of an equally long idle time.
+// The replicas must stay unparked during the idle time of countPerEntry.
+const parkFlag = "--replica-park-after-ms=15000"
+
+// countInstructions counts the instructions per entry of new replicas, and again after all of them
+// were parked.
 func countInstructions(s *side) (round, error) {
 	p, err := s.newFixedProducer(countedShape)
 	return func() (sample, error) {
-		requests := s.scaled(400)
 		if err := s.tellCallgrind("instrumentation", "on"); err != nil {
 			return nil, err
 		}
-		latencies, err := p.send(requests / 4)
+		measured, err := p.countPerEntry("")
 		if err != nil {
 			return nil, err
 		}
-		busy, busySeconds, err := s.count("load", func() (err error) { latencies, err = p.send(requests); return err })
-		if err != nil {
+		ctx, cancel := context.WithTimeout(s.ctx, time.Minute)
+		defer cancel()
+		if err := eventually(ctx, func() error { return s.checkParked(brokers * countedShape.partitions) }); err != nil {
 			return nil, err
 		}
-		// The last commit notices are not idle work.
-		_ = sleep(s.ctx, 3*time.Second)
-		idle, idleSeconds, err := s.count("idle", func() error { return sleep(s.ctx, 5*time.Second) })
-		entries, idleShare := float64(requests*countedShape.batches), idle/idleSeconds*busySeconds
-		logf("  %s: %.0f entries; callgrind's files are %s/%s-{load,idle}-{1,2,3}.callgrind", s.system, entries, s.profiles, s.system)
-		return sample{"instructions": (busy - idleShare) / entries, "idle_instructions": idleShare / entries,
-			"of_offered_rate": 100 * float64(requests) / busySeconds / countedShape.requestsPerSecond,
-			"response_ms":     median(latencies)}, errors.Join(err, p.checkEndOffsets())
+		woken, err := p.countPerEntry("woken-")
+		measured["woken_instructions"] = woken["instructions"]
+		return measured, err
 	}, err
+}
+
+func (s *side) checkParked(wanted int) error {
+	parked, err := s.counter(s.ctx, "drave_replicas_parked")
+	if err == nil && int(parked) != wanted {
+		err = fmt.Errorf("%.0f replicas are parked, instead of %d", parked, wanted)
+	}
+	return err
+}
+
+// countPerEntry counts the instructions of a fixed load, less those of an equally long idle time.
+// The names of callgrind's files include the prefix.
+func (p *fixedProducer) countPerEntry(prefix string) (sample, error) {
+	s, requests := p.side, p.scaled(400)
+	latencies, err := p.send(requests / 4)
+	if err != nil {
+		return nil, err
+	}
+	busy, busySeconds, err := s.count(prefix+"load", func() (err error) { latencies, err = p.send(requests); return err })
+	if err != nil {
+		return nil, err
+	}
+	// The last commit notices are not idle work.
+	_ = sleep(s.ctx, 3*time.Second)
+	idle, idleSeconds, err := s.count(prefix+"idle", func() error { return sleep(s.ctx, 5*time.Second) })
+	entries, idleShare := float64(requests*countedShape.batches), idle/idleSeconds*busySeconds
+	logf("  %s: %.0f entries; callgrind's files are %s/%s-%s{load,idle}-{1,2,3}.callgrind", s.system, entries, s.profiles, s.system, prefix)
+	return sample{"instructions": (busy - idleShare) / entries, "idle_instructions": idleShare / entries,
+		"of_offered_rate": 100 * float64(requests) / busySeconds / countedShape.requestsPerSecond,
+		"response_ms":     median(latencies)}, errors.Join(err, s.checkParked(0), p.checkEndOffsets())
 }
 
 // pidList formats the brokers' process ids for perf.

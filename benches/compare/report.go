@@ -17,8 +17,6 @@ const notMeasured = "not measured"
 func number(value float64) string {
 	size := math.Abs(value)
 	switch {
-	case math.IsInf(value, 0):
-		return "∞"
 	case size < 0.0005:
 		return "0"
 	case size < 999.5:
@@ -40,7 +38,7 @@ func ratio(value float64) string {
 
 func ratios(s summary) string {
 	switch {
-	case s.count == 0:
+	case !s.hasFactor():
 		return ""
 	case intervalRank(s.count) == 0:
 		return ratio(s.median) + "×"
@@ -155,7 +153,7 @@ func (r *rowResult) section(row row) string {
 			case v == saturated:
 				comparison = "not compared"
 			case v >= tie:
-				comparison += ": " + v.describe(other)
+				comparison = strings.TrimPrefix(comparison+": "+v.describe(other), ": ")
 			}
 			cells = append(cells, r.value(other, m), comparison)
 		}

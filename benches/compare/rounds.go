@@ -32,6 +32,8 @@ type side struct {
 	displacer *producer
 	// The second cluster, if the row has one.
 	companion *side
+	// Undoes a change of the brokers' settings, if the row has made one.
+	restore func(context.Context) error
 }
 
 func (b *bench) newSide(ctx context.Context, system string, c *cluster) *side {
@@ -106,7 +108,7 @@ func (b *bench) warmUp(ctx context.Context, c *cluster) error {
 	s.attempt(b.warmUpMax+2*time.Minute, func() error {
 		loads := map[string]round{}
 		for name, prepare := range map[string]prepare{
-			"large batches":  withProducer(kibRecords, func(p *producer) (sample, error) { return p.burst(b.roundTime / 3) }),
+			"large batches":  atFullSpeed(kibRecords, 1.0/3),
 			"single records": fixedRate(noLinger, 2000, 1),
 			"100 partitions": fixedRate(keyed, 2000, 3),
 		} {
@@ -241,10 +243,15 @@ func (b *bench) alternate(ctx context.Context, r row, sides []*side) {
 	}
 }
 
-// cleanUp closes the clients, and deletes the topics.
+// cleanUp closes the clients, restores the settings, and deletes the topics.
 func (b *bench) cleanUp(ctx context.Context, sides []*side) {
 	for _, s := range sides {
 		s.cancel(nil)
+		if s.restore != nil {
+			if err := s.restore(ctx); err != nil {
+				logf("  %s: cannot restore the settings: %v", s.system, err)
+			}
+		}
 	}
 	b.deleteTopics(ctx, sides)
 }
@@ -259,6 +266,10 @@ func (b *bench) deleteTopics(ctx context.Context, sides []*side) {
 		}
 		s.topics = nil
 	}
+	b.waitUntilFreed(ctx, sides)
+}
+
+func (b *bench) waitUntilFreed(ctx context.Context, sides []*side) {
 	// Kafka deletes files after 1 s, and drave in steps.
 	for wait, free := 1500*time.Millisecond, freeBytes(b.dir); sleep(ctx, wait) == nil; wait = 500 * time.Millisecond {
 		_ = syncFileSystem(b.dir)

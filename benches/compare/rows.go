@@ -50,7 +50,20 @@ type row struct {
 	setup *setup
 	// The system whose long-running cluster the row also uses: kafka or sameBinary.
 	companion string
+	// Reads the topic of the previous row, if that row shares it too.
+	sharesTopic bool
+	// What the row measures. Losses in the same activity and unit are of one kind.
+	activity activity
 }
+
+type activity int
+
+const (
+	producing activity = iota
+	consuming
+	moving
+	compacting
+)
 
 const sameBinary = "same binary"
 
@@ -73,9 +86,9 @@ type metric struct {
 	isLatency bool
 	// Is shown with the source of the data: memory or disk.
 	namesSource bool
-	// Makes this a main metric: the chart shows its comparisons with Kafka under this label.
-	chartedAs string
-	// The README shows them too.
+	// The first table of docs/PERFORMANCE.md shows the comparison with Kafka.
+	isFeatured bool
+	// The README shows it too, if it is confirmed.
 	isHeadline bool
 	targets    []target
 }
@@ -88,9 +101,9 @@ type target struct {
 	allowsTie bool
 }
 
-func (m metric) charted(label string) metric { m.chartedAs = label; return m }
+func (m metric) featured() metric { m.isFeatured = true; return m }
 
-func (m metric) headline() metric { m.isHeadline = true; return m }
+func (m metric) headline() metric { m.isHeadline = true; return m.featured() }
 
 func (m metric) aim(limit float64, versus string) metric {
 	m.targets = append(m.targets, target{limit: limit, versus: versus})
@@ -111,6 +124,7 @@ func latency(key, label string) metric {
 
 var (
 	rate              = more("mb_s", "MB/s")
+	coldRate          = more("mb_s", "Cold, MB/s")
 	cpuPerGB          = less("cpu_s_gb", "CPU-s/GB")
 	cpuPerItem        = less("cpu_us_record", "CPU µs per record")
 	cores             = less("cores", "CPU cores")
@@ -122,6 +136,9 @@ var (
 	memory            = less("memory_gb", "Peak resident memory, GB")
 	batchesPerRecord  = metric{key: "batches_record", label: "Batches per record"}
 	requestsPerRecord = metric{key: "requests_record", label: "Produce requests per record"}
+	deleted           = metric{key: "deleted_mb", label: "Deleted by retention, MB"}
+	packed            = metric{key: "packed_mb", label: "Packed per broker, MB"}
+	offeredRate       = metric{key: "offered_records_s", label: "Records/s"}
 	machineCPU        = metric{key: "machine_cpu", label: "Machine CPU, %"}
 )
 
@@ -129,22 +146,38 @@ const (
 	cloudMethod = "A round trip between brokers takes 1 ms, and each sync takes 2 ms longer."
 	smallMethod = "Each batch has one 600-byte record, in 100 partitions (`ProducerBatchMaxBytes(1000)`, " +
 		"`RoundRobinPartitioner`, `MaxBufferedRecords(5000)`, `NoCompression`)."
-	bucketMethod   = "The bucket is a directory on the brokers' disk, and `remote.log.manager.task.interval.ms` is 2 s."
-	fanOutMethod   = "The records have 1 KiB and unique keys. Each consumer reads every record."
-	perfTestMethod = "All rounds of a system run in one JVM."
-	farRoundTrip   = 70 * time.Millisecond
+	bucketMethod    = "The bucket is a directory on the brokers' disk, and `remote.log.manager.task.interval.ms` is 2 s."
+	fanOutMethod    = "The records have 1 KiB and unique keys. Each consumer reads every record."
+	perfTestMethod  = "All rounds of a system run in one JVM."
+	leaderAckMethod = "The producer has no idempotence, and 5 requests in flight. Kafka acknowledges from the leader's memory, and drave still waits for a sync on a majority."
+	farRoundTrip    = 70 * time.Millisecond
 )
 
 // fixedRow returns a row with a fixed request shape.
 func fixedRow(name string, partitions, batches int, requestsPerSecond float64, cpu metric) row {
 	title := fmt.Sprintf("Fixed requests: %d × 1 KiB, %d partitions", batches, partitions)
-	cpu = cpu.charted(title + ", " + cpu.label)
 	return row{
 		name: name, title: title, method: fmt.Sprintf("%.0f requests per second.", requestsPerSecond),
 		systems: []string{drave, before, kafka}, prepare: fixedLoad(shape{brokers, partitions, batches, requestsPerSecond}),
-		metrics: []metric{cpu, less("response_ms", "Median response time, ms").charted(title + ", response time, ms"),
+		metrics: []metric{cpu, less("response_ms", "Median response time, ms"),
 			{key: "syncs_request", label: "Syncs per request"}, memory, machineCPU},
 	}
+}
+
+// withReplay completes a row whose consumers read the shared topic. Its own metrics follow the common ones.
+func (r row) withReplay(client library, consumers int, cold metric) row {
+	r.title = "Replay 700 MB of large batches, " + r.title
+	r.activity, r.systems, r.prepare, r.sharesTopic, r.extraWarmUps = consuming, []string{drave, kafka}, replay(client, consumers), true, 1
+	r.metrics = slices.Concat([]metric{cold, less("cpu_s_gb", "Cold, CPU-s/GB"), more("again_mb_s", "Second consumer, MB/s").aim(0.9, kafka),
+		less("again_cpu_s_gb", "Second consumer, CPU-s/GB")}, r.metrics, []metric{machineCPU})
+	return r
+}
+
+func largeFetchRow(mib int32) row {
+	return row{
+		name: fmt.Sprintf("replay-%dm", mib), title: fmt.Sprintf("fetches of %d MiB per partition", mib),
+		method: "Two consumers read the topic of `replay` in turn, with franz-go's `FetchMaxPartitionBytes`.",
+	}.withReplay(franzGo(kgo.FetchMaxPartitionBytes(mib<<20)), 2, coldRate.aim(1, kafka))
 }
 
 func followerFetchRow(name string, perSecond float64) row {
@@ -161,66 +194,74 @@ func followerFetchRow(name string, perSecond float64) row {
 }
 
 // In the order of a run. Rows with the system before lead, so that both binaries have had the same
-// loads when their memory is compared. Transactions and share groups are the last default rows,
-// because their internal topics add 100 partitions to Kafka's replica fetchers.
+// loads when their memory is compared. Rows with groups or transactions come late, because their
+// internal topics add partitions to Kafka's replica fetchers.
 var rows = []row{
 	{
-		name: "write-1k", title: "Produce 1 KiB records", method: "Random values without keys, 6 partitions.",
-		systems: []string{drave, before, kafka, kafkaFsync}, prepare: withProducer(kibRecords, throughput),
-		metrics: []metric{rate.charted("Produce 1 KiB records, MB/s").headline(),
-			cpuPerGB.charted("Produce 1 KiB records, CPU-s/GB").headline(),
-			memory.charted("Peak memory of three brokers, GB").headline(), serialShare, machineCPU},
+		name: "write-1k", title: "Produce 1 KiB records to 6 partitions at full speed", method: "Random values without keys.",
+		systems: []string{drave, before, kafka, kafkaFsync}, prepare: atFullSpeed(kibRecords, 1),
+		metrics: []metric{rate.headline(),
+			cpuPerGB.headline(),
+			less(memory.key, "Peak resident memory, GB (Kafka has fixed heaps)").headline(), serialShare, machineCPU},
 	},
 	fixedRow("fixed-1", 3, 1, 200, cpuPerRequest),
 	fixedRow("fixed-20", 60, 20, 50, cpuPerRequest.aim(0.55, kafka)),
 	{
 		name: "fan-out-2k", title: "2,000 records/s, 100 partitions, 3 consumers", method: fanOutMethod,
 		systems: []string{drave, before, kafka}, prepare: fixedRate(keyed, 2000, 3),
-		metrics: []metric{cores.charted("2,000 records/s, 100 partitions, 3 consumers, CPU cores"), p50, p99,
+		metrics: []metric{cores, p50, p99,
 			batchesPerRecord, requestsPerRecord, memory, serialShare, machineCPU},
 	},
 	{
 		name: "instructions", title: "Instructions per entry",
 		method: "New clusters run under callgrind, without packing. After 100 unmeasured requests, one broker receives 400 Produce requests, " +
 			"20 per second and one at a time. Each has 4 batches with one 1 KiB record, and each batch is a Raft entry. There are no consumers. " +
-			"The count is the sum of three brokers, without the kernel, less the instructions of an equally long idle time.",
+			"The count is the sum of three brokers, without the kernel, less the instructions of an equally long idle time. " +
+			"The load is repeated after all replicas were parked.",
 		systems: []string{drave, before}, prepare: countInstructions, isSingle: true,
-		setup: &setup{flags: []string{memoryFlag, "--peer-dead-after-ms=20000", "--pack-interval-ms=0"}, underCallgrind: true},
-		metrics: []metric{less("instructions", "Instructions per entry").aim(270_000, ""), {key: "idle_instructions", label: "Subtracted as idle, per entry"},
+		setup: &setup{flags: []string{memoryFlag, "--peer-dead-after-ms=20000", "--pack-interval-ms=0", parkFlag}, underCallgrind: true},
+		metrics: []metric{less("instructions", "Before parking").aim(270_000, ""), less("woken_instructions", "After parking").aim(270_000, ""),
+			{key: "idle_instructions", label: "Subtracted as idle, per entry"},
 			{key: "of_offered_rate", label: "% of the request rate"}},
 	},
 	{
-		name: "many-producers", title: "30 producers, 288 partitions",
+		name: "many-producers", title: "30 producers at full speed, 288 partitions, rounds of 1 s",
 		method:  "Each producer sends 1 KiB records with unique keys at full speed (`ProducerLinger(1ms)`, `ProducerBatchMaxBytes(16384)`, `MaxBufferedRecords(1000)`).",
 		systems: []string{drave, kafka}, prepare: manyProducers,
-		metrics: []metric{rate.charted("30 producers with keys, 288 partitions, MB/s").aim(2.3, kafka), cpuPerGB,
+		metrics: []metric{rate.headline().aim(2.3, kafka), cpuPerGB,
 			{key: "batch_bytes", label: "Bytes per batch"}, memory, machineCPU},
 	},
+	row{
+		name: "replay", title: "franz-go's defaults",
+		method: "A consumer reads the topic from disk, and then five more read it in turn. The batches have up to 1 MB (`NoCompression`), in 6 partitions.",
+		metrics: []metric{more("last_mb_s", "Sixth consumer, MB/s"),
+			less("read_per_byte", "Cold, device bytes read per byte"), less("again_read_per_byte", "Second consumer, device bytes read per byte"),
+			less("all_read_per_byte", "Six consumers in turn, device bytes read per stored byte").featured().aim(2.2, ""), memory},
+	}.withReplay(franzGo(), 6, coldRate.headline().aim(1.1, kafka)),
+	row{
+		name: "replay-librdkafka", title: "librdkafka's default fetches",
+		method: "Two `kcat` processes read the topic of `replay` in turn. The time includes their start. Their queue holds the whole topic " +
+			"(`queued.min.messages`, `queued.max.messages.kbytes`), because librdkafka pauses while its queue is full.",
+	}.withReplay(librdkafka, 2, coldRate.aim(1.1, kafka)),
+	row{
+		name: "replay-java", title: "the Java client's defaults", usesKafkaTools: true,
+		method: "Two consumers read the topic of `replay` in turn. " + perfTestMethod,
+	}.withReplay(javaClient, 2, coldRate.aim(1.1, kafka)),
+	largeFetchRow(4),
+	largeFetchRow(10),
 	{
-		name: "replay", title: "Replay large batches",
-		method:  "A consumer reads 700 MB from disk, and then a second consumer reads the same. The batches have up to 1 MB (`NoCompression`), in 6 partitions.",
-		systems: []string{drave, kafka}, prepare: withData(700e6, coldThenAgain),
-		metrics: []metric{more("mb_s", "Cold, MB/s").charted("Replay large batches from disk, MB/s").aim(1.05, kafka),
-			less("cpu_s_gb", "Cold, CPU-s/GB").charted("Replay large batches from disk, CPU-s/GB").aim(1, kafka),
-			less("read_per_byte", "Cold, device bytes read per byte"),
-			more("again_mb_s", "Second consumer, MB/s").charted("A second consumer reads the same, MB/s").aim(0.95, kafka),
-			less("again_cpu_s_gb", "Second consumer, CPU-s/GB"),
-			less("again_read_per_byte", "Second consumer, device bytes read per byte"), memory, machineCPU},
-	},
-	{
-		name: "replay-fresh", title: "Replay small batches, seconds after they were written",
+		name: "replay-fresh", activity: consuming, title: "Replay small batches, seconds after they were written",
 		method: smallMethod + " Each round writes 15 MB to a new topic, and replays it after the steps for cold reads. " +
 			"A broker can still have the batches in its own memory. The source is memory below 0.1 device bytes per byte, and the disk from 0.9.",
 		systems: []string{drave, kafka}, prepare: freshSmallBatches,
-		metrics: []metric{metric{key: rate.key, label: rate.label, better: higher, namesSource: true}.
-			charted("Replay new small batches, MB/s"), cpuPerGB, deviceReads, memory},
+		metrics: []metric{metric{key: rate.key, label: rate.label, better: higher, namesSource: true}, cpuPerGB, deviceReads, memory},
 	},
 	{
-		name: "backlog", title: "Drain a backlog while a producer continues",
+		name: "backlog", activity: consuming, title: "Drain a backlog while a producer adds 10,000 records/s",
 		method: "A consumer reads a topic with 6 partitions from disk, while a producer adds 10,000 records of 1 KiB per second to it. " +
 			"The backlog starts at 400 MB, and grows by the records of each round. The latency is compared even on a saturated machine.",
 		systems: []string{drave, kafka}, prepare: withData(400e6, drainBacklog),
-		metrics: []metric{more("mb_s", "Consumer, MB/s").charted("Drain a backlog beside a producer, MB/s"),
+		metrics: []metric{more("mb_s", "Consumer, MB/s"),
 			less("p50_ms", "Producer, p50, ms"), less("p99_ms", "Producer, p99, ms"), cores, memory, machineCPU},
 	},
 	{
@@ -228,27 +269,27 @@ var rows = []row{
 		method: "1 KiB records without keys go to 6 full partitions (`retention.bytes` of 64 MiB, `segment.bytes` of 16 MiB), so the brokers " +
 			"delete as much as they write. The disk itself has free space. A round takes 1.5 times as long as in other rows.",
 		systems: []string{drave, kafka}, prepare: atRetentionLimit,
-		metrics: []metric{rate.charted("Produce at the retention limit, MB/s"), cpuPerGB, memory, machineCPU},
+		metrics: []metric{rate, cpuPerGB, memory, machineCPU},
 	},
 	{
 		name: "tls", title: "Produce and consume over TLS",
 		method:  "Each round produces 1 KiB records without keys to 6 partitions, and then consumes them. Connections between brokers are not encrypted.",
 		systems: []string{drave, kafka}, prepare: overTLS, extraWarmUps: 2,
-		metrics: []metric{more("mb_s", "Produce, MB/s").charted("Produce over TLS, MB/s").aim(1.1, kafka), less("cpu_s_gb", "Produce, CPU-s/GB"),
-			more("read_mb_s", "Consume, MB/s").charted("Consume over TLS, MB/s"), less("read_cpu_s_gb", "Consume, CPU-s/GB"), memory, machineCPU},
+		metrics: []metric{more("mb_s", "Produce, MB/s").aim(1.1, kafka), less("cpu_s_gb", "Produce, CPU-s/GB"),
+			more("read_mb_s", "Consume, MB/s"), less("read_cpu_s_gb", "Consume, CPU-s/GB"), memory, machineCPU},
 	},
 	{
 		name: "producer-perf-test", title: "`kafka-producer-perf-test`",
 		method:  "`--num-records 50000 --record-size 1024 --throughput -1`, with the Java client's defaults and 6 partitions. " + perfTestMethod,
 		systems: []string{drave, kafka}, prepare: producerPerfTest, usesKafkaTools: true, extraWarmUps: 2,
-		metrics: []metric{rate.charted("`kafka-producer-perf-test`, MB/s"), less("p99_ms", "p99 at full speed, ms"), cpuPerGB, memory, machineCPU},
+		metrics: []metric{rate, less("p99_ms", "p99 at full speed, ms"), cpuPerGB, memory, machineCPU},
 	},
 	{
-		name: "consumer-perf-test", title: "`kafka-consumer-perf-test`",
+		name: "consumer-perf-test", activity: consuming, title: "`kafka-consumer-perf-test`",
 		method: "In each round, a new group reads the same 200,000 records of 1 KiB, which `kafka-producer-perf-test` wrote to 6 partitions. " +
 			"No cache is evicted. The rate is from `fetch.nMsg.sec`, which excludes the time to join the group. " + perfTestMethod,
 		systems: []string{drave, kafka}, prepare: consumerPerfTest, usesKafkaTools: true, extraWarmUps: 2,
-		metrics: []metric{rate.charted("`kafka-consumer-perf-test`, MB/s"), cpuPerGB, memory, machineCPU},
+		metrics: []metric{rate, cpuPerGB, memory, machineCPU},
 	},
 	fixedRow("fixed-7", 21, 7, 100, cpuPerRequest),
 	fixedRow("fixed-900", 900, 20, 50, cpuPerRequest),
@@ -256,56 +297,95 @@ var rows = []row{
 		name: "latency", title: "Produce latency at 2,000 records/s",
 		method:  "1 KiB records without keys, 6 partitions. The latency includes franz-go's linger of up to 10 ms.",
 		systems: []string{drave, kafka}, prepare: fixedRate(kibRecords, 2000, 0),
-		metrics: []metric{p50.charted("Produce latency at 2,000 records/s, p50, ms").aim(1, kafka),
-			p99.charted("Produce latency at 2,000 records/s, p99, ms").headline(), cores, machineCPU},
+		metrics: []metric{p50.aim(1, kafka),
+			p99, cores, machineCPU},
 	},
 	{
 		name: "cloud-write", title: "Cloud profile: produce 1 KiB records", method: cloudMethod,
-		systems: []string{drave, kafka, kafkaFsync}, prepare: withProducer(kibRecords, throughput),
+		systems: []string{drave, kafka, kafkaFsync}, prepare: atFullSpeed(kibRecords, 1),
 		roundTrip: time.Millisecond, syncDelay: 2 * time.Millisecond,
-		metrics: []metric{rate.charted("Cloud profile: produce 1 KiB records, MB/s"), cpuPerGB, machineCPU},
+		metrics: []metric{rate, cpuPerGB, machineCPU},
 	},
 	{
 		name: "cloud-latency", title: "Cloud profile: produce latency at 2,000 records/s", method: cloudMethod,
 		systems: []string{drave, kafka, kafkaFsync}, prepare: fixedRate(kibRecords, 2000, 0),
 		roundTrip: time.Millisecond, syncDelay: 2 * time.Millisecond,
-		metrics: []metric{p50.charted("Cloud profile: produce latency, p50, ms"), p99, cores, machineCPU},
+		metrics: []metric{p50, p99, cores, machineCPU},
 	},
 	{
 		name: "highest-rate", title: "Highest rate at a p99 of 50 ms",
 		method:  "1 KiB records without keys, 6 partitions. Each round searches the rate to within 25%, with probes of two thirds of a round.",
 		systems: []string{drave, kafka}, prepare: highestRate(kibRecords, 50),
-		metrics: []metric{more("records_s", "Records/s").charted("Highest rate at a p99 of 50 ms, records/s")},
+		metrics: []metric{more("records_s", "Records/s")},
 	},
 	{
 		name: "write-100", title: "Produce 100-byte records", method: "Random values without keys, 6 partitions.",
-		systems: []string{drave, kafka}, prepare: withProducer(load{partitions: 6, valueBytes: 100}, throughput),
-		metrics: []metric{rate.charted("Produce 100-byte records, MB/s"), cpuPerGB, machineCPU},
+		systems: []string{drave, kafka}, prepare: atFullSpeed(load{partitions: 6, valueBytes: 100}, 1),
+		metrics: []metric{rate, cpuPerGB, machineCPU},
 	},
 	{
 		name: "write-json", title: "Produce 1 KiB of JSON", method: "Text that snappy compresses, without keys, 6 partitions. Bytes count before compression.",
-		systems: []string{drave, kafka}, prepare: withProducer(load{partitions: 6, valueBytes: 1024, isJSON: true}, throughput),
-		metrics: []metric{rate.charted("Produce 1 KiB of compressible JSON, MB/s"), cpuPerGB, machineCPU},
+		systems: []string{drave, kafka}, prepare: atFullSpeed(load{partitions: 6, valueBytes: 1024, isJSON: true}, 1),
+		metrics: []metric{rate, cpuPerGB, machineCPU},
 	},
 	{
-		name: "small-batches", title: "Write 100 MB of small batches, and replay them later",
+		name: "small-batches", activity: consuming, title: "Write 100 MB of 600-byte batches, and replay them later",
 		method:  smallMethod + " drave is idle for the time of `--settle` before the replay. Its device bytes include that time, in which it packs the batches.",
 		systems: []string{drave, kafka}, prepare: settledSmallBatches, extraWarmUps: 2,
-		metrics: []metric{less("written_per_byte", "Device bytes written per byte and replica").charted("Small batches: device bytes per byte and replica"),
-			more("mb_s", "Cold replay, MB/s").charted("Replay packed small batches, MB/s").aim(0.9, kafka), less("cpu_s_gb", "Cold replay, CPU-s/GB"), deviceReads},
+		metrics: []metric{less("written_per_byte", "Device bytes written per byte and replica").featured(),
+			more("mb_s", "Cold replay, MB/s").aim(0.9, kafka), less("cpu_s_gb", "Cold replay, CPU-s/GB").aim(1.3, kafka), deviceReads},
 	},
 	{
-		name: "end-to-end", title: "End-to-end latency over 5 minutes",
-		method: fmt.Sprintf("The load has the shape of the OpenMessaging Benchmark. A Java producer sends %d records of 1 KiB per second "+
-			"(unless the command has `--end-to-end-rate`), without keys, to 100 partitions (`linger.ms=1`, `batch.size=131072`). A group of two Java consumers reads them. The latency runs from when a record is due "+
-			"until `poll` returns it. Each system runs once, without a pause, after %d s of warm-up. The partitions start with 0.5 to 16.5 MiB, "+
-			"so that some free their space during the load (`retention.bytes` of 512 KiB, `segment.bytes` of 16 MiB). "+
-			"The row fails unless retention deletes records and drave packs batches.", endToEndRateDefault, endToEndWarmUpSeconds),
-		systems: []string{drave, kafka}, prepare: endToEnd, isSingle: true, usesKafkaTools: true,
-		metrics: []metric{p50.charted("End-to-end latency, p50, ms"), p99.charted("End-to-end latency, p99, ms").headline().aim(1, kafka),
-			latency("p999_ms", "p99.9, ms").charted("End-to-end latency, p99.9, ms").headline(), latency("max_ms", "Maximum, ms"),
-			latency("produce_p50_ms", "Produce, p50, ms"), latency("produce_p99_ms", "Produce, p99, ms"), latency("produce_p999_ms", "Produce, p99.9, ms"),
-			cores, memory, {key: "deleted_mb", label: "Deleted by retention, MB"}, {key: "packed_mb", label: "Packed per broker, MB"}, machineCPU},
+		name: "acks-1", title: "Produce 1 KiB records with `acks=1` at full speed",
+		method:  leaderAckMethod + " Random values without keys, 6 partitions.",
+		systems: []string{drave, kafka}, prepare: atFullSpeed(kibRecords.withLeaderAck(), 1),
+		metrics: []metric{rate, cpuPerGB, machineCPU},
+	},
+	{
+		name: "acks-1-latency", title: "Produce latency with `acks=1` at 200 records/s",
+		method:  leaderAckMethod + " 1 KiB records with unique keys, 6 partitions, `ProducerLinger(0)`.",
+		systems: []string{drave, kafka}, prepare: fixedRate(noLinger.withLeaderAck(), 200, 0),
+		metrics: []metric{p50, p99, cores, machineCPU},
+	},
+	{
+		name: "move", activity: moving, title: "Move a replica of 500 MB",
+		method: "A partition has large batches and two replicas. Each round evicts the page cache, and reassigns the follower to the third broker, " +
+			"without a throttle. The time runs from the request until the leader reports the new replicas, and no others, as in sync.",
+		systems: []string{drave, kafka}, prepare: moveReplica,
+		metrics: []metric{rate, cpuPerGB, machineCPU},
+	},
+	{
+		name: "compaction", activity: compacting, title: "Compact 300 MB with 10 records per key",
+		method: "Each round writes 1 KiB records to a new partition, and then sets `cleanup.policy=compact` (`log.cleaner.backoff.ms` of 50). " +
+			"No cache is evicted. The time runs until all three replicas have shrunk. A consumer must then read only the newest record of each key.",
+		systems: []string{drave, kafka}, prepare: compaction, extraWarmUps: 2,
+		metrics: []metric{rate, cpuPerGB, machineCPU},
+	},
+	{
+		name: "sustained", title: "30 producers for 3 minutes at the retention limit, two groups",
+		method: "The producers of `many-producers` write without a pause, and two groups of one consumer read every record. Each system runs once. " +
+			"The partitions start with 2 to 18 MiB, so that they free their space at different times (`retention.bytes` of 2 MiB, `segment.bytes` of 16 MiB). " +
+			"The row fails unless retention deletes records and drave packs batches in the last minute. The remaining work lasts from the end of the load " +
+			"until the disk is quiet for 5 s, at most for the time of `--settle` (50 s). It includes Kafka's dirty pages.",
+		systems: []string{drave, kafka}, prepare: sustained, isSingle: true,
+		metrics: []metric{more("mb_s", "Last minute, MB/s").featured().aim(2, kafka), more("first_mb_s", "First minute, MB/s"), less("cpu_s_gb", "Last minute, CPU-s/GB"),
+			less("disk_gb", "Disk space per broker at the end, GB"), less("left_s", "Remaining work, s (observed for at most 50 s)"),
+			less("left_written_mb", "Remaining work, MB written per broker"), less("left_cpu_s", "Remaining work, CPU-s"),
+			{key: "lag_mb", label: "Lag of the slower group at the end, MB"}, deleted, packed, memory, machineCPU},
+	},
+	{
+		name: "end-to-end", title: "End-to-end latency, 100 partitions",
+		method: fmt.Sprintf("The load has the shape of the OpenMessaging Benchmark. A Java producer sends 1 KiB records without keys "+
+			"(`linger.ms=1`, `batch.size=131072`), and a group of two Java consumers reads them. The latency runs from when a record is due "+
+			"until `poll` returns it. After %d s of warm-up, the rate doubles from %d records/s while each system leaves %d%% of the machine's CPU time unused. "+
+			"`--end-to-end-rate` sets it instead. A round takes %d times as long as in other rows. The partitions start with 0.5 to 16.5 MiB "+
+			"(`retention.bytes` of 512 KiB, `segment.bytes` of 16 MiB). The row fails unless retention deletes records and drave packs batches.",
+			endToEndWarmUpSeconds, endToEndRateMin, 100-endToEndMachineCPUMax, endToEndRounds),
+		systems: []string{drave, kafka}, prepare: endToEnd, usesKafkaTools: true,
+		metrics: []metric{p50, p99.headline().aim(1, kafka), latency("max_ms", "Maximum of a round, ms"),
+			latency("all_p999_ms", "p99.9 of all rounds, ms"), latency("all_max_ms", "Maximum of all rounds, ms").featured(),
+			latency("produce_p50_ms", "Produce, p50, ms"), latency("produce_p99_ms", "Produce, p99, ms"),
+			cores, offeredRate, deleted, packed, machineCPU},
 	},
 	{
 		name: "transactions", title: "Short transactions",
@@ -313,16 +393,16 @@ var rows = []row{
 			"(`ProducerLinger(0)`; `MetadataMinAge` and `RetryBackoffFn` of 10 ms). " +
 			"The next transaction begins at once, so its time includes any wait for the previous markers. Each round runs one producer, and then 16.",
 		systems: []string{drave, kafka}, prepare: shortTransactions, extraWarmUps: 2, kafkaWarmUp: 30 * time.Second,
-		metrics: []metric{less("transaction_ms", "One producer, median duration, ms").charted("Short transactions, median duration, ms").notBehindKafka(),
-			more("transactions_s", "16 producers, transactions/s").charted("Short transactions of 16 producers, per second").notBehindKafka(),
+		metrics: []metric{less("transaction_ms", "One producer, median duration, ms").notBehindKafka(),
+			more("transactions_s", "16 producers, transactions/s").notBehindKafka(),
 			less("cpu_ms_transaction", "16 producers, CPU ms per transaction"), memory, machineCPU},
 	},
 	{
-		name: "share-group", title: "A share group consumes a backlog",
+		name: "share-group", activity: consuming, title: "A share group consumes a backlog",
 		method: "In each round, 3 share consumers accept 25,000 of 50,000 waiting records of 1 KiB (`ShareMaxRecords(100)`, `FetchMaxWait(20ms)`). " +
 			"The records are in batches of 16 kB in 6 partitions. No cache is evicted. The time includes the last acknowledgement.",
 		systems: []string{drave, kafka}, prepare: sharedBacklog, extraWarmUps: 2, kafkaWarmUp: 30 * time.Second,
-		metrics: []metric{more("records_s", "Records/s").charted("Share group, records/s").notBehindKafka(), cpuPerItem, memory, machineCPU},
+		metrics: []metric{more("records_s", "Records/s").notBehindKafka(), cpuPerItem, memory, machineCPU},
 	},
 	{
 		name: "fan-out-10k", title: "10,000 records/s, 100 partitions, 3 consumers", method: fanOutMethod,

@@ -35,6 +35,11 @@ func summarize(values []float64) summary {
 	return s
 }
 
+// hasFactor is false for ratios whose divisor or dividend is 0, or nearly so.
+func (s summary) hasFactor() bool {
+	return s.count > 0 && s.median >= 0.005 && max(s.median, s.high) < 1000
+}
+
 // intervalRank returns the largest k for which the k-th smallest and the k-th largest of n values
 // enclose the true median with a probability of at least 95%, or 0 if there is none. Whatever their
 // distribution, the number of independent values below the median is binomial with p = 1/2.

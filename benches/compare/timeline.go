@@ -16,12 +16,13 @@ import (
 // A timeline has a sample for each second.
 type timeline []sample
 
-func (s *side) recordTimeline(seconds int) (line timeline) {
+func (t *topic) recordTimeline(seconds int) (line timeline) {
+	s := t.side
 	counters := func() sample {
 		stat, _ := os.ReadFile("/proc/stat")
 		written, _ := deviceWrittenBytes(s.cluster.dir)
 		return sample{"steal_ms": 10 * field(string(stat), 8), "written_mb": written / 1e6, "read_mb": s.deviceReadBytes() / 1e6,
-			"brokers_cpu_ms": 1000 * s.cpuSeconds()}
+			"brokers_cpu_ms": 1000 * s.cpuSeconds(), "acknowledged": float64(t.records.Load())}
 	}
 	start, last, threads := time.Now(), counters(), s.threads()
 	busy, total := machineTicks()
@@ -45,6 +46,15 @@ func (s *side) recordTimeline(seconds int) (line timeline) {
 	return line
 }
 
+// then appends the seconds of a later recording.
+func (line timeline) then(later timeline) timeline {
+	for _, second := range later {
+		second["second"] = float64(len(line))
+		line = append(line, second)
+	}
+	return line
+}
+
 // slowest returns the seconds with the highest latencies.
 func (line timeline) slowest(count int) timeline {
 	sorted := slices.SortedFunc(slices.Values(line), func(a, b sample) int { return cmp.Compare(b["max_ms"], a["max_ms"]) })
@@ -56,6 +66,7 @@ func (line timeline) csv() string {
 	for _, second := range line {
 		maps.Copy(all, second)
 	}
+	keys = slices.DeleteFunc(keys, func(key string) bool { _, isKnown := all[key]; return !isKnown })
 	for _, key := range slices.Sorted(maps.Keys(all)) {
 		if !slices.Contains(keys, key) {
 			keys = append(keys, key)

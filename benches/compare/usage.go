@@ -163,6 +163,13 @@ func (c *cluster) meter() meter {
 
 func (m meter) cpuSeconds() float64 { return m.c.cpuSeconds() - m.cpu }
 
+// perByte adds the rate and the CPU time of work on this many bytes to the common figures.
+func (m meter) perByte(bytes float64) sample {
+	seconds, cpu, s := time.Since(m.start).Seconds(), m.cpuSeconds(), m.sample()
+	s[rate.key], s[cpuPerGB.key] = bytes/1e6/seconds, cpu/(bytes/1e9)
+	return s
+}
+
 // sample returns the figures that all loads have in common.
 func (m meter) sample() sample {
 	cpu, elapsed := m.cpuSeconds(), time.Since(m.start).Seconds()
