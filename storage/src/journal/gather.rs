@@ -1,23 +1,19 @@
 //! Reads several journal locations into one buffer, within the limits on device reads.
 //!
 //! A small range in the page cache takes one system call. A large range that is not cached is read
-//! with direct I/O, if the device is fast and [no other reader](super::sharing) follows. All other
-//! ranges are loaded into the page cache together, and then copied.
+//! with direct I/O, if the device is fast and this is its [first read](super::read_history). All
+//! other ranges are loaded into the page cache together, and then copied.
 
 use std::io;
-use std::sync::atomic::Ordering::Relaxed;
 
 use super::PAGE_BYTES;
 use super::loading::Loader;
+use super::read_history::ReadRoute;
 use super::record::Place;
 use super::segments::Segments;
 use crate::block::Buffer;
 use crate::limits::{DIRECT_READ_BYTES_MIN, UNPROBED_BYTES_MAX};
 use crate::slabs::{SLAB_BYTES, SLAB_FILL_BYTES_MIN};
-
-/// A page cache probe that misses causes a device read. After a miss, this many more ranges of the
-/// segment therefore count as uncached.
-const UNPROBED_READS: u8 = 15;
 
 fn is_large(range: Place) -> bool {
     range.bytes as usize >= DIRECT_READ_BYTES_MIN
@@ -89,9 +85,7 @@ impl Segments {
         let mut buffer = slab.map_or_else(|| Buffer::Heap(vec![0; gather.bytes]), Buffer::Slab);
         let (memory, mut free) = (buffer.as_mut(), 0);
         let mut starts = Vec::with_capacity(gather.ranges.len());
-        let large = gather.ranges.iter().filter(|range| is_large(**range));
-        let is_shared = large.map(|range| self.sharing.note_read(*range)).max();
-        let mut is_direct = is_shared == Some(false) && self.reads.is_device_fast();
+        let mut is_direct = self.reads.is_device_fast();
         let (mut loader, mut unread) = (Loader::new(self), Vec::new());
         for &range in &gather.ranges {
             let mut start = free;
@@ -126,6 +120,11 @@ impl Segments {
         loader.wait();
         for (range, part) in unread {
             (loader.file(range.segment)?).read_into(range.offset.into(), &mut memory[part])?;
+            if is_large(range)
+                && let Some(segment) = self.get(range.segment)
+            {
+                segment.history.note_cached(range);
+            }
         }
         let places = gather.places.iter();
         Ok(Gathered {
@@ -136,8 +135,8 @@ impl Segments {
     }
 
     /// Reads the pages of a range into the start of the aligned `memory`, or returns `false` if the
-    /// range is in the page cache. Fails if the file system has no direct I/O, or if the file ends
-    /// within the last page.
+    /// range is in the page cache or is being loaded. Fails if the file system has no direct I/O,
+    /// or if the file ends within the last page.
     fn read_direct(
         &self,
         loader: &mut Loader<'_>,
@@ -146,14 +145,17 @@ impl Segments {
     ) -> io::Result<bool> {
         // The file is not reused while the segment is held.
         let segment = self.get(range.segment).ok_or(io::ErrorKind::NotFound)?;
-        let unprobed = &segment.unprobed_reads;
-        let is_cold = unprobed
-            .fetch_update(Relaxed, Relaxed, |it| it.checked_sub(1))
-            .is_ok();
-        let probed = (!is_cold).then(|| loader.missing_byte(range)).flatten();
-        if !is_cold && probed.is_none() {
-            return Ok(false);
-        }
+        let probed = match segment.history.begin(range) {
+            ReadRoute::Direct => None,
+            ReadRoute::Probe => match loader.missing_byte(range) {
+                None => return Ok(false),
+                missing => missing,
+            },
+            ReadRoute::PageCache => {
+                loader.load(range);
+                return Ok(false);
+            }
+        };
         // A thread must not wait for a read permit while it holds one.
         loader.wait();
         let file = segment.open_direct()?;
@@ -168,7 +170,7 @@ impl Segments {
         if let Some(probed) = probed {
             // Evict the probed page, or later probes would report the range as cached.
             loader.file(range.segment)?.evict(probed);
-            unprobed.store(UNPROBED_READS, Relaxed);
+            segment.history.note_miss(range);
         }
         Ok(true)
     }

@@ -151,17 +151,37 @@ fn a_replay_returns_to_the_page_cache_within_16_reads() {
 }
 
 #[test]
-fn repeated_reads_of_a_range_switch_from_direct_io_to_the_page_cache() {
+fn six_readers_read_the_device_twice_at_any_distance_and_again_after_an_eviction() {
     let cold = Cold::with_direct_reads();
-    for place in cold.log(0, 1, 128 * KIB) {
-        (0..5).for_each(|_| cold.read(&[place]));
+    let places = cold.log(0, 1, 64 * KIB);
+    for lag in [places.len(), 0, 1, 7] {
+        for step in 0..places.len() + 5 * lag {
+            let readers = (0..6).filter_map(|reader| places.get(step.checked_sub(reader * lag)?));
+            readers.for_each(|place| cold.read(&[*place]));
+        }
+        let (reads, once) = (cold.reads(), FILE_BYTES as usize);
+        assert_eq!(reads.direct_bytes, once, "{lag}");
+        // A probe for every 16 ranges reads one page.
+        let probed = places.len() / 16 * PAGE_BYTES;
+        assert!(
+            (2 * once..=2 * once + probed).contains(&reads.bytes),
+            "{lag}: {reads:?}"
+        );
+        cold.device.state().evict();
     }
-    let reads = cold.reads();
-    assert_eq!(reads.direct_bytes, 128 * KIB as usize);
-    assert_eq!(
-        reads.bytes - reads.direct_bytes,
-        FILE_BYTES as usize + PAGE_BYTES
-    );
+}
+
+#[test]
+fn a_second_read_is_recognized_with_other_boundaries_but_not_in_a_neighboring_log() {
+    let cold = Cold::with_direct_reads();
+    for place in (0..3).flat_map(|log| cold.log(log, 3, 100_001)) {
+        let before = cold.reads().direct_bytes;
+        cold.read(&[place]);
+        assert!(cold.reads().direct_bytes > before, "{place:?}");
+    }
+    let before = cold.reads().direct_bytes;
+    (cold.log(0, 1, 700_001).iter()).for_each(|place| cold.read(&[*place]));
+    assert_eq!(cold.reads().direct_bytes, before);
 }
 
 #[test]

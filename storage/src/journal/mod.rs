@@ -56,12 +56,12 @@ mod occupancy;
 mod pack_writer;
 mod payloads;
 mod read_depth;
+mod read_history;
 mod read_speed;
 mod record;
 mod replay;
 mod segment;
 mod segments;
-mod sharing;
 #[cfg(test)]
 pub(crate) mod simulated_device;
 #[cfg(test)]

@@ -3,13 +3,14 @@
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, RwLock};
 
 use drave_primitives::Unpoisoned;
 use uuid::Uuid;
 
 use super::device::{Device, DeviceFile, FileSize, is_out_of_space};
+use super::read_history::ReadHistory;
 use super::{PAGE_BYTES, Position};
 use crate::limits::SEGMENT_ALLOCATION_BYTES;
 use crate::planted_bugs::REUSE_UNRECOGNIZED_FILES;
@@ -43,8 +44,7 @@ pub(crate) struct Segment {
     length: AtomicU64,
     /// Bytes within the length that are not allocated.
     hole_bytes: AtomicU64,
-    /// The number of large ranges that [`super::gather`] still reads without a page cache probe.
-    pub(super) unprobed_reads: AtomicU8,
+    pub(super) history: ReadHistory,
 }
 
 /// The classification of a file in the journal's directory.
@@ -109,7 +109,7 @@ impl Segment {
             file: RwLock::new(Some(file)),
             length: AtomicU64::new(size.length),
             hole_bytes: AtomicU64::new(size.length - size.allocated),
-            unprobed_reads: AtomicU8::new(0),
+            history: ReadHistory::default(),
         })
     }
 

@@ -15,7 +15,6 @@ use super::device::{Device, DeviceFile, FileSize};
 use super::disk_reads::DiskReads;
 use super::holes::Freeing;
 use super::segment::{Found, Segment};
-use super::sharing::Sharing;
 use super::windows::Windows;
 use crate::planted_bugs::{ERASE_REUSES_FILES, SPARE_FILES_COUNT_AS_FREE, last_step};
 use crate::slabs::Slabs;
@@ -51,7 +50,6 @@ pub(crate) struct Segments {
     pub(super) reads: DiskReads,
     pub(super) claims: Claims,
     pub(super) windows: Windows,
-    pub(super) sharing: Sharing,
     pub(crate) slabs: Slabs,
 }
 
@@ -120,7 +118,6 @@ impl Segments {
             reads: DiskReads::default(),
             claims: Claims::default(),
             windows: Windows::default(),
-            sharing: Sharing::default(),
             slabs: Slabs::new(0),
         })
     }
