@@ -52,6 +52,20 @@ fn a_consumer_of_mixed_batches_reads_each_batch_once() {
     );
 }
 
+#[test]
+fn a_fetch_from_disk_returns_as_many_bytes_as_it_requests() {
+    let cluster = stored(&[990_000; 24]);
+    let mut wire = cluster.kafka().leader(TOPIC, 0).expect("a leader");
+    let before = read_bytes(&cluster);
+    for offset in [0, 10] {
+        let data = kafka::fetch(&mut wire, TOPIC, 0, offset, 10 << 20).expect("Fetch");
+        assert_eq!(batch::batches(&data.records.unwrap_or_default()).len(), 10);
+    }
+    eventually("the prefetch of the other batches", || {
+        (read_bytes(&cluster) - before >= 24 * 990_000).then_some(())
+    });
+}
+
 /// Returns the number of records that the next non-empty ShareFetch response acquires.
 fn poll(member: &mut Caller, records_max: i32) -> i64 {
     member.records_max = records_max;

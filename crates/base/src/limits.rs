@@ -386,16 +386,10 @@ pub const APPEND_COPIED_BYTES_MAX: usize = 4 * KIB;
 pub const QUEUED_BATCH_BYTES_MIN: usize = 512;
 /// Minimum budget of the append queues, and of the store's queue.
 pub const QUEUE_BUDGET_BYTES_MIN: usize = 64 * MIB;
-/// Lower bound on the disk read limit of a Fetch request. It applies to fast consumers.
-pub const FETCH_DISK_BYTES_MIN: usize = scaled!(2 * MIB, 16 * KIB);
-/// Disk read limit of a Fetch request per ms since the previous response, if above the minimum.
-pub const FETCH_DISK_BYTES_PER_MS: usize = scaled!(128 * KIB, KIB);
-/// Maximum bytes that are prefetched after one Fetch response.
-pub const PREFETCHED_BYTES_MAX: usize = scaled!(8 * MIB, 64 * KIB);
 /// Maximum concurrent prefetch threads per broker.
 pub const PREFETCH_THREADS_MAX: usize = 32;
 /// Maximum number of prefetched reads per broker.
-pub const PREFETCHED_READS_MAX: usize = 128;
+pub const PREFETCHED_READS_MAX: usize = 1_024;
 /// Batches up to this size are copied into one chunk of a Fetch response.
 pub const FETCH_COPIED_BYTES_MAX: usize = KIB;
 /// The lowest default of `max.incremental.fetch.session.cache.slots`, which is Kafka's default.

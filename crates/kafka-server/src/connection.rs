@@ -37,7 +37,6 @@ use tracing::{debug, warn};
 
 use super::budget::{Budget, Charges};
 use super::connection_quotas::ConnectionPermit;
-use super::fetch_pace::FetchPace;
 use super::frame::{FrameError, FrameReader, LENGTH_BYTES};
 use super::mute::Mute;
 use super::overlap::{self, EarlyStarts, Overlap};
@@ -64,8 +63,8 @@ pub struct Connection {
     pub quotas: quotas::Cached,
     /// Pauses the connection while the client is throttled.
     pub mute: Mute,
-    /// Sizes the Fetch responses that are read from disk.
-    pub fetch_pace: Arc<FetchPace>,
+    /// The position in its request at which the next Fetch without a session starts to read.
+    pub fetch_start: Arc<AtomicUsize>,
     /// The failed batches that later batches on this connection must not overtake.
     pub failed_batches: Arc<FailedBatches>,
     /// Whether the client has received incomplete metadata from a broker without a controller.
@@ -91,7 +90,7 @@ impl Connection {
             login: Login::new(Rule::Disabled),
             quotas: quotas::Cached::default(),
             mute: Mute::new(),
-            fetch_pace: Arc::default(),
+            fetch_start: Arc::default(),
             failed_batches: Arc::default(),
             has_stale_metadata: Arc::default(),
             is_closing: Arc::default(),

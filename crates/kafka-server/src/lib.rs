@@ -24,7 +24,6 @@ pub(crate) mod budget;
 pub(crate) mod connection;
 mod connection_quotas;
 pub mod error_counts;
-pub mod fetch_pace;
 pub(crate) mod frame;
 pub mod listener;
 mod mute;

@@ -24,6 +24,8 @@ use crate::state::log::read::{ReadRange, Records};
 /// A result that no fetch has taken is dropped after this time.
 const LIFETIME: Duration = Duration::from_secs(3);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
+/// With 2, the disk reads one partition while the broker verifies another.
+const THREADS_PER_RESPONSE: usize = 2;
 
 struct Key {
     replica: Weak<Partition>,
@@ -74,34 +76,23 @@ struct Read {
 }
 
 impl Read {
-    /// Reads the records. Blocks. On `None`, the fetch repeats the read and reports any error.
-    fn run(&self) -> Option<Records> {
-        if self.sender.is_closed() {
-            return None;
+    /// Reads the records. Blocks. Without a result, the fetch repeats the read and reports any
+    /// error.
+    fn run(mut self, budget: &ResponseBudget) {
+        if !self.sender.is_closed()
+            && let Ok(records) = self.replica.log.read_once(self.range)
+            && records.bytes > 0
+            // The first batch may exceed the read's limit.
+            && let Some(excess) = budget.try_take(records.bytes.saturating_sub(self.range.bytes_max))
+        {
+            self.permit.merge(excess);
+            drop(self.sender.send((records, self.permit)));
         }
-        self.replica
-            .log
-            .read_once(self.range)
-            .ok()
-            .filter(|it| it.bytes > 0)
-    }
-
-    /// Like [`Read::run`], but for records that no fetch is waiting for. Acquires extra budget if
-    /// the first batch exceeds the read's limit.
-    fn run_ahead(mut self, budget: &ResponseBudget) -> Option<(Read, Records)> {
-        let records = self.run()?;
-        let excess = records.bytes.saturating_sub(self.range.bytes_max);
-        self.permit.merge(budget.try_take(excess)?);
-        Some((self, records))
-    }
-
-    fn complete(self, records: Records) {
-        drop(self.sender.send((records, self.permit)));
     }
 }
 
 /// Whether a read is large and needs the disk.
-pub fn is_worthwhile(replica: &Partition, range: ReadRange) -> bool {
+fn is_worthwhile(replica: &Partition, range: ReadRange) -> bool {
     let probe = ReadRange {
         bytes_max: 0,
         ..range
@@ -145,47 +136,26 @@ impl Prefetcher {
         }
     }
 
-    /// Starts the reads of one response on one thread, as far as the budget allows.
-    pub fn start(&self, reads: Vec<(&Arc<Partition>, ReadRange)>) {
-        let prepare = |(replica, range)| self.prepare(replica, range);
-        let reads: Vec<Read> = reads.into_iter().filter_map(prepare).collect();
-        if reads.is_empty() {
-            return;
+    /// Starts the reads of one response of at most `bytes_max`, as far as the budget allows.
+    pub fn start<'a>(
+        &self,
+        next: impl Iterator<Item = (&'a Arc<Partition>, ReadRange)>,
+        mut bytes_max: usize,
+    ) {
+        let mut reads = Vec::new();
+        for (replica, range) in next {
+            if range.bytes_max <= bytes_max && is_worthwhile(replica, range) {
+                bytes_max -= range.bytes_max;
+                reads.extend(self.prepare(replica, range));
+            }
         }
-        let budget = self.budget.clone();
-        self.spawn(move || {
-            let results: Vec<_> = reads
-                .into_iter()
-                .filter_map(|it| it.run_ahead(&budget))
-                .collect();
-            // A fetch waits for the first result. It is woken once, when all are available.
-            for (read, records) in results.into_iter().rev() {
-                read.complete(records);
-            }
-        });
-    }
-
-    /// Starts the read that the caller needs now, unless it is already prefetched. The same thread
-    /// then reads the next range, which suits a consumer of a single partition.
-    pub fn start_two(&self, replica: &Arc<Partition>, range: ReadRange) {
-        let Some(first) = self.prepare(replica, range) else {
-            return;
-        };
-        let this = self.clone();
-        self.spawn(move || {
-            let Some(records) = first.run() else {
-                return;
-            };
-            let second = (records.next_offset)
-                .filter(|_| records.bytes <= range.bytes_max)
-                .map(|offset| ReadRange { offset, ..range })
-                .filter(|next| is_worthwhile(&first.replica, *next))
-                .and_then(|next| this.prepare(&first.replica, next));
-            first.complete(records);
-            if let Some((second, records)) = second.and_then(|it| it.run_ahead(&this.budget)) {
-                second.complete(records);
-            }
-        });
+        let threads = reads.len().min(THREADS_PER_RESPONSE);
+        let reads = Arc::new(Mutex::new(reads.into_iter()));
+        for _ in 0..threads {
+            let (reads, budget) = (Arc::clone(&reads), self.budget.clone());
+            let next = move || reads.lock().unpoisoned().next();
+            self.spawn(move || std::iter::from_fn(next).for_each(|read| read.run(&budget)));
+        }
     }
 
     fn prepare(&self, replica: &Arc<Partition>, range: ReadRange) -> Option<Read> {

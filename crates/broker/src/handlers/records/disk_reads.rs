@@ -1,58 +1,47 @@
-//! Limits the disk reads of one response, and predicts the disk reads of the next response.
+//! Reads the records of one response from disk, or takes them from the prefetcher.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use drave_base::limits::{FETCH_BYTES_MAX, PREFETCHED_BYTES_MAX};
 use drave_partition::log::ReadError;
 use drave_partition::log::read::{ReadRange, Records};
-use drave_partition::prefetch::{Prefetched, is_worthwhile};
+use drave_partition::prefetch::Prefetched;
 use drave_partition::{Partition, Partitions};
+use tokio::time::Instant;
 
-/// Number of responses to prefetch. With 2, the disk reads one response while the broker verifies
-/// the other.
-const RESPONSES_AHEAD: usize = 2;
+/// A response with records starts no disk read after this time, or after the request's
+/// `max_wait_ms` if that is longer. A slow disk thus shrinks responses before clients time out.
+const READ_TIME: Duration = Duration::from_millis(500);
 
-/// A soft limit on the bytes that one response reads from disk.
+/// The disk reads of one response.
 pub(crate) struct DiskReads {
-    bytes_max: usize,
-    used: usize,
-    has_large_read: bool,
+    deadline: Instant,
     /// Whether the consumer's next fetch starts right after the returned records.
     is_sequential: bool,
-    /// Whether the request has a single partition.
-    is_single: bool,
-    /// Whether a partition was skipped because the limit was reached.
-    pub(crate) has_skipped: bool,
+    pub(super) has_large_read: bool,
 }
 
 impl DiskReads {
-    /// Creates the limit for a Fetch response.
-    pub(crate) fn sequential(bytes_max: usize, is_single: bool) -> DiskReads {
+    /// The reads for a Fetch response, which begin at `now`. The request has a `max_wait`.
+    pub(crate) fn sequential(now: Instant, max_wait: Duration) -> DiskReads {
         DiskReads {
-            bytes_max,
-            used: 0,
-            has_large_read: false,
+            deadline: now + max_wait.max(READ_TIME),
             is_sequential: true,
-            is_single,
-            has_skipped: false,
+            has_large_read: false,
         }
     }
 
-    /// Unlimited reads for a ShareFetch response, which may use only some of the records.
+    /// A read for a ShareFetch response, which may use only some of the records.
     pub(crate) fn overlapping() -> DiskReads {
         DiskReads {
             is_sequential: false,
-            ..DiskReads::sequential(usize::MAX, false)
+            ..DiskReads::sequential(Instant::now(), READ_TIME)
         }
     }
 
-    pub(super) fn is_used(&self) -> bool {
-        self.used > 0
-    }
-
-    /// Whether the limit is reached. A read is never shrunk to fit, because small reads are costly.
-    fn is_exhausted(&self) -> bool {
-        self.used >= self.bytes_max / 4 * 3
+    /// Whether a response that has records starts no further read.
+    pub(super) fn has_ended(&self) -> bool {
+        Instant::now() >= self.deadline
     }
 
     /// Reads records that are not in memory.
@@ -62,21 +51,12 @@ impl DiskReads {
         replica: &Arc<Partition>,
         wanted: ReadRange,
     ) -> Result<Records, ReadError> {
+        // The rest of a large response is not filled, because small reads are costly.
         let is_remainder = wanted.bytes_max == 0 || self.has_large_read && !wanted.is_large();
-        if !wanted.at_least_one && (self.is_exhausted() || is_remainder) {
-            self.has_skipped |= wanted.bytes_max > 0;
-            return Ok(Default::default());
+        if !wanted.at_least_one && (is_remainder || self.has_ended()) {
+            return Ok(Records::default());
         }
-        let bytes_max = wanted.bytes_max.min(self.bytes_max);
-        let limited = ReadRange {
-            bytes_max,
-            ..wanted
-        };
-        self.has_large_read |= limited.is_large();
-        if self.is_single && limited.is_large() && may_prefetch(partitions, self.bytes_max, limited)
-        {
-            partitions.prefetcher.start_two(replica, limited);
-        }
+        self.has_large_read |= wanted.is_large();
         let prefetched = if self.is_sequential {
             partitions.prefetcher.take(replica, wanted).await
         } else {
@@ -84,22 +64,14 @@ impl DiskReads {
         };
         let records = match prefetched {
             Prefetched::Records(records) => records,
-            Prefetched::TooLarge => Default::default(),
-            Prefetched::Missing => self.read_now(partitions, replica, limited).await?,
+            Prefetched::TooLarge => Records::default(),
+            Prefetched::Missing => self.read_now(partitions, replica, wanted).await?,
         };
         if records.bytes == 0 && !wanted.at_least_one {
             // The first batch does not fit. Reads of further partitions would probably be wasted
             // too.
-            (self.has_skipped, self.used) = (true, self.bytes_max);
-            return Ok(Default::default());
+            self.deadline = Instant::now();
         }
-        // A read that returns at least half of `bytes_max` is charged at least `bytes_max`, to
-        // match the prediction in `prefetch`.
-        self.used += if records.bytes >= bytes_max / 2 {
-            records.bytes.max(bytes_max)
-        } else {
-            records.bytes
-        };
         Ok(records)
     }
 
@@ -119,43 +91,5 @@ impl DiskReads {
             }
         };
         partitions.run_blocking(read).await
-    }
-}
-
-/// Whether to prefetch. A `disk_bytes` above the maximum response size indicates a slow consumer,
-/// which would hold the prefetch budget for a long time and gain little. A response that lacks
-/// memory could not use the records.
-fn may_prefetch(partitions: &Partitions, disk_bytes: usize, range: ReadRange) -> bool {
-    disk_bytes <= FETCH_BYTES_MAX
-        && range.bytes_max <= PREFETCHED_BYTES_MAX
-        && range.bytes_max < partitions.response_budget.response_bytes()
-}
-
-/// Prefetches the next responses. Each response contains at most `bytes_max`, of which about
-/// `disk_bytes` come from disk. `next` lists the expected reads in order.
-pub(super) fn prefetch<'a>(
-    partitions: &Partitions,
-    disk_bytes: usize,
-    bytes_max: usize,
-    next: impl Iterator<Item = (&'a Arc<Partition>, ReadRange)>,
-) {
-    let bytes_max = bytes_max.min(disk_bytes);
-    let mut next = next.filter_map(|(replica, mut range)| {
-        range.bytes_max = range.bytes_max.min(bytes_max);
-        (may_prefetch(partitions, disk_bytes, range) && is_worthwhile(replica, range))
-            .then_some((replica, range))
-    });
-    let mut bytes_left = PREFETCHED_BYTES_MAX;
-    for _ in 0..RESPONSES_AHEAD {
-        let (mut disk, mut reads) = (DiskReads::sequential(bytes_max, false), Vec::new());
-        while !disk.is_exhausted()
-            && let Some((replica, range)) = next.next()
-            && range.bytes_max <= bytes_left
-        {
-            reads.push((replica, range));
-            disk.used += range.bytes_max;
-            bytes_left -= range.bytes_max;
-        }
-        partitions.prefetcher.start(reads);
     }
 }

@@ -15,6 +15,7 @@ mod range_checks;
 mod response;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use drave_base::limits::FETCH_BYTES_MAX;
@@ -22,7 +23,6 @@ use drave_partition::Partitions;
 use drave_partition::fetch_context::{Conditions, Consumer, FetchContext};
 use drave_partition::isolation::Isolation;
 use drave_protocol::fetch::{FetchRequest, FetchResponse};
-use drave_protocol::wire::TopicRef;
 use drave_remote::read::Reader;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -32,7 +32,7 @@ pub(super) use self::pass::PARTITIONS_READ;
 use self::pass::{Pass, read_all};
 use self::range_checks::RangeChecks;
 use self::response::{refused_to_follower, respond};
-use super::disk_reads::{self, DiskReads};
+use super::disk_reads::DiskReads;
 use super::record_reads::RemoteReads;
 use crate::handlers::context::Context;
 
@@ -74,6 +74,9 @@ pub(crate) async fn fetch(
         }
     };
     let (session_id, reading) = (open.session_id(), open.context());
+    if session_id.is_none() {
+        reading.first = context.fetch_start.load(Relaxed);
+    }
     let fetch = Fetch::new(partitions, remote, context, &request);
     let pass = fetch.read_and_wait(reading).await;
     let quotas = context.quotas.as_ref();
@@ -83,11 +86,21 @@ pub(crate) async fn fetch(
             ..FetchResponse::default()
         };
     }
-    let skipped = pass.skipped.map(|place| key_of(reading, place));
-    context.fetch_pace.responded(Instant::now(), skipped);
-    if pass.has_disk_reads {
-        let next = pass.next_reads(reading, fetch.reader.isolation);
-        disk_reads::prefetch(partitions, fetch.disk_bytes, fetch.bytes_max, next);
+    reading.first = match session_id {
+        Some(_) if pass.bytes > 0 => pass.left_out.unwrap_or(pass.last + 1),
+        Some(_) => reading.first,
+        // Some clients keep their order of partitions, and others rotate it. A random start
+        // starves no partition with either.
+        None if pass.is_cut_short => rand::random_range(0..reading.len()),
+        None => 0,
+    };
+    if session_id.is_none() {
+        context.fetch_start.store(reading.first, Relaxed);
+    }
+    if pass.has_large_disk_read {
+        let next = pass.next_reads(reading, fetch.bytes_max, fetch.reader.isolation);
+        let bytes_max = (fetch.bytes_max).min(partitions.response_budget.response_bytes());
+        partitions.prefetcher.start(next, bytes_max);
     }
     respond(fetch.reader, session_id, reading, pass)
 }
@@ -100,11 +113,6 @@ pub(crate) fn stays_with_followers(version: i16, request: &FetchRequest) -> bool
         && partitions.any(|it| it.current_leader_epoch < 0)
 }
 
-fn key_of(reading: &FetchContext, place: usize) -> (&TopicRef, i32) {
-    let requested = reading.partition(place);
-    (&requested.topic, requested.partition.index)
-}
-
 struct Fetch<'a> {
     reader: PartitionReader<'a>,
     remote: &'a Arc<Reader>,
@@ -115,7 +123,6 @@ struct Fetch<'a> {
     check_interval: Duration,
     bytes_min: usize,
     bytes_max: usize,
-    disk_bytes: usize,
 }
 
 impl<'a> Fetch<'a> {
@@ -125,7 +132,6 @@ impl<'a> Fetch<'a> {
         context: &'a Context,
         request: &'a FetchRequest,
     ) -> Fetch<'a> {
-        let arrived = Instant::now();
         let bytes_max = usize::try_from(request.max_bytes)
             .unwrap_or(0)
             .min(FETCH_BYTES_MAX);
@@ -158,13 +164,11 @@ impl<'a> Fetch<'a> {
                 subject: context.permissions.subject().cloned(),
                 scan_interval,
             },
-            arrived,
+            arrived: Instant::now(),
             wait: Duration::from_millis(request.max_wait_ms.max(0) as u64).min(WAIT_MAX),
             check_interval,
             bytes_min,
             bytes_max,
-            // A multiple of `bytes_min`, because reads can end before their limits.
-            disk_bytes: context.fetch_pace.disk_bytes(arrived).max(3 * bytes_min),
         }
     }
 
@@ -177,15 +181,11 @@ impl<'a> Fetch<'a> {
         let mut pass = loop {
             let due = reading.take_due(Conditions::of(self.reader.partitions, &self.consumer), now);
             idle.retain(|(place, _)| due.binary_search(place).is_err());
-            let keys = due.iter().map(|place| key_of(reading, *place));
-            if let Some(skipped) = self.reader.context.fetch_pace.skipped(keys) {
-                reading.first = due[skipped];
-            }
             let (mut pass, loading) = loop {
                 let limit = Limit {
                     bytes_max: self.bytes_max,
                     at_least_one: true,
-                    disk: DiskReads::sequential(self.disk_bytes, reading.len() == 1),
+                    disk: DiskReads::sequential(now, self.wait),
                     remote: RemoteReads::new(self.remote),
                     range_checks: &mut range_checks,
                 };

@@ -34,11 +34,13 @@ pub(super) struct Pass {
     pub awaits_lease: bool,
     /// Whether any result is [`NotServed::RequestsLease`].
     pub requests_lease: bool,
-    /// The position of the last partition with records. The session's next fetch starts after it.
+    /// The position of the last partition with records.
     pub last: usize,
-    /// The position of the first omitted partition, if a limit of the broker has omitted any.
-    pub skipped: Option<usize>,
-    pub has_disk_reads: bool,
+    /// The position of the first partition whose records did not fit.
+    pub left_out: Option<usize>,
+    /// Whether a limit of the broker, not of the request, has left out a partition.
+    pub is_cut_short: bool,
+    pub has_large_disk_read: bool,
 }
 
 /// Iterates over `sorted` from the first item whose position is at least `first`, and wraps around.
@@ -70,14 +72,14 @@ impl Pass {
     pub(super) fn next_reads(
         &self,
         reading: &FetchContext,
+        bytes_max: usize,
         isolation: Isolation,
     ) -> impl Iterator<Item = (&Arc<Partition>, ReadRange)> {
-        let first = self.skipped.unwrap_or(self.last + 1);
-        rotated(&self.results, first, |it| it.0).filter_map(move |(place, result)| {
+        rotated(&self.results, reading.first, |it| it.0).filter_map(move |(place, result)| {
             let (read, requested) = (result.as_ref().ok()?, &reading.partition(*place).partition);
             let range = ReadRange {
                 offset: read.records.next_offset.unwrap_or(requested.fetch_offset),
-                bytes_max: usize::try_from(requested.max_bytes).ok()?,
+                bytes_max: usize::try_from(requested.max_bytes).ok()?.min(bytes_max),
                 at_least_one: true,
                 isolation,
             };
@@ -100,8 +102,6 @@ pub(super) async fn read_all(
     let registry = reader.partitions.registry();
     let mut pass = Pass::default();
     pass.results.reserve_exact(due.len());
-    // The first partition whose records did not fit, in memory or on disk.
-    let mut left_out = None;
     // Consecutive partitions of a topic share its lookup and authorization.
     let mut previous = None;
     let mut lacks_memory = false;
@@ -116,17 +116,14 @@ pub(super) async fn read_all(
             Ok(topic) => (reader.read(&registry, topic, &requested.partition, &mut limit)).await,
             Err(error) => Err(error.into()),
         };
-        let read = result.as_ref().ok();
-        let is_behind = read.is_some_and(|it| it.is_behind(&requested.partition));
-        pass.leaves_records |= is_behind;
-        if !limit.at_least_one && is_behind && read.is_some_and(|it| it.records.bytes == 0) {
-            left_out.get_or_insert(place);
-        }
-        if limit.disk.has_skipped || (lacks_memory && left_out.is_some()) {
-            pass.skipped.get_or_insert(left_out.unwrap_or(place));
-        }
         match &result {
             Ok(read) => {
+                let is_behind = read.is_behind(&requested.partition);
+                pass.leaves_records |= is_behind;
+                if is_behind && read.records.bytes == 0 && !limit.at_least_one {
+                    pass.left_out.get_or_insert(place);
+                    pass.is_cut_short |= lacks_memory || limit.disk.has_ended();
+                }
                 pass.urgent |= read.diverging.is_some();
                 pass.awaits_lease |= read.awaits_lease;
                 if read.records.bytes > 0 {
@@ -146,6 +143,6 @@ pub(super) async fn read_all(
         }
         pass.results.push((place, result));
     }
-    pass.has_disk_reads = limit.disk.is_used();
+    pass.has_large_disk_read = limit.disk.has_large_read;
     (pass, limit.remote.loading)
 }

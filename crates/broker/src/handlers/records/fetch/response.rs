@@ -77,9 +77,6 @@ pub(super) fn respond(
         }
     }
     response.node_endpoints = hints.endpoints;
-    if pass.bytes > 0 {
-        reading.first = pass.last + 1;
-    }
     reading.finish(now_ms);
     response
 }

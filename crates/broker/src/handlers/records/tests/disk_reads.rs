@@ -4,7 +4,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drave_base::limits::FETCH_DISK_BYTES_MIN;
 use drave_partition::Partition;
 use drave_partition::isolation::Isolation;
 use drave_partition::log::read::ReadRange;
@@ -12,15 +11,17 @@ use drave_partition::prefetch::Prefetched;
 use drave_protocol::fetch::FetchRequest;
 use drave_storage::{Engine, EngineOptions, LogStore};
 use tokio::runtime::Runtime;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::cluster::*;
 use crate::handlers::context::Context;
+use crate::handlers::records::disk_reads::DiskReads;
 use crate::handlers::records::fetch;
 
 const PARTITIONS: usize = 4;
 const RECORDS_PER_BATCH: i64 = 5_000;
 const MIB: i32 = 1 << 20;
+const PARTITION_BYTES: usize = 3 << 20;
 
 /// Runs `test` with a broker that stores its partitions on disk, and a request for all of them.
 fn on_disk(tail_cache_bytes: usize, test: impl AsyncFnOnce(Cluster, FetchRequest)) {
@@ -34,7 +35,6 @@ fn on_disk(tail_cache_bytes: usize, test: impl AsyncFnOnce(Cluster, FetchRequest
     });
 }
 
-/// Each partition is larger than the disk read limit of one response.
 async fn start(directory: &Path, tail_cache_bytes: usize) -> (Cluster, FetchRequest) {
     let options = EngineOptions {
         tail_cache_bytes,
@@ -45,10 +45,11 @@ async fn start(directory: &Path, tail_cache_bytes: usize) -> (Cluster, FetchRequ
     let records = batch(plain(now_ms(), RECORDS_PER_BATCH as usize));
     let mut request = from("t0", 0, 0);
     request.topics.clear();
-    request.max_bytes = i32::MAX;
+    // A busy machine must not shrink the responses.
+    (request.max_bytes, request.max_wait_ms) = (i32::MAX, 600_000);
     for topic in (0..PARTITIONS).map(|number| format!("t{number}")) {
         cluster.create(&topic, 1, &[]).await;
-        for _ in 0..FETCH_DISK_BYTES_MIN * 3 / 2 / records.len() {
+        for _ in 0..PARTITION_BYTES / records.len() {
             assert_eq!(cluster.produce(&topic, records.clone()).await.error_code, 0);
         }
         let mut requested = from(&topic, 0, 0).topics.remove(0);
@@ -95,26 +96,56 @@ fn a_fetch_shrinks_to_one_batch_and_waits_only_if_that_does_not_fit() {
 }
 
 #[test]
-fn the_disk_read_limit_starves_no_partition_and_respects_min_bytes() {
+fn a_response_from_disk_is_as_large_as_requested() {
     on_disk(0, async |cluster, mut request| {
-        let context = client(FETCH);
-        let mut totals = fetched(&cluster, &context, &request).await;
-        assert!((1..=FETCH_DISK_BYTES_MIN).contains(&totals[0]));
-        assert_eq!(totals[1..], [0; PARTITIONS - 1]);
-        // Fetch without a session, always listing the partitions in the same order.
-        for _ in 1..PARTITIONS {
-            let bytes = fetched(&cluster, &context, &request).await;
-            totals
-                .iter_mut()
-                .zip(bytes)
-                .for_each(|(total, bytes)| *total += bytes);
+        let batch_bytes = batch(plain(now_ms(), RECORDS_PER_BATCH as usize)).len();
+        for bytes_max in [MIB as usize, PARTITION_BYTES] {
+            (request.topics.iter_mut())
+                .for_each(|it| it.partitions[0].max_bytes = bytes_max as i32);
+            let bytes = fetched(&cluster, &client(FETCH), &request).await;
+            let is_full = |bytes: &usize| (bytes_max - 2 * batch_bytes..=bytes_max).contains(bytes);
+            assert!(bytes.iter().all(is_full), "{bytes:?}");
         }
-        assert!(!totals.contains(&0), "{totals:?}");
+    });
+}
 
-        let bytes_min = 4 * FETCH_DISK_BYTES_MIN;
-        request.min_bytes = bytes_min as i32;
-        let bytes = fetched(&cluster, &client(FETCH), &request).await;
-        assert!(bytes.iter().sum::<usize>() >= bytes_min, "{bytes:?}");
+#[test]
+fn scarce_memory_starves_no_partition_of_a_client_without_a_session() {
+    on_disk(0, async |cluster, request| {
+        let (context, budget) = (client(FETCH), &cluster.partitions.response_budget);
+        let batch_bytes = batch(plain(now_ms(), RECORDS_PER_BATCH as usize)).len();
+        let mut others = budget.take(0);
+        while budget.fits(2 * batch_bytes) {
+            others.merge(budget.take(batch_bytes));
+        }
+        let mut served = [false; PARTITIONS];
+        for _ in 0..100 {
+            let bytes = fetched(&cluster, &context, &request).await;
+            assert_eq!(bytes.iter().sum::<usize>(), batch_bytes);
+            (served.iter_mut().zip(bytes)).for_each(|(served, bytes)| *served |= bytes > 0);
+        }
+        assert_eq!(served, [true; PARTITIONS]);
+    });
+}
+
+#[test]
+fn a_slow_disk_ends_a_response_only_after_its_first_records_and_the_maximum_wait() {
+    on_disk(0, async |cluster, _| {
+        let (began, replica) = (
+            Instant::now() - Duration::from_secs(1),
+            replica(&cluster, 0),
+        );
+        for (max_wait_s, at_least_one, is_read) in
+            [(0, false, false), (0, true, true), (600, false, true)]
+        {
+            let mut disk = DiskReads::sequential(began, Duration::from_secs(max_wait_s));
+            let range = ReadRange {
+                at_least_one,
+                ..first_mib()
+            };
+            let records = disk.read(&cluster.partitions, &replica, range).await;
+            assert_eq!(records.expect("readable").bytes > 0, is_read);
+        }
     });
 }
 
@@ -182,9 +213,10 @@ fn a_consumer_gets_each_batch_once_while_its_limits_change() {
 }
 
 #[test]
-fn skipped_partitions_are_prefetched_and_unused_prefetches_expire() {
+fn the_next_response_of_a_session_is_prefetched_and_unused_prefetches_expire() {
     on_disk(0, async |cluster, mut request| {
         (request.topics.iter_mut()).for_each(|it| it.partitions[0].max_bytes = MIB);
+        (request.max_bytes, request.session_epoch) = (2 * MIB, 0);
         assert_eq!(
             fetched(&cluster, &client(FETCH), &request).await[2..],
             [0, 0]
@@ -234,23 +266,37 @@ fn an_oversized_prefetch_does_not_delay_the_response() {
         let end = replica(&cluster, 0).view.high_watermark();
         request.topics[0].partitions[0].fetch_offset = end - 1;
         (request.max_bytes, request.min_bytes, request.max_wait_ms) = (MIB, MIB, 600_000);
-        (cluster.partitions.prefetcher).start(vec![(&replica(&cluster, 1), first_mib())]);
+        let second = replica(&cluster, 1);
+        let next = [(&second, first_mib())].into_iter();
+        cluster.partitions.prefetcher.start(next, usize::MAX);
         let response = timeout(Duration::from_secs(30), cluster.fetch(request)).await;
         assert!(response.expect("no wait").record_bytes() > 0);
     });
 }
 
 #[test]
-fn a_cached_partition_does_not_starve_between_partitions_on_disk() {
+fn no_partition_of_a_session_starves_in_memory_or_on_disk() {
     on_disk(2 * MIB as usize, async |cluster, mut request| {
-        let produced = cluster
-            .produce("t1", batch(plain(now_ms(), RECORDS_PER_BATCH as usize)))
-            .await;
-        assert_eq!(produced.error_code, 0);
-        request.topics[1].partitions[0].fetch_offset = produced.base_offset;
-        request.max_bytes = MIB;
-        let context = client(FETCH);
-        assert_eq!(fetched(&cluster, &context, &request).await[1], 0);
-        assert!(fetched(&cluster, &context, &request).await[1] > 0);
+        // The last partition fits into every response, also after others were left out.
+        for (place, records) in [(1, RECORDS_PER_BATCH as usize), (3, 1)] {
+            let topic = format!("t{place}");
+            let produced = cluster.produce(&topic, batch(plain(now_ms(), records)));
+            request.topics[place].partitions[0].fetch_offset = produced.await.base_offset;
+        }
+        (request.max_bytes, request.session_epoch) = (MIB, 0);
+        let mut served = Vec::new();
+        for _ in 0..PARTITIONS {
+            let response = cluster.fetch(request.clone()).await;
+            request.topics.clear();
+            request.session_id = response.session_id;
+            request.session_epoch += 1;
+            let topics = response.topics.into_iter();
+            served.extend(
+                topics
+                    .filter(|it| !it.partitions[0].records.is_empty())
+                    .map(|it| it.topic),
+            );
+        }
+        assert!((0..PARTITIONS).all(|it| served.contains(&name(&format!("t{it}")))));
     });
 }
