@@ -453,6 +453,34 @@ fn the_binary_contains_no_jitter_entropy_source() {
     assert!(!has("jent_read_entropy").expect("grep runs").success());
 }
 
+/// rustc compiles an `async fn` in each crate that awaits it. A second copy prolongs the build, and
+/// may be optimized for size.
+#[test]
+fn large_async_functions_are_compiled_once() {
+    let built = || env!("CARGO_BIN_EXE_drave").to_owned();
+    let binary = std::env::var("TEST_PROGRAM").unwrap_or_else(|_| built());
+    let listed = Command::new("nm")
+        .args(["--demangle", "--print-size", "--no-sort", &binary])
+        .output();
+    let symbols = String::from_utf8(listed.expect("nm runs").stdout).expect("UTF-8");
+    for function in [
+        "RaftRuntime<C,SM>>::run_command",
+        "StorageHelper<C,LS,SM>::get_initial_state",
+        "drave_raft::node::lifecycle::open",
+        "drave_raft::node::raft_node::RaftNode::start_parts",
+        "drave_metadata::Metadata::start_tasks",
+        "drave_broker::startup::assemble",
+        "drave_bench::durability::runner::Runner::run",
+    ] {
+        let body = format!("{function}::{{{{closure}}}}");
+        let named = (symbols.lines()).filter(|it| it.ends_with(&body));
+        let sizes = named.filter_map(|it| u64::from_str_radix(it.split(' ').nth(1)?, 16).ok());
+        // Smaller symbols are closures within the function.
+        let copies = sizes.filter(|bytes| *bytes > 4_096).count();
+        assert_eq!(copies, 1, "{function}");
+    }
+}
+
 /// `make monitoring` queries a real Prometheus; this test catches renamed metrics earlier.
 #[test]
 fn alerts_and_the_dashboard_query_only_existing_metrics() {

@@ -27,6 +27,7 @@ use openraft::raft::VoteRequest;
 use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{Raft, ServerState};
 use tokio::sync::{Mutex, OwnedMutexGuard, watch};
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{debug, warn};
 
@@ -320,16 +321,20 @@ impl InstanceCell {
         if let Some(instance) = self.running() {
             return Some(instance);
         }
-        // Spawn a task, because the caller may be cancelled at any point.
-        let cell = self.clone();
-        let woken = tokio::spawn(async move {
-            let is_closed = cell.transition.lock().await;
+        self.clone().spawn_wake().await.ok().flatten()
+    }
+
+    /// Wakes the replica in a task, because the caller may be cancelled at any point. If this
+    /// function were `async` or inlined, other crates would compile their own copies of openraft.
+    #[inline(never)]
+    fn spawn_wake(self: Arc<Self>) -> JoinHandle<Option<Arc<Instance>>> {
+        tokio::spawn(async move {
+            let is_closed = self.transition.lock().await;
             if !*is_closed {
-                cell.restart().await;
+                self.restart().await;
             }
-            cell.running()
-        });
-        woken.await.ok().flatten()
+            self.running()
+        })
     }
 
     /// Starts an instance if the replica is parked. The caller holds the transition lock.
