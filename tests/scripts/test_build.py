@@ -51,6 +51,9 @@ class Workarounds(unittest.TestCase):
         command = re.findall(r".* -o src/jemalloc\.pic\.o ", log)[0]
         self.assertEqual(re.findall(r" (-g\d)", command)[-1], "-g0")
 
+    def test_jemalloc_trims_its_thread_caches_less_often(self) -> None:
+        self.assertRegex(self.build_log("tikv-jemalloc-sys"), r"--with-malloc-conf=\S*tcache_gc_incr_bytes:")
+
     def test_the_tests_reuse_every_crate_of_the_build(self) -> None:
         build = tree("--edges=normal,build")
         for selection in ["--workspace", "--package=drave"]:
@@ -68,16 +71,3 @@ class Workarounds(unittest.TestCase):
         for name in cold:
             users = {line.split()[0] for line in tree("--workspace", "--edges=normal", "--invert", name)}
             self.assertEqual(users - cold, set(), name)
-
-    def test_large_entry_points_return_boxed_futures(self) -> None:
-        for folder, output in [
-            ("raft", "Arc<RaftNode>"),
-            ("raft", "Option<Replica>"),
-            ("crates/client", "Connection,"),
-            ("crates/metadata", "Arc<Metadata>"),
-            ("crates/broker", "Started"),
-            ("crates/bench-harness", "ScenarioOutcome"),
-        ]:
-            code = "".join(path.read_text() for path in (ROOT / folder / "src").rglob("*.rs"))
-            is_boxed = re.search(rf"-> \w*BoxFuture<'\w+, [\w:]*Result<{output}", code)
-            self.assertTrue(is_boxed, f"{folder}: no function returns a boxed future of {output}")

@@ -150,6 +150,11 @@ impl Replica {
         self.inner.raft.instance.background_turn().await;
     }
 
+    /// Same as [`GroupStatus::applied`].
+    pub fn applied(&self) -> Option<u64> {
+        self.inner.progress.applied()
+    }
+
     /// Entries in the log that are not applied yet.
     pub fn pending_entries(&self) -> u64 {
         let last_index = self.inner.raft.instance.metrics(|it| it.last_log_index);

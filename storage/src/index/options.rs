@@ -134,8 +134,13 @@ impl Families {
 /// Options of the column families. Without `compacts`, RocksDB starts no compaction.
 pub(crate) fn families(options: &EngineOptions, sizes: &Sizes, compacts: bool) -> Families {
     let cache = Cache::new_lru_cache(options.block_cache_bytes);
-    let family = |memtable_bytes: u64, memtables| {
-        let mut family = family(&cache, sizes);
+    // A key begins with its group, and entries are appended in key order. With this option, an
+    // insert starts at the group's previous insert, instead of searching the whole memtable.
+    let appended = Options::default()
+        .get_options_from_string("memtable_insert_with_hint_prefix_extractor=fixed:8")
+        .expect("RocksDB supports insert hints");
+    let family = |base, memtable_bytes: u64, memtables| {
+        let mut family = family(base, &cache, sizes);
         family.set_disable_auto_compactions(!compacts || sizes.is_stepped);
         if !sizes.is_stepped {
             family.set_write_buffer_size(memtable_bytes as usize);
@@ -144,14 +149,14 @@ pub(crate) fn families(options: &EngineOptions, sizes: &Sizes, compacts: bool) -
         family
     };
     Families {
-        log: family(sizes.memtable_bytes, 3),
-        state: family(sizes.table_bytes.min(8 << 20), 2),
-        runs: family(sizes.memtable_bytes / 4, 2),
-        others: family(sizes.table_bytes, 2),
+        log: family(appended, sizes.memtable_bytes, 3),
+        state: family(Options::default(), sizes.table_bytes.min(8 << 20), 2),
+        runs: family(Options::default(), sizes.memtable_bytes / 4, 2),
+        others: family(Options::default(), sizes.table_bytes, 2),
     }
 }
 
-fn family(cache: &Cache, sizes: &Sizes) -> Options {
+fn family(mut family: Options, cache: &Cache, sizes: &Sizes) -> Options {
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(cache);
     table.set_block_size((sizes.table_bytes / 4).min(16 << 10) as usize);
@@ -160,7 +165,6 @@ fn family(cache: &Cache, sizes: &Sizes) -> Options {
     // filters, because nearly all reads are seeks.
     table.set_cache_index_and_filter_blocks(true);
     table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
-    let mut family = Options::default();
     family.set_block_based_table_factory(&table);
     family.set_compression_type(DBCompressionType::None);
     // These options keep every compaction within `Sizes::compaction_bytes`. A compaction from level

@@ -53,8 +53,8 @@ pub(crate) fn deletion_mark(replica: &Partition) -> i64 {
 
 /// Whether a replica has unapplied entries from before its restart, which may include a trim.
 pub(crate) fn is_replaying(replica: &Partition) -> bool {
-    let applied_end = || replica.group.status().applied.map_or(0, |index| index + 1);
-    replica.group.pending_entries() > 0 && applied_end() < replica.retention.opened_end
+    let applied_end = replica.group.applied().map_or(0, |index| index + 1);
+    applied_end < replica.retention.opened_end && replica.group.pending_entries() > 0
 }
 
 impl Partitions {
