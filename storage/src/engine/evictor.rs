@@ -112,7 +112,7 @@ impl Evictor {
             let append = (self.appends.pop_front()).expect("at most half of the bytes are held");
             if append.awaits_packer(small_bytes) {
                 // The other entries of a shared receive buffer may be evicted much earlier.
-                (append.group.lock().tail).copy(append.submission);
+                (append.group.lock().tail).unshare(append.submission);
                 step_bytes += append.bytes;
                 self.held_bytes += append.bytes;
                 self.held.push_back(append);
@@ -280,6 +280,16 @@ mod tests {
         assert!(buffer.is_unique());
         let held = cache.1[0].lock().tail.last_of(1).cloned();
         assert_eq!(held.map(|it| it.payload), Some(buffer.slice(..36)));
+    }
+
+    #[test]
+    fn a_held_entry_with_its_own_allocation_is_not_copied() {
+        let mut cache = Cache::new();
+        let address = |cache: &Cache| Some(cache.1[0].lock().tail.last_of(1)?.payload.as_ptr());
+        cache.append(0, 0..1, SMALL);
+        let before = address(&cache);
+        cache.append(1, 0..20, LARGE);
+        assert_eq!((cache.0.held_bytes, address(&cache)), (SMALL, before));
     }
 
     #[test]

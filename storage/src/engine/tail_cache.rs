@@ -4,7 +4,7 @@
 //! log is cached when its group is opened, because thousands of idle groups are opened at once.
 //!
 //! A cached entry keeps its original `Bytes`, which may pin a larger receive buffer. Only the
-//! entry's own weight counts against the limit. An entry that is held for the packer is copied.
+//! entry's own weight counts against the limit. An entry that is held for the packer pins none.
 
 use std::collections::VecDeque;
 
@@ -155,11 +155,13 @@ impl Tail {
     }
 
     /// Gives each payload of `submission` an allocation of its own.
-    pub(crate) fn copy(&mut self, submission: u64) {
+    pub(crate) fn unshare(&mut self, submission: u64) {
         let from = (self.slots).partition_point(|slot| slot.submission < submission);
         let slots = self.slots.range_mut(from..);
         for slot in slots.take_while(|slot| slot.submission == submission) {
-            slot.entry.payload = Bytes::copy_from_slice(&slot.entry.payload);
+            // This copies nothing if the payload is the only owner of a whole allocation.
+            let payload = Vec::from(std::mem::take(&mut slot.entry.payload));
+            slot.entry.payload = Bytes::from(payload.into_boxed_slice());
         }
     }
 

@@ -48,15 +48,17 @@ impl PackWriter {
     }
 
     /// Writes and syncs `bytes`. Returns their offset.
-    pub(crate) fn append(&mut self, mut bytes: Vec<u8>) -> io::Result<u32> {
+    pub(crate) fn append(&mut self, bytes: Vec<u8>) -> io::Result<u32> {
         if self.end == RECORDS_START {
             // A file with data must have a valid header.
             self.file.sync()?;
         }
-        bytes.resize(bytes.len().next_multiple_of(PAGE_BYTES), 0);
-        let end = u32::try_from(self.end as usize + bytes.len()).map_err(io::Error::other)?;
+        let length = bytes.len().next_multiple_of(PAGE_BYTES);
+        let padding = &[0; PAGE_BYTES][..length - bytes.len()];
+        let end = u32::try_from(self.end as usize + length).map_err(io::Error::other)?;
         self.segment.allocate(end, self.segment_bytes)?;
-        (self.file).write(self.end.into(), &mut [IoSlice::new(&bytes)])?;
+        let mut slices = [&bytes[..], padding].map(IoSlice::new);
+        self.file.write(self.end.into(), &mut slices)?;
         if !SKIP_PACK_SYNC.is_planted() {
             self.file.sync()?;
         }
