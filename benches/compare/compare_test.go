@@ -341,12 +341,12 @@ func TestTheEndToEndRateIsTheHighestThatDoesNotSaturate(t *testing.T) {
 }
 
 func TestALoadFailsWithoutRetentionOrPacking(t *testing.T) {
-	before := sample{"deleted_mb": 5, "packed_mb": 5}
-	if work, err := workBetween(before, sample{"deleted_mb": 6, "packed_mb": 8}, true); err != nil || work["packed_mb"] != 3 {
+	before, required := sample{"deleted_mb": 5, "packed_mb": 5}, []metric{deleted, packed}
+	if work, err := workBetween(before, sample{"deleted_mb": 6, "packed_mb": 8}, required); err != nil || work["packed_mb"] != 3 {
 		t.Error(work, err)
 	}
 	for _, after := range []sample{{"deleted_mb": 5, "packed_mb": 8}, {"deleted_mb": 6, "packed_mb": 5}} {
-		if _, err := workBetween(before, after, true); err == nil {
+		if _, err := workBetween(before, after, required); err == nil {
 			t.Error(after)
 		}
 	}

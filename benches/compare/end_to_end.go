@@ -138,7 +138,12 @@ func endToEnd(s *side) (round, error) {
 		overall := all.between(0, len(all.sent))
 		measured["all_p999_ms"], measured["all_max_ms"] = overall["p999_ms"], overall["max_ms"]
 		workAfter, unknown := t.backgroundWork()
-		work, err := workBetween(workBefore, workAfter, s.scale >= 1 && len(line) >= pairsMin*endToEndRounds)
+		// At a low rate, no partition may reach its next step of retention.
+		var required []metric
+		if len(line) >= pairsMin*endToEndRounds {
+			required = []metric{packed}
+		}
+		work, err := workBetween(workBefore, workAfter, required)
 		maps.Copy(measured, work)
 		path := filepath.Join(t.profiles, t.system+"-end-to-end.csv")
 		logf("  %s: the slowest seconds of %s:\n%s", t.system, path, line.slowest(5).csv())

@@ -379,7 +379,7 @@ var rows = []row{
 			"(`linger.ms=1`, `batch.size=131072`), and a group of two Java consumers reads them. The latency runs from when a record is due "+
 			"until `poll` returns it. After %d s of warm-up, the rate doubles from %d records/s while each system leaves %d%% of the machine's CPU time unused. "+
 			"`--end-to-end-rate` sets it instead. A round takes %d times as long as in other rows. The partitions start with 0.5 to 16.5 MiB "+
-			"(`retention.bytes` of 512 KiB, `segment.bytes` of 16 MiB). The row fails unless retention deletes records and drave packs batches.",
+			"(`retention.bytes` of 512 KiB, `segment.bytes` of 16 MiB). The row fails unless drave packs batches.",
 			endToEndWarmUpSeconds, endToEndRateMin, 100-endToEndMachineCPUMax, endToEndRounds),
 		systems: []string{drave, kafka}, prepare: endToEnd, usesKafkaTools: true,
 		metrics: []metric{p50, p99.headline().aim(1, kafka), latency("max_ms", "Maximum of a round, ms"),

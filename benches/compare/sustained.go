@@ -57,12 +57,15 @@ func (t *topic) backgroundWork() (sample, error) {
 	return work, err
 }
 
-// workBetween subtracts two results of backgroundWork. A full-length load fails without each kind.
-func workBetween(before, after sample, isFullLength bool) (work sample, err error) {
+// workBetween subtracts two results of backgroundWork. It fails without one of the required kinds.
+func workBetween(before, after sample, required []metric) (work sample, err error) {
 	work = sample{}
 	for key := range after {
-		if work[key] = after[key] - before[key]; work[key] <= 0 && isFullLength {
-			err = errors.Join(err, fmt.Errorf("%s is 0, but the load must include retention and packing", key))
+		work[key] = after[key] - before[key]
+	}
+	for _, m := range required {
+		if mb, applies := work[m.key]; applies && mb <= 0 {
+			err = errors.Join(err, fmt.Errorf("%s is 0, so the load lacks its background work", m.key))
 		}
 	}
 	return work, err
@@ -138,7 +141,11 @@ func (t *topic) measureSustained(period int) (sample, error) {
 	if err = cmp.Or(context.Cause(t.ctx), cmp.Or(failures...), errBefore, errAfter, err); err != nil {
 		return nil, err
 	}
-	work, err := workBetween(workBefore, workAfter, t.scale >= 1 && period >= sustainedRounds/3)
+	var required []metric
+	if t.scale >= 1 && period >= sustainedRounds/3 {
+		required = []metric{deleted, packed}
+	}
+	work, err := workBetween(workBefore, workAfter, required)
 	if err = errors.Join(err, t.waitForConsumers(consumers), t.checkEndOffsets()); err != nil {
 		return nil, err
 	}
