@@ -104,6 +104,9 @@ impl CommitOffsets {
     pub(crate) const CHECKED: i32 = -1;
 }
 
+/// The topic, the partition and the new offset of a paused group's reset.
+pub type Reset = (Uuid, i32, i64);
+
 /// The offsets to commit for one topic.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TopicCommit {

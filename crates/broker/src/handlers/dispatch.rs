@@ -300,7 +300,7 @@ fn dispatch(
             call.change(operator(), broker, alter_configs::incremental_alter_configs)
         }
 
-        ApiKey::OffsetCommit => started(call.on(broker, offset_commit::offset_commit_or_reset)),
+        ApiKey::OffsetCommit => started(call.on(broker, offset_commit::offset_commit)),
         ApiKey::OffsetDelete => {
             call.change(operator(), &broker.groups, group_offsets::offset_delete)
         }

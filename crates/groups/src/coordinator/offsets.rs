@@ -12,7 +12,9 @@ use uuid::Uuid;
 use super::Coordinator;
 use super::locked::Locked;
 use super::writes::Write;
-use crate::command::{CommitOffsets, CommitOptions, DeleteOffsets, GroupCommand, TopicCommit};
+use crate::command::{
+    CommitOffsets, CommitOptions, DeleteOffsets, GroupCommand, Reset, TopicCommit,
+};
 use crate::group::Group;
 use crate::group_type::GroupType;
 use crate::machine::Outcome;
@@ -85,7 +87,8 @@ impl Coordinator {
 
     /// As [`Coordinator::commit`], for a client's request, which may also reset a drained group, or
     /// store offsets [`IF_MISSING`]. From feature level 11 on, `retention_ms` replaces
-    /// `offsets.retention.minutes` for these offsets.
+    /// `offsets.retention.minutes` for these offsets. Returns the resets that have kept some of the
+    /// offsets from being stored.
     pub async fn commit_with_retention(
         &self,
         group: &str,
@@ -94,7 +97,7 @@ impl Coordinator {
         supports_epochs: bool,
         mut topics: Vec<TopicCommit>,
         retention_ms: Option<i64>,
-    ) -> Result<(), ResponseError> {
+    ) -> Result<Vec<Reset>, ResponseError> {
         self.check_voters()?;
         let committer = Committer {
             supports_epochs,
@@ -106,8 +109,9 @@ impl Coordinator {
             for topic in topics {
                 self.commit_missing(group, topic).await?;
             }
-            return Ok(());
+            return Ok(Vec::new());
         }
+        let mut resets = Vec::new();
         let writes = {
             let mut locked = self.lock(group)?;
             let late = self.take_late(&mut locked, committer, &mut topics);
@@ -127,7 +131,11 @@ impl Coordinator {
             }
             let mut write = |mut topics: Vec<TopicCommit>, is_late: bool| {
                 if !is_admin {
-                    self.skip_below_reset(&mut locked, &identity.member_id, &mut topics);
+                    resets.extend(self.skip_below_reset(
+                        &mut locked,
+                        &identity.member_id,
+                        &mut topics,
+                    ));
                 }
                 let options = CommitOptions {
                     retention_ms,
@@ -143,7 +151,7 @@ impl Coordinator {
         for write in writes.into_iter().flatten() {
             self.outcome(write).await?;
         }
-        Ok(())
+        Ok(resets)
     }
 
     /// Stores offsets, such as those of a restored topic, except where the group already has an

@@ -30,7 +30,7 @@ use uuid::Uuid;
 
 use super::Coordinator;
 use super::locked::Locked;
-use crate::command::TopicCommit;
+use crate::command::{Reset, TopicCommit};
 use crate::group::Group;
 use crate::group_type::GroupType;
 use crate::membership::Committer;
@@ -87,39 +87,48 @@ impl Coordinator {
     }
 
     /// Removes the offsets below a recent reset from a commit that may be of a batch from before
-    /// that reset. Returns whether there were any.
+    /// that reset. Returns those resets.
     pub(super) fn skip_below_reset(
         &self,
         locked: &mut Locked<'_>,
         member: &str,
         topics: &mut Vec<TopicCommit>,
-    ) -> bool {
+    ) -> Vec<Reset> {
         let (group, entry) = (locked.id, locked.entry());
         let (earlier, members) = (&entry.members_at_reset, entry.group.membership());
         // A transaction that names no member can be that of any member.
         if !(earlier.contains(member)
             || member.is_empty() && earlier.iter().any(|it| members.has_member(it)))
         {
-            return false;
+            return Vec::new();
         }
         let (state, since) = (self.state(), self.clock.now_ms() - SLOW_BATCH_MS);
-        let (offsets, mut is_below) = (state.groups.get(group).map(|it| &it.offsets), false);
+        let (offsets, mut resets) = (state.groups.get(group).map(|it| &it.offsets), Vec::new());
         topics.retain_mut(|topic| {
             topic.partitions.retain(|commit| {
                 let reset = offsets.and_then(|it| it.get(&topic.id, commit.partition)?.reset());
-                let keeps = reset.is_none_or(|it| commit.offset >= it.offset || it.stamp < since);
-                is_below |= !keeps;
-                keeps
+                let above = reset.filter(|it| commit.offset < it.offset && it.stamp >= since);
+                resets.extend(above.map(|it| (topic.id, commit.partition, it.offset)));
+                above.is_none()
             });
             !topic.partitions.is_empty()
         });
-        if is_below && let Some(withheld) = log_message_rate::pass("commit below a reset") {
+        if !resets.is_empty()
+            && let Some(withheld) = log_message_rate::pass("commit below a reset")
+        {
             warn!(
                 group,
                 member, withheld, "not storing an offset commit below a recent reset"
             );
         }
-        is_below
+        resets
+    }
+
+    /// Ends the protection of the last reset from a member's commits.
+    pub fn accept_commits_below_reset(&self, group: &str, member: &str) {
+        if let Ok(mut locked) = self.lock(group) {
+            locked.entry().trust_after_reset(member);
+        }
     }
 
     /// Stores offsets where the group has none, unless it could not be paused even then.

@@ -138,10 +138,12 @@ impl Coordinator {
                 return Err(ResponseError::IllegalGeneration);
             }
             let member = &identity.member_id;
-            if self.skip_below_reset(&mut locked, member, topics) {
+            if !self
+                .skip_below_reset(&mut locked, member, topics)
+                .is_empty()
+            {
                 // The abort ends the slow batch. A further such commit follows a deliberate seek.
-                let earlier = &mut locked.entry().members_at_reset;
-                earlier.retain(|it| !member.is_empty() && it != member);
+                locked.entry().trust_after_reset(member);
                 return Err(ResponseError::IllegalGeneration);
             }
             if epoch < 0 && locked.group().membership().has_members() {

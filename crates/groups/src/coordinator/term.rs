@@ -63,6 +63,11 @@ impl Entry {
         self.writes == 0 && self.group.is_idle()
     }
 
+    /// Lets a member commit below the last reset. A commit that names no member stands for all.
+    pub(super) fn trust_after_reset(&mut self, member: &str) {
+        (self.members_at_reset).retain(|it| !member.is_empty() && it != member);
+    }
+
     /// Registers a request that waits for its response.
     pub(super) fn wait(&mut self) -> (Token, oneshot::Receiver<Response>) {
         let (sender, receiver) = oneshot::channel();

@@ -253,28 +253,21 @@ fn the_commit_of_a_slow_batch_does_not_undo_a_forward_reset() {
 }
 
 #[test]
-fn a_reset_beyond_the_end_of_the_log_is_refused() {
-    let cluster = start_three();
-    let kafka = cluster.kafka();
+fn commits_are_stored_after_a_reset_beyond_the_end_of_the_log() {
+    let mut cluster = start_with_records();
     for group in GROUPS {
         let mut member = running_member(&cluster, group);
         member.commit(member.epoch, 1);
-        set_paused(&cluster, group, true);
-        drain(&mut member);
-        commit(&kafka, TOPIC, group, 10, "");
-        let partition = OffsetCommitRequestPartition::default().with_committed_offset(11);
-        let topic = OffsetCommitRequestTopic::default()
-            .with_name(topic_name(TOPIC))
-            .with_partitions(vec![partition]);
-        let request = OffsetCommitRequest::default()
-            .with_group_id(GroupId(text(group)))
-            .with_topics(vec![topic]);
-        let error = at_coordinator(&kafka, group, |wire| {
-            let response = wire.call(7, &request)?;
-            Ok((code::NONE, response.topics[0].partitions[0].error_code))
-        });
-        assert_eq!(error, code::OFFSET_OUT_OF_RANGE);
-        assert_eq!(committed(&kafka, TOPIC, group).0, 10);
+        for (reset, stored) in [(10, 10), (11, 2)] {
+            set_paused(&cluster, group, true);
+            drain(&mut member);
+            commit(&cluster.kafka(), TOPIC, group, reset, "");
+            restart(&mut cluster);
+            set_paused(&cluster, group, false);
+            eventually("the resume", || member.rebalance().then_some(()));
+            member.commit(member.epoch, 2);
+            assert_eq!(committed(&cluster.kafka(), TOPIC, group).0, stored);
+        }
     }
 }
 
@@ -316,8 +309,6 @@ fn the_offsets_of_a_paused_group_do_not_expire() {
     let cluster = start(1, &["--offsets-retention-check-interval-ms=100"]);
     wait_for_level(&cluster, 14);
     let kafka = cluster.kafka();
-    let batch = Batch::of(&[("k", "v"); 5]).encode();
-    assert_eq!(kafka.produce(TOPIC, 0, batch).error_code, code::NONE);
     set_paused(&cluster, "paused", true);
     for group in ["paused", "other"] {
         let partition = OffsetCommitRequestPartition::default().with_committed_offset(5);

@@ -3,12 +3,14 @@
 //!
 //! Topic names are translated to ids here; see [`super::group_offsets`].
 
+use std::mem::take;
 use std::sync::Arc;
 
 use drave_base::limits::OFFSET_METADATA_BYTES_MAX;
 use drave_groups::Groups;
-use drave_groups::command::{CommitOffsets, CommitPendingOffsets, PartitionCommit, TopicCommit};
-use drave_metadata::state::group_configs::{PAUSED, is_on};
+use drave_groups::command::{
+    CommitOffsets, CommitPendingOffsets, PartitionCommit, Reset, TopicCommit,
+};
 use drave_metadata::state::image::{Image, Topic};
 use drave_protocol::wire::TopicRef;
 use kafka_protocol::ResponseError;
@@ -45,33 +47,69 @@ const ADDS_GROUP: i16 = 5;
 
 /// Queues the offsets before its first wait, which keeps the commits of a connection in order.
 pub(crate) async fn offset_commit(
+    broker: Arc<Broker>,
+    context: Context,
+    mut request: OffsetCommitRequest,
+) -> OffsetCommitResponse {
+    let offsets = Offsets::of(&broker.groups, &context, take(&mut request.topics));
+    let committed = async {
+        let resets = commit(&offsets, &context, &request).await?;
+        // After a reset beyond the end of a log, the members rightly continue below the reset.
+        if !resets.is_empty() && is_any_beyond_log(&broker, resets).await? {
+            let coordinator = broker.groups.coordinator(&request.group_id)?;
+            coordinator.accept_commits_below_reset(&request.group_id, &request.member_id);
+            commit(&offsets, &context, &request).await?;
+        }
+        Ok(())
+    };
+    respond(&offsets, committed.await)
+}
+
+/// As [`offset_commit`], for a coordinator without a broker.
+#[cfg(test)]
+pub(super) async fn offset_commit_without_logs(
     groups: Arc<Groups>,
     context: Context,
-    request: OffsetCommitRequest,
+    mut request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
-    let offsets = Offsets::of(&groups, &context, request.topics);
+    let offsets = Offsets::of(&groups, &context, take(&mut request.topics));
+    respond(
+        &offsets,
+        commit(&offsets, &context, &request).await.map(drop),
+    )
+}
+
+/// Returns the resets that have kept some of the offsets from being stored.
+async fn commit(
+    offsets: &Offsets<'_>,
+    context: &Context,
+    request: &OffsetCommitRequest,
+) -> Result<Vec<Reset>, ResponseError> {
     let member = identity(&request.member_id, request.group_instance_id.as_ref());
-    let generation = request.generation_id_or_member_epoch;
-    let committed = match groups.coordinator(&request.group_id) {
-        Ok(coordinator) => {
-            let (group, valid) = (&request.group_id, offsets.valid());
-            let supports_epochs = context.version >= MEMBER_EPOCHS;
-            // Only versions 2 to 4 have a retention time.
-            let retention_ms = Some(request.retention_time_ms).filter(|it| *it >= 0);
-            coordinator
-                .commit_with_retention(
-                    group,
-                    &member,
-                    generation,
-                    supports_epochs,
-                    valid,
-                    retention_ms,
-                )
-                .await
-        }
-        Err(error) => Err(error),
-    };
-    respond(&offsets, committed)
+    let (group, generation) = (&request.group_id, request.generation_id_or_member_epoch);
+    let (valid, has_epochs) = (offsets.valid(), context.version >= MEMBER_EPOCHS);
+    // Only versions 2 to 4 have a retention time.
+    let retention_ms = Some(request.retention_time_ms).filter(|it| *it >= 0);
+    let coordinator = offsets.groups.coordinator(group)?;
+    (coordinator.commit_with_retention(group, &member, generation, has_epochs, valid, retention_ms))
+        .await
+}
+
+async fn is_any_beyond_log(broker: &Broker, resets: Vec<Reset>) -> Result<bool, ResponseError> {
+    let last_skipped = resets
+        .into_iter()
+        .map(|(topic, partition, offset)| Position {
+            topic,
+            partition,
+            offset: offset - 1,
+        });
+    let unread = unread_at(broker, &Vec::from_iter(last_skipped)).await;
+    // The client retries this error.
+    let unread =
+        Option::<Vec<_>>::from_iter(unread).ok_or(ResponseError::CoordinatorLoadInProgress)?;
+    Ok(unread
+        .iter()
+        .any(|it| it.records == 0 && it.expired == Some(0)))
 }
 
 fn respond(offsets: &Offsets<'_>, committed: Result<(), ResponseError>) -> OffsetCommitResponse {
@@ -86,41 +124,6 @@ fn respond(offsets: &Offsets<'_>, committed: Result<(), ResponseError>) -> Offse
             .with_partitions(partitions.collect())
     });
     OffsetCommitResponse::default().with_topics(topics.collect())
-}
-
-/// As [`offset_commit`], but refuses to reset a paused group beyond the end of a log. Its members
-/// would continue below such a reset, and the coordinator would take their commits for late ones.
-pub(crate) async fn offset_commit_or_reset(
-    broker: Arc<Broker>,
-    context: Context,
-    request: OffsetCommitRequest,
-) -> OffsetCommitResponse {
-    let (groups, group) = (Arc::clone(&broker.groups), &request.group_id);
-    if request.generation_id_or_member_epoch < 0 && is_on(&broker.metadata.image(), group, PAUSED) {
-        let (offsets, mut last_read) = (
-            Offsets::of(&groups, &context, request.topics.clone()),
-            Vec::new(),
-        );
-        for topic in offsets.valid() {
-            let commits = topic.partitions.iter().filter(|it| it.offset > 0);
-            last_read.extend(commits.map(|it| Position {
-                topic: topic.id,
-                partition: it.partition,
-                offset: it.offset - 1,
-            }));
-        }
-        for unread in unread_at(&broker, &last_read).await {
-            let error = match unread {
-                None => ResponseError::CoordinatorLoadInProgress,
-                Some(it) if it.records == 0 && it.expired == Some(0) => {
-                    ResponseError::OffsetOutOfRange
-                }
-                Some(_) => continue,
-            };
-            return respond(&offsets, Err(error));
-        }
-    }
-    offset_commit(groups, context, request).await
 }
 
 /// Handles TxnOffsetCommit. The offsets take effect when the transaction commits.

@@ -85,7 +85,9 @@ where
         // Bypass dispatch, which needs partitions and an audit log that these nodes lack.
         ApiKey::DeleteGroups => call.on(groups, super::group_admin::delete_groups),
         ApiKey::OffsetDelete => call.on(groups, super::group_offsets::offset_delete),
-        ApiKey::OffsetCommit => started(call.on(groups, super::offset_commit::offset_commit)),
+        ApiKey::OffsetCommit => {
+            started(call.on(groups, super::offset_commit::offset_commit_without_logs))
+        }
         _ => dispatch_to_groups(groups, key, call),
     };
     let response = pending
