@@ -9,6 +9,7 @@ use serde_json::Value;
 use super::*;
 use crate::cluster::groups::{at_coordinator, coordinator};
 use crate::cluster::kafka::{text, topic_name};
+use crate::steps::StartBrokers;
 
 const GROUPS: [&str; 2] = ["classic", "consumer"];
 
@@ -262,7 +263,7 @@ fn commits_are_stored_after_a_reset_beyond_the_end_of_the_log() {
             set_paused(&cluster, group, true);
             drain(&mut member);
             commit(&cluster.kafka(), TOPIC, group, reset, "");
-            restart(&mut cluster);
+            cluster.restart_and_wait(1);
             set_paused(&cluster, group, false);
             eventually("the resume", || member.rebalance().then_some(()));
             member.commit(member.epoch, 2);
