@@ -3,7 +3,6 @@
 use std::io;
 
 use drave_storage::{Completion, SharedLog, Write};
-use futures_util::future::{FutureExt, OptionFuture};
 
 /// Runs `work` on a blocking thread, or inline if the store never blocks. A simulation runs it
 /// inline, because threads would make the order nondeterministic.
@@ -19,16 +18,17 @@ pub async fn run<T: Send + 'static>(
 }
 
 /// Submits a write. If the store's queue is full, the wait runs on a blocking thread, because the
-/// async threads must keep sending heartbeats. The future is small, because it is part of one that
-/// openraft copies many times per entry.
-pub(crate) fn submit(
+/// async threads must keep sending heartbeats.
+pub(crate) async fn submit(
     log: &SharedLog,
     write: Write,
     done: Option<Completion>,
-) -> impl Future<Output = io::Result<()>> + use<> {
-    let waiting = log.try_submit(write, done).err().map(|(write, done)| {
-        let queued = log.clone();
-        Box::pin(run(log.never_blocks(), move || queued.submit(write, done)))
-    });
-    OptionFuture::from(waiting).map(|submitted| submitted.unwrap_or(Ok(())))
+) -> io::Result<()> {
+    match log.try_submit(write, done) {
+        Ok(()) => Ok(()),
+        Err((write, done)) => {
+            let queued = log.clone();
+            run(log.never_blocks(), move || queued.submit(write, done)).await
+        }
+    }
 }

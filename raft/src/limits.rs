@@ -117,9 +117,8 @@ pub(crate) const BULK_APPEND_BYTES_MIN: u64 = 4 * KIB as u64;
 pub(crate) const APPLY_READ_BYTES_MAX: usize = 4 * MIB;
 /// Maximum calls, and notifications, that wait for the openraft task of one group.
 pub(crate) const RAFT_CALLS_QUEUED_MAX: u64 = 4096;
-/// Maximum commands that wait for the state machine task of one group. No other channel has
-/// this capacity, by which `crate::runtime::mpsc` recognizes that task's channel.
-pub(crate) const RAFT_APPLIES_QUEUED_MAX: u64 = 1_000;
+/// Maximum commands that wait for the state machine task of one group.
+pub(crate) const RAFT_APPLIES_QUEUED_MAX: u64 = 1024;
 
 const _: () = assert!(APPEND_BYTES_MAX < FRAME_BYTES_MAX);
 const _: () = assert!(COMMAND_BYTES_MAX < FRAME_BYTES_MAX);

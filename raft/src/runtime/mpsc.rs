@@ -4,9 +4,6 @@
 //! openraft's messages are large and each replica has four channels, so thousands of replicas hold
 //! hundreds of MB and miss the CPU cache on every message. This channel reuses the first slots of
 //! one small buffer. Senders that wait for capacity proceed in any order.
-//!
-//! A send to an idle state machine yields once. openraft's core then finds the result of the apply
-//! in the same iteration of its loop, which saves an iteration per entry on each replica.
 
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
@@ -17,7 +14,6 @@ use drave_storage::Unpoisoned;
 use openraft_rt::{MpscReceiver, MpscSender, MpscWeakSender, SendError, TryRecvError};
 
 use super::budget;
-use crate::limits::RAFT_APPLIES_QUEUED_MAX;
 
 /// A buffer with more slots than this is freed when the channel becomes empty.
 const IDLE_SLOTS_MAX: usize = 8;
@@ -112,9 +108,6 @@ impl<T: Send> MpscSender<Mpsc, T> for Sender<T> {
     fn send(&self, message: T) -> impl Future<Output = Result<(), SendError<T>>> + Send {
         let mut message = Some(message);
         poll_fn(move |context| {
-            if message.is_none() {
-                return Poll::Ready(Ok(()));
-            }
             ready!(budget::poll_consume(context));
             let mut state = self.0.lock().unpoisoned();
             if state.messages.len() >= state.capacity {
@@ -124,18 +117,12 @@ impl<T: Send> MpscSender<Mpsc, T> for Sender<T> {
                 }
                 return Poll::Pending;
             }
-            let message = message.take().expect("the message is not sent yet");
+            let message = message.take().expect("a completed send is not polled");
             if !state.has_receiver {
                 return Poll::Ready(Err(SendError(message)));
             }
             state.messages.push_back(message);
-            let yields = state.capacity as u64 == RAFT_APPLIES_QUEUED_MAX
-                && state.waiting_receiver.is_some();
             unlock_and_wake_receiver(state);
-            if yields {
-                context.waker().wake_by_ref();
-                return Poll::Pending;
-            }
             Poll::Ready(Ok(()))
         })
     }

@@ -7,7 +7,6 @@ use openraft_rt::{MpscReceiver, MpscSender, Watch as _, WatchReceiver, WatchSend
 
 use super::scheduler::{Kind, Scheduler};
 use super::*;
-use crate::limits::{RAFT_APPLIES_QUEUED_MAX, RAFT_CALLS_QUEUED_MAX};
 
 /// The rest of the suite tests tokio's timers against the wall clock.
 #[tokio::test]
@@ -46,24 +45,6 @@ async fn a_task_and_its_children_share_one_tokio_task() {
     });
     let (parent, child) = parent.await.unwrap();
     assert_eq!(parent, child);
-}
-
-#[tokio::test]
-async fn only_a_send_to_the_state_machine_lets_its_receiver_run_first() {
-    let runs_first = |capacity: u64| {
-        Runtime::spawn(async move {
-            let (commands, mut queue) = mpsc::channel(capacity as usize);
-            // openraft spawns its state machine before its core.
-            let mut applied = Runtime::spawn(async move { queue.recv().await });
-            let core = Runtime::spawn(async move {
-                commands.send(()).await.unwrap();
-                (&mut applied).now_or_never().is_some()
-            });
-            core.await.unwrap()
-        })
-    };
-    assert!(runs_first(RAFT_APPLIES_QUEUED_MAX).await.unwrap());
-    assert!(!runs_first(RAFT_CALLS_QUEUED_MAX).await.unwrap());
 }
 
 #[tokio::test]

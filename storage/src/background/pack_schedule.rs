@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use crate::background::packer::Packer;
 use crate::background::slices::{PAUSE, Progress, SLICE, repeat};
 use crate::engine::shared::Shared;
-use crate::journal::disk_reads::cpu_times;
 use crate::space::ledger::Pressure;
 
 /// The packer's time in each round while producers need the disk's whole throughput.
@@ -26,9 +25,6 @@ pub(super) struct Packing {
     written_bytes: u64,
     /// Whether the packer waits for garbage collection.
     is_paused: bool,
-    /// Whether the last slice read from the disk while producers needed the CPUs. Such packing
-    /// costs several times as much as on an idle broker, so it does not hurry.
-    competes_for_cpu: bool,
 }
 
 impl Packing {
@@ -65,8 +61,7 @@ impl Packing {
     /// Runs the packer for one slice. Returns the pause after which it continues, if it has work.
     pub(super) fn run(&mut self, shared: &Shared) -> Option<Duration> {
         let is_write_bound = shared.index.segments.is_write_bound();
-        let is_late = self.behind_at.is_some_and(|at| at <= Instant::now());
-        let is_urgent = is_late && !is_write_bound && !self.competes_for_cpu;
+        let is_urgent = !is_write_bound && self.behind_at.is_some_and(|at| at <= Instant::now());
         let is_paused = self.packer.is_in_pass() && has_too_much_garbage(shared);
         if is_paused && !self.is_paused {
             tracing::warn!(
@@ -82,7 +77,6 @@ impl Packing {
         };
         let disk_reads = || shared.packer_disk_reads.load(Ordering::Relaxed);
         let (began, disk_reads_before, mut has_yielded) = (Instant::now(), disk_reads(), false);
-        let cpu_before = cpu_times();
         let has_work = repeat(SLICE, || {
             let pressure = shared.ledger.pressure().max(least);
             let mut progress = self.packer.step(shared, pressure, is_urgent)?;
@@ -100,9 +94,6 @@ impl Packing {
             has_yielded = progress != Progress::Idle && began.elapsed() >= slice;
             Ok(progress != Progress::Idle && !has_yielded)
         });
-        self.competes_for_cpu = disk_reads() > disk_reads_before
-            && shared.index.segments.has_writes()
-            && (cpu_before.zip(cpu_times())).is_some_and(|(from, to)| is_cpu_bound(from, to));
         let has_work = has_work.map(|has_work| has_work || has_yielded);
         // A log that has failed waits for the next pass.
         let is_complete = |_: &bool| !self.packer.has_failed_logs();
@@ -120,11 +111,6 @@ fn slice(is_write_bound: bool, packs_held_entries: bool) -> Duration {
     } else {
         SLICE
     }
-}
-
-/// Whether a thread has waited for a CPU longer than it has run, between two [`cpu_times`].
-fn is_cpu_bound([ran, waited]: [Duration; 2], [has_run, has_waited]: [Duration; 2]) -> bool {
-    has_waited - waited > has_run - ran
 }
 
 /// Whether the journal's dead bytes exceed the free disk space. Packing adds dead bytes, and

@@ -92,15 +92,13 @@ pub(super) struct Turn<'a> {
     runnable: Option<Duration>,
 }
 
-/// The total times that this thread has run, and has waited for a CPU.
-pub(crate) fn cpu_times() -> Option<[Duration; 2]> {
-    let text = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
-    let mut fields = text.split(' ').map_while(|it| it.parse().ok());
-    Some([fields.next()?, fields.next()?].map(Duration::from_nanos))
-}
-
+/// The total time that this thread has run or has waited for a CPU.
 fn runnable_time() -> Option<Duration> {
-    cpu_times().map(|[running, waiting]| running + waiting)
+    let text = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
+    let fields = text.split(' ').take(2);
+    fields
+        .map(|it| it.parse().ok().map(Duration::from_nanos))
+        .sum()
 }
 
 impl DiskReads {
