@@ -58,7 +58,8 @@ fn a_fetch_from_disk_returns_as_many_bytes_as_it_requests() {
     let mut wire = cluster.kafka().leader(TOPIC, 0).expect("a leader");
     let before = read_bytes(&cluster);
     for offset in [0, 10] {
-        let data = kafka::fetch(&mut wire, TOPIC, 0, offset, 10 << 20).expect("Fetch");
+        let data = kafka::fetch_with_max_wait(&mut wire, TOPIC, 0, offset, 10 << 20, 60_000)
+            .expect("Fetch");
         assert_eq!(batch::batches(&data.records.unwrap_or_default()).len(), 10);
     }
     eventually("the prefetch of the other batches", || {

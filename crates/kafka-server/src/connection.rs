@@ -63,8 +63,8 @@ pub struct Connection {
     pub quotas: quotas::Cached,
     /// Pauses the connection while the client is throttled.
     pub mute: Mute,
-    /// The position in its request at which the next Fetch without a session starts to read.
-    pub fetch_start: Arc<AtomicUsize>,
+    /// Decides the order and the prefetching of the next Fetch.
+    pub last_fetch: Arc<Mutex<LastFetch>>,
     /// The failed batches that later batches on this connection must not overtake.
     pub failed_batches: Arc<FailedBatches>,
     /// Whether the client has received incomplete metadata from a broker without a controller.
@@ -90,7 +90,7 @@ impl Connection {
             login: Login::new(Rule::Disabled),
             quotas: quotas::Cached::default(),
             mute: Mute::new(),
-            fetch_start: Arc::default(),
+            last_fetch: Arc::default(),
             failed_batches: Arc::default(),
             has_stale_metadata: Arc::default(),
             is_closing: Arc::default(),
@@ -128,6 +128,15 @@ impl Connection {
             ..self
         }
     }
+}
+
+/// The last Fetch response of a connection.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LastFetch {
+    /// When the response was complete.
+    pub at: Option<tokio::time::Instant>,
+    /// The position in its request at which the next Fetch without a session starts to read.
+    pub first: usize,
 }
 
 struct Received {

@@ -37,7 +37,7 @@ mod response_queue;
 #[cfg(feature = "simulation")]
 pub mod simulated;
 
-pub use connection::Connection;
+pub use connection::{Connection, LastFetch};
 pub use listener::bind;
 pub(crate) use pace::Pace;
 

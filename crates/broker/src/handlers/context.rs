@@ -1,14 +1,14 @@
 //! The context of a request: the client, its connection and its permissions.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
 
 use drave_auth::authorizer::Permissions;
 use drave_auth::quotas::Client;
 use drave_base::failed_batches::FailedBatches;
 use drave_config::protocol::ClientListener;
-use drave_kafka_server::Connection;
+use drave_kafka_server::{Connection, LastFetch};
 use drave_protocol::header::RequestHeader;
 use kafka_protocol::protocol::StrBytes;
 
@@ -22,7 +22,7 @@ pub(crate) struct Context {
     pub client: SocketAddr,
     /// Identifies the client's connection.
     pub connection: u64,
-    pub fetch_start: Arc<AtomicUsize>,
+    pub last_fetch: Arc<Mutex<LastFetch>>,
     pub failed_batches: Arc<FailedBatches>,
     pub has_stale_metadata: Arc<AtomicBool>,
     pub is_closing: Arc<AtomicBool>,
@@ -45,7 +45,7 @@ impl Context {
             client_id: header.client_id.clone().unwrap_or_default(),
             client: connection.peer,
             connection: connection.id,
-            fetch_start: connection.fetch_start.clone(),
+            last_fetch: connection.last_fetch.clone(),
             failed_batches: connection.failed_batches.clone(),
             has_stale_metadata: connection.has_stale_metadata.clone(),
             is_closing: connection.is_closing.clone(),

@@ -22,10 +22,10 @@ use crate::state::log::prefix::Prefix;
 use crate::state::log::read::{ReadRange, Records};
 
 /// A result that no fetch has taken is dropped after this time.
-const LIFETIME: Duration = Duration::from_secs(3);
+pub const LIFETIME: Duration = Duration::from_secs(3);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
-/// With 2, the disk reads one partition while the broker verifies another.
-const THREADS_PER_RESPONSE: usize = 2;
+/// A larger response is read by 2 threads, so that the disk works while the broker verifies.
+const ONE_THREAD_BYTES_MAX: usize = 2 << 20;
 
 struct Key {
     replica: Weak<Partition>,
@@ -78,9 +78,10 @@ struct Read {
 impl Read {
     /// Reads the records. Blocks. Without a result, the fetch repeats the read and reports any
     /// error.
-    fn run(mut self, budget: &ResponseBudget) {
+    fn run(mut self, budget: &ResponseBudget, deadline: Instant) {
+        let is_late = || Instant::now() >= deadline;
         if !self.sender.is_closed()
-            && let Ok(records) = self.replica.log.read_once(self.range)
+            && let Ok(records) = self.replica.log.read_once(self.range, is_late)
             && records.bytes > 0
             // The first batch may exceed the read's limit.
             && let Some(excess) = budget.try_take(records.bytes.saturating_sub(self.range.bytes_max))
@@ -137,10 +138,12 @@ impl Prefetcher {
     }
 
     /// Starts the reads of one response of at most `bytes_max`, as far as the budget allows.
+    /// Like those of a response, they stop after `deadline`.
     pub fn start<'a>(
         &self,
         next: impl Iterator<Item = (&'a Arc<Partition>, ReadRange)>,
         mut bytes_max: usize,
+        deadline: Instant,
     ) {
         let mut reads = Vec::new();
         for (replica, range) in next {
@@ -149,12 +152,20 @@ impl Prefetcher {
                 reads.extend(self.prepare(replica, range));
             }
         }
-        let threads = reads.len().min(THREADS_PER_RESPONSE);
+        let bytes: usize = reads.iter().map(|read| read.range.bytes_max).sum();
+        let threads = (1 + usize::from(bytes > ONE_THREAD_BYTES_MAX)).min(reads.len());
         let reads = Arc::new(Mutex::new(reads.into_iter()));
         for _ in 0..threads {
             let (reads, budget) = (Arc::clone(&reads), self.budget.clone());
             let next = move || reads.lock().unpoisoned().next();
-            self.spawn(move || std::iter::from_fn(next).for_each(|read| read.run(&budget)));
+            self.spawn(move || {
+                while let Some(read) = next() {
+                    read.run(&budget, deadline);
+                    if Instant::now() >= deadline {
+                        break;
+                    }
+                }
+            });
         }
     }
 

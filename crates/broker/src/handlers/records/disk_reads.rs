@@ -9,13 +9,13 @@ use drave_partition::prefetch::Prefetched;
 use drave_partition::{Partition, Partitions};
 use tokio::time::Instant;
 
-/// A response with records starts no disk read after this time, or after the request's
+/// A response with records stops reading from disk after this time, or after the request's
 /// `max_wait_ms` if that is longer. A slow disk thus shrinks responses before clients time out.
 const READ_TIME: Duration = Duration::from_millis(500);
 
 /// The disk reads of one response.
 pub(crate) struct DiskReads {
-    deadline: Instant,
+    pub(super) deadline: Instant,
     /// Whether the consumer's next fetch starts right after the returned records.
     is_sequential: bool,
     pub(super) has_large_read: bool,
@@ -83,9 +83,10 @@ impl DiskReads {
     ) -> Result<Records, ReadError> {
         let _permit = partitions.response_budget.take(wanted.bytes_max);
         let (log, is_sequential) = (Arc::clone(&replica.log), self.is_sequential);
+        let deadline = self.deadline;
         let read = move || {
             if is_sequential {
-                log.read_once(wanted)
+                log.read_once(wanted, || Instant::now() >= deadline)
             } else {
                 log.read(wanted)
             }

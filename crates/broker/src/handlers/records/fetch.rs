@@ -15,15 +15,16 @@ mod range_checks;
 mod response;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use drave_base::limits::FETCH_BYTES_MAX;
-use drave_partition::Partitions;
+use drave_kafka_server::LastFetch;
 use drave_partition::fetch_context::{Conditions, Consumer, FetchContext};
 use drave_partition::isolation::Isolation;
+use drave_partition::{Partitions, prefetch};
 use drave_protocol::fetch::{FetchRequest, FetchResponse};
 use drave_remote::read::Reader;
+use drave_storage::Unpoisoned;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use self::partition::{Limit, PartitionReader, STAYS_WITH_FOLLOWER};
@@ -74,8 +75,9 @@ pub(crate) async fn fetch(
         }
     };
     let (session_id, reading) = (open.session_id(), open.context());
+    let last = *context.last_fetch.lock().unpoisoned();
     if session_id.is_none() {
-        reading.first = context.fetch_start.load(Relaxed);
+        reading.first = last.first;
     }
     let fetch = Fetch::new(partitions, remote, context, &request);
     let pass = fetch.read_and_wait(reading).await;
@@ -94,13 +96,18 @@ pub(crate) async fn fetch(
         None if pass.is_cut_short => rand::random_range(0..reading.len()),
         None => 0,
     };
-    if session_id.is_none() {
-        context.fetch_start.store(reading.first, Relaxed);
-    }
-    if pass.has_large_disk_read {
+    let now = Instant::now();
+    *context.last_fetch.lock().unpoisoned() = LastFetch {
+        at: Some(now),
+        first: session_id.map_or(reading.first, |_| 0),
+    };
+    // The prefetched records of a slow consumer would expire, and be read again.
+    let is_slow = (last.at).is_some_and(|at| fetch.arrived - at >= prefetch::LIFETIME);
+    if pass.has_large_disk_read && !is_slow {
         let next = pass.next_reads(reading, fetch.bytes_max, fetch.reader.isolation);
         let bytes_max = (fetch.bytes_max).min(partitions.response_budget.response_bytes());
-        partitions.prefetcher.start(next, bytes_max);
+        let deadline = DiskReads::sequential(now, fetch.wait).deadline;
+        partitions.prefetcher.start(next, bytes_max, deadline);
     }
     respond(fetch.reader, session_id, reading, pass)
 }

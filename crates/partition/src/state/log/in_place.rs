@@ -27,6 +27,7 @@ impl<R: RaftLog> PartitionLog<R> {
         &self,
         prefix: &Prefix,
         collector: &mut Collector,
+        is_late: impl Fn() -> bool,
     ) -> Result<(), ReadError> {
         let (offset, isolation) = (Offset(collector.range.offset), collector.range.isolation);
         let Some(selection) = self.select(offset, isolation, ReadSource::Disk)? else {
@@ -55,7 +56,8 @@ impl<R: RaftLog> PartitionLog<R> {
                     break;
                 };
                 next = after;
-                if collector.proceed((!is_partial).then_some(next)).is_break() {
+                let may_end = !is_partial || is_late();
+                if collector.proceed(may_end.then_some(next)).is_break() {
                     break;
                 }
             }

@@ -24,22 +24,31 @@ impl<R: RaftLog> PartitionLog<R> {
     }
 
     /// Like [`PartitionLog::read`], but for a reader that continues after the returned records. A
-    /// large read is cheaper this way, but the store may not cache it.
-    pub fn read_once(&self, range: ReadRange) -> Result<Records, ReadError> {
+    /// large read is cheaper this way, but the store may not cache it. Such a read ends early once
+    /// `is_late` returns true.
+    pub fn read_once(
+        &self,
+        range: ReadRange,
+        is_late: impl Fn() -> bool,
+    ) -> Result<Records, ReadError> {
         if range.is_large() {
-            self.read_in_place(range)
+            self.read_in_place(range, is_late)
         } else {
             self.read(range)
         }
     }
 
-    pub(super) fn read_in_place(&self, range: ReadRange) -> Result<Records, ReadError> {
+    pub(super) fn read_in_place(
+        &self,
+        range: ReadRange,
+        is_late: impl Fn() -> bool,
+    ) -> Result<Records, ReadError> {
         let prefix = self.prefix();
         if prefix.covers(Offset(range.offset)) {
             return self.read(range);
         }
         let mut collector = Collector::new(range, ReadSource::Disk);
-        let read = self.collect_in_place(&prefix, &mut collector);
+        let read = self.collect_in_place(&prefix, &mut collector, is_late);
         self.complete(&prefix, collector, read, ReadSource::Disk)
     }
 

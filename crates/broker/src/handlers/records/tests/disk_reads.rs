@@ -7,9 +7,9 @@ use std::time::Duration;
 use drave_partition::Partition;
 use drave_partition::isolation::Isolation;
 use drave_partition::log::read::ReadRange;
-use drave_partition::prefetch::Prefetched;
+use drave_partition::prefetch::{LIFETIME, Prefetched};
 use drave_protocol::fetch::FetchRequest;
-use drave_storage::{Engine, EngineOptions, LogStore};
+use drave_storage::{Engine, EngineOptions, LogStore, Unpoisoned};
 use tokio::runtime::Runtime;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -103,8 +103,7 @@ fn a_response_from_disk_is_as_large_as_requested() {
             (request.topics.iter_mut())
                 .for_each(|it| it.partitions[0].max_bytes = bytes_max as i32);
             let bytes = fetched(&cluster, &client(FETCH), &request).await;
-            let is_full = |bytes: &usize| (bytes_max - 2 * batch_bytes..=bytes_max).contains(bytes);
-            assert!(bytes.iter().all(is_full), "{bytes:?}");
+            assert_eq!(bytes, [bytes_max / batch_bytes * batch_bytes; PARTITIONS]);
         }
     });
 }
@@ -145,6 +144,49 @@ fn a_slow_disk_ends_a_response_only_after_its_first_records_and_the_maximum_wait
             };
             let records = disk.read(&cluster.partitions, &replica, range).await;
             assert_eq!(records.expect("readable").bytes > 0, is_read);
+        }
+    });
+}
+
+#[test]
+fn a_slow_disk_shortens_the_read_of_one_partition() {
+    on_disk(0, async |cluster, _| {
+        let (began, replica) = (
+            Instant::now() - Duration::from_secs(1),
+            replica(&cluster, 0),
+        );
+        let range = ReadRange {
+            bytes_max: PARTITION_BYTES,
+            ..first_mib()
+        };
+        let mut disk = DiskReads::sequential(began, Duration::ZERO);
+        let now = disk.read(&cluster.partitions, &replica, range).await;
+        let prefetcher = &cluster.partitions.prefetcher;
+        prefetcher.start([(&replica, range)].into_iter(), usize::MAX, began);
+        let Prefetched::Records(ahead) = prefetcher.take(&replica, range).await else {
+            panic!("the records are not prefetched");
+        };
+        for records in [now.expect("readable"), ahead] {
+            assert!((1..=2 * MIB as usize).contains(&records.bytes));
+        }
+    });
+}
+
+#[test]
+fn nothing_is_prefetched_for_a_slow_consumer() {
+    on_disk(0, async |cluster, mut request| {
+        request.topics.truncate(1);
+        request.topics[0].partitions[0].max_bytes = MIB;
+        let (context, replica) = (client(FETCH), replica(&cluster, 0));
+        let next = ReadRange {
+            offset: RECORDS_PER_BATCH,
+            ..first_mib()
+        };
+        for gap in [LIFETIME, Duration::ZERO] {
+            context.last_fetch.lock().unpoisoned().at = Some(Instant::now() - gap);
+            fetched(&cluster, &context, &request).await;
+            let prefetched = cluster.partitions.prefetcher.take(&replica, next).await;
+            assert_eq!(matches!(prefetched, Prefetched::Records(_)), gap.is_zero());
         }
     });
 }
@@ -215,8 +257,8 @@ fn a_consumer_gets_each_batch_once_while_its_limits_change() {
 #[test]
 fn the_next_response_of_a_session_is_prefetched_and_unused_prefetches_expire() {
     on_disk(0, async |cluster, mut request| {
-        (request.topics.iter_mut()).for_each(|it| it.partitions[0].max_bytes = MIB);
-        (request.max_bytes, request.session_epoch) = (2 * MIB, 0);
+        (request.topics.iter_mut()).for_each(|it| it.partitions[0].max_bytes = 600_000);
+        (request.max_bytes, request.session_epoch) = (1_200_000, 0);
         assert_eq!(
             fetched(&cluster, &client(FETCH), &request).await[2..],
             [0, 0]
@@ -268,7 +310,10 @@ fn an_oversized_prefetch_does_not_delay_the_response() {
         (request.max_bytes, request.min_bytes, request.max_wait_ms) = (MIB, MIB, 600_000);
         let second = replica(&cluster, 1);
         let next = [(&second, first_mib())].into_iter();
-        cluster.partitions.prefetcher.start(next, usize::MAX);
+        cluster
+            .partitions
+            .prefetcher
+            .start(next, usize::MAX, Instant::now());
         let response = timeout(Duration::from_secs(30), cluster.fetch(request)).await;
         assert!(response.expect("no wait").record_bytes() > 0);
     });

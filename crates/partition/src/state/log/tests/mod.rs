@@ -136,7 +136,10 @@ fn small_batches_from_disk_are_returned_as_one_chunk() {
         replica.append_one(PLAIN);
     }
     let range = Replica::range(0, 1 << 20);
-    let records = replica.log.read_in_place(range).expect("readable");
+    let records = replica
+        .log
+        .read_in_place(range, || false)
+        .expect("readable");
     assert_eq!(records.chunks, [replica.read(range).0]);
 }
 

@@ -232,7 +232,7 @@ fn a_consumer_using_cursors_gets_each_offset_once_during_purges() {
         while next < 1_000 {
             let range = Replica::range(next, BYTES_MAX);
             let read = if is_in_place {
-                replica.log.read_in_place(range)
+                replica.log.read_in_place(range, || false)
             } else {
                 replica.log.read(range)
             };

@@ -410,7 +410,7 @@ impl Replica {
         }
         let bytes = stored.chunks.concat();
         assert_eq!(stored.bytes, bytes.len());
-        let in_place = self.log.read_in_place(range).expect("readable");
+        let in_place = self.log.read_in_place(range, || false).expect("readable");
         let found = in_place.chunks.concat();
         if found.len() < bytes.len() && range.is_large() {
             // Only a read in place stays aligned after a dead batch or an entry without batches.
