@@ -386,6 +386,8 @@ pub const APPEND_COPIED_BYTES_MAX: usize = 4 * KIB;
 pub const QUEUED_BATCH_BYTES_MIN: usize = 512;
 /// Minimum budget of the append queues, and of the store's queue.
 pub const QUEUE_BUDGET_BYTES_MIN: usize = 64 * MIB;
+/// Two threads prefetch a larger response, so that the disk works while the broker verifies.
+pub const PREFETCH_THREAD_BYTES_MAX: usize = 2 * MIB;
 /// Maximum concurrent prefetch threads per broker.
 pub const PREFETCH_THREADS_MAX: usize = 32;
 /// Maximum number of prefetched reads per broker.

@@ -9,7 +9,7 @@
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use drave_base::limits::{PREFETCH_THREADS_MAX, PREFETCHED_READS_MAX};
+use drave_base::limits::{PREFETCH_THREAD_BYTES_MAX, PREFETCH_THREADS_MAX, PREFETCHED_READS_MAX};
 use drave_base::response_budget::{BudgetPermit, ResponseBudget};
 use drave_storage::Unpoisoned;
 use tokio::sync::{Semaphore, oneshot};
@@ -24,8 +24,6 @@ use crate::state::log::read::{ReadRange, Records};
 /// A result that no fetch has taken is dropped after this time.
 pub const LIFETIME: Duration = Duration::from_secs(3);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
-/// A larger response is read by 2 threads, so that the disk works while the broker verifies.
-const ONE_THREAD_BYTES_MAX: usize = 2 << 20;
 
 struct Key {
     replica: Weak<Partition>,
@@ -153,7 +151,7 @@ impl Prefetcher {
             }
         }
         let bytes: usize = reads.iter().map(|read| read.range.bytes_max).sum();
-        let threads = (1 + usize::from(bytes > ONE_THREAD_BYTES_MAX)).min(reads.len());
+        let threads = (1 + usize::from(bytes > PREFETCH_THREAD_BYTES_MAX)).min(reads.len());
         let reads = Arc::new(Mutex::new(reads.into_iter()));
         for _ in 0..threads {
             let (reads, budget) = (Arc::clone(&reads), self.budget.clone());
