@@ -80,7 +80,10 @@ async fn keep_dialing(shared: Arc<Shared>, peer: Arc<Peer>) {
                 if *lock(&peer.standing) != Standing::Admitted => {}
             Err(_) => *lock(&peer.standing) = Standing::Unknown,
         }
-        peer.tried.store(true, Ordering::Release);
+        // Compare at once. A peer with another plan exits, and the next dial forgets its standing.
+        if !peer.tried.swap(true, Ordering::AcqRel) {
+            shared.compare_sides().await;
+        }
         match dialed {
             Ok((channel, hello)) => {
                 failures = 0;
