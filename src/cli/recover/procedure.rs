@@ -122,6 +122,7 @@ fn run(args: &Request<'_>, broker: &BrokerArgs, yes: bool) -> anyhow::Result<()>
         running = peers.query(&planned.chain(open).collect::<Vec<u64>>())?;
         plan = choose(&running)?;
     }
+    check_identified(args.lost, &running)?;
     if !args.reports.is_empty() {
         check_complete(&plan, lost_flag)?;
     }
@@ -160,7 +161,6 @@ fn run(args: &Request<'_>, broker: &BrokerArgs, yes: bool) -> anyhow::Result<()>
     let is_needed = is_participant
         && (plan.loses_internal_topic || (!plan.deferred.is_empty() && is_rest_working));
     if plan.groups.is_empty() && !is_needed && !is_interrupted {
-        check_identified(args.lost, &running)?;
         return nothing_to_change(&plan, args.lost.contains(&here).then_some(here));
     }
     if args.scope == Scope::Restore {
@@ -266,7 +266,7 @@ fn check_leaderless(
 }
 
 /// A running broker that has not named its data directory counts as a survivor, even if it is in
-/// `--lost`. An empty plan then does not show that every group can elect a leader.
+/// `--lost`. The plan then omits groups that cannot elect a leader.
 fn check_identified(lost: &[u32], running: &BTreeMap<u32, Running>) -> anyhow::Result<()> {
     let is_unidentified = |broker: &&u32| running.get(broker).is_some_and(|it| it.node.is_none());
     match lost.iter().find(is_unidentified) {

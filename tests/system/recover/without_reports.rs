@@ -52,9 +52,11 @@ fn restart_without_quorum(cluster: &mut Cluster, id: i32) {
 fn a_lost_broker_that_refuses_the_command_is_not_reported_as_a_survivor() {
     let mut cluster = Cluster::start();
     let kafka = cluster.kafka();
-    create(&kafka, "two", &[vec![1, 2]]);
-    write(&kafka, "two", 0, "before");
-    wait_held(&cluster, 1, "two", 0, 1);
+    for (topic, other) in [("with-2", 2), ("with-3", 3)] {
+        create(&kafka, topic, &[vec![1, other]]);
+        write(&kafka, topic, 0, "before");
+        wait_held(&cluster, 1, topic, 0, 1);
+    }
     cluster.node_mut(1).kill();
     let disks = cluster.dir().join("copies");
     copy(&cluster.node(1).data(), &disks.join("1"));
@@ -71,10 +73,14 @@ fn a_lost_broker_that_refuses_the_command_is_not_reported_as_a_survivor() {
     let mut stopped = Cluster::on_copies(1, &disks);
     let peers = cluster.node(1).flag("peers");
     stopped.node_mut(1).set_flag("peers", &peers);
-    let printed = recover(stopped.node(1), &["--lost=2", "--yes"]);
-    let message = text(&printed);
-    assert!(!printed.status.success(), "{message}");
-    assert!(message.contains("broker 2 is listed as lost"), "{message}");
+    destroy(&mut cluster, &[3]);
+    // The first plan would be empty, and the second one would omit the topic `with-2`.
+    for lost in ["--lost=2", "--lost=2,3"] {
+        let printed = recover(stopped.node(1), &[lost, "--yes"]);
+        let message = text(&printed);
+        assert!(!printed.status.success(), "{message}");
+        assert!(message.contains("broker 2 is listed as lost"), "{message}");
+    }
 }
 
 #[test]
