@@ -8,13 +8,14 @@ use drave_storage::{Engine, EngineOptions, LogStore, Write};
 
 use super::*;
 use crate::cluster::Cluster;
-use crate::cluster::corruption::{files, flip_after, noise};
+use crate::cluster::corruption::{files, flip_after, flip_payload, noise};
 use crate::cluster::keyed_writer::KeyedWriter;
 use crate::cluster::reassignments::{
     start_reassignment, throttle, wait_reassigned, wait_reassigned_within,
 };
 use crate::cluster::replication::wait_fully_replicated;
 use crate::lost_disk::lose_disk;
+use crate::recover::wait_held;
 use crate::steps::StartBrokers;
 use crate::topics::configs::alter;
 use crate::topics::log_dir_bytes;
@@ -210,6 +211,48 @@ fn a_corrupt_compacted_log_is_copied_only_after_every_replica_was_tried() {
         log.contains("no replica has an intact compacted log"),
         "{log}"
     );
+}
+
+#[test]
+fn compaction_continues_after_an_entry_that_is_corrupt_on_all_replicas_is_deleted() {
+    let mut cluster = Cluster::start_with(3, &[FLAGS[0], "--pack-interval-ms=0"]);
+    let kafka = cluster.kafka();
+    kafka.create(TOPIC, 1, &[("segment.ms", "1000")]);
+    for offset in 0..=40 {
+        let value = if offset == 20 {
+            noise(99, 2_000)
+        } else {
+            offset.to_string()
+        };
+        write(&kafka, TOPIC, &[pair("a", &value)]);
+    }
+    (1..=3).for_each(|id| wait_held(&cluster, id, TOPIC, 0, 41));
+    for id in 1..=3 {
+        assert!(cluster.node_mut(id).terminate().success());
+        flip_payload(&cluster.node(id).data(), &noise(99, 40));
+    }
+    cluster.start_and_wait([1, 2, 3]);
+    let (error, message) = alter(&kafka, TOPIC, "cleanup.policy", "compact,delete");
+    assert_eq!(error, code::NONE, "{message}");
+    eventually("a round that fails on every broker", || {
+        let log = |id| fs::read_to_string(cluster.node(id).log()).expect("a log");
+        let has_failed = |id| log(id).contains("log compaction failed");
+        (1..=3).all(has_failed).then_some(())
+    });
+
+    assert_eq!(kafka.delete_before(TOPIC, 21), (code::NONE, 21));
+    eventually("the round to restart", || {
+        logged(&cluster, "log compaction continues").then_some(())
+    });
+    wait_compacted(&cluster, &[1, 2, 3], 41);
+    lose_disk(&mut cluster, 3);
+    cluster.start_and_wait([3]);
+    wait_fully_replicated(&cluster, 3);
+    wait_compacted(&cluster, &[3], 41);
+    let left = read_from(&kafka, TOPIC, 0, 21).into_iter();
+    let left: Vec<_> = left.map(|it| (it.offset, it.pair)).collect();
+    assert_eq!(left, [(40, pair("a", "40"))]);
+    assert_agreed(&cluster);
 }
 
 #[test]

@@ -25,7 +25,7 @@
 //! | 12 | conditional append; the schema registry, schema validation and the mirroring of schemas |
 //! | 13 | planned reassignments that name their premises; catalogs of version 4; snapshots of group offsets; mirrors that follow group offsets after a promotion, and skip schema ids; retained schema versions and `validateNewSchemas` |
 //! | 14 | the level in the identity of each data directory; recoveries that fence unknown directories; paused groups; retention holds; the count of expired records of share groups; the accounts of restores and mirrors |
-//! | 15 | compaction rounds that are limited by their distinct keys; an implied erasure lag of at least 1 day; forced promotions that raise copied offsets; the mark on offsets of transactions that name no member; forward resets and the count of discarded records in share groups; HTTP cursors that follow the log start offset |
+//! | 15 | compaction rounds that are limited by their distinct keys, or restart after a lost entry; an implied erasure lag of at least 1 day; forced promotions that raise copied offsets; the mark on offsets of transactions that name no member; forward resets and the count of discarded records in share groups; HTTP cursors that follow the log start offset |
 
 use drave_raft::Levels;
 use serde::{Deserialize, Serialize};
@@ -136,6 +136,8 @@ pub const RETENTION_HOLDS: FeatureLevel = FeatureLevel(14);
 /// From this level on, a compaction round can have more records than its key map has slots. Earlier
 /// versions allocate a slot for each record.
 pub const ROUNDS_BY_KEYS: FeatureLevel = FeatureLevel(15);
+/// From this level on, a compaction round restarts after the deletion of a lost entry.
+pub const RESTARTED_ROUNDS: FeatureLevel = FeatureLevel(15);
 /// From this level on, a new topic's implied erasure lag is at least 1 day.
 pub const ERASURE_LAG_FLOOR: FeatureLevel = FeatureLevel(15);
 /// From this level on, a forced promotion raises copied group offsets to the log start offset.

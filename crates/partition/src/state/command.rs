@@ -24,6 +24,7 @@ const END_IMPORT_TAG: u8 = 26;
 const TIERS_TAG: u8 = 27;
 const APPEND_CONDITIONALLY_TAG: u8 = 28;
 const TRIM_AND_COUNT_TAG: u8 = 29;
+const RESTART_ROUND_TAG: u8 = 30;
 
 /// Whether the payload of an entry begins with record batches.
 pub(crate) fn has_batches(entry: &Entry) -> bool {
@@ -59,6 +60,9 @@ pub(crate) enum Command {
     BoundProducers { producers_max: u32 },
     /// Begins a compaction round. Requires feature level 3, or 8 for a partial round.
     Clean(Order),
+    /// Begins the unconfirmed round again, from the current log start offset. Requires feature
+    /// level 15.
+    RestartRound(Order),
     /// A majority of the replicas has finished a compaction round. Requires feature level 3.
     ConfirmRound {
         round: u64,
@@ -117,6 +121,7 @@ impl drave_raft::Command for Command {
                 | BOUND_PRODUCERS_TAG
                 | CLEAN_TAG
                 | CLEAN_PARTIALLY_TAG
+                | RESTART_ROUND_TAG
                 | CONFIRM_ROUND_TAG
                 | WITHHOLD_TAG
                 | TIERS_TAG
@@ -150,6 +155,10 @@ impl drave_raft::Command for Command {
                     codec::encode_fixed(VERSION, &(order, keys_end)),
                 ),
             },
+            Command::RestartRound(order) => (
+                RESTART_ROUND_TAG,
+                codec::encode_fixed(VERSION, &(order, order.keys_end)),
+            ),
             Command::ConfirmRound { round, digest } => (
                 CONFIRM_ROUND_TAG,
                 codec::encode_fixed(VERSION, &(round, digest)),
@@ -194,6 +203,10 @@ impl drave_raft::Command for Command {
                     ..order
                 })
             }
+            RESTART_ROUND_TAG => {
+                let (order, keys_end) = codec::decode_fixed(VERSION, payload)?;
+                Command::RestartRound(Order { keys_end, ..order })
+            }
             CONFIRM_ROUND_TAG => {
                 let (round, digest) = codec::decode_fixed(VERSION, payload)?;
                 Command::ConfirmRound { round, digest }
@@ -227,7 +240,16 @@ mod tests {
         for (start, end, state) in spans {
             records.set(Span { start, end }, state);
         }
-        let golden: [(Command, u8, &[u8]); 13] = [
+        let golden: [(Command, u8, &[u8]); 14] = [
+            (
+                Command::RestartRound(Order {
+                    round: 2,
+                    keys_end: Some(Position::default()),
+                    ..Order::default()
+                }),
+                30,
+                &[&[1, 0, 0, 0, 0, 0, 0, 0, 2][..], &[0; 32], &[1], &[0; 16]].concat(),
+            ),
             (
                 Command::BeginImport { offset: 258 },
                 24,

@@ -95,7 +95,7 @@ pub(crate) enum Reply {
     LogStart(i64),
     /// Reply to [`Command::BoundProducers`].
     Bounded,
-    /// Reply to [`Command::Clean`] and [`Command::ConfirmRound`]: whether the command took effect.
+    /// Reply to a command of a compaction round: whether the command took effect.
     Cleaning(bool),
     /// Reply to [`Command::Share`]: whether each change was made.
     Shared(Vec<bool>),
@@ -121,7 +121,9 @@ pub(crate) enum StatePart {
 impl StatePart {
     pub(crate) fn changed_by(command: Command) -> Option<StatePart> {
         Some(match command {
-            Command::Append(_) | Command::AppendConditionally { .. } => return None,
+            Command::Append(_) | Command::AppendConditionally { .. } | Command::RestartRound(_) => {
+                return None;
+            }
             Command::TrimPrefix { .. } | Command::TrimAndCount { .. } | Command::Tiers(_) => {
                 StatePart::Start
             }
@@ -249,7 +251,7 @@ impl PartitionMachine {
         is_valid
     }
 
-    /// Begins a compaction round, and stores the input for this replica's background task.
+    /// Begins a compaction round.
     fn clean(&mut self, shared: &mut Shared, order: Order) -> bool {
         let offsets = shared.offsets();
         // A round would remove the tombstones of keys whose values are in remote storage.
@@ -257,15 +259,30 @@ impl PartitionMachine {
         let is_next = is_local && shared.rounds.order(&order, offsets.last_stable_offset);
         if is_next {
             shared.note_round(&order);
-            let round = Round {
-                order,
-                start_offset: offsets.log_start_offset,
-                producer_offsets: shared.producers.last_offsets(order.end.base_offset.0),
-            };
-            let key = keys::round_key(order.round);
-            self.keys.push((key, Some(round.encode())));
+            self.store_round(shared, order);
         }
         is_next
+    }
+
+    /// Replaces the input of the unconfirmed round.
+    fn restart_round(&mut self, shared: &Shared, order: Order) -> bool {
+        let is_open =
+            shared.rounds.unconfirmed() == Some(order.round) && shared.rounds.end() == order.end;
+        if is_open {
+            self.store_round(shared, order);
+        }
+        is_open
+    }
+
+    /// Stores the input of a round for this replica's background task.
+    fn store_round(&mut self, shared: &Shared, order: Order) {
+        let round = Round {
+            order,
+            start_offset: shared.log_start_offset(),
+            producer_offsets: shared.producers.last_offsets(order.end.base_offset.0),
+        };
+        let key = keys::round_key(order.round);
+        self.keys.push((key, Some(round.encode())));
     }
 
     /// Updates the state that every entry changes, including Raft's internal entries.
@@ -423,6 +440,7 @@ impl StateMachine for PartitionMachine {
                 Reply::Bounded
             }
             Command::Clean(order) => Reply::Cleaning(self.clean(&mut shared, order)),
+            Command::RestartRound(order) => Reply::Cleaning(self.restart_round(&shared, order)),
             Command::ConfirmRound { round, digest } => {
                 Reply::Cleaning(shared.rounds.confirm(round, digest))
             }

@@ -13,7 +13,7 @@ use tracing::{debug, error, info, warn};
 use super::background;
 use super::copies::{Purpose, copy_from_others, delete_former, replace};
 use super::early_adoption::adopt_if_confirmed;
-use super::leader::{RETRY, confirm, find_due, order};
+use super::leader::{RETRY, confirm, find_due, order, restart_after_lost_entry};
 use super::postpone::postpone;
 use super::run::{Job, trim_offset};
 use super::step::{Step, next_step};
@@ -176,6 +176,11 @@ impl<'a> Driver<'a> {
         // The other replicas may form a majority, and only the leader can confirm the round.
         if is_open && replica.serving_epoch().is_some() {
             confirm(partitions, replica, round).await;
+            if matches!(ran, Err(ReadError::Storage(_)))
+                && let Some((input, _)) = self.input(round).await?
+            {
+                restart_after_lost_entry(partitions, replica, &input).await?;
+            }
         }
         let is_copied = copy_from_others(partitions, replica, round, Purpose::Repair).await?;
         if is_copied { Ok(()) } else { ran.map(drop) }

@@ -216,6 +216,38 @@ fn rounds_are_sequential_and_persisted_in_checkpoints() {
 }
 
 #[test]
+fn a_restarted_round_omits_exactly_the_deleted_records() {
+    const END: i64 = 8;
+    let key = |offset: i64| Some((offset % 5) as u8);
+    for start in 0..=END + 1 {
+        let mut replica = Replica::new();
+        let append_at = |replica: &mut Replica, it| append(replica, PLAIN, &[(key(it), Some(1))]);
+        (0..END).for_each(|offset| append_at(&mut replica, offset));
+        let order = ordered(&mut replica).order;
+        (END..END + 2).for_each(|offset| append_at(&mut replica, offset));
+        replica.trim(start);
+        let end = replica.end_position();
+        let mut restart = |order| replica.push(Command::RestartRound(order).encode());
+        let refused = Some(Reply::Cleaning(false));
+        assert_eq!(restart(Order { round: 2, ..order }), refused);
+        assert_eq!(restart(Order { end, ..order }), refused);
+        assert_eq!(restart(order), Some(Reply::Cleaning(true)));
+
+        let input = replica.log.ordered_round(1).expect("readable");
+        let round = Round::decode(&input.expect("stored")).expect("our own");
+        assert_eq!((round.order, round.start_offset), (order, start));
+        let next = run_round(&replica, &round, &TestSpace::unlimited(), &mut None);
+        let next = next.expect("a round");
+        confirm(&mut replica, 1, next.digest);
+        assert_eq!(replica.push(Command::RestartRound(order).encode()), refused);
+        replica.log.replace_prefix(Arc::new(next)).expect("stored");
+        // The records 5 to 7 supersede the records 0 to 2.
+        let (offsets, _) = read(&replica, start);
+        assert_eq!(offsets, Vec::from_iter(start.max(3)..END + 2), "{start}");
+    }
+}
+
+#[test]
 fn a_read_from_a_prefix_lists_no_aborted_transactions() {
     let mut replica = Replica::new();
     let within = |sequence| First {
