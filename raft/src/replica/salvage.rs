@@ -24,6 +24,11 @@ impl Replica {
         lost.any(|lost| self.purge_boundary() < Some(lost) && lost < index)
     }
 
+    /// Whether the entry at `index` is corrupt, and the last attempt to repair it has failed.
+    pub fn is_unrepaired(&self, index: u64) -> bool {
+        self.inner.repairs.unrepaired(self.id()).contains(&index)
+    }
+
     /// Returns the index and the state of the first checkpoint at or after `index`. Blocks.
     pub fn checkpoint_from(&self, index: u64) -> io::Result<Option<(u64, Bytes)>> {
         let state = self.log().state();

@@ -13,8 +13,9 @@ use tracing::{debug, error, info, warn};
 use super::background;
 use super::copies::{Purpose, copy_from_others, delete_former, replace};
 use super::early_adoption::adopt_if_confirmed;
-use super::leader::{RETRY, confirm, find_due, order, restart_after_lost_entry};
+use super::leader::{RETRY, confirm, find_due, order};
 use super::postpone::postpone;
+use super::restart::restart_after;
 use super::run::{Job, trim_offset};
 use super::step::{Step, next_step};
 use super::worker::Worker;
@@ -176,10 +177,10 @@ impl<'a> Driver<'a> {
         // The other replicas may form a majority, and only the leader can confirm the round.
         if is_open && replica.serving_epoch().is_some() {
             confirm(partitions, replica, round).await;
-            if matches!(ran, Err(ReadError::Storage(_)))
+            if let Err(ReadError::Storage(StorageError::Corrupt { index, .. })) = ran
                 && let Some((input, _)) = self.input(round).await?
             {
-                restart_after_lost_entry(partitions, replica, &input).await?;
+                restart_after(partitions, replica, &input, index).await?;
             }
         }
         let is_copied = copy_from_others(partitions, replica, round, Purpose::Repair).await?;

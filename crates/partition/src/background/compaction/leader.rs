@@ -1,4 +1,4 @@
-//! The leader's steps: ordering a round, restarting it, and confirming its result.
+//! The leader's steps: ordering a round, and confirming its result.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use drave_base::planted_bugs::{crash_after, last_step};
 use drave_metadata::broker::confirmation::{Confirmed, Premise};
-use drave_metadata::state::feature_level::{COMPACTION, RESTARTED_ROUNDS, ROUNDS_BY_KEYS};
+use drave_metadata::state::feature_level::{COMPACTION, ROUNDS_BY_KEYS};
 use drave_metadata::state::topic_configs::Compaction;
 use drave_raft::ReplicaId;
 use drave_storage::Unpoisoned;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
-use tracing::{debug, error, info};
+use tracing::{debug, error};
 
 use super::order::{DecisionInputs, next_order};
 use super::postpone::{Fit, check_fit};
@@ -26,12 +26,11 @@ use crate::requests::Partitions;
 use crate::state::command::Command;
 use crate::state::compaction::round::{Order, Round};
 use crate::state::log::ReadError;
-use crate::state::log::position::Offset;
 
 /// The retry delay after a failed step.
 pub(super) const RETRY: Duration = Duration::from_secs(10);
 const CONFIRMATION: &str = "the confirmation of log compaction";
-const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The leader keeps its cleaner thread and its keys if the order is committed within this time.
 const IDLE_TURN_MAX: Duration = Duration::from_secs(1);
 /// A postponed round keeps its end for this multiple of the time that finding it took.
@@ -175,58 +174,16 @@ async fn confirm_order(
     confirmed.await.inspect_err(postponed).ok()
 }
 
-/// Restarts a round from the log start offset if its input has a lost entry that was deleted
-/// meanwhile. No replica can run such a round, and it would block all later rounds and purges.
-pub(super) async fn restart_after_lost_entry(
-    partitions: &Arc<Partitions>,
-    replica: &Arc<Partition>,
-    input: &Round,
-) -> Result<(), ReadError> {
-    let (log, start) = (Arc::clone(&replica.log), replica.view.log_start_offset());
-    if partitions.image().feature_level < RESTARTED_ROUNDS || start <= input.start_offset {
-        return Ok(());
-    }
-    let is_lost = partitions.run_blocking(move || log.has_lost_entry_below(Offset(start)));
-    let (voters, round) = (replica.group.voters(), input.order.round);
-    // The result of a voter that had an intact entry would differ from the new results.
-    if !is_lost.await?
-        || !other_digests(partitions, replica, &voters, round)
-            .await
-            .is_empty()
-    {
-        return Ok(());
-    }
-    let (topic, partition) = (&replica.topic, replica.index);
-    let command = Command::RestartRound(input.order);
-    match replica.group.propose(command, PROPOSE_TIMEOUT).await {
-        Ok(_) => info!(
-            topic,
-            partition, "log compaction continues after the deleted corrupt entry"
-        ),
-        Err(error) => debug!(topic, partition, %error, "can't restart compaction, retrying"),
-    }
-    Ok(())
-}
-
-/// Returns the digests of the other voters that have finished a round.
-async fn other_digests(
-    partitions: &Arc<Partitions>,
-    replica: &Arc<Partition>,
-    voters: &[ReplicaId],
-    round: u64,
-) -> Vec<(ReplicaId, u64)> {
-    let others = voters.iter().filter(|it| **it != replica.group.replica());
-    let requested = others.map(|voter| peers::digest(partitions, replica, *voter, round));
-    join_all(requested).await.into_iter().flatten().collect()
-}
-
 /// Requests the round's digest from the other voters, and commits the majority's digest to the log.
 pub(super) async fn confirm(partitions: &Arc<Partitions>, replica: &Arc<Partition>, round: u64) {
     let known = replica.compaction.next();
     let known = known.unwrap_or_else(|| replica.log.prefix());
     let own = Some(known).filter(|known| known.round == round);
     let (status, local) = (replica.group.status(), replica.group.replica());
-    let mut digests = other_digests(partitions, replica, &status.voters, round).await;
+    let others = status.voters.iter().filter(|voter| **voter != local);
+    let requested = others.map(|voter| peers::digest(partitions, replica, *voter, round));
+    let mut digests: Vec<(ReplicaId, u64)> =
+        join_all(requested).await.into_iter().flatten().collect();
     digests.extend(own.as_ref().map(|own| (local, own.digest)));
     let Some(digest) = digest_of_majority(&digests, &status.voters) else {
         if let Some(next) = own.filter(|_| digests.len() == status.voters.len()) {

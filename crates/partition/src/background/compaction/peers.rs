@@ -54,6 +54,8 @@ enum Query {
     Resume { round: u64 },
     /// Reports that the sender's copy is complete. From level 15 on.
     Copied { round: u64 },
+    /// Asks whether the replica's entry is corrupt, and its repair has failed. From level 15 on.
+    Unrepaired { index: u64 },
 }
 
 /// Sent between brokers: never reorder the variants.
@@ -70,6 +72,7 @@ enum Response {
     /// Batches with their positions; empty after the last batch.
     Batches(Vec<(u64, Bytes)>),
     StartOffset(i64),
+    Unrepaired(bool),
 }
 
 impl PeerRequest for Request {
@@ -130,6 +133,7 @@ async fn handle_request(
                 Response::Nothing
             }
         },
+        Query::Unrepaired { index } => Response::Unrepaired(replica.group.is_unrepaired(index)),
         Query::StartOffset => {
             let start = replica.view.local_start_offset();
             Response::StartOffset(start.max(replica.log.prefix_start()))
@@ -266,6 +270,19 @@ pub(super) async fn digest(
         Response::Digest { directory, digest } if directory == other.directory => {
             Some((other, digest))
         }
+        _ => None,
+    }
+}
+
+/// Returns whether another broker has failed to repair its corrupt entry at `index`.
+pub(super) async fn is_unrepaired(
+    partitions: &Partitions,
+    replica: &Partition,
+    broker: u32,
+    index: u64,
+) -> Option<bool> {
+    match send_query(partitions, replica, broker, Query::Unrepaired { index }).await? {
+        Response::Unrepaired(is_unrepaired) => Some(is_unrepaired),
         _ => None,
     }
 }

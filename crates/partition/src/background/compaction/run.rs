@@ -171,7 +171,8 @@ impl<'a, R: RaftLog + Sync> Job<'a, R> {
     fn dirty(&self) -> Result<Dirty<'_, R>, ReadError> {
         let offset = Offset(self.round.start_offset);
         self.log.check_untrimmed(self.prefix, offset)?;
-        let start = self.log.position(offset)?;
+        // An earlier entry is deleted, and may be corrupt.
+        let start = self.log.entry_at(offset)?;
         Ok(Dirty {
             log: self.log,
             start: start.max(self.prefix.end),

@@ -18,6 +18,7 @@ use crate::state::command::Command;
 use crate::state::compaction::round::{Order, Round};
 use crate::state::isolation::Isolation;
 use crate::state::log::ReadError;
+use crate::state::log::position::Offset;
 use crate::state::log::prefix::Prefix;
 use crate::state::log::read::ReadRange;
 use crate::state::log::tests::purges::purge_without_first_point;
@@ -224,7 +225,12 @@ fn a_restarted_round_omits_exactly_the_deleted_records() {
         let append_at = |replica: &mut Replica, it| append(replica, PLAIN, &[(key(it), Some(1))]);
         (0..END).for_each(|offset| append_at(&mut replica, offset));
         let order = ordered(&mut replica).order;
-        (END..END + 2).for_each(|offset| append_at(&mut replica, offset));
+        // Only the newest entries have an exact position in memory.
+        (END..END + 100).for_each(|offset| append_at(&mut replica, offset));
+        if start > 0 {
+            let deleted = replica.log.entry_at(Offset(start - 1)).expect("readable");
+            replica.corrupt(deleted.index.0);
+        }
         replica.trim(start);
         let end = replica.end_position();
         let mut restart = |order| replica.push(Command::RestartRound(order).encode());
@@ -240,10 +246,9 @@ fn a_restarted_round_omits_exactly_the_deleted_records() {
         let next = next.expect("a round");
         confirm(&mut replica, 1, next.digest);
         assert_eq!(replica.push(Command::RestartRound(order).encode()), refused);
-        replica.log.replace_prefix(Arc::new(next)).expect("stored");
         // The records 5 to 7 supersede the records 0 to 2.
-        let (offsets, _) = read(&replica, start);
-        assert_eq!(offsets, Vec::from_iter(start.max(3)..END + 2), "{start}");
+        let kept = stored(&replica, 1).into_iter().map(|it| it.position as i64);
+        assert_eq!(Vec::from_iter(kept), Vec::from_iter(start.max(3)..END));
     }
 }
 

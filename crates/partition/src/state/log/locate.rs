@@ -79,7 +79,7 @@ impl<R: RaftLog> PartitionLog<R> {
     /// Returns the position of the entry that contains `offset`: unlike [`PartitionLog::position`],
     /// no earlier record precedes that entry. Returns the log end for an offset at or after it. May
     /// block.
-    pub(super) fn entry_at(&self, offset: Offset) -> Result<Position, ReadError> {
+    pub(crate) fn entry_at(&self, offset: Offset) -> Result<Position, ReadError> {
         let end = self.view.read().log.end();
         if offset >= end.base_offset {
             return Ok(end.max(self.prefix.load().end));

@@ -21,7 +21,7 @@ use drave_storage::Entry;
 
 use super::dead::DeadBatches;
 use super::keys::Keys;
-use super::position::{Offset, Position, RaftIndex};
+use super::position::{Position, RaftIndex};
 use super::raft_log::RaftLog;
 use super::retained::FirstEntry;
 use super::scan::ReadSource;
@@ -43,12 +43,6 @@ impl PartitionLog {
     /// Whether [`PartitionLog::checkpoint_before`] would need a lost entry.
     pub(crate) fn has_lost_entry_before(&self, first: FirstEntry) -> bool {
         self.raft.has_lost_entry_before(first.0.index.0)
-    }
-
-    /// Whether an entry before the one that contains `offset` is lost. Blocks.
-    pub(crate) fn has_lost_entry_below(&self, offset: Offset) -> Result<bool, ReadError> {
-        let position = self.position(offset)?;
-        Ok(self.raft.has_lost_entry_before(position.index.0))
     }
 
     /// Like [`PartitionLog::checkpoint_before`], but does not need the lost entries.
