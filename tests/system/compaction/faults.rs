@@ -215,9 +215,23 @@ fn a_corrupt_compacted_log_is_copied_only_after_every_replica_was_tried() {
 
 #[test]
 fn compaction_continues_after_an_entry_that_is_corrupt_on_all_replicas_is_deleted() {
+    delete_a_lost_entry(&[1, 2, 3]);
+}
+
+#[test]
+fn compaction_continues_after_a_corrupt_entry_that_one_replica_lacks_is_deleted() {
+    delete_a_lost_entry(&[1, 2]);
+}
+
+/// Only the `holders` receive the entry.
+fn delete_a_lost_entry(holders: &[i32]) {
     let mut cluster = Cluster::start_with(3, &[FLAGS[0], "--pack-interval-ms=0"]);
-    let kafka = cluster.kafka();
-    kafka.create(TOPIC, 1, &[("segment.ms", "1000")]);
+    cluster.kafka().create(TOPIC, 1, &[("segment.ms", "1000")]);
+    wait_fully_replicated(&cluster, 3);
+    if !holders.contains(&3) {
+        assert!(cluster.node_mut(3).terminate().success());
+    }
+    let kafka = Kafka::new(&cluster.bootstrap_without(3));
     for offset in 0..=40 {
         let value = if offset == 20 {
             noise(99, 2_000)
@@ -226,18 +240,20 @@ fn compaction_continues_after_an_entry_that_is_corrupt_on_all_replicas_is_delete
         };
         write(&kafka, TOPIC, &[pair("a", &value)]);
     }
-    (1..=3).for_each(|id| wait_held(&cluster, id, TOPIC, 0, 41));
-    for id in 1..=3 {
+    for &id in holders {
+        wait_held(&cluster, id, TOPIC, 0, 41);
+    }
+    for &id in holders {
         assert!(cluster.node_mut(id).terminate().success());
         flip_payload(&cluster.node(id).data(), &noise(99, 40));
     }
     cluster.start_and_wait([1, 2, 3]);
     let (error, message) = alter(&kafka, TOPIC, "cleanup.policy", "compact,delete");
     assert_eq!(error, code::NONE, "{message}");
-    eventually("a round that fails on every broker", || {
+    eventually("a round that fails on every holder", || {
         let log = |id| fs::read_to_string(cluster.node(id).log()).expect("a log");
         let has_failed = |id| log(id).contains("log compaction failed");
-        (1..=3).all(has_failed).then_some(())
+        holders.iter().copied().all(has_failed).then_some(())
     });
 
     assert_eq!(kafka.delete_before(TOPIC, 21), (code::NONE, 21));

@@ -133,6 +133,9 @@ async fn handle_request(
                 Response::Nothing
             }
         },
+        Query::Unrepaired { index } if replica.group.status().last_index < Some(index) => {
+            Response::Nothing
+        }
         Query::Unrepaired { index } => Response::Unrepaired(replica.group.is_unrepaired(index)),
         Query::StartOffset => {
             let start = replica.view.local_start_offset();
@@ -274,7 +277,8 @@ pub(super) async fn digest(
     }
 }
 
-/// Returns whether another broker has failed to repair its corrupt entry at `index`.
+/// Returns whether another broker has failed to repair its corrupt entry at `index`. Returns `None`
+/// if its log ends before that entry.
 pub(super) async fn is_unrepaired(
     partitions: &Partitions,
     replica: &Partition,

@@ -46,12 +46,11 @@ pub(super) async fn restart_after(
         return Ok(());
     }
     // Consumers get the whole `delete.retention.ms` for tombstones, however long the round waited.
-    let waited_ms = partitions
-        .now_ms()
-        .saturating_sub(input.order.now_ms)
-        .max(0);
+    let registry = partitions.registry();
+    let configs = (registry.by_name(&replica.topic)).and_then(|it| it.settings.compaction);
+    let horizon = configs.map(|it| partitions.now_ms().saturating_add(it.delete_retention_ms));
     let command = Command::RestartRound(Order {
-        delete_horizon: input.order.delete_horizon.saturating_add(waited_ms),
+        delete_horizon: horizon.unwrap_or(0).max(input.order.delete_horizon),
         ..input.order
     });
     let (topic, partition) = (&replica.topic, replica.index);
@@ -69,7 +68,7 @@ pub(super) async fn restart_after(
 }
 
 /// Whether the leader may give up an entry that it cannot repair. `others` says for each other
-/// voter whether it cannot repair the entry either, or is `None` if the voter has not responded.
+/// voter whether it cannot repair the entry either, or is `None` if the voter is down or lags.
 fn is_lost(others: &[Option<bool>]) -> bool {
     let unrepaired = 1 + others.iter().filter(|it| **it == Some(true)).count();
     !others.contains(&Some(false)) && 2 * unrepaired > others.len() + 1
