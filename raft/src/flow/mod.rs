@@ -107,6 +107,7 @@ impl Flow {
                 bytes_initial: 2 * APPEND_BYTES_MAX,
                 credits_min: 1,
                 appends: 2,
+                favors_small: true,
             }),
             peers: RwLock::default(),
             state: Mutex::default(),

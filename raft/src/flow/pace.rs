@@ -110,6 +110,7 @@ impl Default for Pacer {
                 bytes_initial: 0,
                 credits_min: 1,
                 appends: 1,
+                favors_small: true,
             }),
             repaid: Notify::new(),
             state: Mutex::default(),

@@ -60,6 +60,7 @@ impl Class {
             bytes_initial,
             credits_min: 2,
             appends: if self.is_paced() { 12 } else { 4 },
+            favors_small: false,
         }
     }
 

@@ -23,6 +23,7 @@ fn window(target: Duration) -> Arc<Window> {
         bytes_initial: MIB,
         credits_min: 1,
         appends: 4,
+        favors_small: true,
     });
     window.configure(Mode::Target(target), 64 * MIB);
     window
@@ -81,6 +82,20 @@ async fn a_small_write_overtakes_large_writes_and_a_cancelled_write_takes_no_cre
     assert!((&mut second).now_or_never().is_none());
     drop(first);
     assert!(second.now_or_never().is_some());
+}
+
+#[tokio::test]
+async fn a_small_write_overtakes_large_writes_that_have_waited_together() {
+    let window = window(ms(100));
+    let full = window.try_acquire(Some(MIB));
+    let mut waiting = [MIB; 3].map(|bytes| Box::pin(window.acquire(Some(bytes))));
+    assert!(waiting.iter_mut().all(|it| it.now_or_never().is_none()));
+    drop(full);
+    let mut small = Box::pin(window.acquire(Some(100)));
+    assert!((&mut small).now_or_never().is_none());
+    let [first, _second, _third] = waiting;
+    assert!(first.now_or_never().is_some());
+    assert!(small.now_or_never().is_some());
 }
 
 /// The state of a disk after `at_ms` of continuous writes with this sync time.

@@ -38,6 +38,9 @@ pub(crate) struct Shape {
     /// The number of appends that fill the window, chosen so that the link and the disk work
     /// concurrently.
     pub(crate) appends: usize,
+    /// Whether a new small write also overtakes large writes that began to wait together. Otherwise
+    /// each of them is admitted first, which keeps a slow follower's large appends in time.
+    pub(crate) favors_small: bool,
 }
 
 /// How a window admits writes.
@@ -72,7 +75,7 @@ struct State {
     paced_until: Instant,
     /// When a write last completed while other writes waited.
     advanced_at: Option<Instant>,
-    /// The virtual finish time of the last admitted waiter.
+    /// The virtual time, which is at most the finish time of the last admitted waiter.
     clock: u64,
     turns: u64,
     waiters: BTreeMap<Turn, (usize, oneshot::Sender<Credit>)>,
@@ -238,7 +241,9 @@ impl Window {
         while state.has_capacity()
             && let Some(((finish, _), (bytes, waiter))) = state.waiters.pop_first()
         {
-            state.clock = finish;
+            // If the waiters share the admitted bytes, the clock stays before their finish times.
+            let others = state.waiters.len() as u64 * u64::from(state.shape.favors_small);
+            state.clock += (finish - state.clock).div_ceil(others + 1);
             admitted.push((waiter, self.issue(&mut state, bytes)));
         }
         // Unlock first, because dropping the credit of a cancelled waiter takes the lock.
