@@ -24,6 +24,8 @@ use crate::peer_calls::{self, PeerRequest, Service, peer_request};
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Brokers that support only this feature level or lower send no reports.
 const LAST_LEVEL_WITHOUT_REPORTS: u16 = 6;
+/// Every broker that supports this feature level accepts an [`AddingReport`].
+const ADDING_REPORTS_LEVEL: u16 = 15;
 
 /// A broker's ISR findings for the groups that it leads.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,8 +73,11 @@ impl AddingReport {
     /// Sends only the inner report if that is complete, or if the broker runs an older version.
     async fn send(&self, raft: &RaftNode, broker: u32) -> Result<(), CallError> {
         if !self.caught_up.is_empty() {
+            // A starting broker also returns `UnknownService`, and could then accept the inner report.
+            let is_old =
+                |it: &PeerStatus| it.broker == broker && it.levels.max < ADDING_REPORTS_LEVEL;
             match peer_calls::notify(raft, broker, self, CALL_TIMEOUT).await {
-                Err(CallError::UnknownService(..)) => {}
+                Err(CallError::UnknownService(..)) if raft.peers().iter().any(is_old) => {}
                 outcome => return outcome,
             }
         }
