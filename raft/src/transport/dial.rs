@@ -171,28 +171,34 @@ async fn dial(
     address: &HostPort,
     limit: Duration,
 ) -> Result<(Channel, Hello), HandshakeError> {
-    let stream = connect(address).await?;
-    let handshake = async {
+    let handshake = async |stream| {
         let mut channel = Channel::secure(stream, address, shared.config.security.as_ref()).await?;
         let hello = exchange(&mut channel, &shared.hello(peer.broker)).await?;
         shared.admit(&hello, Direction::Outgoing).await?;
         Ok((channel, hello))
     };
+    // A proxy, or a machine that has lost its power, may never close the connection. A long
+    // handshake therefore ends if the peer moves, connects, or answers on a new connection.
+    let superseded = async {
+        let state = || (peer.address(0), peer.incoming().map(|link| link.identity));
+        let (before, period) = (state(), || sleep(shared.extended(HANDSHAKE_TIMEOUT)));
+        period().await;
+        while state() == before {
+            let fresh = async { handshake(connect(address).await?).await };
+            tokio::select! {
+                biased;
+                Ok(dialed) = fresh => return Ok(dialed),
+                () = period() => {}
+            }
+        }
+        Err(HandshakeError::TimedOut)
+    };
+    let stream = connect(address).await?;
     tokio::select! {
         biased;
-        outcome = handshake => outcome,
+        outcome = handshake(stream) => outcome,
         () = sleep(shared.extended(limit)) => Err(HandshakeError::TimedOut),
-        () = until_superseded(shared, peer) => Err(HandshakeError::TimedOut),
-    }
-}
-
-/// Ends a long handshake if the peer has moved or has connected meanwhile. A machine that has lost
-/// its power never closes the connection.
-async fn until_superseded(shared: &Shared, peer: &Peer) {
-    let state = || (peer.address(0), peer.incoming().map(|link| link.identity));
-    let before = state();
-    while state() == before {
-        sleep(shared.extended(HANDSHAKE_TIMEOUT)).await;
+        outcome = superseded => outcome,
     }
 }
 

@@ -82,7 +82,11 @@ pub(super) fn frozen_metadata(lab: &mut Lab, cause: Cause) -> Result<()> {
     ensure!(topic_errors(lab, other, "new")? == [Some(0); 2]);
     lab.set_hung(stale, false);
     lab.links.clear_faults();
-    lab.run_for(12_000)?;
+    lab.run_for(match cause {
+        Cause::HungDisk => 12_000,
+        // A handshake that began during the fault must not delay the next one.
+        Cause::NoLinkToController => 4_000,
+    })?;
     ensure!(topic_errors(lab, stale, "new")? == [Some(0); 2]);
     Ok(())
 }
