@@ -36,6 +36,10 @@ const LEADERS_MAX: f64 = 4.0;
 /// A follower that has not caught up after so many periods is compared with its producers again.
 /// It needs up to half of that time for the backlog that the unpaced producers add meanwhile.
 const PACED_PERIODS_MAX: u32 = 90;
+/// A proposal does not wait for a debt that is this many times its size.
+const SMALL_RATIO: f64 = 8.0;
+/// Such proposals may take this share of the pace. The rest keeps the waiting groups moving.
+const SMALL_SHARE: f64 = 0.25;
 
 /// A [`PERIOD`] in which appends are late, or would be without the pace.
 struct Period {
@@ -84,6 +88,21 @@ struct State {
     period: Option<Period>,
     /// Paced producers wait while this is positive.
     debt_bytes: f64,
+    /// The bytes by which small proposals are ahead of their share.
+    overdrawn_bytes: f64,
+}
+
+impl State {
+    /// Returns whether a proposal may ignore the debt of larger ones, and charges it if so.
+    fn overdraw(&mut self, bytes: usize) -> bool {
+        let (bytes, spare) = (bytes as f64, APPEND_BYTES_MAX as f64 - self.overdrawn_bytes);
+        let is_small = SMALL_RATIO * bytes <= self.debt_bytes.min(spare);
+        if is_small {
+            self.debt_bytes += bytes;
+            self.overdrawn_bytes += bytes;
+        }
+        is_small
+    }
 }
 
 /// The pace of one broker, for the groups that this node leads.
@@ -133,6 +152,7 @@ impl Pacer {
             // Producers below the pace must not save up for a burst.
             let debt_min = state.debt_bytes.min(-(APPEND_BYTES_MAX as f64));
             state.debt_bytes = (state.debt_bytes - repaid).max(debt_min);
+            state.overdrawn_bytes = (state.overdrawn_bytes - SMALL_SHARE * repaid).max(0.0);
             self.repaid.notify_one();
         }
     }
@@ -194,8 +214,13 @@ impl Pacer {
     }
 
     async fn wait(&self, bytes: usize) -> Option<Credit> {
+        let state = || self.state.lock().unpoisoned();
+        if state().overdraw(bytes) {
+            return None;
+        }
         let turn = self.turns.acquire(Some(bytes)).await;
-        while self.is_pacing.load(Relaxed) && self.state.lock().unpoisoned().debt_bytes > 0.0 {
+        let must_wait = |state: &mut State| state.debt_bytes > 0.0 && !state.overdraw(bytes);
+        while self.is_pacing.load(Relaxed) && must_wait(&mut state()) {
             self.repaid.notified().await;
         }
         // Without a pace, the waiting groups must not queue for the disk one after the other.

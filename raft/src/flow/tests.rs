@@ -404,11 +404,17 @@ async fn a_learner_paces_producers_unless_it_waits_for_its_throttle() {
         route.peer.pacer.tick(ms(60_000), &live, disks, true);
         route.pacers.count_proposal(MIB);
         route.peer.pacer.tick(ms(60_000), &live, disks, true);
-        assert_eq!(route.pacers.wait(1).now_or_never().is_none(), paces);
+        let mut large = Box::pin(route.pacers.wait(MIB));
+        assert_eq!((&mut large).now_or_never().is_none(), paces);
+        // Small proposals pass the waiting one, until they have used their share.
+        let passes = |_: &u32| route.pacers.wait(MIB / 64).now_or_never().is_some();
+        let passed = (0..100).take_while(passes).count();
+        assert_eq!(passed, if paces { 57 } else { 100 });
+        drop(large);
         // Producers do not wait while the window has free capacity.
         drop(waiting);
         route.peer.pacer.tick(ms(60_000), &live, disks, true);
-        assert!(route.pacers.wait(1).now_or_never().is_some());
+        assert!(route.pacers.wait(MIB).now_or_never().is_some());
     }
 }
 
