@@ -44,10 +44,15 @@ fn starved_brokers_elect_leaders_acknowledge_records_and_stay_connected() {
             });
         };
         (0..3).for_each(produce);
+        let log = |id| fs::read_to_string(cluster.node(id).log()).unwrap();
+        // A broker extends its timeouts only after its second stall.
+        let is_extended = |id| log(id).matches("this node was stalled").count() >= 2;
+        eventually("two stalls of each broker", || {
+            (1..=3).all(is_extended).then_some(())
+        });
         let is_healthy = || cluster.cli(1, "cluster health").status.success();
         eventually("a healthy cluster", || is_healthy().then_some(()));
 
-        let log = |id| fs::read_to_string(cluster.node(id).log()).unwrap();
         let count = |message| {
             (1..=3)
                 .map(|id| log(id).matches(message).count())

@@ -24,8 +24,8 @@ use crate::mirror::operator::Mirror;
 
 const HISTORY: &str = "remote.backup.history.ms";
 
-fn wait_catalog(site: &Site, what: &str, is_wanted: impl Fn(&Catalog) -> bool) {
-    eventually(what, || site.bucket.catalogs().into_iter().find(&is_wanted));
+fn wait_catalog(site: &Site, what: &str, is_wanted: impl Fn(&Catalog) -> bool) -> Catalog {
+    eventually(what, || site.bucket.catalogs().into_iter().find(&is_wanted))
 }
 
 /// Whether the catalog has the first partition of a topic from `start` to `end`.
@@ -82,8 +82,12 @@ fn a_partly_deleted_batch_after_an_open_transaction_is_restored() {
     let mut source = stall_point();
     let mut producer = Producer::start(&source.kafka, Protocol::Two, "id", TRANSACTION_TIMEOUT_MS);
     assert_eq!(producer.produce("orders", 0, "open"), code::NONE);
-    wait_catalog(&source, "the open transaction", |it| {
+    let first = wait_catalog(&source, "the open transaction", |it| {
         it.manifests().any(|it| it.unstable.end(0) == 5)
+    });
+    // A catalog is visible before its write has ended. A write that fails leaves no history.
+    wait_catalog(&source, "the next catalog", |it| {
+        it.id.sequence > first.id.sequence
     });
     // No catalog has offset 5, but its batch is uploaded for offset 6.
     source.bucket.disconnect();
