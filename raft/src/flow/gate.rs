@@ -136,7 +136,9 @@ pub(crate) struct Gate {
 
 impl Drop for Gate {
     fn drop(&mut self) {
-        self.set_paces(&mut self.lock(), false);
+        if self.lock().paces {
+            self.route.pacers.close(self.route.target.broker);
+        }
     }
 }
 

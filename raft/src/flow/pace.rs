@@ -228,14 +228,18 @@ impl Pacer {
     }
 }
 
-/// The pacers of the followers to which a group replicates, in the order of their broker ids.
+/// The pacers of the followers to which a group replicates, in the order of their broker ids. The
+/// flag is whether the replication stream is open.
 #[derive(Default)]
-pub(crate) struct Pacers(Mutex<Vec<(u32, Arc<Pacer>)>>);
+pub(crate) struct Pacers(Mutex<Vec<Follower>>);
+
+type Follower = (u32, Arc<Pacer>, bool);
 
 impl Pacers {
     pub(super) fn add(&self, broker: u32, pacer: Arc<Pacer>) {
         let mut all = self.0.lock().unpoisoned();
-        all.push((broker, pacer));
+        all.retain(|it| it.2);
+        all.push((broker, pacer, true));
         all.sort_by_key(|it| it.0);
     }
 
@@ -243,14 +247,23 @@ impl Pacers {
         self.0
             .lock()
             .unpoisoned()
-            .extract_if(.., |it| it.0 == broker)
+            .extract_if(.., |it| it.0 == broker && it.2)
             .next();
+    }
+
+    /// Keeps a pacer until the next stream opens. A parked group has no streams, and the proposal
+    /// that wakes it must keep the pace too.
+    pub(super) fn close(&self, broker: u32) {
+        let mut all = self.0.lock().unpoisoned();
+        if let Some(open) = all.iter_mut().find(|it| it.0 == broker && it.2) {
+            open.2 = false;
+        }
     }
 
     /// The largest entry that suits the fastest follower, and each follower that sets a pace.
     pub(crate) fn entry_bytes_max(&self) -> usize {
         let all = self.0.lock().unpoisoned();
-        let bytes = |it: &(u32, Arc<Pacer>)| it.1.entry_bytes_max.load(Relaxed);
+        let bytes = |it: &Follower| it.1.entry_bytes_max.load(Relaxed);
         let pacing = all.iter().filter(|it| it.1.is_pacing.load(Relaxed));
         let limits = pacing.map(bytes).chain(all.iter().map(bytes).max());
         limits.filter(|it| *it > 0).min().unwrap_or(usize::MAX)
@@ -258,20 +271,20 @@ impl Pacers {
 
     /// Waits until about `bytes` may be proposed. Other groups wait while the result exists.
     pub(crate) async fn wait(&self, bytes: usize) -> Vec<Credit> {
-        let is_pacing = |it: &&(u32, Arc<Pacer>)| it.1.is_pacing.load(Relaxed);
+        let is_pacing = |it: &&Follower| it.1.is_pacing.load(Relaxed);
         let mut pacing =
             Vec::from_iter(self.0.lock().unpoisoned().iter().filter(is_pacing).cloned());
         // Every group takes each turn once and in the same order, which prevents a deadlock.
         pacing.dedup_by_key(|it| it.0);
         let mut turns = Vec::new();
-        for (_, pacer) in pacing {
+        for (_, pacer, _) in pacing {
             turns.extend(Box::pin(pacer.wait(bytes)).await);
         }
         turns
     }
 
     pub(crate) fn count_proposal(&self, bytes: usize) {
-        for (_, pacer) in &*self.0.lock().unpoisoned() {
+        for (_, pacer, _) in &*self.0.lock().unpoisoned() {
             pacer.proposed_bytes.fetch_add(bytes, Relaxed);
             if pacer.is_pacing.load(Relaxed) {
                 // Groups that were admitted before the pace began must not stop all others for long.

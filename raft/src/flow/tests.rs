@@ -402,6 +402,8 @@ async fn a_learner_paces_producers_unless_it_waits_for_its_throttle() {
         assert!(live.has_waiters());
         let disks = Default::default();
         route.peer.pacer.tick(ms(60_000), &live, disks, true);
+        // A parked group has no stream.
+        drop(gate);
         route.pacers.count_proposal(MIB);
         route.peer.pacer.tick(ms(60_000), &live, disks, true);
         let mut large = Box::pin(route.pacers.wait(MIB));
