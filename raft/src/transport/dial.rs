@@ -178,16 +178,21 @@ async fn dial(
         Ok((channel, hello))
     };
     // A proxy, or a machine that has lost its power, may never close the connection. A long
-    // handshake therefore ends if the peer moves, connects, or answers on a new connection.
+    // handshake therefore ends if the peer moves, connects, or responds on a new connection.
     let superseded = async {
         let state = || (peer.address(0), peer.incoming().map(|link| link.identity));
         let (before, period) = (state(), || sleep(shared.extended(HANDSHAKE_TIMEOUT)));
         period().await;
         while state() == before {
-            let fresh = async { handshake(connect(address).await?).await };
+            let fresh = async {
+                match handshake(connect(address).await.ok()?).await {
+                    Err(HandshakeError::Io(_)) => None,
+                    response => Some(response),
+                }
+            };
             tokio::select! {
                 biased;
-                Ok(dialed) = fresh => return Ok(dialed),
+                Some(response) = fresh => return response,
                 () = period() => {}
             }
         }
