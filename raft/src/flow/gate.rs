@@ -137,13 +137,17 @@ pub(crate) struct Gate {
 impl Drop for Gate {
     fn drop(&mut self) {
         if self.lock().paces {
-            self.route.pacers.close(self.route.target.broker);
+            let route = &self.route;
+            (route.pacers).remove(route.target.broker, !route.is_learner());
         }
     }
 }
 
 impl Gate {
     pub(crate) fn new(route: Arc<Route>, skips_before: u64) -> Arc<Gate> {
+        let voters = route.voters.load();
+        let is_voter = |broker| voters.iter().any(|it| it.broker == broker);
+        (route.pacers).prune(|broker| broker != route.target.broker && is_voter(broker));
         let gate = Arc::new(Gate {
             route,
             skips_before,
@@ -157,7 +161,7 @@ impl Gate {
         let (route, broker) = (&self.route, self.route.target.broker);
         match (std::mem::replace(&mut state.paces, paces), paces) {
             (false, true) => route.pacers.add(broker, route.peer.pacer.clone()),
-            (true, false) => route.pacers.remove(broker),
+            (true, false) => route.pacers.remove(broker, false),
             _ => {}
         }
     }

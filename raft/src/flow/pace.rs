@@ -38,7 +38,7 @@ const LEADERS_MAX: f64 = 4.0;
 const PACED_PERIODS_MAX: u32 = 90;
 /// A proposal does not wait for a debt that is this many times its size.
 const SMALL_RATIO: f64 = 8.0;
-/// Such proposals may take this share of the pace. The rest keeps the waiting groups moving.
+/// Small proposals may take this share of the pace. The rest keeps the waiting groups moving.
 const SMALL_SHARE: f64 = 0.25;
 
 /// A [`PERIOD`] in which appends are late, or would be without the pace.
@@ -213,78 +213,99 @@ impl Pacer {
         }
     }
 
-    async fn wait(&self, bytes: usize) -> Option<Credit> {
+    async fn wait(&self, bytes: usize, turns: &mut Turns) {
         let state = || self.state.lock().unpoisoned();
         if state().overdraw(bytes) {
-            return None;
+            turns.bytes_max = bytes;
+            return;
         }
         let turn = self.turns.acquire(Some(bytes)).await;
-        let must_wait = |state: &mut State| state.debt_bytes > 0.0 && !state.overdraw(bytes);
-        while self.is_pacing.load(Relaxed) && must_wait(&mut state()) {
+        while self.is_pacing.load(Relaxed) && state().debt_bytes > 0.0 {
+            if state().overdraw(bytes) {
+                turns.bytes_max = bytes;
+                return;
+            }
             self.repaid.notified().await;
         }
         // Without a pace, the waiting groups must not queue for the disk one after the other.
-        self.is_pacing.load(Relaxed).then_some(turn)
+        if self.is_pacing.load(Relaxed) {
+            turns.held.push(turn);
+        }
     }
 }
 
-/// The pacers of the followers to which a group replicates, in the order of their broker ids. The
-/// flag is whether the replication stream is open.
+/// The permission to propose. Other groups wait while it exists.
+pub(crate) struct Turns {
+    held: Vec<Credit>,
+    /// A proposal that was charged in advance must not grow.
+    pub(crate) bytes_max: usize,
+}
+
+#[derive(Clone)]
+struct Follower {
+    broker: u32,
+    pacer: Arc<Pacer>,
+    /// A parked group has no replication streams, but the proposal that wakes it keeps the pace.
+    has_stream: bool,
+}
+
+/// The pacers of the followers to which a group replicates, in the order of their broker ids.
 #[derive(Default)]
 pub(crate) struct Pacers(Mutex<Vec<Follower>>);
-
-type Follower = (u32, Arc<Pacer>, bool);
 
 impl Pacers {
     pub(super) fn add(&self, broker: u32, pacer: Arc<Pacer>) {
         let mut all = self.0.lock().unpoisoned();
-        all.retain(|it| it.2);
-        all.push((broker, pacer, true));
-        all.sort_by_key(|it| it.0);
+        all.push(Follower {
+            broker,
+            pacer,
+            has_stream: true,
+        });
+        all.sort_by_key(|it| it.broker);
     }
 
-    pub(super) fn remove(&self, broker: u32) {
-        self.0
-            .lock()
-            .unpoisoned()
-            .extract_if(.., |it| it.0 == broker && it.2)
-            .next();
-    }
-
-    /// Keeps a pacer until the next stream opens. A parked group has no streams, and the proposal
-    /// that wakes it must keep the pace too.
-    pub(super) fn close(&self, broker: u32) {
+    /// Ends a stream's pace. With `stays`, it continues until [`Pacers::prune`] removes it.
+    pub(super) fn remove(&self, broker: u32, stays: bool) {
         let mut all = self.0.lock().unpoisoned();
-        if let Some(open) = all.iter_mut().find(|it| it.0 == broker && it.2) {
-            open.2 = false;
+        let is_stream = |it: &Follower| it.broker == broker && it.has_stream;
+        match all.iter().position(is_stream) {
+            Some(index) if stays => all[index].has_stream = false,
+            Some(index) => drop(all.remove(index)),
+            None => {}
         }
+    }
+
+    /// Removes the brokers that have no stream, unless they stay.
+    pub(super) fn prune(&self, stays: impl Fn(u32) -> bool) {
+        (self.0.lock().unpoisoned()).retain(|it| it.has_stream || stays(it.broker));
     }
 
     /// The largest entry that suits the fastest follower, and each follower that sets a pace.
     pub(crate) fn entry_bytes_max(&self) -> usize {
         let all = self.0.lock().unpoisoned();
-        let bytes = |it: &Follower| it.1.entry_bytes_max.load(Relaxed);
-        let pacing = all.iter().filter(|it| it.1.is_pacing.load(Relaxed));
+        let bytes = |it: &Follower| it.pacer.entry_bytes_max.load(Relaxed);
+        let pacing = all.iter().filter(|it| it.pacer.is_pacing.load(Relaxed));
         let limits = pacing.map(bytes).chain(all.iter().map(bytes).max());
         limits.filter(|it| *it > 0).min().unwrap_or(usize::MAX)
     }
 
-    /// Waits until about `bytes` may be proposed. Other groups wait while the result exists.
-    pub(crate) async fn wait(&self, bytes: usize) -> Vec<Credit> {
-        let is_pacing = |it: &&Follower| it.1.is_pacing.load(Relaxed);
+    /// Waits until about `bytes` may be proposed.
+    pub(crate) async fn wait(&self, bytes: usize) -> Turns {
+        let is_pacing = |it: &&Follower| it.pacer.is_pacing.load(Relaxed);
         let mut pacing =
             Vec::from_iter(self.0.lock().unpoisoned().iter().filter(is_pacing).cloned());
         // Every group takes each turn once and in the same order, which prevents a deadlock.
-        pacing.dedup_by_key(|it| it.0);
-        let mut turns = Vec::new();
-        for (_, pacer, _) in pacing {
-            turns.extend(Box::pin(pacer.wait(bytes)).await);
+        pacing.dedup_by_key(|it| it.broker);
+        let (held, bytes_max) = (Vec::new(), usize::MAX);
+        let mut turns = Turns { held, bytes_max };
+        for follower in pacing {
+            Box::pin(follower.pacer.wait(bytes, &mut turns)).await;
         }
         turns
     }
 
     pub(crate) fn count_proposal(&self, bytes: usize) {
-        for (_, pacer, _) in &*self.0.lock().unpoisoned() {
+        for Follower { pacer, .. } in &*self.0.lock().unpoisoned() {
             pacer.proposed_bytes.fetch_add(bytes, Relaxed);
             if pacer.is_pacing.load(Relaxed) {
                 // Groups that were admitted before the pace began must not stop all others for long.

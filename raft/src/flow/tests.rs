@@ -402,21 +402,36 @@ async fn a_learner_paces_producers_unless_it_waits_for_its_throttle() {
         assert!(live.has_waiters());
         let disks = Default::default();
         route.peer.pacer.tick(ms(60_000), &live, disks, true);
-        // A parked group has no stream.
-        drop(gate);
         route.pacers.count_proposal(MIB);
         route.peer.pacer.tick(ms(60_000), &live, disks, true);
         let mut large = Box::pin(route.pacers.wait(MIB));
         assert_eq!((&mut large).now_or_never().is_none(), paces);
         // Small proposals pass the waiting one, until they have used their share.
-        let passes = |_: &u32| route.pacers.wait(MIB / 64).now_or_never().is_some();
-        let passed = (0..100).take_while(passes).count();
-        assert_eq!(passed, if paces { 57 } else { 100 });
+        let passed = (0..100).map_while(|_| route.pacers.wait(MIB / 64).now_or_never());
+        let sizes = Vec::from_iter(passed.map(|it| it.bytes_max));
+        let unpaced = vec![usize::MAX; 100];
+        assert_eq!(sizes, if paces { vec![MIB / 64; 57] } else { unpaced });
         drop(large);
         // Producers do not wait while the window has free capacity.
         drop(waiting);
         route.peer.pacer.tick(ms(60_000), &live, disks, true);
         assert!(route.pacers.wait(MIB).now_or_never().is_some());
+        // A parked group has no streams. A voter then keeps its pace, until it is removed.
+        let entry_bytes = || {
+            let _waiting = [(); 4].map(|()| live.try_acquire(Some(MIB)));
+            let mut waiter = Box::pin(live.acquire(Some(MIB)));
+            assert!((&mut waiter).now_or_never().is_none());
+            route.peer.pacer.tick(ms(60_000), &live, disks, true);
+            route.pacers.entry_bytes_max()
+        };
+        drop(gate);
+        assert_eq!(entry_bytes(), usize::MAX);
+        route.voters.set(&[route.target]);
+        drop(Gate::new(route.clone(), 0));
+        assert!(entry_bytes() < usize::MAX);
+        route.voters.set(&[]);
+        drop(Gate::new(route.clone(), 0));
+        assert_eq!(entry_bytes(), usize::MAX);
     }
 }
 

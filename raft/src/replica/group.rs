@@ -93,9 +93,9 @@ impl<M: StateMachine> Group<M> {
         };
         let admitted = async {
             let network = &inner.network;
-            let _turns = network.pacers.wait(bytes).await;
+            let turns = network.pacers.wait(bytes).await;
             let mut credit = network.flow.admit_proposal(bytes).await;
-            credit.limit_append_bytes(network.pacers.entry_bytes_max());
+            credit.limit_append_bytes(network.pacers.entry_bytes_max().min(turns.bytes_max));
             credit
         };
         tokio::select! {
