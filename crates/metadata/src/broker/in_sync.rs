@@ -73,7 +73,7 @@ impl AddingReport {
     /// Sends only the inner report if that is complete, or if the broker runs an older version.
     async fn send(&self, raft: &RaftNode, broker: u32) -> Result<(), CallError> {
         if !self.caught_up.is_empty() {
-            // A starting broker also returns `UnknownService`, and could then accept the inner report.
+            // A starting broker also returns `UnknownService`. It could accept the inner report.
             let is_old =
                 |it: &PeerStatus| it.broker == broker && it.levels.max < ADDING_REPORTS_LEVEL;
             match peer_calls::notify(raft, broker, self, CALL_TIMEOUT).await {

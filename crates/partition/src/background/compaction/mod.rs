@@ -56,6 +56,8 @@ mod worker;
 #[cfg(test)]
 mod copy_tests;
 #[cfg(test)]
+mod restart_tests;
+#[cfg(test)]
 mod run_tests;
 #[cfg(test)]
 mod space_tests;

@@ -122,7 +122,7 @@ pub(super) fn clean(replica: &mut Replica) -> Prefix {
 }
 
 /// Base offsets and records of all batches from `offset` on.
-fn read(replica: &Replica, offset: i64) -> (Vec<i64>, Vec<(i64, Pair)>) {
+pub(super) fn read(replica: &Replica, offset: i64) -> (Vec<i64>, Vec<(i64, Pair)>) {
     let (bytes, _) = replica.read(Replica::range(offset, 1 << 20));
     let batches: Vec<_> = Batches::of(&bytes).collect();
     assert!(batches.iter().all(|batch| batch.leader_epoch() == 1));
