@@ -185,8 +185,9 @@ impl NodeInner {
                 orphans,
             });
             let checks = |action: &Action| matches!(action, Action::CheckAt(_));
-            orphans += u32::from(actions.iter().any(checks));
-            without_quorum += u32::from(actions.contains(&Action::EndCommitWaits));
+            let is_orphan = actions.iter().any(checks);
+            orphans += u32::from(is_orphan);
+            without_quorum += u32::from(!is_orphan && actions.contains(&Action::EndCommitWaits));
         }
         info!(
             broker,

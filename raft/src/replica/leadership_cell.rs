@@ -79,7 +79,7 @@ impl LeadershipCell {
         self.lost_quorum.notify_waiters();
     }
 
-    /// Resolves when this leader loses its quorum after this call.
+    /// Resolves when this leader loses its quorum after this call, or cannot follow its successor.
     pub(crate) fn lost_quorum(&self) -> OwnedNotified {
         self.lost_quorum.clone().notified_owned()
     }

@@ -45,6 +45,8 @@ pub(crate) struct Record {
     published: Option<Leadership>,
     /// Whether this replica led at the last event, even if it did not serve.
     leads: bool,
+    /// Whether clients may still wait for entries that this replica has appended as the leader.
+    has_commit_waits: bool,
     /// Whether the leader according to openraft may be dead: its node went down or restarted, or it
     /// is known only from the stored vote.
     suspect: bool,
@@ -73,6 +75,7 @@ impl Record {
             stored,
             published: None,
             leads: false,
+            has_commit_waits: false,
             suspect: stored.is_some(),
             without_quorum: None,
             transfer_term: None,
@@ -107,6 +110,8 @@ impl Record {
         );
         // The event may concern a leader that is not published yet.
         let mut actions = self.publish(view, now);
+        // An election that is in progress has until the next check.
+        let expects_leader = view.raft.leader.is_some() || matches!(event, Event::CheckDue { .. });
         actions.extend(match event {
             Event::Changed => Vec::new(),
             Event::Opened {
@@ -190,6 +195,14 @@ impl Record {
             },
         });
         actions.extend(self.publish(view, now));
+        // A former leader learns the outcome of its entries only if it can follow its successor.
+        let is_cut_off = || view.is_deposed || expects_leader && self.live_leader(view).is_none();
+        if leads {
+            self.has_commit_waits = true;
+        } else if self.has_commit_waits && is_cut_off() {
+            self.has_commit_waits = false;
+            actions.push(Action::EndCommitWaits);
+        }
         actions
     }
 
@@ -208,7 +221,6 @@ impl Record {
         }
         self.published = known;
         let mut actions = vec![Action::Publish(known)];
-        actions.extend(view.is_deposed.then_some(Action::EndCommitWaits));
         match known {
             Some(known) => {
                 self.suspect &= Some(known) == self.stored;
