@@ -267,6 +267,8 @@ impl Pacers {
     /// Ends a stream's pace. With `stays`, it continues until [`Pacers::prune`] removes it.
     pub(super) fn remove(&self, broker: u32, stays: bool) {
         let mut all = self.0.lock().unpoisoned();
+        // The next stream to the broker may have opened already.
+        let stays = stays && all.iter().filter(|it| it.broker == broker).count() == 1;
         let is_stream = |it: &Follower| it.broker == broker && it.has_stream;
         match all.iter().position(is_stream) {
             Some(index) if stays => all[index].has_stream = false,
@@ -275,7 +277,7 @@ impl Pacers {
         }
     }
 
-    /// Removes the brokers that have no stream, unless they stay.
+    /// Removes each follower without a stream for which `stays` returns false.
     pub(super) fn prune(&self, stays: impl Fn(u32) -> bool) {
         (self.0.lock().unpoisoned()).retain(|it| it.has_stream || stays(it.broker));
     }

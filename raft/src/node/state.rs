@@ -185,9 +185,9 @@ impl NodeInner {
                 orphans,
             });
             let checks = |action: &Action| matches!(action, Action::CheckAt(_));
-            let is_orphan = actions.iter().any(checks);
-            orphans += u32::from(is_orphan);
-            without_quorum += u32::from(!is_orphan && actions.contains(&Action::EndCommitWaits));
+            orphans += u32::from(actions.iter().any(checks));
+            let has_ended = actions.contains(&Action::EndCommitWaits);
+            without_quorum += u32::from(has_ended && group.raft.leading_term().is_some());
         }
         info!(
             broker,

@@ -26,10 +26,10 @@ pub struct Proposed<R> {
 }
 
 /// A submitted command. Resolves when it is committed by a durable quorum and applied here, or when
-/// the quorum is lost and the outcome can't be known.
+/// the outcome can't be known.
 pub struct PendingProposal<R> {
     pub(crate) outcome: oneshot::Receiver<ClientWriteResult<Types>>,
-    /// Resolves when this leader loses its quorum.
+    /// Resolves when this leader loses its quorum, or cannot follow its successor.
     pub(crate) lost_quorum: Pin<Box<OwnedNotified>>,
     pub(crate) group: std::sync::Arc<ReplicaInner>,
     /// Keeps the replica from being parked.

@@ -498,7 +498,7 @@ impl Appender {
     fn fail(&self, batches: Vec<QueuedBatch>, error: &ProposeError) {
         let error = match error {
             ProposeError::NotLeader { .. } | ProposeError::Closed => AppendError::NotLeader,
-            // The leader has lost its quorum. The next leader decides whether the entry commits.
+            // The leader is cut off. The next leader decides whether the entry commits.
             ProposeError::Unknown if self.group.ready_term().is_none() => AppendError::NotLeader,
             ProposeError::Unknown => AppendError::TimedOut,
             ProposeError::TooLarge => AppendError::Overloaded,

@@ -56,7 +56,7 @@ impl Record {
             return vec![Action::CheckAt(now + CAMPAIGN_RETRY)];
         }
         // A new campaign would void the votes that are still being synced.
-        if (self.granted.max(view.voted)).is_some_and(|at| now < at + view.step_timeout) {
+        if self.awaits_votes(view, now) {
             return vec![Action::CheckAt(now + RANK_DELAY + jitter)];
         }
         let lease_end = view.lease_end(now);
@@ -75,6 +75,11 @@ impl Record {
         let again = now + pause(self.campaigns) + jitter + RANK_DELAY / 3 * self.rank(view);
         let refusals_max = (voters.len() > 1).then(|| voters.len().div_ceil(2));
         vec![Action::Campaign { refusals_max }, Action::CheckAt(again)]
+    }
+
+    /// Whether an election in which this replica has voted may still succeed.
+    pub(super) fn awaits_votes(&self, view: &GroupView, now: Instant) -> bool {
+        (self.granted.max(view.voted)).is_some_and(|at| now < at + view.step_timeout)
     }
 
     /// Records a granted vote or pre-vote, and leaves time for that election.

@@ -110,8 +110,9 @@ impl Record {
         );
         // The event may concern a leader that is not published yet.
         let mut actions = self.publish(view, now);
-        // An election that is in progress has until the next check.
-        let expects_leader = view.raft.leader.is_some() || matches!(event, Event::CheckDue { .. });
+        // The commit waits continue during an election, until a check finds that it is overdue.
+        let is_overdue = matches!(event, Event::CheckDue { .. }) && !self.awaits_votes(view, now);
+        let expects_leader = view.raft.leader.is_some() || is_overdue;
         actions.extend(match event {
             Event::Changed => Vec::new(),
             Event::Opened {

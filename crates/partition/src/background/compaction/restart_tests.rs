@@ -32,6 +32,7 @@ struct Simulation {
     replica: Replica,
     /// The records that a consumer has to read.
     expected: Vec<(i64, Pair)>,
+    postponed_rounds: usize,
 }
 
 impl Simulation {
@@ -65,7 +66,8 @@ impl Simulation {
         self.replica.corrupt(corrupt.0);
         let (mut start, checkpoint) = (round.start_offset, self.replica.checkpoint());
         while start < next {
-            assert!(self.run(order.round, TestSpace::unlimited()).is_err());
+            let blocked = self.run(order.round, TestSpace::unlimited());
+            assert!(matches!(blocked, Err(ReadError::Storage(_))), "{blocked:?}");
             start = self.random.random_range(start + 1..=next + 1);
             self.replica.trim(start);
             self.expected.retain(|(offset, _)| *offset >= start);
@@ -88,7 +90,10 @@ impl Simulation {
         }
         let space = TestSpace::full(self.random.random_range(0..20_000));
         let next = match self.run(number, space) {
-            Err(ReadError::NoSpace { .. }) => self.run(number, TestSpace::unlimited()),
+            Err(ReadError::NoSpace { .. }) => {
+                self.postponed_rounds += 1;
+                self.run(number, TestSpace::unlimited())
+            }
             result => result,
         };
         let next = next.expect("a round");
@@ -111,19 +116,22 @@ impl Simulation {
     }
 }
 
-fn simulate(seed: u64) {
+/// Returns the number of rounds that did not fit on the disk.
+fn simulate(seed: u64) -> usize {
     println!("seed {seed}");
     let mut simulation = Simulation {
         random: StdRng::seed_from_u64(seed),
         replica: Replica::new(),
         expected: Vec::new(),
+        postponed_rounds: 0,
     };
     (0..4).for_each(|_| simulation.round());
+    simulation.postponed_rounds
 }
 
 #[test]
 fn restarted_rounds_keep_the_latest_record_of_each_key() {
-    (0..SEEDS).for_each(simulate);
+    assert!((0..SEEDS).map(simulate).sum::<usize>() > 0);
 }
 
 #[test]
