@@ -172,9 +172,10 @@ impl<'a, R: RaftLog + Sync> Job<'a, R> {
         let offset = Offset(self.round.start_offset);
         self.log.check_untrimmed(self.prefix, offset)?;
         #[cfg(test)]
-        let offset = match super::restart_tests::SKIPS_FIRST_RECORD.get() {
-            true if offset.0 > 0 => Offset(offset.0 + 1),
-            _ => offset,
+        let offset = if super::restart_tests::SKIPS_FIRST_RECORD.get() && offset.0 > 0 {
+            Offset(offset.0 + 1)
+        } else {
+            offset
         };
         // An earlier entry is deleted, and may be corrupt.
         let start = self.log.entry_at(offset)?;
