@@ -108,21 +108,25 @@ pub(crate) async fn delete_records(
     place: TopicPartition,
     offset: i64,
 ) -> (i64, Option<ResponseError>) {
-    let partition = DeleteRecordsPartition::default()
-        .with_partition_index(place.1)
-        .with_offset(offset);
-    let topic = DeleteRecordsTopic::default()
-        .with_name(topic_name(place.0))
-        .with_partitions(vec![partition]);
-    let request = DeleteRecordsRequest::default()
-        .with_topics(vec![topic])
-        .with_timeout_ms(TIMEOUT_MS);
+    let request = delete_records_request(place, offset);
     let reply = client.request(To::Leader(place), 2, &request, |it| {
         it.topics[0].partitions[0].error_code
     });
     let reply = reply.await;
     let start = reply.response.topics[0].partitions[0].low_watermark;
     (start, reply.error)
+}
+
+pub(crate) fn delete_records_request(place: TopicPartition, offset: i64) -> DeleteRecordsRequest {
+    let partition = DeleteRecordsPartition::default()
+        .with_partition_index(place.1)
+        .with_offset(offset);
+    let topic = DeleteRecordsTopic::default()
+        .with_name(topic_name(place.0))
+        .with_partitions(vec![partition]);
+    DeleteRecordsRequest::default()
+        .with_topics(vec![topic])
+        .with_timeout_ms(TIMEOUT_MS)
 }
 
 /// Sends an action to the mirror or to remote storage. `kind` is the resource type.

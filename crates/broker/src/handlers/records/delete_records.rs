@@ -15,6 +15,7 @@ use kafka_protocol::messages::delete_records_response::{
 };
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 
+use super::offset_lookup::CONFIRMATION_TIMEOUT;
 use crate::handlers::admin::topics::timeout;
 use crate::handlers::context::Context;
 use crate::handlers::lookup;
@@ -65,6 +66,13 @@ async fn delete(
     // A compact-only log must keep the latest value of every key.
     if (registry.by_name(topic)).is_some_and(|topic| !topic.settings.deletes) {
         return Err(ResponseError::PolicyViolation);
+    }
+    // A leader that was replaced unnoticed lacks the newest records. It would refuse their offsets,
+    // or report that it has deleted all records.
+    let depends_on_end =
+        requested.offset == HIGH_WATERMARK || requested.offset > replica.view.high_watermark();
+    if depends_on_end && !replica.is_still_leader(CONFIRMATION_TIMEOUT).await {
+        return Err(ResponseError::NotLeaderOrFollower);
     }
     let high_watermark = replica.view.high_watermark();
     let offset = match requested.offset {

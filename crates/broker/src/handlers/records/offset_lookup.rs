@@ -52,7 +52,7 @@ const SEARCHES_MAX: usize = 16;
 /// The maximum number of partitions whose leadership one request confirms at a time.
 const CONFIRMATIONS_MAX: usize = 4_096;
 /// A leader that no majority has confirmed in this time sends the client to look for another.
-const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Response when no record has the timestamp.
 const NOT_FOUND: TimestampAndOffset = TimestampAndOffset {

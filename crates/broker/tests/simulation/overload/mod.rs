@@ -74,7 +74,7 @@ scenarios! {
     24 a_throttled_disk_loses_its_leaderships: failover::throttled_disk();
     25 a_broker_with_a_hung_disk_serves_no_frozen_metadata: staleness::frozen_metadata(Cause::HungDisk);
     26 a_broker_apart_from_the_controller_serves_no_frozen_metadata: staleness::frozen_metadata(Cause::NoLinkToController);
-    27 a_leader_without_a_majority_lists_no_offsets: staleness::unconfirmed_leader();
+    27 a_leader_without_a_majority_trusts_no_end_offset: staleness::unconfirmed_leader();
     28 idle_replicas_are_parked_beside_a_hung_follower: staleness::parking_beside_a_hung_follower();
     29 records_are_deleted_after_the_retention_time: timers::retention_time();
     30 records_with_expired_timestamps_stay_until_the_next_retention_check: timers::backfill();

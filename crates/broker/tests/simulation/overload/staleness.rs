@@ -13,6 +13,7 @@ use kafka_protocol::messages::{ListOffsetsRequest, MetadataRequest, OffsetForLea
 
 use super::lab::{Lab, NODES, SETUP_MS_MAX};
 use super::load::{LIGHT, Topic};
+use crate::admin::delete_records_request;
 use crate::client::{metadata_request, topic_name};
 
 /// Longer than the interval at which a leader repeats an unacknowledged commit notice.
@@ -45,6 +46,13 @@ fn epoch_end_error(lab: &mut Lab, node: usize, topic: Topic) -> Result<i16> {
         .with_partitions(vec![OffsetForLeaderPartition::default()]);
     let request = OffsetForLeaderEpochRequest::default().with_topics(vec![topic]);
     let [response] = lab.call(node, 3, request)?;
+    let response = response.context("no response")?;
+    Ok(response.topics[0].partitions[0].error_code)
+}
+
+/// Returns the error code of a request to delete the records of partition 0 before `offset`.
+fn deletion_error(lab: &mut Lab, node: usize, topic: Topic, offset: i64) -> Result<i16> {
+    let [response] = lab.call(node, 2, delete_records_request((topic.name, 0), offset))?;
     let response = response.context("no response")?;
     Ok(response.topics[0].partitions[0].error_code)
 }
@@ -97,7 +105,15 @@ pub(super) fn unconfirmed_leader(lab: &mut Lab) -> Result<()> {
     ensure!(list_offsets_error(lab, 0, topic)? == 0);
     lab.links.cut(0, 1);
     ensure!(list_offsets_error(lab, 0, topic)? == 0);
-    for error_of in [list_offsets_error, epoch_end_error] {
+    let delete_all: fn(&mut Lab, usize, Topic) -> Result<i16> =
+        |lab, node, topic| deletion_error(lab, node, topic, -1);
+    let delete_beyond_end = |lab: &mut Lab, node, topic| deletion_error(lab, node, topic, 1);
+    for (error_of, confirmed_error) in [
+        (delete_all, 0),
+        (delete_beyond_end, ResponseError::OffsetOutOfRange.code()),
+        (list_offsets_error, 0),
+        (epoch_end_error, 0),
+    ] {
         lab.links.cut(0, 1);
         lab.links.cut(0, 2);
         let error = error_of(lab, 0, topic)?;
@@ -107,7 +123,7 @@ pub(super) fn unconfirmed_leader(lab: &mut Lab) -> Result<()> {
         );
         lab.links.clear_faults();
         lab.wait_for("the leader", SETUP_MS_MAX, |lab| {
-            error_of(lab, 0, topic).is_ok_and(|it| it == 0)
+            error_of(lab, 0, topic).is_ok_and(|it| it == confirmed_error)
         })?;
     }
     Ok(())
