@@ -46,6 +46,8 @@ impl Backlog {
         // A long wait for one response is an outage, not a backlog.
         self.reading_us += (now_us - self.last_us).min(READABLE_US_MAX / 10);
         self.last_us = now_us;
+        // A restore can shorten the log.
+        self.offset = self.offset.min(fetched.high_watermark);
         if fetched.next_offset >= self.offset {
             (self.offset, self.reading_us) = (fetched.high_watermark, 0);
         }

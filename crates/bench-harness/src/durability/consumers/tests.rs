@@ -25,3 +25,14 @@ fn only_a_consumer_that_keeps_receiving_records_has_a_backlog() {
     let outage = [(1, 1, 3), (60, 2, 3), (61, 3, 3)];
     assert!(!has_backlog(outage.into_iter()));
 }
+
+#[test]
+fn a_restore_of_a_shorter_log_causes_no_backlog() {
+    let restored = |end_of: fn(i64) -> i64| {
+        let responses = (2..60).map(move |it| (it, it, end_of(it)));
+        std::iter::once((1, 1_000, 1_000)).chain(responses)
+    };
+    assert!(!has_backlog(restored(|it| it)));
+    assert!(!has_backlog(restored(|it| it + 3)));
+    assert!(has_backlog(restored(|it| 2 * it)));
+}
