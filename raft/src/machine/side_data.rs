@@ -24,6 +24,9 @@ pub trait SideData: Send + Sync + 'static {
 
     /// Called once the checkpoint that needed the copy is installed.
     fn adopt(&self, group: GroupId) -> SideDataStep<()>;
+
+    /// Whether the voters still need the side data of removed replicas. Called on the leader.
+    fn needs_old_replicas(&self, group: GroupId) -> SideDataStep<bool>;
 }
 
 /// The side data of a node, if it has any.

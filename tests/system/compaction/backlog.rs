@@ -4,6 +4,7 @@
 use super::*;
 use crate::cluster::Cluster;
 use crate::cluster::corruption::noise;
+use crate::cluster::reassignments::{start_reassignment, stored_partitions, wait_reassigned};
 use crate::steps::{ProduceOk, StartBrokers};
 use crate::topics::configs::alter;
 use crate::topics::log_dir_bytes;
@@ -85,6 +86,26 @@ fn a_replica_with_a_stuck_cleaner_skips_rounds_and_frees_its_log() {
         cluster.node(stuck).metric("drave_cleaner_rounds_total"),
         0.0
     );
+}
+
+#[test]
+fn a_reassignment_keeps_the_old_replicas_until_a_new_one_has_the_compacted_log() {
+    let (cluster, leader, stuck) = with_stuck_follower(&[]);
+    let kafka = cluster.kafka();
+    let pairs = [pair("a", &noise(1, 800_000)), pair("a", "1")];
+    write(&kafka, TOPIC, &pairs);
+    wait_compacted(&cluster, leader, 2);
+    start_reassignment(&kafka, TOPIC, 1, &[stuck]);
+    eventually("the new leader", || {
+        (kafka.wait_leader(TOPIC, 0) == stuck).then_some(())
+    });
+    std::thread::sleep(Duration::from_secs(3));
+    assert_eq!(stored_partitions(&cluster.address(leader), TOPIC), [0]);
+    let raise = "cluster config --config log.cleaner.io.max.bytes.per.second=1000000000";
+    assert!(cluster.cli(leader, raise).status.success());
+    wait_reassigned(&kafka, TOPIC);
+    let offsets = read(&kafka, TOPIC, 0).into_iter().map(|it| it.offset);
+    assert!(offsets.eq([1]));
 }
 
 #[test]

@@ -31,6 +31,7 @@ const POLL: Duration = Duration::from_millis(50);
 /// A group yields to other groups if its learners' lag has not decreased for this long.
 const TURN_MAX: Duration = Duration::from_secs(30);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+const TASK: &str = "the change of replicas";
 
 /// Result of one run of membership changes.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -125,8 +126,7 @@ impl MembershipRun {
                 }
                 Step::RemoveLearners(old) => leader_term.remove_learners(old, CHANGE_TIMEOUT).await,
             };
-            raft.retries()
-                .report("the change of replicas", Some(group.id()), &done);
+            raft.retries().report(TASK, Some(group.id()), &done);
             if let Err(error) = done {
                 warn!(group = %group.id(), %error, "cannot change a group's members; retrying");
                 sleep(RETRY).await;
@@ -154,6 +154,17 @@ impl MembershipRun {
         if !matches!(step, Ok(Step::Complete)) {
             return RunOutcome::Retry;
         }
+        let (raft, group) = (&self.metadata.raft, self.group.id());
+        if matches!(self.place, Place::Partition { .. })
+            && let Some(side_data) = raft.side_data()
+            && side_data.needs_old_replicas(group).await
+        {
+            let cause = "no remaining replica has the latest compacted log yet; check the free \
+                         disk space and the log cleaner's backlog";
+            raft.retries().failed(TASK, Some(group), &cause);
+            return RunOutcome::Retry;
+        }
+        raft.retries().succeeded(TASK, Some(group));
         let end = Command::EndMove {
             place: self.place,
             since: moving.since,

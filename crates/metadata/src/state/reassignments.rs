@@ -7,7 +7,7 @@
 //!    consensus. A leader that is being removed remains a voter until it has transferred
 //!    leadership.
 //! 4. The leader completes the reassignment with a second command, and the brokers of the old
-//!    replicas delete their data.
+//!    replicas delete their data. The leader first waits until a voter has the compacted log.
 //!
 //! The second command contains the log index of the first, so it can't complete a later
 //! reassignment.

@@ -90,6 +90,8 @@ pub struct PartitionSlot {
     /// Whether a reassignment is in progress, so that the voters may differ from
     /// [`PartitionSlot::replicas`].
     pub is_moving: bool,
+    /// The replicas that the reassignment in progress removes.
+    pub(crate) leaving: Box<[ReplicaId]>,
     /// Numbers of replicas before and after the reassignment in progress, if any.
     replica_counts: [usize; 2],
     /// This broker's replica, while it is open.
@@ -310,6 +312,7 @@ fn slots(topic: &Topic, open: &HashMap<GroupId, Arc<Partition>>) -> Vec<Arc<Part
             group,
             replicas: before.to_vec(),
             is_moving: placement.moving.is_some(),
+            leaving: (placement.holders().skip(placement.replicas.len()).copied()).collect(),
             replica_counts: [before.len(), placement.replicas.len()],
             replica: ArcSwapOption::from(open.get(&group).cloned()),
         })

@@ -13,6 +13,7 @@ use tokio::time::{Instant, timeout};
 use tracing::{debug, error, info, warn};
 
 use super::copy_check::CopyCheck;
+use super::handover::needs_old_replicas;
 use super::peers;
 use super::postpone::postpone;
 use crate::background::obsolete::free_space_for_copy;
@@ -23,8 +24,8 @@ use crate::requests::Partitions;
 use crate::state::log::prefix::Prefix;
 use crate::state::log::{PartitionLog, ReadError};
 
-/// How long a copy waits for an unreachable replica when all other replicas have a corrupt prefix.
-const ABSENT_SOURCE_WAIT: Duration = Duration::from_secs(600);
+/// How long a reassignment waits for an unreachable replica that may have the only usable prefix.
+pub(super) const ABSENT_SOURCE_WAIT: Duration = Duration::from_secs(600);
 /// A long copy renews its loans on all replicas at this interval, since any of them may become the
 /// leader or the next source.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
@@ -134,13 +135,22 @@ fn is_reassigned(partitions: &Partitions, replica: &Partition) -> bool {
 
 /// Other brokers with a replica of the partition. A replica without a log knows no voters, so the
 /// placement in the metadata is used too.
-fn sources(partitions: &Partitions, replica: &Partition, preferred: Option<u32>) -> Vec<u32> {
+pub(super) fn sources(
+    partitions: &Partitions,
+    replica: &Partition,
+    preferred: Option<u32>,
+) -> Vec<u32> {
     let registry = partitions.registry();
     let topic = registry.by_name(&replica.topic);
     let slot = topic.and_then(|topic| topic.partition(replica.index));
     let voters = match slot.filter(|slot| slot.group == replica.group()) {
         Some(slot) if !slot.is_moving => slot.replicas.clone(),
-        Some(slot) => [slot.replicas.clone(), replica.group.status().voters].concat(),
+        Some(slot) => [
+            &slot.replicas[..],
+            &replica.group.status().voters,
+            &slot.leaving,
+        ]
+        .concat(),
         None => replica.group.status().voters,
     };
     let mut brokers = Vec::from_iter(preferred);
@@ -435,6 +445,17 @@ impl SideData for PrefixCopies {
                 Ok(true) => info!(%group, "copied the compacted log of the leader"),
                 Ok(false) => {}
                 Err(error) => warn!(%group, %error, "can't install the copied compacted log yet"),
+            }
+        })
+    }
+
+    fn needs_old_replicas(&self, group: GroupId) -> SideDataStep<bool> {
+        let found = self.find(group);
+        Box::pin(async move {
+            match found {
+                Some((partitions, replica)) => needs_old_replicas(&partitions, &replica).await,
+                // The replica may not be open to requests yet.
+                None => true,
             }
         })
     }

@@ -42,6 +42,7 @@ mod copy_check;
 mod digest;
 mod driver;
 mod early_adoption;
+mod handover;
 pub(crate) mod key_map;
 mod leader;
 mod order;
