@@ -88,9 +88,18 @@ class Load:
         say("every partition accepts writes")
 
     def a_leader(self) -> Machine:
-        metadata = Producer(self.settings("alice")).list_topics(TOPIC, TIMEOUT_SECONDS)
-        leaders = {it.leader for it in metadata.topics[TOPIC].partitions.values()}
-        return next(it for it in self.cluster.machines if it.number in leaders)
+        """A broker that has briefly lost its peers knows no leaders, so the request is repeated."""
+        client = Producer(self.settings("alice"))
+        found: list[Machine] = []
+
+        def finds_leader() -> bool:
+            metadata = client.list_topics(TOPIC, TIMEOUT_SECONDS)
+            leaders = {it.leader for it in metadata.topics[TOPIC].partitions.values()}
+            found.extend(it for it in self.cluster.machines if it.number in leaders)
+            return bool(found)
+
+        wait_for("a leader", finds_leader)
+        return found[0]
 
     def read(self) -> dict[tuple[int, int], bytes]:
         """The values of the whole topic, by partition and offset."""

@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout};
 use tracing::{debug, error, info, warn};
 
 use super::copy_check::CopyCheck;
-use super::handover::needs_old_replicas;
+use super::handover::{ABSENT_SOURCE_WAIT, needs_old_replicas};
 use super::peers;
 use super::postpone::postpone;
 use crate::background::obsolete::free_space_for_copy;
@@ -24,8 +24,6 @@ use crate::requests::Partitions;
 use crate::state::log::prefix::Prefix;
 use crate::state::log::{PartitionLog, ReadError};
 
-/// How long a reassignment waits for an unreachable replica that may have the only usable prefix.
-pub(super) const ABSENT_SOURCE_WAIT: Duration = Duration::from_secs(600);
 /// A long copy renews its loans on all replicas at this interval, since any of them may become the
 /// leader or the next source.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
@@ -135,11 +133,7 @@ fn is_reassigned(partitions: &Partitions, replica: &Partition) -> bool {
 
 /// Other brokers with a replica of the partition. A replica without a log knows no voters, so the
 /// placement in the metadata is used too.
-pub(super) fn sources(
-    partitions: &Partitions,
-    replica: &Partition,
-    preferred: Option<u32>,
-) -> Vec<u32> {
+fn sources(partitions: &Partitions, replica: &Partition, preferred: Option<u32>) -> Vec<u32> {
     let registry = partitions.registry();
     let topic = registry.by_name(&replica.topic);
     let slot = topic.and_then(|topic| topic.partition(replica.index));
@@ -452,11 +446,12 @@ impl SideData for PrefixCopies {
     fn needs_old_replicas(&self, group: GroupId) -> SideDataStep<bool> {
         let found = self.find(group);
         Box::pin(async move {
-            match found {
-                Some((partitions, replica)) => needs_old_replicas(&partitions, &replica).await,
-                // The replica may not be open to requests yet.
-                None => true,
-            }
+            // The replica may not be open to requests yet.
+            let Some((partitions, replica)) = found else {
+                return true;
+            };
+            let brokers = sources(&partitions, &replica, None);
+            needs_old_replicas(&partitions, &replica, brokers).await
         })
     }
 }

@@ -4,23 +4,31 @@
 //! confirmed round. With a full disk, it then purges that round's deleted input and relies on a
 //! copy of the prefix. If the old replicas were erased first, no replica could finish the round.
 
+use std::time::Duration;
+
 use drave_storage::Unpoisoned;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::Instant;
 
-use super::copies::{ABSENT_SOURCE_WAIT, sources};
 use super::peers;
 use crate::replica::Partition;
 use crate::requests::Partitions;
 
-/// Whether the voters need the prefix of an old replica. `replica` is the leader.
-pub(super) async fn needs_old_replicas(partitions: &Partitions, replica: &Partition) -> bool {
+/// How long a reassignment waits for an unreachable replica that may have the only usable prefix.
+pub(super) const ABSENT_SOURCE_WAIT: Duration = Duration::from_secs(600);
+
+/// Whether the voters need the prefix of an old replica. `replica` is the leader, and `brokers`
+/// have the other replicas.
+pub(super) async fn needs_old_replicas(
+    partitions: &Partitions,
+    replica: &Partition,
+    brokers: Vec<u32>,
+) -> bool {
     let confirmed = replica.view.read().rounds.last_confirmed();
     let (mut new, mut old, voters) = (replica.log.prefix().round, 0, replica.group.voters());
     let request = |it| async move { (it, peers::prefix(partitions, replica, it, None).await) };
-    let brokers = sources(partitions, replica, None).into_iter();
-    let mut responses: FuturesUnordered<_> = brokers.map(request).collect();
+    let mut responses: FuturesUnordered<_> = brokers.into_iter().map(request).collect();
     while new < confirmed
         && let Some((broker, prefix)) = responses.next().await
     {
@@ -52,7 +60,7 @@ mod tests {
     fn old_replicas_stay_while_they_may_have_the_only_confirmed_prefix() {
         let (mut absent_since, start) = (None, Instant::now());
         let mut waits = |rounds, seconds| {
-            let now = start + std::time::Duration::from_secs(seconds);
+            let now = start + Duration::from_secs(seconds);
             has_to_wait(rounds, &mut absent_since, now)
         };
         assert!(!waits([0, 0, 0], 0) && !waits([2, 2, 2], 0));
