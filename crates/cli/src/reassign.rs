@@ -10,7 +10,7 @@ use drave_admin::operate::reassignments::{self, elect_preferred, replicas};
 use drave_client::Cluster;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::Connect;
 use super::assignment::spread;
@@ -20,6 +20,8 @@ use super::waiting;
 
 /// Interval for polling the progress of reassignments.
 const POLL: Duration = Duration::from_millis(500);
+/// How long a cancellation waits for an original replica to lead each partition.
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Arguments of `drave topic reassign`.
 #[derive(Args)]
@@ -130,7 +132,9 @@ pub(crate) async fn reassign(args: ReassignArgs) -> anyhow::Result<()> {
         .replication_factor
         .map_or(args.replicas.len(), usize::from);
     warn_of_two_replicas(&args.topic, replicas);
-    if !args.no_wait && !args.cancel {
+    if args.cancel {
+        check_restored(&connect.cluster(), &args.topic, &begun).await?;
+    } else if !args.no_wait {
         let cluster = connect.cluster();
         let done = follow(&cluster, &args.topic, &begun);
         waiting::with_messages(&cluster, done).await?;
@@ -258,6 +262,33 @@ async fn follow(
             message += &format!(", waiting: {reason}");
         }
         bar.set_message(message);
+        sleep(POLL).await;
+    }
+}
+
+/// Waits until an original replica leads each partition of a cancelled reassignment. If the new
+/// replicas had already become the voters, a majority of them must hand the partition back.
+async fn check_restored(
+    cluster: &Cluster,
+    topic: &str,
+    cancelled: &BTreeMap<i32, Vec<i32>>,
+) -> anyhow::Result<()> {
+    let deadline = Instant::now() + RESTORE_TIMEOUT;
+    loop {
+        let metadata = cluster.metadata_with_retry(Some(&[topic])).await?;
+        let mut partitions = metadata.topics.iter().flat_map(|it| &it.partitions);
+        let Some(waiting) = partitions.find(|it| {
+            cancelled.contains_key(&it.partition_index) && !it.replica_nodes.contains(&it.leader_id)
+        }) else {
+            return Ok(());
+        };
+        ensure!(
+            Instant::now() < deadline,
+            "the reassignment of {topic}-{} is cancelled, but no original replica leads the \
+             partition yet: start its original and its target brokers, and keep their disks, which \
+             may have the newest records",
+            waiting.partition_index
+        );
         sleep(POLL).await;
     }
 }

@@ -25,8 +25,9 @@ pub trait SideData: Send + Sync + 'static {
     /// Called once the checkpoint that needed the copy is installed.
     fn adopt(&self, group: GroupId) -> SideDataStep<()>;
 
-    /// Whether the voters still need the side data of removed replicas. Called on the leader.
-    fn needs_old_replicas(&self, group: GroupId) -> SideDataStep<bool>;
+    /// Whether the replicas on the `remaining` brokers still need the side data of the other
+    /// replicas. Called on the leader.
+    fn needs_old_replicas(&self, group: GroupId, remaining: Vec<u32>) -> SideDataStep<bool>;
 }
 
 /// The side data of a node, if it has any.

@@ -109,6 +109,54 @@ fn a_reassignment_keeps_the_old_replicas_until_a_new_one_has_the_compacted_log()
 }
 
 #[test]
+fn the_old_replica_serves_a_partition_whose_target_fails_without_the_compacted_log() {
+    let (mut cluster, leader, stuck) = with_stuck_follower(&[]);
+    let kafka = Kafka::new(&cluster.address(leader));
+    start_reassignment(&kafka, TOPIC, 1, &[leader]);
+    wait_reassigned(&kafka, TOPIC);
+    let pairs = [pair("a", &noise(1, 800_000)), pair("a", "1")];
+    write(&kafka, TOPIC, &pairs);
+    wait_compacted(&cluster, leader, 2);
+    start_reassignment(&kafka, TOPIC, 1, &[stuck]);
+    eventually("the reported wait", || {
+        let log = std::fs::read_to_string(cluster.node(leader).log()).expect("the broker's log");
+        let has_moved = kafka.wait_leader(TOPIC, 0) == stuck;
+        (has_moved || log.contains("waits for the compacted log")).then_some(())
+    });
+    cluster.node_mut(stuck).kill();
+    assert_eq!(write(&kafka, TOPIC, &[pair("b", "2")]), 2);
+    cluster.start_and_wait([stuck]);
+    let raise = "cluster config --config log.cleaner.io.max.bytes.per.second=1000000000";
+    assert!(cluster.cli(leader, raise).status.success());
+    wait_reassigned(&kafka, TOPIC);
+    let offsets = read(&kafka, TOPIC, 0).into_iter().map(|it| it.offset);
+    assert!(offsets.eq([1, 2]));
+}
+
+#[test]
+fn a_cancellation_fails_while_a_stopped_target_has_the_only_vote() {
+    let (mut cluster, leader, stuck) = with_stuck_follower(&[]);
+    let kafka = Kafka::new(&cluster.address(leader));
+    write(&kafka, TOPIC, &[pair("a", &noise(1, 800_000))]);
+    wait_compacted(&cluster, leader, 1);
+    start_reassignment(&kafka, TOPIC, 1, &[stuck]);
+    eventually("the only voter", || {
+        let log = std::fs::read_to_string(cluster.node(stuck).log()).expect("the broker's log");
+        log.contains("waits for the compacted log").then_some(())
+    });
+    cluster.node_mut(stuck).kill();
+    eventually("no leader", || {
+        (cluster::reassignments::partitions(&kafka, TOPIC)[&0].leader_id == -1).then_some(())
+    });
+    let output = cluster.cli(leader, "topic reassign accounts --cancel");
+    let message = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success(), "{output:?}");
+    assert!(message.contains("no original replica leads"), "{message}");
+    cluster.start_and_wait([stuck]);
+    assert_eq!(write(&kafka, TOPIC, &[pair("b", "2")]), 1);
+}
+
+#[test]
 fn a_deletion_is_pending_on_a_replica_that_has_not_run_its_round() {
     let (mut cluster, leader, stuck) = with_stuck_follower(&[("erasure.lag.ms", "10000")]);
     write(&cluster.kafka(), TOPIC, &[pair("a", "small")]);

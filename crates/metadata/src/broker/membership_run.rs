@@ -14,9 +14,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use drave_raft::{GroupStatus, LeaderTerm, Replica};
+use drave_raft::{GroupStatus, LeaderTerm, Replica, ReplicaId};
 use tokio::time::{Instant, sleep};
-use tracing::{debug, warn};
+use tracing::{debug, info, warn};
 
 use crate::Metadata;
 use crate::broker::confirmation::{Confirmed, Decision, Premise};
@@ -51,6 +51,12 @@ fn lag(status: &GroupStatus) -> u64 {
     let has = learners.map(|(_, index)| index.map_or(0, |index| index + 1));
     let end = status.last_index.map_or(0, |index| index + 1);
     has.min().map_or(u64::MAX, |has| end.saturating_sub(has))
+}
+
+/// Whether a change to `voters` has yet to begin, and gives another broker a vote.
+fn adds_brokers(status: &GroupStatus, voters: &[ReplicaId]) -> bool {
+    let votes = |new: &ReplicaId| status.voters.iter().any(|it| it.broker == new.broker);
+    status.next_voters.is_none() && !voters.iter().all(votes)
 }
 
 /// One run of a group's membership changes.
@@ -113,6 +119,13 @@ impl MembershipRun {
                 }
                 Step::AddLearners(new) => leader_term.add_learners(new, CHANGE_TIMEOUT).await,
                 Step::ChangeVoters(voters) => {
+                    // The wait precedes the change, so that the old voters serve the partition if a
+                    // new replica fails meanwhile.
+                    if adds_brokers(&status, &voters)
+                        && self.needs_old_replicas(target.action()).await
+                    {
+                        return RunOutcome::Retry;
+                    }
                     leader_term.change_voters(voters, CHANGE_TIMEOUT).await
                 }
                 Step::Transfer(to) => {
@@ -138,6 +151,27 @@ impl MembershipRun {
         }
     }
 
+    /// Whether a reassignment must wait, because only old replicas have the compacted log. Reports
+    /// the wait.
+    async fn needs_old_replicas(&self, placement: &Placement) -> bool {
+        let (raft, group) = (&self.metadata.raft, self.group.id());
+        let applies = placement.moving.is_some() && matches!(self.place, Place::Partition { .. });
+        let Some(side_data) = raft.side_data().filter(|_| applies) else {
+            return false;
+        };
+        let remaining = placement.replicas.iter().map(|it| it.broker).collect();
+        let waits = side_data.needs_old_replicas(group, remaining).await;
+        if waits {
+            if !raft.retries().is_failing(TASK, Some(group)) {
+                info!(%group, "the reassignment waits for the compacted log");
+            }
+            let cause = "no remaining replica has the latest compacted log yet; check the free \
+                         disk space and the log cleaner's backlog";
+            raft.retries().failed(TASK, Some(group), &cause);
+        }
+        waits
+    }
+
     /// Completes the reassignment, after which the old replicas delete their data.
     async fn complete(
         &self,
@@ -154,17 +188,10 @@ impl MembershipRun {
         if !matches!(step, Ok(Step::Complete)) {
             return RunOutcome::Retry;
         }
-        let (raft, group) = (&self.metadata.raft, self.group.id());
-        if matches!(self.place, Place::Partition { .. })
-            && let Some(side_data) = raft.side_data()
-            && side_data.needs_old_replicas(group).await
-        {
-            let cause = "no remaining replica has the latest compacted log yet; check the free \
-                         disk space and the log cleaner's backlog";
-            raft.retries().failed(TASK, Some(group), &cause);
+        if self.needs_old_replicas(placement).await {
             return RunOutcome::Retry;
         }
-        raft.retries().succeeded(TASK, Some(group));
+        (self.metadata.raft.retries()).succeeded(TASK, Some(self.group.id()));
         let end = Command::EndMove {
             place: self.place,
             since: moving.since,

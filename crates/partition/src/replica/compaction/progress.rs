@@ -65,8 +65,6 @@ pub(crate) struct Progress {
     corrupt_sources: Mutex<BTreeMap<u32, u64>>,
     /// The time since which all available sources have had a corrupt prefix.
     corrupt_since: Mutex<Option<Instant>>,
-    /// A confirmed round that a reassignment waits for, and since when no replica has offered it.
-    pub(crate) absent_since: Mutex<Option<(u64, Instant)>>,
     /// Held while prefixes are written or replaced.
     pub busy: tokio::sync::Mutex<()>,
     /// Held by the task that takes this replica's steps.
