@@ -66,6 +66,8 @@ pub struct Ledger {
     measured: AtomicU64,
     /// Extra bytes that only [`Priority::Control`] may use. They are part of a deleted ballast.
     for_control: AtomicU64,
+    /// Free bytes that the measurement leaves out, because the store may need them later.
+    set_aside: AtomicU64,
     /// Bytes granted since the last measurement.
     taken: AtomicU64,
     /// Bytes of all live [`Reservation`]s.
@@ -141,6 +143,17 @@ impl Ledger {
     /// Sets the bytes that only [`Priority::Control`] may use, in addition to the measured bytes.
     pub(crate) fn set_for_control(&self, bytes: u64) {
         self.for_control.store(bytes, Ordering::Release);
+    }
+
+    /// Sets the free bytes that the next measurement leaves out for the store's later use.
+    pub(crate) fn set_aside(&self, bytes: u64) {
+        self.set_aside.store(bytes, Ordering::Release);
+    }
+
+    /// Whether the disk had room for `bytes` at the last measurement, regardless of all claims.
+    /// Another program can take the space of a [`Reservation`].
+    pub fn has_room_for(&self, bytes: u64) -> bool {
+        self.measured.load(Ordering::Acquire) + self.set_aside.load(Ordering::Acquire) >= bytes
     }
 
     /// Whether bytes were granted since the last measurement.

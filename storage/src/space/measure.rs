@@ -20,6 +20,8 @@ impl Shared {
             let missing = self.ballast.missing_bytes() + self.startup_reserve.missing_bytes();
             let needed = queued + unflushed + compaction + missing;
             let DiskSpace { total, free } = self.device.space()?;
+            let unwritten = free.saturating_sub(queued + unflushed);
+            self.ledger.set_aside(unwritten.min(compaction + missing));
             // Deletions arrive as small entries, which may use the space of a deleted ballast.
             let of_ballast = (free.saturating_sub(queued)).min(self.ballast.missing_bytes());
             let beyond = self.startup_reserve.emergency_bytes() / 2 + free.saturating_sub(needed);

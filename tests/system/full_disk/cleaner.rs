@@ -96,3 +96,30 @@ fn check_cleaning_frees_a_full_disk(value_bytes: usize) {
     other.write(100 * MIB);
     updates.check();
 }
+
+#[test]
+fn a_round_is_postponed_if_another_program_takes_its_reserved_space() {
+    let flags = ["--log-cleaner-backoff-ms=100"];
+    let Some((mut cluster, disk)) = small_disk::start(DISK, &flags) else {
+        return;
+    };
+    let configure = |cluster: &Cluster, command: &str| {
+        let output = cluster.cli(1, command);
+        assert!(output.status.success(), "{output:?}");
+    };
+    let limit = "cluster config --config log.cleaner.io.max.bytes.per.second";
+    let mut distinct = Filler::create(&cluster, "distinct", Shape::LARGE, &COMPACTED[1..]);
+    distinct.write(40 * MIB);
+    let free = |cluster: &Cluster| cluster.node(1).metric("drave_disk_free_bytes") as u64;
+    configure(&cluster, &format!("{limit}=1"));
+    configure(&cluster, "topic alter distinct -c cleanup.policy=compact");
+    // The records and the round's reservation each take over 40 MiB.
+    wait_for_cleaner(&mut cluster, |cluster| free(cluster) < 170 * MIB);
+    disk.fill_completely();
+    wait_for_cleaner(&mut cluster, |cluster| free(cluster) == 0);
+    configure(&cluster, &format!("{limit}=1000000000"));
+    wait_for_cleaner(&mut cluster, |cluster| {
+        cluster.node(1).metric("drave_cleaner_postponed_total") > 0.0
+    });
+    distinct.check();
+}

@@ -130,6 +130,11 @@ impl Disk {
         self.ledger.reserve_for_job(Priority::Cleaning, bytes)
     }
 
+    /// See [`Ledger::has_room_for`].
+    pub(crate) fn has_room_for(&self, bytes: u64) -> bool {
+        self.ledger.has_room_for(bytes)
+    }
+
     /// Bytes that are kept free.
     pub fn reserve(&self) -> u64 {
         self.ledger.reserve()

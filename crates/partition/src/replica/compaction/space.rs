@@ -30,6 +30,9 @@ pub(crate) trait Space: Send + Sync {
     /// Reserves `bytes`, which may include space that producers can't use.
     fn try_reserve(&self, bytes: u64) -> Option<Reserved>;
 
+    /// Whether reserved `bytes` are still free. Another program may have taken them.
+    fn is_still_free(&self, bytes: u64) -> bool;
+
     /// Whether producers would still be served with `bytes` less free space.
     fn can_spare(&self, bytes: u64) -> bool;
 
@@ -40,6 +43,10 @@ pub(crate) trait Space: Send + Sync {
 impl Space for Arc<Disk> {
     fn try_reserve(&self, bytes: u64) -> Option<Reserved> {
         Some(Box::new(self.reserve_for_cleaning(bytes)?))
+    }
+
+    fn is_still_free(&self, bytes: u64) -> bool {
+        self.has_room_for(bytes)
     }
 
     fn can_spare(&self, bytes: u64) -> bool {
@@ -113,7 +120,8 @@ impl<'a> Allowance<'a> {
     }
 
     /// Accounts for a write before it is submitted. Releases the space of earlier writes, which the
-    /// disk counts as used by now, and reserves more if the prefix is larger than expected.
+    /// disk counts as used by now, and reserves more if the prefix is larger than expected. Fails if
+    /// the reserved space is gone, because a write to a full disk would abort the process.
     pub(crate) fn spend(&mut self, batch_bytes: u64) -> Result<(), ReadError> {
         while let Some((size, _)) = self.parts.front()
             && *size <= self.used_bytes
@@ -121,8 +129,12 @@ impl<'a> Allowance<'a> {
             self.used_bytes -= size;
             self.parts.pop_front();
         }
-        self.used_bytes += on_disk(batch_bytes);
         let held: u64 = self.parts.iter().map(|(size, _)| size).sum();
+        let bytes = held.saturating_sub(self.used_bytes);
+        if !self.space.is_still_free(bytes) {
+            return Err(ReadError::NoSpace { bytes });
+        }
+        self.used_bytes += on_disk(batch_bytes);
         let bytes = self.used_bytes.saturating_sub(held);
         if bytes > 0 {
             let more = self.space.try_reserve(bytes);
@@ -185,6 +197,10 @@ pub(crate) mod tests {
             let left = self.unreserved().checked_sub(bytes)?;
             self.unreserved.store(left, Ordering::Relaxed);
             Some(Box::new(Held(self.clone(), bytes)))
+        }
+
+        fn is_still_free(&self, _: u64) -> bool {
+            true
         }
 
         fn can_spare(&self, bytes: u64) -> bool {
