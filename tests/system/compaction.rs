@@ -3,6 +3,7 @@
 
 mod backlog;
 mod faults;
+mod handover;
 mod oracle;
 mod policies;
 mod settings;

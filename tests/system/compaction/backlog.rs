@@ -4,20 +4,19 @@
 use super::*;
 use crate::cluster::Cluster;
 use crate::cluster::corruption::noise;
-use crate::cluster::reassignments::{start_reassignment, stored_partitions, wait_reassigned};
 use crate::steps::{ProduceOk, StartBrokers};
 use crate::topics::configs::alter;
 use crate::topics::log_dir_bytes;
 
-const TOPIC: &str = "accounts";
+pub(super) const TOPIC: &str = "accounts";
 
-fn wait_compacted(cluster: &Cluster, id: i32, offset: i64) {
+pub(super) fn wait_compacted(cluster: &Cluster, id: i32, offset: i64) {
     faults::wait_compacted(cluster, &[id], offset);
 }
 
 /// Starts three brokers. The cleaner of one follower finishes no round above 128 KiB. Returns the
 /// ids of the leader and of that follower.
-fn with_stuck_follower(configs: &[(&str, &str)]) -> (Cluster, i32, i32) {
+pub(super) fn with_stuck_follower(configs: &[(&str, &str)]) -> (Cluster, i32, i32) {
     let mut cluster = Cluster::start_with(3, FLAGS);
     cluster
         .kafka()
@@ -86,74 +85,6 @@ fn a_replica_with_a_stuck_cleaner_skips_rounds_and_frees_its_log() {
         cluster.node(stuck).metric("drave_cleaner_rounds_total"),
         0.0
     );
-}
-
-#[test]
-fn a_reassignment_keeps_the_old_replicas_until_a_new_one_has_the_compacted_log() {
-    let (cluster, leader, stuck) = with_stuck_follower(&[]);
-    let kafka = cluster.kafka();
-    let pairs = [pair("a", &noise(1, 800_000)), pair("a", "1")];
-    write(&kafka, TOPIC, &pairs);
-    wait_compacted(&cluster, leader, 2);
-    start_reassignment(&kafka, TOPIC, 1, &[stuck]);
-    eventually("the new leader", || {
-        (kafka.wait_leader(TOPIC, 0) == stuck).then_some(())
-    });
-    std::thread::sleep(Duration::from_secs(3));
-    assert_eq!(stored_partitions(&cluster.address(leader), TOPIC), [0]);
-    let raise = "cluster config --config log.cleaner.io.max.bytes.per.second=1000000000";
-    assert!(cluster.cli(leader, raise).status.success());
-    wait_reassigned(&kafka, TOPIC);
-    let offsets = read(&kafka, TOPIC, 0).into_iter().map(|it| it.offset);
-    assert!(offsets.eq([1]));
-}
-
-#[test]
-fn the_old_replica_serves_a_partition_whose_target_fails_without_the_compacted_log() {
-    let (mut cluster, leader, stuck) = with_stuck_follower(&[]);
-    let kafka = Kafka::new(&cluster.address(leader));
-    start_reassignment(&kafka, TOPIC, 1, &[leader]);
-    wait_reassigned(&kafka, TOPIC);
-    let pairs = [pair("a", &noise(1, 800_000)), pair("a", "1")];
-    write(&kafka, TOPIC, &pairs);
-    wait_compacted(&cluster, leader, 2);
-    start_reassignment(&kafka, TOPIC, 1, &[stuck]);
-    eventually("the reported wait", || {
-        let log = std::fs::read_to_string(cluster.node(leader).log()).expect("the broker's log");
-        let has_moved = kafka.wait_leader(TOPIC, 0) == stuck;
-        (has_moved || log.contains("waits for the compacted log")).then_some(())
-    });
-    cluster.node_mut(stuck).kill();
-    assert_eq!(write(&kafka, TOPIC, &[pair("b", "2")]), 2);
-    cluster.start_and_wait([stuck]);
-    let raise = "cluster config --config log.cleaner.io.max.bytes.per.second=1000000000";
-    assert!(cluster.cli(leader, raise).status.success());
-    wait_reassigned(&kafka, TOPIC);
-    let offsets = read(&kafka, TOPIC, 0).into_iter().map(|it| it.offset);
-    assert!(offsets.eq([1, 2]));
-}
-
-#[test]
-fn a_cancellation_fails_while_a_stopped_target_has_the_only_vote() {
-    let (mut cluster, leader, stuck) = with_stuck_follower(&[]);
-    let kafka = Kafka::new(&cluster.address(leader));
-    write(&kafka, TOPIC, &[pair("a", &noise(1, 800_000))]);
-    wait_compacted(&cluster, leader, 1);
-    start_reassignment(&kafka, TOPIC, 1, &[stuck]);
-    eventually("the only voter", || {
-        let log = std::fs::read_to_string(cluster.node(stuck).log()).expect("the broker's log");
-        log.contains("waits for the compacted log").then_some(())
-    });
-    cluster.node_mut(stuck).kill();
-    eventually("no leader", || {
-        (cluster::reassignments::partitions(&kafka, TOPIC)[&0].leader_id == -1).then_some(())
-    });
-    let output = cluster.cli(leader, "topic reassign accounts --cancel");
-    let message = String::from_utf8_lossy(&output.stderr);
-    assert!(!output.status.success(), "{output:?}");
-    assert!(message.contains("no original replica leads"), "{message}");
-    cluster.start_and_wait([stuck]);
-    assert_eq!(write(&kafka, TOPIC, &[pair("b", "2")]), 1);
 }
 
 #[test]

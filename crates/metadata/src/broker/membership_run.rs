@@ -14,13 +14,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use drave_raft::{GroupStatus, LeaderTerm, Replica, ReplicaId};
+use drave_raft::{GroupStatus, LeaderTerm, Replica};
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
 use crate::Metadata;
 use crate::broker::confirmation::{Confirmed, Decision, Premise};
-use crate::broker::replacement::{Step, next_step};
+use crate::broker::replacement::{Step, next_step, removes_majority, step_while_waiting};
 use crate::state::command::{Command, Reply};
 use crate::state::image::{Place, Placement};
 
@@ -51,12 +51,6 @@ fn lag(status: &GroupStatus) -> u64 {
     let has = learners.map(|(_, index)| index.map_or(0, |index| index + 1));
     let end = status.last_index.map_or(0, |index| index + 1);
     has.min().map_or(u64::MAX, |has| end.saturating_sub(has))
-}
-
-/// Whether a change to `voters` has yet to begin, and gives another broker a vote.
-fn adds_brokers(status: &GroupStatus, voters: &[ReplicaId]) -> bool {
-    let votes = |new: &ReplicaId| status.voters.iter().any(|it| it.broker == new.broker);
-    status.next_voters.is_none() && !voters.iter().all(votes)
 }
 
 /// One run of a group's membership changes.
@@ -106,7 +100,19 @@ impl MembershipRun {
                 (turn_ends, closest) = (now + TURN_MAX, lag);
             }
             let here = group.replica();
-            let step = next_step(target.action(), here, &raft.peers(), &status);
+            let (placement, peers) = (target.action(), raft.peers());
+            let mut step = next_step(placement, here, &peers, &status);
+            // The wait precedes the change, so that the old voters serve the partition if a new
+            // replica fails meanwhile.
+            if matches!(step, Step::ChangeVoters(_))
+                && removes_majority(placement, &status)
+                && self.needs_old_replicas(placement).await
+            {
+                match step_while_waiting(placement, &peers, &status) {
+                    Some(replacement) => step = replacement,
+                    None => return RunOutcome::Retry,
+                }
+            }
             if !matches!(step, Step::CatchUp) {
                 debug!(group = %group.id(), ?step, "changing a group's members");
             }
@@ -119,13 +125,6 @@ impl MembershipRun {
                 }
                 Step::AddLearners(new) => leader_term.add_learners(new, CHANGE_TIMEOUT).await,
                 Step::ChangeVoters(voters) => {
-                    // The wait precedes the change, so that the old voters serve the partition if a
-                    // new replica fails meanwhile.
-                    if adds_brokers(&status, &voters)
-                        && self.needs_old_replicas(target.action()).await
-                    {
-                        return RunOutcome::Retry;
-                    }
                     leader_term.change_voters(voters, CHANGE_TIMEOUT).await
                 }
                 Step::Transfer(to) => {

@@ -4,6 +4,7 @@
 //! With a full disk, it then purges that round's deleted input and relies on a copy of the prefix.
 //! If the old replicas were erased first, no replica could finish the round.
 
+use drave_storage::Unpoisoned;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
@@ -11,29 +12,45 @@ use super::peers;
 use crate::replica::Partition;
 use crate::requests::Partitions;
 
-/// Whether an old replica has the prefix of the last confirmed round, and no broker in `remaining`
-/// has it. `replica` is the leader, and `others` have the other replicas.
+/// Whether only old replicas have the prefix of a confirmed round. `replica` is the leader,
+/// `others` have the other replicas, and the `remaining` brokers keep theirs.
 ///
-/// An unreachable replica does not delay the reassignment. A majority has confirmed the round, so
-/// one of the old voters that the leader reaches has computed the prefix.
+/// A wait is for the round that was the last one when the wait began. The old voters continue to
+/// confirm rounds, and a slower replica would never have the last one.
 pub(super) async fn needs_old_replicas(
     partitions: &Partitions,
     replica: &Partition,
     others: Vec<u32>,
     remaining: &[u32],
 ) -> bool {
+    let awaited = &replica.compaction.awaited_round;
     let confirmed = replica.view.read().rounds.last_confirmed();
+    let round = awaited.lock().unpoisoned().unwrap_or(confirmed);
+    let waits = round > 0 && is_only_on_old(partitions, replica, round, others, remaining).await;
+    *awaited.lock().unpoisoned() = waits.then_some(round);
+    waits
+}
+
+/// An unreachable replica does not count, because its broker may never return. Before the voters
+/// change, the leader reaches a majority of them, and thus one that has confirmed the `round`.
+async fn is_only_on_old(
+    partitions: &Partitions,
+    replica: &Partition,
+    round: u64,
+    others: Vec<u32>,
+    remaining: &[u32],
+) -> bool {
     // The next prefix is read first, because it may become the current prefix at any time.
-    let has_next = (replica.compaction.next()).is_some_and(|it| it.round >= confirmed);
-    let has_current = replica.log.prefix().round >= confirmed;
-    if confirmed == 0 || (has_current && remaining.contains(&partitions.broker())) {
+    let has_next = (replica.compaction.next()).is_some_and(|it| it.round >= round);
+    let has_current = replica.log.prefix().round >= round;
+    if has_current && remaining.contains(&partitions.broker()) {
         return false;
     }
     let mut is_on_old = (has_current || has_next) && !remaining.contains(&partitions.broker());
     let request = |it| async move { (it, peers::prefix(partitions, replica, it, None).await) };
     let mut responses: FuturesUnordered<_> = others.into_iter().map(request).collect();
     while let Some((broker, prefix)) = responses.next().await {
-        if prefix.is_some_and(|it| it.round >= confirmed) {
+        if prefix.is_some_and(|it| it.round >= round) {
             if remaining.contains(&broker) {
                 return false;
             }
