@@ -26,8 +26,14 @@ pub trait SideData: Send + Sync + 'static {
     fn adopt(&self, group: GroupId) -> SideDataStep<()>;
 
     /// Whether the replicas on the `remaining` brokers still need the side data of the other
-    /// replicas. Called on the leader.
-    fn needs_old_replicas(&self, group: GroupId, remaining: Vec<u32>) -> SideDataStep<bool>;
+    /// replicas. Called on the leader. Calls with the same `wait` disregard side data that is newer
+    /// than the first of them.
+    fn needs_old_replicas(
+        &self,
+        group: GroupId,
+        remaining: Vec<u32>,
+        wait: Option<u64>,
+    ) -> SideDataStep<bool>;
 }
 
 /// The side data of a node, if it has any.

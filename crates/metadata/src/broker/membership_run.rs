@@ -106,7 +106,8 @@ impl MembershipRun {
             // replica fails meanwhile.
             if matches!(step, Step::ChangeVoters(_))
                 && removes_majority(placement, &status)
-                && self.needs_old_replicas(placement).await
+                && let Some(moving) = &placement.moving
+                && self.needs_old_replicas(placement, Some(moving.since)).await
             {
                 match step_while_waiting(placement, &peers, &status) {
                     Some(replacement) => step = replacement,
@@ -152,14 +153,14 @@ impl MembershipRun {
 
     /// Whether a reassignment must wait, because only old replicas have the compacted log. Reports
     /// the wait.
-    async fn needs_old_replicas(&self, placement: &Placement) -> bool {
+    async fn needs_old_replicas(&self, placement: &Placement, wait: Option<u64>) -> bool {
         let (raft, group) = (&self.metadata.raft, self.group.id());
-        let applies = placement.moving.is_some() && matches!(self.place, Place::Partition { .. });
+        let applies = matches!(self.place, Place::Partition { .. });
         let Some(side_data) = raft.side_data().filter(|_| applies) else {
             return false;
         };
         let remaining = placement.replicas.iter().map(|it| it.broker).collect();
-        let waits = side_data.needs_old_replicas(group, remaining).await;
+        let waits = side_data.needs_old_replicas(group, remaining, wait).await;
         if waits {
             if !raft.retries().is_failing(TASK, Some(group)) {
                 info!(%group, "the reassignment waits for the compacted log");
@@ -187,7 +188,7 @@ impl MembershipRun {
         if !matches!(step, Ok(Step::Complete)) {
             return RunOutcome::Retry;
         }
-        if self.needs_old_replicas(placement).await {
+        if self.needs_old_replicas(placement, None).await {
             return RunOutcome::Retry;
         }
         (self.metadata.raft.retries()).succeeded(TASK, Some(self.group.id()));

@@ -181,8 +181,8 @@ fn present_voters(
 /// every voter that has confirmed a compaction round.
 pub(crate) fn removes_majority(placement: &Placement, status: &GroupStatus) -> bool {
     let stays = |voter: &ReplicaId| (placement.replicas.iter()).any(|it| it.broker == voter.broker);
-    let leaving = status.voters.iter().filter(|it| !stays(it)).count();
-    status.next_voters.is_none() && leaving >= majority(status.voters.len())
+    let voters = status.next_voters.as_ref().unwrap_or(&status.voters);
+    voters.iter().filter(|it| !stays(it)).count() >= majority(voters.len())
 }
 
 /// Returns the change that replaces the voters on replaced disks while a reassignment waits.
@@ -194,7 +194,8 @@ pub(crate) fn step_while_waiting(
     let is_alive = |replica: &ReplicaId| peers.iter().any(|peer| peer.has_live(*replica));
     let keeps_up = |replica: &ReplicaId| is_alive(replica) && status.caught_up.contains(replica);
     let next = present_voters(placement, status, keeps_up);
-    let is_changed = next.iter().any(|it| !status.voters.contains(it));
+    let is_changed =
+        status.next_voters.is_some() || next.iter().any(|it| !status.voters.contains(it));
     is_changed.then(|| Step::ChangeVoters(next.into_iter().collect()))
 }
 
@@ -340,8 +341,16 @@ pub(crate) mod tests {
             step_while_waiting(&placement, &peers(&members), &status(voters, learners))
         };
         let replaced = Step::ChangeVoters(vec![NEW, B, C]);
-        assert_eq!(step(&[OLD, B, C], &[NEW, target[0]]), Some(replaced));
+        assert_eq!(
+            step(&[OLD, B, C], &[NEW, target[0]]),
+            Some(replaced.clone())
+        );
         assert_eq!(step(&[NEW, B, C], &target), None);
+        let mut joint = status(&[OLD, NEW, B, C], &target);
+        joint.next_voters = Some(vec![NEW, B, C]);
+        assert!(removes_majority(&placement, &joint));
+        let completed = step_while_waiting(&placement, &peers(&members), &joint);
+        assert_eq!(completed, Some(replaced));
         let removes = |voters| removes_majority(&placement, &status(&on(voters), &[]));
         assert!(removes(&[1]) && removes(&[1, 2, 4]));
         assert!(!removes(&[1, 4]) && !removes(&[1, 4, 5]));

@@ -445,7 +445,12 @@ impl SideData for PrefixCopies {
         })
     }
 
-    fn needs_old_replicas(&self, group: GroupId, remaining: Vec<u32>) -> SideDataStep<bool> {
+    fn needs_old_replicas(
+        &self,
+        group: GroupId,
+        remaining: Vec<u32>,
+        wait: Option<u64>,
+    ) -> SideDataStep<bool> {
         let found = self.find(group);
         Box::pin(async move {
             // The replica may not be open to requests yet.
@@ -455,7 +460,7 @@ impl SideData for PrefixCopies {
             let mut others = sources(&partitions, &replica, None);
             others.retain(|it| !remaining.contains(it));
             others.extend(remaining.iter().filter(|it| **it != partitions.broker()));
-            needs_old_replicas(&partitions, &replica, others, &remaining).await
+            needs_old_replicas(&partitions, &replica, others, &remaining, wait).await
         })
     }
 }

@@ -277,6 +277,17 @@ pub(super) async fn digest(
     }
 }
 
+/// Returns whether another broker has the result of `round`, as its current or its next prefix.
+pub(super) async fn has_result(
+    partitions: &Partitions,
+    replica: &Partition,
+    broker: u32,
+    round: u64,
+) -> bool {
+    let response = send_query(partitions, replica, broker, Query::Digest { round }).await;
+    matches!(response, Some(Response::Digest { .. }))
+}
+
 /// Returns whether another broker has failed to repair its corrupt entry at `index`. Returns `None`
 /// if its log ends before that entry.
 pub(super) async fn is_unrepaired(

@@ -65,8 +65,8 @@ pub(crate) struct Progress {
     corrupt_sources: Mutex<BTreeMap<u32, u64>>,
     /// The time since which all available sources have had a corrupt prefix.
     corrupt_since: Mutex<Option<Instant>>,
-    /// The confirmed round that a reassignment waits for.
-    pub(crate) awaited_round: Mutex<Option<u64>>,
+    /// The wait of a reassignment, and the confirmed round that it is for.
+    pub(crate) awaited_round: Mutex<Option<(u64, u64)>>,
     /// Held while prefixes are written or replaced.
     pub busy: tokio::sync::Mutex<()>,
     /// Held by the task that takes this replica's steps.
