@@ -188,12 +188,10 @@ fn the_replication_throttle_limits_the_copy_of_a_compacted_log() {
         );
     }
     wait_compacted(&cluster, leader, 12);
+    // The compacted log has 6 MB, and the Raft log may keep a quarter of that size.
+    let on_leader = Kafka::new(&cluster.address(leader));
     eventually("the purge", || {
-        (log_dir_bytes(
-            &Kafka::new(&cluster.addresses()[leader as usize - 1]),
-            TOPIC,
-        ) < 7_000_000)
-            .then_some(())
+        (log_dir_bytes(&on_leader, TOPIC) < 7_600_000).then_some(())
     });
     throttle(&kafka, TOPIC, 1_000_000);
     let began = std::time::Instant::now();
