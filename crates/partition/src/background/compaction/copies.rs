@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout};
 use tracing::{debug, error, info, warn};
 
 use super::copy_check::CopyCheck;
-use super::handover::needs_old_replicas;
+use super::handover::{ABSENT_SOURCE_WAIT, needs_old_replicas};
 use super::peers;
 use super::postpone::postpone;
 use crate::background::obsolete::free_space_for_copy;
@@ -24,8 +24,6 @@ use crate::requests::Partitions;
 use crate::state::log::prefix::Prefix;
 use crate::state::log::{PartitionLog, ReadError};
 
-/// How long a copy waits for an unreachable replica when all other replicas have a corrupt prefix.
-const ABSENT_SOURCE_WAIT: Duration = Duration::from_secs(600);
 /// A long copy renews its loans on all replicas at this interval, since any of them may become the
 /// leader or the next source.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(10);

@@ -4,13 +4,19 @@
 //! With a full disk, it then purges that round's deleted input and relies on a copy of the prefix.
 //! If the old replicas were erased first, no replica could finish the round.
 
+use std::time::Duration;
+
 use drave_storage::Unpoisoned;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use tokio::time::Instant;
 
 use super::peers;
 use crate::replica::Partition;
 use crate::requests::Partitions;
+
+/// How long to wait for an unreachable replica when no other replica has a usable prefix.
+pub(super) const ABSENT_SOURCE_WAIT: Duration = Duration::from_secs(600);
 
 /// Whether only old replicas have the prefix of a confirmed round. `replica` is the leader,
 /// `others` have the other replicas, and the `remaining` brokers keep theirs.
@@ -26,7 +32,15 @@ pub(super) async fn needs_old_replicas(
     let awaited = &replica.compaction.awaited_round;
     let confirmed = replica.view.read().rounds.last_confirmed();
     let round = round_to_check(*awaited.lock().unpoisoned(), wait, confirmed);
-    let waits = round > 0 && is_only_on_old(partitions, replica, round, others, remaining).await;
+    let found = match round {
+        0 => Some(false),
+        _ => is_only_on_old(partitions, replica, round, others, remaining).await,
+    };
+    // Before the voters change, the leader reaches a majority of them, and thus one that has
+    // confirmed the round. After the change, all old replicas can be unreachable.
+    let absent = (found.is_none() && wait.is_none()).then_some(round);
+    let mut absent_since = replica.compaction.absent_since.lock().unpoisoned();
+    let waits = awaits_absent(absent, &mut absent_since, Instant::now()) || found == Some(true);
     *awaited.lock().unpoisoned() = wait.filter(|_| waits).map(|wait| (wait, round));
     waits
 }
@@ -38,43 +52,63 @@ fn round_to_check(awaited: Option<(u64, u64)>, wait: Option<u64>, confirmed: u64
     awaited.map_or(confirmed, |it| it.1)
 }
 
-/// An unreachable replica does not count, because its broker may never return. Before the voters
-/// change, the leader reaches a majority of them, and thus one that has confirmed the `round`.
+/// Whether to wait for an unreachable old replica that may have the `round`. The wait is limited,
+/// because that broker may never return.
+fn awaits_absent(round: Option<u64>, since: &mut Option<(u64, Instant)>, now: Instant) -> bool {
+    since.take_if(|it| Some(it.0) != round);
+    round.is_some_and(|round| now - since.get_or_insert((round, now)).1 < ABSENT_SOURCE_WAIT)
+}
+
+/// Returns `None` if no reachable replica has the `round`, and an old replica is unreachable.
 async fn is_only_on_old(
     partitions: &Partitions,
     replica: &Partition,
     round: u64,
     others: Vec<u32>,
     remaining: &[u32],
-) -> bool {
+) -> Option<bool> {
     // The next prefix is read first, because it may become the current prefix at any time.
     let has_next = (replica.compaction.next()).is_some_and(|it| it.round >= round);
     let has_current = replica.log.prefix().round >= round;
     if has_current && remaining.contains(&partitions.broker()) {
-        return false;
+        return Some(false);
     }
+    let mut is_absent = false;
     let mut is_on_old = (has_current || has_next) && !remaining.contains(&partitions.broker());
     let request = |it| async move {
         let has_next =
             !remaining.contains(&it) && peers::has_result(partitions, replica, it, round).await;
         let current = peers::prefix(partitions, replica, it, None).await;
-        (it, has_next || current.is_some_and(|it| it.round >= round))
+        let has_current = current.map(|it| it.round >= round);
+        (it, if has_next { Some(true) } else { has_current })
     };
     let mut responses: FuturesUnordered<_> = others.into_iter().map(request).collect();
     while let Some((broker, has_round)) = responses.next().await {
-        if has_round {
-            if remaining.contains(&broker) {
-                return false;
-            }
-            is_on_old = true;
+        match (has_round, remaining.contains(&broker)) {
+            (Some(true), true) => return Some(false),
+            (Some(true), false) => is_on_old = true,
+            (None, false) => is_absent = true,
+            _ => {}
         }
     }
-    is_on_old
+    (is_on_old || !is_absent).then_some(is_on_old)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_wait_for_an_unreachable_old_replica_is_limited() {
+        let (mut since, start) = (None, Instant::now());
+        let mut waits = |round, seconds| {
+            let now = start + Duration::from_secs(seconds);
+            awaits_absent(round, &mut since, now)
+        };
+        assert!(waits(Some(2), 0) && waits(Some(2), 599) && !waits(Some(2), 600));
+        assert!(waits(Some(3), 601), "another round has its own wait");
+        assert!(!waits(None, 1_300) && waits(Some(3), 1_301));
+    }
 
     #[test]
     fn only_the_same_wait_accepts_an_earlier_round() {
