@@ -180,10 +180,8 @@ async fn a_replica_that_lost_its_disk_recovers_the_compacted_log() {
         first_index(&copy) > 0,
         "the replica starts from a checkpoint"
     );
-    assert!(
-        copy.log.prefix().round > 0,
-        "the replica has the compacted prefix"
-    );
+    // The replica adopts the copied prefix only after it has installed the checkpoint.
+    eventually("the compacted prefix", || copy.log.prefix().round > 0).await;
     eventually("the same records", || records(&copy) == records(&led)).await;
     for broker in brokers.iter().chain([&leader, &back]) {
         broker.partitions.stop();
