@@ -2,9 +2,9 @@
 
 use super::backlog::{TOPIC, wait_compacted, with_stuck_follower};
 use super::*;
-use crate::cluster::Cluster;
 use crate::cluster::corruption::noise;
 use crate::cluster::reassignments::{ongoing, start_reassignment, wait_reassigned};
+use crate::cluster::{Cluster, signal};
 use crate::steps::StartBrokers;
 
 /// Starts a reassignment from `replicas` replicas to one whose cleaner is stuck, and returns once it
@@ -21,12 +21,16 @@ fn with_waiting_reassignment(replicas: usize) -> (Cluster, i32, i32) {
     wait_compacted(&cluster, leader, 2);
     start_reassignment(&kafka, TOPIC, 1, &[stuck]);
     eventually("the wait", || {
-        let log = std::fs::read_to_string(cluster.node(leader).log()).expect("the broker's log");
         let has_moved = kafka.wait_leader(TOPIC, 0) == stuck;
-        (has_moved || log.contains("waits for the compacted log")).then_some(())
+        (has_moved || has_waited(&cluster, leader)).then_some(())
     });
     assert_ne!(kafka.wait_leader(TOPIC, 0), stuck);
     (cluster, leader, stuck)
+}
+
+fn has_waited(cluster: &Cluster, broker: i32) -> bool {
+    let log = std::fs::read_to_string(cluster.node(broker).log()).expect("the broker's log");
+    log.contains("waits for the compacted log")
 }
 
 fn limit_cleaner(cluster: &Cluster, broker: i32, rate: u64) {
@@ -55,6 +59,40 @@ fn the_old_replica_serves_a_partition_whose_target_fails_without_the_compacted_l
 #[test]
 fn a_lower_replication_factor_waits_for_the_compacted_log_with_all_voters() {
     check_target_that_fails_during_the_wait(3);
+}
+
+#[test]
+fn a_reassignment_waits_for_a_restarting_old_replica_that_has_the_only_compacted_log() {
+    let (mut cluster, old, target) = with_waiting_reassignment(1);
+    let send = |name, broker| signal(name, cluster.node(broker).pid());
+    // The target finishes the awaited round, and the old replica confirms another one before it
+    // learns this. The voters then change, although the target lacks the last round.
+    send("STOP", old);
+    limit_cleaner(&cluster, target, 1_000_000_000);
+    wait_compacted(&cluster, target, 2);
+    limit_cleaner(&cluster, target, 1);
+    send("STOP", target);
+    send("CONT", old);
+    let on_old = Kafka::new(&cluster.address(old));
+    write(&on_old, TOPIC, &[pair("a", &noise(2, 200_000))]);
+    wait_compacted(&cluster, old, 3);
+    send("CONT", target);
+    eventually("the new leader's wait", || {
+        has_waited(&cluster, target).then_some(())
+    });
+
+    cluster.node_mut(old).kill();
+    let kafka = Kafka::new(&cluster.address(target));
+    assert_eq!(write(&kafka, TOPIC, &[pair("b", "2")]), 3);
+    // The leader repeats its check every second.
+    std::thread::sleep(Duration::from_secs(8));
+    assert_eq!(ongoing(&kafka, TOPIC).len(), 1, "the old replica is erased");
+    cluster.start_and_wait([old]);
+    limit_cleaner(&cluster, target, 1_000_000_000);
+    wait_reassigned(&kafka, TOPIC);
+    wait_compacted(&cluster, target, 4);
+    let offsets = read(&kafka, TOPIC, 0).into_iter().map(|it| it.offset);
+    assert!(offsets.eq([2, 3]));
 }
 
 #[test]

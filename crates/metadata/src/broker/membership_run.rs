@@ -165,8 +165,9 @@ impl MembershipRun {
             if !raft.retries().is_failing(TASK, Some(group)) {
                 info!(%group, "the reassignment waits for the compacted log");
             }
-            let cause = "no remaining replica has the latest compacted log yet; check the free \
-                         disk space and the log cleaner's backlog";
+            let cause = "no remaining replica has the latest compacted log yet; start the old \
+                         replicas' brokers if they are down, and check the free disk space and the \
+                         log cleaner's backlog";
             raft.retries().failed(TASK, Some(group), &cause);
         }
         waits

@@ -38,7 +38,8 @@ pub(super) async fn needs_old_replicas(
     };
     // Before the voters change, the leader reaches a majority of them, and thus one that has
     // confirmed the round. After the change, all old replicas can be unreachable.
-    let absent = (found.is_none() && wait.is_none()).then_some(round);
+    let term = replica.group.ready_term().unwrap_or_default();
+    let absent = (found.is_none() && wait.is_none()).then_some([term, round]);
     let mut absent_since = replica.compaction.absent_since.lock().unpoisoned();
     let waits = awaits_absent(absent, &mut absent_since, Instant::now()) || found == Some(true);
     *awaited.lock().unpoisoned() = wait.filter(|_| waits).map(|wait| (wait, round));
@@ -52,11 +53,15 @@ fn round_to_check(awaited: Option<(u64, u64)>, wait: Option<u64>, confirmed: u64
     awaited.map_or(confirmed, |it| it.1)
 }
 
-/// Whether to wait for an unreachable old replica that may have the `round`. The wait is limited,
-/// because that broker may never return.
-fn awaits_absent(round: Option<u64>, since: &mut Option<(u64, Instant)>, now: Instant) -> bool {
-    since.take_if(|it| Some(it.0) != round);
-    round.is_some_and(|round| now - since.get_or_insert((round, now)).1 < ABSENT_SOURCE_WAIT)
+/// Whether to wait for an unreachable old replica. The wait is limited, because that broker may
+/// never return. `key` is the leader's term and the round: the broker may return between two terms.
+fn awaits_absent(
+    key: Option<[u64; 2]>,
+    since: &mut Option<([u64; 2], Instant)>,
+    now: Instant,
+) -> bool {
+    since.take_if(|it| Some(it.0) != key);
+    key.is_some_and(|key| now - since.get_or_insert((key, now)).1 < ABSENT_SOURCE_WAIT)
 }
 
 /// Returns `None` if no reachable replica has the `round`, and an old replica is unreachable.
@@ -101,13 +106,14 @@ mod tests {
     #[test]
     fn the_wait_for_an_unreachable_old_replica_is_limited() {
         let (mut since, start) = (None, Instant::now());
-        let mut waits = |round, seconds| {
+        let mut waits = |key, seconds| {
             let now = start + Duration::from_secs(seconds);
-            awaits_absent(round, &mut since, now)
+            awaits_absent(key, &mut since, now)
         };
-        assert!(waits(Some(2), 0) && waits(Some(2), 599) && !waits(Some(2), 600));
-        assert!(waits(Some(3), 601), "another round has its own wait");
-        assert!(!waits(None, 1_300) && waits(Some(3), 1_301));
+        let [first, next_round, next_term] = [[1, 2], [1, 3], [2, 3]].map(Some);
+        assert!(waits(first, 0) && waits(first, 599) && !waits(first, 600));
+        assert!(waits(next_round, 601) && waits(next_term, 1_300));
+        assert!(!waits(None, 2_000) && waits(next_term, 2_001));
     }
 
     #[test]

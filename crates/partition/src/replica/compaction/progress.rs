@@ -67,8 +67,8 @@ pub(crate) struct Progress {
     corrupt_since: Mutex<Option<Instant>>,
     /// The wait of a reassignment, and the confirmed round that it is for.
     pub(crate) awaited_round: Mutex<Option<(u64, u64)>>,
-    /// A confirmed round, and the time since which only an unreachable old replica may have it.
-    pub(crate) absent_since: Mutex<Option<(u64, Instant)>>,
+    /// A term and a round, and the time since which only an unreachable replica may have the round.
+    pub(crate) absent_since: Mutex<Option<([u64; 2], Instant)>>,
     /// Held while prefixes are written or replaced.
     pub busy: tokio::sync::Mutex<()>,
     /// Held by the task that takes this replica's steps.
