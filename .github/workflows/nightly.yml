@@ -32,8 +32,6 @@ jobs:
         with:
           fetch-depth: 0
       - uses: ./.github/actions/setup
-      # Apicurio Registry needs Java 21, and Debian 12 has Java 17.
-      - run: micromamba create -q -y -p /usr/lib/jvm/conda-21 -c conda-forge openjdk=21
       - run: make nightly
   self-hosted:
     # The runner is a dedicated Debian 12 machine with cgroups v1 (the kernel option

@@ -1,6 +1,6 @@
 # Compiles and packages drave on the distribution of the images, for `make container`. The build
 # context is the checkout.
-FROM docker.io/library/rust:1.95.0-slim-bookworm AS compile
+FROM docker.io/library/rust:1.100.1-slim-bookworm AS compile
 COPY scripts/install-tools scripts/probe-libclang.c /tools/
 RUN /tools/install-tools --packages && apt-get update && apt-get install -y --no-install-recommends rsync
 

@@ -72,8 +72,8 @@ fn main() -> Result<(), Box<dyn Error>> {
 
 /// The directory of the libraries, which are compiled if no build has done so before.
 fn libraries(crate_dir: &Path, out_dir: &Path) -> Result<PathBuf, Box<dyn Error>> {
-    // `out_dir` is TARGET_DIR/PROFILE/build/PACKAGE/out.
-    let target_dir = out_dir.ancestors().nth(4).ok_or("OUT_DIR is too short")?;
+    // `out_dir` is TARGET_DIR/PROFILE/build/PACKAGE/HASH/out.
+    let target_dir = out_dir.ancestors().nth(5).ok_or("OUT_DIR is too short")?;
     let list = fs::read_to_string(crate_dir.join("rocksdb_lib_sources.txt"))?;
     let units = sources::units(&list)?;
     let hot = compiler(crate_dir, HOT_OPTIMIZATION)?;

@@ -45,7 +45,7 @@ fn child() {
         std::io::stderr().write_all(line.as_bytes()).unwrap();
     };
     let began = Instant::now();
-    for round in 0.. {
+    for round in 0..=u64::MAX {
         let groups = BUSY.into_iter().chain((round % 4 == 0).then_some(KEPT));
         for group in groups {
             let next = engine.open_group(group).unwrap().next_index();

@@ -43,7 +43,7 @@ CONSUMER = ["consumer", "consumer-static"]
 JAVA = ["java", "-XX:TieredStopAtLevel=1", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp"]
 PYTHON = [sys.executable, "-B", f"{HERE}/members.py"]
 GO = [f"{BUILT}/members"]
-NODE = [f"{CLIENTS}/node/node_modules/.bin/node", f"{HERE}/members.cjs"]
+NODE = ["node", f"{HERE}/members.cjs"]
 DRIVERS = {
     "java": ([*JAVA, f"{BUILT}:{CLIENTS}/java/libs/*", "Members"], [*CLASSIC, *CONSUMER, "share"]),
     "java-3.9": ([*JAVA, f"{BUILT}:{CLIENTS}/java/earlier/*", "Members"], CLASSIC + CONSUMER),
@@ -55,7 +55,7 @@ DRIVERS = {
     "kafka-go": (GO, ["eager"]),
     "kafkajs": (NODE, ["eager"]),
     "platformatic": (NODE, CLASSIC + CONSUMER),
-    "confluent-js": (["node", NODE[1]], CLASSIC + CONSUMER),
+    "confluent-js": (NODE, CLASSIC + CONSUMER),
     "kcat": (["kcat"], CLASSIC),
 }
 

@@ -35,7 +35,7 @@ class Versions(unittest.TestCase):
 class Workarounds(unittest.TestCase):
     def build_log(self, package: str) -> str:
         """Returns the latest output of a build script in the release build."""
-        logs = list(TARGET.glob(f"release/build/{package}-*/output"))
+        logs = list(TARGET.glob(f"release/build/{package}/*/run/stdout"))
         if not logs:
             print(f"\nskipped test: the build of {package}: run `make build` first")
             self.skipTest("no release build")

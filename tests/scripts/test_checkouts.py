@@ -92,7 +92,7 @@ class Checkouts(unittest.TestCase):
     def test_only_the_builds_of_deleted_and_unused_checkouts_are_removed(self) -> None:
         self.write("second/raft/build.rs", "fn main() {}")
         self.shell("first", "make build")
-        self.write("target/release/deps/libraft-0123456789abcdef.rlib", "not recorded")
+        self.write("target/release/build/raft/0123456789abcdef/out/libraft.rlib", "not recorded")
         kept = self.files()
         for abandon in "touch -d '31 days ago' target/checkouts/*/used", "rm -r second":
             self.shell("second", "make build")

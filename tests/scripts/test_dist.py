@@ -11,7 +11,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 BUILD = (ROOT / "packages/pgo/build").read_text()
-PROFDATA = re.findall(r"llvm-profdata-\d+", BUILD)[0]
+PROFDATA = '"$(rustc --print target-libdir)/../bin/llvm-profdata"'
 MANIFEST = """
 package = { name = "drave", edition = "2024" }
 dependencies = { drave-raft.path = "drave-raft", cold.path = "cold" }
@@ -143,7 +143,7 @@ class Build(Checkout):
         built = self.call(0, "packages/pgo/build")
         drave = built.stdout.strip()
         self.assertEqual([built.stderr.count(f"Compiling {it} ") for it in ["drave-raft", "cold"]], [2, 1])
-        (library,) = self.tree.glob("cache/drave/dist/release/deps/libdrave_raft-*.rlib")
+        (library,) = self.tree.glob("cache/drave/dist/release/build/drave-raft/*/out/libdrave_raft-*.rlib")
         self.assertTrue(b".text.hot." in library.read_bytes(), "the profile matches no function")
         symbols = self.call(0, "nm", "--demangle", drave).stdout
         self.assertEqual(("drave_raft::add" in symbols, "__llvm_profile" in symbols), (True, False))

@@ -36,7 +36,7 @@ DRIVERS = {
     "franz-go": GO,
     "sarama": GO,
     "kafka-go": GO,
-    "kafkajs": [f"{os.environ['NODE_PATH']}/.bin/node", f"{SOURCES}/driver.cjs"],
+    "kafkajs": ["node", f"{SOURCES}/driver.cjs"],
     "aiokafka": PYTHON,
     "http": PYTHON,
 }

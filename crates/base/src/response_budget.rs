@@ -71,7 +71,8 @@ impl ResponseBudget {
 
     /// Charges `bytes` if they are free.
     pub fn try_take(&self, bytes: usize) -> Option<BudgetPermit> {
-        Some(self.take(bytes)).filter(|_| self.used.load(Relaxed) <= self.bytes_max)
+        let permit = self.take(bytes);
+        (self.used.load(Relaxed) <= self.bytes_max).then_some(permit)
     }
 }
 

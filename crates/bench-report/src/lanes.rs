@@ -1,7 +1,7 @@
 //! Plots the availability of each partition as a horizontal bar: thin and green while
 //! available, thick and red during outages.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::axis::{LEFT, RIGHT, WIDTH};
 use super::plot::{self, Scale};
@@ -17,7 +17,7 @@ const LANE: f64 = 20.0;
 const TOP: f64 = 4.0;
 
 /// Plots one bar for each partition.
-pub(super) fn lanes(scale: &Scale, run: &Availability, faults: &[Fault]) -> Markup {
+pub(super) fn lanes(scale: &Scale, run: &Availability, faults: &[Fault]) -> Html {
     let lanes = worst(&run.partitions);
     let bottom = TOP + LANE * lanes.len() as f64;
     let height = bottom + 28.0;
@@ -54,7 +54,7 @@ pub(super) fn lanes(scale: &Scale, run: &Availability, faults: &[Fault]) -> Mark
 }
 
 /// Plots one partition.
-fn bar(scale: &Scale, run: &Availability, lane: &PartitionAvailability, top: f64) -> Markup {
+fn bar(scale: &Scale, run: &Availability, lane: &PartitionAvailability, top: f64) -> Html {
     let end = scale.time.at(plot::end_us(run));
     let gap = lane.longest_gap.map(|gap| units::duration(gap.length_us()));
     let class = if lane.outages.is_empty() {

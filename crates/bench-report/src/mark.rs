@@ -1,6 +1,6 @@
 //! Marks the result of a scenario on the HTML page with a colour, a symbol and text.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::ScenarioReport;
 use super::summary::{self, ScenarioResult};
@@ -30,7 +30,7 @@ pub(super) fn sign(result: Option<ScenarioResult>) -> &'static str {
 }
 
 /// Text of a scenario's result with its symbol.
-pub(super) fn verdict(run: Option<&ScenarioReport>) -> Markup {
+pub(super) fn verdict(run: Option<&ScenarioReport>) -> Html {
     html! {
         span aria-hidden="true" { (sign(run.map(ScenarioReport::result))) " " }
         (summary::verdict(run))

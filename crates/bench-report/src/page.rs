@@ -1,6 +1,6 @@
 //! Renders the report as an HTML page, which is also well-formed XML, so that tests can parse it.
 
-use maud::{Markup, PreEscaped, html};
+use maud::{Html, html};
 
 use super::mark::{class, sign, verdict};
 use super::summary::{self, Row};
@@ -19,12 +19,12 @@ pub fn html(report: &Report) -> String {
     let mut rows = summary::rows(report);
     rows.sort_by_key(|row| row.runs.iter().flatten().all(|it| it.skipped.is_some()));
     let page = html! {
-        (PreEscaped("<!DOCTYPE html>\n"))
+        (Html::from_already_escaped_const("<!DOCTYPE html>\n"))
         html lang="en" {
             head {
-                (PreEscaped(HEAD))
+                (Html::from_already_escaped_const(HEAD))
                 title { (report.title) }
-                style { (PreEscaped(STYLE)) }
+                style { (Html::from_already_escaped_const(STYLE)) }
             }
             body {
                 header {
@@ -38,7 +38,7 @@ pub fn html(report: &Report) -> String {
                         (scenario::section(report, row, &id(number)))
                     }
                 }
-                script { (PreEscaped(SCRIPT)) }
+                script { (Html::from_already_escaped_const(SCRIPT)) }
             }
         }
     };
@@ -51,7 +51,7 @@ fn id(number: usize) -> String {
 }
 
 /// Renders a one-sentence summary for each target.
-fn headlines(report: &Report) -> Markup {
+fn headlines(report: &Report) -> Html {
     html! {
         ul class="headlines" {
             @for target in &report.targets {
@@ -69,7 +69,7 @@ fn headlines(report: &Report) -> Markup {
 }
 
 /// Renders the information that is needed to reproduce the run.
-fn facts(report: &Report) -> Markup {
+fn facts(report: &Report) -> Html {
     html! {
         dl class="facts" {
             dt { "Started" }
@@ -91,7 +91,7 @@ fn facts(report: &Report) -> Markup {
 }
 
 /// Table of all scenarios and targets.
-fn overview(report: &Report, rows: &[Row<'_>]) -> Markup {
+fn overview(report: &Report, rows: &[Row<'_>]) -> Html {
     html! {
         section aria-labelledby="overview" {
             h2 id="overview" { "Scenarios" }
@@ -128,7 +128,7 @@ fn overview(report: &Report, rows: &[Row<'_>]) -> Markup {
 }
 
 /// Cells of one target in the row of a scenario.
-fn cells(run: Option<&ScenarioReport>) -> Markup {
+fn cells(run: Option<&ScenarioReport>) -> Html {
     let result = run.map(ScenarioReport::result);
     let class = class(result);
     html! {
@@ -146,7 +146,7 @@ fn cells(run: Option<&ScenarioReport>) -> Markup {
 }
 
 /// Explains the terms of the overview.
-fn legend() -> Markup {
+fn legend() -> Html {
     html! {
         details {
             summary { "Column definitions" }

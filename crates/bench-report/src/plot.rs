@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::axis::{self, LEFT, RIGHT, TimeAxis, ValueAxis, WIDTH};
 use drave_bench::availability::{Availability, Bucket};
@@ -71,7 +71,7 @@ pub(super) fn rates(run: &Availability) -> impl Iterator<Item = f64> {
 }
 
 /// Plots acknowledged records per second over time.
-pub(super) fn throughput(scale: &Scale, run: &Availability, faults: &[Fault]) -> Markup {
+pub(super) fn throughput(scale: &Scale, run: &Availability, faults: &[Fault]) -> Html {
     let line = steps(scale, run);
     let first = format!("M{LEFT:.1} {BOTTOM:.1}");
     let peak = rates(run).fold(0.0, f64::max);
@@ -104,7 +104,7 @@ pub(super) fn throughput(scale: &Scale, run: &Availability, faults: &[Fault]) ->
 }
 
 /// Plots median and 99th percentile of the latency over time.
-pub(super) fn latency(scale: &Scale, run: &Availability, faults: &[Fault]) -> Markup {
+pub(super) fn latency(scale: &Scale, run: &Availability, faults: &[Fault]) -> Html {
     let p50 = curve(scale, run, |bucket| bucket.p50_us);
     let p99 = curve(scale, run, |bucket| bucket.p99_us);
     let buckets = &run.timeline.buckets;
@@ -182,8 +182,8 @@ fn plot(
     time: TimeAxis,
     faults: &[Fault],
     ticks: &[axis::Tick],
-    curves: &Markup,
-) -> Markup {
+    curves: &Html,
+) -> Html {
     html! {
         svg role="img" viewBox=(format!("0 0 {WIDTH} {HEIGHT}")) {
             title { (title) }
@@ -202,7 +202,7 @@ fn plot(
 }
 
 /// Draws the time axis below `bottom`.
-pub(super) fn time_axis(time: TimeAxis, bottom: f64) -> Markup {
+pub(super) fn time_axis(time: TimeAxis, bottom: f64) -> Html {
     html! {
         @for tick in time.ticks() {
             line class="grid" x1=(format!("{:.1}", tick.at)) x2=(format!("{:.1}", tick.at)) y1=(bottom) y2=(bottom + 4.0) {}
@@ -212,7 +212,7 @@ pub(super) fn time_axis(time: TimeAxis, bottom: f64) -> Markup {
 }
 
 /// Shades the time of each fault.
-pub(super) fn shade_faults(time: TimeAxis, faults: &[Fault], top: f64, bottom: f64) -> Markup {
+pub(super) fn shade_faults(time: TimeAxis, faults: &[Fault], top: f64, bottom: f64) -> Html {
     html! {
         @for (number, fault) in (1..).zip(faults) {
             @let (left, right) = (time.at(fault.from_us), time.at(fault.until_us));
@@ -231,7 +231,7 @@ pub(super) fn shade_faults(time: TimeAxis, faults: &[Fault], top: f64, bottom: f
 }
 
 /// Draws the numbers and names of the faults above a plot, where they fit.
-fn names(time: TimeAxis, faults: &[Fault]) -> Markup {
+fn names(time: TimeAxis, faults: &[Fault]) -> Html {
     let mut shown = Vec::new();
     let mut free = 0.0;
     for (index, fault) in faults.iter().enumerate() {
@@ -260,7 +260,7 @@ fn names(time: TimeAxis, faults: &[Fault]) -> Markup {
 }
 
 /// Vertical line that the page's script moves to the pointer.
-pub(super) fn cursor(top: f64, bottom: f64) -> Markup {
+pub(super) fn cursor(top: f64, bottom: f64) -> Html {
     html! {
         line class="cursor" visibility="hidden" x1="0" x2="0" y1=(top) y2=(bottom) {}
     }

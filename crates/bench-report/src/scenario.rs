@@ -1,6 +1,6 @@
 //! Renders the HTML section for one scenario, with its targets side by side.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::axis::{LEFT, RIGHT, WIDTH};
 use super::plot::{self, Scale};
@@ -14,7 +14,7 @@ use drave_bench::units;
 const CHARACTERS_MAX: usize = 600;
 
 /// Renders the section of `row` with this HTML id.
-pub(super) fn section(report: &Report, row: &Row<'_>, id: &str) -> Markup {
+pub(super) fn section(report: &Report, row: &Row<'_>, id: &str) -> Html {
     let runs = row.runs.iter().flatten();
     let runs = runs.filter(|run| run.was_run());
     let scale = Scale::of(runs.map(|run| &run.availability));
@@ -49,7 +49,7 @@ pub(super) fn section(report: &Report, row: &Row<'_>, id: &str) -> Markup {
 
 /// Renders a target's results for a scenario. The plots come first, so that they line up across
 /// targets.
-fn details(run: &ScenarioReport, scale: &Scale) -> Markup {
+fn details(run: &ScenarioReport, scale: &Scale) -> Html {
     html! {
         (plots(run, scale))
         (findings(run))
@@ -60,7 +60,7 @@ fn details(run: &ScenarioReport, scale: &Scale) -> Markup {
     }
 }
 
-fn counts(run: &ScenarioReport) -> Markup {
+fn counts(run: &ScenarioReport) -> Html {
     let counts = &run.verdict.counts;
     let transactions = counts.transactions();
     let reasons = [
@@ -116,7 +116,7 @@ fn counts(run: &ScenarioReport) -> Markup {
     }
 }
 
-fn notes(run: &ScenarioReport) -> Markup {
+fn notes(run: &ScenarioReport) -> Html {
     html! {
         @for unread in &run.unread_replicas {
             p { "Not read: " (unread) "." }
@@ -131,7 +131,7 @@ fn notes(run: &ScenarioReport) -> Markup {
     }
 }
 
-fn findings(run: &ScenarioReport) -> Markup {
+fn findings(run: &ScenarioReport) -> Html {
     html! {
         @if !run.verdict.violations.is_empty() {
             h4 { "Violations" }
@@ -148,7 +148,7 @@ fn findings(run: &ScenarioReport) -> Markup {
     }
 }
 
-fn bounds(run: &ScenarioReport) -> Markup {
+fn bounds(run: &ScenarioReport) -> Html {
     html! {
         @if !run.verdict.bounds.is_empty() {
             h4 { "Availability bounds" }
@@ -161,7 +161,7 @@ fn bounds(run: &ScenarioReport) -> Markup {
     }
 }
 
-fn finding(found: &Finding, class: &str) -> Markup {
+fn finding(found: &Finding, class: &str) -> Html {
     let shown = found.samples.len() as u64;
     html! {
         p {
@@ -180,7 +180,7 @@ fn finding(found: &Finding, class: &str) -> Markup {
 }
 
 /// Draws the plots, with the values that the page's script shows at the pointer.
-fn plots(run: &ScenarioReport, scale: &Scale) -> Markup {
+fn plots(run: &ScenarioReport, scale: &Scale) -> Html {
     let availability = &run.availability;
     let timeline = &availability.timeline;
     let rates = plot::rates(availability).map(|rate| units::count(rate.round() as u64));
@@ -208,7 +208,7 @@ fn plots(run: &ScenarioReport, scale: &Scale) -> Markup {
     }
 }
 
-fn faults(run: &ScenarioReport) -> Markup {
+fn faults(run: &ScenarioReport) -> Html {
     let faults = &run.availability.faults;
     html! {
         @if !faults.is_empty() {
@@ -272,7 +272,7 @@ fn recovery(fault: &FaultImpact) -> String {
     worst.map_or_else(|| "–".to_owned(), units::duration)
 }
 
-fn latencies(availability: &Availability) -> Markup {
+fn latencies(availability: &Availability) -> Html {
     let latency = &availability.latency;
     let phases = [
         ("before the first fault", latency.before),
@@ -305,7 +305,7 @@ fn latencies(availability: &Availability) -> Markup {
     }
 }
 
-fn latency_row(phase: &str, latency: Latency) -> Markup {
+fn latency_row(phase: &str, latency: Latency) -> Html {
     let times = [
         latency.p50_us,
         latency.p99_us,
@@ -323,14 +323,14 @@ fn latency_row(phase: &str, latency: Latency) -> Markup {
     }
 }
 
-fn errors(availability: &Availability) -> Markup {
+fn errors(availability: &Availability) -> Html {
     html! {
         (counted("Errors returned to producers", "records", &availability.errors))
         (counted("Errors that clients retried automatically", "batches", &availability.repeated))
     }
 }
 
-fn counted(title: &str, what: &str, errors: &[ErrorCount]) -> Markup {
+fn counted(title: &str, what: &str, errors: &[ErrorCount]) -> Html {
     html! {
         h4 { (title) }
         @if errors.is_empty() {

@@ -53,7 +53,7 @@ pub(crate) async fn print_while_waiting(cluster: &Cluster) -> Infallible {
             && cluster.bootstrap().contains(&address)
         {
             print_connection_advice(cluster).await;
-            return std::future::pending().await;
+            std::future::pending::<()>().await;
         }
     }
 }

@@ -100,7 +100,7 @@ impl Lease {
         }
         let grown = |total: usize| Some(total + bytes - self.bytes).filter(|it| *it <= limit);
         let total = &self.leases.bytes;
-        if (total.fetch_update(Ordering::Relaxed, Ordering::Relaxed, grown)).is_err() {
+        if (total.try_update(Ordering::Relaxed, Ordering::Relaxed, grown)).is_err() {
             let message = "Too many large requests are in progress. Retry the request.";
             return Err(ApiError::new(UNAVAILABLE, message));
         }

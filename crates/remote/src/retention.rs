@@ -74,7 +74,7 @@ pub(crate) async fn run(remote: Arc<Remote>) {
     let (mut tasks, mut running) = (JoinSet::new(), BTreeSet::new());
     let mut seen = Arc::<Image>::default();
     let mut postponed = BTreeSet::new();
-    for round in 1u64.. {
+    for round in 1..=u64::MAX {
         sleep(ROUND_INTERVAL).await;
         while let Some(ended) = tasks.try_join_next() {
             let (key, is_done): ((GroupId, Kind), bool) =

@@ -374,12 +374,12 @@ pub fn skipped(what: &str, why: &str) {
 pub fn drave() -> &'static Path {
     static BINARY: LazyLock<PathBuf> = LazyLock::new(|| {
         let given = std::env::var_os("TEST_PROGRAM");
-        // Cargo sets `CARGO_BIN_EXE_drave` only while it compiles a test program, not a library.
-        // Test programs are in `deps/`, which is next to the binary.
+        // Cargo sets `CARGO_BIN_EXE_drave` only for the tests of the root package.
+        // Test programs are in `build/PACKAGE/HASH/out`, and `build` is next to the binary.
         let built = || {
             let test = std::env::current_exe().expect("the test program");
-            let deps = test.parent().expect("the folder of the test program");
-            deps.with_file_name("drave")
+            let build = test.ancestors().nth(4).expect("Cargo's build folder");
+            build.with_file_name("drave")
         };
         given.map_or_else(built, PathBuf::from)
     });

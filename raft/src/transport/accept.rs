@@ -95,6 +95,7 @@ pub(crate) async fn run(shared: Arc<Shared>, listener: TcpListener) {
 
 type Fault = (Option<Hello>, HandshakeError);
 
+#[expect(clippy::result_large_err, reason = "`Ok` also has a `Hello`")]
 async fn run_handshake(shared: &Shared, stream: TcpStream) -> Result<(Channel, Hello), Fault> {
     let greeting = async {
         let accepted = Channel::accept(stream, shared.config.security.as_ref()).await;

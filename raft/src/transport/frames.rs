@@ -157,7 +157,9 @@ impl Frame {
         }
         let (incarnation, sync_age_ms) = (header.get_u64(), header.get_u64());
         let wall_clock_ms = header.get_i64();
-        let reaches = header.chunks_exact(IDENTITY_BYTES).map(|mut there| {
+        let (identities, _) = header.as_chunks::<IDENTITY_BYTES>();
+        let reaches = identities.iter().map(|there| {
+            let mut there = there.as_slice();
             let replica = ReplicaId {
                 broker: there.get_u32(),
                 directory: there.get_u128(),

@@ -441,6 +441,7 @@ async fn request_generation(
 
 /// The acceptor's side: reads the dialer's hello and responds. `find_refusal` checks a dialer of
 /// the same version and cluster.
+#[expect(clippy::result_large_err, reason = "`Ok` also has a `Hello`")]
 pub(crate) async fn respond<F>(
     channel: &mut Channel,
     local: Hello,

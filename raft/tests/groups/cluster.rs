@@ -267,8 +267,8 @@ impl Cluster {
     pub(crate) async fn leader(&self, group: u64) -> (usize, Group<Recorder>) {
         let deadline = Instant::now() + LONG;
         loop {
-            for at in 0..self.nodes.len() {
-                let raft = &self.nodes[at].as_ref().unwrap().raft;
+            for (at, node) in self.nodes.iter().enumerate() {
+                let raft = &node.as_ref().unwrap().raft;
                 let open = raft.group_of::<Recorder>(GroupId(group)).unwrap();
                 if open.ready_term().is_some() {
                     return (at, open);

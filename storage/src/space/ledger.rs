@@ -276,7 +276,7 @@ impl Ledger {
 /// Saturates, because a measurement and a failed claim can both return the same bytes.
 fn subtract(account: &AtomicU64, bytes: u64) {
     let less = |claimed: u64| Some(claimed.saturating_sub(bytes));
-    (account.fetch_update(Ordering::AcqRel, Ordering::Acquire, less)).ok();
+    (account.try_update(Ordering::AcqRel, Ordering::Acquire, less)).ok();
 }
 
 #[cfg(test)]

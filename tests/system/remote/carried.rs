@@ -200,7 +200,7 @@ fn all_replicated_state_is_carried_by_a_restore_and_a_mirror_or_named_in_the_man
         }
         let found = configs(site);
         for (name, value) in &expected {
-            let value = Some(value).filter(|_| !names_config(&manual, name));
+            let value = (!names_config(&manual, name)).then_some(value);
             assert_eq!(found.get(name), value, "{page}: {name}");
         }
     }

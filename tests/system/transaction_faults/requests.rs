@@ -166,7 +166,7 @@ impl<'a> Caller<'a> {
     }
 
     fn produce_request(&self, topic: &str, batches: &[(i32, Batch)]) -> ProduceRequest {
-        let id = Some(self.transactional_id()).filter(|_| !self.id.is_empty());
+        let id = (!self.id.is_empty()).then_some(self.transactional_id());
         let partitions = batches.iter().map(|(partition, batch)| {
             PartitionProduceData::default()
                 .with_index(*partition)

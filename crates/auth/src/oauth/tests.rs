@@ -305,7 +305,7 @@ async fn only_the_providers_keys_verify_a_token() {
     ] {
         let (algorithm, key) = (
             Algorithm::HS256,
-            EncodingKey::from_secret(secret.as_bytes()),
+            EncodingKey::from_secret(secret.as_bytes()).unwrap(),
         );
         let token = Signer { id, algorithm, key }.sign(&good());
         assert_eq!(refused(&provider, &token).await, reason);

@@ -57,7 +57,7 @@ impl Proxies {
         let matcher = |port| {
             let hosts = entries.iter().filter(|it| it.1 == port).map(|it| it.0);
             let builder = Matcher::builder().http(&*http).https(&*https);
-            builder.no(Vec::from_iter(hosts).join(",")).build()
+            builder.no(Vec::from_iter(hosts).join(",")).build_lossy()
         };
         let ports = entries.iter().filter_map(|it| it.1);
         Ok(Proxies {

@@ -6,10 +6,10 @@ use super::file_system::{Change, Creation, Entry, FileSystem};
 use super::saved_pages::PAGE_BYTES;
 use crate::poison::Unpoisoned;
 use fuser::{
-    BsdFileFlags, Errno, FileAttr, FileHandle, Filesystem, FopenFlags, Generation, INodeNo,
-    InitFlags, KernelConfig, LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
-    ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite,
-    Request, TimeOrNow, WriteFlags,
+    Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, InitFlags,
+    KernelConfig, LockOwner, Mode, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate,
+    ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyLseek, ReplyOpen, ReplyStatfs,
+    ReplyWrite, Request, SecurityContext, SetAttr, TimeOrNow, Whence, WriteFlags,
 };
 use rustix::fs::FallocateFlags;
 use std::collections::HashMap;
@@ -31,9 +31,6 @@ const WRITE_BYTES_MAX: u32 = 1 << 20;
 
 /// Limit for the kernel's background requests, such as read-ahead.
 const BACKGROUND_MAX: u16 = 64;
-
-/// `whence` of lseek(2). The kernel forwards only this and `SEEK_HOLE`.
-const SEEK_DATA: i32 = 3;
 
 /// The inode generation is constant, because node ids are not reused.
 const GENERATION: Generation = Generation(0);
@@ -105,8 +102,8 @@ fn reply_attr(reply: ReplyAttr, result: io::Result<FileAttr>) {
     }
 }
 
-fn creation(request: &Request, mode: u32) -> Creation {
-    let owner = (request.uid(), request.gid());
+fn creation(owner: Owner, mode: Mode) -> Creation {
+    let (mode, owner) = (mode.bits().into(), (owner.uid, owner.gid));
     Creation { mode, owner }
 }
 
@@ -147,27 +144,18 @@ impl Filesystem for FuseHandler {
         &self,
         _: &Request,
         ino: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        accessed: Option<TimeOrNow>,
-        modified: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        new: SetAttr,
         _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
+        _: bool,
         reply: ReplyAttr,
     ) {
         let change = Change {
-            mode,
-            uid,
-            gid,
-            size,
-            accessed: accessed.map(time),
-            modified: modified.map(time),
+            mode: new.mode.map(|it| it.bits().into()),
+            uid: new.uid,
+            gid: new.gid,
+            size: new.size,
+            accessed: new.atime.map(time),
+            modified: new.mtime.map(time),
         };
         reply_attr(reply, self.file_system.setattr(ino.0, change));
     }
@@ -181,31 +169,36 @@ impl Filesystem for FuseHandler {
 
     fn mknod(
         &self,
-        request: &Request,
+        _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
+        kind: FileType,
+        mode: Mode,
+        _: Mode,
         _: u32,
-        _: u32,
+        owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        if rustix::fs::FileType::from_raw_mode(mode) != rustix::fs::FileType::RegularFile {
+        if kind != FileType::RegularFile {
             return reply.error(Errno::EPERM);
         }
-        let new = creation(request, mode);
+        let new = creation(owner, mode);
         reply_entry(reply, self.file_system.mknod(parent.0, name, new));
     }
 
     fn mkdir(
         &self,
-        request: &Request,
+        _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
+        mode: Mode,
+        _: Mode,
+        owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        let new = creation(request, mode);
+        let new = creation(owner, mode);
         reply_entry(reply, self.file_system.mkdir(parent.0, name, new));
     }
 
@@ -223,6 +216,8 @@ impl Filesystem for FuseHandler {
         parent: INodeNo,
         name: &OsStr,
         target: &Path,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         reply_entry(reply, self.file_system.symlink(parent.0, name, target));
@@ -236,6 +231,7 @@ impl Filesystem for FuseHandler {
         newparent: INodeNo,
         newname: &OsStr,
         flags: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         if !(flags - RenameFlags::RENAME_NOREPLACE).is_empty() {
@@ -256,7 +252,7 @@ impl Filesystem for FuseHandler {
         reply_entry(reply, self.file_system.link(ino.0, newparent.0, newname));
     }
 
-    fn open(&self, _: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, ino: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
         match self.file_system.open(ino.0) {
             Ok(()) => reply.opened(FileHandle(0), FopenFlags::FOPEN_KEEP_CACHE),
             Err(error) => reply.error(error.into()),
@@ -265,15 +261,18 @@ impl Filesystem for FuseHandler {
 
     fn create(
         &self,
-        request: &Request,
+        _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
-        _: i32,
+        mode: Mode,
+        _: Mode,
+        _: OpenFlags,
+        _: bool,
+        owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
-        let new = creation(request, mode);
+        let new = creation(owner, mode);
         match self.file_system.create(parent.0, name, new) {
             Ok(attr) => {
                 let flags = FopenFlags::FOPEN_KEEP_CACHE;
@@ -425,10 +424,10 @@ impl Filesystem for FuseHandler {
         _: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: fuser::FallocateFlags,
         reply: ReplyEmpty,
     ) {
-        let mode = FallocateFlags::from_bits_retain(mode as u32);
+        let mode = FallocateFlags::from_bits_retain(mode.bits() as u32);
         reply_empty(
             reply,
             self.file_system.fallocate(ino.0, mode, offset, length),
@@ -440,13 +439,12 @@ impl Filesystem for FuseHandler {
         _: &Request,
         ino: INodeNo,
         _: FileHandle,
-        offset: i64,
-        whence: i32,
+        offset: u64,
+        whence: Whence,
         reply: ReplyLseek,
     ) {
-        // A negative offset wraps around to beyond the end, which causes the same error.
-        match (self.file_system).seek(ino.0, offset as u64, whence == SEEK_DATA) {
-            Ok(found) => reply.offset(found as i64),
+        match self.file_system.seek(ino.0, offset, whence == Whence::Data) {
+            Ok(found) => reply.offset(found),
             Err(error) => reply.error(error.into()),
         }
     }

@@ -274,8 +274,8 @@ fn start(file_system: &Arc<FileSystem>, at: &Path) -> io::Result<SessionThread> 
     let session = Session::from_fd(served, OwnedFd::from(fuse), SessionACL::All, config);
     // Only the threads keep /dev/fuse open. If they all panic, requests fail instead of blocking
     // the brokers forever.
-    let spawned = session.and_then(Session::spawn);
-    spawned.map(|session| session.guard).inspect_err(|_| {
+    let spawned = session.and_then(|it| thread::Builder::new().spawn(move || it.run()));
+    spawned.inspect_err(|_| {
         if let Err(error) = detach(at) {
             warn!(%error, at = %at.display(), "can't unmount a disk");
         }

@@ -46,7 +46,7 @@ pub(crate) fn start(broker: &Arc<Broker>) -> JoinHandle<()> {
 async fn run(broker: Arc<Broker>) {
     let mut writers = JoinSet::new();
     let mut busy: HashMap<(GroupId, String), AbortHandle> = HashMap::new();
-    for round in 0.. {
+    for round in 0..=usize::MAX {
         sleep(SEARCH_INTERVAL).await;
         let has_queues =
             group_configs::is_set_anywhere(&broker.metadata.image(), DEAD_LETTER_TOPIC);

@@ -226,10 +226,11 @@ impl SchemaValidator {
         // Nonexistent ids are never cached, so that a flood of them cannot evict cached results.
         let is_valid = if usage.strategy == SubjectStrategy::Topic {
             let subject = format!("{topic}-{}", usage.part.name());
-            if !self.schemas.subject_has_schema(&subject, usage.id) {
+            let exists = self.schemas.subject_has_schema(&subject, usage.id);
+            if !exists {
                 return false;
             }
-            true
+            exists
         } else {
             let Some(names) = self.schemas.record_names(usage.id).await else {
                 return false;

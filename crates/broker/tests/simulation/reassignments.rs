@@ -41,7 +41,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>) {
         let mut to = all.clone();
         to.shuffle(&mut *cluster.rng());
         to.truncate(cluster.random(1..all.len() as u64 + 1) as usize);
-        let to = Some(to).filter(|_| cluster.random(0..CANCELLED) > 0);
+        let to = (cluster.random(0..CANCELLED) > 0).then_some(to);
         info!(target: "simulation", ?place, ?to, "moves");
         client.try_once(&To::Any, 0, &request(place, to)).await;
         sleep(cluster.random_ms(20, 800)).await;

@@ -152,7 +152,7 @@ impl Control<'_> {
         let settings = &link.mirror.settings;
         let invalid = |_| problems::conflict("a pattern is invalid", "run `drave mirror update`");
         let mirror = link.broker.mirror(&link.name).map_err(problems::local)?;
-        let stored = Some(&*mirror.comparison).filter(|_| !FORGET_COMPARISON.is_planted());
+        let stored = (!FORGET_COMPARISON.is_planted()).then_some(&*mirror.comparison);
         Ok(Control {
             link,
             term,

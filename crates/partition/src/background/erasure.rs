@@ -26,7 +26,7 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
         return;
     };
     let mut last_registry = Weak::new();
-    for round in 0u64.. {
+    for round in 0..=u64::MAX {
         let purges = {
             let registry = partitions.registry();
             let before = std::mem::replace(&mut last_registry, Arc::downgrade(&registry));

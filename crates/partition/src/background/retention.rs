@@ -65,7 +65,7 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
     let interval = Duration::from_millis(partitions.config.log_retention_check_interval_ms);
     let mut time_checks = TimeChecks::new(interval, Instant::now());
     let mut swept_at = Instant::now();
-    for round in 1u64.. {
+    for round in 1..=u64::MAX {
         sleep(ROUND_INTERVAL).await;
         while trims.try_join_next().is_some() {}
         let is_full = swept_at.elapsed() >= partitions.raft.sweep_interval();

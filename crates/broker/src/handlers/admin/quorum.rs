@@ -116,7 +116,7 @@ pub(crate) async fn describe_quorum(
     let (peers, now_ms) = (broker.raft.peers(), now_ms());
     let state = |replica: &ReplicaId| {
         // Versions below 2 have neither directory ids nor nodes.
-        let directory = Some(replica.directory).filter(|_| context.version >= 2);
+        let directory = (context.version >= 2).then_some(replica.directory);
         let end = ends.get(replica).map_or(-1, |last| end(*last));
         // Followers do not fetch, and the leader does not record when a follower fell behind.
         let is_caught_up = leader_end.is_some()

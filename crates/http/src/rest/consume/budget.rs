@@ -46,7 +46,7 @@ impl Charge {
 
     fn resize(&mut self, bytes: usize, limit: usize) -> bool {
         let bytes = bytes.saturating_sub(API_SMALL_BODY_BYTES_MAX);
-        let resized = self.budget.used.fetch_update(Relaxed, Relaxed, |used| {
+        let resized = self.budget.used.try_update(Relaxed, Relaxed, |used| {
             Some(used - self.bytes + bytes).filter(|it| *it <= limit.max(used))
         });
         resized.map(|_| self.bytes = bytes).is_ok()
