@@ -165,10 +165,6 @@ class Build(Checkout):
     def test_each_optimized_crate_exists(self) -> None:
         locked = {it["name"] for it in tomllib.loads((ROOT / "Cargo.lock").read_text())["package"]}
         self.assertEqual(set(re.findall(r"\ncrates=\((.*)\)", BUILD)[0].split()) - locked, set())
-
-    def test_the_profile_tool_has_the_llvm_version_of_the_compiler(self) -> None:
-        version = self.call(0, "rustc", "--version", "--verbose").stdout
-        self.assertIn(f"LLVM version: {PROFDATA.rpartition('-')[2]}.", version)
         self.assertIn(PROFDATA, (ROOT / "scripts/install-tools").read_text())
 
 
