@@ -28,15 +28,15 @@ fn the_binary_contains_no_jitter_entropy_source() {
 fn large_async_functions_are_compiled_once() {
     let symbols = symbols();
     for function in [
-        "RaftRuntime<C,SM>>::run_command",
-        "StorageHelper<C,LS,SM>::get_initial_state",
+        ">>::run_command",
+        ">>::get_initial_state",
         "drave_raft::node::lifecycle::open",
-        "drave_raft::node::raft_node::RaftNode::start_parts",
-        "drave_metadata::Metadata::start_tasks",
+        "drave_raft::node::raft_node::RaftNode>::start_parts",
+        "drave_metadata::Metadata>::start_tasks",
         "drave_broker::startup::assemble",
-        "drave_bench::durability::runner::Runner::run",
+        "drave_bench::durability::runner::Runner>::run",
     ] {
-        let body = format!("{function}::{{{{closure}}}}");
+        let body = format!("{function}::{{closure#0}}");
         let named = (symbols.lines()).filter(|it| it.ends_with(&body));
         let sizes = named.filter_map(|it| u64::from_str_radix(it.split(' ').nth(1)?, 16).ok());
         // Smaller symbols are closures within the function.
@@ -51,7 +51,7 @@ fn sorts_and_decoders_have_few_copies() {
     let symbols = symbols();
     for (function, limit, remedy) in [
         (
-            "sort::stable::drift::sort",
+            " core::slice::sort::stable::drift::sort",
             290,
             "use `collect_tree` for B-trees",
         ),
@@ -61,7 +61,8 @@ fn sorts_and_decoders_have_few_copies() {
             "decode with one bincode configuration",
         ),
     ] {
-        let copies = symbols.lines().filter(|it| it.ends_with(function)).count();
+        let generic = format!("{function}::<");
+        let copies = symbols.lines().filter(|it| it.contains(&generic)).count();
         assert!(
             (1..=limit).contains(&copies),
             "{copies} copies of {function}: {remedy}"
