@@ -1,5 +1,6 @@
 """A Kafka or drave cluster for one day, and the operator's procedures."""
 
+import ctypes
 import os
 import select
 import signal
@@ -31,6 +32,7 @@ from confluent_kafka.admin import (
 from workers import EXIT_WITH_PARENT
 
 NODES = (1, 2, 3)
+SYS_PIDFD_OPEN = 434
 # The two ends of link.py, which exist only in the suite's namespaces.
 NEAR, FAR = "10.9.0.1", "10.9.0.2"
 
@@ -103,9 +105,12 @@ class Brokers(Cluster):
         self.start(node)
 
     def kill(self, node: int, how: int = signal.SIGKILL) -> None:
-        with suppress(ProcessLookupError), open(os.pidfd_open(self.pids[node])) as process:
-            signal.pidfd_send_signal(process.fileno(), how)
-            assert select.select([process], [], [], TIMEOUT_SECONDS)[0], f"broker {node} does not exit"
+        # Python lacks `os.pidfd_open` if it was built with old kernel headers, as conda-forge's is.
+        pidfd = ctypes.CDLL(None).syscall(SYS_PIDFD_OPEN, self.pids[node], 0)
+        if pidfd >= 0:
+            with open(pidfd) as process, suppress(ProcessLookupError):
+                os.kill(self.pids[node], how)
+                assert select.select([process], [], [], TIMEOUT_SECONDS)[0], f"broker {node} does not exit"
         del self.pids[node]
 
     def await_in_sync(self, *topics: str) -> None:
