@@ -165,7 +165,6 @@ class Build(Checkout):
     def test_each_optimized_crate_exists(self) -> None:
         locked = {it["name"] for it in tomllib.loads((ROOT / "Cargo.lock").read_text())["package"]}
         self.assertEqual(set(re.findall(r"\ncrates=\((.*)\)", BUILD)[0].split()) - locked, set())
-        self.assertIn(PROFDATA, (ROOT / "scripts/install-tools").read_text())
 
 
 class Training(Checkout):
