@@ -34,6 +34,22 @@ pub struct Member {
 }
 
 impl Description {
+    /// `fields` are the broker's response to [`tagged_fields`].
+    pub(crate) fn new(
+        state: &str,
+        protocol: &'static str,
+        members: impl Iterator<Item = Member>,
+        fields: &BTreeMap<i32, Bytes>,
+    ) -> Description {
+        Description {
+            state: state.to_owned(),
+            protocol,
+            members: members.collect(),
+            rebalances: rebalances::decode(fields),
+            pause: PauseStatus::decode(fields),
+        }
+    }
+
     /// Maps each assigned topic and partition to its member.
     pub(crate) fn owners(&self) -> BTreeMap<(String, i32), &Member> {
         let members = self.members.iter();

@@ -2,8 +2,6 @@
 
 use bytes::{Buf, Bytes};
 use drave_client::{ClientError, Cluster, check, str_bytes};
-use drave_extensions::group_pause::PauseStatus;
-use drave_extensions::rebalances;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribeGroupsRequest,
@@ -72,13 +70,8 @@ async fn describe_once(cluster: &Cluster, name: &str) -> Result<Description, Cli
         host: address(&member.client_host),
         partitions: assigned(member.member_assignment).unwrap_or_default(),
     });
-    Ok(Description {
-        state: group.group_state.to_string(),
-        protocol: "classic",
-        members: members.collect(),
-        rebalances: rebalances::decode(&group.unknown_tagged_fields),
-        pause: PauseStatus::decode(&group.unknown_tagged_fields),
-    })
+    let (state, fields) = (&group.group_state, &group.unknown_tagged_fields);
+    Ok(Description::new(state, "classic", members, fields))
 }
 
 /// Describes a consumer-protocol group. Fails with [`GROUP_ID_NOT_FOUND`] for other groups.
@@ -111,13 +104,8 @@ async fn describe_consumer_group(
             partitions: partitions.collect(),
         }
     });
-    Ok(Description {
-        state: group.group_state.to_string(),
-        protocol: "consumer",
-        members: members.collect(),
-        rebalances: rebalances::decode(&group.unknown_tagged_fields),
-        pause: PauseStatus::decode(&group.unknown_tagged_fields),
-    })
+    let (state, fields) = (&group.group_state, &group.unknown_tagged_fields);
+    Ok(Description::new(state, "consumer", members, fields))
 }
 
 /// Decodes the partitions of a consumer assignment: a version, a count, and topics with their

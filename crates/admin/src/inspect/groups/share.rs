@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use drave_client::{ByTopic, ClientError, Cluster, check, str_bytes};
-use drave_extensions::group_pause::PauseStatus;
 use drave_extensions::share_counts::ShareCounts;
 use drave_extensions::waiting_records::WaitingRecords;
-use drave_extensions::{DEAD_LETTER_FAULT, EXPIRED_RECORDS, FORWARD_RESET, SHARE_LAG, rebalances};
+use drave_extensions::{DEAD_LETTER_FAULT, EXPIRED_RECORDS, FORWARD_RESET, SHARE_LAG};
 use drave_primitives::CollectTree;
 use kafka_protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
@@ -58,13 +57,8 @@ pub(crate) async fn describe_group(
             partitions: partitions.collect(),
         }
     });
-    Ok(Description {
-        state: group.group_state.to_string(),
-        protocol: PROTOCOL,
-        members: members.collect(),
-        rebalances: rebalances::decode(&group.unknown_tagged_fields),
-        pause: PauseStatus::decode(&group.unknown_tagged_fields),
-    })
+    let (state, fields) = (&group.group_state, &group.unknown_tagged_fields);
+    Ok(Description::new(state, PROTOCOL, members, fields))
 }
 
 /// The start offsets and lag of a share group.

@@ -1,8 +1,6 @@
 //! The streams group requests of `drave group`.
 
 use drave_client::{ClientError, Cluster, check, str_bytes};
-use drave_extensions::group_pause::PauseStatus;
-use drave_extensions::rebalances;
 use kafka_protocol::messages::streams_group_describe_response::{
     DescribedGroup, Subtopology, TaskIds,
 };
@@ -69,13 +67,8 @@ pub(crate) async fn describe_group(
             partitions: tasks.flat_map(|it| read(it, &subtopologies)).collect(),
         }
     });
-    Ok(Description {
-        state: group.group_state.to_string(),
-        protocol: "streams",
-        members: members.collect(),
-        rebalances: rebalances::decode(&group.unknown_tagged_fields),
-        pause: PauseStatus::decode(&group.unknown_tagged_fields),
-    })
+    let (state, fields) = (&group.group_state, &group.unknown_tagged_fields);
+    Ok(Description::new(state, "streams", members, fields))
 }
 
 /// Returns the tasks' input partitions. Task N reads partition N of its subtopology's topics.

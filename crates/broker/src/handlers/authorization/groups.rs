@@ -130,28 +130,22 @@ fn names(topics: Option<&Vec<TopicName>>) -> impl Iterator<Item = &str> {
 impl Authorize for ConsumerGroupHeartbeatRequest {
     fn guard(&mut self, context: &Context) -> Verdict<ConsumerGroupHeartbeatResponse> {
         let topics = names(self.subscribed_topic_names.as_ref());
-        match member_fault(&context.permissions, &self.group_id, topics) {
-            None => Verdict::Allowed,
-            Some(code) => Verdict::Denied(
-                ConsumerGroupHeartbeatResponse::default()
-                    .with_error_code(code)
-                    .with_error_message(message(code)),
-            ),
-        }
+        let Some(code) = member_fault(&context.permissions, &self.group_id, topics) else {
+            return Verdict::Allowed;
+        };
+        let response = ConsumerGroupHeartbeatResponse::default().with_error_code(code);
+        Verdict::Denied(response.with_error_message(message(code)))
     }
 }
 
 impl Authorize for ShareGroupHeartbeatRequest {
     fn guard(&mut self, context: &Context) -> Verdict<ShareGroupHeartbeatResponse> {
         let topics = names(self.subscribed_topic_names.as_ref());
-        match member_fault(&context.permissions, &self.group_id, topics) {
-            None => Verdict::Allowed,
-            Some(code) => Verdict::Denied(
-                ShareGroupHeartbeatResponse::default()
-                    .with_error_code(code)
-                    .with_error_message(message(code)),
-            ),
-        }
+        let Some(code) = member_fault(&context.permissions, &self.group_id, topics) else {
+            return Verdict::Allowed;
+        };
+        let response = ShareGroupHeartbeatResponse::default().with_error_code(code);
+        Verdict::Denied(response.with_error_message(message(code)))
     }
 }
 
@@ -173,14 +167,11 @@ impl Authorize for StreamsGroupHeartbeatRequest {
                 .map(|topic| topic.name.as_str())
                 .chain(others.map(|name| name.as_str()))
         });
-        match member_fault(permissions, &self.group_id, topics) {
-            None => Verdict::Allowed,
-            Some(code) => Verdict::Denied(
-                StreamsGroupHeartbeatResponse::default()
-                    .with_error_code(code)
-                    .with_error_message(message(code)),
-            ),
-        }
+        let Some(code) = member_fault(permissions, &self.group_id, topics) else {
+            return Verdict::Allowed;
+        };
+        let response = StreamsGroupHeartbeatResponse::default().with_error_code(code);
+        Verdict::Denied(response.with_error_message(message(code)))
     }
 }
 

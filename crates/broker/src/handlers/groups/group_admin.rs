@@ -76,9 +76,7 @@ pub(crate) async fn find_coordinator(
     if context.version >= 4 {
         let keys = request.coordinator_keys.iter();
         let coordinators = keys.map(|key| {
-            let found = find(key);
-            let error_code = found.as_ref().map_or_else(|error| error.code(), |_| 0);
-            let (broker, host, port) = address(found.ok());
+            let (error_code, broker, host, port) = fields_of(find(key));
             Coordinator::default()
                 .with_key(key.clone())
                 .with_node_id(broker)
@@ -89,9 +87,7 @@ pub(crate) async fn find_coordinator(
         });
         return FindCoordinatorResponse::default().with_coordinators(coordinators.collect());
     }
-    let found = find(&request.key);
-    let error_code = found.as_ref().map_or_else(|error| error.code(), |_| 0);
-    let (broker, host, port) = address(found.ok());
+    let (error_code, broker, host, port) = fields_of(find(&request.key));
     FindCoordinatorResponse::default()
         .with_node_id(broker)
         .with_host(host)
@@ -100,13 +96,13 @@ pub(crate) async fn find_coordinator(
         .with_error_message(message)
 }
 
-fn address(found: Option<CoordinatorAddress>) -> (BrokerId, StrBytes, i32) {
+fn fields_of(found: Result<CoordinatorAddress, ResponseError>) -> (i16, BrokerId, StrBytes, i32) {
     match found {
-        Some(at) => {
+        Ok(at) => {
             let broker = i32::try_from(at.broker).unwrap_or(-1);
-            (BrokerId(broker), text(at.host), i32::from(at.port))
+            (0, BrokerId(broker), text(at.host), i32::from(at.port))
         }
-        None => (BrokerId(-1), StrBytes::default(), -1),
+        Err(error) => (error.code(), BrokerId(-1), StrBytes::default(), -1),
     }
 }
 

@@ -188,11 +188,9 @@ pub(crate) async fn alter(
     _context: Context,
     request: AlterShareGroupOffsetsRequest,
 ) -> AlterShareGroupOffsetsResponse {
-    let response = AlterShareGroupOffsetsResponse::default();
+    let refusal = AlterShareGroupOffsetsResponse::default().with_error_message(None);
     if let Err(error) = ensure_group(&broker, &request.group_id).await {
-        return response
-            .with_error_code(error.code())
-            .with_error_message(None);
+        return refusal.with_error_code(error.code());
     }
     let image = broker.metadata.image();
     let mut changes = BTreeMap::new();
@@ -213,11 +211,7 @@ pub(crate) async fn alter(
     }
     let changed = match change(&broker, &request.group_id, changes, Scope::Available).await {
         Ok(changed) => changed,
-        Err(error) => {
-            return response
-                .with_error_code(error.code())
-                .with_error_message(None);
-        }
+        Err(error) => return refusal.with_error_code(error.code()),
     };
     let topics = request.topics.into_iter().map(|topic| {
         let found = image.topics.get(topic.topic_name.as_str());
@@ -235,7 +229,7 @@ pub(crate) async fn alter(
             .with_topic_id(id)
             .with_topic_name(topic.topic_name)
     });
-    response.with_responses(topics.collect())
+    AlterShareGroupOffsetsResponse::default().with_responses(topics.collect())
 }
 
 /// Which partitions [`change`] updates if some partitions are not ready.
@@ -310,11 +304,9 @@ pub(crate) async fn delete(
     _context: Context,
     request: DeleteShareGroupOffsetsRequest,
 ) -> DeleteShareGroupOffsetsResponse {
-    let response = DeleteShareGroupOffsetsResponse::default();
+    let refusal = DeleteShareGroupOffsetsResponse::default().with_error_message(None);
     if let Err(error) = check_group(&broker, &request.group_id) {
-        return response
-            .with_error_code(error.code())
-            .with_error_message(None);
+        return refusal.with_error_code(error.code());
     }
     wait_for_leaders(&broker).await;
     let image = broker.metadata.image();
@@ -330,11 +322,7 @@ pub(crate) async fn delete(
         .filter(|(topic, _)| ids.contains(topic));
     let deleted = match change(&broker, &request.group_id, deletions(due), Scope::Available).await {
         Ok(deleted) => deleted,
-        Err(error) => {
-            return response
-                .with_error_code(error.code())
-                .with_error_message(None);
-        }
+        Err(error) => return refusal.with_error_code(error.code()),
     };
     let topics = request.topics.into_iter().map(|topic| {
         let id = id_of(&image, &topic.topic_name).unwrap_or_default();
@@ -356,7 +344,7 @@ pub(crate) async fn delete(
             .with_error_code(code(outcome))
             .with_error_message(why)
     });
-    response.with_responses(topics.collect())
+    DeleteShareGroupOffsetsResponse::default().with_responses(topics.collect())
 }
 
 fn id_of(image: &Image, name: &str) -> Option<uuid::Uuid> {
