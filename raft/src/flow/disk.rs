@@ -6,7 +6,7 @@ use std::time::Duration;
 use drave_storage::Unpoisoned;
 use tokio::time::Instant;
 
-use crate::limits::UNLOADED_BYTES_MAX;
+use crate::limits::{APPEND_BYTES_MAX, UNLOADED_BYTES_MAX};
 
 /// A lower sample replaces a peak after this time.
 const PEAK_HOLD: Duration = Duration::from_secs(1);
@@ -15,6 +15,8 @@ const LATENCY_EXPIRY: Duration = Duration::from_secs(5);
 
 /// The transfer rate is averaged over about this time.
 const RATE_PERIOD: Duration = Duration::from_secs(1);
+/// The lowest rate that is assumed. The measured rate of an idle disk is far below its capacity.
+const BYTES_PER_SECOND_MIN: u64 = 8 * APPEND_BYTES_MAX as u64;
 /// A write was part of a backlog if it took this much longer than two writes to an unloaded disk.
 /// Flow control lets producers queue for longer.
 pub(super) const BACKLOG_LATENCY: Duration = Duration::from_millis(50);
@@ -153,6 +155,13 @@ impl DiskMeter {
     pub(crate) fn is_saturated(&self) -> bool {
         let rate = &self.0.lock().unpoisoned().rate;
         rate.backlog_seconds > rate.busy_seconds * SATURATED_SHARE
+    }
+
+    /// The time that the queued writes should take.
+    pub(crate) fn queued_time(&self) -> Duration {
+        let state = self.0.lock().unpoisoned();
+        let rate = state.rate.bytes_per_second().max(BYTES_PER_SECOND_MIN);
+        Duration::from_millis((state.submitted_bytes - state.completed_bytes) * 1_000 / rate)
     }
 
     pub(crate) fn times(&self) -> DiskTimes {

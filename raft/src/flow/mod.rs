@@ -240,6 +240,7 @@ impl Flow {
             let load = Load {
                 producers_wait: self.proposals.has_waiters(),
                 is_saturated: self.disk.is_saturated(),
+                queued_time: self.disk.queued_time(),
             };
             state.detector.step(step, &own, &disks, load);
             stalled.extend((state.detector.is_stalled() || own.is_hung()).then_some(self.broker));
@@ -261,7 +262,8 @@ impl Flow {
             peer.configure(window_bytes, produce_rate);
             let is_healthy = peer.is_alive() && !stalled.contains(broker);
             let disks = [own, peer.report().unwrap_or_default().disk];
-            (peer.pacer).tick(step, peer.window(Class::Live), disks, is_healthy);
+            let live = peer.window(Class::Live);
+            (peer.pacer).tick(step, live, disks, is_healthy, peers.len() as u32);
         }
         if *self.stalled.borrow() != stalled {
             self.stalled.send_replace(stalled);

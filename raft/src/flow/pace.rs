@@ -33,6 +33,10 @@ const PERIOD: Duration = Duration::from_secs(2);
 const SLOWDOWN_MAX: f64 = 3.0;
 /// A lower share of the follower's disk than one in this many indicates a slow link.
 const LEADERS_MAX: f64 = 4.0;
+/// A leader with late appends may fill a third of the queue of the follower's disk. A window at its
+/// minimum admits two appends of any size, so large batches would otherwise starve small ones.
+/// The shares of all leaders together add at most this time to the queue.
+const SHARES_MAX: Duration = Duration::from_millis(750);
 /// A follower that has not caught up after so many periods is compared with its producers again.
 /// It needs up to half of that time for the backlog that the unpaced producers add meanwhile.
 const PACED_PERIODS_MAX: u32 = 90;
@@ -165,6 +169,7 @@ impl Pacer {
         live: &Window,
         disks: [DiskTimes; 2],
         is_healthy: bool,
+        peers: u32,
     ) {
         let [own, follower] = disks;
         let (mut state, bytes) = (
@@ -197,6 +202,10 @@ impl Pacer {
             && state.period.as_ref().is_some_and(|it| it.demand.is_some())
             && live.advanced_at().is_some_and(|at| at.elapsed() < patience)
             && !planted_bugs::OUTRUN_FOLLOWERS.is_planted();
+        let time = (follower.latency / 3).min(SHARES_MAX / peers).as_secs_f64();
+        let share = (2 * APPEND_BYTES_MAX).min((time * follower.bytes_per_second as f64) as usize);
+        let needs_share = is_healthy && state.late.is_some() && follower.has_backlog();
+        live.set_share_bytes(if needs_share { share } else { 0 });
         // Larger entries than the follower's appends would keep the other groups waiting for long.
         let entry_bytes_max = match is_healthy {
             false => 0,

@@ -63,6 +63,8 @@ pub(crate) struct Load {
     pub(crate) producers_wait: bool,
     /// See [`super::disk::DiskMeter::is_saturated`].
     pub(crate) is_saturated: bool,
+    /// The time that the queued writes should take. It delays the first outlier by up to a second.
+    pub(crate) queued_time: Duration,
 }
 
 /// Turns samples of one measure into a verdict that does not flap.
@@ -120,7 +122,9 @@ impl StallDetector {
         }
         let is_slow = own.is_in_slow_sync() && most_peers(&DiskTimes::is_much_faster_than);
         self.slow_sync = is_slow.then_some(own.waiting);
-        let is_outlier = is_slow && self.excused_for.is_zero();
+        let may_be_busy = !self.is_outlier() && own.unloaded < SLOW_SYNC;
+        let is_overdue = !may_be_busy || own.waiting > load.queued_time.min(3 * SLOW_SYNC);
+        let is_outlier = is_slow && is_overdue && self.excused_for.is_zero();
         self.syncs.step(step, is_outlier, RECOVERED_AFTER);
         if own.is_hung() && self.syncs.is_stalled {
             self.syncs.healthy_for = Duration::ZERO;

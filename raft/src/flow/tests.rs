@@ -148,6 +148,7 @@ fn a_low_rate_stalls_a_disk_only_if_producers_wait_for_it_and_most_disks_are_muc
             let load = Load {
                 producers_wait,
                 is_saturated: true,
+                ..Load::default()
             };
             for _ in 0..for_ms / 100 {
                 detector.step(TICK, &own, &peers.map(Some), load);
@@ -177,7 +178,7 @@ fn a_low_rate_without_a_backlog_stalls_only_a_disk_with_a_much_higher_latency() 
         });
         let load = Load {
             producers_wait: true,
-            is_saturated: false,
+            ..Load::default()
         };
         let mut detector = StallDetector::default();
         (0..55).for_each(|_| detector.step(TICK, &own, &[Some(peer); 2], load));
@@ -209,6 +210,73 @@ fn long_syncs_stall_a_disk_unless_its_load_explains_them() {
             );
         }
         assert_eq!(detector.is_stalled(), is_stalled, "{case}");
+    }
+}
+
+#[test]
+fn a_long_sync_of_many_bytes_is_no_outlier_until_it_is_overdue() {
+    for (mib, overdue_ms) in [(1, 500), (8, 1_100), (100, 1_600)] {
+        let meter = DiskMeter::new();
+        let _write = meter.begin(mib * MIB);
+        let load = Load {
+            queued_time: meter.queued_time(),
+            ..Load::default()
+        };
+        let (mut detector, peers) = (StallDetector::default(), [Some(disk(20, 20)); 2]);
+        for at_ms in (100..=2_000).step_by(100) {
+            detector.step(TICK, &disk(60_000, at_ms), &peers, load);
+            let is_overdue = at_ms >= overdue_ms;
+            assert_eq!(detector.is_outlier(), is_overdue, "{mib} MiB, {at_ms} ms");
+        }
+        // An outlier does not limit proposals, so their bytes must not excuse its next syncs.
+        for at_ms in (100..=5_500).step_by(100) {
+            detector.step(TICK, &disk(700, 2_100 + at_ms), &peers, load);
+        }
+        assert!(detector.is_stalled(), "{mib} MiB");
+    }
+}
+
+#[test]
+fn queued_bytes_do_not_excuse_a_disk_whose_small_writes_are_slow_too() {
+    let load = Load {
+        queued_time: ms(1_200),
+        ..Load::default()
+    };
+    let mut detector = StallDetector::default();
+    for at_ms in (100..=6_500).step_by(100) {
+        let own = DiskTimes {
+            unloaded: ms(600),
+            ..disk(600, at_ms)
+        };
+        detector.step(TICK, &own, &[Some(disk(20, at_ms)); 2], load);
+    }
+    assert!(detector.is_stalled());
+}
+
+#[test]
+fn a_leader_with_late_appends_gets_a_share_of_a_disk_that_other_leaders_saturate() {
+    for (case, lag_ms, latency_ms, is_healthy, peers, appends) in [
+        ("in time", 0, 450, true, 2, 4),
+        ("late", 300, 450, true, 2, 24),
+        ("a longer queue", 300, 5_000, true, 2, 32),
+        ("many leaders", 300, 5_000, true, 15, 8),
+        ("a slow link", 300, 20, true, 2, 4),
+        ("a stalled disk", 300, 450, false, 2, 4),
+    ] {
+        let peer = PeerFlow::default();
+        let live = peer.window(Class::Live);
+        live.configure(Mode::Target(TICK), 64 * MIB);
+        (0..10).for_each(|_| live.try_acquire(Some(MIB)).unwrap().complete(ms(450)));
+        peer.pacer.sent(ms(lag_ms), MIB / 16);
+        let follower = DiskTimes {
+            latency: ms(latency_ms),
+            bytes_per_second: 10 * MIB as u64,
+            ..DiskTimes::default()
+        };
+        let disks = [DiskTimes::default(), follower];
+        peer.pacer.tick(TICK, live, disks, is_healthy, peers);
+        let credits = std::iter::from_fn(|| live.try_acquire(Some(MIB / 16)));
+        assert_eq!(Vec::from_iter(credits).len(), appends, "{case}");
     }
 }
 
@@ -401,9 +469,9 @@ async fn a_learner_paces_producers_unless_it_waits_for_its_throttle() {
         first.complete(TICK);
         assert!(live.has_waiters());
         let disks = Default::default();
-        route.peer.pacer.tick(ms(60_000), &live, disks, true);
+        route.peer.pacer.tick(ms(60_000), &live, disks, true, 2);
         route.pacers.count_proposal(MIB);
-        route.peer.pacer.tick(ms(60_000), &live, disks, true);
+        route.peer.pacer.tick(ms(60_000), &live, disks, true, 2);
         let mut large = Box::pin(route.pacers.wait(MIB));
         assert_eq!((&mut large).now_or_never().is_none(), paces);
         // Small proposals pass the waiting one, until they have used their share.
@@ -414,14 +482,14 @@ async fn a_learner_paces_producers_unless_it_waits_for_its_throttle() {
         drop(large);
         // Producers do not wait while the window has free capacity.
         drop(waiting);
-        route.peer.pacer.tick(ms(60_000), &live, disks, true);
+        route.peer.pacer.tick(ms(60_000), &live, disks, true, 2);
         assert!(route.pacers.wait(MIB).now_or_never().is_some());
         // A parked group has no streams. A voter then keeps its pace, until it is removed.
         let entry_bytes = || {
             let _waiting = [(); 4].map(|()| live.try_acquire(Some(MIB)));
             let mut waiter = Box::pin(live.acquire(Some(MIB)));
             assert!((&mut waiter).now_or_never().is_none());
-            route.peer.pacer.tick(ms(60_000), &live, disks, true);
+            route.peer.pacer.tick(ms(60_000), &live, disks, true, 2);
             route.pacers.entry_bytes_max()
         };
         drop(gate);

@@ -20,8 +20,9 @@ use self::connectivity::Direction::{Inbound, Outbound};
 use self::lab::{EVERY_ORDER, Lab, NODES};
 use self::recovery::Bottleneck;
 use self::staleness::Cause;
+use crate::disk::InjectedBug;
 use crate::links::LinkFault::{NoDials, NoLargePackets};
-use crate::seeds::{assert_deterministic, assert_range_passes};
+use crate::seeds::{Ended, assert_deterministic, assert_range_passes, run_until};
 use crate::trace;
 
 pub(crate) const SEED_BASE: u64 = 3_000_000;
@@ -111,6 +112,16 @@ pub(crate) fn run(seed: u64) -> (String, Option<String>) {
 fn assert_passes(scenario: u64) {
     let base = SEED_BASE + scenario * SEEDS_PER_SCENARIO;
     println!("{}", assert_range_passes(base, SEEDS_PER_SCENARIO, 1));
+}
+
+/// These seeds of scenario 107 put several leaders on disks of about 10 MB/s.
+#[test]
+fn followers_keep_up_with_several_leaders_on_slow_equal_disks() {
+    for number in [42, 156, 219, 540, 929] {
+        let seed = SEED_BASE + 107 * SEEDS_PER_SCENARIO + number;
+        let (_, failed) = run_until(seed, 1, InjectedBug::None, |ended| !ended.passed);
+        assert_eq!(failed.as_ref().map(Ended::violation), None, "seed {seed}");
+    }
 }
 
 #[test]
