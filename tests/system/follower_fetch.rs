@@ -1,5 +1,7 @@
 //! Follower fetch (KIP-392). Each broker's rack is its id.
 
+use std::time::{Duration, Instant};
+
 use drave_bench::network::Network;
 use drave_extensions::readers;
 use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
@@ -8,11 +10,11 @@ use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::{DescribeLogDirsRequest, FetchRequest};
 
 use crate::cluster::batch::{self, Batch};
-use crate::cluster::kafka::{code, eventually, text, topic_name};
+use crate::cluster::kafka::{Kafka, code, eventually, text, topic_name};
 use crate::cluster::reassignments::{partitions, start_reassignment, wait_reassigned};
 use crate::cluster::transactions::{Producer, Protocol};
 use crate::cluster::wire::Wire;
-use crate::cluster::{Cluster, skipped};
+use crate::cluster::{Cluster, signal, skipped};
 use crate::topics::configs::alter;
 
 const TOPIC: &str = "near";
@@ -313,7 +315,7 @@ fn a_former_leader_serves_no_consumer_while_the_leader_can_withhold_records() {
         (data.error_code == code::NOT_LEADER_OR_FOLLOWER).then_some(())
     });
     // The leader ends the lease with its next renewal, which no client can observe.
-    std::thread::sleep(std::time::Duration::from_secs(1));
+    std::thread::sleep(Duration::from_secs(1));
     let altered = alter(&cluster.kafka(), TOPIC, "min.insync.replicas", "2");
     assert_eq!(altered.0, code::NONE);
     eventually("a new lease in the same leader epoch", || {
@@ -321,17 +323,48 @@ fn a_former_leader_serves_no_consumer_while_the_leader_can_withhold_records() {
     });
 }
 
+/// Returns the leader of a topic with one record, and a connection to that broker.
+fn connect_to_leader(cluster: &Cluster) -> (i32, Wire) {
+    eventually("a record from the leader", || {
+        let broker = partitions(&cluster.kafka(), TOPIC)[&0].leader_id.0;
+        let mut wire = (broker > 0).then(|| connect(cluster, broker))?;
+        let response = wire.call(11, &request(0).with_rack_id(text(""))).ok()?;
+        (count(&response.responses[0].partitions[0]) > 0).then_some((broker, wire))
+    })
+}
+
 #[test]
-fn a_stopping_leader_closes_the_connection_of_a_consumer_without_a_leader_epoch() {
+fn a_stopping_leader_serves_a_consumer_without_a_leader_epoch_until_it_exits() {
     let mut cluster = Cluster::start();
     cluster.kafka().create(TOPIC, 1, &[]);
     let end = append(&cluster) + 1;
-    let (broker, mut wire) = eventually("a record from the leader", || {
-        let broker = partitions(&cluster.kafka(), TOPIC)[&0].leader_id.0;
-        let mut wire = (broker > 0).then(|| connect(&cluster, broker))?;
-        let response = wire.call(12, &request(0)).ok()?;
-        (count(&response.responses[0].partitions[0]) > 0).then_some((broker, wire))
+    let (broker, mut wire) = connect_to_leader(&cluster);
+    let others = Kafka::new(&cluster.bootstrap_without(broker));
+    let from = |offset| waiting(offset).with_rack_id(text(""));
+    let sent = wire.send(11, &from(end)).expect("Fetch");
+    let began = Instant::now();
+    signal("TERM", cluster.node_mut(broker).pid());
+    eventually("a new leader", || {
+        let leader = *others.leaders(TOPIC).ok()?.get(&0)?;
+        (leader > 0 && leader != broker).then_some(())
     });
+    let appended = others.produce(TOPIC, 0, Batch::of(&[("k", "v")]).encode());
+    assert_eq!(appended.error_code, code::NONE);
+    let response = wire.receive::<FetchRequest>(11, sent).expect("Fetch");
+    assert!(count(&response.responses[0].partitions[0]) > 0);
+
+    let response = wire.call(11, &from(appended.base_offset + 1));
+    assert!(response.is_err(), "{response:?}");
+    // kafkajs finds its new coordinator with its next heartbeat, by default within 3 s.
+    assert!(began.elapsed() >= Duration::from_secs(3));
+    assert!(cluster.node_mut(broker).wait().success());
+}
+
+#[test]
+fn with_follower_fetch_a_stopping_leader_closes_the_connection_of_such_a_consumer() {
+    let mut cluster = start();
+    let end = append(&cluster) + 1;
+    let (broker, mut wire) = connect_to_leader(&cluster);
     let request = waiting(end).with_rack_id(text(""));
     let sent = wire.send(11, &request).expect("Fetch");
     cluster.node_mut(broker).terminate();

@@ -78,6 +78,8 @@ pub struct Broker {
     pub has_corrupt_table: AtomicBool,
     /// Whether a controlled shutdown has begun.
     pub(crate) is_stopping: AtomicBool,
+    /// Whether a consumer that stays with former leaders, such as kafkajs, has ever fetched.
+    pub(crate) has_staying_consumers: AtomicBool,
     /// Becomes true when the HTTP listeners stop accepting requests.
     pub http_stopping: tokio::sync::watch::Sender<bool>,
     /// The number of recovered partitions whose committed offsets are not reconciled yet.

@@ -13,6 +13,7 @@ use crate::broker::Broker;
 
 /// How long a former coordinator responds with NOT_COORDINATOR before it is fenced. librdkafka's
 /// `send_offsets_to_transaction` hangs if the metadata omits the coordinator that it has cached.
+/// kafkajs repeats all the records that it processes before it notices the change.
 const REDIRECT_TIME: Duration = Duration::from_secs(3);
 
 /// Transfers the broker's leaderships, and removes the broker from Metadata responses.
@@ -23,8 +24,10 @@ pub async fn leave(broker: &Broker) {
     let has_successor =
         (broker.raft.peers().iter()).any(|it| it.alive && it.broker != broker.config.node_id);
     let mut served = broker.request_metrics.by_api().into_iter();
-    if has_successor && served.any(|it| it.api == ApiKey::TxnOffsetCommit && it.request_bytes > 0) {
-        info!("waiting for transactional producers to find their new coordinators");
+    let needs_redirect = broker.has_staying_consumers.load(Ordering::Relaxed)
+        || served.any(|it| it.api == ApiKey::TxnOffsetCommit && it.request_bytes > 0);
+    if has_successor && needs_redirect {
+        info!("waiting for clients to find their new coordinators");
         tokio::time::sleep(REDIRECT_TIME).await;
         // An election, or a broker of an earlier version, may have returned a leadership.
         broker.raft.transfer_leaderships().await;
@@ -38,6 +41,7 @@ pub(crate) fn close_instead_of_refusing(
     broker: &Broker,
     response: &FetchResponse,
 ) -> Result<(), CloseConnection> {
+    broker.has_staying_consumers.store(true, Ordering::Relaxed);
     let mut partitions = response.topics.iter().flat_map(|it| &it.partitions);
     if broker.is_stopping.load(Ordering::Relaxed)
         && partitions.any(|it| it.error_code == ResponseError::NotLeaderOrFollower.code())

@@ -181,6 +181,7 @@ pub(crate) async fn assemble(
         authorizer,
         audit,
         is_stopping: Default::default(),
+        has_staying_consumers: Default::default(),
         http_stopping: Default::default(),
         quotas: Arc::default(),
         request_metrics: Arc::default(),

@@ -48,8 +48,12 @@ pub(super) fn serve(partitions: &Arc<Partitions>) {
 
 impl Partitions {
     /// Before a shutdown, redirects consumers from this broker's followers to the leaders. Some
-    /// clients keep retrying a follower that has merely closed their connection.
+    /// clients keep retrying a follower that has merely closed their connection. Without follower
+    /// fetch, no consumer was redirected, so the followers serve their consumers until the exit.
     pub async fn release_read_leases(&self) {
+        if !self.has_follower_fetch() {
+            return;
+        }
         self.declines_leases.store(true, Ordering::Relaxed);
         let (registry, mut has_served) = (self.registry(), false);
         for replica in registry
