@@ -103,7 +103,7 @@ fn a_restore_recovers_records_configs_security_and_offsets_without_changing_the_
     assert_eq!(committed(&site.kafka, "plain", "behind").0, 3);
     assert_eq!(
         ["tiered", "plain"].map(|it| site.topic(it).offset(EARLIEST_LOCAL)),
-        [6, 3]
+        [3, 3]
     );
     for (name, start) in starts {
         assert_eq!(
@@ -150,8 +150,8 @@ fn a_restore_aborts_open_transactions_and_keeps_the_outcomes_of_completed_transa
         .for_each(|it| source.topic(it).wait_offset(LATEST, 7));
     let restore = lose(&mut source);
 
-    let site = Site::start(&[]);
-    let progress: Progress = site.json(&restore).unwrap();
+    let site = Site::start_on(&source.bucket);
+    let progress: Progress = site.json(&format!("{restore} --adopt")).unwrap();
     assert_eq!(progress.partitions.len(), 2);
     for partition in progress.partitions {
         let restored = partition.restored.unwrap();
@@ -315,18 +315,38 @@ fn an_adopted_bucket_belongs_to_the_restored_cluster() {
 }
 
 #[test]
-fn a_restored_cluster_can_be_restored_again_and_is_independent_after_a_download() {
+fn a_restore_from_another_clusters_bucket_stays_readable_without_that_bucket() {
+    let mut source = Site::start(&[]);
+    let written = source.tiered("orders", &[]).write_large();
+    let restore = lose(&mut source);
+    let mut sites = [
+        (Site::start(&[]), ""),
+        (Site::start(&[]), "--topic orders"),
+        (Site::start_on(&source.bucket), ""),
+    ];
+    for (site, flags) in &sites {
+        site.run(&format!("{restore} {flags}"));
+    }
+    fs::remove_dir_all(source.bucket.0.join("data")).unwrap();
+    for (site, _) in &mut sites {
+        site.restart();
+        assert_eq!(site.topic("orders").log(), written);
+    }
+}
+
+#[test]
+fn an_adopted_cluster_can_be_adopted_again_and_is_independent_after_a_copy() {
     let mut sites = vec![Site::start(&[])];
     let mut written = sites[0].tiered("orders", &[]).write_large();
-    for flags in ["", "", "--download"] {
-        let restore = lose(sites.last_mut().unwrap());
-        let site = Site::start(&[]);
-        site.run(&format!("{restore} {flags}"));
-        let attached = if flags.is_empty() {
-            written.len() as i64
+    for flags in ["--adopt", "--adopt", ""] {
+        let source = sites.last_mut().unwrap();
+        let restore = lose(source);
+        let (site, attached) = if flags.is_empty() {
+            (Site::start(&[]), 0)
         } else {
-            0
+            (Site::start_on(&source.bucket), written.len() as i64)
         };
+        site.run(&format!("{restore} {flags}"));
         assert_eq!(site.topic("orders").offset(EARLIEST_LOCAL), attached);
         written.extend(site.topic("orders").write_large());
         assert_eq!(site.topic("orders").log(), written);

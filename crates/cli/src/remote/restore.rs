@@ -24,8 +24,8 @@ use crate::unsafe_change::UnsafeChange;
 
 const WAITING: &str =
     "waiting for up to one backup interval, to check that the original has stopped";
-const HOLD: &str = "Retention is on hold for up to 24 hours, and then deletes all expired records: \
-                    see `drave topic holds`.";
+const HOLD: &str = "Retention keeps the restored records for 24 hours, and those that a group has \
+                    not read for the topic's retention.ms: see `drave topic holds`.";
 const CONTINUES: &str = "the restore continues in the cluster: repeat the command to follow it, or \
                          run `drave remote restore --cancel`";
 
@@ -66,7 +66,8 @@ pub struct RestoreArgs {
     /// 2026-12-17T18:00:00Z
     #[arg(long, value_name = "TIME", requires = "topic", value_parser = times::time)]
     until: Option<i64>,
-    /// Also copy the old records of tiered topics, which otherwise stay in the source bucket
+    /// Also copy the old records of tiered topics from the cluster's own or adopted bucket; records
+    /// of another cluster's bucket are always copied
     #[arg(long)]
     download: bool,
     /// Restore all other records if some are missing, and list the gaps
@@ -289,19 +290,7 @@ fn activity(step: Step) -> &'static str {
     }
 }
 
-fn print_report(
-    session: &Session,
-    mut progress: Progress,
-    was_finished: bool,
-) -> anyhow::Result<()> {
-    let mut reports = progress.partitions.iter().flat_map(|it| &it.restored);
-    if !progress.owns_source && reports.any(|it| it.attached_end_offset > it.start_offset) {
-        progress.warnings.push(format!(
-            "the attached records depend on the objects in {}, and are lost if its owner deletes them: \
-             use --adopt or --download for a permanent restore",
-            progress.url
-        ));
-    }
+fn print_report(session: &Session, progress: Progress, was_finished: bool) -> anyhow::Result<()> {
     if session.output.output == Output::Json {
         return print_json(&progress);
     }

@@ -144,6 +144,9 @@ async fn attempt(
     if request.adopt && !source.is_own {
         history::check(remote, image, &catalog)?;
     }
+    // The owner of a bucket deletes and repacks its objects, so records stay only in a bucket that
+    // this cluster owns or adopts.
+    let keeps_bucket = source.is_own || request.adopt;
     let mut restore = Restore {
         id: Uuid::new_v4(),
         step: match request.topic {
@@ -154,7 +157,7 @@ async fn attempt(
         request: request.clone(),
         source,
         new_sources: BTreeMap::new(),
-        may_attach: !request.download && request.until_ms.is_none(),
+        may_attach: keeps_bucket && !request.download && request.until_ms.is_none(),
         topics: BTreeMap::new(),
         warnings: Vec::new(),
         objection: None,
