@@ -500,7 +500,7 @@ settings! {
     "remote.backup.commit.pause.max.ms" remote_backup_commit_pause_max_ms: u32 = 1_000 => alterable;
     /// Time for which records that retention or DeleteRecords has deleted stay in the backup, for
     /// point-in-time restores.
-    "remote.backup.history.ms" remote_backup_history_ms: u64 = 0 => alterable;
+    "remote.backup.history.ms" remote_backup_history_ms: u64 = 86_400_000 => alterable;
     /// Comma-separated parts of names, in any case, that identify the compacted topics with the
     /// positions of source connectors.
     "remote.backup.position.topics" remote_backup_position_topics: String = "offset".to_owned();

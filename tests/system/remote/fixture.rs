@@ -13,13 +13,15 @@ use crate::cluster::{Cluster, signal};
 use crate::mirror::operator::{drave, finish, spawn, wait_for_level};
 use crate::topics::configs::alter_brokers;
 
-/// The collector runs throughout each test, so that a wrong deletion fails a later read.
+/// The collector runs throughout each test, so that a wrong deletion fails a later read. Without a
+/// history, it also deletes the objects of deleted records at once.
 const FLAGS: &[&str] = &[
     "--log-cleaner-backoff-ms=100",
     "--log-retention-check-interval-ms=200",
     "--remote-log-manager-task-interval-ms=50",
     "--remote-log-collector-interval-ms=500",
     "--remote-backup-interval-ms=1000",
+    "--remote-backup-history-ms=0",
 ];
 /// Disables the backup, which uploads all records regardless of their topic's configs.
 pub(super) const NO_BACKUP: &str = "--remote-backup-enable=false";

@@ -151,8 +151,12 @@ fn a_point_in_time_restore_ignores_a_future_timestamp_and_reports_unordered_time
 }
 
 #[test]
-fn backup_history_restores_records_deleted_by_retention_and_its_expiry_is_reported() {
-    let mut site = Site::start(&["--remote-backup-history-ms=3600000"]);
+fn the_default_backup_restores_records_deleted_by_retention_and_reports_their_expiry() {
+    let mut site = Site::prepared(1, &[]);
+    site.cluster
+        .node_mut(1)
+        .remove_flag("remote-backup-history-ms");
+    site.restart();
     let topic = site.create("orders", &[]);
     let written = [topic.write(3), topic.write(3)].concat();
     site.wait_backup();

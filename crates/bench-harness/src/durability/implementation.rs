@@ -15,10 +15,11 @@ const CLEANER_BACKOFF_MS: u32 = 50;
 const RETENTION_CHECK_MS: u32 = 500;
 /// Flags of a broker with remote storage. A fetch waits long for remote records, so that empty
 /// responses indicate a defect, as they do for local records.
-const REMOTE_FLAGS: [&str; 5] = [
+const REMOTE_FLAGS: [&str; 6] = [
     "--remote-log-manager-task-interval-ms=2000",
     "--remote-backup-interval-ms=6000",
     "--remote-log-collector-interval-ms=5000",
+    "--remote-backup-history-ms=0",
     "--remote-deleted-topic-retention-ms=10000",
     "--remote-fetch-max-wait-ms=8000",
 ];
