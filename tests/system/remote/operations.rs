@@ -240,6 +240,19 @@ fn objects_referenced_by_a_lost_index_are_not_reported_as_orphans() {
 }
 
 #[test]
+fn a_check_that_misses_a_partition_exits_with_status_4() {
+    let mut site = Site::prepared(3, &[]);
+    site.restart();
+    crate::recover::create(&site.kafka, "orders", &[vec![3]]);
+    site.topic("orders").write(1);
+    site.wait_backup();
+    check(&site, "", 0);
+    site.cluster.node_mut(3).terminate();
+    let report = check(&site, "", 4);
+    assert!(report.missing.is_empty() && !report.warnings.is_empty());
+}
+
+#[test]
 fn objects_garbage_collected_during_a_check_are_not_reported_as_missing() {
     const RATE: &str = "remote.log.manager.fetch.max.bytes.per.second";
     let site = Site::start(&[]);

@@ -11,6 +11,7 @@ use uuid::Uuid;
 use super::session::{POLL_INTERVAL, RemoteArgs};
 use crate::mirror::session::progress_bar;
 use crate::output::{Output, count, print_json, print_line, print_message};
+use crate::unsafe_change::UnsafeChange;
 
 /// The exit status for missing or corrupt objects.
 const FAULTS_FOUND: u8 = 3;
@@ -49,8 +50,15 @@ pub(super) async fn run(CheckArgs { quick, remote }: CheckArgs) -> anyhow::Resul
         Output::Json => print_json(&report)?,
         Output::Table => print(&report, quick)?,
     }
-    let is_intact = report.missing.is_empty() && report.corrupt.is_empty();
-    Ok(if is_intact { 0 } else { FAULTS_FOUND }.into())
+    if !report.missing.is_empty() || !report.corrupt.is_empty() {
+        return Ok(FAULTS_FOUND.into());
+    }
+    if !report.warnings.is_empty() {
+        let message = "the check is incomplete: repeat it when all partitions have a leader and no \
+                       restore is running";
+        bail!(UnsafeChange(message.to_owned()));
+    }
+    Ok(ExitCode::SUCCESS)
 }
 
 fn print(report: &CheckReport, is_quick: bool) -> anyhow::Result<()> {
