@@ -9,32 +9,42 @@ use drave_admin::inspect::times;
 use drave_cli::output::{causes, count, print_line, print_message, table};
 use drave_config::Config;
 use drave_metadata::schemas_topic::SCHEMAS_TOPIC;
-use drave_metadata::state::image::{METADATA_GROUP, PARTITION_GROUP_MIN};
+use drave_metadata::state::image::METADATA_GROUP;
 use drave_partition::tiers::manifest::ChainKind;
 use drave_remote::bucket::Bucket;
 use drave_remote::catalog::Catalog;
 
 use super::plan::Plan;
 use super::report::Report;
+use super::saved_offsets::SavedOffsets;
 
 /// An unreachable object store must not prevent a recovery.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Prints what only the bucket has, and how to get it. Prints nothing without a bucket.
-pub(super) fn print(config: &Config, plan: &Plan, reports: &[Report]) -> anyhow::Result<()> {
+/// Prints what only the bucket has, and how to get it. Prints nothing without a bucket. Returns the
+/// group offsets that the recovery must save.
+pub(super) fn print(
+    config: &Config,
+    plan: &Plan,
+    reports: &[Report],
+) -> anyhow::Result<SavedOffsets> {
     if config.remote_url().is_none() && !reports.iter().any(|it| it.has_bucket) {
-        return Ok(());
+        return Ok(SavedOffsets::default());
     }
     match read(config, reports) {
-        Ok(catalog) => print_line(&format!(
-            "\n{}",
-            compare(&catalog, plan, reports).join("\n\n")
-        )),
+        Ok(catalog) => {
+            let offsets = SavedOffsets::select(&catalog, plan, reports);
+            let paragraphs = compare(&catalog, plan, reports, &offsets);
+            print_line(&format!("\n{}", paragraphs.join("\n\n")))?;
+            Ok(offsets)
+        }
         Err(error) => {
             let reason = causes(&error);
-            let warning = format!("cannot check whether the bucket has newer records: {reason}");
+            let warning = format!(
+                "cannot check whether the bucket has newer records or group offsets: {reason}"
+            );
             print_message("warning", &warning);
-            Ok(())
+            Ok(SavedOffsets::default())
         }
     }
 }
@@ -53,7 +63,12 @@ fn read(config: &Config, reports: &[Report]) -> anyhow::Result<Catalog> {
 }
 
 /// Returns the paragraphs to print.
-fn compare(catalog: &Catalog, plan: &Plan, reports: &[Report]) -> Vec<String> {
+fn compare(
+    catalog: &Catalog,
+    plan: &Plan,
+    reports: &[Report],
+    offsets: &SavedOffsets,
+) -> Vec<String> {
     let metadata = plan.groups.iter().find(|it| it.group == METADATA_GROUP.0);
     let kept = metadata.and_then(|kept| reports.iter().find(|it| it.broker == kept.keeper.broker));
     let is_ahead = kept
@@ -104,15 +119,13 @@ fn compare(catalog: &Catalog, plan: &Plan, reports: &[Report]) -> Vec<String> {
              deletions in the bucket stop until you discard its catalogs.",
         ));
     }
-    let mut internal = plan
-        .groups
-        .iter()
-        .filter(|it| it.group < PARTITION_GROUP_MIN);
-    let loses_offsets = !plan.deferred.is_empty() || internal.any(|it| it.kept.reach().is_none());
-    if loses_offsets && catalog.cluster.is_some() {
-        paragraphs.push(String::from(
-            "The backup has the offsets of the coordinators that restart empty. Copy the bucket \
-             before you start the brokers, because the next backup replaces those offsets.",
+    if !offsets.groups.is_empty() {
+        paragraphs.push(format!(
+            "The backup has the offsets of {} whose coordinator restarts empty. This command saves \
+             them in the folder {} of the data directory. Before you start a group's consumers, \
+             run `drave group reset-offsets GROUP --from-file FILE`.",
+            count(offsets.groups.len(), "consumer group"),
+            offsets.folder
         ));
     }
     if !plan.elsewhere.is_empty() {

@@ -17,6 +17,7 @@ mod procedure;
 mod quarantine;
 mod report;
 pub(crate) mod running;
+mod saved_offsets;
 mod term_openings;
 
 use std::io::{IsTerminal, Write as _, stdin, stdout};

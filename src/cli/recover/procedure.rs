@@ -171,8 +171,11 @@ fn run(args: &Request<'_>, broker: &BrokerArgs, yes: bool) -> anyhow::Result<()>
     } else {
         explain::quorum_loss(&plan, !args.reports.is_empty())?;
     }
-    bucket::print(&config, &plan, &reports)?;
+    let offsets = bucket::print(&config, &plan, &reports)?;
     confirm(yes)?;
+    offsets
+        .write(directory.path())
+        .context("nothing was changed: cannot save the backup's group offsets")?;
     apply::run(&directory, &store, scope, &plan, &reports, next)?;
     print_line(if !args.reports.is_empty() {
         "done: start the broker after this command has completed on every broker with a report"

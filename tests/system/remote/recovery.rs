@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::fixture::{ACLS, NO_COLLECTOR, Site};
 use super::restore::assert_contains;
-use crate::cluster::corruption::{copy, flip_payload, noise};
+use crate::cluster::corruption::{flip_payload, noise};
 use crate::cluster::groups::{commit, committed};
 use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::registry::avro_record;
@@ -146,9 +146,7 @@ fn recover_and_health_report_a_backup_that_is_ahead_of_the_survivor() {
         });
     }
     let (other, url) = (start(1, &[]), site.bucket.url());
-    other.run(&format!(
-        "remote restore --from {url} --download --topic orders"
-    ));
+    other.run(&format!("remote restore --from {url} --topic orders"));
     assert_eq!(other.kafka.end("orders", 0), end);
 
     fs::remove_dir_all(site.bucket.0.join("catalog")).unwrap();
@@ -214,8 +212,6 @@ fn records_schemas_and_offsets_are_restored_after_their_groups_have_restarted_em
     site.wait_backup();
     destroy(&mut site.cluster, &[3]);
     site.kill();
-    let saved = site.cluster.dir().join("saved");
-    copy(&site.bucket.0, &saved);
     let plan = follow_runbook_with(&mut site.cluster, &[3], &["--lost=3"]);
     assert_contains(
         &plan,
@@ -223,7 +219,7 @@ fn records_schemas_and_offsets_are_restored_after_their_groups_have_restarted_em
             "has newer records",
             "--topic-id",
             "never with --as",
-            "Copy the bucket",
+            "offsets of 1 consumer group",
         ],
     );
     site.cluster.wait_ready();
@@ -235,7 +231,7 @@ fn records_schemas_and_offsets_are_restored_after_their_groups_have_restarted_em
     assert_eq!(site.kafka.end("before", 0), 5);
 
     let (other, former) = (start(1, &[]), deleted_id(&site, "__schemas"));
-    let from = format!("--from {} --download", site.bucket.url());
+    let from = format!("--from {}", site.bucket.url());
     other.run(&format!(
         "remote restore {from} --topic __schemas --topic-id={former}"
     ));
@@ -251,15 +247,16 @@ fn records_schemas_and_offsets_are_restored_after_their_groups_have_restarted_em
         200
     );
 
-    drop(other);
-    let other = start(1, &[]);
-    other.run(&format!(
-        "remote restore --from file://{} --download --topic kept",
-        saved.display()
-    ));
-    let offset = committed(&other.kafka, "kept", "readers").0;
-    let file = site.cluster.dir().join("offsets.csv");
-    fs::write(&file, format!("kept,0,{offset}\n")).unwrap();
+    site.wait_backup();
+    assert_eq!(committed(&site.kafka, "kept", "readers").0, -1);
+    let mut words = plan.split_whitespace();
+    let folder = words.find(|it| it.starts_with("group-offsets-")).unwrap();
+    let file = site
+        .cluster
+        .node(1)
+        .data()
+        .join(folder)
+        .join("1-readers.csv");
     site.run(&format!(
         "group reset-offsets readers --from-file {}",
         file.display()
