@@ -184,6 +184,50 @@ fn retention_is_on_hold_after_a_restore_until_the_operator_ends_the_hold() {
 }
 
 #[test]
+fn restored_records_that_a_group_has_not_read_get_a_whole_retention_period() {
+    let mut source = Site::start(&[]);
+    for topic in [
+        source.create("local", &[("retention.ms", "-1")]),
+        source.tiered("tiered", &[("retention.ms", "-1")]),
+        source.create("queue", &[("retention.ms", "-1")]),
+        source.create("unused", &[("retention.ms", "-1")]),
+    ] {
+        for _ in 0..4 {
+            topic.write_with(1, LARGE_BYTES, now_ms() - 10 * DAY_MS);
+        }
+    }
+    for name in ["local", "tiered"] {
+        commit(&source.kafka, name, "billing", 3, "");
+        commit(&source.kafka, name, "slow", 1, "");
+    }
+    let started = set_start_offset(&source.kafka, "workers", "queue", 2);
+    assert_eq!(started, code::NONE);
+    let mut site = Site::start(&[NO_BACKUP]);
+    site.run(&lose(&mut source));
+    site.topic("tiered").evict();
+    let retention_ms = 3 * DAY_MS;
+    site.run(&format!(
+        "topic alter local tiered queue unused --config retention.ms={retention_ms}"
+    ));
+
+    site.cluster.node_mut(1).set_clock_ahead("+2d");
+    site.restart();
+    site.topic("unused").wait_offset(EARLIEST, 4);
+    for (name, offset) in [("local", 1), ("tiered", 1), ("queue", 2)] {
+        assert_start(&site, &site.topic(name), offset);
+        assert_contains(&site.run(&format!("topic holds {name}")), &["restore"]);
+    }
+    commit(&site.kafka, "local", "slow", 4, "");
+    assert_start(&site, &site.topic("local"), 3);
+
+    site.cluster.node_mut(1).set_clock_ahead("+4d");
+    site.restart();
+    for name in ["local", "tiered", "queue"] {
+        site.topic(name).wait_offset(EARLIEST, 4);
+    }
+}
+
+#[test]
 fn restored_records_are_kept_until_later_records_reach_the_size_limit() {
     let (mut source, site) = (Site::start(&[]), Site::start(&[NO_BACKUP]));
     for topic in [

@@ -40,6 +40,13 @@ impl Holds {
         }
     }
 
+    /// The time until which a restore keeps the records that a group has not consumed. As for new
+    /// records, the groups get one whole retention period, however long the outage was.
+    pub fn unread_until_ms(&self, retention_ms: i64) -> Option<i64> {
+        let restored_at_ms = self.until_ms?.saturating_sub(RESTORE_HOLD_MS);
+        Some(restored_at_ms.saturating_add(retention_ms))
+    }
+
     /// Explains why a topic cannot have these groups.
     pub(crate) fn fault(&self, is_compacted: bool) -> Option<String> {
         let is_too_long = |group: &Arc<str>| group.len() > RETENTION_GROUP_BYTES_MAX;

@@ -4,6 +4,7 @@
 //! | --- | --- | --- |
 //! | a mirror, or a running restore | everything: the topic's settings have no limits | both limits |
 //! | a restore of the last day | the restored records, while there is space | both limits |
+//! | a restore within `retention.ms` | the restored records that any group has not consumed, while there is space | `retention.ms` |
 //! | `retention.groups` | the records that those groups have not consumed | `retention.ms` |
 //!
 //! A group whose position is unknown keeps everything. Positions are read for each deletion, so
@@ -66,7 +67,7 @@ enum Position {
 impl Position {
     /// The position of a consumer group or share group.
     fn of(group: &Arc<str>, topic: &TopicHandle, replica: &Partition, offsets: &Offsets) -> Self {
-        let Some(committed) = offsets.get(&query(topic, replica, group)) else {
+        let Some(committed) = offsets.get(&query(topic, replica, Some(group))) else {
             return Position::Unavailable;
         };
         let shared = replica.view.read();
@@ -74,6 +75,17 @@ impl Position {
         let lowest = committed.iter().copied().chain(share_start).min();
         let valid = lowest.filter(|it| (0..=shared.log.next_offset()).contains(it));
         valid.map_or(Position::NoOffset, Position::At)
+    }
+
+    /// The position of the slowest group that has an offset in the partition.
+    fn of_slowest(topic: &TopicHandle, replica: &Partition, offsets: &Offsets) -> Self {
+        let Some(committed) = offsets.get(&query(topic, replica, None)) else {
+            return Position::Unavailable;
+        };
+        let shared = replica.view.read();
+        let share_starts = shared.shares.iter().map(|(_, it)| it.start_offset);
+        let positions = committed.iter().copied().chain(share_starts);
+        Position::At(positions.fold(shared.log.next_offset(), i64::min))
     }
 
     /// The first offset that the group may still need.
@@ -86,9 +98,9 @@ impl Position {
     }
 }
 
-fn query(topic: &TopicHandle, replica: &Partition, group: &Arc<str>) -> Query {
+fn query(topic: &TopicHandle, replica: &Partition, group: Option<&Arc<str>>) -> Query {
     Query {
-        group: Some(Arc::clone(group)),
+        group: group.cloned(),
         topic: topic.topic.id,
         partition: replica.index,
     }
@@ -99,6 +111,18 @@ fn restored_end(replica: &Partition) -> i64 {
     let shared = replica.view.read();
     let ended = shared.import.as_ref().and_then(|it| it.ended.as_ref());
     ended.map_or(0, |it| it.offset)
+}
+
+/// The time until which a restore keeps the records that a group has not consumed.
+fn unread_until_ms(topic: &TopicHandle) -> Option<i64> {
+    let settings = &topic.settings;
+    settings.holds.unread_until_ms(settings.retention_ms?)
+}
+
+/// Whether the partition has restored records that wait for their groups at `now_ms`.
+fn awaits_readers(topic: &TopicHandle, replica: &Partition, now_ms: i64) -> bool {
+    unread_until_ms(topic).is_some_and(|until_ms| now_ms < until_ms)
+        && replica.view.log_start_offset() < restored_end(replica)
 }
 
 impl Partitions {
@@ -118,13 +142,18 @@ impl Partitions {
     /// The restored records can exceed `retention.bytes`, because a backup keeps the input that
     /// groups must read again. They are therefore kept until the later records reach that limit.
     fn keeps_restored(&self, topic: &TopicHandle, replica: &Partition, due: Due) -> bool {
+        replica.view.log_start_offset().max(due.by_size) < restored_end(replica)
+            && !self.needs_space(topic, replica, due)
+    }
+
+    /// Whether the deletion of the `due` records would relieve a disk that is nearly full.
+    fn needs_space(&self, topic: &TopicHandle, replica: &Partition, due: Due) -> bool {
         // An eviction frees the disk without a loss, unless the bucket fails or is too slow.
         let is_tiered = topic.settings.remote.tiering().is_some() && self.image().remote.is_claimed;
         let (view, reserves) = (&replica.view, if is_tiered { CRITICAL } else { LOW });
         // Local records expire only after all remote ones.
         let frees_disk = view.local_start_offset() <= due.end().min(view.high_watermark() - 1);
-        view.log_start_offset().max(due.by_size) < restored_end(replica)
-            && !(frees_disk && self.has_disk_below(reserves, topic, replica))
+        frees_disk && self.has_disk_below(reserves, topic, replica)
     }
 
     /// The topic's step of retention, or none while a replica's disk is low.
@@ -156,7 +185,7 @@ impl Partitions {
         (offset > start).then(|| decision.with_premises(time.map(Premise::Time)))
     }
 
-    /// The end offset of the `due` records that `retention.groups` does not keep.
+    /// The end offset of the `due` records that are not kept for a group.
     pub(crate) async fn end_after_group_holds(
         &self,
         topic: &TopicHandle,
@@ -164,12 +193,22 @@ impl Partitions {
         due: Due,
     ) -> i64 {
         let groups = &topic.settings.holds.groups;
-        if groups.is_empty() || due.by_time <= due.by_size {
+        // A deletion confirms this time, so a wrong clock cannot end the wait.
+        let now_ms = due.now_ms.unwrap_or_else(|| self.now_ms());
+        let keeps_unread =
+            awaits_readers(topic, replica, now_ms) && !self.needs_space(topic, replica, due);
+        if (groups.is_empty() && !keeps_unread) || due.by_time <= due.by_size {
             return due.end();
         }
         let offsets = self.read_holding_offsets().await;
         let first_needed = |group| Position::of(group, topic, replica, &offsets).first_needed();
-        let by_time = groups.iter().map(first_needed).fold(due.by_time, i64::min);
+        let mut by_time = groups.iter().map(first_needed).fold(due.by_time, i64::min);
+        if keeps_unread {
+            let unread = Position::of_slowest(topic, replica, &offsets).first_needed();
+            if unread < restored_end(replica) {
+                by_time = by_time.min(unread);
+            }
+        }
         by_time.max(due.by_size)
     }
 
@@ -183,14 +222,19 @@ impl Partitions {
     }
 
     fn holding_queries(&self) -> Vec<Query> {
-        let (registry, mut queries) = (self.registry(), Vec::new());
+        let registry = self.registry();
+        let now_ms = self.now_ms();
+        let mut queries = Vec::new();
         for topic in registry.topics() {
             let groups = &topic.settings.holds.groups;
-            if groups.is_empty() {
+            if groups.is_empty() && topic.settings.holds.until_ms.is_none() {
                 continue;
             }
             for replica in led_replicas(topic) {
-                queries.extend(groups.iter().map(|it| query(topic, &replica, it)));
+                queries.extend(groups.iter().map(|it| query(topic, &replica, Some(it))));
+                if awaits_readers(topic, &replica, now_ms) {
+                    queries.push(query(topic, &replica, None));
+                }
             }
         }
         queries.sort();

@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// Sent between brokers: never reorder the fields.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Query {
-    /// The group id. Only 0.6.0 sends `None`, for the lowest offset of all groups.
+    /// The group id, or `None` for the lowest offset of all groups.
     pub group: Option<Arc<str>>,
     /// The topic id.
     pub topic: Uuid,
@@ -69,9 +69,13 @@ pub(super) async fn read(raft: &RaftNode, image: &Image, queries: Vec<Query>) ->
     let count = image.coordinators.len();
     let mut batches: Vec<Vec<Query>> = vec![Vec::new(); count];
     for query in queries {
-        let group = query.group.as_deref();
-        if let Some(position) = group.and_then(|it| coordinator_position(it, count)) {
-            batches[position].push(query);
+        match query.group.as_deref() {
+            None => batches.iter_mut().for_each(|it| it.push(query.clone())),
+            Some(group) => {
+                if let Some(position) = coordinator_position(group, count) {
+                    batches[position].push(query);
+                }
+            }
         }
     }
     let mut calls = Vec::new();
@@ -79,8 +83,24 @@ pub(super) async fn read(raft: &RaftNode, image: &Image, queries: Vec<Query>) ->
         calls.push(call(raft, coordinator.group, batch));
     }
     let responses = join_all(calls).await;
-    let pairs = batches.into_iter().zip(responses);
-    Offsets::from_iter(pairs.flat_map(|(batch, offsets)| batch.into_iter().zip(offsets)))
+    merge(batches, responses)
+}
+
+/// Takes the lowest offset for each query to which all of its coordinators have responded.
+fn merge(batches: Vec<Vec<Query>>, responses: Vec<Vec<Option<i64>>>) -> Offsets {
+    let mut offsets = Offsets::new();
+    let mut unanswered = Vec::new();
+    for (mut batch, response) in batches.into_iter().zip(responses) {
+        unanswered.extend(batch.split_off(response.len()));
+        for (query, offset) in batch.into_iter().zip(response) {
+            let lowest = offsets.entry(query).or_default();
+            *lowest = lowest.iter().copied().chain(offset).min();
+        }
+    }
+    for query in &unanswered {
+        offsets.remove(query);
+    }
+    offsets
 }
 
 /// Returns the offsets of the queries before the first failure.
@@ -112,6 +132,19 @@ mod tests {
             topic: Uuid::nil(),
             partition: 0,
         }
+    }
+
+    #[test]
+    fn the_lowest_offset_of_all_groups_needs_every_coordinator() {
+        let all = Query {
+            group: None,
+            ..query()
+        };
+        let batches = vec![vec![all.clone()]; 3];
+        let complete = vec![vec![Some(7)], vec![None], vec![Some(4)]];
+        assert_eq!(merge(batches.clone(), complete)[&all], Some(4));
+        let partial = vec![vec![], vec![Some(7)], vec![Some(4)]];
+        assert_eq!(merge(batches, partial).get(&all), None);
     }
 
     #[tokio::test]

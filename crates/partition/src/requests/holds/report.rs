@@ -7,7 +7,7 @@ use drave_extensions::holds::{Hold, Holder};
 use drave_metadata::state::mirrors::Phase;
 
 use super::offsets::Offsets;
-use super::{Position, led_replicas, restored_end};
+use super::{Position, led_replicas, restored_end, unread_until_ms};
 use crate::replica::Partition;
 use crate::requests::Partitions;
 use crate::requests::registry::TopicHandle;
@@ -58,6 +58,11 @@ impl Partitions {
                 until_ms: settings.holds.until_ms,
                 ..hold(Holder::Restore)
             });
+        } else if let Some(until_ms) = unread_until_ms(topic).filter(|it| self.now_ms() < *it) {
+            holds.push(Hold {
+                until_ms: Some(until_ms),
+                ..hold(Holder::Restore)
+            });
         }
         holds
     }
@@ -73,6 +78,14 @@ fn measure(topic: &TopicHandle, hold: &mut Hold, offsets: &Offsets) -> Result<()
                 && replica.view.log_start_offset() >= restored_end(&replica) =>
             {
                 continue;
+            }
+            // After its first day, the hold of a restore keeps only unread records.
+            None if hold.until_ms > topic.settings.holds.until_ms => {
+                let slowest = Position::of_slowest(topic, &replica, offsets);
+                if slowest.first_needed() >= restored_end(&replica) {
+                    continue;
+                }
+                slowest
             }
             None => Position::At(0),
         };
