@@ -5,9 +5,8 @@ use std::sync::Arc;
 
 use anyhow::ensure;
 use drave_broker::broker::Broker;
-use drave_config::listeners::{self, Listener};
 use drave_config::protocol::SecurityProtocol;
-use drave_config::{Config, HostPort};
+use drave_config::{Config, HostPort, listeners};
 use drave_http::http_server::Access;
 use tokio::net::TcpListener;
 use tracing::{info, warn};
@@ -17,16 +16,14 @@ use crate::client_listeners::bind;
 /// The client listeners, whose certificates the HTTP listeners use.
 type Opened = [(TcpListener, drave_kafka_server::listener::Access)];
 
-/// The settings of `http_listen`. By default it uses the first client listener's protocol if all
-/// client listeners authenticate.
+/// The settings of `http_listen`. Only an explicit protocol exempts anonymous clients from ACLs.
 pub(crate) fn console_access(broker: &Arc<Broker>, opened: &Opened) -> anyhow::Result<Access> {
-    let configured = listeners::of(&broker.config).unwrap_or_default();
-    let default = match &configured[..] {
-        [first, ..] if configured.iter().all(Listener::authenticates_clients) => first.protocol,
-        _ => SecurityProtocol::Plaintext,
-    };
-    let protocol = broker.config.http_security_protocol.unwrap_or(default);
-    access(broker, opened, "http.security.protocol", protocol)
+    let protocol = listeners::http_protocol(&broker.config);
+    let access = access(broker, opened, "http.security.protocol", protocol)?;
+    if broker.config.http_security_protocol.is_some() {
+        return Ok(access);
+    }
+    Ok(access.with_anonymous_acls(broker.authorizer.clone()))
 }
 
 /// The names of an API listener.

@@ -74,7 +74,6 @@ class Cluster:
         settings = merged(
             self.settings,
             example("SECURING", "SASL authentication", "sasl.admin.password.file = "),
-            example("SECURING", "Inter-broker TLS", "peer.ssl.keystore.location = "),
         )
         commands = [
             example("SECURING", "Mutual TLS (mTLS)", "sudo install"),

@@ -113,7 +113,8 @@ async fn rotate(site: &Site) {
     );
     assert!(!is_trusted(site, "ca.pem").await, "the old ones are not");
     trust(&["next/ca.pem"]);
-    tokio::time::sleep(RELOAD_WAIT).await;
+    // The second read closes the connections between brokers that have the old certificates.
+    tokio::time::sleep(2 * RELOAD_WAIT).await;
 }
 
 #[test]

@@ -174,7 +174,7 @@ fn http(tls: &mut Tls, request: &str) -> io::Result<String> {
 }
 
 #[test]
-fn only_a_revocation_closes_the_open_connections_on_every_listener() {
+fn a_revocation_closes_the_open_connections_on_every_listener_and_a_rewritten_file_does_not() {
     let certified = Certified::start();
     let operator = |line: &str| certified.drave("operator", &Vec::from_iter(line.split(' ')));
     eventually("the operator to be let in", || {
@@ -240,6 +240,46 @@ fn only_a_revocation_closes_the_open_connections_on_every_listener() {
     }
     http(&mut console, "GET /health").unwrap_err();
     assert_served(&mut other);
+}
+
+#[test]
+fn a_removed_ca_loses_its_open_connections_on_every_listener() {
+    let certified = Certified::start();
+    eventually("the operator to be let in", || {
+        let health = certified.drave("operator", &["cluster", "health"]);
+        health.status.success().then_some(())
+    });
+    let next = certificates();
+    fs::copy(next.path().join("alice.pem"), certified.file("next.pem")).unwrap();
+    let next_ca = fs::read(next.path().join("ca.pem")).unwrap();
+    let truststore = certified.file("ca.pem");
+    let both = [fs::read(&truststore).unwrap(), next_ca.clone()].concat();
+    fs::write(&truststore, both).unwrap();
+    let node = certified.cluster.node(1);
+    signal("HUP", node.pid());
+    let mut kept = eventually("the new CA to be trusted", || {
+        let mut connection = certified.connect("next", &node.address());
+        api_versions(&mut connection).is_ok().then_some(connection)
+    });
+    let mut kafka = certified.connect("alice", &node.address());
+    let mut rest = certified.connect("alice", &node.flag("rest-listen"));
+    let mut registry = certified.connect("alice", certified.cluster.registry(1).address());
+    api_versions(&mut kafka).unwrap();
+    http(&mut rest, "HEAD /").unwrap();
+    http(&mut registry, "HEAD /").unwrap();
+
+    fs::write(&truststore, next_ca).unwrap();
+    signal("HUP", node.pid());
+    eventually("the connections of the removed CA to close", || {
+        api_versions(&mut kept).unwrap();
+        let responses = [
+            api_versions(&mut kafka).is_ok(),
+            http(&mut rest, "HEAD /").is_ok(),
+            http(&mut registry, "HEAD /").is_ok(),
+        ];
+        (responses == [false; 3]).then_some(())
+    });
+    api_versions(&mut kept).unwrap();
 }
 
 #[test]

@@ -149,7 +149,7 @@ fn a_revocation_cuts_off_a_running_broker_unless_it_has_a_new_certificate() {
         eventually(&expected, || (has_it(1) && has_it(2)).then_some(()));
         writers.wait_acked(10);
     };
-    let has_closed = |id| log(&cluster, id).contains("connections of a revoked certificate");
+    let has_closed = |id| log(&cluster, id).contains("connections of a revoked or untrusted");
 
     fs::copy(file("broker-2.pem"), file("old-2.pem")).expect("a copy");
     change("renew", "broker-2.pem");
@@ -170,6 +170,39 @@ fn a_revocation_cuts_off_a_running_broker_unless_it_has_a_new_certificate() {
     reload();
     wait_dead("");
     wait_in_sync(&cluster.addresses(), &[TOPIC]);
+    assert!(check(&cluster.kafka(), TOPIC, &writers.stop()) > 0);
+}
+
+#[test]
+fn a_removed_ca_cuts_off_only_the_brokers_that_have_no_new_certificate() {
+    let folder = tempfile::tempdir().expect("a folder");
+    certificates(folder.path());
+    certificates(&folder.path().join("next"));
+    let file = |name: &str| folder.path().join(name).display().to_string();
+    let cas = ["ca.pem", "next/ca.pem"].map(|it| fs::read(file(it)).expect("a CA"));
+    fs::write(file("trusted.pem"), cas.concat()).expect("written");
+    let mut cluster = Cluster::prepared(3, &[]);
+    for node in cluster.nodes_mut() {
+        node.set_flag(KEY, &file(&format!("broker-{}.pem", node.id)));
+        node.set_flag(TRUSTED, &file("trusted.pem"));
+    }
+    let cluster = cluster.start_all();
+    cluster.kafka().create(TOPIC, 3, &[]);
+    let mut writers = Writers::with_pauses(TOPIC, Duration::from_millis(2));
+    (0..3).for_each(|partition| writers.follow(&cluster.bootstrap(), partition));
+
+    for name in ["broker-1.pem", "broker-2.pem"] {
+        fs::rename(file(&format!("next/{name}")), file(name)).expect("renamed");
+    }
+    fs::rename(file("next/ca.pem"), file("trusted.pem")).expect("renamed");
+    (1..=3).for_each(|id| signal("HUP", cluster.node(id).pid()));
+    eventually("only broker 3 to be cut off", || {
+        let mut healths = (1..=2).map(|id| cluster.node(id).get("/health"));
+        healths
+            .all(|it| it.contains("\"brokers_dead\":[3]"))
+            .then_some(())
+    });
+    writers.wait_acked(10);
     assert!(check(&cluster.kafka(), TOPIC, &writers.stop()) > 0);
 }
 

@@ -102,24 +102,28 @@ impl Watched {
     }
 
     /// Calls `reread` whenever a file has been written or replaced, and on [`reload_all`]. `reread`
-    /// may block.
+    /// may block. If it returns `true`, it is called again after the next interval.
     pub(crate) async fn follow(
         mut self,
         interval: Duration,
-        reread: impl Fn() + Send + Sync + 'static,
+        reread: impl Fn() -> bool + Send + Sync + 'static,
     ) {
         let reread = Arc::new(reread);
         let mut reloads = RELOADS.subscribe();
+        let mut is_due = false;
         loop {
-            let mut is_due = timeout(interval, reloads.changed()).await.is_ok();
+            is_due |= timeout(interval, reloads.changed()).await.is_ok();
             for (file, seen) in self.files.iter().zip(&mut self.seen) {
                 let now = tokio::fs::metadata(file).await.ok().map(|it| stamp(&it));
                 is_due |= now.is_some() && now != *seen;
                 *seen = now;
             }
-            let reread = Arc::clone(&reread);
-            if is_due && tokio::task::spawn_blocking(move || reread()).await.is_err() {
-                return;
+            if is_due {
+                let reread = Arc::clone(&reread);
+                let Ok(is_due_again) = tokio::task::spawn_blocking(move || reread()).await else {
+                    return;
+                };
+                is_due = is_due_again;
             }
         }
     }
@@ -135,7 +139,11 @@ pub(crate) async fn follow(
     interval: Duration,
     reread: impl Fn() + Send + Sync + 'static,
 ) {
-    Watched::new(files).follow(interval, reread).await;
+    let reread_once = move || {
+        reread();
+        false
+    };
+    Watched::new(files).follow(interval, reread_once).await;
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Instant;
 
 use anyhow::{Context, ensure};
 use arc_swap::ArcSwap;
@@ -213,6 +214,7 @@ impl PeerTls {
             if let Err(error) = self.reload() {
                 warn!("keeping the previous inter-broker keystore, truststore and CRLs: {error:#}");
             }
+            self.open.awaits_confirmation()
         };
         watched.follow(files::CHECK_INTERVAL, reload).await;
     }
@@ -235,7 +237,11 @@ impl PeerTls {
         let keys = Keys::new(identity, Arc::clone(&trust))?;
         self.expiry.renew(keys.identity.certificate());
         self.keys.store(Arc::new(keys));
-        self.open.close_revoked(&trust);
+        // A failed read confirms nothing.
+        if !Arc::ptr_eq(&trust, &current.trust) {
+            self.open
+                .close_refused(&current.trust, &trust, Instant::now());
+        }
         info!(keystore = %self.stores.keystore.source, "reloaded the inter-broker TLS files");
         Ok(())
     }

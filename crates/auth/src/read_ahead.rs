@@ -43,7 +43,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for ReadAhead<S> {
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if Pin::new(&mut this.revocation).poll(context).is_ready() {
-            return Poll::Ready(Err(io::Error::other("the certificate is revoked")));
+            return Poll::Ready(Err(io::Error::other(
+                "the certificate is revoked or no longer trusted",
+            )));
         }
         if !this.is_busy {
             ready!(Pin::new(&mut this.stream).poll_read(context, buffer))?;

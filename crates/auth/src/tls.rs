@@ -7,7 +7,7 @@ use std::io;
 use std::num::NonZero;
 use std::sync::Arc;
 use std::thread::available_parallelism;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use drave_config::tls_settings::TlsSettings;
@@ -122,7 +122,8 @@ impl Tls {
             .await;
     }
 
-    fn reload(&self) {
+    /// Returns whether the files must be read again.
+    fn reload(&self) -> bool {
         let keystore = &self.settings.keystore.source;
         if let Some(clients) = &self.settings.clients {
             let truststore = &clients.truststore.source;
@@ -135,15 +136,16 @@ impl Tls {
             Ok(()) => info!(%keystore, "reloaded the keystore for clients"),
             Err(error) => warn!(%keystore, %error, "keeping the previous keystore for clients"),
         }
+        self.open.awaits_confirmation()
     }
 
     fn reload_trust(&self) -> anyhow::Result<()> {
-        let identity = self.served.load().identity.clone();
+        let current = self.served.load_full();
         let trust = self.settings.trust()?;
-        let served = Served::new(&self.settings, identity, trust.clone())?;
+        let served = Served::new(&self.settings, current.identity.clone(), trust.clone())?;
         self.served.store(Arc::new(served));
-        if let Some(trust) = trust {
-            self.open.close_revoked(&trust);
+        if let (Some(previous), Some(trust)) = (&current.trust, &trust) {
+            self.open.close_refused(previous, trust, Instant::now());
         }
         Ok(())
     }
@@ -213,7 +215,8 @@ impl Tls {
         }
     }
 
-    /// Completes when the client's certificate is revoked. The caller must then drop the stream.
+    /// Completes when the client's certificate is revoked or no longer trusted. The caller must
+    /// then drop the stream.
     pub fn revocation(&self, stream: &Stream) -> Revocation {
         self.open.add(stream.get_ref().1)
     }

@@ -36,7 +36,8 @@ impl Problems {
     }
 }
 
-/// Describes the state budgets above 80%, where their alert fires, and a growing cleaner backlog.
+/// Describes the state budgets above 80%, where their alert fires, a growing cleaner backlog, and
+/// a peer port without authentication in a secured cluster.
 fn warnings(broker: &Broker) -> Vec<String> {
     let (id, backlog) = (broker.config.node_id, broker.partitions.cleaning.backlog());
     let budgets = crate::budgets::usage(broker).into_iter();
@@ -49,7 +50,10 @@ fn warnings(broker: &Broker) -> Vec<String> {
         "broker {id}: the log cleaner's backlog is growing, with {mb:.1} MB in {replicas} of the \
          replicas; check log.cleaner.threads, log.cleaner.io.max.bytes.per.second and the free space"
     );
-    full.chain(backlog.is_growing.then_some(cleaner)).collect()
+    let open_port = drave_config::open_peer_port_warning(&broker.config);
+    full.chain(backlog.is_growing.then_some(cleaner))
+        .chain(open_port.map(|warning| format!("broker {id}: {warning}")))
+        .collect()
 }
 
 /// Describes this broker's disk if it is stalled.

@@ -162,7 +162,11 @@ pub fn run(command: CertCommand) -> anyhow::Result<()> {
             let file = out.unwrap_or(ca).join(format!("broker-{id}.pem"));
             create(&file, &pem)?;
             let file = file.display().to_string();
-            let message = format!("created {file}; it contains the private key of broker {id}");
+            let message = format!(
+                "created {file}; it contains the private key of broker {id}. Use it as \
+                 ssl.keystore.location and peer.ssl.keystore.location, and {CERTIFICATE} as \
+                 peer.ssl.truststore.location"
+            );
             print_done(output, &message, json!({ "file": file }))
         }
         CertCommand::Client {

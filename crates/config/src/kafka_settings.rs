@@ -68,7 +68,7 @@ pub const KAFKA_SETTINGS: &[KafkaSettings] = &[
         "process.roles"),
     row(Checked("Without `controller.quorum.voters`, accepted only for a single broker"),
         "controller.quorum.bootstrap.servers zookeeper.connect"),
-    row(Checked("A protocol other than PLAINTEXT requires TLS between brokers"),
+    row(Checked("A protocol other than PLAINTEXT requires TLS between brokers. PLAINTEXT in the first two lets brokers connect without authentication, even if clients authenticate"),
         "inter.broker.listener.name security.inter.broker.protocol control.plane.listener.name"),
     row(Checked("Ignored with a warning unless it is the data directory"), "metadata.log.dir"),
     row(Checked("Kafka's providers for variables, files and directories are resolved at startup. A placeholder of another provider is refused in a setting that has an effect"),

@@ -214,6 +214,52 @@ fn secured_replication_requires_peer_tls_except_on_a_single_broker() {
 }
 
 #[test]
+fn one_authenticating_listener_requires_peer_tls_unless_plaintext_is_chosen() {
+    let mixed = SASL.replace("=SASL_PLAINTEXT:", "=PLAINTEXT://:9094,SASL_PLAINTEXT:");
+    let certificates = "listeners=SSL://:9092\nssl.keystore.location=k.pem\nauthorizer=on\n\
+                        ssl.truststore.location=ca.pem\nssl.client.auth=required\n";
+    for clients in [SASL, &mixed, certificates] {
+        let file = format!("{clients}{THREE_VOTERS}");
+        let refused = Setup::properties(&file).report();
+        assert_messages(&refused.errors, &["could join the cluster"]);
+        for (lines, warnings) in [
+            (PEER_TLS.to_owned(), &[][..]),
+            (
+                format!("{PEER_TLS}peer.ssl.optional=true"),
+                &["remove peer.ssl.optional"],
+            ),
+            (
+                "security.inter.broker.protocol=PLAINTEXT".to_owned(),
+                &["can join the cluster"],
+            ),
+        ] {
+            let setup = Setup::properties(&format!("{file}{lines}"));
+            assert_messages(&setup.load().unwrap().1.warnings, warnings);
+            assert_eq!(Setup::toml(setup.convert().0).config(), setup.config());
+        }
+    }
+    let choice = format!("{THREE_VOTERS}inter.broker.listener.name=PLAINTEXT");
+    let chosen = Setup::properties(&format!("{mixed}{choice}"));
+    assert_eq!(Setup::toml(chosen.convert().0).config(), chosen.config());
+    let leftover = Setup::properties(&format!("{SASL}{choice}")).report();
+    assert_messages(&leftover.errors, &["could join the cluster"]);
+}
+
+#[test]
+fn a_peer_port_that_only_this_machine_reaches_needs_no_tls() {
+    let sole_voter = format!("{SASL}controller.quorum.voters=1@a:9093");
+    let local = format!("{SASL}peer_listen=127.0.0.1:9093\npeers=1@127.0.0.1:9093,2@[::1]:9093");
+    for file in [SASL, &sole_voter, &local] {
+        let setup = Setup::properties(file);
+        let (config, report) = setup.load().unwrap();
+        assert_eq!(config.peer_listen.to_string(), "127.0.0.1:9093");
+        assert_messages(&report.warnings, &[]);
+        let forwarded = setup.flags(&["--peer-advertise", "10.0.0.1:9093"]);
+        assert_messages(&forwarded.report().errors, &["could join the cluster"]);
+    }
+}
+
+#[test]
 fn the_peer_port_is_no_more_exposed_than_the_controller_listener() {
     for (controller, voters, expected) in [
         ("localhost:9094", "1@localhost:9094", "localhost:9094"),

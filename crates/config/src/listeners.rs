@@ -72,6 +72,22 @@ pub fn of(config: &Config) -> Result<Vec<Listener>, ListenerError> {
     first.map_or(Ok(listeners), Err)
 }
 
+/// Whether at least one client listener requires authentication.
+pub(crate) fn any_authenticates(config: &Config) -> bool {
+    let listeners = collect(config, &mut Vec::new());
+    listeners.iter().any(Listener::authenticates_clients)
+}
+
+/// The protocol of `http_listen`. If any client listener authenticates, the default is that of
+/// [`registry_protocol`], because the metrics name all topics and groups.
+pub fn http_protocol(config: &Config) -> SecurityProtocol {
+    match config.http_security_protocol {
+        Some(protocol) => protocol,
+        None if any_authenticates(config) => most_secure_protocol(config),
+        None => SecurityProtocol::Plaintext,
+    }
+}
+
 /// The protocol of `schema.registry.listen`. The default is the protocol of the most secure client
 /// listener, because the registry reveals as much data as any client listener.
 pub fn registry_protocol(config: &Config) -> SecurityProtocol {

@@ -8,7 +8,10 @@ use drave_base::http_client::Proxies;
 use super::draft::Draft;
 use super::report::{ConfigError, Report};
 use super::sources::{self, Entry, Source};
-use super::{Config, Overrides, canonical, kafka_defaults, listeners, membership, placeholders};
+use super::{
+    Config, Overrides, canonical, kafka_defaults, listeners, membership, peer_security,
+    placeholders,
+};
 
 impl Config {
     /// Reads and validates the configuration. The report has the warnings.
@@ -75,7 +78,7 @@ pub(crate) fn assemble(mut entries: Vec<Entry>, overrides: &Overrides) -> Draft 
     if has_properties || container.is_some() {
         membership::complete_peer_listener(&mut draft);
     }
-    membership::check_peer_security(&mut draft);
+    peer_security::check(&mut draft);
     kafka_defaults::complete_authorizer(&mut draft);
     kafka_defaults::check_bitnami_client_auth(&mut draft);
     check_data(&mut draft);

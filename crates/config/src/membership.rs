@@ -1,13 +1,11 @@
 //! Maps Kafka's roles, quorum and controller listener to `peers` and `peer_listen`. Refuses a
-//! configuration that would form a different cluster, or a less protected one, than in Kafka.
+//! configuration that would form a different cluster than in Kafka.
 
 use std::net::UdpSocket;
 
 use super::draft::Draft;
 use super::sources::Entry;
-use super::value::Value;
-use super::{Config, HostPort, listeners};
-use crate::protocol::SecurityProtocol;
+use super::{Config, HostPort, listeners, peer_security};
 
 const NAME_THE_BROKERS: &str =
     "set controller.quorum.voters (in TOML: peers) to ID@HOST:PORT of every broker";
@@ -105,10 +103,10 @@ pub(crate) fn complete_peer_listener(draft: &mut Draft) {
         None if config.peers.0.is_empty() => (9093..9644).find(is_free).unwrap_or(9093),
         None => config.peer_advertised().port,
     };
-    let is_unprotected = secured_inter_broker(draft).is_some() && !has_peer_tls(config);
+    let needs_loopback = peer_security::needs_loopback(draft);
     let host = match &config.peers.0[..] {
         [] => "127.0.0.1".to_owned(),
-        [(id, _)] if is_unprotected => {
+        [(id, _)] if needs_loopback => {
             draft.derive("peers", format!("{id}@127.0.0.1:{port}"));
             "127.0.0.1".to_owned()
         }
@@ -116,59 +114,4 @@ pub(crate) fn complete_peer_listener(draft: &mut Draft) {
             .unwrap_or("0.0.0.0".to_owned()),
     };
     draft.derive("peer_listen", HostPort { host, port });
-}
-
-/// Kafka protects the traffic between brokers by the protocols of its controller and inter-broker
-/// listeners. drave sends all of it through `peer_listen`, which only `peer.ssl.*` protects.
-pub(crate) fn check_peer_security(draft: &mut Draft) {
-    let config = &draft.config;
-    if has_peer_tls(config) && !config.peer_ssl_optional {
-        return;
-    }
-    let remedy = if has_peer_tls(config) {
-        "peer.ssl.optional allows plaintext between brokers. Remove peer.ssl.optional"
-    } else {
-        "the connections between brokers would be plaintext and unauthenticated. Set \
-         peer.ssl.keystore.location and peer.ssl.truststore.location (`drave cert` creates the \
-         files)"
-    };
-    let is_alone = config.peers.0.len() <= 1 && is_loopback(&config.peer_listen);
-    if let Some((name, protocol)) = listeners::secured_controller(config) {
-        let protocol = protocol.name();
-        draft.report.errors.push(format!(
-            "configuration: the controller listener {name} is {protocol}, but {remedy}, or map \
-             {name} to PLAINTEXT in listener.security.protocol.map"
-        ));
-    } else if let Some((entry, protocol)) = secured_inter_broker(draft).filter(|_| !is_alone) {
-        let protocol = protocol.name();
-        let text = format!("selects {protocol}, but {remedy}, or remove this setting");
-        draft.refuse(&entry, &text);
-    }
-}
-
-/// Finds the setting that selects an inter-broker protocol other than PLAINTEXT.
-fn secured_inter_broker(draft: &Draft) -> Option<(Entry, SecurityProtocol)> {
-    let map = &draft.config.listener_security_protocol_map;
-    let names = [
-        "inter.broker.listener.name",
-        "control.plane.listener.name",
-        "security.inter.broker.protocol",
-    ];
-    names.into_iter().find_map(|name| {
-        let entry = draft.checked(name)?;
-        let protocol = match name {
-            "security.inter.broker.protocol" => SecurityProtocol::parse(&entry.value),
-            _ => map.of(&entry.value.to_uppercase()),
-        };
-        let protocol = protocol.ok()?;
-        (protocol != SecurityProtocol::Plaintext).then_some((entry, protocol))
-    })
-}
-
-fn has_peer_tls(config: &Config) -> bool {
-    config.peer_ssl_keystore_location.is_some()
-}
-
-fn is_loopback(address: &HostPort) -> bool {
-    address.host == "localhost" || address.ip().is_some_and(|ip| ip.is_loopback())
 }

@@ -112,7 +112,8 @@ pub enum AuthorizerMode {
     Audit,
     /// A request is denied unless an ACL allows it.
     On,
-    /// `On` while the cluster has ACLs, and otherwise `Off`.
+    /// `On` if the cluster has ACLs, and otherwise `Off`. The ACLs cannot be deleted, because the
+    /// last deletion would open the cluster.
     Auto,
 }
 

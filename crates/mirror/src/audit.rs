@@ -24,6 +24,7 @@ impl Mirroring {
         change: MirrorChange,
     ) -> Result<(), Refusal> {
         let image = self.metadata.image();
+        self.check_acls_remain(&image, name, &change)?;
         let after: BTreeSet<Acl> = image
             .preview_mirror_change(name, id, change.clone())?
             .acls

@@ -3,6 +3,8 @@
 //! A certificate in the truststore is trusted directly. For any other certificate, [`candidates`]
 //! proposes paths to the entries that are CAs, and AWS-LC validates them under the [`Policy`].
 
+use std::collections::HashSet;
+
 use drave_x509::Purpose;
 use rustls::DistinguishedName;
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -139,6 +141,27 @@ impl Trust {
         }
         // Validation stops at an expiry or an unknown CA, before it reaches the CRLs.
         (presented.iter()).find_map(|it| self.check_entry(it, seconds(now)).err())
+    }
+
+    /// Returns the refusal of a chain that was accepted earlier, if it now leads to no entry.
+    /// Dates are ignored, because a connection keeps its first certificate after a renewal.
+    pub(crate) fn removal(&self, chain: &[CertificateDer<'_>]) -> Option<Refusal> {
+        let (leaf, others) = chain.split_first()?;
+        let leaf = Certificate::parse(leaf).ok()?;
+        if self.entries.iter().any(|it| it.der == leaf.der) {
+            return None;
+        }
+        let others = Vec::from_iter(others.iter().filter_map(|it| Certificate::parse(it).ok()));
+        candidates::try_paths(&leaf, &others, &self.entries, &|_| Ok(())).err()
+    }
+
+    /// Whether both have the same trusted certificates, in any order.
+    pub(crate) fn has_same_entries(&self, other: &Trust) -> bool {
+        self.encoded_entries() == other.encoded_entries()
+    }
+
+    fn encoded_entries(&self) -> HashSet<&[u8]> {
+        self.entries.iter().map(|it| &it.der[..]).collect()
     }
 
     /// Checks that neither a certificate nor any of its issuers in the truststore is revoked.

@@ -5,6 +5,7 @@ use super::{assert_mentions, start, write};
 use crate::cluster::Cluster;
 use crate::cluster::kafka::eventually;
 use crate::console::ask;
+use crate::steps::StartBrokers;
 
 #[test]
 fn no_acl_is_deleted_while_the_source_has_lost_all_topics() {
@@ -46,6 +47,28 @@ fn no_acl_is_deleted_while_the_source_has_lost_all_topics() {
     theirs.create("new", 1, &[]);
     mirror.wait(|it| (it.owned_acls == 1).then_some(()));
     assert!(!drave(&destination, "acl list").contains("alice"));
+}
+
+#[test]
+fn a_mirror_does_not_open_the_cluster_by_deleting_the_last_acl() {
+    let flags = ["--authorizer=on", "--super-users=User:ANONYMOUS"];
+    let [source, mut destination] = [(); 2].map(|()| Cluster::start_with(1, &flags));
+    source.kafka().create("orders", 1, &[]);
+    drave(&source, "acl allow alice read group:billing");
+    drave(&source, "acl allow bob read group:billing");
+    let mirror = Mirror::create(&destination, &source.bootstrap(), "--acls");
+    mirror.wait(|it| (it.owned_acls == 2).then_some(()));
+    destination.node_mut(1).remove_flag("authorizer");
+    destination.restart_and_wait(1);
+
+    drave(&source, "acl remove bob read group:billing");
+    mirror.wait(|it| (it.owned_acls == 1).then_some(()));
+    drave(&source, "acl remove alice read group:billing");
+    mirror.wait_problem_message("set authorizer=on");
+    assert_mentions(&drave(&destination, "acl list"), &["alice"]);
+
+    drave(&destination, "acl allow carol read group:billing");
+    mirror.wait(|it| (it.owned_acls == 0).then_some(()));
 }
 
 #[test]

@@ -56,6 +56,19 @@ fn the_schema_registry_defaults_to_the_most_secure_listeners_protocol() {
 }
 
 #[test]
+fn http_authenticates_by_default_if_any_client_listener_does() {
+    let protocol = |file: &str| http_protocol(&load(Some(file), &[]).unwrap()).name();
+    let encrypted = "listeners = \"PLAINTEXT://:9092,SSL://:9095\"\n\
+                     ssl.keystore.location = \"all.pem\"\n";
+    assert_eq!(protocol(encrypted), "PLAINTEXT");
+    let mixed = encrypted.replace("SSL://:9095", "SASL_SSL://:9095")
+        + "sasl.admin.password.file = \"password\"\n";
+    assert_eq!(protocol(&mixed), "SASL_SSL");
+    let chosen = mixed + "http.security.protocol = \"PLAINTEXT\"";
+    assert_eq!(protocol(&chosen), "PLAINTEXT");
+}
+
+#[test]
 fn a_single_listener_is_named_after_its_protocol() {
     let [only] = &listeners("listen = \"127.0.0.1:9\"\nadvertise = \"a.example:8\"")[..] else {
         panic!("one listener");

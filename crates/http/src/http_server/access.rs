@@ -15,7 +15,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use drave_auth::authorizer::{Permissions, Resource};
+use drave_auth::authorizer::{Authorizer, Permissions, Resource};
 use drave_auth::sasl::{self, SessionCredential};
 use drave_auth::tls::Tls;
 use drave_base::log_message_rate;
@@ -129,6 +129,9 @@ pub struct Access {
     pub(crate) tls: Option<Arc<Tls>>,
     /// `None` if authentication is not required.
     authenticator: Option<Authenticator>,
+    /// Decides whether clients that have not authenticated get the metrics and the health details.
+    /// `None` allows them.
+    anonymous_acls: Option<Arc<Authorizer>>,
     by_certificate: bool,
     accepts_tokens: bool,
 }
@@ -146,8 +149,17 @@ impl Access {
         Access {
             tls,
             authenticator,
+            anonymous_acls: None,
             by_certificate,
             accepts_tokens: false,
+        }
+    }
+
+    /// Requires Describe on the cluster also from clients that have not authenticated.
+    pub fn with_anonymous_acls(self, authorizer: Arc<Authorizer>) -> Access {
+        Access {
+            anonymous_acls: Some(authorizer),
+            ..self
         }
     }
 
@@ -167,7 +179,15 @@ impl Access {
     /// Requires the Describe permission on the cluster.
     pub(super) async fn check(&self, headers: &HeaderMap, client: Client) -> Result<(), Refused> {
         let caller = self.caller(headers, client).await?;
-        let may = (caller.permissions).authorize(Operation::Describe, Resource::Cluster);
+        let may = match &self.anonymous_acls {
+            // `allows` logs no denial, which every readiness probe would cause.
+            Some(authorizer) if !caller.is_known => authorizer
+                .permissions_of(caller.principal, caller.address)
+                .allows(Operation::Describe, Resource::Cluster),
+            _ => caller
+                .permissions
+                .authorize(Operation::Describe, Resource::Cluster),
+        };
         may.then_some(()).ok_or(Refused::Denied)
     }
 
@@ -361,6 +381,7 @@ mod tests {
         let access = Access {
             tls: None,
             authenticator: Some(authenticator),
+            anonymous_acls: None,
             by_certificate: false,
             accepts_tokens: true,
         };

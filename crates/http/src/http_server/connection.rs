@@ -126,7 +126,7 @@ async fn accept(listener: &TcpListener) -> (TcpStream, IpAddr) {
     }
 }
 
-/// Serves a connection until it closes, or until its certificate is revoked.
+/// Serves a connection until it closes, or until its certificate is revoked or no longer trusted.
 async fn serve(
     http: http1::Builder,
     tls: Option<Arc<Tls>>,

@@ -6,23 +6,52 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use drave_config::AuthorizerMode;
+use drave_config::authorization::mode_of;
 use drave_metadata::limits::ACLS_MAX;
 use drave_metadata::mirror_api::{FindingKind, Problem};
 use drave_metadata::state::acls::{ANY, Acl, Operation, PatternType, Permission, ResourceType};
+use drave_metadata::state::command::Refusal;
 use drave_metadata::state::feature_level::MIRROR_COPIES;
 use drave_metadata::state::image::Image;
 use drave_metadata::state::mirror_changes::MirrorChange;
 use drave_metadata::state::names::summarize;
 use drave_primitives::CollectTree;
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::DescribeAclsRequest;
 use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 
 use super::Control;
 use super::report::Report;
-use crate::problems;
+use crate::{Mirroring, problems};
 
 /// Kafka's number for "any" in the fields of a filter.
 const ANY_VALUE: i8 = 1;
+
+impl Mirroring {
+    /// Refuses a change that could delete the last ACL under `authorizer=auto`, which would open
+    /// the cluster. Another mirror can delete its ACLs at the same time, so they do not count.
+    pub(crate) fn check_acls_remain(
+        &self,
+        image: &Image,
+        name: &str,
+        change: &MirrorChange,
+    ) -> Result<(), Refusal> {
+        let mirrors = &image.mirrors.by_name;
+        let has_acls = mirrors.get(name).is_some_and(|it| !it.acls.is_empty());
+        let keeps_acls = matches!(change, MirrorChange::SetAcls(acls) if !acls.is_empty());
+        if !has_acls || keeps_acls || mode_of(&self.config) != AuthorizerMode::Auto {
+            return Ok(());
+        }
+        let is_mirrored = |acl: Acl| mirrors.values().any(|it| it.acls.contains(&acl));
+        if image.acls.iter().all(is_mirrored) {
+            let message = "all ACLs of this cluster belong to mirrors, and with authorizer=auto a \
+                           cluster without ACLs would allow everything: set authorizer=on on every \
+                           broker first";
+            return Err(Refusal::new(ResponseError::PolicyViolation, message));
+        }
+        Ok(())
+    }
+}
 
 impl Control<'_> {
     /// Copies ACLs until all topics are promoted, so that emptying the source afterwards revokes no
@@ -184,7 +213,7 @@ impl Control<'_> {
             .with_operation(ANY_VALUE)
             .with_permission_type(ANY_VALUE);
         let response = self.source.call(&request).await.map_err(problems::of)?;
-        if response.error_code == kafka_protocol::ResponseError::SecurityDisabled.code() {
+        if response.error_code == ResponseError::SecurityDisabled.code() {
             return Ok(Ok(None));
         }
         let checked = problems::check(response.error_code, || "ACLs of the source".to_owned());

@@ -1,5 +1,7 @@
 //! Tests of CRL selection and revocation.
 
+use std::time::Instant;
+
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use rcgen::{
@@ -8,6 +10,7 @@ use rcgen::{
 };
 
 use super::*;
+use crate::open_connections::CONFIRMATION_DELAY;
 
 /// Returns the parameters of a CRL with this `number`, issued in `year`.
 fn params(number: u64, year: i32, revoked: &[&Issued]) -> CertificateRevocationListParams {
@@ -245,7 +248,8 @@ fn open(connections: &OpenConnections, chain: &[&Issued]) -> Revocation {
 }
 
 fn reload(connections: &OpenConnections, entries: &[&Issued], crls: &[&str]) {
-    connections.close_revoked(&trust_with(entries, Some(crls.concat())).unwrap().into());
+    let reloaded = trust_with(entries, Some(crls.concat())).unwrap();
+    connections.close_refused(&trust(entries), &reloaded.into(), Instant::now());
 }
 
 fn is_closed(revocation: &mut Revocation) -> bool {
@@ -286,7 +290,7 @@ fn a_revoked_certificate_or_ca_closes_its_connections_even_after_an_expiry_or_a_
 }
 
 #[test]
-fn an_expiry_a_removed_ca_and_a_lifted_hold_close_no_connection() {
+fn an_expiry_a_briefly_missing_ca_and_a_lifted_hold_close_no_connection() {
     let (root, next) = (ca("root", None), ca("next", None));
     let (held, unused) = (leaf("held", &root), ca("unused", Some(&root)));
     let connections = OpenConnections::default();
@@ -306,4 +310,42 @@ fn an_expiry_a_removed_ca_and_a_lifted_hold_close_no_connection() {
     }
     reload(&connections, &[&root], &[&hold]);
     assert_eq!(kept.each_mut().map(is_closed), [false, false, false, true]);
+}
+
+#[test]
+fn a_removed_entry_closes_its_connections_only_after_two_reads_agree() {
+    let old = ca("old", None);
+    let new = ca("new", None);
+    let issuing = ca("issuing", Some(&new));
+    let pinned = leaf("pinned", &old);
+    let unpinned = leaf("unpinned", &ca("other", None));
+    let connections = OpenConnections::default();
+    let mut removed = [
+        open(&connections, &[&leaf("eve", &old)]),
+        open(&connections, &[&expired("mallory", &old), &old]),
+        open(&connections, &[&unpinned]),
+    ];
+    let mut kept = [
+        open(&connections, &[&leaf("alice", &issuing), &issuing]),
+        open(&connections, &[&expired("bob", &new)]),
+        open(&connections, &[&pinned]),
+    ];
+    let initial = trust(&[&old, &new, &pinned, &unpinned]);
+    let half_written = trust(&[&pinned]).into();
+    let complete = trust(&[&pinned, &new]).into();
+    let start = Instant::now();
+    connections.close_refused(&initial, &half_written, start);
+    connections.close_refused(&half_written, &half_written, start + CONFIRMATION_DELAY / 2);
+    connections.close_refused(&half_written, &complete, start + CONFIRMATION_DELAY);
+    assert!(connections.awaits_confirmation());
+    assert!(!removed.iter_mut().any(is_closed));
+
+    let reordered = trust(&[&new, &pinned]).into();
+    connections.close_refused(&complete, &reordered, start + CONFIRMATION_DELAY * 2);
+    assert!(!connections.awaits_confirmation());
+    assert!(removed.iter_mut().all(is_closed));
+    assert!(!kept.iter_mut().any(is_closed));
+    // These handshakes began before the removal.
+    assert!(is_closed(&mut open(&connections, &[&leaf("eve", &old)])));
+    assert!(!is_closed(&mut open(&connections, &[&leaf("carol", &new)])));
 }

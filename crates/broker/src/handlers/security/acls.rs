@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drave_config::AuthorizerMode;
+use drave_config::authorization::mode_of;
 use drave_kafka_server::CloseConnection;
 use drave_metadata::limits::ACLS_MAX;
 use drave_metadata::state::acls::{
@@ -142,6 +143,12 @@ async fn alter(broker: &Broker, add: Vec<Acl>, remove: Vec<Acl>) -> Result<(), R
     }
     if !add.is_empty() && broker.metadata.image().acls.len() + add.len() > ACLS_MAX {
         let message = format!("A cluster can have at most {ACLS_MAX} ACLs.");
+        return Err(Refusal::new(ResponseError::PolicyViolation, message));
+    }
+    // Refusing only the last ACL would not be enough: two concurrent requests could each leave one.
+    if !remove.is_empty() && mode_of(&broker.config) == AuthorizerMode::Auto {
+        let message = "ACLs cannot be deleted with authorizer=auto, because a cluster without ACLs \
+                       would allow everything: set authorizer=on on every broker first.";
         return Err(Refusal::new(ResponseError::PolicyViolation, message));
     }
     let command = Command::AlterAcls { add, remove };
