@@ -1,4 +1,4 @@
-"""Helm renders the chart's notes against a stand-in for Kubernetes that lists the pods."""
+"""Helm renders the chart's manifests, and its notes against a stand-in for Kubernetes that lists the pods."""
 
 import json
 import shutil
@@ -10,6 +10,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 CHART = Path(__file__).resolve().parents[2] / "packages/helm/drave"
+OUTSIDE = "outside.enabled=true,outside.type=NodePort"
+SECRETS = "brokerSecret=keys,clientSecret=keys"
 
 
 def api_server(nodes: str) -> ThreadingHTTPServer:
@@ -36,12 +38,81 @@ def api_server(nodes: str) -> ThreadingHTTPServer:
     return ThreadingHTTPServer(("127.0.0.1", 0), Handler)
 
 
+def find_helm() -> str:
+    helm = shutil.which("helm")
+    if not helm:
+        print("\nskipped test: the chart: scripts/install-tools --lints needs micromamba for helm")
+        raise unittest.SkipTest("no helm")
+    return helm
+
+
+class ChartManifests(unittest.TestCase):
+    def render(self, values: str, config: str = "") -> subprocess.CompletedProcess[str]:
+        command = [find_helm(), "template", "kafka", str(CHART), f"--set={values}", "--values=-"]
+        with tempfile.TemporaryDirectory() as home:
+            file = json.dumps({"config": config})
+            return subprocess.run(command, input=file, capture_output=True, text=True, env={"HOME": home}, check=False)
+
+    def manifests(self, values: str, config: str = "") -> str:
+        rendered = self.render(values, config)
+        self.assertEqual(rendered.returncode, 0, rendered.stderr)
+        return rendered.stdout
+
+    def test_an_external_listener_is_never_plaintext_unless_chosen(self) -> None:
+        self.assertIn("outside.protocol is missing", self.render(OUTSIDE).stderr)
+        inherited = self.render(f"{OUTSIDE},{SECRETS},protocol=SASL_SSL,outside.protocol=PLAINTEXT")
+        self.assertIn("set outside.protocol=SASL_SSL", inherited.stderr)
+        self.assertIn("OUTSIDE:PLAINTEXT", self.manifests(f"{OUTSIDE},outside.protocol=PLAINTEXT"))
+
+    def test_the_http_and_admin_ports_are_as_secure_as_the_best_listener(self) -> None:
+        for values, protocol in [
+            ("protocol=SSL", "SSL"),
+            ("protocol=SASL_SSL", "SASL_SSL"),
+            (f"{OUTSIDE},outside.protocol=SASL_SSL", "SASL_SSL"),
+        ]:
+            manifests = self.manifests(f"{SECRETS},serviceMonitor.enabled=true,{values}")
+            for part in [f"DRAVE_HTTP_SECURITY_PROTOCOL:-{protocol}}}", "https://127.0.0.1:9644", "scheme: https"]:
+                self.assertIn(part, manifests, values)
+            self.assertNotIn("SASL_PLAINTEXT", manifests)
+        chosen = self.manifests(f"{SECRETS},protocol=SASL_SSL", 'http.security.protocol = "PLAINTEXT"')
+        for manifests in [chosen, self.manifests("replicas=3")]:
+            self.assertIn("http://127.0.0.1:9644", manifests)
+
+    def test_secured_clients_need_secured_peers_or_an_explicit_choice(self) -> None:
+        for values in ["protocol=SSL,clientSecret=a", f"{OUTSIDE},outside.protocol=SASL_PLAINTEXT"]:
+            self.assertIn("brokerSecret is missing", self.render(values).stderr)
+            self.assertIn("DRAVE_PEER_SSL_KEYSTORE_LOCATION", self.manifests(f"{values},brokerSecret=a"))
+            self.manifests(values, 'security.inter.broker.protocol = "PLAINTEXT"')
+
+    def test_passwords_in_the_config_are_refused_and_not_printed(self) -> None:
+        for config in [
+            'ssl.key.password = "hunter2"',
+            "rack = 'a'\n'peer_ssl_keystore_password'='hunter2'",
+            '[ssl.keystore]\nkey = """\nhunter2"""',
+            'ssl = {truststore.password = "hunter2"}',
+            'console.schema.registry.url = "https://me:hunter2@registry"',
+        ]:
+            refusal = self.render("replicas=3", config).stderr
+            self.assertIn("Put it into a Secret", refusal, config)
+            self.assertNotIn("hunter2", refusal)
+        for config in [
+            'sasl.admin.password.file = "/keys/admin.password"',
+            'ssl.key.password = "${env:KEY}"',
+            '# ssl.key.password = "example"',
+            'console.schema.registry.url = "https://registry:8081"',
+        ]:
+            self.manifests("replicas=3", config)
+
+    def test_brokers_must_spread_over_the_nodes_that_accept_them(self) -> None:
+        manifests = self.manifests("rack.enabled=true")
+        self.assertRegex(manifests, r"hostname\s+whenUnsatisfiable: DoNotSchedule\s+#.*\s+nodeTaintsPolicy: Honor")
+        self.assertRegex(manifests, r"zone\s+whenUnsatisfiable: ScheduleAnyway")
+        self.assertNotIn("DoNotSchedule", self.manifests("spreadOverNodes=false"))
+
+
 class ChartNotes(unittest.TestCase):
     def notes(self, nodes: str, *options: str) -> str:
-        helm = shutil.which("helm")
-        if not helm:
-            print("\nskipped test: the chart's notes: scripts/install-tools --lints needs micromamba for helm")
-            self.skipTest("no helm")
+        helm = find_helm()
         with tempfile.TemporaryDirectory() as home, api_server(nodes) as server:
             chart = Path(home, "chart")
             shutil.copytree(CHART, chart)

@@ -23,7 +23,7 @@ resources:
     memory: 2Gi
 
 # Broker settings in node.toml format; see docs/CONFIGURATION.md. The chart sets ids, addresses and
-# the data directory. A change triggers a rolling restart.
+# the data directory. A change triggers a rolling restart. Passwords are refused: pass them in `env`.
 config: |
   log.retention.hours = 168
 
@@ -34,7 +34,8 @@ maintenance: false
 # Security protocol of the internal listener: PLAINTEXT, SSL, SASL_SSL or SASL_PLAINTEXT.
 protocol: PLAINTEXT
 # Name of a Secret with ca.pem and broker-0.pem, broker-1.pem, … as `drave cert` creates them, and
-# with admin.password if a listener uses SASL. It also enables mTLS between brokers.
+# with admin.password if a listener uses SASL. It also enables mTLS between brokers. Required if a
+# listener uses TLS or SASL.
 brokerSecret: ""
 # Name of a Secret with client.properties, mounted at /etc/drave/client. The drave commands in the
 # pods and the scale-down check authenticate with it. Required unless `protocol` is PLAINTEXT.
@@ -43,8 +44,8 @@ clientSecret: ""
 # SASL listener on port 9095, on which the drave commands in the pods and the scale-down check
 # authenticate as admin. Requires `brokerSecret`.
 adminListener: true
-# Scheme of the probes: HTTP or HTTPS. By default it follows `protocol`. Set HTTPS if clients
-# authenticate with certificates (mTLS).
+# Scheme of the probes: HTTP or HTTPS. By default it follows the most secure listener. Set it if
+# `env` changes the protocol of port 9644, or if one listener uses mTLS and one SASL_PLAINTEXT.
 healthScheme: ""
 
 # Serve the console on port 9644 although clients do not authenticate. It shows all records to
@@ -73,8 +74,8 @@ rest:
 # A listener for clients outside Kubernetes, with one Service per broker.
 outside:
   enabled: false
-  # Independent of the top-level `protocol`.
-  protocol: PLAINTEXT
+  # Required. PLAINTEXT is refused unless the top-level `protocol` is PLAINTEXT too.
+  protocol: ""
   # LoadBalancer or NodePort.
   type: LoadBalancer
   # Advertised host; {id} is replaced by the broker id. With NodePort it defaults to the IP address
@@ -107,6 +108,10 @@ ipFamilies: []
 # Number of brokers before this upgrade. Tools that render the chart without access to the cluster
 # must set it to get the scale-down check.
 replicasBefore: 0
+
+# Start a broker on a node with another broker only if no eligible node has fewer. With false, the
+# scheduler only prefers that.
+spreadOverNodes: true
 
 # Warn in the notes of an upgrade if brokers share a node. Helm needs permission to list the pods of
 # the namespace.

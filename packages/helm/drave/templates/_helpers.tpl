@@ -19,11 +19,28 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
 {{- end }}
 
+{{/* The protocols of the listeners that the user has chosen, separated by a space. */}}
+{{- define "drave.protocols" -}}
+{{ .Values.protocol }}{{ if .Values.outside.enabled }} {{ .Values.outside.protocol }}{{ end }}
+{{- end }}
+
+{{/*
+The protocol of port 9644: that in `config`, or else that of the most secure listener. It is empty
+if the broker's default applies, which is right without TLS, and for SSL beside SASL_PLAINTEXT
+depends on `ssl.client.auth`.
+*/}}
+{{- define "drave.httpProtocol" -}}
+{{- $all := include "drave.protocols" . }}
+{{- $line := regexFind `(?m)^[\s"']*http[._-]security[._-]protocol["']?\s*=\s*["']\w+` .Values.config }}
+{{- if $line }}{{ regexFind `\w+$` $line | upper }}
+{{- else if contains "SASL_SSL" $all }}SASL_SSL
+{{- else if and (contains "SSL" $all) (not (contains "SASL" $all)) }}SSL
+{{- end }}
+{{- end }}
+
 {{/* The scheme of port 9644: HTTP or HTTPS. */}}
 {{- define "drave.httpScheme" -}}
-{{- $outside := .Values.outside }}
-{{- $hasTls := and (eq .Values.protocol "SASL_SSL") (or (not $outside.enabled) (hasPrefix "SASL_" $outside.protocol)) }}
-{{- .Values.healthScheme | default (ternary "HTTPS" "HTTP" $hasTls) }}
+{{- .Values.healthScheme | default (ternary "HTTPS" "HTTP" (include "drave.httpProtocol" . | contains "SSL")) }}
 {{- end }}
 
 {{- define "drave.podSecurity" -}}
@@ -79,7 +96,9 @@ authorizer on all of them, and a client of an internal listener without SASL has
 {{- define "drave.adminProtocol" -}}
 {{- $outside := .Values.outside }}
 {{- $onlyOutside := and $outside.enabled (hasPrefix "SASL_" $outside.protocol) (not (hasPrefix "SASL_" .Values.protocol)) }}
-{{- if and $onlyOutside .Values.brokerSecret (ne (toString .Values.adminListener) "false") }}SASL_{{ .Values.protocol }}{{ end }}
+{{- if and $onlyOutside .Values.brokerSecret (ne (toString .Values.adminListener) "false") }}
+{{- ternary "SASL_SSL" "SASL_PLAINTEXT" (include "drave.protocols" . | contains "SSL") }}
+{{- end }}
 {{- end }}
 
 {{/* Variables that connect drave commands to `.host`. `.root` is the chart's context. */}}

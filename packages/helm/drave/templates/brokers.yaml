@@ -1,14 +1,8 @@
 {{- $name := include "drave.name" . }}
 {{- $outside := .Values.outside }}
-{{- if and $outside.enabled (not $outside.host) (ne $outside.type "NodePort") }}
-{{- fail "outside.host is missing: set the host that brokers advertise to external clients, such as kafka-{id}.example.com" }}
-{{- end }}
-{{- if and (ne .Values.protocol "PLAINTEXT") (not .Values.clientSecret) }}
-{{- fail "clientSecret is missing: the scale-down check and the drave commands in the pods need it to connect to a secured listener" }}
-{{- end }}
-{{- $protocols := list .Values.protocol }}
-{{- if $outside.enabled }}{{ $protocols = append $protocols $outside.protocol }}{{ end }}
-{{- $all := join " " $protocols }}
+{{- include "drave.checkListeners" . }}
+{{- include "drave.checkConfig" . }}
+{{- $all := include "drave.protocols" . }}
 {{- $healthScheme := include "drave.httpScheme" . }}
 {{- $admin := include "drave.adminProtocol" . }}
 {{- $rackLabel := include "drave.rackLabel" . }}
@@ -67,7 +61,13 @@ spec:
         {{- range list "kubernetes.io/hostname" $rackLabel | compact | uniq }}
         - maxSkew: 1
           topologyKey: {{ . }}
+          {{- if and (eq . "kubernetes.io/hostname") (ne (toString $.Values.spreadOverNodes) "false") }}
+          whenUnsatisfiable: DoNotSchedule
+          # A node that accepts no broker, such as a control plane node, does not count as empty.
+          nodeTaintsPolicy: Honor
+          {{- else }}
           whenUnsatisfiable: ScheduleAnyway
+          {{- end }}
           labelSelector:
             matchLabels: {{- include "drave.selector" $ | nindent 14 }}
         {{- end }}
@@ -156,6 +156,9 @@ spec:
               {{- end }}
               {{- if include "drave.hasRest" . }}
               export DRAVE_REST_LISTEN="$any:8082"
+              {{- end }}
+              {{- with include "drave.httpProtocol" . }}
+              export DRAVE_HTTP_SECURITY_PROTOCOL="${DRAVE_HTTP_SECURITY_PROTOCOL:-{{ . }}}"
               {{- end }}
               {{- if .Values.brokerSecret }}
               keys=/etc/drave/keys
