@@ -342,6 +342,42 @@ mod faults {
         assert_clean(&cluster);
     }
 
+    /// Repairs the call's broker, and then kills and restarts `id` once both have responded.
+    fn crash_after_the_repair(mut call: Call, id: i32) -> u8 {
+        call.obey();
+        if matches!(call.verb, "end" | "start") {
+            call.cluster.wait_ready();
+            wait_healthy(call.cluster);
+            // The benchmark polls each broker every 250 ms, and does not report its polls.
+            std::thread::sleep(Duration::from_secs(2));
+            call.cluster.node_mut(id).kill();
+            call.cluster.node_mut(id).start();
+        }
+        0
+    }
+
+    #[test]
+    fn a_command_does_not_pass_if_its_victim_or_another_broker_crashes_too() {
+        let mut cluster = Cluster::start();
+        for (id, failure) in [(1, "a second time"), (2, "brokers 1 and 2 stopped")] {
+            let answer = |call: Call| crash_after_the_repair(call, id);
+            let run = run(&mut cluster, &[ON_FAULT, "--rounds=1"], answer);
+            assert_eq!(run.status, Some(3), "{}", run.errors);
+            assert!(run.errors.contains(failure), "{}", run.errors);
+        }
+    }
+
+    #[test]
+    fn a_second_crash_of_a_drivers_victim_ends_the_run() {
+        let mut cluster = Cluster::start();
+        let run = run(&mut cluster, &[DRIVER, "--scenario=kill-leader"], |call| {
+            let id = call.id;
+            crash_after_the_repair(call, id)
+        });
+        assert_eq!(run.status, Some(3), "{}", run.errors);
+        assert!(run.errors.contains("a second time"), "{}", run.errors);
+    }
+
     #[test]
     fn no_fault_is_injected_while_any_broker_is_missing() {
         let mut cluster = Cluster::start_with(4, &[]);

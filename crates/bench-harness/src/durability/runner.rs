@@ -15,7 +15,7 @@ use super::ageing::Ageing;
 use super::brokers::{BROKERS, Brokers, FaultInjection};
 use super::clients::{Clients, Load};
 use super::clock::Clock;
-use super::deployment::{Deployment, Stalled};
+use super::deployment::{Deployment, Faults, Stalled};
 use super::driver::Driver;
 use super::implementation::Implementation;
 use super::job_queue::JobQueue;
@@ -257,7 +257,8 @@ impl Runner {
             sleep(TIME_WITHOUT_FAULTS).await;
             scenario.run(testbed, self.rounds).await?;
             sleep(TIME_WITHOUT_FAULTS).await;
-            if scenario != Scenario::Given {
+            let is_by_hand = deployment.is_some_and(|it| matches!(it.faults, Faults::ByHand));
+            if scenario != Scenario::Given || !is_by_hand {
                 testbed.ensure_no_bystander()?;
             }
             Ok(())

@@ -180,6 +180,7 @@ impl<'a> Testbed<'a> {
     /// Repairs the fault of [`Testbed::inject`] once it has had an effect, and ends it.
     pub(super) async fn repair(&mut self, verb: Verb, ids: &[u32]) -> anyhow::Result<()> {
         self.confirm(verb, ids).await?;
+        self.observer.mark_injected();
         self.driver.repair(verb, ids).await?;
         self.recover().await?;
         self.pause(500, 1_500).await;

@@ -49,7 +49,7 @@ pub struct DurabilityArgs {
     #[arg(long, value_name = "[ID=]NAME", requires = "driver")]
     pub(super) driver_name: Vec<String>,
     /// Shell command that injects a fault into a deployed cluster when DRAVE_FAULT is `begin`, and
-    /// repairs it when it is `end`
+    /// repairs it when it is `end`. The fault may stop only one broker
     #[arg(long, value_name = "COMMAND", conflicts_with_all = ["driver", "scenario"])]
     pub(super) on_fault: Option<String>,
     /// Check the access to the brokers, print the plan, and stop

@@ -193,13 +193,13 @@ impl Deployment {
         }
     }
 
-    /// Begins a fault with the user's shell command, and ends it after `duration`.
+    /// Begins a fault with the user's shell command, and ends it after `meanwhile`.
     pub(super) async fn run_command(
         &self,
         command: &str,
         round: usize,
         topic: &str,
-        duration: Duration,
+        meanwhile: impl Future<Output = ()>,
     ) -> anyhow::Result<()> {
         let call = |phase: &str| Call {
             variables: vec![
@@ -213,7 +213,7 @@ impl Deployment {
         };
         let begun = self.open_faults.inject(["begin", "end"].map(call)).await;
         begun.with_context(|| format!("`{command}` could not begin the fault"))?;
-        sleep(duration).await;
+        meanwhile.await;
         let ended = self.open_faults.run(call("end")).await;
         ended.with_context(|| format!("`{command}` could not end the fault"))
     }

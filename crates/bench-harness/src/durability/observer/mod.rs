@@ -36,6 +36,10 @@ struct State {
     views: BTreeMap<u32, MetadataResponse>,
     /// The brokers that have stopped responding since the last reset.
     lost: BTreeSet<u32>,
+    /// Whether the fault is fully injected, so that it explains no second loss of a broker.
+    is_injected: bool,
+    /// The lost brokers that have returned, and have been lost again since the fault was injected.
+    lost_again: BTreeSet<u32>,
     /// The brokers that have left the cluster, an ISR or a preferred leadership, each with the
     /// brokers that reported it.
     replaced: BTreeMap<u32, BTreeSet<u32>>,
@@ -93,7 +97,17 @@ impl Observer {
         self.state.lock().unpoisoned().forget(id);
     }
 
-    /// Describes a failure of other brokers than the `targets`.
+    /// From now until the next reset, a victim that returns and is lost again has failed by itself.
+    pub(super) fn mark_injected(&self) {
+        self.state.lock().unpoisoned().is_injected = true;
+    }
+
+    /// Describes a second failure of a broker, or the loss of several.
+    pub(super) fn second_failure(&self) -> Option<String> {
+        self.state.lock().unpoisoned().second_failure()
+    }
+
+    /// Describes a second failure of one of the `targets`, or a failure of other brokers.
     pub(super) fn other_failure(&self, targets: &[u32]) -> Option<String> {
         self.state.lock().unpoisoned().other_failure(targets)
     }
@@ -135,7 +149,13 @@ impl State {
     }
 
     fn failed(&mut self, id: u32) {
-        self.lost.extend(self.views.remove(&id).map(|_| id));
+        if self.views.remove(&id).is_none() {
+            return;
+        }
+        let is_first = self.lost.insert(id);
+        if self.is_injected && !is_first {
+            self.lost_again.insert(id);
+        }
     }
 
     fn responded(&mut self, id: u32, view: MetadataResponse) {
@@ -166,7 +186,22 @@ impl State {
         self.views.insert(id, view);
     }
 
+    fn repeated_failure(&self) -> Option<String> {
+        let id = self.lost_again.first()?;
+        Some(format!("broker {id} stopped responding a second time"))
+    }
+
+    fn second_failure(&self) -> Option<String> {
+        match Vec::from_iter(&self.lost)[..] {
+            [one, other, ..] => Some(format!("brokers {one} and {other} stopped responding")),
+            _ => self.repeated_failure(),
+        }
+    }
+
     fn other_failure(&self, targets: &[u32]) -> Option<String> {
+        if let Some(failure) = self.repeated_failure() {
+            return Some(failure);
+        }
         let is_other = |id: &u32| !targets.contains(id);
         if let Some(id) = self.lost.iter().find(|id| is_other(id)) {
             return Some(format!("broker {id} stopped responding"));

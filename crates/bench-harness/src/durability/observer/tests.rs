@@ -100,3 +100,16 @@ fn a_recovered_target_can_fail_again() {
     state.failed(0);
     assert!(state.other_failure(&[]).is_some());
 }
+
+#[test]
+fn a_target_that_is_lost_again_after_the_injection_has_failed() {
+    let mut state = State::default();
+    for is_injected in [false, false, true] {
+        assert_eq!(state.other_failure(&[0]), None);
+        state.is_injected = is_injected;
+        report(&mut state, &[0, 1, 2], 0, &[0, 1, 2]);
+        state.failed(0);
+    }
+    state.forget(0);
+    assert!(state.other_failure(&[0]).is_some());
+}

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::bail;
+use tokio::time::sleep;
 
 use crate::durability::deployment::Faults;
 use crate::durability::driver::Driver;
@@ -24,14 +25,25 @@ pub(super) async fn inject(testbed: &mut Testbed<'_>, rounds: u32) -> anyhow::Re
     };
     for round in 1..=rounds as usize {
         testbed.wait_until_safe().await?;
+        testbed.ensure_no_bystander()?;
         testbed.begin_fault(format!("fault {round}"));
-        (deployment.run_command(command, round, testbed.topic, ROUND)).await?;
+        let meanwhile = async {
+            testbed.observer.mark_injected();
+            sleep(ROUND).await;
+        };
+        let fault = deployment.run_command(command, round, testbed.topic, meanwhile);
+        fault.await?;
         testbed.recover().await?;
+        // The command does not name its victim, so a second one cannot be told from a crash.
+        if let Some(failure) = testbed.observer.second_failure() {
+            bail!("{failure} in fault {round}, but --on-fault may stop only one broker, once");
+        }
         if testbed.observer.victims().is_disjoint(&replicas) {
             let reason = format!("fault {round} had no observed effect on the topic's brokers");
             testbed.doubts.push(Doubt::new(&reason, Explains::Nothing));
         }
-        tokio::time::sleep(TIME_WITHOUT_FAULTS).await;
+        testbed.observer.reset();
+        sleep(TIME_WITHOUT_FAULTS).await;
     }
     Ok(())
 }
