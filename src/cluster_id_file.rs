@@ -3,12 +3,14 @@
 //! The existence of the file prevents the formation of a new cluster. Its contents keep the broker
 //! out of the directory below an absent disk, which may hold a first trial or an old copy.
 
-use std::fs;
+use std::fs::{self, File};
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{self, Path};
 
 use anyhow::{Context, bail};
 use drave_config::Config;
+use drave_config::cluster_id_file::unusable;
 use drave_metadata::state::names::kafka_uuid;
 use drave_storage::{DataDirectory, PinnedDirectory, replace_file};
 use serde::{Deserialize, Serialize};
@@ -86,16 +88,34 @@ pub(crate) fn check_cluster(config: &Config, directory: &DataDirectory) -> anyho
     Ok(())
 }
 
-/// Durably updates the file. Blocks.
+/// Durably updates the file. An unusable file is skipped, because it prevents the formation of a
+/// cluster anyway. Blocks.
 pub(crate) fn record(config: &Config, directory: &DataDirectory) -> anyhow::Result<()> {
     if let Some(file) = &config.cluster_id_file
         && let Some(now) = LastRun::of(config, directory)
         && LastRun::read(config).is_none_or(|(_, last)| last != now)
+        && unusable(config).is_none()
     {
         // The mount point was read through the configured path.
         PinnedDirectory::check_latest()?;
-        replace_file(file.as_ref(), &serde_json::to_vec(&now)?)
+        write(&path::absolute(file)?, &serde_json::to_vec(&now)?)
             .with_context(|| format!("cannot write cluster.id.file {file}"))?;
     }
     Ok(())
+}
+
+fn write(file: &Path, bytes: &[u8]) -> io::Result<()> {
+    file.parent().map_or(Ok(()), create_directory)?;
+    replace_file(file, bytes)
+}
+
+/// Creates a directory and its missing parents, so that they survive a power cut.
+fn create_directory(directory: &Path) -> io::Result<()> {
+    let Some(parent) = directory.parent().filter(|_| !directory.exists()) else {
+        return Ok(());
+    };
+    create_directory(parent)?;
+    // Unlike `create_dir`, this succeeds if another broker has just created the directory.
+    fs::create_dir_all(directory)?;
+    File::open(parent)?.sync_all()
 }

@@ -45,7 +45,7 @@ func (b *bench) newCluster(name string) (*cluster, error) {
 		return nil, err
 	}
 	control := dir + ".syncs"
-	c := &cluster{dir: dir, env: append(os.Environ(), "LD_PRELOAD="+b.slowSync, "SLOW_SYNC_FILE="+control)}
+	c := &cluster{dir: dir, env: append(os.Environ(), "LD_PRELOAD="+b.slowSync, "SLOW_SYNC_FILE="+control, "DRAVE_CLUSTER_ID_FILE=")}
 	c.syncs, err = mapSyncControl(control)
 	return c, err
 }

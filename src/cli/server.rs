@@ -94,6 +94,10 @@ fn serve(mut args: ServerArgs) -> anyhow::Result<()> {
     let (mut config, report) = Config::load(args.config.as_deref(), &args.overrides)?;
     let local_default = args.local_brokers.map(drave_config::memory::default_bytes);
     config.memory_max_bytes = config.memory_max_bytes.or(local_default);
+    if args.local_brokers.is_some() {
+        // Deleting the directory of a local cluster is the way to start afresh.
+        config.cluster_id_file = None;
+    }
     let plain = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     let levels = log_levels::with_defaults(&config.log);
     let log = tracing_subscriber::fmt()

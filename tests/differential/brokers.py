@@ -176,6 +176,7 @@ def drave(directory: Path) -> contextlib.AbstractContextManager[int]:
         "node.id": 1,
         "data": directory / "drave",
         "listen": f"127.0.0.1:{port}",
+        "cluster.id.file": "",
         "peer.listen": f"127.0.0.1:{peer_port}",
         "http.listen": f"127.0.0.1:{http_port}",
         "peers": f"1@127.0.0.1:{peer_port}",

@@ -105,6 +105,7 @@ class Broker:
     def drave_command(self) -> list[str]:
         settings = self.settings | {
             "data": str(self.directory / self.name),
+            "cluster.id.file": "",
             "peer.listen": f"127.0.0.1:{self.peer_port}",
             "http.listen": f"127.0.0.1:{self.http_port}",
             "authorizer": "on",

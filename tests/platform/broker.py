@@ -51,7 +51,8 @@ def running(command: Sequence[str], data: Path, *flags: str, kill: bool = False)
     addresses = [f"--listen={BOOTSTRAP}", f"--peer-listen=127.0.0.1:{PORT + 1}", f"--http-listen=127.0.0.1:{PORT + 2}"]
     log = WORK / "broker.log"
     with log.open("w") as output:
-        process = subprocess.Popen([*command, "server", f"--data={data}", *addresses, *flags], stdout=output, stderr=output)
+        server = [*command, "server", f"--data={data}", "--cluster-id-file="]
+        process = subprocess.Popen([*server, *addresses, *flags], stdout=output, stderr=output)
 
     def is_ready() -> bool:
         assert process.poll() is None, f"the broker exited with status {process.returncode}"

@@ -163,6 +163,7 @@ class Drave(Brokers):
         settings = {
             "node.id": node,
             "data": self.directory / f"data{node}",
+            "cluster.id.file": "",
             "listen": self.address(node),
             "peer.listen": self.address(node, 1),
             "http.listen": self.address(node, 2),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::net::TcpStream;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -183,7 +184,7 @@ fn boot_without_disks(nodes: &mut [Node]) {
 }
 
 fn wait_for_the_question(node: &Node) {
-    let remedy = format!("delete {}", id_file(node).display());
+    let remedy = format!("run `rm '{}'`", id_file(node).display());
     eventually("the remedy", || log(node).contains(&remedy).then_some(()));
     assert!(node.get("/health").contains("is the data disk mounted?"));
 }
@@ -211,6 +212,102 @@ fn brokers_that_boot_without_their_disks_wait_for_them() {
         return_disks(without);
         wait_healthy(&cluster);
         assert_has_order(&cluster);
+    }
+}
+
+/// A cluster with one record, whose brokers run as one user with this home directory.
+fn unpackaged(count: u16, home: &Path) -> Cluster {
+    let mut cluster = Cluster::prepared(count, FLAGS);
+    for node in cluster.nodes_mut() {
+        node.set_home(home);
+    }
+    let cluster = cluster.start_all();
+    write_order(&cluster);
+    wait_until_recorded(&cluster, home);
+    cluster
+}
+
+fn wait_until_recorded(cluster: &Cluster, home: &Path) {
+    wait_healthy(cluster);
+    let count = cluster.bootstrap().split(',').count();
+    let data = cluster.dir().strip_prefix("/").unwrap();
+    let state = home.join(".local/state/drave").join(data);
+    for id in 1..=count {
+        let file = state.join(format!("node{id}/data/broker-{id}.json"));
+        eventually("the default cluster id file", || fs::read(&file).ok());
+    }
+}
+
+/// Waits until the broker logs how to form a new cluster, and returns that command.
+fn printed_remedy(node: &Node) -> String {
+    eventually("the remedy", || {
+        let log = log(node);
+        let (_, rest) = log.split_once("instead, run `")?;
+        Some(rest.split_once('`')?.0.to_owned())
+    })
+}
+
+#[test]
+fn by_default_brokers_without_their_disks_form_no_new_cluster() {
+    let home = tempfile::tempdir().unwrap();
+    let mut cluster = unpackaged(3, home.path());
+    boot_without_disks(cluster.nodes_mut());
+    for node in cluster.nodes_mut() {
+        printed_remedy(node);
+        assert!(node.get("/health").contains("is the data disk mounted?"));
+    }
+    return_disks(cluster.nodes_mut());
+    wait_healthy(&cluster);
+    assert_has_order(&cluster);
+}
+
+#[test]
+fn a_user_starts_afresh_with_the_logged_command_or_another_directory() {
+    let home = tempfile::tempdir().unwrap();
+    let mut cluster = unpackaged(1, home.path());
+    boot_without_disks(cluster.nodes_mut());
+    drop(unpackaged(1, home.path()));
+
+    let remedy = printed_remedy(cluster.node(1));
+    cluster.node_mut(1).kill();
+    let removed = Command::new("sh").args(["-c", &remedy]).status();
+    assert!(removed.unwrap().success(), "{remedy}");
+    write_order(&cluster.start_all());
+}
+
+#[test]
+fn an_existing_cluster_gets_the_default_file_at_its_next_start() {
+    let home = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start_with(1, FLAGS);
+    cluster.node_mut(1).kill();
+    cluster.node_mut(1).set_home(home.path());
+    wait_until_recorded(&cluster.start_all(), home.path());
+}
+
+#[test]
+fn without_a_usable_home_a_broker_runs_and_rejoins_but_forms_no_cluster() {
+    let mut cluster = Cluster::start_with(3, FLAGS);
+    write_order(&cluster);
+    for node in cluster.nodes_mut() {
+        node.kill();
+        // Not even root can create a directory below a file.
+        let home = if node.id == 1 {
+            node.log()
+        } else {
+            node.data()
+        };
+        node.set_home(&home);
+    }
+    fs::remove_dir_all(cluster.node(1).data()).unwrap();
+    let mut cluster = cluster.start_all();
+    wait_healthy(&cluster);
+    assert_has_order(&cluster);
+
+    boot_without_disks(cluster.nodes_mut());
+    for node in cluster.nodes_mut() {
+        let address = node.http();
+        eventually("the listener", || TcpStream::connect(&address).ok());
+        assert!(node.get("/health").contains("and forms no new cluster"));
     }
 }
 

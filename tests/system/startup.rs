@@ -24,6 +24,7 @@ fn refused(args: &[String]) -> String {
     let mut process = Command::new(cluster::drave())
         .arg("server")
         .args(args)
+        .env("DRAVE_CLUSTER_ID_FILE", "")
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
@@ -83,6 +84,7 @@ fn alone(dir: &Path) -> Vec<String> {
     let ports = cluster::ports::free_ports(3);
     vec![
         "--node-id=1".to_owned(),
+        "--cluster-id-file=".to_owned(),
         format!("--listen=127.0.0.1:{}", ports[0]),
         format!("--peer-listen=127.0.0.1:{}", ports[1]),
         format!("--http-listen=127.0.0.1:{}", ports[2]),

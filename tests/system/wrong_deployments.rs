@@ -176,24 +176,36 @@ fn a_link_to_an_absent_disk_is_reported() {
 }
 
 #[test]
-fn a_setting_in_two_spellings_is_reported() {
-    for second in ["log_retention_ms = 2", "[log.retention]\nms = 2"] {
-        let printed = check(&format!("log.retention.ms = 1\n{second}"));
-        assert_mentions(
-            &printed,
-            &["log.retention.ms", "is set twice", "remove one"],
-        );
+fn a_cluster_id_file_that_cannot_reveal_a_missing_disk_is_reported() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path().join("data");
+    for (file, is_wrong) in [
+        (data.join("id"), true),
+        ("/dev/null/id".into(), true),
+        (folder.path().to_owned(), true),
+        (folder.path().join("new/id"), false),
+        ("".into(), false),
+    ] {
+        let printed = check(&format!("data = {data:?}\ncluster.id.file = {file:?}"));
+        assert_eq!(printed.contains("no new cluster"), is_wrong, "{printed}");
     }
 }
 
 #[test]
-fn a_cluster_id_file_in_the_data_directory_or_in_a_missing_directory_is_reported() {
-    for (file, is_wrong) in [
-        ("/var/lib/id", true),
-        ("/missing/id", true),
-        ("/var/id", false),
+fn settings_whose_neglect_could_lose_records_are_refused() {
+    let file = tempfile::NamedTempFile::with_suffix(".properties").unwrap();
+    let path = file.path().to_str().unwrap();
+    for (settings, remedy) in [
+        ("log.cleaner.enable=false", "change the cleanup.policy"),
+        ("log.message.timestamp.difference.max.ms=1", "before.max.ms"),
+        ("offsets.topic.replication.factor=5", "default.replication"),
+        ("log.retention.ms=-1\nlog_retention_ms=2", "remove one"),
     ] {
-        let printed = check(&format!("data = '/var/lib'\ncluster.id.file = '{file}'"));
-        assert_eq!(printed.contains("cannot reveal"), is_wrong, "{printed}");
+        fs::write(&file, settings).unwrap();
+        let checked = run(drave(), &["config", "check", path], "");
+        assert_mentions(&fails(&checked), &[remedy]);
     }
+    let harmless = "log.cleaner.enable=true\noffsets.topic.replication.factor=1";
+    fs::write(&file, harmless).unwrap();
+    succeeds(&run(drave(), &["config", "check", path], ""));
 }

@@ -10,7 +10,7 @@ use drave_auth::authorizer::Authorizer;
 use drave_auth::kerberos::Kerberos;
 use drave_auth::oauth::Provider;
 use drave_config::memory::Memory;
-use drave_config::{AuditFailurePolicy, Config};
+use drave_config::{AuditFailurePolicy, Config, cluster_id_file};
 use drave_groups::{Groups, GroupsConfig, offset_expiry};
 use drave_kafka_server::Options;
 use drave_kafka_server::listener::{Access, Server};
@@ -88,8 +88,7 @@ pub(crate) async fn assemble(
         coordinator_groups: config.coordinator_groups as usize,
         default_replication_factor: config.default_replication_factor,
         partitions_max: config.partitions_max as usize,
-        former_cluster_file: (config.cluster_id_file.clone())
-            .filter(|file| std::fs::exists(file).unwrap_or(true)),
+        no_bootstrap_reason: cluster_id_file::no_bootstrap_reason(&config),
     };
     let metadata =
         Metadata::start(settings, raft.clone(), store.clone(), persist_cluster_id).await?;

@@ -7,7 +7,7 @@ use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
 use std::path::{Path, PathBuf};
 
 use anyhow::{anyhow, ensure};
-use drave_config::{Config, HostPort, listeners};
+use drave_config::{Config, HostPort, cluster_id_file, listeners};
 use rustix::fs::{Access, access, statfs};
 
 /// The file systems that keep their files in memory, by their type in statfs(2).
@@ -15,16 +15,11 @@ const VOLATILE: [(u32, &str); 2] = [(0x0102_1994, "tmpfs"), (0x8584_58f6, "ramfs
 
 /// Warns of files that are in the wrong place.
 pub fn misplaced_files(config: &Config) -> Vec<String> {
-    let warnings = [volatile_data(&config.data), misplaced_id_file(config)];
+    let warnings = [
+        volatile_data(&config.data),
+        cluster_id_file::unusable(config),
+    ];
     warnings.into_iter().flatten().collect()
-}
-
-fn misplaced_id_file(config: &Config) -> Option<String> {
-    let file = std::path::absolute(config.cluster_id_file.as_ref()?).ok()?;
-    let is_with_data = file.starts_with(std::path::absolute(&config.data).ok()?);
-    let warning = "cluster.id.file cannot reveal a missing data disk: set it to a path in an \
-                   existing directory outside that disk";
-    (is_with_data || file.is_dir() || !file.parent()?.is_dir()).then(|| warning.to_owned())
 }
 
 /// Warns if a reboot would delete the data directory.

@@ -8,6 +8,21 @@ use super::sources::{Entry, Source};
 use super::{Config, RACK_AWARE_SELECTOR, SETTINGS, Setting, TopicDefaults, canonical, find};
 use crate::dynamic::{Support, TOPIC_CONFIGS};
 
+/// Parts of the keys of settings that decide where records are kept, for how long, or who reads
+/// them.
+const PROTECTIVE: &[&str] = &[
+    "authorizer",
+    "cleanup",
+    "insync",
+    "log.dir",
+    "remote.",
+    "replication.factor",
+    "retention",
+    "sasl.",
+    "security",
+    "ssl.",
+];
+
 pub(crate) enum Classification {
     Setting(&'static Setting),
     TopicDefault,
@@ -97,7 +112,7 @@ fn by_class(entry: &Entry, found: Match) -> Classification {
     if !entry.source.is_kafkas()
         && let Some(own) = own_name(found)
     {
-        return unknown_key(entry, &format!(" (use `{}`)", spelled(entry, own)));
+        return mistaken_key(entry, own, &format!(" (use `{}`)", spelled(entry, own)));
     }
     match found.class {
         _ if found.is_harmless(&entry.value) => Classification::Irrelevant,
@@ -162,11 +177,28 @@ fn unknown(entry: &Entry) -> Classification {
             entry.origin
         ));
     }
-    let hint = near.map(|near| format!(" (did you mean `{}`?)", spelled(entry, near)));
-    unknown_key(entry, &hint.unwrap_or_default())
+    let Some(near) = near else {
+        return unknown_key(entry, "");
+    };
+    let hint = format!(" (did you mean `{}`?)", spelled(entry, near));
+    mistaken_key(entry, near, &hint)
 }
 
-/// Kafka ignores unknown keys, and other programs may share the environment. Only TOML is strict.
+/// Classifies a key that resembles the setting `meant`. A `DRAVE_*` variable is refused if the
+/// default of that setting could lose or expose records.
+fn mistaken_key(entry: &Entry, meant: &str, hint: &str) -> Classification {
+    let protects_records = meant == "data" || PROTECTIVE.iter().any(|it| meant.contains(it));
+    match unknown_key(entry, hint) {
+        Classification::Warning(message)
+            if protects_records && entry.source == Source::Variable =>
+        {
+            Classification::Error(message)
+        }
+        meaning => meaning,
+    }
+}
+
+/// Kafka ignores unknown keys, and other programs may share the environment. TOML is strict.
 fn unknown_key(entry: &Entry, hint: &str) -> Classification {
     let Entry { key, origin, .. } = entry;
     if entry.source == Source::Toml {

@@ -47,8 +47,7 @@ impl Draft {
             entry.value = units::plain(&entry.key, &entry.value);
             let class = classify(&entry);
             let key = (entry.source, canonical(&entry.key).to_lowercase());
-            // `choose` refuses a contradiction in the other settings. For these, that would stop
-            // brokers that earlier versions started.
+            // `choose` refuses a contradiction in the other settings.
             if matches!(
                 class,
                 Classification::TopicDefault
@@ -57,7 +56,7 @@ impl Draft {
             ) && let Some(earlier) = seen.insert(key, entry.clone())
                 && earlier.value != entry.value
             {
-                draft.warn(&entry, &set_twice(&earlier, &entry));
+                draft.refuse(&entry, &contradiction(&earlier, &entry));
             }
             if matches!(
                 class,
@@ -114,11 +113,7 @@ impl Draft {
             // Earlier versions preferred `log.dir`, so that directory may contain the data.
             && (!is_log_dir(earlier) || self.has_data(Path::new(&earlier.value)))
         {
-            let text = format!(
-                "contradicts {}: remove one of them",
-                other_name(earlier, &entry)
-            );
-            self.report.errors.push(entry.message(&text));
+            self.refuse(&entry, &contradiction(earlier, &entry));
         }
         chosen.insert(key, entry);
     }
@@ -207,24 +202,14 @@ impl Draft {
     }
 }
 
-fn set_twice(earlier: &Entry, entry: &Entry) -> String {
-    // Any other value can be a password.
-    let value = if TopicDefaults::has(&earlier.key) {
-        format!("the value {}", earlier.value)
-    } else {
-        "the value".to_owned()
-    };
-    let other = other_name(earlier, entry);
-    format!("is set twice, and {value} of {other} is ignored: remove one of them")
-}
-
 /// Names `earlier` in a message about `entry`. TOML has several notations for the same key.
-fn other_name<'a>(earlier: &'a Entry, entry: &Entry) -> &'a str {
-    if earlier.name() == entry.name() {
+fn contradiction(earlier: &Entry, entry: &Entry) -> String {
+    let other = if earlier.name() == entry.name() {
         "the same key in another notation (dotted, quoted or in a table)"
     } else {
         earlier.name()
-    }
+    };
+    format!("contradicts {other}: remove one of them")
 }
 
 fn is_log_dir(entry: &Entry) -> bool {

@@ -18,7 +18,8 @@ pub enum Class {
     Irrelevant(&'static str),
     /// Unsupported. The broker starts with a warning.
     Ignored(&'static str),
-    /// Unsupported, and affects security, data location or membership. The broker does not start.
+    /// Unsupported, and affects security, membership, or where and how long data is kept. The
+    /// broker does not start.
     Refused(&'static str),
     /// Defines SASL users. Refused in a file. An environment variable causes only a warning: it may
     /// be meant for another program, and a SASL listener does not start without drave's own
@@ -95,6 +96,14 @@ pub const KAFKA_SETTINGS: &[KafkaSettings] = &[
         "max.connections.per.ip.overrides"),
     row(Refused("it can only be set on a running cluster. Remove it, and use `drave cluster config`"),
         "cordoned.log.dirs"),
+    row(Refused("compacted topics are always compacted. Remove the setting, and change the cleanup.policy of topics that must keep all records"),
+        "log.cleaner.enable=true"),
+    row(Refused("use log.message.timestamp.before.max.ms and log.message.timestamp.after.max.ms"),
+        "log.message.timestamp.difference.max.ms=9223372036854775807"),
+    row(Refused("coordinators commit on a majority of their replicas. Remove the setting, and set default.replication.factor for more than 3 replicas"),
+        "offsets.topic.replication.factor=-1|1|2|3 share.coordinator.state.topic.min.isr=1|2
+         share.coordinator.state.topic.replication.factor=-1|1|2|3 transaction.state.log.min.isr=1|2
+         transaction.state.log.replication.factor=-1|1|2|3"),
 
     row(Ignored("it can only be set on a running cluster, with `drave cluster config`"),
         "follower.replication.throttled.rate leader.replication.throttled.rate"),
@@ -103,11 +112,9 @@ pub const KAFKA_SETTINGS: &[KafkaSettings] = &[
     row(Ignored("use quotas, with `drave quota`"),
         "client.quota.callback.class max.connection.creation.rate=2147483647 quota.consumer.default quota.producer.default"),
     row(Ignored("use request_bytes_in_flight_max"), "queued.max.request.bytes=-1"),
-    row(Ignored("use log.message.timestamp.before.max.ms and log.message.timestamp.after.max.ms"),
-        "log.message.timestamp.difference.max.ms"),
     row(Ignored("metrics are served at /metrics on http_listen"), "kafka.metrics.reporters metric.reporters"),
     row(Ignored("this feature is always enabled"),
-        "auto.leader.rebalance.enable=true controlled.shutdown.enable=true log.cleaner.enable=true
+        "auto.leader.rebalance.enable=true controlled.shutdown.enable=true
          transaction.partition.verification.enable=true group.share.enable=true
          group.coordinator.rebalance.protocols=classic,consumer,streams|classic,consumer,share,streams"),
     row(Ignored("drave does not have this feature"),
@@ -119,10 +126,6 @@ pub const KAFKA_SETTINGS: &[KafkaSettings] = &[
         "group.share.assignors=simple group.streams.assignors=sticky"),
     row(Ignored("this limit is fixed"),
         "fetch.max.bytes=57671680 max.request.partition.size.limit=2000 producer.id.expiration.ms=86400000"),
-    row(Ignored("coordinators have up to 3 replicas and commit on a majority"),
-        "offsets.topic.replication.factor=1|2|3 share.coordinator.state.topic.min.isr=1|2
-         share.coordinator.state.topic.replication.factor=1|2|3 transaction.state.log.min.isr=1|2
-         transaction.state.log.replication.factor=1|2|3"),
 
     row(Irrelevant("Threads, queues and socket buffers"),
         "background.threads delete.records.purgatory.purge.interval.requests early.start.listeners
@@ -191,7 +194,8 @@ const IMAGE_VARIABLES: &[KafkaSettings] = &[
     row(Refused("only /bitnami/kafka/config is searched. Remove it, and name the file in DRAVE_CONFIG"),
         "mounted.conf.dir"),
     row(Ignored("set KAFKA_CFG_SSL_KEYSTORE_PASSWORD and KAFKA_CFG_SSL_TRUSTSTORE_PASSWORD"), "certificate.password*"),
-    row(Ignored("create the topics with `drave topic create`"), "create.topics*"),
+    row(Refused("the topics would get the default cleanup.policy and replication factor. Remove it, and create them with `drave topic create`"),
+        "create.topics*"),
     row(Irrelevant("The JVM and the image's scripts"),
         "client.listener.name controller.password controller.user enable.kraft gc.log.opts heap.opts home
          inter.broker.password inter.broker.user jmx.* jvm.performance.opts kraft.* log4j.*

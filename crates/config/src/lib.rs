@@ -11,6 +11,7 @@
 mod assignors;
 pub mod authorization;
 mod classify;
+pub mod cluster_id_file;
 mod container;
 pub mod convert;
 mod draft;

@@ -9,8 +9,8 @@ use super::draft::Draft;
 use super::report::{ConfigError, Report};
 use super::sources::{self, Entry, Source};
 use super::{
-    Config, Overrides, canonical, kafka_defaults, listeners, membership, peer_security,
-    placeholders,
+    Config, Overrides, canonical, cluster_id_file, kafka_defaults, listeners, membership,
+    peer_security, placeholders,
 };
 
 impl Config {
@@ -35,8 +35,10 @@ impl Config {
             && file != mounted
         {
             let (file, mounted) = (file.display(), mounted.display());
-            let warning = format!("{mounted} is not read, because the config file is {file}");
-            report.warnings.push(warning);
+            report.errors.push(format!(
+                "configuration: {mounted} would not be read, because the config file is {file}: \
+                 remove one of them"
+            ));
         }
         if report.errors.is_empty() {
             Ok((config, report))
@@ -82,6 +84,7 @@ pub(crate) fn assemble(mut entries: Vec<Entry>, overrides: &Overrides) -> Draft 
     kafka_defaults::complete_authorizer(&mut draft);
     kafka_defaults::check_bitnami_client_auth(&mut draft);
     check_data(&mut draft);
+    cluster_id_file::complete(&mut draft, overrides);
 
     let is_given = |key: &str| {
         let entry = draft.applied.get(key);

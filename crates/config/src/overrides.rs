@@ -1,11 +1,13 @@
 //! Environment variables and command line flags of all settings.
 
+use std::path::PathBuf;
+
 use clap::parser::ValueSource;
 
 use super::container::Container;
 use super::setting::flag;
 use super::sources::{Entry, Source};
-use super::{Config, SETTINGS};
+use super::{Config, SETTINGS, cluster_id_file};
 
 /// Settings from the environment and from flags; a flag overrides the variable.
 #[derive(Default)]
@@ -14,6 +16,8 @@ pub struct Overrides {
     /// The whole environment, sorted by name.
     pub(crate) variables: Vec<(String, String)>,
     pub(crate) container: Option<Container>,
+    /// The directory for the default `cluster.id.file`.
+    pub(crate) state_directory: Option<PathBuf>,
 }
 
 impl Overrides {
@@ -29,6 +33,7 @@ impl Overrides {
         variables.sort();
         Overrides {
             variables,
+            state_directory: Some(cluster_id_file::state_directory()),
             ..Overrides::default()
         }
     }

@@ -226,7 +226,8 @@ settings! {
     /// Data directory. An empty directory is formatted at the first start.
     "data" data: PathBuf = PathBuf::from("drave-data");
     /// A file outside the data disk that records the cluster. While it exists, the broker forms no
-    /// new cluster.
+    /// new cluster. An empty value turns this off; default: a file below ~/.local/state/drave,
+    /// except in a container.
     "cluster.id.file" cluster_id_file: Option<String> = None;
     /// Free disk space below which producers get a retriable error; default: 1 GiB, or 5% of the
     /// disk if that is less.

@@ -291,7 +291,6 @@ fn misspelled_variables_are_reported_and_kubernetes_variables_are_ignored() {
     let setup = Setup::new().env(&[
         ("PATH", "/bin"),
         ("DRAVE_NUM_PARTITION", "3"),
-        ("DRAVE_LOG_DIR", "/var/log"),
         ("DRAVE_XYZ", "1"),
         ("DRAVE_CONFIG", "x"),
         ("DRAVE_PORT", "tcp://10.0.0.1:9092"),
@@ -303,7 +302,6 @@ fn misspelled_variables_are_reported_and_kubernetes_variables_are_ignored() {
     assert_eq!(config, Config::default());
     let expected = [
         "DRAVE_NUM_PARTITION is not a known setting (did you mean `DRAVE_NUM_PARTITIONS`?)",
-        "DRAVE_LOG_DIR is not a known setting (use `DRAVE_DATA`)",
         "DRAVE_XYZ is not a known setting",
     ];
     assert_messages(&report.warnings, &expected);
@@ -366,30 +364,64 @@ fn all_settings_can_be_written_in_one_file_without_quotes() {
 }
 
 #[test]
-fn a_second_spelling_with_another_value_causes_a_warning() {
+fn variables_whose_neglect_could_lose_or_expose_records_are_refused() {
+    for (name, remedy) in [
+        ("DRAVE_LOG_DIR", "use `DRAVE_DATA`"),
+        ("DRAVE_LOG_RETENTION_HOUR", "`DRAVE_LOG_RETENTION_HOURS`"),
+        ("DRAVE_CLEANUP_POLICY", "`DRAVE_LOG_CLEANUP_POLICY`"),
+        ("DRAVE_SSL_CLIENTAUTH", "`DRAVE_SSL_CLIENT_AUTH`"),
+        ("KAFKA_CREATE_TOPICS", "`drave topic create`"),
+        ("KAFKA_LOG_CLEANER_ENABLE", "always compacted"),
+    ] {
+        let setup = Setup::new().container(&[]).env(&[(name, "false")]);
+        assert_messages(&setup.report().errors, &[remedy]);
+    }
+}
+
+#[test]
+fn a_mounted_properties_file_is_not_ignored_for_another_config_file() {
+    let setup = Setup::toml("").container(&[]);
+    let setup = setup.write("/mnt/shared/config/server.properties", "");
+    assert_messages(&setup.report().errors, &["would not be read"]);
+}
+
+#[test]
+fn the_default_cluster_id_file_belongs_to_one_broker_outside_a_container() {
+    let file_of = |mut setup: Setup| {
+        setup.overrides.state_directory = Some("/state".into());
+        setup.config().cluster_id_file
+    };
+    let file = file_of(Setup::toml("node_id = 2\ndata = '/../mnt/a/../b/'"));
+    assert_eq!(file.as_deref(), Some("/state/drave/mnt/b/broker-2.json"));
+    assert_eq!(file_of(Setup::toml("cluster.id.file = ''")), None);
+    assert_eq!(file_of(Setup::new().container(&[])), None);
+}
+
+#[test]
+fn a_second_spelling_with_another_value_is_refused() {
     let variables = [("DRAVE_LOG_ROLL_MS", "1"), ("DRAVE_log_roll_ms", "2")];
     for setup in [
         Setup::toml("log.roll.ms = 1\nlog_roll_ms = 2"),
+        Setup::toml("log.roll.ms = 1\n[log.roll]\nms = 2"),
         Setup::properties("log.roll.ms=1\nlog-roll-ms=2"),
         Setup::new().env(&variables),
     ] {
-        assert_messages(&setup.report().warnings, &["the value 1 of"]);
-        assert_eq!(setup.config().topic_defaults.get("log.roll.ms"), Some("2"));
+        assert_messages(&setup.report().errors, &["remove one of them"]);
     }
     for setup in [
         Setup::toml("log.roll.ms = 1000\nlog_roll_ms = '1s'"),
         Setup::toml("log.roll.ms = 2").env(&variables[..1]),
     ] {
-        assert_messages(&setup.report().warnings, &[]);
+        assert_eq!(setup.report(), Report::default());
     }
 }
 
 #[test]
-fn the_warning_about_two_spellings_omits_passwords() {
+fn the_error_about_two_spellings_omits_passwords() {
     let file = "listener.name.a.ssl.key.password=hunter2\nlistener.name.A.ssl.key.password=hunter3";
-    let warnings = Setup::properties(file).report().warnings;
-    assert_messages(&warnings, &["is set twice"]);
-    assert!(!warnings[0].contains("hunter"), "{warnings:?}");
+    let errors = Setup::properties(file).report().errors.join("\n");
+    assert!(errors.contains("contradicts"), "{errors}");
+    assert!(!errors.contains("hunter"), "{errors}");
 }
 
 #[test]

@@ -62,7 +62,7 @@ impl Node {
             coordinator_groups: 4,
             default_replication_factor: 0,
             partitions_max: 1_000,
-            former_cluster_file: None,
+            no_bootstrap_reason: None,
         };
         let formed = Box::new(|_| Ok(()));
         let metadata = Metadata::start(settings, raft.clone(), store.clone(), formed)

@@ -81,9 +81,9 @@ pub struct Settings {
     pub default_replication_factor: u16,
     /// Maximum number of partitions in the cluster.
     pub partitions_max: usize,
-    /// The path of `cluster.id.file`, if that file existed at startup. The broker then takes no part
-    /// in the formation of a cluster.
-    pub former_cluster_file: Option<String>,
+    /// Why this broker takes no part in the formation of a cluster: its empty data directory may be
+    /// the mount point of a missing disk.
+    pub no_bootstrap_reason: Option<String>,
 }
 
 /// Persists the cluster id. Called on a blocking thread, until it succeeds.

@@ -25,6 +25,8 @@ pub struct Node {
     clock_ahead: Option<String>,
     /// The planted bug to enable, in a build that supports them.
     planted_bug: Option<String>,
+    /// The home directory for the default `cluster.id.file`; `None` turns that file off.
+    home: Option<PathBuf>,
     dir: PathBuf,
     process: Option<Child>,
 }
@@ -72,6 +74,7 @@ impl Node {
             open_files: None,
             clock_ahead: None,
             planted_bug: None,
+            home: None,
             dir,
             process: None,
         }
@@ -218,6 +221,10 @@ impl Node {
         if let Some(bug) = &self.planted_bug {
             command.env("DRAVE_PLANTED_BUG", bug);
         }
+        match &self.home {
+            Some(home) => command.env("HOME", home).env_remove("XDG_STATE_HOME"),
+            None => command.env("DRAVE_CLUSTER_ID_FILE", ""),
+        };
         let process = command
             .arg("server")
             .args(&self.flags)
@@ -226,6 +233,11 @@ impl Node {
             .stderr(log)
             .spawn();
         self.process = Some(process.expect("the built binary starts"));
+    }
+
+    /// Gives the broker the default `cluster.id.file` in this home directory, from the next start.
+    pub fn set_home(&mut self, home: &Path) {
+        self.home = Some(home.to_owned());
     }
 
     /// Sets the wall clock ahead for the next start, for example by `+3d`, or back by `-3d`.

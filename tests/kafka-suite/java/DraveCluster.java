@@ -130,7 +130,7 @@ class DraveCluster implements ClusterInstance {
             overrides.forEach((key, value) -> settings.put(key, value.toString()));
             Path file = directory.resolve(id + ".properties");
             try (var writer = Files.newBufferedWriter(file)) { settings.store(writer, null); }
-            return processes.put(id, new ProcessBuilder(System.getProperty("drave"), "server", "--config", file.toString())
+            return processes.put(id, new ProcessBuilder(System.getProperty("drave"), "server", "--cluster-id-file=", "--config", file.toString())
                 .redirectErrorStream(true).redirectOutput(ProcessBuilder.Redirect.appendTo(log(id).toFile())).start());
         });
     }

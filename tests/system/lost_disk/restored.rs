@@ -195,6 +195,7 @@ pub(super) fn run_copy(cluster: &Cluster, id: i32, data: &Path) -> String {
         .arg("server")
         .args(kept)
         .args(&moved)
+        .env("DRAVE_CLUSTER_ID_FILE", "")
         .stdin(Stdio::null())
         .stdout(file.try_clone().expect("a log"))
         .stderr(file)

@@ -49,7 +49,8 @@ enum InitialVoterStatus {
     Empty,
     NotEmpty,
     OtherInitialVoters,
-    /// Empty, but has belonged to a cluster. Releases up to 0.6.0 cannot decode this, and ask again.
+    /// Empty, but may have belonged to a cluster. Releases up to 0.6.0 cannot decode this, and ask
+    /// again.
     FormerMember,
 }
 
@@ -103,14 +104,11 @@ pub(crate) async fn open(
     serve(metadata, empty);
     let voters = initial_voters(metadata);
     let me = metadata.raft.replica();
-    let is_former_member = metadata.settings.former_cluster_file.is_some();
-    if empty && is_former_member {
-        warn!(
-            "the data directory is empty, but this broker has belonged to a cluster: is the data \
-             disk mounted? The broker copies its replicas into this directory if it finds a cluster"
-        );
+    let refusal = metadata.settings.no_bootstrap_reason.as_ref();
+    if empty && let Some(reason) = refusal {
+        warn!(reason, "looking for an existing cluster");
     }
-    let forms = empty && !is_former_member && voters.first() == Some(&me.broker);
+    let forms = empty && refusal.is_none() && voters.first() == Some(&me.broker);
     let mut sender = Some(published);
     if !forms || voters.len() == 1 {
         let first_voters = if forms { vec![me] } else { Vec::new() };
@@ -178,7 +176,7 @@ fn serve(metadata: &Arc<Metadata>, empty_at_start: bool) {
         let is_untouched = status.last_index.is_none() && status.leadership.is_none();
         if !(empty_at_start && is_untouched) {
             InitialVoterStatus::NotEmpty
-        } else if metadata.settings.former_cluster_file.is_some() {
+        } else if metadata.settings.no_bootstrap_reason.is_some() {
             InitialVoterStatus::FormerMember
         } else if initial_voters(&metadata) == request.initial_voters {
             InitialVoterStatus::Empty
@@ -219,7 +217,7 @@ async fn wait_for_initial_voters(metadata: &Metadata, initial_voters: &[u32]) ->
                 }
                 Ok(InitialVoterStatus::FormerMember) if former_members.insert(broker) => warn!(
                     broker,
-                    "this peer has belonged to a cluster, and does not form a new one; see its log"
+                    "this peer may have had a cluster, and does not form a new one; see its log"
                 ),
                 _ => {}
             }

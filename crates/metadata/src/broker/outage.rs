@@ -34,8 +34,8 @@ enum Missing {
         initial_voters: Vec<u32>,
         absent: Vec<u32>,
     },
-    /// The data directory is empty, but `file` shows that this broker has belonged to a cluster.
-    Data { file: String },
+    /// The data directory is empty, and this broker may have belonged to a cluster.
+    Data { reason: String },
     /// The controller has not added this broker to the metadata group yet.
     Membership,
     /// The reachable voters are not a majority.
@@ -57,11 +57,7 @@ impl Missing {
                 name_brokers(initial_voters),
                 name_brokers(absent)
             ),
-            Missing::Data { file } => format!(
-                "the data directory is empty, but this broker has belonged to a cluster: is the \
-                 data disk mounted? The broker waits for that cluster. To form a new cluster \
-                 instead, delete {file} on each broker, and restart the brokers"
-            ),
+            Missing::Data { reason } => reason.clone(),
             Missing::Membership => "the cluster has not added this broker yet".to_owned(),
             Missing::Voters { voters, absent } => format!(
                 "{} can't be reached, and a majority of {} is needed",
@@ -110,9 +106,9 @@ impl Metadata {
         if voters.is_empty() {
             let initial_voters = initial_voters(self);
             let absent = absent_of(&initial_voters);
-            let file = self.settings.former_cluster_file.clone();
-            return Some(match (self.raft.cluster_id(), file) {
-                (None, Some(file)) => Missing::Data { file },
+            let reason = self.settings.no_bootstrap_reason.clone();
+            return Some(match (self.raft.cluster_id(), reason) {
+                (None, Some(reason)) => Missing::Data { reason },
                 (None, None) if !absent.is_empty() => Missing::InitialVoters {
                     initial_voters,
                     absent,
