@@ -13,6 +13,7 @@ use crate::cluster::reassignments::partitions;
 use crate::cluster::replication::status;
 use crate::cluster::transactions::{Producer, Protocol};
 use crate::cluster::{self, Cluster};
+use crate::security::succeeds;
 
 /// Time limit for new brokers to join while other tests keep the machine busy.
 const GROWN_MAX: Duration = Duration::from_secs(120);
@@ -87,6 +88,42 @@ fn a_cluster_that_grows_to_three_brokers_survives_the_loss_of_the_first_disk() {
     wait_healthy(&bootstrap);
     let shown = status(&cluster.address(2)).expect("the status");
     assert_eq!(shown["voters"], serde_json::json!([1, 2, 3]));
+}
+
+#[test]
+fn health_warns_of_the_topics_that_growth_has_left_on_one_replica() {
+    let mut cluster = Cluster::start_with(1, &[]);
+    cluster.kafka().create(TOPIC, 1, &[]);
+    cluster.kafka().create("scratch", 1, &[]);
+    cluster.add(1);
+    cluster.add(1);
+    let address = cluster.address(1);
+    wait_healthy(&address);
+    wait_for_health(&address, "lose their records with one disk: 2;");
+    succeeds(&cluster.cli(1, "topic alter scratch -c min.insync.replicas=1"));
+    wait_for_health(&address, "lose their records with one disk: 1;");
+    succeeds(&cluster.cli(1, &format!("topic reassign {TOPIC} --replicas 1,2,3")));
+    eventually("no warning", || {
+        let (_, printed) = outcome_at(&address, &["cluster", "health"]);
+        (printed == "healthy\n").then_some(())
+    });
+}
+
+/// Waits until `drave cluster health` succeeds and prints `part`.
+fn wait_for_health(bootstrap: &str, part: &str) {
+    eventually(part, || {
+        let (is_healthy, printed) = outcome_at(bootstrap, &["cluster", "health"]);
+        printed.find(part).filter(|_| is_healthy)
+    });
+}
+
+#[test]
+fn health_accepts_one_replica_in_a_cluster_that_has_not_grown() {
+    let cluster = Cluster::start();
+    succeeds(&cluster.cli(1, "topic create scratch --replication-factor 1"));
+    wait_healthy(&cluster.bootstrap());
+    let (_, printed) = outcome_at(&cluster.bootstrap(), &["cluster", "health"]);
+    assert!(!printed.contains("warning"), "{printed}");
 }
 
 /// Returns the manual's section, with loopback addresses in place of its three machines.

@@ -30,7 +30,12 @@ impl Problems {
             refusals: broker.partitions.refusal_reasons(),
             single_points_of_failure: broker.metadata.single_points_of_failure(),
             stalled_replicas: broker.metadata.stalled_replicas(),
-            warnings: [warnings(broker), broker.mirrors.warnings()].concat(),
+            warnings: [
+                warnings(broker),
+                broker.mirrors.warnings(),
+                Vec::from_iter(broker.metadata.unreplicated_after_growth()),
+            ]
+            .concat(),
             faults: [broker.metadata.shared_addresses(), persistent(broker)].concat(),
         }
     }

@@ -12,7 +12,7 @@ use super::plan::majority_rack;
 use crate::controller::placement::brokers_of;
 use crate::controller::voter_selection::voters_wanted;
 use crate::state::feature_level::ARRIVALS;
-use crate::state::image::{Image, Placement};
+use crate::state::image::{Image, Placement, Topic};
 use crate::{Metadata, name_brokers};
 
 impl Metadata {
@@ -56,6 +56,29 @@ impl Metadata {
             .collect()
     }
 
+    /// Reports the topics that a cluster has kept on one replica since it had one broker.
+    ///
+    /// The metadata does not record who chose a topic's replication factor, so this is a warning. A
+    /// cluster that has grown has reassigned all its coordinators, which clears their initial
+    /// voters.
+    pub fn unreplicated_after_growth(&self) -> Option<String> {
+        let image = self.image();
+        let wanted = self.settings.default_replicas(image.open_brokers().count());
+        let mut coordinators = image.coordinators.iter();
+        if wanted < 2 || coordinators.any(|it| !it.initial_voters().is_empty()) {
+            return None;
+        }
+        let topics = image.topics.values();
+        let count = topics.filter(|topic| is_unreplicated(topic)).count();
+        (count > 0).then(|| {
+            format!(
+                "topics that have one replica and lose their records with one disk: {count}; \
+                 `drave cluster status` lists them. Add replicas with `drave topic reassign`, or \
+                 accept one replica with the topic config min.insync.replicas=1"
+            )
+        })
+    }
+
     /// Describes each client address of this broker that another live broker advertises too.
     pub fn shared_addresses(&self) -> Vec<String> {
         let (image, here) = (self.image(), self.raft.replica().broker);
@@ -80,6 +103,14 @@ impl Metadata {
         });
         shared.collect()
     }
+}
+
+/// Whether a partition has one replica, although the topic's own config does not ask for that.
+fn is_unreplicated(topic: &Topic) -> bool {
+    let min_insync = topic.configs.get("min.insync.replicas");
+    let mut partitions = topic.partitions.iter();
+    min_insync.is_none_or(|it| it != "1")
+        && partitions.any(|it| it.origin().unwrap_or(&it.replicas).len() == 1)
 }
 
 /// Describes brokers that advertise the same address, with the remedy.
