@@ -46,6 +46,8 @@ pub struct ConsumerConfig {
     /// Fetches all partitions from this broker, whether it is their leader or a follower (KIP-392).
     /// NOT_LEADER_OR_FOLLOWER is then returned to the caller.
     pub only_from: Option<i32>,
+    /// Delivers each jump to the log start offset, as a [`Fetched`] that [`Fetched::is_jump`].
+    pub reports_jumps: bool,
 }
 
 impl Default for ConsumerConfig {
@@ -56,6 +58,7 @@ impl Default for ConsumerConfig {
             partition_bytes_max: 1 << 20,
             read_committed: false,
             only_from: None,
+            reports_jumps: false,
         }
     }
 }
@@ -76,6 +79,14 @@ pub struct Fetched {
     pub batches: Vec<Batch>,
     /// Where to continue: the offset after the last fetched batch.
     pub next_offset: i64,
+}
+
+impl Fetched {
+    /// Whether `from_offset` is not in the log, so that the consumer continues at the log start
+    /// offset, which is `next_offset`. A jump has no batches and no known high watermark.
+    pub fn is_jump(&self) -> bool {
+        self.bytes == 0
+    }
 }
 
 /// Reads all partitions of one topic; batches arrive through [`Consumer::next`].
@@ -362,8 +373,10 @@ impl Shared {
             match check(partition.error_code, about, None) {
                 Ok(()) => {}
                 Err(error) if error.code() == Some(OFFSET_OUT_OF_RANGE) => {
-                    self.reset_to_log_start(index, partition.log_start_offset, error)
+                    let log_start = self
+                        .log_start(index, partition.log_start_offset, error)
                         .await?;
+                    fetched.extend(self.jump(index, from_offset, log_start));
                     continue;
                 }
                 Err(error) if self.retries(&error) => {
@@ -422,25 +435,36 @@ impl Shared {
         }
     }
 
-    /// Continues at the log start offset after OFFSET_OUT_OF_RANGE: retention has deleted the
-    /// records.
-    async fn reset_to_log_start(
+    /// The log start offset after OFFSET_OUT_OF_RANGE. Some brokers omit it from that response.
+    async fn log_start(
         &self,
         partition: i32,
-        log_start: i64,
+        reported: i64,
         error: ClientError,
-    ) -> Result<(), ClientError> {
-        let earliest = match log_start {
-            start if start >= 0 => start,
-            _ => {
-                let found = list_offsets(&self.cluster, &self.topic, EARLIEST).await?;
-                found.get(&partition).copied().ok_or(error)?
-            }
-        };
-        if let Some(position) = self.positions.lock().unpoisoned().get_mut(&partition) {
-            position.offset = earliest;
+    ) -> Result<i64, ClientError> {
+        if reported >= 0 {
+            return Ok(reported);
         }
-        Ok(())
+        let found = list_offsets(&self.cluster, &self.topic, EARLIEST).await?;
+        found.get(&partition).copied().ok_or(error)
+    }
+
+    /// Continues at the log start offset: at once, or when the returned jump is delivered.
+    fn jump(&self, partition: i32, from_offset: i64, log_start: i64) -> Option<Fetched> {
+        if self.config.reports_jumps {
+            return Some(Fetched {
+                partition,
+                from_offset,
+                high_watermark: i64::MAX,
+                bytes: 0,
+                batches: Vec::new(),
+                next_offset: log_start,
+            });
+        }
+        if let Some(position) = self.positions.lock().unpoisoned().get_mut(&partition) {
+            position.offset = log_start;
+        }
+        None
     }
 }
 

@@ -131,7 +131,7 @@ fn a_member_commits_and_stays_in_its_group_while_its_output_blocks() {
 }
 
 #[test]
-fn a_closed_pipe_fails_a_member_that_must_reach_the_end() {
+fn a_closed_pipe_commits_only_what_was_read_and_fails_a_member_that_must_reach_the_end() {
     let jobs = Jobs::new(1);
     for (options, status) in [(&["-e"][..], 1), (&[], 0)] {
         let before = if status == 1 { 0 } else { jobs.committed() };
@@ -139,9 +139,19 @@ fn a_closed_pipe_fails_a_member_that_must_reach_the_end() {
         assert_eq!(first_line(&mut member).trim_end(), jobs.lines[before]);
         drop(member.child.stdout.take());
         finish(&mut member, status);
-        let in_pipe = 1 + (64 << 10) / LINE_BYTES;
-        assert!(jobs.committed() <= before + in_pipe);
+        assert_eq!(jobs.committed(), before + 1);
     }
+}
+
+#[test]
+fn a_member_whose_output_fits_into_the_pipe_waits_for_its_reader() {
+    let jobs = Jobs::with_records(1, 10);
+    let mut member = jobs.member(&["-e"]);
+    first_line(&mut member);
+    eventually("a commit", || (jobs.committed() > 0).then_some(()));
+    drop(member.child.stdout.take());
+    finish(&mut member, 1);
+    assert_eq!(jobs.committed(), 1);
 }
 
 #[test]
@@ -223,7 +233,9 @@ fn blocked_at_a_marker(jobs: &Jobs) -> Reader {
         assert_eq!(producer.end(commit), code::NONE);
     }
     eventually("both markers", || (kafka.end("jobs", 0) == 4).then_some(()));
-    let owner = jobs.member(&[]);
+    let mut owner = jobs.member(&["--uncommitted"]);
+    let pipe = owner.child.stdout.as_mut().unwrap();
+    pipe.read_exact(&mut [0; 3_001]).unwrap();
     eventually("the commit", || (jobs.committed() == 1).then_some(()));
     owner
 }
@@ -232,7 +244,7 @@ fn blocked_at_a_marker(jobs: &Jobs) -> Reader {
 fn a_member_does_not_wait_for_the_commit_of_markers_or_aborted_records() {
     let jobs = Jobs::with_records(1, 0);
     let _owner = blocked_at_a_marker(&jobs);
-    for range in [["-e", "--committed-only"], ["--until", "e@3"]] {
+    for range in [["-e", "--committed-only"], ["--until=e@3", "--uncommitted"]] {
         let mut other = jobs.member(&[range, ["--timeout-ms", "500"]].concat());
         assert_eq!(finish(&mut other, 0), "");
     }
@@ -242,7 +254,7 @@ fn a_member_does_not_wait_for_the_commit_of_markers_or_aborted_records() {
 fn the_time_of_a_marker_does_not_end_the_wait_for_another_member() {
     let jobs = Jobs::with_records(1, 0);
     let _owner = blocked_at_a_marker(&jobs);
-    let mut other = jobs.member(&["--until", "e@4"]);
+    let mut other = jobs.member(&["--until", "e@4", "--uncommitted"]);
     eventually("the wait", || {
         assert_eq!(other.child.try_wait().unwrap(), None);
         other.text("err").contains("to commit jobs-0").then_some(())

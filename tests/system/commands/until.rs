@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::process::Stdio;
 
-use super::{drave, run, stdout_of, unique};
+use super::{Reader, drave, refused, run, stdout_of, unique};
 use crate::cluster;
 use crate::cluster::kafka::{code, eventually};
 use crate::cluster::raw_batch::{RawBatch, RawRecord};
@@ -46,7 +46,7 @@ fn consume_stops_at_a_pasted_time_and_commits_only_the_printed_records() {
 }
 
 #[test]
-fn consume_stops_after_a_marker_and_before_an_open_transaction() {
+fn consume_stops_after_a_marker_and_fails_at_an_open_transaction() {
     let (topic, kafka) = (unique("until"), cluster::shared().kafka());
     kafka.create(&topic, 1, &[]);
     let mut producer = Producer::start(&kafka, Protocol::One, &topic, 600_000);
@@ -55,16 +55,113 @@ fn consume_stops_after_a_marker_and_before_an_open_transaction() {
         assert_eq!(producer.end(commit), code::NONE);
     }
     eventually("both markers", || (kafka.end(&topic, 0) == 4).then_some(()));
-    assert_eq!(consume(&topic, &["-e", "--committed-only"]), "a");
+    assert_eq!(consume(&topic, &["-e"]), "a");
     assert_eq!(producer.produce(&topic, 0, "c"), code::NONE);
-    assert_eq!(consume(&topic, &["-e"]), "abc");
-    let output = run(&["consume", &topic, "-e", "--committed-only"], b"");
-    assert!(
-        output.status.success() && output.stdout == b"a\n",
-        "{output:?}"
-    );
-    assert!(String::from_utf8_lossy(&output.stderr).contains("from offset 4 on"));
+    stdout_of(&["produce", &topic], b"d\n");
+    assert_eq!(consume(&topic, &["-e", "--uncommitted"]), "abcd");
+    assert_eq!(consume(&topic, &["-e", "--max-messages=1"]), "a");
+    for range in ["-e", "--from-beginning"] {
+        let output = run(&["consume", &topic, range, "--timeout-ms=2000"], b"");
+        assert_eq!(output.status.code(), Some(1), "{output:?}");
+        assert_eq!(output.stdout, b"a\n");
+        assert!(String::from_utf8_lossy(&output.stderr).contains("from offset 4 on"));
+    }
     assert_eq!(producer.end(false), code::NONE);
+}
+
+#[test]
+fn consume_waits_for_an_open_transaction_and_then_prints_the_whole_range() {
+    let topic = unique("until");
+    let kafka = cluster::shared().kafka();
+    kafka.create(&topic, 1, &[]);
+    let mut producer = Producer::start(&kafka, Protocol::One, &topic, 600_000);
+    assert_eq!(producer.produce(&topic, 0, "a"), code::NONE);
+    stdout_of(&["produce", &topic], b"b\n");
+    let mut reader = Reader::start(&["consume", &topic, "-e", "--timeout", "600"]);
+    eventually("the wait", || {
+        assert_eq!(reader.child.try_wait().unwrap(), None);
+        reader
+            .text("err")
+            .contains("waiting: an open transaction")
+            .then_some(())
+    });
+    assert_eq!(producer.end(true), code::NONE);
+    assert!(reader.child.wait().unwrap().success());
+    assert_eq!(reader.text("out"), "a\nb\n");
+}
+
+#[test]
+fn the_last_records_do_not_count_markers_or_aborted_records() {
+    let topic = unique("last");
+    let kafka = cluster::shared().kafka();
+    kafka.create(&topic, 2, &[]);
+    stdout_of(&["produce", &topic, "-p", "0"], b"a\nb\nc\n");
+    let mut producer = Producer::start(&kafka, Protocol::One, &topic, 600_000);
+    for (value, commit) in [("x", false), ("d", true), ("y", false), ("z", false)] {
+        assert_eq!(producer.produce(&topic, 0, value), code::NONE);
+        assert_eq!(producer.end(commit), code::NONE);
+    }
+    eventually("the markers", || (kafka.end(&topic, 0) == 11).then_some(()));
+    for (from, expected) in [("-0", ""), ("-1", "d"), ("-3", "bcd"), ("-5", "abcd")] {
+        assert_eq!(consume(&topic, &["-e", "--from", from]), expected);
+    }
+    assert_eq!(consume(&topic, &["-e", "--from=-2", "--uncommitted"]), "yz");
+    assert_eq!(
+        consume(&topic, &["-g", &topic, "--from=-2", "-n", "2"]),
+        "cd"
+    );
+}
+
+#[test]
+fn consume_fails_if_a_deletion_overtakes_it() {
+    let kafka = cluster::shared().kafka();
+    // More than the pipe and the prefetched batches hold, so that the reader waits.
+    let lines = ("x".repeat(600_000) + "\n").repeat(12);
+    for (options, log_start) in [
+        (&["-e"][..], 11),
+        (&["-e", "-g", &unique("overtaken")], 12),
+        (&["--from-beginning", "--timeout-ms=2000"], 12),
+    ] {
+        let topic = unique("overtaken");
+        kafka.create(&topic, 1, &[]);
+        stdout_of(&["produce", &topic], lines.as_bytes());
+        let mut command = drave(&[&["consume", &topic][..], options].concat());
+        command.stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut reader = command.spawn().unwrap();
+        reader
+            .stdout
+            .as_mut()
+            .unwrap()
+            .read_exact(&mut [0])
+            .unwrap();
+        assert_eq!(kafka.delete_before(&topic, log_start).0, code::NONE);
+        let output = reader.wait_with_output().unwrap();
+        let messages = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(1), "{options:?}: {messages}");
+        let deleted = format!("to {} of {topic}-0 were deleted", log_start - 1);
+        assert!(messages.contains(&deleted), "{messages}");
+    }
+}
+
+#[test]
+fn a_deletion_before_the_command_does_not_fail_a_group() {
+    let topic = unique("until");
+    let kafka = cluster::shared().kafka();
+    kafka.create(&topic, 1, &[]);
+    stdout_of(&["produce", &topic], b"a\nb\nc\nd\ne\nf\n");
+    assert_eq!(consume(&topic, &["-g", &topic, "-e", "-n", "1"]), "a");
+    assert_eq!(kafka.delete_before(&topic, 2).0, code::NONE);
+    assert_eq!(consume(&topic, &["-g", &topic, "-n", "1"]), "c");
+    assert_eq!(kafka.delete_before(&topic, 5).0, code::NONE);
+    assert_eq!(consume(&topic, &["-g", &topic, "-e"]), "f");
+}
+
+#[test]
+fn consume_refuses_an_end_in_the_future() {
+    let topic = unique("until");
+    cluster::shared().kafka().create(&topic, 1, &[]);
+    let error = refused(&["consume", &topic, "--until", "2200-01-01"], b"");
+    assert!(error.contains("is in the future"), "{error}");
 }
 
 #[test]
@@ -86,18 +183,19 @@ fn the_time_of_a_marker_does_not_stop_consume() {
             assert_eq!(producer.end(commit), code::NONE);
         }
     }
-    assert_eq!(consume(&topic, &["--until", "e@9"]), "a");
-    assert_eq!(consume(&topic, &["--until", "e@10"]), "abcde");
-    for (until, expected, warns) in [("e@4", "a\nc\n", false), ("e@6", "a\nc\nd\n", true)] {
-        let output = run(
-            &["consume", &topic, "--until", until, "--committed-only"],
-            b"",
-        );
-        assert!(output.status.success(), "{output:?}");
-        assert_eq!(output.stdout, expected.as_bytes());
-        let messages = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(messages.contains("from offset 8 on"), warns, "{messages}");
-    }
+    assert_eq!(consume(&topic, &["--until", "e@9", "--uncommitted"]), "a");
+    assert_eq!(
+        consume(&topic, &["--until", "e@10", "--uncommitted"]),
+        "abcde"
+    );
+    assert_eq!(consume(&topic, &["--until", "e@4"]), "ac");
+    let output = run(
+        &["consume", &topic, "--until", "e@6", "--timeout-ms=2000"],
+        b"",
+    );
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    assert_eq!(output.stdout, b"a\nc\nd\n");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("from offset 8 on"));
     assert_eq!(producer.end(false), code::NONE);
 }
 

@@ -43,7 +43,7 @@ pub struct Columns {
 /// Lets another thread follow and stop [`Printer::print`].
 #[derive(Default)]
 pub struct Progress {
-    /// Advances only past the records that were written, so that a consumer can commit it.
+    /// Advances only past the records that the reader has taken, so that a consumer can commit it.
     pub next_offset: AtomicI64,
     /// Makes the printer return before its next record.
     pub is_stopped: AtomicBool,
@@ -56,11 +56,14 @@ pub struct Printer {
     records_left: Option<u64>,
     /// Buffer size at which output is written before all fetched records have been formatted.
     pub write_bytes: usize,
+    /// For an output that can lose what it has accepted, such as a pipe. Waits until at most the
+    /// given number of bytes is unread, and returns how many are.
+    pub wait_for_reader: Option<fn(usize) -> std::io::Result<usize>>,
     /// Decodes schema-encoded keys and values to JSON.
     pub decoding: Option<Decoding>,
     buffer: Vec<u8>,
-    /// The offset that follows the records in `buffer`.
-    buffered_end: Option<i64>,
+    /// Where each record in `buffer` ends, with the offset that follows it.
+    ends: Vec<(usize, i64)>,
 }
 
 impl Printer {
@@ -71,9 +74,10 @@ impl Printer {
             escaping,
             records_left: records_max,
             write_bytes: 64 << 10,
+            wait_for_reader: None,
             decoding: None,
             buffer: Vec::new(),
-            buffered_end: None,
+            ends: Vec::new(),
         }
     }
 
@@ -120,24 +124,39 @@ impl Printer {
                 };
                 at.record.key = key.as_deref().map(str::as_bytes).or(record.key);
                 at.record.value = value.as_deref().map(str::as_bytes).or(record.value);
-                self.buffered_end = Some(record.offset.saturating_add(1));
                 self.push(&at);
+                self.ends
+                    .push((self.buffer.len(), record.offset.saturating_add(1)));
                 if self.buffer.len() >= self.write_bytes {
                     self.write(output, progress)?;
                 }
             }
         }
-        self.buffered_end = Some(fetched.next_offset);
+        self.ends.push((self.buffer.len(), fetched.next_offset));
         Ok(())
     }
 
     fn write(&mut self, output: &mut dyn Write, progress: &Progress) -> std::io::Result<()> {
-        let Some(end) = self.buffered_end.take() else {
-            return Ok(());
-        };
-        let written = output.write_all(&self.buffer).and_then(|()| output.flush());
+        let written = self.write_buffer(output, progress);
         self.buffer.clear();
-        written.map(|()| progress.next_offset.store(end, Ordering::Relaxed))
+        self.ends.clear();
+        written
+    }
+
+    fn write_buffer(&self, output: &mut dyn Write, progress: &Progress) -> std::io::Result<()> {
+        output.write_all(&self.buffer)?;
+        output.flush()?;
+        let mut unread = self.buffer.len();
+        for (end, next_offset) in &self.ends {
+            let later_bytes = self.buffer.len() - end;
+            if let Some(wait_for_reader) = self.wait_for_reader
+                && unread > later_bytes
+            {
+                unread = wait_for_reader(later_bytes)?;
+            }
+            progress.next_offset.store(*next_offset, Ordering::Relaxed);
+        }
+        Ok(())
     }
 
     fn push(&mut self, at: &RecordAt<'_>) {

@@ -1,10 +1,12 @@
 //! `drave consume`: prints records.
 //!
 //! The output can block for any time, so another thread writes it. A group member meanwhile sends
-//! heartbeats, and commits the records that have been written.
+//! heartbeats, and commits the records that the reader of the output has taken.
 
 mod decode_hint;
+mod last_records;
 mod membership;
+mod pipe;
 mod topic_reader;
 mod until;
 
@@ -37,6 +39,8 @@ use crate::units;
 const SESSION_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 /// A rebalance waits for the current write, so a group member's writes are small.
 const GROUP_WRITE_BYTES: usize = 2 << 10;
+/// Time without records after which `--until` reports the open transaction that it waits for.
+const EXPLAIN_AFTER: Duration = Duration::from_secs(2);
 const INCOMPLETE: &str = "stopped before the end: the output is incomplete";
 
 /// Arguments of `drave consume`.
@@ -51,7 +55,7 @@ pub struct ConsumeArgs {
     /// Start with the first record instead of new ones
     #[arg(long, conflicts_with = "from")]
     from_beginning: bool,
-    /// Where to start: beginning, end, an offset, -N for the last N offsets of each partition,
+    /// Where to start: beginning, end, an offset, -N for the last N records of each partition,
     /// or a time (2026-12-17T18:00:00Z, or 15m for 15 minutes ago)
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true)]
     from: Option<StartPosition>,
@@ -89,9 +93,11 @@ pub struct ConsumeArgs {
     /// Print the timestamp of each record, in ms since 1970
     #[arg(long)]
     print_timestamp: bool,
-    /// Skip aborted records, and stop before open transactions. Use this option to copy a topic:
-    /// otherwise the copy has the aborted records as committed ones
+    /// Also print the records of aborted and open transactions
     #[arg(long)]
+    uncommitted: bool,
+    /// Print only committed records, which is the default
+    #[arg(long, conflicts_with = "uncommitted")]
     committed_only: bool,
     /// Print Avro, Protobuf and JSON Schema data as JSON, with its schema from the registry
     #[arg(
@@ -150,7 +156,9 @@ pub async fn run(mut args: ConsumeArgs) -> anyhow::Result<()> {
     let idle = args.timeout_ms.map(Duration::from_millis);
     let patience = idle.map_or(args.connect.timeout, |idle| idle.min(args.connect.timeout));
     let Some(group) = &args.group else {
-        with_timeout(&cluster, patience, reader.read_all(&args)).await?;
+        with_timeout(&cluster, patience, reader.find_range(&args)).await?;
+        with_messages(&cluster, reader.find_last_records(args.connect.timeout)).await?;
+        with_timeout(&cluster, patience, reader.read_all()).await?;
         let cancellation = Cancellation::start()?;
         let printing = print_records(&args, &mut reader, None, printer, &cancellation);
         return with_messages(&cluster, printing).await;
@@ -163,7 +171,11 @@ pub async fn run(mut args: ConsumeArgs) -> anyhow::Result<()> {
         Ok(found.await.map(drop)?)
     };
     with_timeout(&cluster, patience, findable).await?;
+    with_messages(&cluster, reader.find_last_records(args.connect.timeout)).await?;
     printer.write_bytes = GROUP_WRITE_BYTES;
+    if pipe::is_stdout() {
+        printer.wait_for_reader = Some(pipe::wait_for_reader);
+    }
     let mut membership = Membership {
         member: GroupMember::new(&cluster, group, &args.topics).await?,
         group,
@@ -213,6 +225,7 @@ async fn print_records(
     let mut tick = tokio::time::interval(HEARTBEAT_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut left = Vec::new();
+    let mut may_explain = args.until.is_some();
     while !printer.is_finished() && !cancellation.is_requested() {
         if let Some(group) = group.as_mut().filter(|it| it.must_rejoin) {
             tokio::select! {
@@ -238,6 +251,12 @@ async fn print_records(
         if is_complete || is_idle {
             break;
         }
+        if may_explain && idle_since.elapsed() >= EXPLAIN_AFTER {
+            may_explain = false;
+            if let Ok(Some(reason)) = reader.open_transaction().await {
+                print_message("waiting", &reason);
+            }
+        }
         let takeover = left.first().map_or(Duration::ZERO, |_| SESSION_TIMEOUT_MAX);
         let idle = args.timeout_ms.map(Duration::from_millis);
         let idle = idle.or(args.until.map(|_| args.connect.timeout + takeover));
@@ -253,6 +272,9 @@ async fn print_records(
                 };
                 let (topic, fetched) = fetched?;
                 let Some(fetched) = reader.ends.limit(&topic, fetched) else { continue };
+                if fetched.is_jump() {
+                    reader.account_for(&topic, &fetched)?;
+                }
                 if may_hint && let Some(has_schema) = decode_hint::has_schema(&fetched) {
                     may_hint = false;
                     if has_schema {
@@ -263,7 +285,6 @@ async fn print_records(
                 printer = print(printer, records, reader, group, &mut tick, cancellation).await?;
                 idle_since = Instant::now();
             }
-            // Retention can move a partition past its end without delivering a record.
             _ = tick.tick() => match &mut group {
                 Some(group) => group.heartbeat(reader).await?,
                 None if args.until.is_some() || args.partition.is_some() => {}
@@ -275,16 +296,21 @@ async fn print_records(
     if let Some((partition, _)) = left.first() {
         bail!("{INCOMPLETE}: {partition} is not assigned to this member, and is not committed");
     }
-    if is_idle && !is_complete {
-        reader.warn_of_open_transactions().await;
+    if is_idle
+        && !is_complete
+        && let Some(reason) = reader.open_transaction().await?
+    {
+        bail!("{INCOMPLETE}: {reason}");
     }
     ensure!(
         args.until.is_none() || printer.is_finished() || is_complete,
         INCOMPLETE
     );
-    if !printer.is_finished() {
-        reader.ends.warn_of_open_transactions();
-    }
+    ensure!(
+        reader.skipped == 0,
+        "the output is incomplete: {} of the offsets were deleted before they were read",
+        reader.skipped
+    );
     let failures = printer.decoding.map_or(0, |it| it.failures());
     ensure!(
         failures == 0,

@@ -9,10 +9,12 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use drave_client::{
     ByTopic, ClientError, Cluster, Consumer, ConsumerConfig, EARLIEST, Fetched, GroupMember,
-    LATEST, list_offsets, stable_offsets,
+    LATEST, available_offsets, list_offsets, list_offsets_of, list_readable_offsets,
+    stable_offsets,
 };
 use tokio::time::{Instant, timeout};
 
+use super::last_records::Search;
 use super::{ConsumeArgs, until};
 use crate::output::{commas, print_message};
 use crate::start_position::StartPosition;
@@ -34,8 +36,13 @@ pub(super) struct TopicReader {
     first: usize,
     /// When to look for added partitions.
     metadata_at: Instant,
-    /// With `--until`, a group's start position, which is resolved before the ends.
+    /// The start position, which is resolved before the ends. A group without `--until` or
+    /// `--from -N` resolves it only if it lacks a committed offset.
     starts: ByTopic<BTreeMap<i32, i64>>,
+    /// The log start offsets when the command started, which a group's offsets may precede.
+    log_starts: ByTopic<BTreeMap<i32, i64>>,
+    /// The number of offsets that were deleted during the command, before they were read.
+    pub(super) skipped: i64,
     pub(super) ends: until::Ends,
     /// Next offset of each partition.
     pub(super) offsets: ByTopic<BTreeMap<i32, i64>>,
@@ -49,20 +56,23 @@ impl TopicReader {
             cluster: cluster.clone(),
             start: args.from.or(from_beginning).unwrap_or(StartPosition::End),
             config: ConsumerConfig {
-                read_committed: args.committed_only,
+                read_committed: !args.uncommitted,
+                reports_jumps: true,
                 ..ConsumerConfig::default()
             },
             consumers: Vec::new(),
             first: 0,
             metadata_at: Instant::now() + METADATA_INTERVAL,
             starts: BTreeMap::new(),
+            log_starts: BTreeMap::new(),
+            skipped: 0,
             ends: until::Ends::default(),
             offsets: BTreeMap::new(),
         }
     }
 
-    /// Starts to read all partitions of the topics, or only `--partition`.
-    pub(super) async fn read_all(&mut self, args: &ConsumeArgs) -> anyhow::Result<()> {
+    /// Resolves the range to read in all partitions of the topics, or only in `--partition`.
+    pub(super) async fn find_range(&mut self, args: &ConsumeArgs) -> anyhow::Result<()> {
         for topic in &args.topics {
             self.refuse_seconds(topic).await?;
             let mut offsets = self.start.offsets(&self.cluster, topic).await?;
@@ -73,10 +83,82 @@ impl TopicReader {
                     .with_context(|| format!("topic {topic} has partitions 0 to {last}"))?;
                 offsets = BTreeMap::from([(partition, only)]);
             }
-            self.offsets.insert(topic.clone(), offsets);
+            self.starts.insert(topic.clone(), offsets);
         }
         self.ends = until::Ends::find(&self.cluster, args).await?;
+        Ok(())
+    }
+
+    /// With `--from -N`, moves the starts from the last N offsets to the last N records.
+    pub(super) async fn find_last_records(&mut self, patience: Duration) -> anyhow::Result<()> {
+        let StartPosition::Last(count @ 1..) = self.start else {
+            return Ok(());
+        };
+        for topic in Vec::from_iter(self.starts.keys().cloned()) {
+            let partitions = Vec::from_iter(self.starts[&topic].keys().copied());
+            let firsts = list_offsets_of(&self.cluster, &topic, &partitions, EARLIEST).await?;
+            let mut ranges = BTreeMap::new();
+            for (partition, readable) in self.readable_ends(&topic, &partitions).await? {
+                let until = self
+                    .ends
+                    .offsets
+                    .get(&topic)
+                    .and_then(|it| it.get(&partition));
+                let end = until.map_or(readable, |until| readable.min(*until));
+                let first = firsts.get(&partition).map_or(end, |first| end.min(*first));
+                ranges.insert(partition, first..end);
+            }
+            let search = Search {
+                cluster: &self.cluster,
+                topic: &topic,
+                config: &self.config,
+                patience,
+            };
+            let starts = search.starts(count, ranges).await?;
+            self.starts.insert(topic, starts);
+        }
+        Ok(())
+    }
+
+    /// Where a Fetch stops: at the last stable offset, or with `--uncommitted` at the log end.
+    async fn readable_ends(
+        &self,
+        topic: &str,
+        partitions: &[i32],
+    ) -> Result<BTreeMap<i32, i64>, ClientError> {
+        if self.config.read_committed {
+            list_readable_offsets(&self.cluster, topic, partitions, LATEST).await
+        } else {
+            list_offsets_of(&self.cluster, topic, partitions, LATEST).await
+        }
+    }
+
+    /// Starts to read the range without a group.
+    pub(super) async fn read_all(&mut self) -> anyhow::Result<()> {
+        self.offsets = self.starts.clone();
         self.begin().await
+    }
+
+    /// Counts and reports the offsets that a jump of the consumer skips.
+    pub(super) fn account_for(&mut self, topic: &str, jump: &Fetched) -> anyhow::Result<()> {
+        let partition = jump.partition;
+        ensure!(
+            jump.next_offset >= jump.from_offset || self.ends.offsets.is_empty(),
+            "{topic}-{partition} now ends before offset {}: the topic was recreated or restored \
+             during the read",
+            jump.from_offset
+        );
+        let log_start = self.log_starts.get(topic).and_then(|it| it.get(&partition));
+        let first = jump.from_offset.max(log_start.copied().unwrap_or(0));
+        if first < jump.next_offset {
+            self.skipped += jump.next_offset - first;
+            let last = jump.next_offset - 1;
+            let warning = format!(
+                "offsets {first} to {last} of {topic}-{partition} were deleted while unread"
+            );
+            print_message("warning", &warning);
+        }
+        Ok(())
     }
 
     /// A time in seconds since 1970 would be read as an offset, and clamped to the log end.
@@ -188,14 +270,20 @@ impl TopicReader {
     }
 
     /// Waits until the topics exist, because a group assigns no partitions of a missing topic. With
-    /// `--until`, also resolves the range to read.
+    /// `--until` or `--from -N`, also resolves the range to read.
     pub(super) async fn prepare_join(&mut self, args: &ConsumeArgs) -> anyhow::Result<()> {
         let cluster = &self.cluster;
         for topic in &args.topics {
             let found = cluster.retry(cluster.retry_timeout(), || cluster.leaders(topic, false));
             found.await?;
             self.refuse_seconds(topic).await?;
-            if args.until.is_some() {
+            let log_starts = if args.until.is_some() {
+                list_offsets(cluster, topic, EARLIEST).await?
+            } else {
+                available_offsets(cluster, topic, EARLIEST).await?
+            };
+            self.log_starts.insert(topic.clone(), log_starts);
+            if args.until.is_some() || matches!(self.start, StartPosition::Last(1..)) {
                 let start = self.start.offsets(cluster, topic).await?;
                 self.starts.insert(topic.clone(), start);
             }
@@ -220,13 +308,15 @@ impl TopicReader {
                 until::reset_offsets_beyond_log(&self.cluster, &topic, &mut offsets).await?;
             }
             if offsets.len() < partitions.len() {
-                let mut start = match self.starts.get(&topic) {
+                let start = match self.starts.get(&topic) {
                     Some(start) => start.clone(),
                     None => self.start.offsets(&self.cluster, &topic).await?,
                 };
-                start.retain(|partition, _| partitions.contains(partition));
-                start.extend(offsets);
-                offsets = start;
+                for partition in partitions {
+                    // A partition without a start was added after the start of the command.
+                    let start = start.get(&partition).copied().unwrap_or(0);
+                    offsets.entry(partition).or_insert(start);
+                }
             }
             self.offsets.insert(topic, offsets);
         }
@@ -281,24 +371,36 @@ impl TopicReader {
         )
     }
 
-    /// Warns if an open transaction hides the end of a partition.
-    pub(super) async fn warn_of_open_transactions(&self) {
+    /// Describes an open transaction that keeps this reader from the end of a partition. Committed
+    /// records may follow its first record.
+    pub(super) async fn open_transaction(&self) -> anyhow::Result<Option<String>> {
         if !self.config.read_committed {
-            return;
+            return Ok(None);
         }
-        let check = async {
-            for (topic, read) in &self.offsets {
-                let mut ends = list_offsets(&self.cluster, topic, LATEST).await?;
-                ends.retain(|partition, _| read.contains_key(partition));
-                let open = until::open_transactions(&self.cluster, topic, &ends).await?;
-                for (partition, first) in open {
-                    until::warn_of_open_transaction(topic, partition, first);
+        let found = timeout(CHECK_TIMEOUT, self.find_open_transaction()).await;
+        found.context("the search for open transactions timed out")?
+    }
+
+    async fn find_open_transaction(&self) -> anyhow::Result<Option<String>> {
+        for (topic, read) in &self.offsets {
+            let partitions = Vec::from_iter(read.keys().copied());
+            let ends = match self.ends.offsets.get(topic) {
+                Some(ends) => ends.clone(),
+                None => list_offsets_of(&self.cluster, topic, &partitions, LATEST).await?,
+            };
+            for (partition, first) in self.readable_ends(topic, &partitions).await? {
+                if ends
+                    .get(&partition)
+                    .is_some_and(|end| first.max(read[&partition]) < *end)
+                {
+                    return Ok(Some(format!(
+                        "an open transaction holds back {topic}-{partition} from offset {first} \
+                         on: see `drave txn list`, or pass --uncommitted"
+                    )));
                 }
             }
-            anyhow::Ok(())
-        };
-        // The records are already printed, so a failed check does not fail the command.
-        drop(timeout(CHECK_TIMEOUT, check).await);
+        }
+        Ok(None)
     }
 
     fn sentence(&self) -> String {

@@ -3,12 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::bail;
 use drave_admin::inspect::times;
-use drave_base::utc;
-use drave_client::{ByTopic, Cluster, Fetched, last_stable_offsets};
+use drave_client::{ByTopic, Cluster, Fetched};
 
 use super::ConsumeArgs;
-use crate::output::print_message;
 use crate::start_position::StartPosition;
 
 pub(super) fn parse(text: &str) -> Result<StartPosition, String> {
@@ -28,8 +27,6 @@ pub(super) struct Ends {
     /// A record at or after this time lowers its partition's end. ListOffsets cannot find that
     /// record, because it also returns transaction markers, which have the time of their commit.
     time: Option<i64>,
-    /// The ends at which an open transaction begins.
-    open_transactions: BTreeMap<(String, i32), i64>,
 }
 
 impl Ends {
@@ -39,20 +36,14 @@ impl Ends {
             return Ok(found);
         };
         if let StartPosition::Time(time) = position {
-            warn_of_future(time);
+            if let Some(future) = times::future_warning(time) {
+                bail!("--until does not wait for new records, but {future}, or use --until end");
+            }
             found.time = Some(time);
         }
         for topic in &args.topics {
             let mut ends = StartPosition::End.offsets(cluster, topic).await?;
             ends.retain(|partition, _| args.partition.is_none_or(|it| it == *partition));
-            if args.committed_only {
-                for (partition, first) in open_transactions(cluster, topic, &ends).await? {
-                    ends.insert(partition, first);
-                    found
-                        .open_transactions
-                        .insert((topic.clone(), partition), first);
-                }
-            }
             found.offsets.insert(topic.clone(), ends);
         }
         Ok(found)
@@ -75,8 +66,6 @@ impl Ends {
             && first < *end
         {
             *end = first;
-            self.open_transactions
-                .remove(&(topic.to_owned(), fetched.partition));
         }
         fetched.next_offset = fetched.next_offset.min(*end);
         Some(fetched)
@@ -89,12 +78,6 @@ impl Ends {
             Ok(Some((offset, at))) => Some(offset < end && self.time.is_none_or(|time| at < time)),
             Ok(None) => (fetched.next_offset >= end).then_some(false),
             Err(_) => Some(true),
-        }
-    }
-
-    pub(super) fn warn_of_open_transactions(&self) {
-        for ((topic, partition), first) in &self.open_transactions {
-            warn_of_open_transaction(topic, *partition, *first);
         }
     }
 }
@@ -112,14 +95,6 @@ fn first_record_at(fetched: &Fetched, time: i64) -> anyhow::Result<Option<(i64, 
     Ok(None)
 }
 
-fn warn_of_future(time: i64) {
-    if time > utc::now_ms() {
-        let time = utc::text(time);
-        let warning = format!("{time} is in the future, but --until does not wait for new records");
-        print_message("warning", &warning);
-    }
-}
-
 /// Moves the offsets beyond the log end to the log start. Without `--until`, a Fetch does that.
 pub(super) async fn reset_offsets_beyond_log(
     cluster: &Cluster,
@@ -135,26 +110,6 @@ pub(super) async fn reset_offsets_beyond_log(
         }
     }
     Ok(())
-}
-
-/// The last stable offsets that are below `ends`.
-pub(super) async fn open_transactions(
-    cluster: &Cluster,
-    topic: &str,
-    ends: &BTreeMap<i32, i64>,
-) -> anyhow::Result<BTreeMap<i32, i64>> {
-    let mut stable = last_stable_offsets(cluster, topic).await?;
-    stable.retain(|partition, first| ends.get(partition).is_some_and(|end| *first < *end));
-    Ok(stable)
-}
-
-/// Committed records may follow the first record of an open transaction.
-pub(super) fn warn_of_open_transaction(topic: &str, partition: i32, first: i64) {
-    let warning = format!(
-        "{topic}-{partition} is not read from offset {first} on, where an open transaction \
-         begins: see `drave txn list`"
-    );
-    print_message("warning", &warning);
 }
 
 #[cfg(test)]
