@@ -136,6 +136,7 @@ pub struct Decoder {
     client: Client,
     limits: DecoderLimits,
     notation: Notation,
+    is_lossless: bool,
     parse: Option<Parse>,
     cache: Mutex<Cache>,
 }
@@ -214,9 +215,17 @@ impl Decoder {
             client,
             limits,
             notation,
+            is_lossless: false,
             parse: None,
             cache: Mutex::default(),
         }
+    }
+
+    /// Refuses data of which the JSON would lack a part.
+    #[must_use]
+    pub fn lossless(mut self) -> Decoder {
+        self.is_lossless = true;
+        self
     }
 
     /// Leaves the parsing of schemas to `parse`.
@@ -254,10 +263,15 @@ impl Decoder {
             return Err(too_large());
         }
         let schema = self.find(id).await?;
-        let decoded = if schema.kind() == SchemaType::Protobuf && !indexes.is_empty() {
-            schema.decode(&[indexes, payload].concat(), self.notation)
+        let decode = if self.is_lossless {
+            Schema::decode_lossless
         } else {
-            schema.decode(payload, self.notation)
+            Schema::decode
+        };
+        let decoded = if schema.kind() == SchemaType::Protobuf && !indexes.is_empty() {
+            decode(&schema, &[indexes, payload].concat(), self.notation)
+        } else {
+            decode(&schema, payload, self.notation)
         };
         match decoded {
             Ok(json) if json.len() > self.limits.record_bytes => Err(too_large()),

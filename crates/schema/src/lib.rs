@@ -246,6 +246,14 @@ impl Schema {
         })
     }
 
+    /// Like [`Schema::decode`], but refuses a Protobuf message with fields that the schema lacks.
+    pub fn decode_lossless(&self, payload: &[u8], notation: Notation) -> Result<String, Error> {
+        match &self.parsed {
+            Parsed::Protobuf(schema) => contain_panic(|| schema.decode_lossless(payload, notation)),
+            _ => self.decode(payload, notation),
+        }
+    }
+
     /// Encodes JSON to the bytes that follow a schema id; the reverse of [`Schema::decode`].
     /// `message` selects a Protobuf message by name; the default is the first. `notation` is
     /// `None` if the user selected none.

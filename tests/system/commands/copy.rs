@@ -1,4 +1,4 @@
-//! Copies of old records: the manual's recipe, and the warning of `drave produce`.
+//! Copies of old records: the manual's recipe, and the refusal of `drave produce`.
 
 use std::process::Command;
 
@@ -7,7 +7,7 @@ use crate::cluster::kafka::eventually;
 use crate::cluster::{self, Cluster};
 use crate::security::{self, Secured, fails, succeeds};
 
-const WARNING: &str = "older than the retention.ms";
+const REFUSAL: &str = "older than the retention.ms";
 
 #[test]
 fn the_manuals_copy_of_a_compacted_topic_survives_retention() {
@@ -38,21 +38,21 @@ fn the_manuals_copy_of_a_compacted_topic_survives_retention() {
     }
     // A later copy with the default configs shows that retention has run.
     shell("drave topic create control --partitions 6");
-    shell("drave produce control --input json --file orders.json");
+    shell("drave produce control --input json --file orders.json --allow-expired");
     eventually("retention", || records("control").is_empty().then_some(()));
     assert_eq!(records("copy").lines().count(), 100);
     assert_eq!(records("copy"), records("orders"));
 }
 
 #[test]
-fn produce_warns_once_and_only_if_retention_applies_to_the_timestamp() {
-    for (config, age, warnings) in [
-        (("retention.ms", "86400000"), "30d", 1),
-        (("cleanup.policy", "compact,delete"), "30d", 1),
-        (("retention.ms", "86400000"), "1h", 0),
-        (("retention.ms", "-1"), "30d", 0),
-        (("cleanup.policy", "compact"), "30d", 0),
-        (("message.timestamp.type", "LogAppendTime"), "30d", 0),
+fn produce_refuses_a_record_only_if_retention_would_delete_it() {
+    for (config, age, is_refused) in [
+        (("retention.ms", "86400000"), "30d", true),
+        (("cleanup.policy", "compact,delete"), "30d", true),
+        (("retention.ms", "86400000"), "1h", false),
+        (("retention.ms", "-1"), "30d", false),
+        (("cleanup.policy", "compact"), "30d", false),
+        (("message.timestamp.type", "LogAppendTime"), "30d", false),
     ] {
         let topic = unique("expired");
         cluster::shared().kafka().create(&topic, 1, &[config]);
@@ -61,17 +61,19 @@ fn produce_warns_once_and_only_if_retention_applies_to_the_timestamp() {
             b"a\nb\n",
         );
         let messages = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{messages}");
         assert_eq!(
-            messages.matches(WARNING).count(),
-            warnings,
+            output.status.success(),
+            !is_refused,
             "{config:?}: {messages}"
         );
+        assert_eq!(messages.contains(REFUSAL), is_refused, "{messages}");
+        let written = cluster::shared().kafka().end(&topic, 0);
+        assert_eq!(written, if is_refused { 0 } else { 2 });
     }
 }
 
 #[test]
-fn produce_writes_old_records_without_the_permission_to_read_configs() {
+fn produce_assumes_the_default_retention_without_the_permission_to_read_configs() {
     let cluster = Secured::up();
     succeeds(&cluster.drave(&["topic", "create", "orders"], ""));
     succeeds(&cluster.drave(&["user", "add", "alice"], "wonderland\n"));
@@ -97,15 +99,13 @@ fn produce_writes_old_records_without_the_permission_to_read_configs() {
     let produce = ["produce", "orders", "--input", "json"];
     let denied = fails(&as_alice(&["topic", "config", "orders"], ""));
     assert!(denied.contains("configs of topic orders"), "{denied}");
-    for (output, warns) in [
-        (as_alice(&produce, record), false),
-        (cluster.drave(&produce, record), true),
-    ] {
-        let messages = String::from_utf8_lossy(&output.stderr);
-        assert!(
-            messages.contains("1 record written to orders"),
-            "{messages}"
-        );
-        assert_eq!(messages.contains(WARNING), warns, "{messages}");
+    for output in [as_alice(&produce, record), cluster.drave(&produce, record)] {
+        let error = fails(&output);
+        assert!(error.contains(REFUSAL), "{error}");
     }
+    succeeds(&as_alice(&["produce", "orders", "--timestamp", "6d"], "a"));
+    succeeds(&as_alice(
+        &[&produce[..], &["--allow-expired"]].concat(),
+        record,
+    ));
 }

@@ -12,12 +12,34 @@ fn words(line: &str) -> Vec<&str> {
 }
 
 #[test]
-fn produce_strips_crlf_and_a_byte_order_mark_by_default() {
+fn produce_writes_the_bytes_that_it_is_given() {
+    let topic = unique("bytes");
+    let kafka = cluster::shared().kafka();
+    kafka.create(&topic, 1, &[]);
+    stdout_of(&["produce", &topic], b"\xff\xfeAB\nCD\n");
+    stdout_of(&["produce", &topic], b"\xef\xbb\xbfa\r\n\nb\rc");
+    stdout_of(&["produce", &topic], b"d\re");
+    let records = kafka.read_all(&topic, 0);
+    let values = Vec::from_iter(records.iter().map(|it| &it.value[..]));
+    let expected = [
+        &b"\xff\xfeAB"[..],
+        b"CD",
+        b"\xef\xbb\xbfa\r",
+        b"",
+        b"b\rc",
+        b"d\re",
+    ];
+    assert_eq!(values, expected);
+}
+
+#[test]
+fn produce_strips_crlf_and_a_byte_order_mark_only_on_request() {
     let topic = unique("line-endings");
     stdout_of(&["topic", "create", &topic, "-p", "1"], b"");
     let input = "\u{feff}a\r\nb\rc\r\nd\r".as_bytes();
-    stdout_of(&["produce", &topic, "--tombstones"], input);
-    stdout_of(&["produce", &topic], input);
+    assert!(refused(&["produce", &topic, "--tombstones"], input).contains("--text"));
+    stdout_of(&["produce", &topic, "--tombstones", "--text"], input);
+    stdout_of(&["produce", &topic, "--text"], input);
     stdout_of(&["produce", &topic, "--keep-bytes"], input);
     let consume = format!("consume {topic} -o start -n 9 --output json");
     let printed = stdout_of(&words(&consume), b"");
@@ -37,7 +59,7 @@ fn produce_strips_crlf_and_a_byte_order_mark_by_default() {
 }
 
 #[test]
-fn the_topic_copy_example_omits_aborted_records_and_warns_of_open_transactions() {
+fn the_topic_copy_example_omits_aborted_records_and_fails_at_an_open_transaction() {
     let (source, copy) = (unique("copy-source"), unique("copy-target"));
     let kafka = cluster::shared().kafka();
     kafka.create(&source, 6, &[]);
@@ -55,13 +77,12 @@ fn the_topic_copy_example_omits_aborted_records_and_warns_of_open_transactions()
         .replace("copy", &copy)
         .replace("orders", &source);
     let (read, write) = example.split_once('|').unwrap();
-    let read = eventually("the source to be read", || {
-        let output = run(&words(read)[1..], b"");
-        (output.status.success() && !output.stdout.is_empty()).then_some(output)
-    });
-    let warnings = String::from_utf8_lossy(&read.stderr);
-    assert!(warnings.contains("open transaction"), "{warnings}");
+    let read = &words(read)[1..];
+    let error = refused(&[read, &["--timeout-ms=2000"]].concat(), b"");
+    assert!(error.contains("open transaction"), "{error}");
     assert_eq!(producer.end(false), code::NONE);
+    let read = run(read, b"");
+    assert!(read.status.success(), "{read:?}");
 
     kafka.create(&copy, 1, &[]);
     let error = refused(&["produce", &copy, "--input", "json"], &read.stdout);

@@ -11,14 +11,14 @@ fn notices(arguments: &[&str], input: &[u8]) -> String {
 }
 
 #[test]
-fn produce_understands_an_escaped_separator_and_reports_lines_without_it() {
+fn produce_understands_an_escaped_separator_and_refuses_a_line_without_it() {
     let topic = unique("tabs");
     stdout_of(&["topic", "create", &topic, "--partitions", "1"], b"");
     let produce = ["produce", &topic, "--key-separator", r"\t"];
-    let printed = notices(&produce, b"k\tv\nalone\n\n");
-    assert!(printed.contains("line 2 lacks the separator"), "{printed}");
+    let printed = refused(&produce, b"k\tv\n\nalone\n");
+    assert!(printed.contains("line 3 lacks the separator"), "{printed}");
     assert!(
-        printed.contains("2 of 3 lines") && !printed.contains("created"),
+        printed.contains("1 record written") && !printed.contains("created"),
         "{printed}"
     );
     assert!(refused(&produce, b"a\tb\rc\td\r").contains("end in CR"));

@@ -2,18 +2,21 @@
 
 use std::time::Duration;
 
+use anyhow::{bail, ensure};
 use drave_base::utc;
 use drave_client::{NewRecord, Producer};
 use drave_protocol::conditional_append::EXPECTED_OFFSET_HEADER;
 use futures_util::future::LocalBoxFuture;
 use tokio::time::Instant;
 
-use super::input::{InputFormat, InputOptions, RecordReader};
+use super::input::{InputFormat, InputOptions, InputRecord, RecordReader, Retention};
 
 /// Number of consecutive records without a key that go to the same partition. Larger runs make
 /// larger batches.
 const RECORDS_PER_TURN: u64 = 500;
 const RECORDS_PER_PROGRESS: u64 = 1_024;
+/// The default of `retention.ms`, in Kafka and in drave.
+const DEFAULT_RETENTION_MS: i64 = 7 * 24 * 3_600_000;
 /// The hint for an input record whose partition does not exist in the topic.
 const MORE_PARTITIONS: &str =
     ": use a topic with as many partitions as the source, or pass --repartition";
@@ -31,36 +34,17 @@ pub fn copy_records<'a>(
         let (start, partitions) = (Instant::now(), producer.partitions());
         // Start at a random partition, or many short invocations would all write to partition 0.
         let first = rand::random_range(0..partitions);
-        let (mut number, mut without_key): (u64, u64) = (0, 0);
+        let mut number: u64 = 0;
         let separator = options.key_separator.as_ref();
         let separator = separator.filter(|_| options.format != InputFormat::Json);
-        let warn = |text: String| options.warn.iter().for_each(|warn| warn(&text));
-        let mut expired_before = options.retention_ms.map(|it| utc::now_ms() - it);
         while let Some(mut record) = input.next().await? {
             if record.is_blank(options) {
                 continue;
             }
             if let (Some(separator), None) = (separator, &record.key) {
-                without_key += 1;
-                // The input may never end, so the first case is reported at once.
-                if without_key == 1 {
-                    let line = record.line;
-                    warn(format!(
-                        "line {line} lacks the separator {separator:?}, so it has no key"
-                    ));
-                }
+                bail!("line {} lacks the separator {separator:?}", record.line);
             }
-            if let Some(time) = record.timestamp
-                && expired_before.take_if(|limit| time < *limit).is_some()
-            {
-                warn(format!(
-                    "line {} has the timestamp {}, which is older than the retention.ms of topic \
-                     {topic}: retention can delete such records within minutes. To keep them, \
-                     raise retention.ms",
-                    record.line,
-                    utc::text(time)
-                ));
-            }
+            check_age(&record, topic, options.retention)?;
             record.encode(options)?;
             if let Some(first_offset) = options.expected_offset {
                 record.replace_header(EXPECTED_OFFSET_HEADER, (first_offset + number).to_string());
@@ -70,7 +54,7 @@ pub fn copy_records<'a>(
                 (None, Some(key)) => producer.partition_of(key),
                 (None, None) => (first + (number / RECORDS_PER_TURN) as usize) % partitions,
             };
-            anyhow::ensure!(
+            ensure!(
                 partition < partitions,
                 "line {}: topic {topic} has partitions 0 to {}, not {partition}{}",
                 record.line,
@@ -93,11 +77,32 @@ pub fn copy_records<'a>(
             }
             number += 1;
         }
-        if without_key > 1 {
-            warn(format!(
-                "{without_key} of {number} lines lack the separator, and have no key"
-            ));
-        }
         Ok(())
     })
+}
+
+/// Refuses a record that retention could delete within minutes.
+fn check_age(
+    record: &InputRecord<'_>,
+    topic: &str,
+    retention: Option<Retention>,
+) -> anyhow::Result<()> {
+    let (Some(time), Some(retention)) = (record.timestamp, retention) else {
+        return Ok(());
+    };
+    let (age_ms_max, remedy) = match retention {
+        Retention::Known(age_ms_max) => (age_ms_max, "raise retention.ms"),
+        Retention::Unknown => (
+            DEFAULT_RETENTION_MS,
+            "the default is assumed, because the configs cannot be read. Allow DescribeConfigs",
+        ),
+    };
+    ensure!(
+        utc::now_ms() - time <= age_ms_max,
+        "line {} has the timestamp {}, which is older than the retention.ms of topic {topic}, so \
+         the record would be deleted: {remedy}, or pass --allow-expired",
+        record.line,
+        utc::text(time)
+    );
+    Ok(())
 }

@@ -45,7 +45,7 @@ impl Decoding {
     /// `warn` is called for the first few failures.
     pub fn new(registry: Client, parts: Parts, notation: Notation, warn: fn(&str)) -> Decoding {
         Decoding {
-            decoder: Decoder::new(registry, LIMITS, notation),
+            decoder: Decoder::new(registry, LIMITS, notation).lossless(),
             parts,
             warn,
             failures: 0,

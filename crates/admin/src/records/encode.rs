@@ -1,9 +1,6 @@
 //! Encodes JSON keys and values with their schemas, as Confluent's serializers do.
 
-use std::fmt::Display;
-use std::sync::Once;
-
-use anyhow::Context;
+use anyhow::{Context, bail};
 use drave_base::text;
 use drave_registry_client::{KEY_HEADER, VALUE_HEADER};
 use drave_schema::{Notation, Schema};
@@ -18,24 +15,19 @@ pub struct Encoder {
     pub message: Option<String>,
     /// The notation of the JSON, if the user has selected one.
     pub notation: Option<Notation>,
-    /// Called for the first record with a warning.
-    pub warn: fn(&str),
-    /// Whether `warn` has been called.
-    pub warned: Once,
 }
 
 /// The name of the key and of the value in errors, and the header that would override its id.
 pub(super) const SIDES: [(&str, &str); 2] = [("key", KEY_HEADER), ("value", VALUE_HEADER)];
 
 impl Encoder {
-    /// `place` identifies the key or value in a warning.
-    pub(super) fn encode(&self, json: &[u8], place: impl Display) -> anyhow::Result<Vec<u8>> {
+    pub(super) fn encode(&self, json: &[u8]) -> anyhow::Result<Vec<u8>> {
         // The input of `--whole` is not decoded yet.
         let json = String::from_utf8(text::to_utf8(json)).ok();
         let json = json.context("the JSON is not UTF-8")?;
         let encoded = (self.schema).encode(&json, self.message.as_deref(), self.notation)?;
-        if let Some(warning) = encoded.warning {
-            (self.warned).call_once(|| (self.warn)(&format!("{place}: {warning}")));
+        if let Some(ambiguity) = encoded.warning {
+            bail!(ambiguity);
         }
         let mut bytes = Vec::with_capacity(5 + encoded.payload.len());
         bytes.push(0);

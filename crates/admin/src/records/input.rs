@@ -31,6 +31,19 @@ pub enum InputFormat {
     Json,
 }
 
+/// How lines are read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum LineBytes {
+    /// Lines are unchanged. A line that looks like text from Windows is refused as the key of a
+    /// tombstone, which would delete nothing.
+    #[default]
+    Checked,
+    /// Lines are unchanged, whatever they look like.
+    Kept,
+    /// A byte order mark and the CR of CRLF are removed, and UTF-16 is converted.
+    Text,
+}
+
 /// The input source, and the options that apply to all of its records.
 #[derive(Default)]
 pub struct InputOptions {
@@ -42,8 +55,8 @@ pub struct InputOptions {
     pub key_separator: Option<String>,
     /// Whether each line is the key of a tombstone.
     pub tombstones: bool,
-    /// Whether lines are left undecoded, with their byte order mark and the CR of CRLF.
-    pub keep_bytes: bool,
+    /// What is done with a byte order mark, UTF-16 and the CR of CRLF in lines.
+    pub line_bytes: LineBytes,
     /// Whether the partitions in the input are ignored.
     pub repartition: bool,
     /// Overrides the key of every record.
@@ -58,10 +71,19 @@ pub struct InputOptions {
     pub encoders: [Option<Encoder>; 2],
     /// The offset that the first record must get, for a conditional append.
     pub expected_offset: Option<u64>,
-    /// The age at which the topic deletes a record, if it is known.
-    pub retention_ms: Option<i64>,
+    /// Refuses the records that retention would delete at once.
+    pub retention: Option<Retention>,
     /// Reports a likely mistake in the input.
-    pub warn: Option<fn(&str)>,
+    pub hint: Option<fn(&str)>,
+}
+
+/// The age at which a topic deletes records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Retention {
+    /// The topic's `retention.ms`.
+    Known(i64),
+    /// The topic's configs cannot be read.
+    Unknown,
 }
 
 /// An input record with the command-line options applied.
@@ -77,12 +99,15 @@ pub(super) struct InputRecord<'a> {
 }
 
 impl InputRecord<'_> {
-    /// Whether the record is an empty line among lines of JSON values.
+    /// Whether the record is an empty line among lines with keys or with JSON values.
     pub(super) fn is_blank(&self, options: &InputOptions) -> bool {
         options.format == InputFormat::Lines
-            && options.encoders[1].is_some()
+            && (options.encoders[1].is_some() || options.key_separator.is_some())
             && (self.key.is_none() || options.key.is_some())
-            && (self.value.as_ref()).is_some_and(|it| it.trim_ascii().is_empty())
+            && self
+                .value
+                .as_ref()
+                .is_some_and(|it| it.trim_ascii().is_empty())
     }
 
     /// A null key or value stays null.
@@ -91,15 +116,14 @@ impl InputRecord<'_> {
         for (index, part) in [&mut self.key, &mut self.value].into_iter().enumerate() {
             if let (Some(encoder), Some(bytes)) = (&options.encoders[index], part) {
                 let (side, header) = SIDES[index];
-                let place = format_args!("line {line}: {side}");
-                let encoded = encoder.encode(bytes, place).map_err(|error| {
+                let encoded = encoder.encode(bytes).map_err(|error| {
                     if is_line && serde_json::from_slice::<IgnoredAny>(bytes).is_err() {
                         anyhow!("{error:#}; {ONE_VALUE_PER_LINE}")
                     } else {
                         error
                     }
                 });
-                *bytes = Cow::Owned(encoded.with_context(|| place.to_string())?);
+                *bytes = Cow::Owned(encoded.with_context(|| format!("line {line}: {side}"))?);
                 self.headers.to_mut().retain(|(name, _)| name != header);
             }
         }
@@ -134,10 +158,10 @@ impl<'a> RecordReader<'a> {
             None => Box::pin(tokio::io::stdin()),
         };
         let input: Pin<Box<dyn AsyncRead + Send>> = match options.format {
-            // The input may be binary, so it is not decoded.
-            InputFormat::Whole => input,
-            InputFormat::Lines if options.keep_bytes => input,
-            InputFormat::Lines => Box::pin(TextReader::new(input, Marks::Only)),
+            InputFormat::Lines if options.line_bytes == LineBytes::Text => {
+                Box::pin(TextReader::new(input, Marks::Only))
+            }
+            InputFormat::Lines | InputFormat::Whole => input,
             InputFormat::Json => Box::pin(TextReader::new(input, Marks::AndGuess)),
         };
         Ok(RecordReader {
@@ -191,18 +215,42 @@ impl<'a> RecordReader<'a> {
         }
         self.line += 1;
         let has_lf = self.text.pop_if(|last| *last == b'\n').is_some();
-        let is_all_input = self.line == 1 && !has_lf && !self.options.keep_bytes;
-        ensure!(
-            !(is_all_input && self.text.trim_ascii_end().contains(&b'\r')),
-            "the lines of the input end in CR without LF: convert it with `tr '\\r' '\\n'`, or pass \
-             --whole to write it as one record"
-        );
         self.check_size(usize::from(has_lf))?;
-        // The last line can end in CR without LF, for example after a shell's `$(…)`.
-        if !self.options.keep_bytes {
+        let is_text = self.options.line_bytes == LineBytes::Text;
+        let is_split = is_text || self.options.key_separator.is_some() || self.options.tombstones;
+        let is_all_input = self.line == 1 && !has_lf && self.options.line_bytes != LineBytes::Kept;
+        ensure!(
+            !(is_split && is_all_input && self.text.trim_ascii_end().contains(&b'\r')),
+            "the lines of the input end in CR without LF: convert it with `tr '\\r' '\\n'`"
+        );
+        if is_text {
+            // The last line can end in CR without LF, for example after a shell's `$(…)`.
             self.text.pop_if(|last| *last == b'\r');
+        } else if self.options.line_bytes == LineBytes::Checked {
+            self.check_windows_text()?;
         }
         Ok(Some(self.of_text()))
+    }
+
+    fn check_windows_text(&self) -> anyhow::Result<()> {
+        let sign = match self.text[..] {
+            [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => {
+                "starts with a byte order mark"
+            }
+            [.., b'\r'] => "ends in CR",
+            _ => return Ok(()),
+        };
+        ensure!(
+            !self.options.tombstones,
+            "line {} {sign}, so its tombstone may match no key: pass --text or --keep-bytes",
+            self.line
+        );
+        if let (1, Some(hint)) = (self.line, self.options.hint) {
+            hint(&format!(
+                "line 1 {sign}, which is written as part of the record: --text removes it"
+            ));
+        }
+        Ok(())
     }
 
     async fn whole(&mut self) -> anyhow::Result<InputRecord<'_>> {
@@ -336,8 +384,6 @@ mod tests {
                 schema: Schema::parse(SchemaType::Avro, "\"int\"", &[], Strictness::New).unwrap(),
                 message: None,
                 notation: None,
-                warn: |_| {},
-                warned: std::sync::Once::new(),
             };
             let options = InputOptions {
                 format,
@@ -356,17 +402,15 @@ mod tests {
     }
 
     #[test]
-    fn input_whose_lines_end_in_cr_is_refused() {
-        let refusal = made(InputOptions::default(), "a\rb\r").unwrap_err();
+    fn text_whose_lines_end_in_cr_is_refused() {
+        let text = || InputOptions {
+            line_bytes: LineBytes::Text,
+            ..InputOptions::default()
+        };
+        let refusal = made(text(), "a\rb\r").unwrap_err();
         assert!(refusal.to_string().contains("end in CR"), "{refusal}");
-        assert_eq!(
-            made(InputOptions::default(), "a\r").unwrap().value,
-            bytes("a")
-        );
-        assert_eq!(
-            made(InputOptions::default(), "a\rb\n").unwrap().value,
-            bytes("a\rb")
-        );
+        assert_eq!(made(text(), "a\r").unwrap().value, bytes("a"));
+        assert_eq!(made(text(), "a\rb\n").unwrap().value, bytes("a\rb"));
     }
 
     #[test]

@@ -18,7 +18,7 @@ pub use decode::{Decoding, Parts};
 pub use encode::Encoder;
 pub use escaping::Escaping;
 pub use format::{FORMAT_HELP, Format};
-pub use input::{InputFormat, InputOptions};
+pub use input::{InputFormat, InputOptions, LineBytes, Retention};
 pub use print::{Columns, Printer, Progress, Style};
 
 struct RecordAt<'a> {

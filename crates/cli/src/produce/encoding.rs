@@ -1,7 +1,5 @@
 //! `--key-subject` and `--value-subject`: the schemas with which `drave produce` encodes JSON.
 
-use std::sync::Once;
-
 use anyhow::{Context, ensure};
 use clap::{ArgGroup, Args, value_parser};
 use drave_admin::records::Encoder;
@@ -11,7 +9,6 @@ use serde_json::Value;
 
 use crate::Connect;
 use crate::notation::NotationArg;
-use crate::output::print_message;
 use crate::registry_connect::RegistryConnect;
 use crate::schema::with_hint;
 
@@ -20,7 +17,7 @@ use crate::schema::with_hint;
 pub(super) struct EncodingArgs {
     /// Encode each value from JSON with a schema of this subject, as Confluent's serializers do
     #[arg(long, value_name = "SUBJECT", conflicts_with = "tombstones")]
-    value_subject: Option<String>,
+    pub(super) value_subject: Option<String>,
     /// The version of --value-subject [default: the latest]
     #[arg(long, value_name = "N", requires = "value_subject")]
     #[arg(value_parser = value_parser!(i32).range(1..))]
@@ -39,7 +36,7 @@ pub(super) struct EncodingArgs {
     #[arg(long, value_name = "NAME", requires = "key_subject")]
     key_message: Option<String>,
     /// The notation of Avro and Protobuf data in the input. Without this option, a record that the
-    /// notations read differently is refused in Avro, and is plain with a warning in Protobuf
+    /// notations read differently is refused, and so is an Avro timestamp in the wrong unit
     #[arg(long, value_enum, requires = "subjects")]
     notation: Option<NotationArg>,
     #[command(flatten)]
@@ -80,20 +77,15 @@ async fn load(
     let found = with_hint(client, subject, found).await?;
     let rules = rule_types(found.definition.rule_set.as_ref());
     ensure!(
-        !rules.iter().any(|it| it.starts_with("ENCRYPT")),
-        "the schema requires encryption, which only Confluent's serializers can apply"
+        rules.is_empty(),
+        "the schema has rules ({}), which only Confluent's serializers can apply",
+        rules.join(", ")
     );
-    if !rules.is_empty() {
-        let warning = format!("the rules of subject {subject} are not applied");
-        print_message("warning", &warning);
-    }
     Ok(Encoder {
         id: found.id,
         schema: client.parse(&found.definition).await?,
         message,
         notation,
-        warn: |warning| print_message("warning", warning),
-        warned: Once::new(),
     })
 }
 
@@ -103,7 +95,7 @@ fn rule_types(rule_set: Option<&Value>) -> Vec<&str> {
     for list in ["domainRules", "encodingRules"] {
         let rules = rule_set.and_then(|it| it[list].as_array());
         for rule in rules.into_iter().flatten() {
-            if rule["disabled"] != true {
+            if rule["disabled"] != true && rule["mode"] != "READ" {
                 types.push(rule["type"].as_str().unwrap_or_default());
             }
         }

@@ -14,7 +14,7 @@ use anyhow::{Context, ensure};
 use clap::{Args, ValueEnum};
 use drave_admin::inspect::configs::{self, Owner};
 use drave_admin::inspect::times;
-use drave_admin::records::{InputFormat, InputOptions, copy_records};
+use drave_admin::records::{InputFormat, InputOptions, LineBytes, Retention, copy_records};
 use drave_base::units::Unit;
 use drave_client::{BatchReport, Cluster, Compression, Producer, ProducerConfig};
 use drave_primitives::Unpoisoned;
@@ -43,8 +43,11 @@ pub struct ProduceArgs {
     /// Write the whole input as one record
     #[arg(long)]
     whole: bool,
-    /// Split lines at LF and change nothing else: keep the CR of CRLF and a byte order mark, and do
-    /// not convert UTF-16
+    /// Read the lines as text from Windows: remove a byte order mark and the CR of CRLF, and
+    /// convert UTF-16. This is the default with --value-subject
+    #[arg(long, conflicts_with_all = ["whole", "keep_bytes"])]
+    text: bool,
+    /// Write the lines unchanged, as by default, but without checking for text from Windows
     #[arg(long, conflicts_with = "whole")]
     keep_bytes: bool,
     /// Ignore the partitions in JSON input, and partition by key. Without this option, the topic
@@ -67,6 +70,9 @@ pub struct ProduceArgs {
     /// [default: now]
     #[arg(long, value_name = "TIME", value_parser = times::time)]
     timestamp: Option<i64>,
+    /// Write records even if they are older than the topic's retention.ms
+    #[arg(long)]
+    allow_expired: bool,
     /// Maximum number of records per second
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     rate: Option<u64>,
@@ -195,8 +201,8 @@ pub async fn run(args: ProduceArgs) -> anyhow::Result<()> {
     };
     let start = async { start.await.with_context(|| format!("topic {}", args.topic)) };
     let producer = with_timeout(&cluster, timeout, start).await?;
-    if args.timestamp.is_some() || args.input == Input::Json {
-        options.retention_ms = retention_ms(&cluster, &args.topic).await;
+    if !args.allow_expired && (args.timestamp.is_some() || args.input == Input::Json) {
+        options.retention = retention(&cluster, &args.topic).await;
     }
     let mut is_flushed = false;
     let copy = async {
@@ -210,15 +216,17 @@ pub async fn run(args: ProduceArgs) -> anyhow::Result<()> {
     print_outcome(&args, &counters, outcome, is_flushed)
 }
 
-/// The age at which the topic deletes records by their producer's timestamp. `None` also if the
-/// configs cannot be read, because a producer does not need that permission.
-async fn retention_ms(cluster: &Cluster, topic: &str) -> Option<i64> {
-    let configs = configs::all(cluster, Owner::Topic(topic)).await.ok()?;
+/// `None` if the topic deletes no records by their producer's timestamp.
+async fn retention(cluster: &Cluster, topic: &str) -> Option<Retention> {
+    // A producer does not need the permission to read configs.
+    let Ok(configs) = configs::all(cluster, Owner::Topic(topic)).await else {
+        return Some(Retention::Unknown);
+    };
     let value = |name: &str| Some(&configs.iter().find(|it| it.name == name)?.value);
     let applies = value("cleanup.policy")?.contains("delete")
         && value("message.timestamp.type")? == "CreateTime";
     let retention_ms = value("retention.ms")?.parse().ok()?;
-    (applies && retention_ms >= 0).then_some(retention_ms)
+    (applies && retention_ms >= 0).then_some(Retention::Known(retention_ms))
 }
 
 fn check_options(args: &ProduceArgs) -> anyhow::Result<()> {
@@ -230,7 +238,10 @@ fn check_options(args: &ProduceArgs) -> anyhow::Result<()> {
     }
     match args.input {
         Input::Lines => ensure!(!args.repartition, "--repartition requires --input json"),
-        Input::Json => ensure!(!args.keep_bytes, "--keep-bytes requires --input lines"),
+        Input::Json => ensure!(
+            !args.keep_bytes && !args.text,
+            "--keep-bytes and --text require --input lines"
+        ),
     }
     let has_keys = args.key.is_some() || args.key_separator.is_some() || args.tombstones;
     ensure!(
@@ -304,7 +315,7 @@ fn input_options(args: &ProduceArgs) -> InputOptions {
         },
         key_separator: args.key_separator.as_deref().map(separator::unescape),
         tombstones: args.tombstones,
-        keep_bytes: args.keep_bytes,
+        line_bytes: line_bytes(args),
         repartition: args.repartition,
         key: args.key.clone(),
         headers: args.header.iter().map(header).collect(),
@@ -312,8 +323,18 @@ fn input_options(args: &ProduceArgs) -> InputOptions {
         partition: args.partition,
         encoders: [None, None],
         expected_offset: args.expect_offset,
-        retention_ms: None,
-        warn: Some(|text| print_message("warning", text)),
+        retention: None,
+        hint: Some(|text| print_message("hint", text)),
+    }
+}
+
+fn line_bytes(args: &ProduceArgs) -> LineBytes {
+    if args.keep_bytes {
+        LineBytes::Kept
+    } else if args.text || args.encoding.value_subject.is_some() {
+        LineBytes::Text
+    } else {
+        LineBytes::Checked
     }
 }
 

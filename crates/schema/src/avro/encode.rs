@@ -1,7 +1,10 @@
 //! Encodes JSON to Avro.
 //!
 //! The two notations convert the same string to different bytes. Without a selected notation, a
-//! record is therefore read in both, and refused if they disagree.
+//! record is therefore read in both, and refused if they disagree. So is a timestamp that seems to
+//! have the wrong unit.
+
+use std::ops::Range;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -20,6 +23,8 @@ use crate::{Error, Notation};
 const BRANCHES_SHOWN_MAX: usize = 10;
 /// A branch that does not fit costs an error message.
 const STEPS_PER_MISMATCH: usize = 4;
+/// The years 2001 to 2286, in seconds since 1970.
+const PLAUSIBLE_SECONDS: Range<i64> = 1_000_000_000..10_000_000_000;
 
 type Written<'a, T = ()> = Result<T, Failure<'a>>;
 
@@ -29,7 +34,7 @@ pub(super) fn encode(
     notation: Option<Notation>,
 ) -> Result<Vec<u8>, Error> {
     let value = parse(json)?;
-    let write = |reading| write(model, &value, reading);
+    let write = |reading| write(model, &value, reading, notation.is_none());
     let written = match notation {
         Some(Notation::Plain) => write(Reading::Plain),
         Some(Notation::Standard) => write(Reading::Standard),
@@ -47,7 +52,7 @@ pub(super) fn encode(
 }
 
 pub(super) fn encode_unambiguous(model: &Model, json: &str) -> Result<Vec<u8>, Error> {
-    Ok(write(model, &parse(json)?, Reading::Unambiguous)?.0)
+    Ok(write(model, &parse(json)?, Reading::Unambiguous, false)?.0)
 }
 
 fn parse(json: &str) -> Result<Json, Error> {
@@ -56,9 +61,15 @@ fn parse(json: &str) -> Result<Json, Error> {
 }
 
 /// Also returns [`Writer::has_legible_decimal`].
-fn write(model: &Model, value: &Json, reading: Reading) -> Result<(Vec<u8>, bool), Error> {
+fn write(
+    model: &Model,
+    value: &Json,
+    reading: Reading,
+    checks_units: bool,
+) -> Result<(Vec<u8>, bool), Error> {
     let budget = Budget::avro("encoding the record");
     let mut writer = Writer::new(model, reading, &budget);
+    writer.checks_units = checks_units;
     if model.is_raw_bytes() {
         writer.bytes = writer.binary(&model[model.root], value)?;
     } else {
@@ -105,7 +116,10 @@ struct Writer<'a> {
     budget: &'a Budget,
     /// A string such as "12,5" was read as the bytes of a decimal, but may be a mistyped number.
     has_legible_decimal: bool,
-    /// A value fits two branches of a union. No enclosing union may try another branch instead.
+    /// Whether a timestamp that seems to have a coarser unit than its type is refused.
+    checks_units: bool,
+    /// A value fits two branches of a union, or two units. No enclosing union may try another
+    /// branch instead.
     has_tie: bool,
 }
 
@@ -118,6 +132,7 @@ impl<'a> Writer<'a> {
             charged: 0,
             budget,
             has_legible_decimal: false,
+            checks_units: false,
             has_tie: false,
         }
     }
@@ -195,7 +210,9 @@ impl<'a> Writer<'a> {
                 self.long(literal.parse::<i32>().map_err(|_| mismatch())?.into());
             }
             (Primitive::Long, Json::Number(literal)) => {
-                self.long(literal.parse().map_err(|_| mismatch())?);
+                let number = literal.parse().map_err(|_| mismatch())?;
+                self.check_unit(schema, number)?;
+                self.long(number);
             }
             (Primitive::Float, _) => {
                 let number = float(value, f32::is_finite).ok_or_else(mismatch)?;
@@ -211,6 +228,30 @@ impl<'a> Writer<'a> {
                 self.sized(&bytes)?;
             }
             _ => return Err(mismatch()),
+        }
+        Ok(())
+    }
+
+    /// A recent time in a coarser unit would be stored as a time in early 1970.
+    fn check_unit(&mut self, schema: &Type, number: i64) -> Written<'a> {
+        if !self.checks_units || self.reading == Reading::Default {
+            return Ok(());
+        }
+        let Some((name, per_second)) = schema.timestamp() else {
+            return Ok(());
+        };
+        for (unit, coarser) in [
+            ("seconds", 1),
+            ("milliseconds", 1_000),
+            ("microseconds", 1_000_000),
+        ] {
+            if coarser < per_second && PLAUSIBLE_SECONDS.contains(&(number / coarser)) {
+                self.has_tie = true;
+                return Err(invalid(format!(
+                    "{number} seems to be in {unit}, because it is a time in 1970 as {name}; \
+                     convert it, or pass --notation to write it unchecked"
+                )));
+            }
         }
         Ok(())
     }

@@ -53,6 +53,17 @@ impl Type {
         let scale = (self.properties.get("scale")).map_or(Some(0), Json::as_usize)?;
         (precision > 0 && scale <= precision).then_some(Decimal { precision, scale })
     }
+
+    /// The logical type of a timestamp, and its units per second.
+    pub(super) fn timestamp(&self) -> Option<(&str, i64)> {
+        let name = self.properties.get("logicalType")?.as_str()?;
+        match name.strip_prefix("local-").unwrap_or(name) {
+            "timestamp-millis" => Some((name, 1_000)),
+            "timestamp-micros" => Some((name, 1_000_000)),
+            "timestamp-nanos" => Some((name, 1_000_000_000)),
+            _ => None,
+        }
+    }
 }
 
 #[derive(Clone, Copy)]

@@ -21,9 +21,8 @@ use crate::{Encoded, Error};
 
 /// An item of 2 characters can have 11 bytes, which are copied into the enclosing message.
 const ITEM_BYTES: usize = 24;
-const AMBIGUOUS: &str = "the record is encoded in the plain notation, but Protobuf's JSON mapping \
-    reads it differently (it reads bytes as base64, not as text); select --notation plain or \
-    --notation standard";
+const AMBIGUOUS: &str = "plain JSON and Protobuf's JSON mapping read the record differently, as \
+    with bytes that may be text or base64; pass --notation plain or --notation standard";
 
 /// Without a notation, the JSON is plain, and is compared with its standard reading.
 pub(super) fn encode(

@@ -123,10 +123,32 @@ impl Protobuf {
         fields.map(|it| it.name.clone()).collect()
     }
 
+    pub(crate) fn decode(&self, payload: &[u8], notation: Notation) -> Result<String, Error> {
+        Ok(self.read_message(payload, notation)?.json)
+    }
+
+    pub(crate) fn decode_lossless(
+        &self,
+        payload: &[u8],
+        notation: Notation,
+    ) -> Result<String, Error> {
+        let decoded = self.read_message(payload, notation)?;
+        if decoded.has_unknown_fields {
+            return Err(invalid(
+                "the message has unknown fields, which JSON cannot show",
+            ));
+        }
+        Ok(decoded.json)
+    }
+
     /// Clients disagree about the indexes of nested messages. Java counts the messages in the
     /// schema's text. Other clients count those of the compiled descriptor, which has an entry for
     /// each `map<>` field. Java's numbering is used unless only the other one fits the data.
-    pub(crate) fn decode(&self, mut payload: &[u8], notation: Notation) -> Result<String, Error> {
+    fn read_message<'a>(
+        &'a self,
+        mut payload: &'a [u8],
+        notation: Notation,
+    ) -> Result<Decoder<'a>, Error> {
         let malformed = || invalid("the message indexes are malformed");
         let indexes = read_indexes(&mut payload).ok_or_else(malformed)?;
         let declared = self.message_at(&indexes, is_declared);
@@ -138,7 +160,7 @@ impl Protobuf {
         let best =
             readings.min_by_key(|it| it.as_ref().map_or(2, |it| it.has_unknown_fields.into()));
         let unknown = || invalid!("the schema has no message with indexes {indexes:?}");
-        Ok(best.ok_or_else(unknown)??.json)
+        best.ok_or_else(unknown)?
     }
 
     /// `message` is a full name, or a name without the package. The indexes have Java's numbering.
