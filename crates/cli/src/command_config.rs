@@ -11,6 +11,12 @@ use drave_client::Security;
 use drave_metadata::state::mirrors::Credentials;
 
 use crate::output::print_message;
+use crate::profile::addresses;
+
+/// The setting with the broker addresses, and its older name in librdkafka.
+const BOOTSTRAP_KEYS: [&str; 2] = ["bootstrap.servers", "metadata.broker.list"];
+const JAAS_FILE: &str = "the file has a JAAS login module outside sasl.jaas.config: use a \
+    properties file with security.protocol, sasl.mechanism and sasl.jaas.config";
 
 /// Settings that only librdkafka has. Its files have no escapes, so a backslash in them is literal.
 const LITERAL_KEYS: [&str; 7] = [
@@ -23,9 +29,51 @@ const LITERAL_KEYS: [&str; 7] = [
     "ssl.key.location",
 ];
 
+/// The settings in the file that `--command-config` names.
+#[derive(Clone)]
+pub(crate) struct CommandConfig {
+    /// The file's brokers. An error matters only if no other option names the brokers.
+    pub(crate) bootstrap: Option<Result<String, String>>,
+    pub(crate) security: Security,
+}
+
 /// Reads the file that `--command-config` names.
-pub(crate) fn read(file: &str) -> Result<Security, String> {
-    security(&load(file)?)
+pub(crate) fn read(file: &str) -> Result<CommandConfig, String> {
+    let properties = load(file)?;
+    Ok(CommandConfig {
+        bootstrap: bootstrap(&properties).map(|it| it.map_err(|why| format!("{file}: {why}"))),
+        security: security(&properties)?,
+    })
+}
+
+fn bootstrap(properties: &Properties) -> Option<Result<String, String>> {
+    let Some(key) = BOOTSTRAP_KEYS
+        .iter()
+        .find(|it| properties.contains_key(**it))
+    else {
+        // Without this refusal, the command would use another cluster than the file's.
+        let has_other_form = properties
+            .iter()
+            .any(|(key, value)| names_brokers(key, value));
+        let refusal =
+            "the brokers must be given as bootstrap.servers=HOST:PORT, or with --bootstrap";
+        return has_other_form.then(|| Err(refusal.to_owned()));
+    };
+    // Kafka's clients accept an address with the protocol as its prefix.
+    let protocol = properties
+        .get("security.protocol")
+        .map_or("PLAINTEXT", String::as_str);
+    let prefix = format!("{}://", protocol.to_uppercase());
+    let listed = resolve(properties, key).map_err(|error| format!("{error:#}"));
+    let checked = listed.and_then(|it| addresses(&it.replace(&prefix, "")));
+    Some(checked.map_err(|why| format!("{key}: {why}")))
+}
+
+/// Recognizes the brokers of a profile, and of a file for a shell, JSON or Spring.
+fn names_brokers(key: &str, value: &str) -> bool {
+    let mut letters = format!("{key}{value}").to_lowercase();
+    letters.retain(|it| it.is_ascii_alphabetic());
+    key == "bootstrap" || letters.contains("bootstrapserver")
 }
 
 /// The portable properties in the file that `--mirror-config` names.
@@ -125,7 +173,20 @@ fn parse(bytes: &[u8]) -> Result<BTreeMap<String, String>, ParseError> {
 
 fn load(file: &str) -> Result<Properties, String> {
     let bytes = std::fs::read(file).map_err(|error| error.to_string())?;
-    parse(&bytes).map_err(|error| error.to_string())
+    let properties = parse(&bytes).map_err(|error| error.to_string())?;
+    if is_jaas_file(&properties) {
+        return Err(JAAS_FILE.to_owned());
+    }
+    Ok(properties)
+}
+
+/// A JAAS file names no security protocol, so it would be read as properties that select PLAINTEXT.
+fn is_jaas_file(properties: &Properties) -> bool {
+    let mut others = properties
+        .iter()
+        .filter(|(key, _)| !key.ends_with("jaas.config"));
+    !properties.contains_key("security.protocol")
+        && others.any(|(key, value)| key.contains("LoginModule") || value.contains("LoginModule"))
 }
 
 fn resolve(settings: &Properties, name: &str) -> anyhow::Result<String> {
@@ -149,7 +210,7 @@ mod tests {
     fn connects(text: &str) -> Result<String, String> {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, text).unwrap();
-        read(file.path().to_str().unwrap()).map(|security| format!("{security:?}"))
+        read(file.path().to_str().unwrap()).map(|config| format!("{:?}", config.security))
     }
 
     #[test]

@@ -3,10 +3,12 @@
 
 use std::time::Duration;
 
+use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use drave_client::{Cluster, PinnedId, Security};
 
+use super::command_config::CommandConfig;
 use super::output::OutputArgs;
 use super::profile::{Profile, addresses};
 use super::{command_config, waiting};
@@ -32,7 +34,8 @@ struct ConnectArgs {
         value_parser = addresses
     )]
     bootstrap: String,
-    /// Client properties file with TLS and SASL settings, in Kafka's or librdkafka's format
+    /// Client properties file with bootstrap.servers and TLS and SASL settings, in Kafka's or
+    /// librdkafka's format
     #[arg(
         long,
         env = "DRAVE_COMMAND_CONFIG",
@@ -40,7 +43,7 @@ struct ConnectArgs {
         hide_env_values = true,
         value_parser = command_config::read
     )]
-    command_config: Option<Security>,
+    command_config: Option<CommandConfig>,
     /// How long to wait for the cluster before giving up
     #[arg(long, default_value = "30", value_name = "SECONDS", value_parser = seconds)]
     timeout: Duration,
@@ -58,25 +61,43 @@ pub struct Connect {
     pub timeout: Duration,
 }
 
+/// The file of `--command-config`, unless the profile overrides it.
+fn active_command_config(matches: &ArgMatches) -> Option<&CommandConfig> {
+    let config = matches.get_one("command_config");
+    config.filter(|_| matches.value_source("command_config") >= matches.value_source("profile"))
+}
+
+/// The brokers that a file names, and whether a flag or a variable has selected that file.
+///
+/// A flag overrides a variable. Among flags, or among variables, `--bootstrap` overrides
+/// `--command-config`, which overrides `--profile`.
+pub(crate) fn file_bootstrap(
+    matches: &ArgMatches,
+) -> Option<(Option<ValueSource>, Result<String, String>)> {
+    if let Some(listed) = active_command_config(matches).and_then(|it| it.bootstrap.clone()) {
+        return Some((matches.value_source("command_config"), listed));
+    }
+    let listed = matches.get_one::<Profile>("profile")?.bootstrap.clone()?;
+    Some((matches.value_source("profile"), Ok(listed)))
+}
+
 impl FromArgMatches for Connect {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Connect, clap::Error> {
-        // `--profile` can also precede the subcommand.
-        let profile: Option<&Profile> = matches.get_one("profile");
-        // A flag overrides the profile. An environment variable overrides it only if the profile
-        // also comes from a variable.
-        let profile_source = matches.value_source("profile");
-        let is_stronger = |id| match matches.value_source(id) {
-            None | Some(ValueSource::DefaultValue) => false,
-            source => source >= profile_source,
-        };
-        let bootstrap = profile.and_then(|profile| profile.bootstrap.clone());
-        let bootstrap = bootstrap.filter(|_| !is_stronger("bootstrap"));
-        let security = profile.map(|profile| profile.security.clone());
-        let security = security.filter(|_| !is_stronger("command_config"));
         let args = ConnectArgs::from_arg_matches(matches)?;
+        let bootstrap = match file_bootstrap(matches) {
+            Some((source, listed)) if source > matches.value_source("bootstrap") => {
+                listed.map_err(|why| clap::Error::raw(ErrorKind::InvalidValue, why + "\n"))?
+            }
+            _ => args.bootstrap,
+        };
+        let profile = matches.get_one::<Profile>("profile");
+        let security = match active_command_config(matches) {
+            Some(config) => config.security.clone(),
+            None => profile.map(|it| it.security.clone()).unwrap_or_default(),
+        };
         Ok(Connect {
-            bootstrap: bootstrap.unwrap_or(args.bootstrap),
-            security: security.or(args.command_config).unwrap_or_default(),
+            bootstrap,
+            security,
             is_explicit: ["bootstrap", "command_config"]
                 .iter()
                 .any(|id| matches.value_source(id) == Some(ValueSource::CommandLine)),

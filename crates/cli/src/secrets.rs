@@ -69,7 +69,8 @@ impl Secrets {
     /// The security settings with which `drave up` connects to the brokers.
     pub(crate) fn security(&self) -> anyhow::Result<Security> {
         let file = self.java().display().to_string();
-        command_config::read(&file).map_err(|why| anyhow::anyhow!("{file}: {why}"))
+        let config = command_config::read(&file).map_err(|why| anyhow::anyhow!("{file}: {why}"))?;
+        Ok(config.security)
     }
 
     /// The security flags of a broker's command line.
