@@ -67,7 +67,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
         "echo customer-7 | drave produce customers --tombstones",
         "echo '{\"id\":7}' | drave produce invoices --value-subject invoices-value",
         "echo opened | drave produce ledger --expect-offset 0",
-        "drave consume orders --until end --committed-only --output json | drave produce copy --input json --repartition",
+        "drave consume orders --until end --output json | drave produce copy --input json --repartition",
     ]),
     ("consume", &[
         "drave consume orders --from beginning",

@@ -1,6 +1,8 @@
 //! The client commands, as operators and scripts use them. All tests share one cluster.
 
+mod alter;
 mod cancellation;
+mod command_config;
 mod copy;
 mod deletion;
 mod everyday;
@@ -194,7 +196,18 @@ fn group_members_share_partitions_and_rebalance_when_a_member_leaves() {
 #[test]
 fn json_from_consume_round_trips_through_produce_byte_for_byte() {
     let (from, to) = (unique("from"), unique("to"));
-    stdout_of(&["topic", "create", &from, &to, "--partitions", "3"], b"");
+    stdout_of(
+        &[
+            "topic",
+            "create",
+            &from,
+            &to,
+            "--partitions",
+            "3",
+            "--config=retention.ms=-1",
+        ],
+        b"",
+    );
     let header = ["--header", "source=test", "--header", "source=again"];
     stdout_of(
         &[&["produce", &from, "--key-separator", ":"][..], &header[..]].concat(),
@@ -268,7 +281,15 @@ fn json_from_consume_round_trips_through_produce_byte_for_byte() {
 fn consume_starts_at_the_requested_position() {
     let (topic, other) = (unique("places"), unique("others"));
     stdout_of(
-        &["topic", "create", &topic, &other, "--partitions", "1"],
+        &[
+            "topic",
+            "create",
+            &topic,
+            &other,
+            "--partitions",
+            "1",
+            "--config=retention.ms=-1",
+        ],
         b"",
     );
     stdout_of(

@@ -64,13 +64,6 @@ impl Topic {
     }
 }
 
-fn warnings(output: &Output) -> Vec<String> {
-    succeeds(output);
-    let printed = String::from_utf8_lossy(&output.stderr);
-    let lines = printed.lines().filter(|it| it.contains("warning"));
-    lines.map(str::to_owned).collect()
-}
-
 #[test]
 fn an_avro_value_that_the_notations_read_differently_needs_the_flag() {
     let topic = Topic::with_schema(&format!(
@@ -114,19 +107,18 @@ fn avro_union_branches_with_the_same_fields_stay_distinct() {
 }
 
 #[test]
-fn protobuf_bytes_are_base64_with_the_flag_and_otherwise_text_with_one_warning() {
+fn protobuf_bytes_that_may_be_text_or_base64_need_the_flag() {
     let topic = Topic::with_schema("syntax = \"proto3\"; message File { bytes digest = 1; }");
     let (text, base64) = ("{\"digest\":\"a text\"}\n", "{\"digest\":\"AQID\"}\n");
-    let warned = warnings(&topic.produce(&[], &[text, base64, base64].concat()));
-    assert_eq!(warned.len(), 1, "{warned:?}");
-    let names_the_flag = warned[0].contains("line 2") && warned[0].contains("--notation standard");
-    assert!(names_the_flag, "{warned:?}");
+    let error = fails(&topic.produce(&[], &[text, base64].concat()));
+    let names_the_flag = error.contains("line 2") && error.contains("--notation standard");
+    assert!(names_the_flag, "{error}");
     for notation in [PLAIN, STANDARD] {
-        assert!(warnings(&topic.produce(notation, base64)).is_empty());
+        succeeds(&topic.produce(notation, base64));
     }
     fails(&topic.produce(STANDARD, text));
     let (as_text, as_bytes) = (&b"\0\x0a\x04AQID"[..], b"\0\x0a\x03\x01\x02\x03");
-    assert_eq!(topic.payloads()[1..], [as_text, as_text, as_text, as_bytes]);
+    assert_eq!(topic.payloads()[1..], [as_text, as_bytes]);
     assert!(topic.consume(STANDARD).ends_with(base64));
     topic.assert_copies_are_equal();
 }

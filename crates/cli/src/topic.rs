@@ -1,8 +1,9 @@
 //! `drave topic`: creates, lists, describes, changes and deletes topics.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 
-use anyhow::bail;
+use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use drave_admin::inspect::configs::{self, EffectiveConfig};
 use drave_admin::inspect::topics::{self, PartitionLine};
@@ -64,7 +65,7 @@ pub enum TopicCommand {
     Holds(holds::HoldsArgs),
     /// End the hold on retention that follows a restore
     EndHold(holds::EndHoldArgs),
-    /// Change topics' configs or add partitions
+    /// Change topics' configs or add partitions, if every change is valid
     Alter(AlterArgs),
     /// Reassign partitions to other brokers, or show or cancel reassignments
     Reassign(reassign::ReassignArgs),
@@ -353,11 +354,16 @@ fn affects_retention(key: &str) -> bool {
 }
 
 async fn alter(args: AlterArgs) -> anyhow::Result<()> {
-    if args.config.is_empty() && args.delete_config.is_empty() && args.partitions.is_none() {
+    if !args.has_configs() && args.partitions.is_none() {
         bail!("nothing to change: specify --config, --delete-config or --partitions");
     }
     let find = async |cluster: &Cluster| matching(cluster, &args.names).await;
     let names = args.connect.run(find).await?;
+    let check_all = async |cluster: &Cluster| check_alter(cluster, &names, &args).await;
+    args.connect
+        .run(check_all)
+        .await
+        .context("nothing was changed")?;
     let mut keys = args
         .config
         .iter()
@@ -367,25 +373,83 @@ async fn alter(args: AlterArgs) -> anyhow::Result<()> {
         let action = "This can delete records. Change the retention of";
         confirm_patterns(&args.connect, action, &args.names, &names).await?;
     }
+    // The steps are kept outside the future, which a timeout drops.
+    let steps = RefCell::new(Steps::default());
     let alter_all = async |cluster: &Cluster| {
         change_each(cluster, &names, async |name| {
-            alter_one(cluster, name, &args).await
+            alter_one(cluster, name, &args, &steps).await
         })
         .await
     };
-    args.connect.run(alter_all).await
+    let altered = args.connect.run(alter_all).await;
+    altered.with_context(|| steps.borrow().summary())
 }
 
-async fn alter_one(cluster: &Cluster, name: &str, args: &AlterArgs) -> anyhow::Result<()> {
-    if !args.config.is_empty() || !args.delete_config.is_empty() {
+impl AlterArgs {
+    fn has_configs(&self) -> bool {
+        !self.config.is_empty() || !self.delete_config.is_empty()
+    }
+}
+
+/// Validates every change, because the brokers cannot apply several of them atomically.
+async fn check_alter(cluster: &Cluster, names: &[String], args: &AlterArgs) -> anyhow::Result<()> {
+    for name in names {
+        if args.has_configs() {
+            let of = configs::Owner::Topic(name);
+            operate::configs::check_alter(cluster, of, &args.config, &args.delete_config)
+                .await
+                .inspect_err(|error| hints::print_config(client_error(error), of, &args.config))?;
+        }
+        if let Some(partitions) = args.partitions {
+            operate::topics::check_partitions(cluster, name, partitions).await?;
+        }
+    }
+    Ok(())
+}
+
+/// The progress of `drave topic alter`, for the message of an error.
+#[derive(Default)]
+struct Steps {
+    done: Vec<String>,
+    /// The step whose request has been sent, but has not succeeded.
+    current: Option<String>,
+}
+
+impl Steps {
+    fn finish(&mut self) {
+        self.done.extend(self.current.take());
+    }
+
+    fn summary(&self) -> String {
+        let done = if self.done.is_empty() {
+            "nothing".to_owned()
+        } else {
+            self.done.join(", ")
+        };
+        match &self.current {
+            Some(current) => format!("changed {done}; check {current}, whose change failed"),
+            None => format!("changed {done}"),
+        }
+    }
+}
+
+async fn alter_one(
+    cluster: &Cluster,
+    name: &str,
+    args: &AlterArgs,
+    steps: &RefCell<Steps>,
+) -> anyhow::Result<()> {
+    if args.has_configs() {
+        steps.borrow_mut().current = Some(format!("the configs of {name}"));
         let of = configs::Owner::Topic(name);
-        operate::configs::alter(cluster, of, &args.config, &args.delete_config)
-            .await
-            .inspect_err(|error| hints::print_config(client_error(error), of, &args.config))?;
+        operate::configs::alter(cluster, of, &args.config, &args.delete_config).await?;
+        steps.borrow_mut().finish();
         hints::print_caveats(&args.config);
     }
     if let Some(partitions) = args.partitions {
+        steps.borrow_mut().current = Some(format!("the partitions of {name}"));
         operate::topics::add_partitions(cluster, name, partitions).await?;
+        steps.borrow_mut().finish();
     }
     print_done(
         args.output,

@@ -52,13 +52,13 @@ struct TrimRange {
 }
 
 pub(crate) async fn run(args: TrimArgs) -> anyhow::Result<()> {
+    if let Some(future) = args.range.before_time.and_then(times::future_warning) {
+        bail!("{future}, or use --all to delete every record");
+    }
     let (cluster, timeout) = (args.connect.cluster(), args.connect.timeout);
     let topics = std::slice::from_ref(&args.topic);
     let ids = with_timeout(&cluster, timeout, TopicIds::read(&cluster, topics)).await?;
     let mut trims = with_timeout(&cluster, timeout, plan(&cluster, &args)).await?;
-    if let Some(warning) = args.range.before_time.and_then(times::future_warning) {
-        print_message("warning", &warning);
-    }
     if args.dry_run {
         print_message("note", "dry run: no records were deleted");
         return print(args.output, &trims);

@@ -147,6 +147,7 @@ fn trim_deletes_exactly_the_records_before_the_boundary() {
     assert!(error(&["-o", "7", "-p", "0"]).contains("beyond the end"));
     assert!(error(&["--all", "-p", "1-2"]).contains("no partition 2"));
     assert!(error(&["--before-time", "1969-12-31T23:59:59.999Z"]).contains("1970"));
+    assert!(error(&["--before-time", "2200-01-01 09:00"]).contains("is in the future"));
     let (is_done, shown) = on_terminal(&format!("topic trim {topic} --all"), "\n");
     assert!(
         !is_done && shown.contains("offsets 0 to 5 of partition 1"),

@@ -138,17 +138,13 @@ fn a_typed_reset_shows_its_effect_first_and_a_script_gets_no_prompt() {
 }
 
 #[test]
-fn a_reset_and_a_trim_warn_of_a_time_in_the_future() {
+fn a_reset_warns_of_a_time_in_the_future() {
     let (group, bootstrap) = (Group::new(), cluster::shared().bootstrap());
-    for [command, action, option] in [
-        ["group", "reset-offsets", "--to-datetime"],
-        ["topic", "trim", "--before-time"],
-    ] {
-        for (time, warns) in [("2200-01-01 09:00", true), ("1m", false)] {
-            let words = [command, action, &group.0, option, time, "--dry-run"];
-            let (is_done, printed) = cli::outcome_at(&bootstrap, &words);
-            assert!(is_done, "{printed}");
-            assert_eq!(printed.contains("is in the future"), warns, "{printed}");
-        }
+    let reset = ["group", "reset-offsets", &group.0, "--dry-run"];
+    for (time, warns) in [("2200-01-01 09:00", true), ("1m", false)] {
+        let words = [&reset[..], &["--to-datetime", time]].concat();
+        let (is_done, printed) = cli::outcome_at(&bootstrap, &words);
+        assert!(is_done, "{printed}");
+        assert_eq!(printed.contains("is in the future"), warns, "{printed}");
     }
 }

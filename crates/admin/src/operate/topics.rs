@@ -55,18 +55,38 @@ pub async fn wait_for_leaders(cluster: &Cluster, topic: &str) -> anyhow::Result<
 
 /// Increases the partition count to `partitions`, and waits for the new leaders.
 pub async fn add_partitions(cluster: &Cluster, name: &str, partitions: i32) -> anyhow::Result<()> {
+    create_partitions(cluster, name, partitions, false).await?;
+    wait_for_leaders(cluster, name).await?;
+    Ok(())
+}
+
+/// Validates an [`add_partitions`] without applying it.
+pub async fn check_partitions(
+    cluster: &Cluster,
+    name: &str,
+    partitions: i32,
+) -> anyhow::Result<()> {
+    create_partitions(cluster, name, partitions, true).await
+}
+
+async fn create_partitions(
+    cluster: &Cluster,
+    name: &str,
+    partitions: i32,
+    validate_only: bool,
+) -> anyhow::Result<()> {
     let topic = CreatePartitionsTopic::default()
         .with_name(topic_name(name))
         .with_count(partitions)
         .with_assignments(None);
     let request = CreatePartitionsRequest::default()
         .with_topics(vec![topic])
+        .with_validate_only(validate_only)
         .with_timeout_ms(timeout_ms(cluster));
     for response in cluster.wait_and_call(&request).await?.results {
         let message = response.error_message.as_deref();
         check_topic(response.error_code, name, message)?;
     }
-    wait_for_leaders(cluster, name).await?;
     Ok(())
 }
 
