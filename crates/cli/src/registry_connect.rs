@@ -1,12 +1,13 @@
 //! Connects to the cluster's schema registry: `--schema-registry`, or the address that a broker
 //! reports.
 //!
-//! The registry client inherits the TLS settings and the credentials of the Kafka connection,
-//! unless it has its own. HTTP Basic sends the password itself, even if the Kafka connection uses
-//! SCRAM. Inherited credentials are therefore sent only over TLS or to the local machine.
+//! At an address that the cluster reports, the registry client inherits the TLS settings and the
+//! credentials of the Kafka connection, unless it has its own. HTTP Basic sends the password
+//! itself, even if the Kafka connection uses SCRAM. Inherited credentials are therefore sent only
+//! over TLS or to the local machine.
 
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
@@ -22,16 +23,23 @@ use http::{HeaderValue, Request, Response, StatusCode, Uri};
 use kafka_protocol::ResponseError;
 
 use super::command_config;
-use super::connect::Connect;
+use super::connect::{Connect, file_bootstrap};
 use super::explained::client_error;
 use super::output::print_message;
 
 const LISTEN: &str = "schema.registry.listen";
 const PROTOCOL: &str = "schema.registry.security.protocol";
+/// Time limit for comparing `--schema-registry` with the cluster's addresses. The command may not
+/// need the cluster otherwise.
+const COMPARE_TIMEOUT: Duration = Duration::from_secs(10);
+const NOT_REPORTED: &str = "the registry gets the user and the TLS settings of the Kafka \
+    connection only at an address that the cluster reports, which needs the DescribeConfigs \
+    permission on the cluster: pass --schema-registry-config FILE";
+const NOT_PRIVATE: &str = "the user of the Kafka connection is sent only to an https URL";
 
 #[derive(Args, Clone)]
 struct RegistryArgs {
-    /// URL of the cluster's schema registry [default: the address that a broker reports]
+    /// URL of the schema registry [default: the address that a broker reports]
     #[arg(
         long,
         env = "DRAVE_SCHEMA_REGISTRY",
@@ -40,7 +48,7 @@ struct RegistryArgs {
     )]
     schema_registry: Option<String>,
     /// Properties file with basic.auth.user.info, bearer.auth.token or schema.registry.ssl.* for
-    /// that registry [default: the TLS settings and the user of the Kafka connection]
+    /// that registry [default: those of the Kafka connection, if the cluster reports the address]
     #[arg(long, value_name = "FILE")]
     schema_registry_config: Option<String>,
 }
@@ -52,10 +60,11 @@ pub(crate) struct RegistryConnect(RegistryArgs);
 impl FromArgMatches for RegistryConnect {
     fn from_arg_matches(matches: &ArgMatches) -> Result<RegistryConnect, clap::Error> {
         let mut args = RegistryArgs::from_arg_matches(matches)?;
-        // As with `--bootstrap`, the flag `--profile` overrides an environment variable, which may
-        // refer to another cluster.
-        let is_overridden =
-            matches.value_source("schema_registry") < matches.value_source("profile");
+        // As with `--bootstrap`, a flag whose file selects a cluster overrides an environment
+        // variable, which may refer to another cluster.
+        let file_source = file_bootstrap(matches).and_then(|(source, _)| source);
+        let file_source = file_source.max(matches.value_source("profile"));
+        let is_overridden = matches.value_source("schema_registry") < file_source;
         (args.schema_registry).take_if(|url| url.is_empty() || is_overridden);
         Ok(RegistryConnect(args))
     }
@@ -77,20 +86,38 @@ impl Args for RegistryConnect {
 }
 
 impl RegistryConnect {
-    /// Contacts a broker only if no URL is given.
+    /// Contacts a broker only if no URL is given, or if there are settings to inherit.
     pub(crate) async fn client(&self, connect: &Connect) -> anyhow::Result<Client> {
         let url = match &self.0.schema_registry {
             Some(url) => url.clone(),
-            None => connect.run(discover).await?,
+            None => {
+                connect
+                    .run(async |cluster: &Cluster| discover(cluster, None).await)
+                    .await?
+            }
         };
         let (config, timeout) = (self.0.schema_registry_config.as_deref(), connect.timeout);
         if config.is_some() {
             return separate_client(&url, config, timeout).context("--schema-registry");
         }
-        let security = connect.cluster().security().clone();
+        let cluster = connect.cluster();
+        let mut security = cluster.security().clone();
+        let has_settings =
+            security.has_tls() || security.account().is_some() || security.bearer().is_some();
+        let is_foreign = has_settings
+            && self.0.schema_registry.is_some()
+            && !is_reported(&cluster, &url, timeout)
+                .await
+                .context("--schema-registry")?;
+        if is_foreign {
+            security = Security::default();
+        }
         let http = HttpTransport::with_tls(&url, security.tls().cloned(), None);
         let http = http.context("--schema-registry")?.with_timeout(timeout);
-        let transport = AsKafkaUser::new(http, security)?;
+        let mut transport = AsKafkaUser::new(http, security)?;
+        if is_foreign {
+            transport.hint = Some(NOT_REPORTED);
+        }
         Ok(Client::new(Arc::new(transport)).with_retries(timeout))
     }
 }
@@ -117,12 +144,17 @@ struct AsKafkaUser {
     security: Security,
     /// Whether the requests use TLS, or stay on this machine.
     is_private: bool,
+    /// Explains a failure that the withheld settings may have caused.
+    hint: Option<&'static str>,
+    hinted: Once,
 }
 
 impl AsKafkaUser {
     fn new(http: HttpTransport, security: Security) -> anyhow::Result<AsKafkaUser> {
         let is_private = http.has_tls() || is_loopback(http.url().parse::<Uri>()?.host());
         Ok(AsKafkaUser {
+            hint: (!is_private && security.user().is_some()).then_some(NOT_PRIVATE),
+            hinted: Once::new(),
             http,
             security,
             is_private,
@@ -153,13 +185,15 @@ impl Transport for AsKafkaUser {
             if let Some(header) = self.authorization().await? {
                 request.headers_mut().insert(AUTHORIZATION, header);
             }
-            let response = self.http.send(request).await.context("schema registry")?;
-            let is_withheld = !self.is_private && self.security.user().is_some();
-            if response.status() == StatusCode::UNAUTHORIZED && is_withheld {
-                let hint = "the user of the Kafka connection is sent only to an https URL";
-                print_message("hint", hint);
+            let response = self.http.send(request).await.context("schema registry");
+            let may_need_settings = match &response {
+                Ok(response) => response.status() == StatusCode::UNAUTHORIZED,
+                Err(_) => self.http.has_tls(),
+            };
+            if may_need_settings && let Some(hint) = self.hint {
+                self.hinted.call_once(|| print_message("hint", hint));
             }
-            Ok(response)
+            response
         })
     }
 }
@@ -169,8 +203,17 @@ fn is_loopback(host: Option<&str>) -> bool {
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
-/// Returns the registry's URL at the first broker that has one, starting with the connected broker.
-async fn discover(cluster: &Cluster) -> anyhow::Result<String> {
+/// Whether a broker reports `url` as its registry. Fails only if the URL is invalid.
+async fn is_reported(cluster: &Cluster, url: &str, timeout: Duration) -> anyhow::Result<bool> {
+    let http = HttpTransport::new(url, None, None)?;
+    let found = discover(cluster, Some(http.url()));
+    let found = tokio::time::timeout(timeout.min(COMPARE_TIMEOUT), found).await;
+    Ok(matches!(found, Ok(Ok(_))))
+}
+
+/// Returns the registry's URL at the first broker that has one, or that has the `wanted` one. The
+/// search starts with the connected broker.
+async fn discover(cluster: &Cluster, wanted: Option<&str>) -> anyhow::Result<String> {
     let mut brokers = cluster.metadata_with_retry(Some(&[])).await?.brokers;
     let connected = cluster.any().await?.address().to_owned();
     brokers.sort_by_key(|it| host_port(it.host.as_str(), it.port) != connected);
@@ -181,7 +224,7 @@ async fn discover(cluster: &Cluster) -> anyhow::Result<String> {
             Ok(configs) => configs,
             Err(error) if is_denied(&error) => bail!(
                 "finding the schema registry needs the DescribeConfigs permission on the cluster: \
-                 pass --schema-registry URL, or set DRAVE_SCHEMA_REGISTRY"
+                 pass --schema-registry URL, and its credentials with --schema-registry-config FILE"
             ),
             Err(error) => {
                 failure = Some(error);
@@ -189,8 +232,10 @@ async fn discover(cluster: &Cluster) -> anyhow::Result<String> {
             }
         };
         match url_of(&configs, broker.host.as_str(), cluster.security().has_tls()) {
-            Ok(Some(url)) => return Ok(url),
-            Ok(None) => {}
+            Ok(Some(url)) if wanted.is_none_or(|it| it.eq_ignore_ascii_case(&url)) => {
+                return Ok(url);
+            }
+            Ok(_) => {}
             Err(error) => failure = Some(error),
         }
     }
