@@ -212,6 +212,102 @@ fn refusing_registry() -> (String, std::thread::JoinHandle<String>) {
     (url, serving)
 }
 
+fn registry_url(cluster: &Secured) -> String {
+    let (_, port) = cluster.bootstrap.rsplit_once(':').unwrap();
+    format!("https://127.0.0.1:{}", port.parse::<u16>().unwrap() + 3)
+}
+
+#[test]
+fn an_import_fails_if_the_source_hides_subjects_from_its_user() {
+    let source = Secured::up();
+    for (subject, schema) in [("orders-value", ORDER), ("salaries-value", "\"int\"")] {
+        eventually("a registration", || {
+            let output = source.drave(&["schema", "register", subject, "-"], schema);
+            output.status.success().then_some(())
+        });
+    }
+    succeeds(&source.drave(&["user", "add", "alice"], "wonderland\n"));
+    for resource in ["cluster", "topic:orders"] {
+        succeeds(&source.drave(&["acl", "allow", "alice", "describe", resource], ""));
+    }
+    let target = Cluster::start_with_registry(1, &[]);
+    let config = target.dir().join("source.properties");
+    let text = format!(
+        "basic.auth.user.info=alice:wonderland\nschema.registry.ssl.ca.location={}",
+        source.file("ca.pem").display()
+    );
+    fs::write(&config, text).unwrap();
+    let import = format!(
+        "schema import --from {} --from-config {}",
+        registry_url(&source),
+        config.display()
+    );
+    for line in [format!("{import} --dry-run"), import.clone()] {
+        assert_has(
+            &fails(&drave(&target, &line, "")),
+            &["hides subjects", "incomplete"],
+        );
+    }
+    assert_eq!(
+        target.registry(1).get("/subjects").1,
+        json!(["orders-value"])
+    );
+    succeeds(&source.drave(&["acl", "allow", "alice", "describe", "topic:salaries"], ""));
+    assert_eq!(printed_json(&target, &import, "")["copied"], 1);
+}
+
+#[test]
+fn produce_and_consume_refuse_a_conversion_that_changes_the_meaning() {
+    let cluster = Cluster::start_with_registry(1, &[]);
+    cluster.kafka().create("events", 1, &[]);
+    let register = |subject: &str, schema: &str| {
+        let line = format!("schema register {subject} -");
+        printed_json(&cluster, &line, schema)["id"]
+            .as_u64()
+            .unwrap()
+    };
+    let id = register("proto", "syntax = \"proto3\"; message A { bytes raw = 1; }");
+    // Field 2 is not in the schema.
+    let record = format!("\0\0\0\0{}\0\x10\x07", char::from(id as u8));
+    succeeds(&drave(&cluster, "produce events --whole", &record));
+    let error = fails(&drave(&cluster, "consume events -e --decode", ""));
+    assert_has(&error, &["unknown fields"]);
+
+    register(
+        "time",
+        r#"["null",{"type":"long","logicalType":"timestamp-millis"},"double"]"#,
+    );
+    for (subject, refused, accepted, cause) in [
+        ("time", "1797530400", "1797530400000", "seconds"),
+        ("proto", r#"{"raw":"abcd"}"#, r#"{"raw":"a b"}"#, "base64"),
+    ] {
+        let produce = format!("produce events --value-subject {subject}");
+        assert_has(
+            &fails(&drave(&cluster, &produce, refused)),
+            &[cause, "--notation"],
+        );
+        succeeds(&drave(&cluster, &produce, accepted));
+        succeeds(&drave(
+            &cluster,
+            &format!("{produce} --notation plain"),
+            refused,
+        ));
+    }
+
+    for (mode, is_accepted) in [("WRITE", false), ("READ", true)] {
+        let rule = json!({ "name": "a", "kind": "CONDITION", "mode": mode, "type": "CEL" });
+        let contract = json!({ "schema": "\"int\"", "ruleSet": { "domainRules": [rule] } });
+        let path = format!("/subjects/{mode}/versions");
+        assert_eq!(cluster.registry(1).call("POST", &path, &contract).0, 200);
+        let output = drave(
+            &cluster,
+            &format!("produce events --value-subject {mode}"),
+            "1",
+        );
+        assert_eq!(output.status.success(), is_accepted, "{output:?}");
+    }
+}
+
 #[test]
 fn the_connections_user_and_ca_apply_only_to_the_clusters_own_registry() {
     let cluster = Secured::up();
@@ -227,6 +323,22 @@ fn the_connections_user_and_ca_apply_only_to_the_clusters_own_registry() {
     let error = fails(&cluster.drave(&["schema", "import", "--from", &url], ""));
     assert_has(&error, &["source", "401"]);
     assert!(!serving.join().unwrap().contains("authorization"));
+
+    for command in [["schema", "list"], ["schema", "config"]] {
+        let (url, serving) = refusing_registry();
+        let output = cluster.drave(&[&command[..], &["--schema-registry", &url]].concat(), "");
+        assert!(!serving.join().unwrap().contains("authorization"));
+        assert_has(&fails(&output), &["401", "--schema-registry-config"]);
+    }
+    succeeds(&cluster.drave(
+        &[
+            "schema",
+            "list",
+            "--schema-registry",
+            &registry_url(&cluster),
+        ],
+        "",
+    ));
 
     let config = tempfile::NamedTempFile::new().unwrap();
     fs::write(&config, "basic.auth.user.info=a:b\n").unwrap();

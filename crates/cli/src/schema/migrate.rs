@@ -2,7 +2,7 @@
 //!
 //! The other registry never gets the credentials or the client certificate of the Kafka connection.
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use clap::Args;
 use drave_registry_client::Client;
 use drave_registry_client::copy::{Mode, copy_until};
@@ -103,5 +103,10 @@ async fn run(
              {subjects}"
         )
     };
-    print_done(output, &sentence, done)
+    print_done(output, &sentence, done)?;
+    ensure!(
+        !report.is_incomplete,
+        "the copy is incomplete: the warnings name what it omits"
+    );
+    Ok(())
 }

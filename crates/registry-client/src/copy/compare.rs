@@ -79,7 +79,7 @@ pub(super) async fn check(
         match relation {
             Relation::Identical => {}
             Relation::Reformatted => warnings.add("the target has reformatted these schemas", key),
-            Relation::OtherContract => warnings.add(
+            Relation::OtherContract => warnings.add_omission(
                 "the target has different metadata or rule sets for these schemas",
                 key,
             ),
@@ -88,7 +88,7 @@ pub(super) async fn check(
             )),
         }
         if entry.guid.is_some() && entry.guid != other.guid {
-            warnings.add("the target lacks the GUIDs of these schemas", key);
+            warnings.add_omission("the target lacks the GUIDs of these schemas", key);
         }
     }
     refuse(&conflicts, USE_NEW_TARGET)?;

@@ -14,6 +14,7 @@
 
 mod compare;
 mod dry_run;
+mod hidden;
 mod inventory;
 mod modes;
 mod plan;
@@ -67,6 +68,9 @@ pub struct Report {
     pub configs: usize,
     /// What the target still lacks, or has in another form.
     pub warnings: Vec<String>,
+    /// Whether one of the warnings names something that the target lacks.
+    #[serde(skip)]
+    pub is_incomplete: bool,
 }
 
 /// Receives the numbers of completed and of planned writes.
@@ -174,6 +178,13 @@ impl Job<'_> {
             contexts.is_empty() || self.mode != Mode::Mirror,
             "the source registry has contexts, which cannot be mirrored: {contexts}"
         );
+        let hidden_ids = match self.mode {
+            Mode::Mirror => Vec::new(),
+            Mode::Import | Mode::DryRun => {
+                let found = hidden::ids(self.source, &source).await;
+                found.context("cannot read the source registry")?
+            }
+        };
         let mut survey = self.survey(&source).await?;
         // A target does not redirect the requests of a mirror.
         if self.mode != Mode::Mirror {
@@ -202,21 +213,32 @@ impl Job<'_> {
         (report.subjects, report.versions) = count(&source, &survey);
         if !contexts.is_empty() {
             let kind = "these contexts of the source are not copied";
-            survey.warnings.add(kind, contexts);
+            survey.warnings.add_omission(kind, contexts);
         }
         for key in &source.unreadable {
             let kind = "the source lists these versions, but does not return them for a copy";
-            survey.warnings.add(kind, key);
+            survey.warnings.add_omission(kind, key);
         }
         for subject in &source.unaddressable {
             let kind = "these subjects are not copied, because a URL cannot contain their names";
-            survey.warnings.add(kind, format!("`{subject}`"));
+            survey.warnings.add_omission(kind, format!("`{subject}`"));
+        }
+        for id in hidden_ids {
+            let kind = "the source hides subjects from its user, including those with these ids";
+            survey.warnings.add_omission(kind, id);
         }
         if self.mode == Mode::Mirror {
             self.warn_of_extra_configs(&source, &mut survey).await;
         }
-        report.warnings = survey.warnings.into_sentences();
-        report.warnings.extend(preflight_warnings);
+        let is_unchecked = preflight_warnings.is_none();
+        for warnings in [survey.warnings, preflight_warnings.unwrap_or_default()] {
+            report.is_incomplete |= warnings.has_omissions;
+            report.warnings.extend(warnings.into_sentences());
+        }
+        if is_unchecked && self.mode == Mode::DryRun {
+            let warning = "the target cannot check writes in advance, so it may still refuse some";
+            report.warnings.push(warning.to_owned());
+        }
         // An operator could never clear this warning from a mirror's status.
         if !source.has_all_configs && self.mode != Mode::Mirror {
             let warning = "the source may not list subjects without versions, such as aliases: \
@@ -230,23 +252,21 @@ impl Job<'_> {
         Ok(report)
     }
 
-    /// Fails if the target would refuse a write. Otherwise returns warnings.
-    async fn preflight(&self, source: &Inventory, survey: &Survey) -> anyhow::Result<Vec<String>> {
+    /// Fails if the target would refuse a write. Returns `None` if the target cannot check writes.
+    async fn preflight(
+        &self,
+        source: &Inventory,
+        survey: &Survey,
+    ) -> anyhow::Result<Option<Warnings>> {
         if self.mode == Mode::Mirror || !survey.has_writes() {
-            return Ok(Vec::new());
+            return Ok(Some(Warnings::default()));
         }
         // Only drave lists all configs.
-        if survey.target.has_all_configs {
-            let (from, Survey { plan, configs, .. }) = ((self.source, source), survey);
-            let checked = preflight::check(from, self.target, self.mode, plan, configs);
-            if let Some(warnings) = checked.await? {
-                return Ok(warnings.into_sentences());
-            }
+        if !survey.target.has_all_configs {
+            return Ok(None);
         }
-        let warning = "the target cannot check writes in advance, so it may still refuse some";
-        Ok(Vec::from_iter(
-            (self.mode == Mode::DryRun).then(|| warning.to_owned()),
-        ))
+        let from = (self.source, source);
+        preflight::check(from, self.target, self.mode, &survey.plan, &survey.configs).await
     }
 
     async fn survey(&self, source: &Inventory) -> anyhow::Result<Survey> {
@@ -328,7 +348,7 @@ impl Job<'_> {
         }
         for key in survey.plan.deletions.intersection(&plan.deletions) {
             let kind = "the target refused to soft-delete these versions";
-            survey.warnings.add(kind, key);
+            survey.warnings.add_omission(kind, key);
         }
         (report.copied, report.deleted) = count_written(&plan, &survey.target);
         report.configs = 0;
@@ -339,7 +359,9 @@ impl Job<'_> {
             if written.with_context(|| format!("cannot copy the config: {name}"))? {
                 report.configs += 1;
             } else {
-                survey.warnings.add(writes::INCOMPLETE_CONFIGS, name);
+                survey
+                    .warnings
+                    .add_omission(writes::INCOMPLETE_CONFIGS, name);
             }
         }
         Ok(survey)

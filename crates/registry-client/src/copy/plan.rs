@@ -44,7 +44,7 @@ impl Plan {
                      another context, or is cyclic"
                 );
                 let kind = "soft-deleted versions with missing references are not copied";
-                warnings.add(kind, &key);
+                warnings.add_omission(kind, &key);
                 plan.registrations.remove(&key);
                 plan.deletions.remove(&key);
             }
@@ -99,7 +99,7 @@ impl Plan {
                     continue;
                 }
                 Some(true) if mode != Mode::Mirror => {
-                    warnings.add("these versions stay soft-deleted in the target", key);
+                    warnings.add_omission("these versions stay soft-deleted in the target", key);
                     continue;
                 }
                 None | Some(true) => plan.registrations.extend([key.clone()]),

@@ -43,7 +43,7 @@ pub(super) async fn check(
             let is_complete = written.with_context(|| format!("cannot copy the config: {name}"))?;
             // The real run reports what it has verified.
             if !is_complete && mode == Mode::DryRun {
-                warnings.add(INCOMPLETE_CONFIGS, name);
+                warnings.add_omission(INCOMPLETE_CONFIGS, name);
             }
         }
         dry_run.check_capacity().map(|()| warnings)

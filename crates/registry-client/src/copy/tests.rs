@@ -346,6 +346,27 @@ async fn an_import_reports_contexts_and_a_mirror_refuses_them() {
     assert!(error.to_string().contains(".staging"), "{error}");
     let report = copy(&from, &to, Mode::Import).await.unwrap();
     assert!(report.warnings.concat().contains(".staging"), "{report:?}");
+    assert!(report.is_incomplete);
+}
+
+#[tokio::test]
+async fn a_denied_id_makes_an_import_incomplete_unless_unknown_ids_are_denied_too() {
+    let source = registry();
+    put(&source, "orders", 1, 20, avro("\"int\"")).await;
+    for (denied, is_incomplete) in [(21..22, true), (21..u32::MAX, false), (0..0, false)] {
+        let from = intercepted(&source, Internal::Client, move |request| {
+            let path = request.uri().path();
+            if path.starts_with("/drave/") {
+                return Some(response(404, json!({})));
+            }
+            let id: u32 = path.strip_prefix("/schemas/ids/")?.parse().ok()?;
+            denied.contains(&id).then(|| response(403, json!({})))
+        });
+        let report = copy(&from, &client(&registry()), Mode::Import)
+            .await
+            .unwrap();
+        assert_eq!((report.copied, report.is_incomplete), (1, is_incomplete));
+    }
 }
 
 #[tokio::test]
