@@ -104,6 +104,21 @@ pub enum Action {
     },
 }
 
+impl Action {
+    /// The client properties that the action carries.
+    pub fn credentials(&self) -> Option<&Credentials> {
+        match self {
+            Action::Create { credentials, .. } | Action::CreateWithSchemas { credentials, .. } => {
+                Some(credentials)
+            }
+            Action::Update { credentials, .. } | Action::UpdateWithSchemas { credentials, .. } => {
+                credentials.as_ref()
+            }
+            _ => None,
+        }
+    }
+}
+
 /// A query about a mirror. Needs Describe on the cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -119,6 +134,16 @@ pub enum Query {
         partition: i32,
         /// The first offset to compare.
         from: i64,
+    },
+    /// Searches a partition for keys that the source has deleted, and returns [`VerifiedKeys`].
+    /// Only the partition's leader responds. Also needs Read on the topic.
+    VerifyKeys {
+        /// Topic name.
+        topic: String,
+        /// Partition index.
+        partition: i32,
+        /// Whether the client waits for a search that it has already started.
+        is_continued: bool,
     },
 }
 
@@ -396,6 +421,18 @@ pub struct Verified {
     pub compacted_records: u64,
     /// The first difference.
     pub difference: Option<Difference>,
+}
+
+/// The state of a search for keys that only the copy has.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum VerifiedKeys {
+    /// The client must repeat the query.
+    Running,
+    /// The source has every key of the copy.
+    Equal,
+    /// The source has deleted the key of a record that the copy still serves.
+    Different(Difference),
 }
 
 /// An offset at which the mirror and its source differ.

@@ -23,6 +23,7 @@ mod completion;
 mod configs;
 mod control;
 mod group_offsets;
+mod keys;
 mod limits;
 mod preview;
 mod problems;
@@ -86,6 +87,8 @@ pub struct Mirroring {
     budget: records::throttle::Budget,
     /// Limits the memory of decompressed messages in old formats.
     converting: tokio::sync::Mutex<()>,
+    /// Limits the memory of the comparisons of [`keys`].
+    key_comparisons: tokio::sync::Semaphore,
 }
 
 /// One mirror with fixed settings and credentials. A change to either restarts its tasks.
@@ -165,6 +168,7 @@ impl Mirroring {
             progress: Mutex::default(),
             budget,
             converting: tokio::sync::Mutex::default(),
+            key_comparisons: tokio::sync::Semaphore::new(limits::MIRROR_KEY_COMPARISONS_MAX),
         });
         status::serve(&broker);
         preview::serve(&broker);

@@ -219,6 +219,23 @@ pub(crate) fn marker_removed(first_offset: i64) -> Problem {
     new(ProblemKind::RecordsDeleted, message, START_AGAIN)
 }
 
+/// `offset` is that of the key's record in the copy.
+pub(crate) fn tombstone_removed(offset: i64) -> Problem {
+    let message = format!(
+        "the source deleted the key of the record at offset {offset}, and removed its tombstone \
+         before it was mirrored (delete.retention.ms)"
+    );
+    new(ProblemKind::RecordsDeleted, message, START_AGAIN)
+}
+
+pub(crate) fn comparing_keys() -> Problem {
+    new(
+        ProblemKind::Local,
+        "the source has compacted records that were not copied, so the keys are being compared",
+        "wait while the partition is read from the source once",
+    )
+}
+
 pub(crate) fn invalid_batch(offset: i64, fault: impl Display) -> Problem {
     let remedy = "move the source partition's leadership to an intact replica, or delete the \
                   batch there with DeleteRecords and then run `drave mirror resync`";

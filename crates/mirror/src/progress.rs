@@ -10,8 +10,12 @@ use drave_partition::Partition;
 use drave_raft::GroupId;
 use drave_storage::Unpoisoned;
 use tokio::sync::RwLockReadGuard;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{debug, warn};
+
+/// A task that returns the offset of a record whose key the source has deleted.
+pub(crate) type KeyComparison = JoinSet<Result<Option<i64>, Problem>>;
 
 /// The controller's latest pass.
 pub(crate) struct SyncReport {
@@ -31,6 +35,8 @@ pub(crate) struct Progress {
     /// Notified when a partition stops, or catches up for the first time.
     pub has_events: tokio::sync::Notify,
     pub schemas: SchemaProgress,
+    /// The comparisons of keys that `verify` has started, and whose results it has not collected.
+    pub verified_keys: Mutex<BTreeMap<GroupId, KeyComparison>>,
     partitions: Mutex<BTreeMap<GroupId, Observed>>,
     sync: Mutex<Option<Arc<SyncReport>>>,
 }

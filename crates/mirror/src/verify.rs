@@ -1,7 +1,8 @@
 //! Compares a mirrored partition with its source, one range of offsets at a time.
 //!
 //! Identical batches are not decompressed. All others are compared by the digests of their records,
-//! because each cluster compacts on its own schedule.
+//! because each cluster compacts on its own schedule. If a record is missing on one side, the
+//! client also has the partition's [`keys`] compared.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,28 +11,33 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drave_client::Connection;
-use drave_metadata::mirror_api::{Difference, Problem, ProblemKind, Verified};
+use drave_metadata::mirror_api::{Difference, Problem, ProblemKind, Verified, VerifiedKeys};
 use drave_metadata::state::command::Refusal;
 use drave_metadata::state::mirror_changes::MirrorError;
+use drave_metadata::state::mirrors::{Mirror, MirroredTopic};
 use drave_partition::Partition;
-use drave_partition::import::state::Fingerprint;
 use drave_partition::isolation::Isolation;
 use drave_partition::log::ReadError;
 use drave_partition::log::read::{ReadRange, Records};
+use drave_partition::registry::TopicHandle;
 use drave_protocol::batch_layout::PATCHED_BYTES;
 use drave_protocol::batches::{Batch, Batches};
 use drave_protocol::record_digests;
+use drave_storage::Unpoisoned;
 use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use tokio::time::{Instant, sleep, timeout};
+use uuid::Uuid;
 
+use crate::keys::{self, Keys, end_of};
+use crate::limits::MIRROR_COMPARED_BYTES;
+use crate::records::throttle::RateLimit;
 use crate::source::{self, Bound, Layout, Remote};
 use crate::status::partition_status;
 use crate::{Mirroring, problems};
 
 /// A query returns after this long, and the client continues with another query.
 const QUERY_TIME: Duration = Duration::from_secs(2);
-const READ_BYTES: usize = 2 << 20;
 
 /// Reads this cluster's remote tier. The result is `None` if the offset is not there.
 type ReadTier<'a> =
@@ -55,19 +61,8 @@ impl Mirroring {
         read_tier: &'a ReadTier<'a>,
     ) -> BoxFuture<'a, Result<Verified, Refusal>> {
         Box::pin(async move {
-            let (mirror, registry) = (self.mirror(name)?, self.partitions.registry());
-            let unknown = || MirrorError::UnknownTopic(topic.to_owned());
-            let mirrored = registry
-                .image()
-                .mirrors
-                .topics
-                .get(topic)
-                .filter(|it| it.mirror == name)
-                .ok_or_else(unknown)?;
-            let known = registry.by_id(&mirrored.id).ok_or_else(unknown)?;
-            let led = known.partition(index).ok_or_else(unknown)?.leader();
-            let (replica, _) =
-                led.map_err(|error| Refusal::new(error, "this broker is not the leader"))?;
+            let mirror = self.mirror(name)?;
+            let (mirrored, known, replica) = self.led_copy(name, topic, index)?;
             let ended = replica
                 .view
                 .read()
@@ -164,6 +159,90 @@ impl Mirroring {
         })
     }
 
+    /// Reports on the comparison of a partition's keys, which outlasts a query. Starts a new
+    /// comparison unless `is_continued` is set and one exists.
+    pub fn verify_keys(
+        self: &Arc<Self>,
+        name: &str,
+        topic: &str,
+        index: i32,
+        is_continued: bool,
+    ) -> Result<VerifiedKeys, Refusal> {
+        let mirror = self.mirror(name)?;
+        let (mirrored, _, replica) = self.led_copy(name, topic, index)?;
+        let group = replica.group();
+        let progress = self.progress_of(&mirror);
+        let mut comparisons = progress.verified_keys.lock().unpoisoned();
+        if !is_continued {
+            comparisons.remove(&group);
+        }
+        let comparison = comparisons.entry(group).or_default();
+        if comparison.is_empty() {
+            let broker = self.clone();
+            comparison.spawn(broker.deleted_key(
+                name.to_owned(),
+                mirror,
+                mirrored.source_id,
+                replica,
+            ));
+        }
+        let Some(joined) = comparison.try_join_next() else {
+            return Ok(VerifiedKeys::Running);
+        };
+        comparisons.remove(&group);
+        match joined.map_err(problems::local).flatten() {
+            Ok(None) => Ok(VerifiedKeys::Equal),
+            Ok(Some(offset)) => Ok(VerifiedKeys::Different(Difference {
+                offset,
+                reason: problems::tombstone_removed(offset).to_string(),
+            })),
+            // After a retriable error, the client would start new comparisons without end.
+            Err(problem) => Err(Refusal::new(
+                ResponseError::UnknownServerError,
+                problem.to_string(),
+            )),
+        }
+    }
+
+    /// Returns the offset of a copied record whose key the source has deleted.
+    async fn deleted_key(
+        self: Arc<Self>,
+        name: String,
+        mirror: Arc<Mirror>,
+        source_id: Uuid,
+        replica: Arc<Partition>,
+    ) -> Result<Option<i64>, Problem> {
+        let source = self.client(&name, &mirror).await?;
+        let topic = replica.topic.as_str();
+        let layout = Layout::read(&source, Some(&[topic])).await?;
+        let remote = layout.find(topic, source_id, replica.index, replica.view.log_end())?;
+        let unlimited = RateLimit::new(None);
+        match keys::compare(&self, &source, &remote, &replica, &unlimited).await? {
+            Keys::Equal { .. } => Ok(None),
+            Keys::Deleted { offset } => Ok(Some(offset)),
+        }
+    }
+
+    /// Looks up a partition of the mirror `name` that this broker leads, with its topic.
+    fn led_copy(
+        &self,
+        name: &str,
+        topic: &str,
+        index: i32,
+    ) -> Result<(MirroredTopic, Arc<TopicHandle>, Arc<Partition>), Refusal> {
+        let registry = self.partitions.registry();
+        let unknown = || MirrorError::UnknownTopic(topic.to_owned());
+        let mirrored = registry.image().mirrors.topics.get(topic);
+        let mirrored = mirrored
+            .filter(|it| it.mirror == name)
+            .ok_or_else(unknown)?;
+        let known = registry.by_id(&mirrored.id).ok_or_else(unknown)?;
+        let led = known.partition(index).ok_or_else(unknown)?.leader();
+        let (replica, _) =
+            led.map_err(|error| Refusal::new(error, "this broker is not the leader"))?;
+        Ok((mirrored.clone(), Arc::clone(known), replica))
+    }
+
     /// Identifies a source topic without an id by comparing its oldest records in `offsets`.
     pub(crate) async fn has_common_records(
         &self,
@@ -171,7 +250,8 @@ impl Mirroring {
         replica: &Arc<Partition>,
         offsets: Range<i64>,
     ) -> Result<bool, Problem> {
-        let mut fetched = source::fetch(leader, &[(remote, offsets.start)], READ_BYTES, 0).await?;
+        let mut fetched =
+            source::fetch(leader, &[(remote, offsets.start)], MIRROR_COMPARED_BYTES, 0).await?;
         let mut data = fetched.partitions.remove(0).unwrap_or_default();
         remote.check(data.error_code)?;
         self.convert(&mut data).await?;
@@ -189,7 +269,7 @@ impl Mirroring {
         let compared = self.partitions.run_blocking(move || {
             let range = ReadRange {
                 offset,
-                bytes_max: READ_BYTES,
+                bytes_max: MIRROR_COMPARED_BYTES,
                 at_least_one: true,
                 isolation: Isolation::ReadUncommitted,
             };
@@ -233,7 +313,7 @@ impl Mirroring {
             let mut fetched = source::fetch(
                 leader,
                 &[(remote, offset)],
-                READ_BYTES,
+                MIRROR_COMPARED_BYTES,
                 source::FETCH_WAIT_MS,
             )
             .await?;
@@ -259,7 +339,7 @@ impl Mirroring {
             };
             let range = ReadRange {
                 offset,
-                bytes_max: 2 * READ_BYTES,
+                bytes_max: 2 * MIRROR_COMPARED_BYTES,
                 at_least_one: true,
                 isolation: Isolation::ReadUncommitted,
             };
@@ -301,10 +381,6 @@ impl Mirroring {
         }
         Ok(())
     }
-}
-
-fn end_of(records: &[u8]) -> Option<i64> {
-    Some(Fingerprint::of(&Batches::of(records).last()?).end_offset)
 }
 
 /// Compares the source's batches with the local ones within `range`, and counts their records.

@@ -20,6 +20,7 @@ mod resync;
 mod schemas;
 mod security;
 mod share_groups;
+mod tombstones;
 
 use std::collections::BTreeMap;
 

@@ -71,12 +71,24 @@ pub(crate) struct Mirror {
 impl Mirror {
     #[track_caller]
     pub(crate) fn create(destination: &Cluster, from: &str, flags: &str) -> Mirror {
-        wait_for_mirrors(destination);
-        let mirror = Mirror {
-            bootstrap: destination.bootstrap(),
-        };
+        let mirror = Mirror::of(destination);
         mirror.run(&format!("create --from {from} {flags}"));
         mirror
+    }
+
+    /// Creates a mirror that has a problem from the start.
+    #[track_caller]
+    pub(super) fn create_failing(destination: &Cluster, from: &str, flags: &str) -> Mirror {
+        let mirror = Mirror::of(destination);
+        mirror.fails_with(4, &format!("create --from {from} {flags}"));
+        mirror
+    }
+
+    fn of(destination: &Cluster) -> Mirror {
+        wait_for_mirrors(destination);
+        Mirror {
+            bootstrap: destination.bootstrap(),
+        }
     }
 
     /// Starts a subcommand with its flags.
@@ -93,6 +105,15 @@ impl Mirror {
     #[track_caller]
     pub(super) fn fails(&self, command: &str) -> String {
         finish(self.spawn(command), false)
+    }
+
+    /// Runs a subcommand that must exit with this status.
+    #[track_caller]
+    pub(super) fn fails_with(&self, status: i32, command: &str) -> String {
+        let output = self.spawn(command).wait_with_output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert_eq!(output.status.code(), Some(status), "{text}");
+        text
     }
 
     /// Repeats `describe` until `check` returns a value. A timeout prints the last description.

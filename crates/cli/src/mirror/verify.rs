@@ -11,11 +11,12 @@ use drave_admin::inspect::mirrors;
 use drave_admin::operate::cutover::operator::{Operator, Selector};
 use drave_admin::operate::cutover::readiness;
 use drave_client::{ClientError, Cluster};
-use drave_metadata::mirror_api::{Difference, Query, Verified};
+use drave_metadata::mirror_api::{Difference, Query, Verified, VerifiedKeys};
 use drave_primitives::Unpoisoned;
 use futures_util::future::join_all;
 use indicatif::ProgressBar;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 
 use super::session::{MirrorArgs, Selection, Session, progress_bar};
@@ -108,7 +109,10 @@ async fn work(
     while done.last().is_none_or(|it| it.error.is_none())
         && let Some(mut partition) = next()
     {
-        let outcome = compare(session, &cluster, &mut partition, bar).await;
+        let mut outcome = compare(session, &cluster, &mut partition, bar).await;
+        if outcome.is_ok() && partition.difference.is_none() && partition.compacted_records > 0 {
+            outcome = compare_keys(session, &cluster, &mut partition).await;
+        }
         partition.error = outcome.err().map(|error| causes(&error));
         done.push(partition);
     }
@@ -125,8 +129,13 @@ async fn compare(
     let (mut from, mut range, mut shown, mut progressed) = (0, None, 0, Instant::now());
     loop {
         bar.set_message(printable(&format!("{topic}-{partition}")));
-        let attempt = || request(cluster, &session.name, topic, partition, from);
-        let verified = cluster.retry(session.timeout, attempt).await?;
+        let query = Query::Verify {
+            topic: topic.clone(),
+            partition,
+            from,
+        };
+        let attempt = || request(cluster, &session.name, topic, partition, &query);
+        let verified: Verified = cluster.retry(session.timeout, attempt).await?;
         let (start, end) = *range.get_or_insert((verified.start, verified.end));
         compared.equal_records += verified.equal_records;
         compared.compacted_records += verified.compacted_records;
@@ -151,28 +160,51 @@ async fn compare(
     }
 }
 
-async fn request(
+/// Compaction explains a missing record only if its key is not deleted in the source alone.
+async fn compare_keys(
+    session: &Session,
+    cluster: &Cluster,
+    compared: &mut Compared,
+) -> anyhow::Result<()> {
+    let topic = &compared.topic;
+    let partition = compared.partition;
+    let mut is_continued = false;
+    loop {
+        let query = Query::VerifyKeys {
+            topic: topic.clone(),
+            partition,
+            is_continued,
+        };
+        let attempt = || request(cluster, &session.name, topic, partition, &query);
+        match cluster.retry(session.timeout, attempt).await? {
+            VerifiedKeys::Running => is_continued = true,
+            VerifiedKeys::Equal => return Ok(()),
+            VerifiedKeys::Different(difference) => {
+                compared.difference = Some(difference);
+                return Ok(());
+            }
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// Sends a query to the partition's leader.
+async fn request<T: DeserializeOwned>(
     cluster: &Cluster,
     mirror: &str,
     topic: &str,
     partition: i32,
-    from: i64,
-) -> Result<Verified, ClientError> {
+    query: &Query,
+) -> Result<T, ClientError> {
     let leaders = cluster.leaders(topic, false).await?;
-    let topic = topic.to_owned();
     let Some(leader @ 0..) = leaders.get(partition as usize).copied() else {
         return Err(ClientError::NoLeader {
-            topic,
+            topic: topic.to_owned(),
             partition,
             down: Vec::new(),
         });
     };
-    let query = Query::Verify {
-        topic,
-        partition,
-        from,
-    };
-    mirrors::query(cluster, &cluster.broker(leader).await?, mirror, &query).await
+    mirrors::query(cluster, &cluster.broker(leader).await?, mirror, query).await
 }
 
 impl Report {

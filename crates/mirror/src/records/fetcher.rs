@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use drave_client::Connection;
 use drave_metadata::mirror_api::{Problem, ProblemKind};
-use drave_metadata::state::mirrors::Phase;
+use drave_metadata::state::mirrors::{Phase, Stop};
 use drave_partition::import::leader::ImportError;
 use drave_partition::irreversible::Trim;
 use drave_partition::{Partition, Partitions};
@@ -15,13 +15,16 @@ use drave_raft::{GroupId, ProposeError};
 use futures_util::future::{join, join_all};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::Shared;
 use super::cursor::{Assigned, Cursor, Step};
 use super::throttle::{Backoff, Budget};
+use super::tombstones::{Facts, Tombstones};
+use crate::keys::{self, Keys, TombstoneBatches};
 use crate::source::{self, Bound, Fetched};
-use crate::{TICK, problems};
+use crate::{Link, TICK, problems};
 
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a trim waits for the controller. After a timeout, the next response retries the trim.
@@ -44,11 +47,14 @@ struct Tracked {
     served_at: Option<Instant>,
     empty_responses: u32,
     is_stopped: bool,
+    tombstones: Tombstones,
+    /// Runs [`compare_and_commit`]. Meanwhile the partition has no cursor.
+    comparison: JoinSet<Result<(Facts, TombstoneBatches), Problem>>,
 }
 
 impl Tracked {
     fn is_due(&self) -> bool {
-        !self.is_stopped && self.backoff.is_over()
+        !self.is_stopped && self.comparison.is_empty() && self.backoff.is_over()
     }
 }
 
@@ -64,6 +70,8 @@ struct Fetcher {
     link_bytes: usize,
     /// When records last arrived.
     active_at: Instant,
+    /// When the latest Fetch request was sent, in ms since 1970.
+    requested_ms: i64,
 }
 
 pub(super) async fn run(
@@ -82,12 +90,14 @@ pub(super) async fn run(
         fetch_at: Instant::now(),
         link_bytes: usize::MAX,
         active_at: Instant::now(),
+        requested_ms: 0,
     };
     let mut steps: Vec<(Arc<Partition>, Step)> = Vec::new();
     while let Ok(has_changed) = assignment.has_changed() {
         if has_changed {
             fetcher.adopt(&assignment.borrow_and_update());
         }
+        fetcher.finish_comparisons();
         let commits = steps
             .drain(..)
             .map(|(replica, step)| commit(&broker.partitions, replica, step));
@@ -127,6 +137,8 @@ impl Fetcher {
                 served_at: None,
                 empty_responses: 0,
                 is_stopped: false,
+                tombstones: Tombstones::default(),
+                comparison: JoinSet::new(),
             });
             self.partitions.insert(group, tracked);
         }
@@ -147,6 +159,7 @@ impl Fetcher {
                         Some(cursor.next),
                     );
                 }
+                tracked.tombstones.interrupt();
                 tracked.backoff.fail();
                 if problem.kind != ProblemKind::Local {
                     self.shared.is_layout_stale.store(true, Ordering::Relaxed);
@@ -157,6 +170,21 @@ impl Fetcher {
             .link
             .progress
             .set_problem(&tracked.assigned.replica, outcome.err());
+    }
+
+    fn finish_comparisons(&mut self) {
+        let mut outcomes = Vec::new();
+        for (group, tracked) in &mut self.partitions {
+            if let Some(joined) = tracked.comparison.try_join_next() {
+                let compared = joined.map_err(problems::local).flatten();
+                let outcome =
+                    compared.map(|(facts, awaited)| tracked.tombstones.confirm(facts, awaited));
+                outcomes.push((*group, outcome));
+            }
+        }
+        for (group, outcome) in outcomes {
+            self.report(group, outcome);
+        }
     }
 
     /// Fetches the partitions that are not backing off. Returns them in the order of the response.
@@ -212,6 +240,7 @@ impl Fetcher {
         } else {
             source::FETCH_WAIT_MS
         };
+        self.requested_ms = link.broker.partitions.now_ms();
         let fetched = source::fetch(&leader, &wanted, bytes_max, wait_ms).await;
         let took_ms = sent_at.elapsed().as_millis() as usize + 1;
         if took_ms > RESPONSE_MS {
@@ -277,7 +306,8 @@ impl Fetcher {
             (tracked.cursor.as_mut()?, &tracked.assigned);
         let registry = link.broker.partitions.registry();
         let compaction = registry.by_name(&replica.topic)?.settings.compaction;
-        let horizon = compaction.map(|it| link.broker.partitions.now_ms() - it.delete_retention_ms);
+        let now_ms = link.broker.partitions.now_ms();
+        let horizon = compaction.map(|it| now_ms - it.delete_retention_ms);
         let step = cursor
             .advance(
                 &link.broker,
@@ -288,6 +318,24 @@ impl Fetcher {
                 is_idle,
             )
             .await;
+        let facts = Facts {
+            requested_ms: self.requested_ms,
+            now_ms,
+            retention_ms: compaction.map_or(i64::MAX, |it| it.delete_retention_ms),
+            is_first: is_first_copy(link, replica),
+            has_gaps: has_gaps(replica),
+            end: cursor.next,
+            source_end: data.high_watermark,
+        };
+        let step = match step {
+            Ok(Some(step)) if !tracked.tombstones.admit(&step, facts) => {
+                let task = compare_and_commit(self.shared.clone(), assigned.clone(), step, facts);
+                tracked.comparison.spawn(task);
+                tracked.cursor = None;
+                return None;
+            }
+            step => step,
+        };
         let is_behind = data.high_watermark > cursor.next;
         // Zero lag is reported only for a confirmed copy.
         if data.error_code == 0 && (is_behind || matches!(step, Ok(Some(_)))) {
@@ -320,6 +368,52 @@ impl Fetcher {
         };
         self.report(group, outcome);
         None
+    }
+}
+
+/// Whether the partition has never caught up.
+fn is_first_copy(link: &Link, replica: &Partition) -> bool {
+    let image = link.broker.metadata.image();
+    let topic = image.mirrors.topics.get(&replica.topic);
+    topic.is_some_and(|it| it.state.is_first(replica.index))
+        && link.progress.of(replica).caught_up_at.is_none()
+}
+
+fn has_gaps(replica: &Partition) -> bool {
+    let shared = replica.view.read();
+    shared.import.as_ref().is_some_and(|it| it.sparse_end > 0)
+}
+
+/// Commits a step unless the copy has a key that the source has deleted.
+async fn compare_and_commit(
+    shared: Arc<Shared>,
+    Assigned {
+        replica, remote, ..
+    }: Assigned,
+    step: Step,
+    facts: Facts,
+) -> Result<(Facts, TombstoneBatches), Problem> {
+    let Link {
+        broker, progress, ..
+    } = &*shared.link;
+    let end = replica.view.log_end();
+    if end < facts.source_end {
+        progress.observe(&replica, facts.source_end, end);
+    }
+    progress.set_problem(&replica, Some(problems::comparing_keys()));
+    match keys::compare(broker, &shared.source, &remote, &replica, &shared.rate).await? {
+        Keys::Equal { awaited } => {
+            let (_, committed) = commit(&broker.partitions, replica.clone(), step).await;
+            committed.map_err(problems::local)?;
+            progress.observe(&replica, facts.source_end, facts.end);
+            Ok((facts, awaited))
+        }
+        Keys::Deleted { offset } => {
+            let problem = problems::tombstone_removed(offset);
+            let stop = Stop::RecordsDeleted(problem.message.clone());
+            progress.hold(&replica, stop, Some(end));
+            Err(problem)
+        }
     }
 }
 

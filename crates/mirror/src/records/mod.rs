@@ -2,12 +2,14 @@
 //!
 //! [`run`] assigns each partition to the [`fetcher`] for its leader in the source. A fetcher keeps
 //! a [`cursor`] per partition, validates the [`batches`], and imports them while it fetches again.
+//! It stops a partition that has missed transaction [`markers`] or [`tombstones`].
 
 mod batches;
 mod cursor;
 mod fetcher;
 mod markers;
 pub(crate) mod throttle;
+mod tombstones;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -33,14 +33,14 @@ impl Budget {
 }
 
 /// A mirror's byte rate, divided equally among the brokers that lead its partitions.
-pub(super) struct RateLimit {
+pub(crate) struct RateLimit {
     bytes_per_second: Option<u64>,
     brokers: AtomicUsize,
     limiter: Mutex<RateLimiter>,
 }
 
 impl RateLimit {
-    pub(super) fn new(bytes_per_second: Option<u64>) -> RateLimit {
+    pub(crate) fn new(bytes_per_second: Option<u64>) -> RateLimit {
         RateLimit {
             bytes_per_second,
             brokers: AtomicUsize::new(1),
@@ -60,13 +60,13 @@ impl RateLimit {
     }
 
     /// The fetch size that corresponds to 250 ms at this rate.
-    pub(super) fn fetch_bytes(&self) -> usize {
+    pub(crate) fn fetch_bytes(&self) -> usize {
         self.share()
             .map_or(usize::MAX, |rate| (rate / 4).max(1024) as usize)
     }
 
     /// Counts the response to a request that was sent at `sent_at`. Returns when to fetch again.
-    pub(super) fn spend(&self, bytes: usize, sent_at: Instant) -> Instant {
+    pub(crate) fn spend(&self, bytes: usize, sent_at: Instant) -> Instant {
         let Some(rate) = self.share().filter(|_| bytes > 0) else {
             return sent_at;
         };

@@ -108,16 +108,7 @@ pub(super) async fn query(
             partition,
             from,
         } => {
-            if !context
-                .permissions
-                .authorize(Operation::Read, Resource::Topic(&topic))
-            {
-                let message = "Verifying a mirror needs Read on the topic.";
-                return Err(Refusal::new(
-                    ResponseError::TopicAuthorizationFailed,
-                    message,
-                ));
-            }
+            authorize_read(context, &topic)?;
             let read_tier = |replica: Arc<Partition>, range| {
                 let reader = broker.remote.reader.clone();
                 async move {
@@ -133,6 +124,25 @@ pub(super) async fn query(
             let verified = mirrors.verify(name, &topic, partition, from, &read_tier);
             serde_json::to_vec(&verified.await?)
         }
+        Query::VerifyKeys {
+            topic,
+            partition,
+            is_continued,
+        } => {
+            authorize_read(context, &topic)?;
+            serde_json::to_vec(&mirrors.verify_keys(name, &topic, partition, is_continued)?)
+        }
     };
     Ok(response.expect("all map keys are numbers").into())
+}
+
+fn authorize_read(context: &Context, topic: &str) -> Result<(), Refusal> {
+    let permissions = &context.permissions;
+    if permissions.authorize(Operation::Read, Resource::Topic(topic)) {
+        return Ok(());
+    }
+    Err(Refusal::new(
+        ResponseError::TopicAuthorizationFailed,
+        "Verifying a mirror needs Read on the topic.",
+    ))
 }
