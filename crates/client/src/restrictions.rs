@@ -43,6 +43,19 @@ impl Restrictions {
         })
     }
 
+    /// Returns restrictions with the same memory budget and an additional address filter.
+    pub fn with_filter(self: &Arc<Self>, check_address: Box<CheckAddress>) -> Arc<Restrictions> {
+        let shared = self.clone();
+        Arc::new(Restrictions {
+            check_address: Box::new(move |address| {
+                (shared.check_address)(address)?;
+                check_address(address)
+            }),
+            bytes_max: self.bytes_max,
+            free_bytes: self.free_bytes.clone(),
+        })
+    }
+
     pub(super) fn integers_max(&self) -> usize {
         self.bytes_max / DECODED_BYTES_PER_INTEGER
     }

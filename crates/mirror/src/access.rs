@@ -2,7 +2,7 @@
 //!
 //! A named secret is a client properties file in `mirror.secrets.dir`. It lists its own
 //! `bootstrap.servers` and `schema.registry.url`, so that the creator of a mirror cannot have it
-//! sent to another server.
+//! sent to another server. Passwords and tokens follow the rule of [`mirror_secrets`].
 
 use std::io;
 use std::path::Path;
@@ -10,11 +10,12 @@ use std::sync::Arc;
 
 use drave_auth::client_properties::{self, Properties, Resolve};
 use drave_base::java_properties;
-use drave_client::{Restrictions, Security};
+use drave_client::{Restrictions, SaslMechanism, Security};
 use drave_config::Config;
 use drave_config::memory::Memory;
 use drave_metadata::mirror_api::Problem;
 use drave_metadata::state::mirror_schemas::is_valid_url;
+use drave_metadata::state::mirror_secrets;
 use drave_metadata::state::mirrors::{Credentials, Settings};
 use drave_metadata::state::names::topic_name_fault;
 use drave_primitives::CollectTree;
@@ -64,6 +65,33 @@ fn authority(url: &str) -> String {
         host if scheme.eq_ignore_ascii_case("https") => format!("{host}:443"),
         host => format!("{host}:80"),
     }
+}
+
+/// Refuses a URL that would receive a password or a token unencrypted.
+fn check_url_encryption(url: &str, properties: &Properties) -> Result<(), Problem> {
+    let address = authority(url);
+    if url.trim().starts_with("https://")
+        || mirror_secrets::is_loopback(&address)
+        || mirror_secrets::allows_cleartext(properties)
+    {
+        return Ok(());
+    }
+    Err(problems::cleartext(&address, "use an https URL"))
+}
+
+/// Whether authentication reveals a password or a token to the network. SCRAM and Kerberos do not.
+fn reveals_secret(security: &Security) -> bool {
+    let mechanism = security.account().map(|it| it.mechanism);
+    let is_sent = mechanism == Some(SaslMechanism::Plain) || security.bearer().is_some();
+    is_sent && !security.has_tls()
+}
+
+/// Checks the address of a source broker that would receive a secret unencrypted.
+fn check_loopback(address: &str) -> Result<(), Problem> {
+    if mirror_secrets::is_loopback(address) {
+        return Ok(());
+    }
+    Err(problems::cleartext(address, "use SASL_SSL or SCRAM"))
 }
 
 /// Reads a named secret from its file. Blocks. Errors never include the file's content.
@@ -145,9 +173,10 @@ impl Mirroring {
                     "its bootstrap.servers lacks {other}"
                 )));
             }
+            let secret = properties.clone();
             let read = self
                 .partitions
-                .run_blocking(move || Ok(client_properties::local_security(&properties, &literal)));
+                .run_blocking(move || Ok(client_properties::local_security(&secret, &literal)));
             read.await
                 .map_err(problems::local)?
                 .map_err(|error| problems::secret(format!("{error:#}")))?
@@ -155,7 +184,32 @@ impl Mirroring {
             client_properties::security(&properties)
                 .map_err(|error| problems::authentication(format!("{error:#}")))?
         };
-        Ok(security.restricted(self.restrictions.clone()))
+        if let Some(url) = properties.get(TOKEN_ENDPOINT)
+            && security.bearer().is_some()
+        {
+            check_url_encryption(url, &properties)?;
+        }
+        if !reveals_secret(&security) || mirror_secrets::allows_cleartext(&properties) {
+            return Ok(security.restricted(self.restrictions.clone()));
+        }
+        settings.bootstrap.split(',').try_for_each(check_loopback)?;
+        // A source on this machine can advertise brokers on other machines.
+        let filter = Box::new(|address: &str| check_loopback(address).map_err(io::Error::other));
+        Ok(security.restricted(self.restrictions.with_filter(filter)))
+    }
+
+    /// Refuses to store secrets that the brokers would replicate unencrypted.
+    pub(crate) fn check_replication(&self, credentials: &Credentials) -> Result<(), Problem> {
+        let config = &self.config;
+        let has_tls = config.peer_ssl_keystore_location.is_some() && !config.peer_ssl_optional;
+        let is_local = mirror_secrets::is_loopback(&config.peer_advertised().to_string());
+        if has_tls || is_local || !mirror_secrets::need_encryption(credentials) {
+            return Ok(());
+        }
+        Err(problems::cleartext(
+            "other brokers",
+            "require TLS between the brokers (peer.ssl.*), or use --mirror-secret",
+        ))
     }
 
     /// Returns a transport to the source's schema registry, which connects on first use.
@@ -182,6 +236,7 @@ impl Mirroring {
                 "its schema.registry.url lacks {url}"
             )));
         }
+        let encryption = check_url_encryption(url, &properties);
         let url = url.to_owned();
         let built = self.partitions.run_blocking(move || {
             let local: Option<Resolve<'_>> = if is_named { Some(&literal) } else { None };
@@ -189,6 +244,7 @@ impl Mirroring {
             Ok(security.and_then(|it| HttpTransport::with_tls(&url, it.tls, it.authorization)))
         });
         match built.await.map_err(problems::local)? {
+            Ok(transport) if transport.has_credentials() => encryption.map(|()| transport),
             Ok(transport) => Ok(transport),
             Err(error) if is_named => Err(problems::secret(format!("{error:#}"))),
             Err(error) => Err(problems::authentication(format!("{error:#}"))),

@@ -187,6 +187,10 @@ impl Mirroring {
     }
 
     async fn validate(&self, name: &str, action: Action) -> Result<MirrorChange, Refusal> {
+        if let Some(credentials) = action.credentials() {
+            let checked = self.check_replication(credentials);
+            checked.map_err(|problem| invalid(problem.to_string()))?;
+        }
         Ok(match action {
             Action::Create {
                 settings,

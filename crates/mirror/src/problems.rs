@@ -5,6 +5,7 @@ use std::fmt::Display;
 
 use drave_client::ClientError;
 use drave_metadata::mirror_api::{Problem, ProblemKind};
+use drave_metadata::state::mirror_secrets;
 use drave_metadata::state::mirrors::Stop;
 use drave_metadata::state::names::summarize;
 use drave_registry_client::ApiError;
@@ -51,6 +52,14 @@ pub(crate) fn check(code: i16, about: impl FnOnce() -> String) -> Result<(), Pro
 
 pub(crate) fn authentication(message: impl Display) -> Problem {
     new(ProblemKind::Authentication, message, NEW_CREDENTIALS)
+}
+
+pub(crate) fn cleartext(receiver: &str, alternatives: &str) -> Problem {
+    new(
+        ProblemKind::Authentication,
+        format!("the credentials would be sent to {receiver} unencrypted"),
+        &mirror_secrets::remedy(alternatives),
+    )
 }
 
 pub(crate) fn unavailable(message: impl Display) -> Problem {

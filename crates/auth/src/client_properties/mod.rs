@@ -18,6 +18,7 @@ mod token_endpoint;
 
 use anyhow::{bail, ensure};
 use drave_client::Security;
+use drave_metadata::state::mirror_secrets::{ALLOW_CLEARTEXT, allows_cleartext};
 use drave_primitives::CollectTree;
 
 use self::sasl::Sasl;
@@ -48,7 +49,7 @@ pub fn local_security(properties: &Properties, resolve: Resolve<'_>) -> anyhow::
 }
 
 /// Returns the security settings that are in use. Placeholders are resolved, and keystores and
-/// truststores are converted to unencrypted PEM. The result is empty for PLAINTEXT.
+/// truststores are converted to unencrypted PEM. PLAINTEXT needs no settings.
 pub fn portable(properties: &Properties, resolve: Resolve<'_>) -> anyhow::Result<Properties> {
     let client = Client::read(Settings {
         properties,
@@ -63,6 +64,9 @@ pub fn portable(properties: &Properties, resolve: Resolve<'_>) -> anyhow::Result
     }
     if !pairs.is_empty() {
         pairs.push(("security.protocol", client.protocol));
+    }
+    if allows_cleartext(properties) {
+        pairs.push((ALLOW_CLEARTEXT, "true".to_owned()));
     }
     pairs.retain(|(_, value)| !value.is_empty());
     let portable = pairs

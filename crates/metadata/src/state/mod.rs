@@ -23,6 +23,7 @@ mod mirror_acls;
 pub mod mirror_changes;
 pub mod mirror_copies;
 pub mod mirror_schemas;
+pub mod mirror_secrets;
 #[cfg(test)]
 mod mirror_tests;
 pub mod mirrors;
