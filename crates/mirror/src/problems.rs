@@ -14,6 +14,8 @@ use kafka_protocol::ResponseError;
 const START_AGAIN: &str = "copy the partition again with `drave mirror resync`, or keep its records: raise its retention here and run `drave mirror promote --now`";
 const NEW_CREDENTIALS: &str =
     "correct the client properties with `drave mirror update --mirror-config`";
+const READ_ALL_SUBJECTS: &str =
+    "in the source's schema registry, let the mirror's principal read all subjects and configs";
 const OTHER_SOURCE: &str = "keep the copy with `drave mirror promote --now`, or follow the new \
                             cluster and its ACLs with `drave mirror update --source-id ID`";
 
@@ -166,11 +168,7 @@ pub(crate) fn of_schemas(error: &anyhow::Error, in_source: bool, in_target: bool
              and that schema.registry.ssl.* matches its certificate",
         ),
         Some(401) => (ProblemKind::Authentication, NEW_CREDENTIALS),
-        Some(403) => (
-            ProblemKind::Authorization,
-            "in the source's schema registry, let the mirror's principal read all subjects and \
-             configs",
-        ),
+        Some(403) => (ProblemKind::Authorization, READ_ALL_SUBJECTS),
         _ => (
             ProblemKind::Conflict,
             "check the schema registry's URL, resolve the conflict, or stop copying schemas with \
@@ -178,6 +176,14 @@ pub(crate) fn of_schemas(error: &anyhow::Error, in_source: bool, in_target: bool
         ),
     };
     new(kind, message, remedy)
+}
+
+pub(crate) fn hidden_subjects() -> Problem {
+    new(
+        ProblemKind::Authorization,
+        "the source's schema registry hides subjects, so they are not copied",
+        READ_ALL_SUBJECTS,
+    )
 }
 
 pub(crate) fn schemas_finished() -> Problem {

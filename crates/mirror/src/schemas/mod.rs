@@ -76,6 +76,7 @@ impl Mirroring {
         let target = Arc::new(Local::new(self, name, mirror));
         let (from, to) = (Client::new(source.clone()), Client::new(target.clone()));
         match copy::copy(&from, &to, Mode::Mirror).await {
+            Ok(report) if report.has_hidden_subjects => Err(problems::hidden_subjects()),
             Ok(report) => Ok(report.warnings),
             Err(error) => Err(problems::of_schemas(
                 &error,

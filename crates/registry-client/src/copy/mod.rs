@@ -8,9 +8,9 @@
 //! 5. Write and verify the configs. They come last because they can alter registrations.
 //!
 //! A copy keeps no state, so running it again resumes it. If nothing has changed, it writes
-//! nothing, and reads only the listings, the versions that they omit, and at most three small
-//! resources for each subject. It never deletes permanently, so every id of the target stays
-//! readable.
+//! nothing, and reads only the listings, the versions that they omit, the ids that may be hidden,
+//! and at most three small resources for each subject. It never deletes permanently, so every id of
+//! the target stays readable.
 
 mod compare;
 mod dry_run;
@@ -71,6 +71,9 @@ pub struct Report {
     /// Whether one of the warnings names something that the target lacks.
     #[serde(skip)]
     pub is_incomplete: bool,
+    /// Whether the source hides subjects from its user.
+    #[serde(skip)]
+    pub has_hidden_subjects: bool,
 }
 
 /// Receives the numbers of completed and of planned writes.
@@ -178,13 +181,8 @@ impl Job<'_> {
             contexts.is_empty() || self.mode != Mode::Mirror,
             "the source registry has contexts, which cannot be mirrored: {contexts}"
         );
-        let hidden_ids = match self.mode {
-            Mode::Mirror => Vec::new(),
-            Mode::Import | Mode::DryRun => {
-                let found = hidden::ids(self.source, &source).await;
-                found.context("cannot read the source registry")?
-            }
-        };
+        let hidden_ids = hidden::ids(self.source, &source).await;
+        let hidden_ids = hidden_ids.context("cannot read the source registry")?;
         let mut survey = self.survey(&source).await?;
         // A target does not redirect the requests of a mirror.
         if self.mode != Mode::Mirror {
@@ -205,6 +203,7 @@ impl Job<'_> {
             copied: survey.plan.registrations.len(),
             deleted: survey.plan.deletions.len(),
             configs: survey.configs.len(),
+            has_hidden_subjects: !hidden_ids.is_empty(),
             ..Report::default()
         };
         if self.mode != Mode::DryRun {
