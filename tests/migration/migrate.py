@@ -264,7 +264,8 @@ def main() -> None:
         check_groups_resume(drave, consumed)
         check_streams_resume(drave, work / "state")
         check_compaction(drave)
-        drave.run("mirror", "delete", "old", "--yes")
+        # Kafka has stopped, so its later writes are unknown.
+        drave.run("mirror", "delete", "old", "--accept-unknown")
         wait_for("three healthy drave brokers", lambda: drave.run("cluster", "health"))
     log("migration: passed")
 

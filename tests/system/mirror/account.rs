@@ -31,7 +31,24 @@ fn the_counts_survive_a_restart_an_update_and_the_loss_of_the_source() {
     mirror.wait(|it| it.account.clone().filter(|it| it.has_unknown()));
     let counts = [None, Some("hasty"), Some("retired")].map(|it| mirror.counts(it));
     assert_eq!(counts, [(57, 0), (0, 70), (0, 0)]);
-    assert_mentions(&mirror.run("delete"), &["57", "hasty", "70"]);
+    for text in [
+        mirror.fails_with(4, "delete"),
+        mirror.run("delete --accept-unknown"),
+    ] {
+        assert_mentions(&text, &["57", "hasty", "70"]);
+    }
+}
+
+#[test]
+fn delete_keeps_the_account_of_records_that_the_source_has_just_received() {
+    let source = Mock::start();
+    let (destination, _) = start(1);
+    source.log("orders").append(10, "order");
+    let mirror = Mirror::create(&destination, &source.address(), "");
+    mirror.run("promote --quiet-period 0");
+    source.log("orders").append(25, "order");
+    assert_mentions(&mirror.fails_with(4, "delete"), &["25", "accept"]);
+    assert_eq!(mirror.counts(None), (25, 0));
 }
 
 #[test]
@@ -97,7 +114,7 @@ fn a_mirror_keeps_its_acls_until_the_operator_accepts_another_source_cluster() {
     let mirror = Mirror::create(&destination, &source.bootstrap(), "--acls");
     mirror.wait(|it| (it.owned_acls > 0).then_some(()));
 
-    mirror.run(&format!("update --from {}", other.bootstrap()));
+    mirror.fails_with(4, &format!("update --from {}", other.bootstrap()));
     mirror.wait_problem("orders", ProblemKind::Conflict);
     mirror.wait_problem_message("belongs to cluster");
     assert_mentions(&drave(&destination, "acl list"), &["alice"]);

@@ -245,7 +245,7 @@ fn a_forced_promotion_prints_the_obstacles_from_before_the_loss_of_the_source() 
         .append(1, "order")
         .committed
         .insert(DENIED_GROUP, 0);
-    let mirror = Mirror::create(&destination, &source.address(), "");
+    let mirror = Mirror::create_failing(&destination, &source.address(), "");
     mirror.wait_copied("orders", 1);
     assert_mentions(&mirror.fails("describe --wait"), &[DENIED_GROUP]);
     drop(source);

@@ -172,6 +172,18 @@ fn a_broker_starts_and_serves_while_the_source_is_unreachable() {
 }
 
 #[test]
+fn create_fails_while_the_source_is_down_and_the_mirror_keeps_retrying() {
+    let (mut source, theirs) = start(1);
+    let (destination, _) = start(1);
+    theirs.create("orders", 1, &[]);
+    write(&theirs, "orders", 5);
+    source.node_mut(1).kill();
+    let mirror = Mirror::create_failing(&destination, &source.bootstrap(), "");
+    let _source = source.start_all();
+    mirror.wait_copied("orders", 5);
+}
+
+#[test]
 fn mirroring_resumes_after_a_full_disk_is_freed() {
     let Some((destination, disk)) = small_disk::start(FileSystem::Tmpfs(300 * MIB), &[]) else {
         return;

@@ -82,7 +82,7 @@ fn a_local_topic_is_neither_overwritten_nor_deleted_with_the_mirror() {
         &source.address(),
         "--topics mirrored|promoted",
     );
-    mirror.run("update --topics .*");
+    mirror.fails_with(4, "update --topics .*");
     mirror.wait_copied("mirrored", 5);
     let conflict = mirror.wait(|it| {
         it.problems

@@ -103,7 +103,7 @@ fn promote_arm_promotes_each_topic_when_its_source_becomes_idle() {
     write(&theirs, "idle", 1);
     mirror.wait_problem_message("idle-0 was promoted");
     mirror.fails("describe --wait");
-    assert_mentions(&mirror.run("delete"), &["warning", "idle"]);
+    assert_mentions(&mirror.fails_with(4, "delete"), &["warning", "idle"]);
 }
 
 #[test]

@@ -108,7 +108,7 @@ fn an_unmirrored_topic_or_an_unreadable_group_blocks_the_promotion() {
     for topic in ["app-taken", "app-orders", "__named", "__other"] {
         source.log(topic).append(1, "value");
     }
-    let mirror = Mirror::create(&destination, &source.address(), "--topics .*|__named");
+    let mirror = Mirror::create_failing(&destination, &source.address(), "--topics .*|__named");
     mirror.wait_copied("__named", 1);
     assert_not_ready(&mirror, &["taken", "exclude"]);
     assert_mentions(&mirror.fails("promote --topics app-.*"), &["taken"]);

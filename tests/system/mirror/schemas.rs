@@ -89,7 +89,12 @@ fn a_source_registry_that_stays_in_use_is_reported_and_can_be_mirrored_again() {
     let later = register(&theirs, "payments");
     assert_ne!(local, later);
     mirror.wait_problem_message("payments-value");
-    assert!(mirror.run("delete").contains("schema.registry.url"));
+    assert!(
+        mirror
+            .fails_with(4, "delete")
+            .contains("schema.registry.url")
+    );
+    mirror.run("delete --accept-unknown");
 
     let mirror = Mirror::create(
         &destination,
@@ -128,7 +133,7 @@ fn a_topic_that_validates_schemas_is_not_promoted_without_its_subject() {
     let validation = "confluent.value.schema.validation";
     kafka.create("orders", 1, &[(validation, "true")]);
     register(&theirs, "orders");
-    let mirror = Mirror::create(&destination, &source.bootstrap(), "");
+    let mirror = Mirror::create_failing(&destination, &source.bootstrap(), "");
     mirror.wait_copied("orders", 0);
     assert!(drave(&destination, "topic describe orders").contains(validation));
     let refusal = mirror.fails("promote --quiet-period 0");
@@ -143,7 +148,7 @@ fn conflicting_ids_block_the_promotion_and_a_deleted_mirror_releases_the_registr
     kafka.create("orders", 1, &[]);
     assert_eq!(register(&theirs, "orders"), register(&ours, "local"));
     let flags = format!("--schema-registry {}", theirs.url());
-    let mirror = Mirror::create(&destination, &source.bootstrap(), &flags);
+    let mirror = Mirror::create_failing(&destination, &source.bootstrap(), &flags);
     mirror.wait_copied("orders", 0);
     wait_problem_kind(&mirror, ProblemKind::Conflict);
     assert_mentions(&mirror.fails("promote --quiet-period 0"), &["conflict"]);
@@ -156,7 +161,8 @@ fn conflicting_ids_block_the_promotion_and_a_deleted_mirror_releases_the_registr
     register(&ours, "another");
 }
 
-/// Starts an empty registry that needs the bearer token `right-token`, and returns its URL.
+/// Starts a registry that needs the bearer token `right-token`, and returns its URL. It lists no
+/// subjects, but it denies schema 1 to the token `right-token-restricted`.
 fn protected_registry() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -166,6 +172,10 @@ fn protected_registry() -> String {
             let head = Vec::from_iter(lines.take_while(|it| !it.is_empty())).join("\n");
             let (status, body) = if !head.contains("Bearer right-token") {
                 (401, r#"{"error_code":401,"message":"private"}"#)
+            } else if head.starts_with("GET /drave/") {
+                (404, "{}")
+            } else if head.starts_with("GET /schemas/ids/1") && head.contains("restricted") {
+                (403, r#"{"error_code":40301}"#)
             } else if head.starts_with("GET /config") {
                 (200, r#"{"compatibilityLevel":"FULL"}"#)
             } else {
@@ -192,7 +202,7 @@ fn registry_credentials_come_from_the_mirror_config_and_are_not_reused_for_a_new
     };
     let url = protected_registry();
     let flags = format!("--schema-registry {url} {}", config("wrong-token"));
-    let mirror = Mirror::create(&destination, &source.bootstrap(), &flags);
+    let mirror = Mirror::create_failing(&destination, &source.bootstrap(), &flags);
     wait_problem_kind(&mirror, ProblemKind::Authentication);
     let described = mirror.run("describe --output json");
     assert!(!described.contains("wrong-token") && !described.contains("private"));
@@ -204,4 +214,21 @@ fn registry_credentials_come_from_the_mirror_config_and_are_not_reused_for_a_new
     assert!(refusal.contains("--mirror-config again"), "{refusal}");
     mirror.run("update --no-schema-registry");
     register(&ours, "local");
+}
+
+#[test]
+fn a_registry_that_hides_subjects_blocks_the_promotion() {
+    let (source, kafka, _) = start();
+    let (destination, _, _) = start();
+    kafka.create("orders", 1, &[]);
+    let file = destination.dir().join("client.properties");
+    std::fs::write(&file, "bearer.auth.token=right-token-restricted").unwrap();
+    let config = format!("--mirror-config {}", file.display());
+    let flags = format!("--schema-registry {} {config}", protected_registry());
+    let mirror = Mirror::create_failing(&destination, &source.bootstrap(), &flags);
+    assert_mentions(&mirror.fails("promote --quiet-period 0"), &["hides"]);
+
+    std::fs::write(&file, "bearer.auth.token=right-token").unwrap();
+    mirror.run(&format!("update {config}"));
+    mirror.run("promote --quiet-period 0");
 }

@@ -21,6 +21,10 @@ use crate::security::{fails, run, succeeds};
 
 /// Every password in these tests contains this string.
 const SECRET: &str = "correct-horse-battery";
+const COPIES: Option<i32> = Some(0);
+/// The exit status of `create` and `update` for a mirror that has a problem.
+const CANNOT_COPY: Option<i32> = Some(4);
+const ALLOW_CLEARTEXT: &str = "drave.allow.cleartext.credentials=true";
 
 fn login(mechanism: &str, user: &str, password: &str) -> String {
     format!(
@@ -129,22 +133,29 @@ impl Broker {
         succeeds(&self.run_as(&self.admin, "user add alice", &format!("{SECRET}\n")));
     }
 
-    /// Creates a topic with one record in the source, and a mirror with the same name.
-    fn mirror(&self, source: &Broker, name: &str, properties: &str) {
+    /// Creates a topic with one record in the source, and a mirror with the same name. Returns the
+    /// exit status.
+    fn mirror(&self, source: &Broker, name: &str, properties: &str) -> Option<i32> {
         source.run(&format!("topic create {name} --partitions 1"));
         succeeds(&source.run_as(&source.admin, &format!("produce {name}"), "copied\n"));
         let (from, file) = (
             source.cluster.address(1),
             source.properties(name, properties),
         );
-        self.run(&format!(
+        self.status(&format!(
             "mirror create {name} --from {from} --topics {name} --mirror-config {file}"
-        ));
+        ))
     }
 
-    fn update(&self, source: &Broker, name: &str, properties: &str) {
+    fn update(&self, source: &Broker, name: &str, properties: &str) -> Option<i32> {
         let file = source.properties(name, properties);
-        self.run(&format!("mirror update {name} --mirror-config {file}"));
+        self.status(&format!("mirror update {name} --mirror-config {file}"))
+    }
+
+    fn status(&self, line: &str) -> Option<i32> {
+        let output = self.run_as(&self.admin, line, "");
+        println!("{line}: {}", String::from_utf8_lossy(&output.stderr));
+        output.status.code()
     }
 
     fn wait_described(&self, name: &str, texts: &[&str]) {
@@ -171,10 +182,10 @@ impl Broker {
 fn a_tls_source_is_verified_with_the_ca_and_the_crl() {
     let (source, target) = (Broker::start("SSL", ""), Broker::start("PLAINTEXT", ""));
     let other = format!("ssl.truststore.location={}", source.file("alice.pem"));
-    target.mirror(&source, "orders", &other);
+    assert_eq!(target.mirror(&source, "orders", &other), CANNOT_COPY);
     target.wait_described("orders", &["\"authentication\"", "TLS", "--mirror-config"]);
     let crl = format!("ssl.crl.location={}", source.file("revoked.pem"));
-    target.update(&source, "orders", &crl);
+    assert_eq!(target.update(&source, "orders", &crl), COPIES);
     target.wait_copied("orders");
 
     let dir = source.folder.path().display();
@@ -182,7 +193,7 @@ fn a_tls_source_is_verified_with_the_ca_and_the_crl() {
         &format!("cert revoke --ca {dir} {dir}/broker-1.pem"),
         "",
     ));
-    target.update(&source, "orders", &crl);
+    assert_eq!(target.update(&source, "orders", &crl), CANNOT_COPY);
     target.wait_described("orders", &["revoked"]);
 }
 
@@ -193,14 +204,17 @@ fn mtls_works_after_a_restart_without_the_keystore_file() {
         "--ssl-client-auth=required --super-users=User:CN=alice",
     );
     let mut target = Broker::start("PLAINTEXT", "");
-    target.mirror(&source, "orders", "");
+    assert_eq!(target.mirror(&source, "orders", ""), CANNOT_COPY);
     target.wait_described("orders", &["\"authentication\"", "--mirror-config"]);
     target.run("mirror pause orders");
     let keystore = source.file("alice.pem");
-    target.update(
-        &source,
-        "orders",
-        &format!("ssl.keystore.location={keystore}"),
+    assert_eq!(
+        target.update(
+            &source,
+            "orders",
+            &format!("ssl.keystore.location={keystore}"),
+        ),
+        COPIES
     );
     fs::remove_file(keystore).unwrap();
     target.cluster.node_mut(1).kill();
@@ -217,10 +231,13 @@ fn describe_reports_a_wrong_password_until_it_is_updated() {
         Broker::start("PLAINTEXT", ""),
     );
     for name in ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"] {
-        target.mirror(
-            &source,
-            name,
-            &login(name, "admin", &format!("{SECRET}-old")),
+        assert_eq!(
+            target.mirror(
+                &source,
+                name,
+                &login(name, "admin", &format!("{SECRET}-old")),
+            ),
+            CANNOT_COPY
         );
         target.wait_described(
             name,
@@ -229,7 +246,10 @@ fn describe_reports_a_wrong_password_until_it_is_updated() {
                 "drave mirror update --mirror-config",
             ],
         );
-        target.update(&source, name, &login(name, "admin", SECRET));
+        assert_eq!(
+            target.update(&source, name, &login(name, "admin", SECRET)),
+            COPIES
+        );
         target.wait_copied(name);
     }
 }
@@ -295,11 +315,20 @@ fn mirrors_and_commands_authenticate_with_oauthbearer() {
              scope='{audience}/read' extension_logicalCluster='lkc-1';"
         )
     };
-    target.mirror(&source, "orders", &oauth(&format!("{SECRET}-old"), "kafka"));
+    assert_eq!(
+        target.mirror(&source, "orders", &oauth(&format!("{SECRET}-old"), "kafka")),
+        CANNOT_COPY
+    );
     target.wait_described("orders", &["HTTP status 401", "--mirror-config"]);
-    target.update(&source, "orders", &oauth(SECRET, "billing"));
+    assert_eq!(
+        target.update(&source, "orders", &oauth(SECRET, "billing")),
+        CANNOT_COPY
+    );
     target.wait_described("orders", &["user alice: SASL_AUTHENTICATION_FAILED"]);
-    target.update(&source, "orders", &oauth(SECRET, "kafka"));
+    assert_eq!(
+        target.update(&source, "orders", &oauth(SECRET, "kafka")),
+        COPIES
+    );
     target.wait_copied("orders");
     assert!(succeeds(&source.run_as(&source.file("orders"), "topic list", "")).contains("orders"));
 }
@@ -309,7 +338,10 @@ fn describe_reports_missing_permissions_and_acls_are_mirrored() {
     let [source, target] = [(); 2].map(|()| Broker::start("SASL_PLAINTEXT", ""));
     source.add_alice();
     source.run("acl allow alice describe topic:orders");
-    target.mirror(&source, "orders", &login("SCRAM-SHA-512", "alice", SECRET));
+    assert_eq!(
+        target.mirror(&source, "orders", &login("SCRAM-SHA-512", "alice", SECRET)),
+        CANNOT_COPY
+    );
     let remedy = "grant the mirror's principal Read and DescribeConfigs on the topic";
     target.wait_described("orders", &[remedy]);
     source.run("acl allow alice describe-configs topic:orders");
@@ -321,7 +353,7 @@ fn describe_reports_missing_permissions_and_acls_are_mirrored() {
     source.run("acl allow carol read topic:other");
     source.run("acl allow carol alter cluster");
     target.run("acl allow dave read topic:orders");
-    target.run("mirror update orders --acls");
+    assert_eq!(target.status("mirror update orders --acls"), CANNOT_COPY);
     target.wait_described("orders", &["Describe on the cluster"]);
     source.run("acl allow alice describe cluster");
     assert!(!target.wait_for("acl list", &["bob"]).contains("carol"));
@@ -386,9 +418,8 @@ fn a_mirror_secret_is_not_stored_in_the_data_directory_or_sent_to_other_servers(
     store("expired");
     source.run("topic create orders --partitions 1");
     succeeds(&source.run_as(&source.admin, "produce orders", "copied\n"));
-    target.run(&format!(
-        "mirror create old --from {from} --mirror-secret old --acls"
-    ));
+    let create = format!("mirror create old --from {from} --mirror-secret old --acls");
+    assert_eq!(target.status(&create), CANNOT_COPY);
     target.wait_described("old", &["SASL_AUTHENTICATION_FAILED"]);
     store(SECRET);
     target.wait_copied("old");
@@ -423,8 +454,107 @@ fn the_allowlist_covers_bootstrap_and_advertised_addresses() {
         )
     };
     assert!(fails(&create(&source.address())).contains("mirror.allowed.addresses"));
-    succeeds(&create(&alias));
+    assert_eq!(create(&alias).status.code(), CANNOT_COPY);
     target.wait_described("old", &[&source.address(), "mirror.allowed.addresses"]);
+}
+
+/// Names a server of this test by a host that resolves to 127.0.0.1, but is not known as loopback.
+fn as_remote(address: &str) -> String {
+    address.replace("127.0.0.1", "127.1")
+}
+
+#[test]
+fn the_command_sends_credentials_to_another_host_only_over_tls() {
+    let source = Broker::start("SASL_PLAINTEXT", "");
+    let target = Broker::start("PLAINTEXT", "");
+    let from = source.cluster.address(1);
+    source.run("topic create orders --partitions 1");
+    let bootstrap = as_remote(&target.cluster.address(1));
+    let create = |file: &str| {
+        let flags = format!("--from {from} --mirror-config {file} --bootstrap {bootstrap}");
+        command(&format!("mirror create old {flags}"), "")
+    };
+    let refusal = fails(&create(&source.admin));
+    assert!(refusal.contains("unencrypted"), "{refusal}");
+    assert!(!target.run("mirror list").contains("old"));
+    let scram = login("SCRAM-SHA-512", "admin", SECRET);
+    succeeds(&create(
+        &source.properties("allowed", &format!("{scram}\n{ALLOW_CLEARTEXT}")),
+    ));
+}
+
+#[test]
+fn credentials_are_not_stored_if_the_brokers_would_replicate_them_unencrypted() {
+    let source = Broker::start("SASL_PLAINTEXT", "");
+    let mut cluster = Cluster::prepared(1, &[]);
+    let peers = as_remote(&cluster.node(1).flag("peers"));
+    cluster.node_mut(1).set_flag("peers", &peers);
+    let cluster = cluster.start_all();
+    let create = format!(
+        "mirror create old --from {} --mirror-config {} --bootstrap {}",
+        source.cluster.address(1),
+        source.admin,
+        cluster.bootstrap()
+    );
+    let refusal = fails(&command(&create, ""));
+    assert!(refusal.contains("peer.ssl"), "{refusal}");
+}
+
+#[test]
+fn a_mirror_sends_no_password_or_token_unencrypted_to_another_host() {
+    let source = Broker::start("SASL_PLAINTEXT", "");
+    let target = Broker::start("PLAINTEXT", "");
+    let local = source.cluster.address(1);
+    let remote = as_remote(&local);
+    let create = |name: &str, flags: &str, properties: &str| {
+        let file = source.properties(name, properties);
+        let line = format!("mirror create {name} --mirror-config {file} --from {flags}");
+        target.run_as(&target.admin, &line, "")
+    };
+    let plain = login("PLAIN", "admin", SECRET);
+    let scram = login("SCRAM-SHA-512", "admin", SECRET);
+    let url = format!("http://{}", as_remote(&source.cluster.node(1).http()));
+    let basic = format!("{scram}\nbasic.auth.user.info=admin:{SECRET}");
+    let oauth = format!(
+        "sasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url={url}\n\
+         sasl.oauthbearer.client.id=alice\nsasl.oauthbearer.client.secret={SECRET}"
+    );
+    for (flags, properties) in [
+        (&remote, &plain),
+        (&local, &oauth),
+        (&format!("{local} --schema-registry {url}"), &basic),
+    ] {
+        let refusal = fails(&create("refused", flags, properties));
+        assert!(refusal.contains("unencrypted"), "{refusal}");
+    }
+    let allowed = format!("{plain}\n{ALLOW_CLEARTEXT}");
+    for (name, from, properties) in [
+        ("scram", &remote, &scram),
+        ("local", &local, &plain),
+        ("allowed", &remote, &allowed),
+    ] {
+        source.run(&format!("topic create {name} --partitions 1"));
+        succeeds(&create(
+            name,
+            &format!("{from} --topics {name}"),
+            properties,
+        ));
+    }
+}
+
+#[test]
+fn a_mirror_sends_no_password_unencrypted_to_an_advertised_host() {
+    let mut source = Broker::start("SASL_PLAINTEXT", "");
+    let target = Broker::start("PLAINTEXT", "");
+    let advertised = as_remote(&source.cluster.address(1));
+    let node = source.cluster.node_mut(1);
+    node.terminate();
+    node.set_flag("advertise", &advertised);
+    node.start();
+    source.wait_for("cluster health", &[]);
+    let plain = login("PLAIN", "admin", SECRET);
+    assert_eq!(target.mirror(&source, "orders", &plain), CANNOT_COPY);
+    target.wait_described("orders", &[&advertised, "unencrypted"]);
 }
 
 #[test]
@@ -475,8 +605,14 @@ fn creating_a_mirror_needs_alter_on_the_cluster_and_is_audited_without_secrets()
     target.run("acl allow alice alter cluster");
     let created = format!("{:?}", target.run_as(&alice, &create, ""));
     target.wait_described("hers", &["SASL_AUTHENTICATION_FAILED"]);
-    target.mirror(&source, "orders", &credentials(SECRET));
-    target.update(&source, "orders", &credentials(SECRET));
+    assert_eq!(
+        target.mirror(&source, "orders", &credentials(SECRET)),
+        COPIES
+    );
+    assert_eq!(
+        target.update(&source, "orders", &credentials(SECRET)),
+        COPIES
+    );
     target.wait_copied("orders");
 
     let audit = target.wait_for(
@@ -527,7 +663,10 @@ fn creating_a_mirror_needs_alter_on_the_cluster_and_is_audited_without_secrets()
 fn acls_that_only_the_source_has_block_a_promotion_and_are_reported_after_it() {
     let [source, target] = [(); 2].map(|()| Broker::start("SASL_PLAINTEXT", ""));
     source.run("acl allow bob read topic:orders");
-    target.mirror(&source, "orders", &login("SCRAM-SHA-512", "admin", SECRET));
+    assert_eq!(
+        target.mirror(&source, "orders", &login("SCRAM-SHA-512", "admin", SECRET)),
+        COPIES
+    );
     target.wait_copied("orders");
     let promote = "mirror promote orders --quiet-period 0";
     let refusal = fails(&target.run_as(&target.admin, promote, ""));

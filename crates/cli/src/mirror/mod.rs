@@ -22,7 +22,8 @@ use super::output::print_done;
 /// Subcommands of `drave mirror`.
 #[derive(Subcommand)]
 pub enum MirrorCommand {
-    /// Start copying topics, configs and consumer group offsets from a Kafka or drave cluster
+    /// Start copying topics, configs and consumer group offsets from a Kafka or drave cluster;
+    /// exits with 4 if the new mirror cannot copy
     Create(settings::CreateArgs),
     /// Change a mirror's settings or credentials; omitted options keep their values
     Update(settings::UpdateArgs),
@@ -41,7 +42,8 @@ pub enum MirrorCommand {
     Pause(MirrorArgs),
     /// Continue copying after a pause
     Resume(MirrorArgs),
-    /// Delete a mirror and its credentials; promoted topics are kept
+    /// Delete a mirror and its credentials; promoted topics are kept; exits with 4 if they may lack
+    /// records
     Delete(delete::DeleteArgs),
 }
 

@@ -2,26 +2,27 @@
 
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use clap::Args;
+use drave_admin::inspect::mirrors::{faults, following};
 use drave_admin::operate::cutover::operator::{Operator, poll};
 use drave_admin::operate::cutover::readiness;
 use drave_base::units::Unit;
-use drave_metadata::mirror_api::Action;
+use drave_metadata::mirror_api::{Action, Description, ProblemKind};
 use drave_metadata::state::mirror_schemas::is_valid_url;
 use drave_metadata::state::mirrors::{Credentials, Settings};
-use serde_json::json;
 use tokio::time::Instant;
 
 use super::describe;
 use super::session::{MirrorArgs, Session, pattern};
 use crate::command_config::MirrorConfig;
-use crate::output::{Output, causes, print_json, print_line, print_message};
+use crate::output::{Output, print_line};
 use crate::profile::addresses;
 use crate::units;
+use crate::unsafe_change::UnsafeChange;
 
-/// How long a command waits for the controller's first attempt to reach the source.
-const FIRST_PASS_TIMEOUT: Duration = Duration::from_secs(10);
+/// A problem fails a command if it lasts this long, which covers the controller's second attempt.
+const PROBLEM_TIME: Duration = Duration::from_secs(5);
 
 /// Arguments of `drave mirror create`.
 #[derive(Args)]
@@ -110,6 +111,17 @@ fn registry_url(text: &str) -> Result<String, String> {
 }
 
 impl Options {
+    /// Whether the options change the access to the source, or select what is copied.
+    fn need_source(&self) -> bool {
+        let texts = [
+            &self.mirror_secret,
+            &self.topics,
+            &self.groups,
+            &self.schema_registry,
+        ];
+        self.mirror_config.is_some() || self.acls || texts.iter().any(|it| it.is_some())
+    }
+
     fn apply(
         self,
         from: Option<String>,
@@ -149,7 +161,8 @@ pub(super) async fn create(args: CreateArgs) -> anyhow::Result<()> {
         },
     };
     session.act(action).await?;
-    report(&session, "Created", started).await
+    let mirror = report(&session, "Created", started).await?;
+    check_copying(&mirror, "created", started)
 }
 
 pub(super) async fn update(args: UpdateArgs) -> anyhow::Result<()> {
@@ -158,6 +171,8 @@ pub(super) async fn update(args: UpdateArgs) -> anyhow::Result<()> {
         session.describe().await?,
         args.options.schema_registry.clone(),
     );
+    let needs_source =
+        args.from.is_some() || args.source_id.is_some() || args.options.need_source();
     let had_registry = known.schemas.is_some();
     let has_registry = url.is_some() || (had_registry && !args.no_schema_registry);
     let mut old = known.settings;
@@ -182,33 +197,68 @@ pub(super) async fn update(args: UpdateArgs) -> anyhow::Result<()> {
         let bound = session.act(Action::Rebind { source_id }).await;
         bound.context("cannot apply --source-id (any other options were applied)")?;
     }
-    report(&session, "Updated", started).await
+    let mirror = report(&session, "Updated", started).await?;
+    if needs_source && !mirror.paused {
+        check_copying(&mirror, "updated", started)?;
+    }
+    Ok(())
 }
 
 /// Prints the result of the first sync pass after `started`. The change is already applied.
-async fn report(session: &Session, done: &str, started: Instant) -> anyhow::Result<()> {
-    let (name, is_json) = (&session.name, session.output.output == Output::Json);
-    if !is_json {
-        print_line(&format!("{done} mirror {name}.\n"))?;
+async fn report(session: &Session, done: &str, started: Instant) -> anyhow::Result<Description> {
+    if session.output.output == Output::Table {
+        print_line(&format!("{done} mirror {}.\n", session.name))?;
     }
-    let deadline = Instant::now() + FIRST_PASS_TIMEOUT.min(session.timeout);
+    let applied = Instant::now();
     let first_pass = poll(session, |mirror| {
         let is_synced = readiness::is_after(mirror.synced_ms_ago, started);
-        let is_electing = mirror.topics.iter().any(|it| it.partitions.contains(&None));
         let awaits_schemas = mirror.problems.is_empty()
             && (mirror.schemas.iter()).any(|it| !it.finished && it.synced_ms_ago.is_none());
-        let is_settled = is_synced && !is_electing && !awaits_schemas;
-        Ok(mirror.paused || is_settled || Instant::now() >= deadline)
+        let is_copying =
+            obstacle(mirror).is_none() && fetched_partitions(mirror, started).all(|it| it);
+        let is_settled =
+            is_synced && !awaits_schemas && (is_copying || applied.elapsed() >= PROBLEM_TIME);
+        Ok(mirror.paused || is_settled || applied.elapsed() >= session.timeout)
     });
-    match first_pass.await {
-        Ok(mirror) => return describe::print(session.output, &mirror, false),
-        Err(error) => print_message(
-            "note",
-            &format!("the mirror's state is unknown: {}", causes(&error)),
-        ),
+    let mirror = first_pass
+        .await
+        .context("the change was applied, but the mirror's state is unknown")?;
+    describe::print(session.output, &mirror, false)?;
+    Ok(mirror)
+}
+
+/// Returns for each mirrored partition whether the source has responded after `started`.
+fn fetched_partitions(mirror: &Description, started: Instant) -> impl Iterator<Item = bool> {
+    let partitions = following(mirror).flat_map(|it| &it.partitions);
+    partitions.map(move |status| {
+        let contact_ms_ago = status.as_ref().and_then(|it| it.contact_ms_ago);
+        readiness::is_after(contact_ms_ago, started)
+    })
+}
+
+/// Describes a problem with the source or the settings. A stopped partition and a fault of this
+/// cluster are not caused by the command.
+fn obstacle(mirror: &Description) -> Option<String> {
+    let mut faults = faults(mirror).into_iter();
+    let found = faults.find(|it| !it.problem.kind.stops() && it.problem.kind != ProblemKind::Local);
+    found.map(|it| it.to_string())
+}
+
+fn check_copying(mirror: &Description, done: &str, started: Instant) -> anyhow::Result<()> {
+    let failure = |reason: &str| {
+        UnsafeChange(format!(
+            "mirror {} was {done} and keeps retrying, but {reason}",
+            mirror.name
+        ))
+    };
+    if let Some(obstacle) = obstacle(mirror) {
+        return Err(failure(&format!("it has a problem: {obstacle}")).into());
     }
-    if is_json {
-        print_json(&json!({ "name": name }))?;
-    }
+    let has_contact = readiness::is_after(mirror.synced_ms_ago, started)
+        || fetched_partitions(mirror, started).any(|it| it);
+    ensure!(
+        has_contact,
+        failure("it has not reached the source within --timeout: see `drave mirror describe`")
+    );
     Ok(())
 }

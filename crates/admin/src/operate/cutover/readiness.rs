@@ -56,7 +56,8 @@ pub fn left_out<'a>(mirror: &'a Description, selection: &impl Selector) -> Vec<&
         .collect()
 }
 
-fn is_checked_after(mirror: &Description, time: Instant) -> bool {
+/// Whether the controller has checked the mirror after `time`.
+pub fn is_checked_after(mirror: &Description, time: Instant) -> bool {
     is_after(
         mirror
             .readiness
