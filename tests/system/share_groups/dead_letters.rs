@@ -10,11 +10,10 @@ use kafka_protocol::records::RecordBatchDecoder;
 use super::requests::{Caller, alter, beat, delete, forget, start_offset};
 use super::{ACCEPT, NON_EMPTY_GROUP, REJECT, RELEASE, another, shared, unique, values, write};
 use crate::cli;
-use crate::cluster::batch::{self, Batch};
 use crate::cluster::groups::{configure, wait_for_feature};
 use crate::cluster::kafka::{Kafka, code, eventually, text, topic_name};
 use crate::cluster::{Cluster, shared as shared_cluster};
-use crate::steps::{ProduceOk, StartBrokers};
+use crate::steps::StartBrokers;
 
 const ENABLE: &str = "errors.deadletterqueue.group.enable";
 const TOPIC: &str = "errors.deadletterqueue.topic.name";
@@ -195,6 +194,8 @@ fn records_wait_for_correct_configs_and_are_dropped_only_without_a_queue() {
         "topic alter dlq.work --config max.message.bytes=604",
     );
     assert_waiting(&cluster, 2, "is compacted");
+    assert_eq!(configure(&kafka, "work", COPIES, Some("true")), code::NONE);
+    assert_waiting(&cluster, 2, "is compacted");
     run(
         &cluster,
         "topic alter dlq.work --config cleanup.policy=delete",
@@ -291,37 +292,6 @@ fn expect_counts(cluster: &Cluster, written: u64, dropped: u64) {
         let metrics = cluster.node(1).metrics();
         lines.iter().all(|it| metrics.contains(it)).then_some(())
     });
-}
-
-#[test]
-fn a_dead_letter_without_a_key_has_its_position_as_its_key_in_a_compacted_queue() {
-    /// The position of the key length in a batch of one short record, and -1 as a varint.
-    const NULL_KEY: (usize, u8) = (65, 1);
-    let cluster = Cluster::start_with(1, &[]);
-    let kafka = cluster.kafka();
-    wait_for_feature(&kafka, "share.version");
-    let (topic, queue) = ("work", "dlq.work");
-    kafka.create(queue, 1, &[(ENABLE, "true"), ("cleanup.policy", "compact")]);
-    let mut member = member(&kafka, topic, queue, true);
-    for offset in 0..10 {
-        let is_keyless = offset == 5;
-        let key = if is_keyless {
-            String::new()
-        } else {
-            offset.to_string()
-        };
-        let mut batch = Batch::of(&[(&key, "job")]).encode();
-        if is_keyless {
-            batch[NULL_KEY.0] = NULL_KEY.1;
-            batch::seal(&mut batch);
-        }
-        kafka.produce_ok(topic, 0, batch);
-    }
-    assert_eq!(member.acquire(5_000), [(0, 4, 1), (5, 9, 1)]);
-    assert_eq!(member.acknowledge(&[(0, 9, &[REJECT])]), code::NONE);
-    expect_counts(&cluster, 10, 0);
-    let keys = Vec::from_iter(letters(&kafka, queue).into_iter().filter_map(|it| it.key));
-    assert_eq!(keys.join(" "), "0 1 2 3 4 work-0-5 6 7 8 9");
 }
 
 /// Creates a topic with one partition and one replica.

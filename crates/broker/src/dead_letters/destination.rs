@@ -32,8 +32,6 @@ pub(super) struct Destination {
     pub batch_bytes_max: usize,
     /// `errors.deadletterqueue.copy.record.enable`
     pub has_copies: bool,
-    /// A compacted topic refuses records without a key.
-    pub is_compacted: bool,
 }
 
 /// Why there is no destination.
@@ -135,10 +133,9 @@ impl Broker {
         if settings.max_message_bytes < needed {
             return refused(&format!("needs a max.message.bytes of at least {needed}"));
         }
-        let has_copies = group_configs::is_on(image, group, DEAD_LETTER_COPIES);
-        // A record without a value is a tombstone, which the log cleaner removes.
-        if settings.compaction.is_some() && !has_copies {
-            return refused(&format!("is compacted, which needs {DEAD_LETTER_COPIES}"));
+        // The log cleaner would keep only the last dead letter of each key.
+        if settings.compaction.is_some() {
+            return refused("is compacted, and needs cleanup.policy=delete");
         }
         // As in Kafka, all dead letters of a source partition go to the same partition.
         let at = usize::try_from(index).unwrap_or(0) % topic.partitions.len().max(1);
@@ -152,8 +149,7 @@ impl Broker {
                 group: GroupId(placement.group),
             },
             batch_bytes_max: settings.max_message_bytes,
-            has_copies,
-            is_compacted: settings.compaction.is_some(),
+            has_copies: group_configs::is_on(image, group, DEAD_LETTER_COPIES),
         })
     }
 }

@@ -80,7 +80,6 @@ impl Originals {
 
 /// Builds a batch from a non-empty prefix of `letters`, and returns it with its record count. The
 /// original key and value are omitted if they would make a record too large for the destination.
-/// In a compacted topic, a record without an original key has its position as its key.
 pub(super) fn write(
     source: &Source,
     letters: &[DeadLetter],
@@ -107,10 +106,8 @@ pub(super) fn write(
             ("__dlq.errors.message", message.as_bytes()),
         ];
         let original = originals.and_then(|it| it.by_offset.get(&letter.offset));
-        let position = format!("{}-{partition}-{offset}", source.topic);
-        let key = to.is_compacted.then_some(position.as_bytes());
         let record = NewRecord {
-            key: original.and_then(|copy| copy.key.as_deref()).or(key),
+            key: original.and_then(|copy| copy.key.as_deref()),
             value: original.and_then(|copy| copy.value.as_deref()),
             headers: &headers,
         };
@@ -126,7 +123,7 @@ pub(super) fn write(
             break;
         }
         let without = NewRecord {
-            key,
+            key: None,
             value: None,
             headers: &headers,
         };
