@@ -340,8 +340,10 @@ const TASKS = {
 
   async pause({ page, go, drave, fill, bootstrap }) {
     fill('orders', numbered(5));
-    drave('group reset-offsets billing --topic orders --to-earliest');
-    background(DRAVE, ['consume', 'orders', '--group', 'billing', '--bootstrap', bootstrap]);
+    drave('group config billing --config share.auto.offset.reset=earliest');
+    background(PYTHON, ['failing_worker.py', bootstrap, 'billing', 'orders']);
+    await until('the share group', () => drave('group list').includes('billing'));
+    await until('the start offset', () => /^orders +0 +5 /m.test(drave('group describe billing')));
     await go('groups/billing');
     await page.getByText('1 member', { exact: true }).waitFor();
     await page.getByText('Pause the group').click();

@@ -1,12 +1,8 @@
-"""Checks that the groups of all clients continue at the target of a reset.
+"""Checks that the share groups of all clients continue at the target of a reset.
 
 All groups read one topic, and have the same coordinator, so each kill affects all of them. A
-driver takes BOOTSTRAP CLIENT MODE..., runs two members of the group CLIENT.MODE for each mode, and
-prints "GROUP PARTITION OFFSET" for each record. It then processes the record until the Unix time in
-its value. The members commit automatically, or after each batch in a "manual" mode. rskafka has no
-consumer groups.
-
-The topic's last partition has no committed offset, and gets records only during the first pause.
+driver takes BOOTSTRAP GROUP, runs two members of the group, and prints "GROUP PARTITION OFFSET" for
+each record. It then processes the record until the Unix time in its value.
 """
 
 import os
@@ -15,14 +11,12 @@ import sys
 import threading
 import time
 from collections import defaultdict
-from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
 from clusters import (
     Cluster,
-    CommandError,
     drave_cluster,
     has_started,
     log,
@@ -34,51 +28,15 @@ from confluent_kafka import Producer
 HERE = Path(__file__).parent
 CLIENTS, BUILT = os.environ["CLIENTS"], os.environ["BUILT"]
 TOPIC, PARTITIONS, BACKLOG = "orders", 2, 200
-BUSY, IDLE, IDLE_RECORDS = f"{TOPIC}:0,1", PARTITIONS, 5
 READ_SECONDS = 240
-# A slow batch outlasts two heartbeat intervals of each protocol, and thus most live resets.
+# A slow batch delays the drain, but ends before its locks expire.
 BATCH_SECONDS, COMMIT_SECONDS = 18, 6
-CLASSIC = ["eager", "cooperative", "eager-static", "cooperative-static"]
-CONSUMER = ["consumer", "consumer-static"]
 JAVA = ["java", "-XX:TieredStopAtLevel=1", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp"]
-PYTHON = [sys.executable, "-B", f"{HERE}/members.py"]
-GO = [f"{BUILT}/members"]
-NODE = ["node", f"{HERE}/members.cjs"]
 DRIVERS = {
-    "java": ([*JAVA, f"{BUILT}:{CLIENTS}/java/libs/*", "Members"], [*CLASSIC, *CONSUMER, "share"]),
-    "java-3.9": ([*JAVA, f"{BUILT}:{CLIENTS}/java/earlier/*", "Members"], CLASSIC + CONSUMER),
-    "librdkafka": (PYTHON, [*CLASSIC, *CONSUMER, "share"]),
-    "kafka-python": (PYTHON, CLASSIC),
-    "aiokafka": (PYTHON, ["eager", "eager-static", "eager-manual"]),
-    "franz-go": (GO, [*CLASSIC, *CONSUMER, "share", "cooperative-manual", "consumer-manual"]),
-    "sarama": (GO, ["eager", "eager-static"]),
-    "kafka-go": (GO, ["eager"]),
-    "kafkajs": (NODE, ["eager"]),
-    "platformatic": (NODE, CLASSIC + CONSUMER),
-    "confluent-js": (NODE, CLASSIC + CONSUMER),
-    "kcat": (["kcat"], CLASSIC),
+    "java": [*JAVA, f"{BUILT}:{CLIENTS}/java/libs/*", "Members"],
+    "librdkafka": [sys.executable, "-B", f"{HERE}/members.py"],
+    "franz-go": [f"{BUILT}/members"],
 }
-
-
-def commands(client: str, bootstrap: str) -> Iterator[list[str]]:
-    program, modes = DRIVERS[client]
-    if client == "kafka-python":
-        # Its registry of response classes is not safe for several consumers in one process.
-        yield from ([*program, bootstrap, client, f"{it}:{name}"] for it in modes for name in "ab")
-        return
-    if client != "kcat":
-        yield [*program, bootstrap, client, *modes]
-        return
-    for mode in modes:
-        assignor = "cooperative-sticky" if "cooperative" in mode else "range"
-        for member in "ab":
-            yield [
-                *program,
-                *["-uE", "-b", bootstrap, "-G", f"kcat.{mode}", "-f", f"kcat.{mode} %p %o\n"],
-                f"-Xpartition.assignment.strategy={assignor}",
-                *([f"-Xgroup.instance.id={member}"] if "static" in mode else []),
-                TOPIC,
-            ]
 
 
 class Checker:
@@ -130,17 +88,7 @@ class Checker:
 
     def begin(self, verb: str, *flags: object) -> dict[str, Future[str]]:
         """Starts a `drave group` command for each group."""
-        return {it: self.pool.submit(self.run, verb, it, *flags) for it in self.groups}
-
-    def run(self, verb: str, group: str, *flags: object) -> str:
-        try:
-            return self.drave.run("group", verb, group, *flags)
-        except CommandError as error:
-            if "was evicted" not in str(error):
-                raise
-        # kafka-go abandons its member id in a failover. The manual says to repeat the command.
-        log(f"{group}: the reset was refused after an eviction, and is repeated")
-        return self.drave.run("group", verb, group, *flags)
+        return {it: self.pool.submit(self.drave.run, "group", verb, it, *flags) for it in self.groups}
 
     def finish(self, started: dict[str, Future[str]]) -> None:
         for group, command in started.items():
@@ -178,7 +126,7 @@ class Checker:
                     time.sleep(0.1)
                 offsets = [it for it in read if it < below]
                 # The members of a share group process one partition concurrently.
-                first = (sorted(offsets) if group.endswith("share") else offsets)[:1]
+                first = sorted(offsets)[:1]
                 missing = len(wanted - set(read))
                 if first != [target] or min(offsets) < target or missing:
                     self.fail(group, f"expected {target}, read {read[:5]}, missed {missing}")
@@ -187,33 +135,11 @@ class Checker:
         rows = self.drave.query("group", "describe", group)["offsets"]
         return {it["partition"]: it["committed"] for it in rows if it["committed"] is not None}
 
-    def idle_partition(self) -> None:
-        """Checks that records arrive which the idle partition gets during a pause."""
-
-        def pause(group: str) -> str:
-            try:
-                return self.run("pause", group)
-            except CommandError as error:
-                if f"no committed offset for {TOPIC}-{IDLE}," not in str(error):
-                    raise
-            log(f"{group}: the pause needs --missing-offsets")
-            return self.run("pause", group, "--missing-offsets", "end")
-
-        self.finish({it: self.pool.submit(pause, it) for it in self.groups})
-        self.send(*[IDLE] * IDLE_RECORDS)
-        self.finish(self.begin("resume"))
-        wanted, deadline = set(range(IDLE_RECORDS)), time.monotonic() + READ_SECONDS
-        for group in self.groups:
-            while set(self.read[group, IDLE]) != wanted and time.monotonic() < deadline:
-                time.sleep(0.1)
-            if set(self.read[group, IDLE]) != wanted:
-                self.fail(group, f"read {self.read[group, IDLE]} of the idle partition")
-
     def skip(self) -> None:
-        """Checks that the commit of a slow batch does not undo a forward reset."""
+        """Checks that the acknowledgement of a slow batch does not undo a forward reset."""
         self.begin_slow_batch()
         with self.producing:
-            self.finish(self.begin("reset-offsets", "--topic", BUSY, "--to-latest", "--live"))
+            self.finish(self.begin("reset-offsets", "--to-latest", "--live"))
             self.end_slow_batch()
             for group in self.groups:
                 offsets = self.committed(group)
@@ -237,7 +163,7 @@ class Checker:
         # The round without a kill skips records, and the other rounds repeat records.
         self.target -= 10
         target = self.target if kills else drained_at + 3
-        self.finish(self.begin("reset-offsets", "--topic", BUSY, "--to-offset", target))
+        self.finish(self.begin("reset-offsets", "--to-offset", target))
         if kills:
             self.kill_coordinator()
         for (group, _), read in list(self.read.items()):
@@ -250,7 +176,7 @@ class Checker:
     def live(self, kill_delay: int | None) -> None:
         before, self.target = self.target, self.target - 10
         self.read.clear()
-        resets = self.begin("reset-offsets", "--topic", BUSY, "--to-offset", self.target, "--live")
+        resets = self.begin("reset-offsets", "--to-offset", self.target, "--live")
         if kill_delay is not None:
             self.kill_coordinator(kill_delay)
         self.finish(resets)
@@ -258,27 +184,21 @@ class Checker:
 
 
 def main() -> None:
-    clients = sys.argv[1:] or list(DRIVERS)
-    groups = [f"{client}.{mode}" for client in clients for mode in DRIVERS[client][1]]
+    groups = sys.argv[1:] or list(DRIVERS)
     with ExitStack() as stack:
         work = stack.enter_context(work_directory("live-reset"))
         drave = stack.enter_context(drave_cluster(work / "drave", "--coordinator-groups=1"))
-        drave.run("topic", "create", TOPIC, "--partitions", PARTITIONS + 1)
+        drave.run("topic", "create", TOPIC, "--partitions", PARTITIONS)
         checker = Checker(drave, groups)
         threading.Thread(target=checker.produce, daemon=True).start()
         wait_for("the backlog", lambda: checker.end >= BACKLOG)
         for group in groups:
-            if not group.endswith("share"):
-                drave.run("group", "reset-offsets", group, "--topic", BUSY, "--to-latest")
-        for client in clients:
-            errors = stack.enter_context((work / f"{client}.log").open("w"))
-            for command in commands(client, drave.bootstrap):
-                driver = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=errors, text=True)
-                stack.callback(driver.kill)
-                threading.Thread(target=checker.collect, args=[driver], daemon=True).start()
+            errors = stack.enter_context((work / f"{group}.log").open("w"))
+            command = [*DRIVERS[group], drave.bootstrap, group]
+            driver = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=errors, text=True)
+            stack.callback(driver.kill)
+            threading.Thread(target=checker.collect, args=[driver], daemon=True).start()
         checker.expect_start()
-        log("pause and resume, with a partition without records")
-        checker.idle_partition()
         log("reset --live --to-latest during a slow batch")
         checker.skip()
         for kills in [False, True]:

@@ -5,9 +5,12 @@ use std::time::Duration;
 
 use crate::cluster::batch::{self, Batch};
 use crate::cluster::corruption::noise;
+use crate::cluster::groups::{commit, committed};
 use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::reassignments::partition_sizes;
 use crate::cluster::{self, Cluster};
+use crate::mirror::operator::wait_for_level;
+use crate::share_groups::another;
 use crate::steps::{ProduceOk, StartBrokers};
 
 /// The ListOffsets timestamp for the log start offset.
@@ -72,6 +75,27 @@ fn delete_records_advances_the_log_start_offset() {
     let produced = kafka.produce(&topic, 0, Batch::of(&[("k", "d")]).encode());
     assert_eq!((produced.base_offset, produced.log_start_offset), (30, 30));
     assert_eq!(kafka.fetch(&topic, 0, 30).error_code, code::NONE);
+}
+
+#[test]
+fn a_new_group_starts_at_the_records_that_are_retained_for_it() {
+    let cluster = Cluster::start_with(1, &[]);
+    wait_for_level(&cluster, 14);
+    let kafka = cluster.kafka();
+    // The share group has the name of the topic.
+    kafka.create("kept", 1, &[("retention.groups", "listed,kept")]);
+    kafka.produce_ok("kept", 0, Batch::of(&[("k", "v"); 10]).encode());
+    let trimmed = cluster.cli(1, "topic trim kept --before-offset 3 --yes");
+    assert!(trimmed.status.success(), "{trimmed:?}");
+
+    assert_eq!(committed(&kafka, "kept", "listed").0, 3);
+    assert_eq!(committed(&kafka, "kept", "unlisted").0, -1);
+    for (offset, expected) in [(7, 7), (-1, 3)] {
+        commit(&kafka, "kept", "listed", offset, "");
+        assert_eq!(committed(&kafka, "kept", "listed").0, expected);
+    }
+    let acquired = another(&kafka, "kept", "worker").acquire(5_000);
+    assert_eq!(acquired, [(3, 9, 1)]);
 }
 
 #[test]

@@ -37,9 +37,6 @@ pub const ACCEPT_ZOMBIES: PlantedBug = PlantedBug::named("accept-zombies");
 /// A transactional offset commit checks its member before the transaction is verified, not after.
 pub const CHECK_COMMITTER_EARLY: PlantedBug = PlantedBug::named("check-committer-early");
 
-/// A paused classic group counts as drained after its first empty assignment.
-pub const DRAIN_EARLY: PlantedBug = PlantedBug::named("drain-early");
-
 /// A leader delivers records to a paused share group if its metadata is older than the pause.
 pub const IGNORE_PAUSE_FENCE: PlantedBug = PlantedBug::named("ignore-pause-fence");
 
@@ -175,7 +172,6 @@ pub fn check(others: &[PlantedBug]) -> anyhow::Result<()> {
         SHOW_PENDING_OFFSETS,
         ACCEPT_ZOMBIES,
         CHECK_COMMITTER_EARLY,
-        DRAIN_EARLY,
         IGNORE_PAUSE_FENCE,
         FORGET_DELETIONS,
         MIX_ROUNDS,

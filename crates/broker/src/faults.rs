@@ -34,6 +34,7 @@ impl Problems {
                 warnings(broker),
                 broker.mirrors.warnings(),
                 Vec::from_iter(broker.metadata.unreplicated_after_growth()),
+                broker.groups.warnings(),
             ]
             .concat(),
             faults: [broker.metadata.shared_addresses(), persistent(broker)].concat(),

@@ -54,9 +54,8 @@ pub use group_admin::{delete_group, set_group_config};
 pub use group_member::GroupMember;
 pub use kerberos::Kerberos;
 pub use offsets::{
-    Committer, EARLIEST, LATEST, available_offsets, commit_offsets, commit_with_metadata,
-    last_stable_offsets, leader_epochs, list_offsets, list_offsets_of, list_readable_offsets,
-    stable_offsets,
+    Committer, EARLIEST, LATEST, available_offsets, commit_offsets, last_stable_offsets,
+    leader_epochs, list_offsets, list_offsets_of, list_readable_offsets, stable_offsets,
 };
 pub use pinned_id::PinnedId;
 pub use producer::{BatchReport, NewRecord, Producer, ProducerConfig, partition_of};

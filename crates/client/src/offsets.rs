@@ -299,24 +299,11 @@ pub async fn commit_offsets(
     group: &str,
     offsets: &BTreeMap<String, BTreeMap<i32, i64>>,
 ) -> Result<(), ClientError> {
-    commit_with_metadata(cluster, group, offsets, "").await
-}
-
-/// As [`commit_offsets`], with the same metadata for each offset.
-pub async fn commit_with_metadata(
-    cluster: &Cluster,
-    group: &str,
-    offsets: &BTreeMap<String, BTreeMap<i32, i64>>,
-    metadata: &str,
-) -> Result<(), ClientError> {
     let non_member = Committer {
         generation: -1,
         member: StrBytes::default(),
     };
-    let mut request = commit_request(group, offsets, non_member);
-    for partition in request.topics.iter_mut().flat_map(|it| &mut it.partitions) {
-        partition.committed_metadata = Some(str_bytes(metadata));
-    }
+    let request = commit_request(group, offsets, non_member);
     cluster
         .retry(cluster.retry_timeout(), || async {
             let coordinator = cluster.coordinator(group).await?;

@@ -3,7 +3,6 @@
 //! The brokers authorize each change and record it in the audit log, as for any other client.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use axum::extract::rejection::JsonRejection;
 use axum::extract::{DefaultBodyLimit, FromRequest};
@@ -295,10 +294,6 @@ async fn alter_group(
         group_pause::status(&cluster, &name)
             .await
             .map_err(ApiError::conflict)?;
-    } else {
-        // A missing permission or an offline partition must not prevent the resume.
-        let skip = group_pause::skip_deleted(&cluster, &name);
-        drop(tokio::time::timeout(Duration::from_secs(5), skip).await);
     }
     group_pause::set_paused(&cluster, &name, change.paused).await?;
     Ok(UncachedJson(

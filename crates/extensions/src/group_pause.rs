@@ -15,16 +15,16 @@ use super::readers::{put_text, text};
 /// The tag of this field.
 pub const TAG: i32 = super::GROUP_PAUSE;
 const FORMAT: u8 = 1;
-/// If all offsets of a non-member's OffsetCommit have this metadata, the group may have members,
-/// and only partitions without a committed offset are stored. The metadata itself is not stored.
-pub const IF_MISSING: &str = "drave.if-missing";
+/// Why a group cannot be paused, and what to do instead.
+pub const ONLY_SHARE_GROUPS: &str = "it is not a share group. To halt a consumer group or to reset \
+    its offsets, stop its consumers";
 
-/// A group's pause, according to its coordinator. ListGroups omits the reasons.
+/// A group's pause, according to its coordinator. ListGroups omits the last two reasons.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct PauseStatus {
     /// The group's `consumer.paused`.
     pub paused: bool,
-    /// Why the group ignores `consumer.paused`.
+    /// Why the group cannot be paused. If it has `consumer.paused` anyway, it admits no members.
     pub cannot_pause: Option<String>,
     /// Why the group's offsets cannot be reset while it has members.
     pub cannot_reset: Option<String>,
@@ -33,7 +33,7 @@ pub struct PauseStatus {
 }
 
 impl PauseStatus {
-    /// Whether the group is paused, and no member owns a partition or has an open transaction.
+    /// Whether the group is paused, and its members hold no records.
     pub fn is_drained(&self) -> bool {
         self.paused && self.cannot_pause.is_none() && self.draining.is_none()
     }

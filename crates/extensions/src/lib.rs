@@ -81,6 +81,8 @@ pub const WAITING_RECORDS: i32 = 7_291;
 pub const SHARE_COUNTS: i32 = 7_293;
 /// Why a dead-letter topic is unusable, as text, in the groups of the same response.
 pub const DEAD_LETTER_FAULT: i32 = 7_293;
+/// Marks a job queue, in the groups of the same response.
+pub const JOB_QUEUE: i32 = 7_294;
 /// Marks a forward reset in the partitions of the AlterShareGroupOffsets request. A retry then
 /// keeps the settled records too, although the start offset has already moved.
 pub const FORWARD_RESET: i32 = 7_293;

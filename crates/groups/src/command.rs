@@ -80,7 +80,7 @@ pub(crate) struct CommitOptions {
     /// Skips the partitions that have a committed offset, and leaves pending offsets in place.
     pub keeps_existing: bool,
     /// Skips the partitions that were reset during a pause, and leaves pending offsets in place.
-    /// From feature level 14 on.
+    /// Only versions 0.6 and 0.7 wrote this option.
     #[serde(skip)]
     pub is_late: bool,
 }
@@ -101,9 +101,6 @@ impl CommitOffsets {
     /// The `generation` of a commit that the leader validated in log order, so it needs no check.
     pub(crate) const CHECKED: i32 = -1;
 }
-
-/// The topic, the partition and the new offset of a paused group's reset.
-pub type Reset = (Uuid, i32, i64);
 
 /// The offsets to commit for one topic.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -3,11 +3,6 @@
 //! A group id has one [`Group`] at a time. A conversion replaces the variant and continues the
 //! revision, so the next record of either protocol supersedes all earlier records.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
-
-use drave_metadata::state::image::{Image, Topic};
-use drave_primitives::CollectTree;
 use kafka_protocol::ResponseError;
 
 use super::assigned::classic_members::CONSUMER;
@@ -59,23 +54,6 @@ impl Group {
     #[cfg(any(test, feature = "simulation"))]
     pub(crate) fn check_invariants(&self) {
         either!(self, group => group.check_invariants());
-    }
-
-    /// The id of a member that has not released its partitions for a pause.
-    pub(crate) fn first_owner(&self) -> Option<&String> {
-        either!(self, group => group.first_owner())
-    }
-
-    pub(crate) fn member_ids(&self) -> BTreeSet<String> {
-        match self {
-            Group::Classic(group) => group.members().map(|it| it.id.clone()).collect_tree(),
-            Group::Assigned(group) => group.state().members.keys().cloned().collect_tree(),
-        }
-    }
-
-    /// The topics that a pause would take from the members; `None` once the pause has begun.
-    pub(crate) fn topics_to_revoke<'a>(&self, image: &'a Image) -> Option<Vec<&'a Arc<Topic>>> {
-        either!(self, group => group.topics_to_revoke(image))
     }
 
     /// Whether the broker can read the subscriptions of all members.

@@ -75,10 +75,6 @@ impl GroupState {
         let mut topics = self.offsets.topics.values();
         let has_offsets = topics.all(|it| !it.partitions.is_empty());
         check(has_offsets, "a listed topic has a committed offset");
-        for offset in self.offsets.all() {
-            let follows_reset = offset.reset().is_none_or(|it| it.offset <= offset.offset);
-            check(follows_reset, "no offset is below its last reset");
-        }
         self.pending.check_invariants(check);
     }
 }

@@ -216,6 +216,20 @@ impl Groups {
             .collect_tree()
     }
 
+    /// The health warning about paused groups that are not share groups. It names no group,
+    /// because `/health` needs no permissions.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut statuses = self.paused().into_values();
+        if !statuses.any(|it| it.cannot_pause.is_some()) {
+            return Vec::new();
+        }
+        let broker = self.raft.replica().broker;
+        vec![format!(
+            "broker {broker}: a consumer group has consumer.paused, so it admits no members; find \
+             it with `drave group list`, and run `drave group resume GROUP`"
+        )]
+    }
+
     /// The newest metadata image on this broker.
     pub fn image(&self) -> Arc<Image> {
         self.image.borrow().clone()

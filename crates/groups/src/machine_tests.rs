@@ -163,7 +163,6 @@ fn commits_and_groups_survive_checkpoint_and_restore() {
     assert_eq!(groups(&restored), groups(&view));
     let expected = CommittedOffset {
         retention_ms: None,
-        earlier_reset: None,
         offset: 42,
         leader_epoch: 4,
         metadata: "mine".into(),
@@ -396,7 +395,6 @@ fn the_encoding_of_a_checkpoint_and_of_a_group_part_is_stable() {
     assert_eq!((topic.name.as_str(), topic.metadata_index), ("t", 300));
     let expected = CommittedOffset {
         retention_ms: None,
-        earlier_reset: None,
         offset: 42,
         leader_epoch: -1,
         metadata: "m".into(),
@@ -479,7 +477,7 @@ fn an_offset_expires_after_the_retention_of_its_last_commit() {
 }
 
 #[test]
-fn a_late_commit_skips_a_reset_until_another_commit_replaces_it() {
+fn a_late_commit_of_an_earlier_version_replays_without_overwriting_a_reset() {
     let (mut machine, view) = new_machine();
     let reset = crate::offsets::CommittedOffset::RESET_EPOCH;
     for (at, leader_epoch, is_late, expected) in [
@@ -507,44 +505,17 @@ fn a_late_commit_skips_a_reset_until_another_commit_replaces_it() {
 }
 
 #[test]
-fn a_reset_is_remembered_until_a_lower_offset_is_stored() {
-    let (mut machine, view) = new_machine();
-    let reset = CommittedOffset::RESET_EPOCH;
-    for (at, leader_epoch, expected) in [
-        (1, -1, None),
-        (5, reset, Some(5)),
-        (5, -1, Some(5)),
-        (9, 3, Some(5)),
-        (7, reset, Some(7)),
-        (8, -1, Some(7)),
-        (6, -1, None),
-    ] {
-        let mut command = commit_with(at, None, false);
-        if let GroupCommand::CommitWithOptions(commit, _) = &mut command {
-            commit.topics[0].partitions[0].leader_epoch = leader_epoch;
-        }
-        run(&mut machine, 1, command);
-        let stored = offset(&view, TOPIC).unwrap();
-        assert_eq!(stored.reset().map(|it| it.offset), expected, "{at}");
-    }
-}
-
-#[test]
-fn an_anonymous_offset_has_a_stable_mark_and_keeps_its_leader_epoch() {
-    assert_eq!(CommittedOffset::anonymous_epoch(-1), i32::MIN + 2);
-    let highest = (1 << 30) - 4;
-    for (sent, served) in [
-        (i32::MIN, -1),
-        (-1, -1),
-        (0, 0),
-        (7, 7),
-        (i32::MAX, highest),
+fn the_marks_of_earlier_versions_are_not_served_as_leader_epochs() {
+    for (leader_epoch, served) in [
+        (i32::MIN + 1, -1),
+        (i32::MIN + 2, -1),
+        (i32::MIN + 3, 0),
+        (i32::MIN + 10, 7),
     ] {
         let stored = CommittedOffset {
-            leader_epoch: CommittedOffset::anonymous_epoch(sent),
+            leader_epoch,
             ..CommittedOffset::default()
         };
-        assert!(stored.is_anonymous() && stored.reset().is_none());
         assert_eq!(stored.served_epoch(), served);
     }
 }

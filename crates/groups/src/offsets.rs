@@ -44,10 +44,6 @@ pub struct CommittedOffset {
     /// The retention that the commit has requested. Persisted separately.
     #[serde(skip)]
     pub retention_ms: Option<i64>,
-    /// The reset of a paused group that this offset has advanced from. Only the leader's validation
-    /// reads it. Every replica derives it from the log, and checkpoints omit it.
-    #[serde(skip)]
-    pub earlier_reset: Option<Box<CommittedOffset>>,
 }
 
 impl CommittedOffset {
@@ -57,36 +53,22 @@ impl CommittedOffset {
     pub const IMPORTED_EPOCH: i32 = i32::MIN;
 
     /// The leader epoch stored with the reset of a paused group, which no late commit overwrites.
-    /// From feature level 14 on.
+    /// Only versions 0.6 and 0.7 wrote it.
     pub(crate) const RESET_EPOCH: i32 = i32::MIN + 1;
 
     /// The leader epochs from -1 on, as stored by a transaction that names no member although its
-    /// group has members. From feature level 15 on.
+    /// group has members. Only version 0.7 wrote them.
     const ANONYMOUS_EPOCHS: Range<i32> = i32::MIN + 2..i32::MIN / 2;
-
-    /// Maps a leader epoch into [`Self::ANONYMOUS_EPOCHS`].
-    pub(crate) fn anonymous_epoch(epoch: i32) -> i32 {
-        let Range { start, end } = Self::ANONYMOUS_EPOCHS;
-        (start + 1 + epoch.max(-1)).min(end - 1)
-    }
-
-    pub(crate) fn is_anonymous(&self) -> bool {
-        Self::ANONYMOUS_EPOCHS.contains(&self.leader_epoch)
-    }
 
     /// Returns the leader epoch to report to clients.
     pub fn served_epoch(&self) -> i32 {
         match self.leader_epoch {
             Self::IMPORTED_EPOCH | Self::RESET_EPOCH => -1,
-            epoch if self.is_anonymous() => epoch - Self::ANONYMOUS_EPOCHS.start - 1,
+            epoch if Self::ANONYMOUS_EPOCHS.contains(&epoch) => {
+                epoch - Self::ANONYMOUS_EPOCHS.start - 1
+            }
             epoch => epoch,
         }
-    }
-
-    /// The last reset of a paused group in this partition, unless a lower offset has followed it.
-    pub(crate) fn reset(&self) -> Option<&CommittedOffset> {
-        let own = (self.leader_epoch == Self::RESET_EPOCH).then_some(self);
-        own.or(self.earlier_reset.as_deref())
     }
 
     fn bytes(&self) -> usize {
@@ -168,17 +150,12 @@ impl GroupOffsets {
             known.name = topic.name;
             known.metadata_index = known.metadata_index.max(topic.metadata_index);
             for partition in topic.partitions {
-                let reset = (known.partitions.get(&partition.partition))
-                    .filter(|_| partition.leader_epoch != CommittedOffset::RESET_EPOCH)
-                    .and_then(CommittedOffset::reset)
-                    .filter(|it| it.offset <= partition.offset);
                 let committed = CommittedOffset {
                     offset: partition.offset,
                     leader_epoch: partition.leader_epoch,
                     metadata: partition.metadata,
                     stamp,
                     retention_ms,
-                    earlier_reset: reset.cloned().map(Box::new),
                 };
                 added += committed.bytes();
                 let before = known.partitions.insert(partition.partition, committed);

@@ -3,9 +3,6 @@
 use kafka_protocol::messages::consumer_group_describe_response::DescribedGroup;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
-use kafka_protocol::messages::offset_commit_request::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
 use kafka_protocol::messages::streams_group_heartbeat_request::{Subtopology, Topology};
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::*;
@@ -159,25 +156,6 @@ impl Member {
         let response = call!(self, 3, request);
         assert_eq!(response.error_code, code::NONE);
         response.assignment == both[..]
-    }
-
-    /// Commits an offset for both partitions, and expects no error.
-    pub(super) fn commit(&self, epoch: i32, offset: i64) {
-        let first = OffsetCommitRequestPartition::default().with_committed_offset(offset);
-        let topic = OffsetCommitRequestTopic::default()
-            .with_name(topic_name(TOPIC))
-            .with_partitions(vec![first.clone(), first.with_partition_index(1)]);
-        let request = OffsetCommitRequest::default()
-            .with_group_id(GroupId(text(self.protocol)))
-            .with_member_id(text(&self.id))
-            .with_generation_id_or_member_epoch(epoch)
-            .with_topics(vec![topic]);
-        at_coordinator(&self.kafka, self.protocol, |wire| {
-            Ok((
-                wire.call(9, &request)?.topics[0].partitions[0].error_code,
-                (),
-            ))
-        });
     }
 
     pub(super) fn leave(&self, reason: &str) {

@@ -1,18 +1,22 @@
 //! `drave group pause`, `resume` and `reset-offsets --live`.
 
-mod hazards;
+use kafka_protocol::messages::IncrementalAlterConfigsRequest;
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 
-use super::member::{Member, TOPIC, consumer_group, start};
+use super::member::{Member, TOPIC, start};
 use crate::cluster::Cluster;
 use crate::cluster::batch::Batch;
-use crate::cluster::groups::{commit, committed, configure};
-use crate::cluster::kafka::{code, eventually};
-use crate::cluster::transactions::{Producer, Protocol};
+use crate::cluster::groups::{GROUP_RESOURCE, configure};
+use crate::cluster::kafka::{code, eventually, text};
+use crate::cluster::wire::Wire;
 use crate::console::ask;
 use crate::mirror::operator::wait_for_level;
 use crate::share_groups::{ACCEPT, alter, another};
 
 const NON_EMPTY_GROUP: i16 = 68;
+const PAUSED: &str = "consumer.paused";
 
 /// Starts a broker with 10 records in partition 0.
 fn start_with_records() -> Cluster {
@@ -42,118 +46,86 @@ fn expect(cluster: &Cluster, line: &str, status: i32, part: &str) {
     );
 }
 
+/// Pauses a group through the console, and returns the HTTP status.
+fn pause_in_console(cluster: &Cluster, group: &str) -> String {
+    let patch = [
+        "-X",
+        "PATCH",
+        "-H",
+        "content-type: application/json",
+        "-d",
+        r#"{"paused":true}"#,
+    ];
+    ask(&cluster.node(1).http(), &format!("groups/{group}"), &patch).1
+}
+
 #[test]
-fn a_consumer_group_is_reset_only_after_its_members_and_transactions_have_finished() {
+fn only_a_share_group_can_be_paused_or_reset_while_it_runs() {
     let cluster = start_with_records();
     let kafka = cluster.kafka();
-    let mut member = Member::new(&cluster, "consumer", "slow");
-    assert_eq!(member.join(), code::NONE);
-    member.commit(member.epoch, 5);
-    let mut producer = Producer::start(&kafka, Protocol::One, "copier", 60_000);
-    assert_eq!(producer.commit_offset("consumer", TOPIC, 8), code::NONE);
-    let reset = "group reset-offsets consumer --shift-by -2";
-    expect(&cluster, reset, 1, "or pause the group");
-    expect(
-        &cluster,
-        &format!("{reset} --live --drain-timeout 0"),
-        1,
-        "was resumed",
-    );
-    expect(
-        &cluster,
-        "group pause consumer --drain-timeout 0",
-        1,
-        "member slow has not released",
-    );
-    assert_eq!(member.join(), code::NONE);
-    expect(&cluster, reset, 1, "an open transaction");
-    assert_eq!(producer.end(true), code::NONE);
-    expect(&cluster, "group pause consumer", 0, "paused group consumer");
-
-    expect(&cluster, "group list", 0, "Stable (paused)");
-    expect(&cluster, "group describe consumer", 0, "paused and drained");
-    expect(&cluster, "doctor", 1, "group consumer");
-    assert_eq!(
-        cluster
-            .node(1)
-            .metric("drave_group_paused{group=\"consumer\"}"),
-        1.0
-    );
-    expect(&cluster, &format!("{reset} --live"), 0, TOPIC);
-    assert_eq!(committed(&kafka, TOPIC, "consumer").0, 6);
-    expect(&cluster, reset, 1, "or pause the group");
-}
-
-/// Pauses a group with one member. Returns the member, and its epoch before the pause.
-fn drained_member(cluster: &Cluster) -> (Member, i32) {
-    let mut member = Member::new(cluster, "consumer", "late");
-    assert_eq!(member.join(), code::NONE);
-    let before = member.epoch;
-    member.commit(before, 5);
-    expect(
-        cluster,
-        "group pause consumer --drain-timeout 0",
-        1,
-        "has not released",
-    );
-    assert_eq!(offset_after(cluster, &member, before, 7), 7);
-    assert_eq!(member.join(), code::NONE);
-    (member, before)
-}
-
-/// Commits `offset`, and returns the stored offset of partition 0.
-fn offset_after(cluster: &Cluster, member: &Member, epoch: i32, offset: i64) -> i64 {
-    member.commit(epoch, offset);
-    committed(&cluster.kafka(), TOPIC, "consumer").0
+    for group in ["classic", "consumer", "streams"] {
+        assert_eq!(Member::new(&cluster, group, "a").join(), code::NONE);
+        let reset = format!("group reset-offsets {group} --topic orders --to-earliest");
+        for line in [
+            format!("group pause {group}"),
+            format!("group config {group} --config consumer.paused=true"),
+            format!("{reset} --live"),
+            reset,
+        ] {
+            expect(&cluster, &line, 1, "stop its consumers");
+        }
+        assert_eq!(pause_in_console(&cluster, group), "409");
+        for value in [Some("false"), None] {
+            assert_eq!(configure(&kafka, group, PAUSED, value), code::NONE);
+        }
+    }
+    expect(&cluster, "group pause typo", 1, "no such group");
+    let refused = configure(&kafka, "typo", PAUSED, Some("true"));
+    assert_eq!(refused, code::INVALID_CONFIG);
 }
 
 #[test]
-fn a_late_commit_is_stored_unless_its_partition_was_reset() {
-    let cluster = start_with_records();
-    let (member, before) = drained_member(&cluster);
-    assert_eq!(offset_after(&cluster, &member, before, 8), 8);
-    let reset = "group reset-offsets consumer --to-offset 0 --topic";
-    expect(&cluster, &format!("{reset} orders:1"), 0, TOPIC);
-    assert_eq!(offset_after(&cluster, &member, member.epoch, 9), 9);
-    expect(&cluster, &format!("{reset} orders:0"), 0, TOPIC);
-    for epoch in [before, member.epoch] {
-        assert_eq!(offset_after(&cluster, &member, epoch, 9), 0);
+fn a_broker_without_a_replica_of_the_coordinator_pauses_a_share_group() {
+    let cluster = start(4, &[]);
+    wait_for_level(&cluster, 15);
+    assert_eq!(alter(&cluster.kafka(), "workers", TOPIC, 0), code::NONE);
+    for id in 1..=4 {
+        let mut wire = Wire::connect(&cluster.address(id)).expect("a connection");
+        let config = AlterableConfig::default()
+            .with_name(text(PAUSED))
+            .with_value(Some(text("true")));
+        let resource = AlterConfigsResource::default()
+            .with_resource_type(GROUP_RESOURCE)
+            .with_resource_name(text("workers"))
+            .with_configs(vec![config]);
+        let request = IncrementalAlterConfigsRequest::default()
+            .with_resources(vec![resource])
+            .with_validate_only(true);
+        let response = wire.call(1, &request).expect("a response");
+        assert_eq!(response.responses[0].error_code, code::NONE, "broker {id}");
     }
 }
 
 #[test]
-fn only_the_new_owner_of_a_partition_overwrites_its_reset() {
-    for restarts in [false, true] {
-        let mut cluster = start_with_records();
-        let (mut member, _) = drained_member(&cluster);
-        let paused = member.epoch;
-        expect(
-            &cluster,
-            "group reset-offsets consumer --to-offset 2 --live",
-            0,
-            TOPIC,
-        );
-        // Another member learns of the resume first.
-        let mut other = Member::new(&cluster, "consumer", "other");
-        assert_eq!(other.join(), code::NONE);
-        if restarts {
-            cluster.node_mut(1).kill();
-            cluster.node_mut(1).start();
-        }
-        assert_eq!(offset_after(&cluster, &member, paused, 9), 2);
-        assert_eq!(member.join(), code::NONE);
-        assert_eq!(offset_after(&cluster, &member, paused, 9), 2);
+fn a_consumer_group_that_inherits_a_pause_admits_no_members_until_it_is_resumed() {
+    for group in ["classic", "consumer"] {
+        // The log suppresses repeated lines, so each group has its own broker.
+        let cluster = start_with_records();
+        assert_eq!(alter(&cluster.kafka(), group, TOPIC, 0), code::NONE);
+        expect(&cluster, &format!("group pause {group}"), 0, "paused");
+        expect(&cluster, &format!("group delete {group}"), 0, "deleted");
+        expect(&cluster, "group list", 0, "Empty (paused)");
+        let resume = format!("group resume {group}");
+        expect(&cluster, &format!("group describe {group}"), 0, &resume);
+        expect(&cluster, "doctor", 1, &resume);
+        expect(&cluster, "cluster health", 0, "drave group resume");
 
-        // Platformatic's client commits a former partition together with its new one.
-        let described = consumer_group(&cluster.kafka(), "consumer").members;
-        let owner = described
-            .iter()
-            .find(|it| it.assignment.topic_partitions[0].partitions == [0]);
-        if owner.expect("an owner").member_id.as_str() == other.id {
-            std::mem::swap(&mut member, &mut other);
-        }
-        assert_eq!(offset_after(&cluster, &other, other.epoch, 9), 2);
-        assert_eq!(offset_after(&cluster, &member, member.epoch, 9), 9);
+        let mut member = Member::new(&cluster, group, "waits");
+        let joining = std::thread::spawn(move || member.rebalance());
+        super::wait_for_line(&cluster, &["refusing a group member"]);
+        expect(&cluster, &format!("group describe {group}"), 0, "0 members");
+        expect(&cluster, &resume, 0, "resumed");
+        assert!(joining.join().unwrap());
     }
 }
 
@@ -165,15 +137,7 @@ fn a_paused_share_group_acquires_nothing_and_is_reset_after_its_acknowledgements
     let mut member = another(&kafka, TOPIC, "member");
     assert_eq!(member.acquire(5_000), [(0, 9, 1)]);
     let http = cluster.node(1).http();
-    let patch = [
-        "-X",
-        "PATCH",
-        "-H",
-        "content-type: application/json",
-        "-d",
-        r#"{"paused":true}"#,
-    ];
-    assert_eq!(ask(&http, "groups/orders", &patch).1, "200");
+    assert_eq!(pause_in_console(&cluster, TOPIC), "200");
     assert_eq!(ask(&http, "groups", &[]).0["groups"][0]["paused"], true);
     expect(
         &cluster,
@@ -185,28 +149,18 @@ fn a_paused_share_group_acquires_nothing_and_is_reset_after_its_acknowledgements
     assert_eq!(member.acknowledge(&[(0, 9, &[ACCEPT])]), code::NONE);
     assert_eq!(alter(&kafka, TOPIC, TOPIC, 4), code::NONE);
     assert_eq!(member.acquire(0), []);
+    let metric = cluster
+        .node(1)
+        .metric("drave_group_paused{group=\"orders\"}");
+    assert_eq!(metric, 1.0);
     expect(&cluster, "group delete orders", 1, "has members");
     expect(&cluster, "group resume orders", 0, "resumed");
     assert_eq!(member.acquire(5_000), [(4, 9, 1)]);
 }
 
 #[test]
-fn streams_groups_and_mirrored_groups_are_refused_by_name() {
+fn a_share_group_that_a_mirror_selects_is_not_reset_while_it_runs() {
     let source = start_with_records();
-    assert_eq!(Member::new(&source, "streams", "a").join(), code::NONE);
-    expect(
-        &source,
-        "group pause streams",
-        1,
-        "group streams cannot be paused",
-    );
-    expect(&source, "group pause typo", 1, "no such group");
-    assert_eq!(
-        configure(&source.kafka(), "streams", "consumer.paused", Some("true")),
-        code::NONE
-    );
-    expect(&source, "group list", 0, "(pause ignored)");
-
     let copy = Cluster::start_with(1, &[]);
     wait_for_level(&copy, 14);
     expect(
@@ -221,26 +175,11 @@ fn streams_groups_and_mirrored_groups_are_refused_by_name() {
             .success()
             .then_some(())
     });
-    let mut member = Member::new(&copy, "consumer", "a");
-    assert_eq!(member.join(), code::NONE);
-    member.commit(member.epoch, 0);
+    assert_eq!(Member::new(&copy, "share", "a").join(), code::NONE);
     expect(
         &copy,
-        "group reset-offsets consumer --topic orders --to-latest --live",
+        "group reset-offsets share --topic orders --to-latest --live",
         1,
         "mirror old selects",
     );
-}
-
-#[test]
-fn the_pause_of_a_deleted_group_stays_visible() {
-    let cluster = start_with_records();
-    commit(&cluster.kafka(), TOPIC, "gone", 5, "");
-    expect(&cluster, "group pause gone", 1, "orders-1");
-    let pause = "group pause gone --missing-offsets end";
-    expect(&cluster, pause, 0, "has no members");
-    expect(&cluster, "group delete gone", 0, "deleted");
-    expect(&cluster, "group list", 0, "Empty (paused)");
-    expect(&cluster, "group resume gone", 0, "resumed");
-    expect(&cluster, "group resume gone", 1, "no such group");
 }

@@ -9,7 +9,7 @@ use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::share_groups::alter;
 
 const TOPIC: &str = "jobs";
-const PAUSED: &str = "consumer.paused";
+const TIMEOUT: &str = "consumer.session.timeout.ms";
 const ORDERING: &str = "share.ordering";
 /// The source describes this config only while it is set.
 const OFFLOAD: &str = "consumer.assignor.offload.enable";
@@ -31,28 +31,28 @@ fn group_configs_follow_the_source_until_the_group_moves_or_its_topic_is_promote
     wait_for_feature(&theirs, "share.version");
     assert_eq!(alter(&theirs, "workers", TOPIC, 0), code::NONE);
     set(&theirs, "workers", ORDERING, Some("key"));
-    let groups = ["paused", "resumed", "moved", "unselected"];
+    let groups = ["kept", "reverted", "moved", "unselected"];
     for group in groups {
         commit(&theirs, TOPIC, group, 5, "");
-        set(&theirs, group, PAUSED, Some("true"));
+        set(&theirs, group, TIMEOUT, Some("50000"));
     }
-    set(&theirs, "resumed", OFFLOAD, Some("false"));
-    let paused = || groups.map(|it| get(&ours, it, PAUSED).is_some());
-    let flags = "--groups workers|paused|resumed|moved";
+    set(&theirs, "reverted", OFFLOAD, Some("false"));
+    let are_set = || groups.map(|it| get(&ours, it, TIMEOUT).is_some());
+    let flags = "--groups workers|kept|reverted|moved";
     let mirror = Mirror::create(&destination, &source.bootstrap(), flags);
     assert!(!mirror.run("describe --wait").contains("configs"));
-    assert_eq!(paused(), [true, true, true, false]);
-    assert!(get(&ours, "resumed", OFFLOAD).is_some());
+    assert_eq!(are_set(), [true, true, true, false]);
+    assert!(get(&ours, "reverted", OFFLOAD).is_some());
 
-    set(&theirs, "resumed", PAUSED, None);
-    set(&theirs, "resumed", OFFLOAD, None);
+    set(&theirs, "reverted", TIMEOUT, None);
+    set(&theirs, "reverted", OFFLOAD, None);
     commit(&ours, TOPIC, "moved", 6, "");
     // A pass that began before the commit can still copy the group's configs.
     mirror.run("describe --wait");
-    set(&ours, "moved", PAUSED, None);
+    set(&ours, "moved", TIMEOUT, None);
     mirror.run("describe --wait");
-    assert_eq!(paused(), [true, false, false, false]);
-    assert_eq!(get(&ours, "resumed", OFFLOAD), None);
+    assert_eq!(are_set(), [true, false, false, false]);
+    assert_eq!(get(&ours, "reverted", OFFLOAD), None);
 
     mirror.run("promote --now --yes");
     mirror.wait_synced();
@@ -71,13 +71,13 @@ fn group_configs_that_the_mirror_may_not_read_are_a_warning() {
     write(&theirs, TOPIC, 10);
     commit(&theirs, TOPIC, "billing", 5, "");
     drave(&source, "acl allow ANONYMOUS describe group:billing");
-    set(&ours, "billing", PAUSED, Some("true"));
+    set(&ours, "billing", TIMEOUT, Some("50000"));
     let mirror = Mirror::create(&destination, &source.bootstrap(), "");
     mirror.wait_copied(TOPIC, 10);
     let printed = mirror.run("promote --quiet-period 0");
     assert_mentions(&printed, &["DescribeConfigs", "billing"]);
     assert_eq!(committed(&ours, TOPIC, "billing").0, 5);
-    assert!(get(&ours, "billing", PAUSED).is_some());
+    assert!(get(&ours, "billing", TIMEOUT).is_some());
 }
 
 #[test]
@@ -88,12 +88,12 @@ fn a_running_group_of_the_same_name_keeps_its_configs() {
     join(&ours, "running");
     for group in ["running", "copied"] {
         commit(&theirs, TOPIC, group, 5, "");
-        set(&theirs, group, PAUSED, Some("true"));
+        set(&theirs, group, TIMEOUT, Some("50000"));
     }
     let mirror = Mirror::create(&destination, &source.bootstrap(), "");
-    eventually("the copied config", || get(&ours, "copied", PAUSED));
+    eventually("the copied config", || get(&ours, "copied", TIMEOUT));
     mirror.wait_synced();
-    assert_eq!(get(&ours, "running", PAUSED), None);
+    assert_eq!(get(&ours, "running", TIMEOUT), None);
 }
 
 #[test]

@@ -1,9 +1,10 @@
 //! The configs of feature level 14 are refused until the upgrade is finalized.
 
 use super::{TOPIC, earlier, level, upgrade};
-use crate::cluster::groups::{commit, configure};
+use crate::cluster::groups::{configure, wait_for_feature};
 use crate::cluster::kafka::{Kafka, code};
 use crate::cluster::{Cluster, drave, skipped};
+use crate::share_groups::alter;
 use crate::steps::StartBrokers;
 
 const GROUP_CONFIGS: [(&str, &str); 5] = [
@@ -19,8 +20,8 @@ const COMMANDS: [&str; 7] = [
     "topic alter kept --config erasure.lag.ms=3600000",
     "topic alter kept --config retention.groups=readers",
     "cluster config --config log.erasure.lag.ms=3600000",
-    "group pause readers",
-    "group reset-offsets readers --to-earliest --live",
+    "group pause workers",
+    "group reset-offsets workers --to-earliest --live",
 ];
 
 /// Tries each config through broker 1. `refusal` is a part of the expected error message.
@@ -53,7 +54,8 @@ fn erasure_holds_pauses_and_job_queues_need_a_finalized_upgrade() {
     };
     let mut cluster = Cluster::start_binary(&earlier, 3);
     cluster.kafka().create(TOPIC, 1, &[]);
-    commit(&cluster.kafka(), TOPIC, "readers", 0, "");
+    wait_for_feature(&cluster.kafka(), "share.version");
+    assert_eq!(alter(&cluster.kafka(), "workers", TOPIC, 0), code::NONE);
     if level(&cluster) >= 14 {
         return try_all(&cluster, None);
     }

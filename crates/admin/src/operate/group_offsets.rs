@@ -97,6 +97,8 @@ impl FromStr for Selection {
 /// New offsets that have passed the check.
 pub struct Plan {
     after: Offsets,
+    /// A partition in which the plan may be a forward reset that is already done.
+    passed: Option<String>,
     /// Where the offsets differ from what the operator may expect.
     pub warnings: Vec<String>,
 }
@@ -160,7 +162,12 @@ impl Plan {
             if let Some(before) = of(&group.before).filter(|_| group.is_share) {
                 let at = (topic.to_owned(), *partition);
                 skipped += group.shared.skipped(&at, before, offset, *end);
-                repeated += group.shared.repeated(&at, before, offset, *end);
+                let repeats = group.shared.repeated(&at, before, offset, *end);
+                repeated += repeats;
+                let is_absolute = !matches!(to, To::Shifted(_));
+                if repeats > 0 && is_absolute && *first < offset && offset <= before {
+                    self.passed = Some(format!("offset {offset} of {topic}-{partition}"));
+                }
             }
             // A share group continues at the log start offset.
             if offset < *end && !group.is_share {
@@ -174,7 +181,7 @@ impl Plan {
         if let Ok(skipped @ 1..) = usize::try_from(skipped) {
             self.warnings.push(format!(
                 "{topic}: the forward reset skips up to {}. Later settled records are not \
-                 repeated, unless you reset to the same offset again",
+                 repeated",
                 count(skipped, "unsettled record")
             ));
         }
@@ -226,25 +233,38 @@ impl GroupOffsets {
         })
     }
 
-    pub(super) fn is_drained_consumer(&self) -> bool {
-        !self.is_share && self.pause.is_drained()
-    }
-
     /// Fails if the group has members that could overwrite the new offsets.
     pub fn check_idle(&self) -> anyhow::Result<()> {
         let name = &self.name;
         if self.members == 0 {
             return Ok(());
         }
+        let members = count(self.members, "member");
+        ensure!(
+            self.is_share,
+            "group {name} has {members}: stop its consumers first"
+        );
         if let Some(reason) = &self.pause.draining {
             bail!("group {name} is paused, but not drained yet: {reason}");
         }
         ensure!(
             self.pause.is_drained(),
-            "group {name} has {}: stop its consumers first, or pause the group",
-            count(self.members, "member")
+            "group {name} has {members}: stop its consumers first, or pause the group"
         );
         check_reset(name, &self.pause)
+    }
+
+    /// Fails if a queue has already reached an offset of the plan. The second run of a forward
+    /// reset looks like a backward reset, and would repeat settled jobs.
+    pub fn check_not_passed(&self, plan: &Plan) -> anyhow::Result<()> {
+        match &plan.passed {
+            Some(place) if self.shared.is_queue => bail!(
+                "nothing was changed, because group {} has already reached {place}: to run its \
+                 settled jobs again, add --repeat-settled",
+                self.name
+            ),
+            _ => Ok(()),
+        }
     }
 
     /// Fails if a partition would refuse the reset, because its dead letters cannot be written.
@@ -276,6 +296,7 @@ impl GroupOffsets {
     ) -> anyhow::Result<Plan> {
         let mut plan = Plan {
             after: Offsets::new(),
+            passed: None,
             warnings: Vec::new(),
         };
         if let To::Start(StartPosition::Time(time)) = to {

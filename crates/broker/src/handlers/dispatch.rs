@@ -300,7 +300,7 @@ fn dispatch(
             call.change(operator(), broker, alter_configs::incremental_alter_configs)
         }
 
-        ApiKey::OffsetCommit => started(call.on(broker, offset_commit::offset_commit)),
+        ApiKey::OffsetFetch => call.on(broker, group_offsets::offset_fetch),
         ApiKey::OffsetDelete => {
             call.change(operator(), &broker.groups, group_offsets::offset_delete)
         }
@@ -315,7 +315,7 @@ pub(crate) fn dispatch_to_groups(groups: &Arc<Groups>, key: ApiKey, call: Call) 
         ApiKey::FindCoordinator => call.on(groups, group_admin::find_coordinator),
         ApiKey::DescribeGroups => call.on(groups, group_admin::describe_groups),
         ApiKey::ListGroups => call.on(groups, group_admin::list_groups),
-        ApiKey::OffsetFetch => call.on(groups, group_offsets::offset_fetch),
+        ApiKey::OffsetCommit => started(call.on(groups, offset_commit::offset_commit)),
         ApiKey::JoinGroup => call.on(groups, group_members::join_group),
         ApiKey::SyncGroup => call.on(groups, group_members::sync_group),
         ApiKey::Heartbeat => call.on(groups, group_members::heartbeat),

@@ -367,13 +367,8 @@ async fn examine_groups(cluster: &Cluster, found: &mut Examination) {
     }
     for line in listed.lines.into_iter().filter(|it| it.paused) {
         let name = line.group;
-        let (finding, problem) = if line.pause_ignored {
-            ("pause ignored", "has consumer.paused, but cannot be paused")
-        } else {
-            ("paused", "is paused")
-        };
-        let advice = format!("group {name} {problem}: `drave group resume {name}` ends the pause");
-        found.note(format!("group {name}"), finding, Some(advice));
+        let advice = format!("group {name} is paused: `drave group resume {name}` ends the pause");
+        found.note(format!("group {name}"), "paused", Some(advice));
         found.names.groups.push(name);
     }
 }

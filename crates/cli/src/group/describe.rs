@@ -22,7 +22,10 @@ pub(super) async fn run(cluster: &Cluster, name: &str, output: OutputArgs) -> an
     print_line(&format!("group {name}: {}, {members}", reading.state))?;
     if let Some(pause) = &reading.pause {
         print_line(&match (&pause.cannot_pause, &pause.draining) {
-            (Some(reason), _) => format!("the group ignores consumer.paused, because {reason}"),
+            (Some(_), _) => format!(
+                "the group has consumer.paused, and admits no members until `drave group resume \
+                 {name}`"
+            ),
             (_, Some(reason)) => format!("the group is paused, but not drained: {reason}"),
             (None, None) => "the group is paused and drained".to_owned(),
         })?;

@@ -51,7 +51,7 @@ pub enum GroupCommand {
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Stop a group from consuming, without stopping its applications
+    /// Stop a share group from consuming, without stopping its applications
     Pause(PauseArgs),
     /// Let a paused group consume again
     Resume(ResumeArgs),
@@ -154,11 +154,7 @@ async fn list(cluster: &Cluster, output: OutputArgs) -> anyhow::Result<()> {
     let listed = groups::list(cluster).await?;
     let header = ["GROUP", "STATE", "PROTOCOL", "COORDINATOR"];
     print_list(output, &listed.lines, &header, |line| {
-        let pause = match (line.paused, line.pause_ignored) {
-            (false, _) => "",
-            (true, false) => " (paused)",
-            (true, true) => " (pause ignored)",
-        };
+        let pause = if line.paused { " (paused)" } else { "" };
         vec![
             line.group.clone(),
             format!("{}{pause}", line.state),

@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use clap::{ArgGroup, Args};
 use drave_admin::inspect::times;
 use drave_admin::operate::group_offsets::{self, GroupOffsets, Offsets, Selection};
@@ -12,7 +12,7 @@ use drave_client::{ClientError, Cluster};
 use kafka_protocol::ResponseError;
 
 use super::offsets_file;
-use super::pause::{self, DrainArgs, set_paused, stays_paused};
+use super::pause::{DrainArgs, set_paused, stays_paused};
 use crate::Connect;
 use crate::confirm::{confirm_topics, is_typed};
 use crate::output::{OutputArgs, print_list, print_message};
@@ -32,7 +32,7 @@ type Plan = (GroupOffsets, group_offsets::Plan);
     "export",
 ])))]
 pub struct ResetArgs {
-    /// The group, which must be empty or paused unless --live is given
+    /// The group, which must have no members. A share group may be paused instead
     name: String,
     /// Only this topic, or some of its partitions as in orders:0,2; may be repeated [default: all
     /// topics with committed offsets]
@@ -50,9 +50,12 @@ pub struct ResetArgs {
     /// Do not ask for confirmation on a terminal
     #[arg(long)]
     yes: bool,
-    /// Reset a running group: pause it, wait until it is drained, reset it and resume it
+    /// Reset a running share group: pause it, wait until it is drained, reset it and resume it
     #[arg(long)]
     live: bool,
+    /// Let a job queue return to an offset that it has already reached, and run settled jobs again
+    #[arg(long)]
+    repeat_settled: bool,
     #[command(flatten)]
     drain: DrainArgs,
     #[command(flatten)]
@@ -102,6 +105,12 @@ pub(super) async fn run(args: ResetArgs) -> anyhow::Result<()> {
         .await?;
     if args.export {
         return export(&args.to, &planned);
+    }
+    if args.live {
+        let status = connect
+            .run(async |cluster| group_pause::status(cluster, &args.name).await)
+            .await?;
+        group_offsets::check_reset(&args.name, &status)?;
     }
     let is_previewed = !args.dry_run && !args.yes && is_typed();
     if is_previewed {
@@ -168,26 +177,25 @@ async fn reset_live(
     preview: Plan,
 ) -> anyhow::Result<Plan> {
     let (connect, name) = (&args.connect, &args.name);
-    let status = connect
-        .run(async |cluster| group_pause::status(cluster, name).await)
-        .await?;
-    group_offsets::check_reset(name, &status)?;
     if args.dry_run {
         return Ok(preview);
     }
+    let status = connect
+        .run(async |cluster| group_pause::status(cluster, name).await)
+        .await?;
     if status.paused {
         print_message(
             "note",
             &format!("group {name} was already paused, and will be resumed"),
         );
     }
-    let before = pause::begin(connect, name).await?;
+    set_paused(connect, name, true).await?;
     let note = format!(
         "waiting for the drain; after an interruption, {}",
         stays_paused(name)
     );
     print_message("note", &note);
-    // The members commit their last offsets during the drain.
+    // The members settle their last records during the drain.
     let replan = async |cluster: &Cluster| {
         if !is_fixed(args, &preview) {
             return plan(cluster, args, from_file).await;
@@ -200,12 +208,8 @@ async fn reset_live(
         ensure!(is_needed, "the records to skip were settled meanwhile");
         Ok((group, planned))
     };
-    let planned = match args.drain.wait(connect, name, &before).await {
-        Ok(Some(eviction)) => bail!(
-            "no offset was reset, and {}: {eviction}",
-            stays_paused(name)
-        ),
-        Ok(None) => connect.run(replan).await,
+    let planned = match args.drain.wait(connect, name).await {
+        Ok(()) => connect.run(replan).await,
         Err(error) => Err(error),
     };
     let planned = match planned {
@@ -240,7 +244,6 @@ async fn store_drained(args: &ResetArgs, (group, after): &Plan) -> anyhow::Resul
     let set = async || anyhow::Ok(group.set(&cluster, after).await?);
     let is_undrained = |error: &ClientError| {
         let refusals = [
-            ResponseError::UnknownMemberId,
             ResponseError::NonEmptyGroup,
             ResponseError::FencedStateEpoch,
         ];
@@ -253,7 +256,7 @@ async fn store_drained(args: &ResetArgs, (group, after): &Plan) -> anyhow::Resul
                     .downcast_ref::<ClientError>()
                     .is_some_and(is_undrained) =>
             {
-                args.drain.wait(&args.connect, &args.name, &[]).await?;
+                args.drain.wait(&args.connect, &args.name).await?;
             }
             stored => return stored,
         }
@@ -288,6 +291,9 @@ async fn plan(
     let planned = group.plan(cluster, &args.topic, &to).await?;
     if !args.export {
         group.check_dead_letters(&planned)?;
+    }
+    if !args.export && !args.repeat_settled {
+        group.check_not_passed(&planned)?;
     }
     ensure!(
         !planned.after().is_empty(),

@@ -259,28 +259,19 @@ pub(super) async fn furthest_behind(Session(console, caller): Session) -> ApiRes
         let first = seen.into_iter().take(PLOTTED_MAX);
         let groups: Vec<Arc<str>> = first.map(|(group, _)| group).collect();
         let mut chart = lag_chart(&console.broker, &groups).await;
-        add_pauses(&console, &caller, rows_of(&mut chart, "groups")).await;
+        add_pauses(&console, rows_of(&mut chart, "groups"));
         Ok(chart)
     };
     let shared = console.shared(&caller, CachedQuery::Lag, load);
     shared.await.map(UncachedJson)
 }
 
-/// Adds `paused` and `pause_ignored`, as in the list of groups. Only a coordinator knows whether a
-/// pause is ignored, so the groups are listed if one of them is paused.
-async fn add_pauses(console: &Console, caller: &Caller, rows: &mut [Value]) {
+/// Adds `paused`, as in the list of groups.
+fn add_pauses(console: &Console, rows: &mut [Value]) {
     let image = console.broker.metadata.image();
-    let is_paused = |row: &Value| is_on(&image, row["group"].as_str().unwrap_or_default(), PAUSED);
-    let mut ignored: Vec<GroupLine> = Vec::new();
-    let has_paused = rows.iter().any(is_paused);
-    if has_paused && let Ok(listed) = groups::list(&console.cluster(caller)).await {
-        ignored.extend(listed.lines.into_iter().filter(|it| it.pause_ignored));
-    }
     for row in rows {
-        let paused = is_paused(row);
-        let is_ignored = ignored.iter().any(|it| row["group"] == it.group);
+        let paused = is_on(&image, row["group"].as_str().unwrap_or_default(), PAUSED);
         row["paused"] = json!(paused);
-        row["pause_ignored"] = json!(is_ignored);
     }
 }
 

@@ -79,7 +79,7 @@ const rebalances = [
 ];
 
 function pauseFact({ cannot_pause, draining }) {
-  if (cannot_pause) return html`<li><b>Pause ignored</b> because ${cannot_pause}</li>`;
+  if (cannot_pause) return html`<li><b>Paused</b> and admits no members until it is resumed</li>`;
   return html`<li><b>Paused</b> ${draining ? `but not drained: ${draining}` : 'and drained'}</li>`;
 }
 
@@ -121,7 +121,7 @@ export function Group({ route, known }) {
       ${answer.rebalances &&
       html`<h2>Latest rebalances</h2>
         <${Table} label="Latest rebalances" columns=${rebalances} rows=${answer.rebalances} empty="The current coordinator has no record of a rebalance." />`}
-      ${allows(known, 'configs') && html`<${Pause} name=${name} paused=${Boolean(answer.pause)} again=${again} />`}
+      ${allows(known, 'configs') && (answer.protocol === 'share' || answer.pause) && html`<${Pause} name=${name} paused=${Boolean(answer.pause)} again=${again} />`}
       ${allows(known, 'offsets') && html`<${Reset} name=${name} again=${again} />`}
     `}
   `;

@@ -234,7 +234,7 @@ export const flag = (value) => (value > 0 ? html`<b class="bad">${number(value)}
 
 /** A link to a group, with a mark if the group is paused. */
 export const groupLink = (it) => html`<a href=${address(['groups', it.group])}>${it.group}</a>
-  ${it.paused && html`${' '}<span class="outcome">${it.pause_ignored ? 'pause ignored' : 'paused'}</span>`}`;
+  ${it.paused && html`${' '}<span class="outcome">paused</span>`}`;
 
 const accountColumns = [
   { title: 'Topic', cell: (it) => it.topic ?? '*' },

@@ -7,10 +7,8 @@
 use drave_metadata::state::group_configs::{
     ASSIGNMENT_INTERVAL_MS, SHARE_ASSIGNMENT_INTERVAL_MS, STREAMS_ASSIGNMENT_INTERVAL_MS,
 };
-use drave_primitives::CollectTree;
 
 use super::kind::Kind;
-use super::partitions::Partitions;
 use super::stored::Member;
 use super::{AssignedGroup, target};
 use crate::live_group::Millis;
@@ -76,11 +74,6 @@ impl AssignedGroup {
         self.state.metadata_index = self.image.applied_index;
         let targets = match self.state.kind {
             Kind::Streams(_) => self.assign_tasks(),
-            Kind::Consumer if self.is_paused() => {
-                let ids = self.state.members.keys();
-                ids.map(|id| (id.clone(), Partitions::default()))
-                    .collect_tree()
-            }
             Kind::Consumer | Kind::Share => {
                 let (_, assignor) = self.partition_assignor();
                 target::assign(

@@ -30,7 +30,6 @@ mod live;
 mod members;
 pub mod partitions;
 pub(crate) mod patterns;
-mod pause;
 mod reconcile;
 mod requests;
 pub mod stored;
@@ -134,10 +133,6 @@ pub(crate) struct AssignedGroup {
     image: Arc<Image>,
     /// Members, subscriptions or topics have changed since the last target assignment.
     needs_target: bool,
-    /// The coordinator has admitted the pause. After a failover, empty targets show that.
-    may_pause: bool,
-    /// The assignment epoch at the last reset, whose offsets may not be stored yet.
-    reset_epoch: Option<i32>,
     /// A change that bumps the group epoch only if it changes the next target assignment.
     target_cause: Option<Cause>,
     group_epoch: i32,
@@ -201,9 +196,6 @@ impl AssignedGroup {
             image,
             // Topics may have changed while the coordinator had no leader.
             needs_target: !stored.members.is_empty(),
-            may_pause: !members.is_empty()
-                && stored.members.values().all(|it| it.target.is_empty()),
-            reset_epoch: None,
             target_cause: Some(Reason::CoordinatorChanged.into()),
             queue: Vec::new(),
             queue_bytes: 0,
@@ -315,7 +307,7 @@ impl AssignedGroup {
                 are_others && self.permissions.values().any(|it| !it.is_unrestricted());
             self.needs_target |= sees_others;
         }
-        let before = self.follow_pause(|it| std::mem::replace(&mut it.image, image.clone()));
+        let before = std::mem::replace(&mut self.image, image.clone());
         self.follow_image(&before);
     }
 

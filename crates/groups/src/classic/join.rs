@@ -145,7 +145,6 @@ impl ClassicGroup {
 
     /// Updates a member from its JoinGroup. `waiter` is the request that awaits the rebalance.
     fn update_member(&mut self, id: &str, join: Join, waiter: Option<Token>, now: Millis) {
-        self.record_release(id, &join);
         let session_timeout_ms = join.session_timeout_ms;
         self.members.change(id, |record| {
             record.client_id = join.client_id;

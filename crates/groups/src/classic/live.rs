@@ -36,7 +36,6 @@ impl LiveGroup for ClassicGroup {
                 self.members.assign(assignments);
                 self.phase = Phase::Stable;
                 self.respond_to_syncs(now);
-                self.assignments_sent(now);
             }
             (OnStored::Assign { .. }, Err(error)) => {
                 self.fail_syncs(error);

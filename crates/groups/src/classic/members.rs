@@ -14,17 +14,6 @@ use super::subscription;
 use crate::command::MemberRecord;
 use crate::live_group::{Millis, Token};
 
-/// How far a member has followed the pause of its group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ownership {
-    /// The member may own partitions.
-    Owning,
-    /// The member was sent an empty assignment.
-    Revoking,
-    /// The member owns no partitions, and may not commit until its next real assignment.
-    Released,
-}
-
 #[derive(Clone, Debug)]
 pub(super) struct Member {
     record: MemberRecord,
@@ -36,7 +25,6 @@ pub(super) struct Member {
     pub(super) sync_waiter: Option<Token>,
     /// The member has sent SyncGroup in this generation.
     pub(super) synced: bool,
-    pub(super) ownership: Ownership,
 }
 
 impl Member {
@@ -48,7 +36,6 @@ impl Member {
             join_waiter: None,
             sync_waiter: None,
             synced: false,
-            ownership: Ownership::Owning,
         }
     }
 

@@ -17,7 +17,6 @@ mod invariants;
 mod join;
 mod live;
 mod members;
-mod pause;
 mod rebalance;
 mod requests;
 mod sessions;
@@ -43,6 +42,9 @@ use super::rebalances::{Cause, Event, Reason};
 
 /// A new member is removed if its join is not complete after this time.
 const NEW_MEMBER_JOIN_MS: Millis = 5 * 60 * 1000;
+/// Versions 0.6 and 0.7 stored this empty assignment for all members of a paused group, followed by
+/// the metadata index of the pause as a big-endian u64, and by one more byte.
+const PAUSED_ASSIGNMENT: &[u8] = b"\0\0\0\0\0\0\xff\xff\xff\xff";
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
@@ -127,10 +129,6 @@ pub(crate) struct ClassicGroup {
     stores_in_flight: u32,
     /// The stored state may still be that of a consumer group with members.
     is_downgraded: bool,
-    /// The metadata index at which the group has seen `consumer.paused`, while that is set.
-    paused_at: Option<u64>,
-    /// A generation of the current pause was completed in which no member owned partitions.
-    has_drained: bool,
     effects: Vec<Effect>,
     events: Vec<Event>,
 }
@@ -177,17 +175,17 @@ impl ClassicGroup {
             sync_deadline: None,
             stores_in_flight: 0,
             is_downgraded: false,
-            paused_at: None,
-            has_drained: false,
             effects: Vec::new(),
             events: Vec::new(),
         };
-        group.restore_pause(now);
         // After a downgrade, a rebalance elects the member that assigns partitions.
         if group.has_members() && group.leader.is_none() {
             group.prepare_rebalance(Reason::ProtocolChanged.into(), now);
         } else if group.members.len() > limits.members_max {
             group.prepare_rebalance(Reason::GroupTooLarge.into(), now);
+        } else if group.stored_pause().is_some() {
+            // The members would otherwise keep their empty assignments after the resume.
+            group.prepare_rebalance(Reason::CoordinatorChanged.into(), now);
         }
         group
     }
@@ -226,6 +224,15 @@ impl ClassicGroup {
 
     pub(crate) fn members(&self) -> impl Iterator<Item = &MemberRecord> {
         self.members.values().map(Member::record)
+    }
+
+    /// The metadata index of the pause, if the members have a [`PAUSED_ASSIGNMENT`].
+    pub(crate) fn stored_pause(&self) -> Option<u64> {
+        let assignment = &self.members().next()?.assignment;
+        match assignment.strip_prefix(PAUSED_ASSIGNMENT)? {
+            [index @ .., 0 | 1] => index.try_into().ok().map(u64::from_be_bytes),
+            _ => None,
+        }
     }
 
     /// An unparsable subscription is assumed to include every topic.
@@ -293,9 +300,6 @@ impl ClassicGroup {
             let mut record = member.record().clone();
             if let Some(assignments) = assignments {
                 record.assignment = assignments.get(&record.id).cloned().unwrap_or_default();
-            }
-            if let Some(paused) = self.stored_pause(member.ownership) {
-                record.assignment = paused;
             }
             record
         });

@@ -3,7 +3,6 @@
 
 use kafka_protocol::ResponseError;
 
-use super::pause::read_pause;
 use super::{ClassicGroup, OnStored, Phase, Sync, Synced};
 use crate::live_group::{Millis, Token};
 use crate::membership::Membership;
@@ -35,24 +34,20 @@ impl ClassicGroup {
                 self.record_sync(&id, None, now);
                 let synced = self.synced(&id);
                 self.respond_to_sync(token, Ok(synced));
-                self.assignments_sent(now);
                 Ok(())
             }
             Phase::Completing { storing } => {
                 let leads = self.leader.as_deref() == Some(&id);
                 if leads {
                     let bytes: usize = sync.assignments.values().map(|bytes| bytes.len()).sum();
-                    // A new coordinator would take such an assignment for a pause.
-                    let is_reserved = self.cannot_pause().is_none()
-                        && sync.assignments.values().any(|it| read_pause(it).is_some());
-                    if bytes > self.limits.bytes_max || is_reserved {
+                    if bytes > self.limits.bytes_max {
                         return Err(ResponseError::UnknownServerError);
                     }
                 }
                 self.record_sync(&id, Some(token), now);
                 if leads && !storing {
                     self.phase = Phase::Completing { storing: true };
-                    let mut assignments = self.paused_assignments().unwrap_or(sync.assignments);
+                    let mut assignments = sync.assignments;
                     assignments.retain(|id, _| self.members.contains_key(id));
                     let generation = self.generation;
                     self.store(

@@ -1,7 +1,5 @@
 //! Scenarios of one group with simulated time.
 
-mod pause;
-
 use std::collections::BTreeMap;
 
 use bytes::Bytes;

@@ -8,6 +8,7 @@ use tokio::sync::oneshot::Receiver;
 
 use super::Coordinator;
 use super::locked::Locked;
+use super::pause::REFUSES_MEMBERS;
 use crate::assigned::conversion::upgrade;
 use crate::assigned::kind::Kind;
 use crate::assigned::stored::StoredAssignedGroup;
@@ -41,12 +42,17 @@ impl Coordinator {
         self.check_upgrade_pattern(group, &heartbeat).await?;
         let response = {
             let mut locked = self.lock(group)?;
+            let requested = heartbeat.group_type();
+            // A negative epoch leaves the group.
+            if requested != GroupType::Share && heartbeat.epoch >= 0 {
+                self.check_not_paused(&mut locked, heartbeat.epoch == 0)
+                    .map_err(|error| Refused::new(error, REFUSES_MEMBERS.to_owned()))?;
+            }
             if heartbeat.epoch == 0 {
                 self.check_join_pause(group)?;
                 self.check_capacity(&locked, true, 0)?;
                 self.convert_classic(&mut locked, &heartbeat)?;
             }
-            let requested = heartbeat.group_type();
             if locked.group().group_type() == requested {
                 self.observe(&mut locked);
             }

@@ -51,6 +51,7 @@ impl Coordinator {
             member_id: member_id.clone(),
         };
         let mut locked = self.lock(group).map_err(refused)?;
+        self.check_not_paused(&mut locked, true).map_err(refused)?;
         if !member_id.is_empty() && !locked.exists() {
             return Err(refused(ResponseError::UnknownMemberId));
         }
@@ -137,16 +138,11 @@ impl Coordinator {
         generation: i32,
     ) -> Result<(), ResponseError> {
         let mut locked = self.lock(group)?;
-        let is_changed = self.observe(&mut locked);
+        self.check_not_paused(&mut locked, false)?;
+        self.observe(&mut locked);
         match locked.group() {
-            Group::Classic(classic) => {
-                let response = classic.heartbeat(identity, generation, self.now());
-                // The heartbeat itself only postpones a deadline, so the timer needs no update.
-                if is_changed {
-                    self.flush(&mut locked);
-                }
-                response
-            }
+            // The heartbeat only postpones a deadline, so the timer needs no update.
+            Group::Classic(classic) => classic.heartbeat(identity, generation, self.now()),
             Group::Assigned(consumer) => {
                 let response = consumer.classic_heartbeat(identity, generation, self.now());
                 self.flush(&mut locked);

@@ -85,6 +85,14 @@ impl Coordinator {
         Group::Classic(group.into())
     }
 
+    /// Passes the newest metadata to a group with broker-side assignment.
+    pub(super) fn observe(&self, locked: &mut Locked<'_>) {
+        if let Group::Assigned(group) = locked.group() {
+            let image = self.image.borrow().clone();
+            group.observe(&image);
+        }
+    }
+
     /// Executes a group's pending effects, and updates its deadline.
     pub(super) fn flush(self: &Arc<Self>, locked: &mut Locked<'_>) {
         #[cfg(any(test, feature = "simulation"))]

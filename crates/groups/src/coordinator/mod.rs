@@ -12,7 +12,6 @@
 //! Invariant: the state of a [`term`] is used only in that term, and its lock is never held across
 //! an await.
 
-mod added_partitions;
 mod admin;
 mod assigned;
 mod classic;

@@ -1,7 +1,7 @@
 //! Deletes expired offsets, and offsets of deleted topics. Each step waits until its proposal is
 //! committed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use drave_config::limits::COORDINATOR_BYTES_MAX;
@@ -31,11 +31,11 @@ enum Expiry {
 }
 
 impl Coordinator {
-    /// Updates offsets when topics are deleted or grow, until the image's sender is dropped.
+    /// Deletes the offsets of deleted topics, until the image's sender is dropped.
     pub(crate) async fn clean_up_offsets(self: Arc<Self>, mut image: watch::Receiver<Arc<Image>>) {
         let mut serves = self.serves.subscribe();
         let mut seen = image.borrow().clone();
-        let (mut was_serving, mut pauses) = (false, BTreeMap::new());
+        let mut was_serving = false;
         loop {
             let serving = *serves.borrow_and_update();
             if serving && !was_serving {
@@ -45,7 +45,6 @@ impl Coordinator {
                 seen = now;
             }
             was_serving = serving;
-            self.start_added_partitions(&mut pauses).await;
             tokio::select! {
                 changed = serves.changed() => if changed.is_err() { return },
                 changed = image.changed() => {

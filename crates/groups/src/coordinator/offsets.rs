@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use drave_extensions::group_pause::IF_MISSING;
 use drave_metadata::state::feature_level::GROUP_DETAILS;
 use drave_storage::Unpoisoned;
 use kafka_protocol::ResponseError;
@@ -12,9 +11,7 @@ use uuid::Uuid;
 use super::Coordinator;
 use super::locked::Locked;
 use super::writes::Write;
-use crate::command::{
-    CommitOffsets, CommitOptions, DeleteOffsets, GroupCommand, Reset, TopicCommit,
-};
+use crate::command::{CommitOffsets, CommitOptions, DeleteOffsets, GroupCommand, TopicCommit};
 use crate::group::Group;
 use crate::group_type::GroupType;
 use crate::machine::Outcome;
@@ -69,6 +66,21 @@ impl Coordinator {
         supports_epochs: bool,
         topics: Vec<TopicCommit>,
     ) -> Result<(), ResponseError> {
+        self.commit_with_retention(group, identity, generation, supports_epochs, topics, None)
+            .await
+    }
+
+    /// As [`Coordinator::commit`]. From feature level 11 on, `retention_ms` replaces
+    /// `offsets.retention.minutes` for these offsets.
+    pub async fn commit_with_retention(
+        &self,
+        group: &str,
+        identity: &Identity,
+        generation: i32,
+        supports_epochs: bool,
+        topics: Vec<TopicCommit>,
+        retention_ms: Option<i64>,
+    ) -> Result<(), ResponseError> {
         self.check_voters()?;
         let committer = Committer {
             supports_epochs,
@@ -77,81 +89,19 @@ impl Coordinator {
         let write = {
             let mut locked = self.lock(group)?;
             locked.check_commit(committer, &topics)?;
-            if topics.is_empty() {
-                return Ok(());
-            }
-            self.write_offsets(&mut locked, topics, CommitOptions::default())?
-        };
-        self.outcome(write).await.map(drop)
-    }
-
-    /// As [`Coordinator::commit`], for a client's request, which may also reset a drained group, or
-    /// store offsets [`IF_MISSING`]. From feature level 11 on, `retention_ms` replaces
-    /// `offsets.retention.minutes` for these offsets. Returns the resets that have kept some of the
-    /// offsets from being stored.
-    pub async fn commit_with_retention(
-        &self,
-        group: &str,
-        identity: &Identity,
-        generation: i32,
-        supports_epochs: bool,
-        mut topics: Vec<TopicCommit>,
-        retention_ms: Option<i64>,
-    ) -> Result<Vec<Reset>, ResponseError> {
-        self.check_voters()?;
-        let committer = Committer {
-            supports_epochs,
-            ..Committer::new(identity, generation)
-        };
-        let is_admin = generation < 0 && *identity == Identity::default();
-        let mut partitions = topics.iter().flat_map(|it| &it.partitions);
-        if is_admin && !topics.is_empty() && partitions.all(|it| it.metadata == IF_MISSING) {
-            for topic in topics {
-                self.commit_missing(group, topic).await?;
-            }
-            return Ok(Vec::new());
-        }
-        let mut resets = Vec::new();
-        let writes = {
-            let mut locked = self.lock(group)?;
-            let late = self.take_late(&mut locked, committer, &mut topics);
-            if is_admin && self.allows_reset(&mut locked) {
-                for partition in topics.iter_mut().flat_map(|it| &mut it.partitions) {
-                    partition.leader_epoch = CommittedOffset::RESET_EPOCH;
-                }
-                locked.entry().members_at_reset = locked.group().member_ids();
-                if let Group::Assigned(assigned) = locked.group() {
-                    assigned.begin_reset();
-                }
-            } else if late.is_empty() || !topics.is_empty() {
-                locked.check_commit(committer, &topics)?;
-            }
             if let Group::Classic(classic) = locked.group() {
                 classic.extend_session(&identity.member_id, self.now());
             }
-            let mut write = |mut topics: Vec<TopicCommit>, is_late: bool| {
-                if !is_admin {
-                    resets.extend(self.skip_below_reset(
-                        &mut locked,
-                        &identity.member_id,
-                        &mut topics,
-                    ));
-                }
-                let options = CommitOptions {
-                    retention_ms,
-                    keeps_existing: false,
-                    is_late,
-                };
-                (!topics.is_empty())
-                    .then(|| self.write_offsets(&mut locked, topics, options))
-                    .transpose()
+            if topics.is_empty() {
+                return Ok(());
+            }
+            let options = CommitOptions {
+                retention_ms,
+                ..CommitOptions::default()
             };
-            [write(late, true)?, write(topics, false)?]
+            self.write_offsets(&mut locked, topics, options)?
         };
-        for write in writes.into_iter().flatten() {
-            self.outcome(write).await?;
-        }
-        Ok(resets)
+        self.outcome(write).await.map(drop)
     }
 
     /// Stores offsets, such as those of a restored topic, except where the group already has an

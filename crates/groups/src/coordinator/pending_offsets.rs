@@ -133,22 +133,6 @@ impl Coordinator {
             if !CHECK_COMMITTER_EARLY.is_planted() {
                 locked.check_commit(committer, &pending.commit.topics)?;
             }
-            let topics = &mut pending.commit.topics;
-            if !self.take_late(&mut locked, committer, topics).is_empty() {
-                return Err(ResponseError::IllegalGeneration);
-            }
-            let member = &identity.member_id;
-            if !self
-                .skip_below_reset(&mut locked, member, topics)
-                .is_empty()
-            {
-                // The abort ends the slow batch. A further such commit follows a deliberate seek.
-                locked.entry().trust_after_reset(member);
-                return Err(ResponseError::IllegalGeneration);
-            }
-            if epoch < 0 && locked.group().membership().has_members() {
-                self.admit_anonymous(group, topics)?;
-            }
             locked.write(GroupCommand::CommitPendingOffsets(pending))
         };
         self.outcome(write).await.map(drop)

@@ -49,8 +49,6 @@ pub(super) struct Entry {
     pub conversions: u64,
     /// Membership records in flight. Until they complete, the stored state is outdated.
     pub writes: usize,
-    /// The members that can have a batch from before the last reset. A new leader assumes all.
-    pub members_at_reset: BTreeSet<String>,
     waiting: BTreeMap<Token, oneshot::Sender<Response>>,
     last_token: Token,
     deadline: Option<Millis>,
@@ -61,11 +59,6 @@ impl Entry {
     /// Whether the entry can be dropped, and later restored from the stored state.
     pub(super) fn is_idle(&self) -> bool {
         self.writes == 0 && self.group.is_idle()
-    }
-
-    /// Lets a member commit below the last reset. A commit that names no member stands for all.
-    pub(super) fn trust_after_reset(&mut self, member: &str) {
-        (self.members_at_reset).retain(|it| !member.is_empty() && it != member);
     }
 
     /// Registers a request that waits for its response.
@@ -131,7 +124,6 @@ impl Term {
     pub(super) fn insert(&mut self, id: &str, group: Group) -> bool {
         self.last_serial += 1;
         let entry = Entry {
-            members_at_reset: group.member_ids(),
             group,
             serial: self.last_serial,
             conversions: 0,

@@ -35,22 +35,9 @@ pub(crate) enum Reason {
     ProtocolChanged,
     /// A classic group's assignment could not be stored.
     StoreFailed,
-    /// `consumer.paused` was set.
-    Paused,
-    /// `consumer.paused` was cleared.
-    Resumed,
 }
 
 impl Reason {
-    /// The reason after `consumer.paused` has changed to this value.
-    pub(crate) fn of_pause(is_paused: bool) -> Reason {
-        if is_paused {
-            Reason::Paused
-        } else {
-            Reason::Resumed
-        }
-    }
-
     /// The name in the log, the metrics and the history.
     fn name(self) -> &'static str {
         match self {
@@ -66,8 +53,6 @@ impl Reason {
             Reason::CoordinatorChanged => "coordinator_changed",
             Reason::ProtocolChanged => "protocol_changed",
             Reason::StoreFailed => "store_failed",
-            Reason::Paused => "paused",
-            Reason::Resumed => "resumed",
         }
     }
 }

@@ -152,8 +152,8 @@ pub const GROUP_CONFIGS: &[GroupConfig] = &[
     GroupConfig {
         name: PAUSED,
         default: GroupDefault::Switch(false),
-        doc: "Whether the consumer group or share group is paused. Its members stay in the group, \
-            but receive no records.",
+        doc: "Whether the share group is paused. Its members stay in the group, but receive no \
+            records. Other groups cannot be paused.",
     },
     GroupConfig {
         name: SESSION_TIMEOUT_MS,

@@ -119,16 +119,32 @@ fn any_other_reset_prints_how_many_settled_jobs_it_repeats() {
 }
 
 #[test]
-fn a_second_reset_to_the_same_offset_repeats_the_settled_jobs() {
-    let (queue, mut worker) = stuck(1);
-    let reset = || attempt(&queue, "group reset-offsets jobs --to-offset 5 --live").1;
-    let (first, second) = (reset(), reset());
-    assert!(first.contains("skips up to 2 unsettled records"), "{first}");
-    assert!(
-        second.contains("repeats up to 2 settled records"),
-        "{second}"
-    );
-    worker.gets(&[5, 6]);
+fn a_second_run_of_a_forward_reset_repeats_no_settled_job() {
+    // The start offset stops at the first target, and runs past the second one.
+    for offset in [4, 2] {
+        let (queue, mut worker) = stuck(1);
+        let reset = format!("group reset-offsets jobs --to-offset {offset} --live");
+        queue.run(&reset);
+        let (is_done, printed) = attempt(&queue, &reset);
+        assert!(
+            !is_done && printed.contains("--repeat-settled"),
+            "{printed}"
+        );
+        worker.completes(&[4]);
+        worker.gets_nothing();
+        queue.run("group reset-offsets jobs --to-offset 5 --live --repeat-settled");
+        worker.gets(&[5, 6]);
+    }
+}
+
+#[test]
+fn a_share_group_without_a_queue_config_is_rewound_without_a_flag() {
+    let queue = Queue::start(&[]);
+    queue.write("abc");
+    let mut worker = queue.worker("one");
+    worker.completes(&[0, 1, 2]);
+    queue.run("group reset-offsets jobs --to-offset 1 --live");
+    worker.gets(&[1, 2]);
 }
 
 #[test]

@@ -39,8 +39,6 @@ pub struct GroupLine {
     pub coordinator: i32,
     /// Whether the group has `consumer.paused`.
     pub paused: bool,
-    /// Whether the group keeps consuming despite `consumer.paused`.
-    pub pause_ignored: bool,
 }
 
 /// Sends a request to the group's coordinator. Retries if the coordinator changes.
@@ -102,7 +100,6 @@ pub async fn list(cluster: &Cluster) -> anyhow::Result<Listed<GroupLine>> {
                 protocol: group.group_type.to_string(),
                 coordinator: id,
                 paused: pause.paused,
-                pause_ignored: pause.cannot_pause.is_some(),
             }
         });
         Ok(lines.collect())

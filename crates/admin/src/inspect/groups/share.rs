@@ -6,7 +6,7 @@ use bytes::Bytes;
 use drave_client::{ByTopic, ClientError, Cluster, check, str_bytes};
 use drave_extensions::share_counts::ShareCounts;
 use drave_extensions::waiting_records::WaitingRecords;
-use drave_extensions::{DEAD_LETTER_FAULT, EXPIRED_RECORDS, FORWARD_RESET, SHARE_LAG};
+use drave_extensions::{DEAD_LETTER_FAULT, EXPIRED_RECORDS, FORWARD_RESET, JOB_QUEUE, SHARE_LAG};
 use drave_primitives::CollectTree;
 use kafka_protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
@@ -77,6 +77,8 @@ pub struct Progress {
     pub counts: BTreeMap<(String, i32), ShareCounts>,
     /// Why the group's dead letters have to wait, if its configs are wrong.
     pub dead_letter_fault: Option<String>,
+    /// Whether the group has a config of a job queue.
+    pub(crate) is_queue: bool,
 }
 
 impl Progress {
@@ -117,6 +119,7 @@ pub async fn fetch_progress(cluster: &Cluster, name: &str) -> Result<Progress, C
     let mut found = Progress::default();
     let fault = group.unknown_tagged_fields.get(&DEAD_LETTER_FAULT);
     found.dead_letter_fault = fault.map(|it| String::from_utf8_lossy(it).into_owned());
+    found.is_queue = group.unknown_tagged_fields.contains_key(&JOB_QUEUE);
     for topic in group.topics {
         for partition in &topic.partitions {
             let at = || (topic.topic_name.to_string(), partition.partition_index);

@@ -4,12 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use drave_extensions::group_pause::ONLY_SHARE_GROUPS;
 use drave_extensions::{MIRROR, REMOTE, ROLE};
 use drave_metadata::limits::CONFIGURED_GROUPS_MAX;
 use drave_metadata::protected_topics;
 use drave_metadata::state::command::{Command, ConfigResource, Refusal};
 use drave_metadata::state::feature_level::{CONSUMER_PROTOCOL, FeatureLevel, ROLES};
-use drave_metadata::state::group_configs::{self, Bounds};
+use drave_metadata::state::group_configs::{self, Bounds, PAUSED};
 use drave_metadata::state::image::Image;
 use drave_metadata::state::names::topic_name_fault;
 use drave_metadata::state::topic_configs::{self, tiering};
@@ -328,6 +329,14 @@ async fn alter(
             check_bucket(broker).await?;
         }
     }
+    if requested.kind == GROUP
+        && configs
+            .get(PAUSED)
+            .is_some_and(|it| it.eq_ignore_ascii_case("true"))
+        && !group_configs::is_on(&image, name, PAUSED)
+    {
+        check_pausable(broker, name).await?;
+    }
     if validate_only {
         return Ok(());
     }
@@ -347,6 +356,23 @@ async fn alter(
 pub(crate) async fn check_bucket(broker: &Broker) -> Result<(), Refusal> {
     let access = broker.remote.bucket.check_access().await;
     access.map_err(|error| invalid_config(format!("Cannot enable remote storage: {error}")))
+}
+
+/// Refuses to pause any group but a share group. This broker may have no replica of the group's
+/// coordinator, but the partitions know each share group that has begun to read them.
+async fn check_pausable(broker: &Broker, group: &str) -> Result<(), Refusal> {
+    let coordinator = broker.groups.coordinator(group);
+    if coordinator.is_ok_and(|it| it.has_share_group(group)) {
+        return Ok(());
+    }
+    let offsets = broker.partitions.shared_offsets(group).await;
+    if offsets.by_partition.is_empty() {
+        return Err(invalid_config(format!(
+            "Group {group} cannot be paused, because {ONLY_SHARE_GROUPS}. A new share group can be \
+             paused once it has start offsets."
+        )));
+    }
+    Ok(())
 }
 
 /// Checks that configs can be set for the group, and returns the group id.

@@ -250,9 +250,7 @@ pub(crate) async fn list_groups(
             let status = paused
                 .remove(group.group_id.as_str())
                 .map(|it| PauseStatus {
-                    cannot_pause: (it.cannot_pause.as_ref()).map(|_| "omitted".to_owned()),
                     cannot_reset: None,
-                    draining: None,
                     ..it
                 });
             group

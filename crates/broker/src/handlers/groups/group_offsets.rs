@@ -31,9 +31,11 @@ use uuid::Uuid;
 
 use super::group_members::{code, coordinator_of, text};
 use super::topic_ids::{self, TOPIC_IDS, topic_ref};
+use crate::broker::Broker;
 use crate::handlers::context::Context;
 use crate::handlers::duplicates::distinct_by;
 use crate::handlers::round_trips::in_advance;
+use crate::lag::{Position, unread_at};
 
 /// The offset of the partitions of [`to_retry`]: librdkafka's `RD_KAFKA_OFFSET_STORED`. With -1, it
 /// would apply `auto.offset.reset` if its assignment has changed since the request.
@@ -59,7 +61,17 @@ type Confirmations = BTreeMap<GroupId, Result<ConfirmedCoordinator, ResponseErro
 
 /// Handles OffsetFetch. From version 8 on, one request can list several groups.
 pub(crate) fn offset_fetch(
+    broker: Arc<Broker>,
+    context: Context,
+    request: OffsetFetchRequest,
+) -> impl Future<Output = OffsetFetchResponse> {
+    fetch_offsets(broker.groups.clone(), Some(broker), context, request)
+}
+
+/// `broker` is `None` in the tests of coordinators that run without partitions.
+pub(super) fn fetch_offsets(
     groups: Arc<Groups>,
+    broker: Option<Arc<Broker>>,
     context: Context,
     request: OffsetFetchRequest,
 ) -> impl Future<Output = OffsetFetchResponse> {
@@ -72,12 +84,13 @@ pub(crate) fn offset_fetch(
     let confirmed = in_advance(join_all(checks));
     async move {
         let confirmed = Confirmations::from_iter(confirmed.await.unwrap_or_default());
-        fetch_all(&groups, &confirmed, context, request).await
+        fetch_all(&groups, broker.as_deref(), &confirmed, context, request).await
     }
 }
 
 async fn fetch_all(
     groups: &Groups,
+    broker: Option<&Broker>,
     confirmed: &Confirmations,
     context: Context,
     request: OffsetFetchRequest,
@@ -106,7 +119,7 @@ async fn fetch_all(
                     coordinator.check_fetch(&requested.group_id, member_id, requested.member_epoch)
                 });
             let found = match allowed {
-                Ok(()) => fetch(groups, confirmed, &requested.group_id, wanted).await,
+                Ok(()) => fetch(groups, broker, confirmed, &requested.group_id, wanted).await,
                 Err(error) => Err(error),
             };
             responses.push(group_response(requested.group_id.0, found, topics));
@@ -123,7 +136,7 @@ async fn fetch_all(
         by_id: false,
         stable: request.require_stable,
     };
-    let found = fetch(groups, confirmed, &request.group_id, wanted).await;
+    let found = fetch(groups, broker, confirmed, &request.group_id, wanted).await;
     let error_code = found.as_ref().map_or_else(|error| error.code(), |_| 0);
     // Version 1 has only partition-level error codes.
     let found = found.unwrap_or_else(|error| match context.version {
@@ -225,6 +238,7 @@ fn in_response(lookup: Lookup) -> (CommittedOffset, i16) {
 
 async fn fetch(
     groups: &Groups,
+    broker: Option<&Broker>,
     confirmed: &Confirmations,
     group: &str,
     wanted: GroupRequest,
@@ -258,11 +272,64 @@ async fn fetch(
             }
         });
         match found {
-            Ok(found) => return Ok(found),
+            Ok(mut found) => {
+                if let Some(broker) = broker
+                    && wanted.partitions.is_some()
+                {
+                    start_at_retained(broker, &image, group, &mut found).await?;
+                }
+                return Ok(found);
+            }
             // An earlier coordinator stored offsets of topics that are newer than this image.
             Err(newest) => groups.wait_for_image(newest).await?,
         }
     }
+}
+
+/// Replaces the missing offsets in topics that list the group in `retention.groups` with their log
+/// start offsets. A consumer would otherwise skip the retained records, and its first commit would
+/// have them deleted.
+async fn start_at_retained(
+    broker: &Broker,
+    image: &Image,
+    group: &str,
+    found: &mut Found,
+) -> Result<(), ResponseError> {
+    let mut positions = Vec::new();
+    let mut missing = Vec::new();
+    for (topic, partitions) in found {
+        let known = topic_ids::find(image, topic);
+        let Some(known) = known.filter(|it| image.is_retained_for(&it.id, group)) else {
+            continue;
+        };
+        for (partition, lookup) in partitions {
+            if let Ok(committed) = lookup
+                && committed.as_ref().is_none_or(|it| it.offset < 0)
+                && known.has_partition(*partition)
+            {
+                positions.push(Position {
+                    topic: known.id,
+                    partition: *partition,
+                    offset: 0,
+                });
+                missing.push(committed);
+            }
+        }
+    }
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let lags = unread_at(broker, &positions).await;
+    for (committed, lag) in missing.into_iter().zip(lags) {
+        // From offset 0, all offsets below the log start offset count as expired.
+        let log_start_offset = lag.and_then(|it| it.expired);
+        *committed = Some(CommittedOffset {
+            // The client retries this error.
+            offset: log_start_offset.ok_or(ResponseError::CoordinatorLoadInProgress)?,
+            ..no_offset()
+        });
+    }
+    Ok(())
 }
 
 /// Returns the committed offsets of the topics in `image`. Unknown topic ids get `missing`.

@@ -7,9 +7,7 @@ use std::mem::take;
 use std::sync::Arc;
 
 use drave_groups::Groups;
-use drave_groups::command::{
-    CommitOffsets, CommitPendingOffsets, PartitionCommit, Reset, TopicCommit,
-};
+use drave_groups::command::{CommitOffsets, CommitPendingOffsets, PartitionCommit, TopicCommit};
 use drave_metadata::state::image::{Image, Topic};
 use drave_protocol::wire::TopicRef;
 use kafka_protocol::ResponseError;
@@ -31,7 +29,6 @@ use super::group_members::{code, identity};
 use super::topic_ids::{self, TOPIC_IDS, topic_ref};
 use crate::broker::Broker;
 use crate::handlers::context::Context;
-use crate::lag::{Position, unread_at};
 use crate::limits::OFFSET_METADATA_BYTES_MAX;
 use crate::transactions::TransactionalProducer;
 
@@ -44,47 +41,25 @@ const ABORTABLE_SINCE: i16 = 4;
 /// First version that adds the group to the transaction (KIP-890). Older clients send
 /// AddOffsetsToTxn first.
 const ADDS_GROUP: i16 = 5;
+/// In version 0.7, an offset with this metadata never replaced a committed offset. It is refused,
+/// because storing it could make the group skip records.
+const IF_MISSING: &str = "drave.if-missing";
 
 /// Queues the offsets before its first wait, which keeps the commits of a connection in order.
 pub(crate) async fn offset_commit(
-    broker: Arc<Broker>,
-    context: Context,
-    mut request: OffsetCommitRequest,
-) -> OffsetCommitResponse {
-    let offsets = Offsets::of(&broker.groups, &context, take(&mut request.topics));
-    let committed = async {
-        let resets = commit(&offsets, &context, &request).await?;
-        // After a reset beyond the end of a log, the members rightly continue below the reset.
-        if !resets.is_empty() && is_any_beyond_log(&broker, resets).await? {
-            let coordinator = broker.groups.coordinator(&request.group_id)?;
-            coordinator.accept_commits_below_reset(&request.group_id, &request.member_id);
-            commit(&offsets, &context, &request).await?;
-        }
-        Ok(())
-    };
-    respond(&offsets, committed.await)
-}
-
-/// As [`offset_commit`], for a coordinator without a broker.
-#[cfg(test)]
-pub(super) async fn offset_commit_without_logs(
     groups: Arc<Groups>,
     context: Context,
     mut request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
     let offsets = Offsets::of(&groups, &context, take(&mut request.topics));
-    respond(
-        &offsets,
-        commit(&offsets, &context, &request).await.map(drop),
-    )
+    respond(&offsets, commit(&offsets, &context, &request).await)
 }
 
-/// Returns the resets that have kept some of the offsets from being stored.
 async fn commit(
     offsets: &Offsets<'_>,
     context: &Context,
     request: &OffsetCommitRequest,
-) -> Result<Vec<Reset>, ResponseError> {
+) -> Result<(), ResponseError> {
     let member = identity(&request.member_id, request.group_instance_id.as_ref());
     let (group, generation) = (&request.group_id, request.generation_id_or_member_epoch);
     let (valid, has_epochs) = (offsets.valid(), context.version >= MEMBER_EPOCHS);
@@ -93,23 +68,6 @@ async fn commit(
     let coordinator = offsets.groups.coordinator(group)?;
     (coordinator.commit_with_retention(group, &member, generation, has_epochs, valid, retention_ms))
         .await
-}
-
-async fn is_any_beyond_log(broker: &Broker, resets: Vec<Reset>) -> Result<bool, ResponseError> {
-    let last_skipped = resets
-        .into_iter()
-        .map(|(topic, partition, offset)| Position {
-            topic,
-            partition,
-            offset: offset - 1,
-        });
-    let unread = unread_at(broker, &Vec::from_iter(last_skipped)).await;
-    // The client retries this error.
-    let unread =
-        Option::<Vec<_>>::from_iter(unread).ok_or(ResponseError::CoordinatorLoadInProgress)?;
-    Ok(unread
-        .iter()
-        .any(|it| it.records == 0 && it.expired == Some(0)))
 }
 
 fn respond(offsets: &Offsets<'_>, committed: Result<(), ResponseError>) -> OffsetCommitResponse {
@@ -287,6 +245,7 @@ impl Offsets<'_> {
             Some(known) if !known.has_partition(partition.partition_index) => {
                 Err(self.groups.missing_partition())
             }
+            Some(_) if metadata == IF_MISSING => Err(ResponseError::PolicyViolation),
             Some(_) if is_too_long => Err(ResponseError::OffsetMetadataTooLarge),
             Some(_) => Ok(()),
         }

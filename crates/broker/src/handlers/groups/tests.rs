@@ -34,7 +34,6 @@ use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, StrBytes};
 use crate::handlers::context::Context;
 use crate::handlers::control_calls::Call;
 use crate::handlers::dispatch::dispatch_to_groups;
-use crate::handlers::round_trips::started;
 
 const GROUP: &str = "readers";
 const LONG: Duration = Duration::from_secs(20);
@@ -77,9 +76,9 @@ where
         // Bypass dispatch, which needs partitions and an audit log that these nodes lack.
         ApiKey::DeleteGroups => call.on(groups, super::group_admin::delete_groups),
         ApiKey::OffsetDelete => call.on(groups, super::group_offsets::offset_delete),
-        ApiKey::OffsetCommit => {
-            started(call.on(groups, super::offset_commit::offset_commit_without_logs))
-        }
+        ApiKey::OffsetFetch => call.on(groups, |groups, context, request| {
+            super::group_offsets::fetch_offsets(groups, None, context, request)
+        }),
         _ => dispatch_to_groups(groups, key, call),
     };
     let response = pending

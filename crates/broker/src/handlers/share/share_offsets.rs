@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use drave_extensions::{DEAD_LETTER_FAULT, EXPIRED_RECORDS, FORWARD_RESET, SHARE_LAG};
+use bytes::Bytes;
+use drave_extensions::{DEAD_LETTER_FAULT, EXPIRED_RECORDS, FORWARD_RESET, JOB_QUEUE, SHARE_LAG};
 use drave_groups::coordinator::JoinPause;
 use drave_groups::group_type::GroupType;
 use drave_metadata::state::feature_level::SHARE_ACCOUNTING;
@@ -96,6 +97,11 @@ pub(crate) async fn describe(
             DescribeShareGroupOffsetsResponseGroup::default().with_group_id(group.group_id.clone());
         let fault = broker.dead_letter_fault(&group.group_id);
         (response.unknown_tagged_fields).extend(fault.map(|it| (DEAD_LETTER_FAULT, it.into())));
+        if broker.partitions.is_queue(&group.group_id) {
+            response
+                .unknown_tagged_fields
+                .insert(JOB_QUEUE, Bytes::new());
+        }
         match describe_group(broker, group, version).await {
             Ok(topics) => response.with_topics(topics),
             Err(error) => response

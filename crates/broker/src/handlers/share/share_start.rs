@@ -67,7 +67,8 @@ pub(super) async fn start_all(
 }
 
 /// Returns the state of the member's group in a partition. A new group starts at the offset that
-/// its `share.auto.offset.reset` selects, but reads an added partition from its beginning.
+/// its `share.auto.offset.reset` selects. It reads an added partition, and a topic that lists it in
+/// `retention.groups`, from the beginning.
 pub(super) async fn sharing(
     partitions: &Arc<Partitions>,
     remote: &Arc<Reader>,
@@ -80,7 +81,13 @@ pub(super) async fn sharing(
         return Ok(sharing);
     }
     let (image, mut time) = (partitions.image(), None);
-    let mut start_offset = match partitions.share_settings_in(&image, &member.group).reset {
+    let is_retained = image.is_retained_for(&at.0, &member.group);
+    let reset = if is_retained {
+        OffsetReset::Earliest
+    } else {
+        partitions.share_settings_in(&image, &member.group).reset
+    };
+    let mut start_offset = match reset {
         OffsetReset::Earliest => replica.view.log_start_offset(),
         OffsetReset::Latest => replica.shares.latest_start(&member.group),
         OffsetReset::ByDuration { ms } => {
@@ -121,7 +128,10 @@ pub(super) async fn sharing(
     let start = partitions.confirm(decision).await;
     let start = start.map_err(|_| ResponseError::NotLeaderOrFollower)?;
     // The confirmation has updated the image.
-    if partition_count(&partitions.image()) != count {
+    let image = partitions.image();
+    if partition_count(&image) != count
+        || image.is_retained_for(&at.0, &member.group) != is_retained
+    {
         return Err(ResponseError::NotLeaderOrFollower);
     }
     replica.start_sharing(start).await?;

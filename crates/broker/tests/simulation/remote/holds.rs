@@ -193,9 +193,10 @@ impl Clients {
         let (client, mut offset) = (&mut Client::new(&self.cluster), 0i64);
         loop {
             self.wait_for_turn(group).await;
-            let committed = fetch_offset(client, group, place).await?.committed_offset;
+            // In place of a missing offset, the broker returns the log start without metadata.
+            let metadata = fetch_offset(client, group, place).await?.metadata;
             ensure!(
-                offset == 0 || committed >= 0,
+                offset == 0 || metadata.is_some_and(|it| !it.is_empty()),
                 "the offset of {group} has expired"
             );
             let fetched = fetch(client, place, offset).await;
@@ -203,7 +204,8 @@ impl Clients {
             // Some commits are inside a batch.
             offset = offset.max(fetched.next_offset - self.cluster.random(0..2) as i64);
             self.model().positions.insert((place, group), offset);
-            let request = commit_request(group, &[place], offset).with_retention_time_ms(1);
+            let mut request = commit_request(group, &[place], offset).with_retention_time_ms(1);
+            request.topics[0].partitions[0].committed_metadata = Some("stored".into());
             let to = To::GroupCoordinator(group.to_owned());
             let reply = client.request(to, 4, &request, |it| it.topics[0].partitions[0].error_code);
             reply.await.into_result()?;

@@ -55,6 +55,11 @@ async fn handle_request(
 }
 
 impl Partitions {
+    /// Whether a share group has a config that makes records wait.
+    pub fn is_queue(&self, group: &str) -> bool {
+        QueueRules::of(&self.image(), group).is_some()
+    }
+
     /// A share group's waiting records in a partition that this broker leads.
     pub fn led_waiting_records(&self, group: &str, at: TopicPartition) -> Option<WaitingRecords> {
         QueueRules::of(&self.image(), group)?;
