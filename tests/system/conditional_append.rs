@@ -13,9 +13,12 @@ use crate::cluster::kafka::{Kafka, code, eventually, produce_request};
 use crate::cluster::keyed::{CODECS, read};
 use crate::cluster::raw_batch::{RawBatch, RawRecord};
 use crate::cluster::transactions::{Producer, Protocol};
-use crate::cluster::{Cluster, shared};
+use crate::cluster::{Cluster, drave, shared};
+use crate::console::ask;
+use crate::security::{fails, run, succeeds};
 
 pub(crate) const ENABLED: (&str, &str) = ("conditional.append.enable", "true");
+pub(crate) const DISABLED: (&str, &str) = ("conditional.append.enable", "false");
 const HEADER: &str = "drave.expected.offset";
 
 /// A batch of one record that expects an offset.
@@ -107,11 +110,11 @@ fn a_batch_in_any_compression_is_appended_or_refused_as_a_whole() {
 }
 
 #[test]
-fn the_expected_offset_header_is_ordinary_data_unless_the_topic_enables_it() {
+fn the_expected_offset_header_is_ordinary_data_only_if_the_topic_disables_conditions() {
     let kafka = shared().kafka();
     let (enabled, disabled) = ("conditional-enabled", "conditional-disabled");
     kafka.create(enabled, 1, &[ENABLED, ("compression.type", "zstd")]);
-    kafka.create(disabled, 1, &[]);
+    kafka.create(disabled, 1, &[DISABLED]);
     for header in ["7", "", "-1", "soon"] {
         let batch = RawBatch::of(&[RawRecord::of("v").with_header(HEADER, header)]);
         for batch in [batch.clone(), batch.compressed(Compression::Lz4)] {
@@ -126,6 +129,50 @@ fn the_expected_offset_header_is_ordinary_data_unless_the_topic_enables_it() {
             .windows(HEADER.len())
             .any(|it| it == HEADER.as_bytes())
     );
+}
+
+#[test]
+fn a_topic_without_the_config_refuses_a_condition_by_every_route() {
+    let flags = [
+        "--record-validation-enable=false",
+        "--console-allow=produce",
+    ];
+    let cluster = Cluster::start_with(1, &flags);
+    let kafka = cluster.kafka();
+    kafka.create("seat", 1, &[]);
+    // The first record is too large to be checked on the connection's task.
+    let records = [RawRecord::of("x".repeat(300_000)), RawRecord::of("v").at(1)];
+    for (codec, compression) in CODECS {
+        for batch in [at(0, "v"), RawBatch::of(&records)] {
+            let response = kafka.produce("seat", 0, batch.compressed(compression).encode());
+            assert_eq!(outcome(&response), REFUSED, "{codec}");
+            assert!(response.error_message.unwrap().contains(ENABLED.0));
+        }
+    }
+    let line = r#"{"value":"v","headers":{"drave.expected.offset":"0"}}"#;
+    let post = ["-H", "content-type: application/json", "-d", line];
+    let (response, status) = ask(&cluster.node(1).http(), "topics/seat/records", &post);
+    assert!(status.starts_with('4'), "{status} {response}");
+    assert!(response.to_string().contains(ENABLED.0), "{response}");
+    let bootstrap = cluster.bootstrap();
+    let copy = ["produce", "seat", "--input=json", "--bootstrap", &bootstrap];
+    assert!(fails(&run(drave(), &copy, line)).contains(ENABLED.0));
+    assert_eq!(kafka.end("seat", 0), 0);
+    for protocol in [Protocol::One, Protocol::Two] {
+        let mut producer = Producer::start(&kafka, protocol, &format!("{protocol:?}"), 60_000);
+        assert_eq!(
+            producer.produce_raw("seat", at(0, "v")),
+            code::INVALID_RECORD
+        );
+        assert_eq!(producer.end(false), code::NONE);
+    }
+
+    succeeds(&cluster.cli(
+        1,
+        "topic alter seat --config conditional.append.enable=false",
+    ));
+    succeeds(&run(drave(), &copy, line));
+    assert_eq!(read_committed(&kafka, "seat"), ["v"]);
 }
 
 #[test]

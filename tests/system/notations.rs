@@ -13,14 +13,14 @@ const DECIMAL: &str = r#"{"type":"bytes","logicalType":"decimal","precision":9,"
 /// The magic byte and the id of a registry's first schema.
 const PREFIX: &str = "\0\0\0\0\x01";
 
-/// A topic with one partition, and a subject with the same name.
+/// A topic with one partition, and the subject of its values.
 struct Topic(Cluster);
 
 impl Topic {
     fn with_schema(schema: &str) -> Topic {
         let topic = Topic(Cluster::start_with_registry(1, &[]));
         topic.0.kafka().create("t", 1, &[]);
-        succeeds(&topic.drave(&["schema", "register", "t", "-"], &[], schema));
+        succeeds(&topic.drave(&["schema", "register", "t-value", "-"], &[], schema));
         topic
     }
 
@@ -31,7 +31,11 @@ impl Topic {
     }
 
     fn produce(&self, options: &[&str], lines: &str) -> Output {
-        self.drave(&["produce", "t", "--value-subject", "t"], options, lines)
+        self.drave(
+            &["produce", "t", "--value-subject", "t-value"],
+            options,
+            lines,
+        )
     }
 
     /// Writes a payload without encoding it.

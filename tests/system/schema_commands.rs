@@ -143,7 +143,7 @@ fn json_lines_are_encoded_and_decoded_with_schema_files_as_editors_save_them() {
     let cart = b"syntax = \"proto3\"; import \"item.proto\"; message A {} \
                  message Cart { Item item = 1; }";
     register("cart", "cart.txt", cart, " --reference item.proto=item:1");
-    register("key", "key.json", br#"{"type":"integer"}"#, "");
+    register("orders-key", "key.json", br#"{"type":"integer"}"#, "");
 
     cluster.kafka().create("orders", 1, &[]);
     let produce = "produce orders --value-subject avro";
@@ -152,8 +152,8 @@ fn json_lines_are_encoded_and_decoded_with_schema_files_as_editors_save_them() {
     assert_has(&error, &["line 3", "total", "1 record written"]);
     let wire = [0, 0, 0, 0, u8::try_from(id).unwrap(), 6];
     assert_eq!(cluster.kafka().read_all("orders", 0)[0].value, wire);
-    let produce = "produce orders --value-subject cart --value-message Cart --key-subject key \
-                   --key-separator =";
+    let produce = "produce orders --value-subject cart --value-message Cart \
+                   --key-subject orders-key --key-separator =";
     succeeds(&drave(&cluster, produce, "7={\"item\":{\"n\":2}}\n"));
     succeeds(&drave(&cluster, "produce orders", "plain\n"));
     let consume = "consume orders --from beginning --decode --print-key --max-messages";

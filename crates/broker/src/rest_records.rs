@@ -14,6 +14,7 @@ use drave_metadata::peer_calls::{self, PeerRequest, Service};
 use drave_partition::batch_error::Refused;
 use drave_partition::incoming::{Acks, Incoming, Queued};
 use drave_partition::registry::{PartitionSlot, TopicHandle};
+pub use drave_protocol::conditional_append::EXPECTED_OFFSET_HEADER;
 pub use drave_protocol::limits::RECORD_ERRORS_MAX;
 use drave_raft::{CallError, FormatError};
 use kafka_protocol::ResponseError;

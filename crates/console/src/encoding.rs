@@ -40,7 +40,7 @@ pub(crate) async fn encode(
     let broker = &console.broker;
     let built_in = schema_registry::client(broker, caller, "HTTP");
     let client = match &console.external_schemas {
-        Schemas::External(decoder) => decoder.client(),
+        Schemas::External(decoder) => decoder.unchecked.client(),
         Schemas::BuiltIn(_) | Schemas::Absent => &built_in,
     };
     for (header, subject, content) in [

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use cel::common::ast::{EntryExpr, Expr, IdedExpr};
+use cel::common::ast::{CallExpr, EntryExpr, Expr, IdedExpr};
 use cel::common::value::{CowVal, Val};
 use cel::context::VariableResolver;
 use cel::{Context, Env, ExecutionError, Program, Value};
@@ -68,7 +68,7 @@ impl Expression {
         }
         let env = Arc::new(Env::stdlib());
         let program = env.compile(text).map_err(|error| error.to_string())?;
-        check(program.expression(), None)?;
+        check(&env, program.expression(), None)?;
         let named = program.references();
         let named = named.variables();
         // Loops have internal variables, whose names begin with @.
@@ -142,8 +142,7 @@ impl Expression {
         match outcome {
             Ok(Value::Bool(fits)) => Ok(fits),
             Ok(_) => Err("the expression does not return a boolean: add a comparison".to_owned()),
-            // Without an error, a mistyped function or pattern would look like a search with no
-            // matches.
+            // Without an error, a mistyped pattern would look like a search with no matches.
             Err(
                 error @ (ExecutionError::UndeclaredReference(_)
                 | ExecutionError::FunctionError { .. }
@@ -220,21 +219,42 @@ fn parts(expression: &IdedExpr) -> Vec<&IdedExpr> {
     }
 }
 
-/// Rejects constructs that could use much time or memory: nested loops, regexes in a loop, and
-/// lists that copy values in a loop. `item` is the variable of the enclosing loop.
-fn check(expression: &IdedExpr, item: Option<&str>) -> Result<(), String> {
+/// Rejects a call that no record can satisfy. During an evaluation, it would fail like a field of
+/// another type, so the search would seem to have no matches.
+fn check_call(env: &Env, call: &CallExpr) -> Result<(), String> {
+    let name = &call.func_name;
+    let is_operator = !name.starts_with(char::is_alphabetic);
+    if is_operator {
+        return Ok(());
+    }
+    let is_method = call.target.is_some();
+    // The receiver of a method is its first argument.
+    let count = call.args.len() + usize::from(is_method);
+    let mut overloads = env.function(name).into_iter().flat_map(|it| it.overloads());
+    if overloads.any(|it| it.is_member_function() == is_method && it.arg_types().len() == count) {
+        return Ok(());
+    }
+    let kind = if is_method { "method" } else { "function" };
+    let arguments = drave_admin::inspect::plural::count(call.args.len(), "argument");
+    Err(format!("there is no {kind} {name} with {arguments}"))
+}
+
+/// Rejects invalid calls, and constructs that could use much time or memory: nested loops, regexes
+/// in a loop, and lists that copy values in a loop. `item` is the variable of the enclosing loop.
+fn check(env: &Env, expression: &IdedExpr, item: Option<&str>) -> Result<(), String> {
     match &expression.expr {
         Expr::Comprehension(it) => {
             if item.is_some() {
                 return Err("loops cannot be nested".to_owned());
             }
             for each in [&it.loop_cond, &it.loop_step, &it.result] {
-                check(each, Some(&it.iter_var))?;
+                check(env, each, Some(&it.iter_var))?;
             }
         }
         Expr::Call(call) if item.is_some() && call.func_name == "matches" => {
             return Err("matches can't be used in a loop".to_owned());
         }
+        Expr::Call(call) => check_call(env, call)?,
         Expr::List(list) => {
             let is_small = |part: &IdedExpr| match &part.expr {
                 Expr::Literal(_) => true,
@@ -250,7 +270,7 @@ fn check(expression: &IdedExpr, item: Option<&str>) -> Result<(), String> {
     }
     parts(expression)
         .into_iter()
-        .try_for_each(|part| check(part, item))
+        .try_for_each(|part| check(env, part, item))
 }
 
 /// Returns the names of the loop variables.
@@ -305,6 +325,8 @@ mod tests {
             "value.items.exists(item, item.name == \"cup\")",
             "value.items.filter(item, item.name == \"cup\").size() == 1",
             "has(value.total) && !has(value.note)",
+            "size(key) == 4 && type(key) == type('') && 'total' in value",
+            "value.?note.orValue(1) == 1 && value.?total.optMap(it, it + 1).value() == 121",
             "key.matches(\"^eu-[0-9]+$\")",
         ] {
             assert!(passes(fits, order), "{fits}");
@@ -326,7 +348,6 @@ mod tests {
             assert_eq!(evaluate(fits, &record), Ok(true), "{fits}");
         }
         for (mistake, expected) in [
-            ("key.startswith('1')", "startswith"),
             ("key.matches('(')", "regex"),
             ("value.total", "does not return a boolean"),
         ] {
@@ -346,6 +367,22 @@ mod tests {
                 "unknown variable valeu; the variables are key, value",
             ),
             ("value.total >", "Syntax error"),
+            ("key.startswith('1')", "no method startswith"),
+            (
+                "key.contains('a', 'b')",
+                "no method contains with 2 arguments",
+            ),
+            (
+                "false && key.contains()",
+                "no method contains with 0 arguments",
+            ),
+            ("size(key, value) > 0", "no function size with 2 arguments"),
+            ("contains(key, 'a')", "no function contains"),
+            (
+                "value.items.exists(item)",
+                "no method exists with 1 argument",
+            ),
+            ("value.all(a, a.endsWith())", "no method endsWith"),
             ("value.all(a, value.all(b, a == b))", "cannot be nested"),
             ("value.exists(a, a.matches(\"x\"))", "matches can't be used"),
             ("value.map(a, value).size() > 0", "cannot build lists"),

@@ -15,6 +15,7 @@ use crate::limits::CONSOLE_SHOWN_BYTES_MAX;
 /// Substrings that a record's key, value and headers must contain, and an expression that the
 /// record must match. Both see a key or value that has a schema as the JSON that is displayed.
 pub(crate) struct Filter {
+    topic: String,
     key: Option<Finder<'static>>,
     value: Option<Finder<'static>>,
     header: Option<Finder<'static>>,
@@ -34,6 +35,7 @@ pub(crate) struct Unread {
 impl Filter {
     /// An empty substring or expression matches every record.
     pub(crate) fn of(
+        topic: &str,
         [key, value, header]: [&str; 3],
         expression: &str,
         schemas: Schemas,
@@ -44,6 +46,7 @@ impl Filter {
             (!text.is_empty()).then_some(finder)
         };
         Ok(Filter {
+            topic: topic.to_owned(),
             key: find(key),
             value: find(value),
             header: find(header),
@@ -58,7 +61,7 @@ impl Filter {
         if !self.has_header(record) {
             return None;
         }
-        let read = Contents::of(record, &self.schemas);
+        let read = Contents::of(&self.topic, record, &self.schemas);
         let matches = self.matches(partition, record, &read);
         let matches = matches.unwrap_or_else(|because| {
             let mut unread = self.unread.lock().unpoisoned();
@@ -131,13 +134,14 @@ mod tests {
             headers: vec![("trace".to_owned(), Some("abc".into()))],
         };
         let passes = |key: &str, value: &str, header: &str| {
-            let filter = Filter::of([key, value, header], "", Schemas::default()).unwrap();
+            let filter = Filter::of("t", [key, value, header], "", Schemas::default()).unwrap();
             filter.show(0, &record).is_some()
         };
         assert!(passes("", "", "") && passes("", "order", "bc") && passes("", "", "race"));
         assert!(!passes("a", "", "") && !passes("", "Order", "") && !passes("", "order", "x"));
         let fits = |expression| {
-            let filter = Filter::of(["", "order", ""], expression, Schemas::default()).unwrap();
+            let filter =
+                Filter::of("t", ["", "order", ""], expression, Schemas::default()).unwrap();
             filter.show(0, &record).is_some()
         };
         assert!(fits(" ") && fits("offset == 1") && !fits("offset == 2"));

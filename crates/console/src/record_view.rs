@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use drave_admin::inspect::json_record::Content;
 use drave_client::Record;
-use drave_registry_client::{KEY_HEADER, VALUE_HEADER};
+use drave_registry_client::{Field, KEY_HEADER, VALUE_HEADER};
 use serde::Serialize;
 
 use super::schemas::{Read, Schemas, WriterSchema};
@@ -55,15 +55,19 @@ pub(crate) struct Contents<'a> {
 
 impl<'a> Contents<'a> {
     /// Decodes the key and the value. May block.
-    pub(crate) fn of(record: &'a Record, schemas: &Schemas) -> Contents<'a> {
-        let read = |header_name: &str, bytes: &Option<Bytes>| {
+    pub(crate) fn of(topic: &str, record: &'a Record, schemas: &Schemas) -> Contents<'a> {
+        let read = |field: Field<'_>, header_name: &str, bytes: &Option<Bytes>| {
             let header = record.headers.iter().rfind(|(name, _)| name == header_name);
-            schemas.read(header.and_then(|(_, id)| id.as_deref()), bytes.as_ref()?)
+            schemas.read(
+                field,
+                header.and_then(|(_, id)| id.as_deref()),
+                bytes.as_ref()?,
+            )
         };
         Contents {
             record,
-            key: read(KEY_HEADER, &record.key),
-            value: read(VALUE_HEADER, &record.value),
+            key: read(Field::Key(topic), KEY_HEADER, &record.key),
+            value: read(Field::Value(topic), VALUE_HEADER, &record.value),
         }
     }
 

@@ -82,7 +82,7 @@ pub(crate) async fn find(
     wanted: &SearchParams,
 ) -> Result<SearchResult, ApiError> {
     let texts = [&*wanted.key, &*wanted.value, &*wanted.header];
-    let filter = Filter::of(texts, &wanted.expression, schemas.clone());
+    let filter = Filter::of(topic, texts, &wanted.expression, schemas.clone());
     let filter = filter.map_err(|why| ApiError::bad(format!("expression: {why}")))?;
     let count = wanted.count.unwrap_or(COUNT).clamp(1, CONSOLE_RECORDS_MAX);
     let mut cursor = match &wanted.next {
@@ -175,7 +175,7 @@ pub(crate) async fn one(
         let mut records = drave_client::records(batch)?.into_iter();
         if let Some(record) = records.find(|record| record.offset == offset) {
             let show = || {
-                let contents = Contents::of(&record, schemas);
+                let contents = Contents::of(topic, &record, schemas);
                 RecordView::new(partition, &record, &contents, CONSOLE_RECORD_BYTES_MAX)
             };
             found = Some(in_batch(tokio::task::block_in_place(show), batch));

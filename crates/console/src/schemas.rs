@@ -17,8 +17,8 @@ use drave_config::memory::Memory;
 use drave_http::http_server::Caller;
 use drave_http::schema_registry;
 use drave_registry_client::{
-    Client, Decoded, Decoder, DecoderLimits, Framed, HttpTransport, Parse, Problem,
-    basic_authorization,
+    Client, Decoded, Decoder, DecoderLimits, Field, FieldDecoder, Framed, HttpTransport, Parse,
+    Problem, basic_authorization,
 };
 use drave_schema::Notation::Plain;
 use drave_schema::SchemaId;
@@ -76,29 +76,35 @@ pub(crate) enum Schemas {
     /// Records are not decoded.
     #[default]
     Absent,
-    External(Arc<Decoder>),
+    External(Arc<FieldDecoder>),
     BuiltIn(Arc<BuiltIn>),
 }
 
 /// The built-in registry, for one request.
 pub(crate) struct BuiltIn {
-    broker: Arc<Broker>,
     decoder: schema_registry::Decoder,
 }
 
 impl BuiltIn {
-    async fn decode(&self, header: Option<&[u8]>, bytes: &[u8]) -> Option<Decoded> {
+    async fn decode(
+        &self,
+        field: Field<'_>,
+        header: Option<&[u8]>,
+        bytes: &[u8],
+    ) -> Option<Decoded> {
         let too_large = |id| {
             let json = Err(Problem::new("the data is too large to decode"));
             Some(Decoded { id, json })
         };
         match Framed::of(header, bytes)? {
             // Binary data that looks like a schema id must not wait for an unavailable registry.
-            Ok(it) if header.is_none() && !self.broker.registry.has_schema(it.id) => return None,
+            Ok(it) if header.is_none() && !self.decoder.accepts(field, it.id, bytes) => {
+                return self.decoder.unrelated(field, it.id);
+            }
             Ok(it) if it.payload.len() > CONSOLE_RECORD_BYTES_MAX => return too_large(Some(it.id)),
             _ => {}
         }
-        let decoded = self.decoder.decode(header, bytes).await?;
+        let decoded = self.decoder.decode(field, header, bytes).await?;
         match &decoded.json {
             Ok(json) if json.len() > CONSOLE_RECORD_BYTES_MAX => too_large(decoded.id),
             _ => Some(decoded),
@@ -116,7 +122,6 @@ impl Console {
             return Schemas::Absent;
         }
         Schemas::BuiltIn(Arc::new(BuiltIn {
-            broker: self.broker.clone(),
             decoder: schema_registry::Decoder::new(&self.broker, caller, Plain),
         }))
     }
@@ -126,16 +131,22 @@ impl Schemas {
     /// Returns the external registry, if one is configured.
     pub(crate) fn of(config: &Config, parse: Parse) -> anyhow::Result<Schemas> {
         let decoder = external_registry(config)?
-            .map(|client| Decoder::new(client, limits(config), Plain).with_parser(parse));
+            .map(|client| Decoder::new(client, limits(config), Plain).with_parser(parse))
+            .map(FieldDecoder::new);
         Ok(decoder.map_or(Schemas::Absent, |it| Schemas::External(Arc::new(it))))
     }
 
     /// Decodes a key or value, given its schema id header. Returns `None` if the data has no schema
     /// id. Blocks while a schema is fetched.
-    pub(crate) fn read(&self, header: Option<&[u8]>, bytes: &[u8]) -> Option<Read> {
+    pub(crate) fn read(
+        &self,
+        field: Field<'_>,
+        header: Option<&[u8]>,
+        bytes: &[u8],
+    ) -> Option<Read> {
         let decoded = match self {
-            Schemas::External(it) => Handle::current().block_on(it.decode(header, bytes))?,
-            Schemas::BuiltIn(it) => Handle::current().block_on(it.decode(header, bytes))?,
+            Schemas::External(it) => Handle::current().block_on(it.decode(field, header, bytes))?,
+            Schemas::BuiltIn(it) => Handle::current().block_on(it.decode(field, header, bytes))?,
             Schemas::Absent => return None,
         };
         let by = WriterSchema {
@@ -191,6 +202,8 @@ mod tests {
             ..Config::default()
         };
         let router = Router::new().route("/schemas/ids/7", get(respond));
+        let versions = async || r#"[{"subject":"t-value","version":1}]"#;
+        let router = router.route("/schemas/ids/7/versions", get(versions));
         let serving = tokio::spawn(async { axum::serve(listener, router).await });
         let read = |config: &Config| {
             let parse: Parse = Box::new(|kind, text, imports| {
@@ -199,7 +212,8 @@ mod tests {
                 )
             });
             let schemas = Schemas::of(config, parse).unwrap();
-            tokio::task::block_in_place(|| schemas.read(None, b"\0\0\0\0\x07\x06")).unwrap()
+            let read = || schemas.read(Field::Value("t"), None, b"\0\0\0\0\x07\x06");
+            tokio::task::block_in_place(read).unwrap()
         };
         let refused = read(&config);
         assert!(refused.json.is_none() && refused.by.problem.unwrap().contains("401"));

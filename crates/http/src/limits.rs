@@ -10,6 +10,8 @@ pub(crate) const API_SMALL_BODY_BYTES_MAX: usize = 64 * KIB;
 pub(crate) const API_BODIES_BYTES_MAX: usize = 64 * MIB;
 /// Maximum size of the body of an HTTP produce request, and of one record of a stream.
 pub(crate) const REST_REQUEST_BYTES_MAX: usize = 8 * MIB;
+/// A stream ends if a record has not ended at this size. Its brackets are probably unbalanced.
+pub(crate) const REST_SKIPPED_BYTES_MAX: usize = 64 * MIB;
 /// Maximum number of records in a v3 batch of HTTP produce.
 pub(crate) const REST_REQUEST_RECORDS_MAX: usize = 10_000;
 /// The memory that a record of HTTP produce is charged besides its content, for its place in a

@@ -1,8 +1,8 @@
 //! The fixed limits of partitions: appends, reads, share groups, retention and compaction.
 
 use drave_base::limits::{KIB, MIB, scaled};
-use drave_config::limits::PRODUCERS_MAX_DEFAULT;
-use drave_protocol::limits::DECOMPRESSED_BYTES_BASE;
+use drave_config::limits::{FETCH_BYTES_MAX, PRODUCERS_MAX_DEFAULT};
+use drave_protocol::limits::{DECOMPRESSED_BYTES_BASE, STORED_DECOMPRESSED_BYTES_MIN};
 
 /// Batches up to this size never wait for memory behind larger ones.
 pub const SMALL_BATCH_BYTES_MAX: usize = 64 * KIB;
@@ -135,6 +135,7 @@ pub(crate) const PREFIX_POINTS_MAX: usize = scaled!(4_096, 4);
 pub(crate) const INDEX_KEYS_SCANNED_MAX: usize = scaled!(4_096, 3);
 
 const _: () = assert!(QUICK_CHECK_DECOMPRESSED_BYTES_MAX < DECOMPRESSED_BYTES_BASE);
+const _: () = assert!(FETCH_BYTES_MAX as u64 <= STORED_DECOMPRESSED_BYTES_MIN);
 const _: () = assert!(QUICK_RECOMPRESSION_BYTES_MAX <= QUICK_CHECK_DECOMPRESSED_BYTES_MAX);
 const _: () = assert!(APPENDS_IN_FLIGHT_PROMPT_BUSY >= 1);
 const _: () = assert!(APPENDS_IN_FLIGHT_PROMPT_BUSY <= APPENDS_IN_FLIGHT_PROMPT);

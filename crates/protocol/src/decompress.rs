@@ -5,7 +5,10 @@
 
 use std::io::{self, BufReader, ErrorKind, Read};
 
-use crate::limits::{DECOMPRESSED_BYTES_BASE, DECOMPRESSED_BYTES_MAX, DECOMPRESSION_RATIO_MAX};
+use crate::limits::{
+    DECOMPRESSED_BYTES_BASE, DECOMPRESSED_BYTES_MAX, DECOMPRESSION_RATIO_MAX,
+    STORED_DECOMPRESSED_BYTES_MIN,
+};
 
 /// The error for a batch that decompresses to more than its limit.
 pub const LIMIT_EXCEEDED: ErrorKind = ErrorKind::QuotaExceeded;
@@ -22,6 +25,12 @@ pub fn bytes_max(compressed: usize) -> u64 {
         .saturating_mul(DECOMPRESSION_RATIO_MAX)
         .saturating_add(DECOMPRESSED_BYTES_BASE)
         .min(DECOMPRESSED_BYTES_MAX)
+}
+
+/// The decompression limit for a batch in the log. Its topic's `max.message.bytes` may have allowed
+/// more than [`bytes_max`], and may have been lowered since.
+pub fn stored_bytes_max(compressed: usize) -> u64 {
+    bytes_max(compressed).max(STORED_DECOMPRESSED_BYTES_MIN)
 }
 
 /// The decompressed records of a batch.

@@ -77,6 +77,8 @@ pub struct Inspected {
     pub decompressed_bytes: u64,
     /// Decompressed size of the largest record.
     pub record_bytes_max: u64,
+    /// Whether a record has the header of a conditional append.
+    pub has_condition: bool,
 }
 
 /// Checks all records of a batch, and passes each record to `scan`. Decompresses up to
@@ -97,6 +99,7 @@ pub fn scan_records(
             timestamp_max: walked.timestamp_max,
             decompressed_bytes: (batch.len() - HEADER_BYTES) as u64,
             record_bytes_max: walked.record_bytes_max,
+            has_condition: walked.has_condition,
         });
     }
     // Java clients can't read such frames, and Kafka refuses them.
@@ -119,12 +122,14 @@ pub fn scan_records(
         timestamp_max: walked.timestamp_max,
         decompressed_bytes: decompressed_bytes_max - records.get_ref().left(),
         record_bytes_max: walked.record_bytes_max,
+        has_condition: walked.has_condition,
     })
 }
 
 struct Walked {
     timestamp_max: i64,
     record_bytes_max: u64,
+    has_condition: bool,
 }
 
 /// The outer error is a failure to read the stream. The inner error is an invalid record.
@@ -137,6 +142,7 @@ fn walk(
     let mut walked = Walked {
         timestamp_max: NO_TIMESTAMP,
         record_bytes_max: 0,
+        has_condition: false,
     };
     let mut errors = Vec::new();
     for index in 0..header.record_count {
@@ -152,6 +158,7 @@ fn walk(
         walked.timestamp_max = walked.timestamp_max.max(timestamp);
         let bytes = records::record_bytes(record.timestamp_delta, record.bytes_left);
         walked.record_bytes_max = walked.record_bytes_max.max(bytes);
+        walked.has_condition |= record.has_condition;
         if errors.len() < RECORD_ERRORS_MAX {
             errors.extend(times.error(index, timestamp));
         }

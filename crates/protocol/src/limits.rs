@@ -11,6 +11,8 @@ pub const WRITE_COPY_BYTES_MAX: usize = 128;
 pub const DECOMPRESSED_BYTES_BASE: u64 = 16 * MIB;
 /// The decompression limit grows by this many bytes per compressed byte.
 pub const DECOMPRESSION_RATIO_MAX: u64 = 256;
+/// The least decompression limit for a stored batch. No topic accepts a larger uncompressed batch.
+pub const STORED_DECOMPRESSED_BYTES_MIN: u64 = 55 * MIB;
 /// The upper bound of the decompression limit.
 pub const DECOMPRESSED_BYTES_MAX: u64 = 1024 * MIB;
 /// Maximum decompressed size of a message in format v0 or v1, which is converted in memory.

@@ -133,6 +133,13 @@ pub enum BatchError {
         /// Position of the record in the batch.
         index: i32,
     },
+    /// A record has a condition, and the topic neither checks nor ignores conditions.
+    #[error(
+        "a record has the header drave.expected.offset, but the topic does not set \
+         conditional.append.enable: set it to true to check the offset, or to false to store the \
+         header as data"
+    )]
+    UncheckedCondition,
     /// Records whose schemas the topic doesn't accept.
     #[error("One or more records have been rejected due to schema validation")]
     Schemas(Vec<RecordError>),
@@ -155,6 +162,7 @@ impl BatchError {
             | Self::WithoutKey(_)
             | Self::MalformedExpectedOffset { .. }
             | Self::ConflictingExpectedOffsets { .. }
+            | Self::UncheckedCondition
             | Self::Schemas(_)
             | Self::TooManySchemas => ResponseError::InvalidRecord,
             // Java's producer splits the batch and sends the parts.

@@ -28,7 +28,7 @@ pub fn copy(
     match header.compression() {
         0 => walk(&mut body, &header, bytes_max, wanted, visitor),
         compression => {
-            let decompressed_max = decompress::bytes_max(body.len());
+            let decompressed_max = decompress::stored_bytes_max(body.len());
             let mut decompressed = decompress::records(compression, body, decompressed_max)?;
             walk(&mut decompressed, &header, bytes_max, wanted, visitor)
         }

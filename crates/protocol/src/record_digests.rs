@@ -42,7 +42,7 @@ fn visit(
     match header.compression() {
         0 => read(&mut body),
         codec => {
-            let bytes_max = decompress::bytes_max(batch.len());
+            let bytes_max = decompress::stored_bytes_max(batch.len());
             read(&mut decompress::records(codec, body, bytes_max)?)
         }
     }

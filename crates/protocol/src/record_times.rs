@@ -55,7 +55,7 @@ fn visit<T>(
         0 => walk(&mut body, header, visitor),
         compression => {
             let mut decompressed =
-                decompress::records(compression, body, decompress::bytes_max(body.len()))?;
+                decompress::records(compression, body, decompress::stored_bytes_max(body.len()))?;
             walk(&mut decompressed, header, visitor)
         }
     }

@@ -2,6 +2,8 @@
 
 use std::io::{self, BufRead, ErrorKind};
 
+use super::conditional_append::EXPECTED_OFFSET_HEADER;
+
 /// Fields of a record that the broker uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RecordHead {
@@ -13,6 +15,8 @@ pub struct RecordHead {
     pub has_key: bool,
     /// Whether the value is not null.
     pub has_value: bool,
+    /// Whether the record has the header [`EXPECTED_OFFSET_HEADER`].
+    pub has_condition: bool,
     /// Size of the record's fields after the timestamp.
     pub(crate) bytes_left: u64,
 }
@@ -68,9 +72,17 @@ pub(crate) fn next_with_headers(
     let has_key = fields.visit_nullable(key)?;
     let has_value = fields.visit_nullable(value)?;
     let headers = u32::try_from(fields.varint()?).map_err(|_| ErrorKind::InvalidData)?;
+    let mut has_condition = false;
     for _ in 0..headers {
         let name = u64::try_from(fields.varint()?).map_err(|_| ErrorKind::InvalidData)?;
-        fields.visit(name, |chunk| header(HeaderPiece::Name(chunk)))?;
+        // A name of another length is never compared.
+        let wanted = EXPECTED_OFFSET_HEADER.as_bytes();
+        let mut unmatched = (name == wanted.len() as u64).then_some(wanted);
+        fields.visit(name, |chunk| {
+            unmatched = unmatched.and_then(|rest| rest.strip_prefix(chunk));
+            header(HeaderPiece::Name(chunk));
+        })?;
+        has_condition |= unmatched.is_some();
         let has_value = fields.visit_nullable(|chunk| header(HeaderPiece::Value(chunk)))?;
         header(HeaderPiece::End { has_value });
     }
@@ -80,6 +92,7 @@ pub(crate) fn next_with_headers(
             timestamp_delta,
             has_key,
             has_value,
+            has_condition,
             bytes_left,
         }),
         _ => Err(ErrorKind::InvalidData.into()),

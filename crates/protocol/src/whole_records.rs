@@ -45,7 +45,7 @@ pub fn visit<T>(
     let body = &batch[HEADER_BYTES..];
     let mut from: Box<dyn BufRead> = match header.compression() {
         codec if codec != 0 && header.record_count > 0 => {
-            let bytes_max = decompress::bytes_max(body.len());
+            let bytes_max = decompress::stored_bytes_max(body.len());
             Box::new(decompress::records(codec, body, bytes_max)?)
         }
         _ => Box::new(body),

@@ -154,6 +154,17 @@ impl Client {
         self.get(&path).await
     }
 
+    /// The subject of each version that has this schema, including soft-deleted versions.
+    pub(crate) async fn subjects_of(&self, id: SchemaId) -> anyhow::Result<Vec<String>> {
+        #[derive(Deserialize)]
+        struct Use {
+            subject: String,
+        }
+        let path = format!("/{}/versions?deleted=true", id.path());
+        let uses: Vec<Use> = self.get(&path).await?;
+        Ok(uses.into_iter().map(|it| it.subject).collect())
+    }
+
     /// The version of a subject that has this schema.
     pub async fn look_up(&self, subject: &str, schema: &Definition) -> anyhow::Result<Version> {
         let path = format!("/subjects/{}", escape(subject)?);

@@ -14,7 +14,7 @@ use tokio::task::coop::consume_budget;
 
 use crate::cache::Parsed;
 use crate::error::{ApiError, TOO_LARGE_TO_PARSE};
-use crate::limits::{CODEC_JOB_TIME, CODEC_TIME_MAX, INLINE_EFFORT_MAX};
+use crate::limits::{CODEC_JOB_TIME, CODEC_REASONS_MAX, CODEC_TIME_MAX, INLINE_EFFORT_MAX};
 use crate::parser::Parser;
 use crate::source::Source;
 
@@ -29,15 +29,15 @@ pub enum CodecError {
     /// The schema cannot be used.
     #[error("{0}")]
     Schema(String),
-    /// The record at this index does not match the schema.
-    #[error("{1}")]
-    Record(usize, Error),
-    /// The record at this index alone needs more than this much memory.
+    /// The record does not match the schema.
+    #[error("{0}")]
+    Record(Error),
+    /// The record alone needs more than this much memory.
     #[error(
-        "the record needs more than {1} bytes of memory: use smaller records, or raise \
+        "the record needs more than {0} bytes of memory: use smaller records, or raise \
          memory.max.bytes on the brokers"
     )]
-    RecordTooLarge(usize, usize),
+    RecordTooLarge(usize),
     /// The results together exceed this size.
     #[error("the encoded records exceed {0} bytes: send fewer records")]
     TooLarge(usize),
@@ -45,6 +45,9 @@ pub enum CodecError {
     #[error("{0}")]
     Unavailable(String),
 }
+
+/// The result of one record. Its error does not affect the other records of the batch.
+pub type Converted = Result<Vec<u8>, CodecError>;
 
 impl From<ApiError> for CodecError {
     fn from(error: ApiError) -> CodecError {
@@ -77,12 +80,13 @@ impl Conversion {
     }
 }
 
-/// Records that are converted in place.
+/// Records that are converted in order. Each is freed when it has its result.
 pub(crate) struct Batch {
     conversion: Conversion,
     records: Vec<Vec<u8>>,
-    /// The number and the size of the converted records.
-    done: usize,
+    results: Vec<Converted>,
+    failures: usize,
+    /// The size of the converted records.
     bytes: usize,
     bytes_max: usize,
     /// Whether a job has parsed the schema. Any later lack of memory is caused by a record.
@@ -102,8 +106,9 @@ impl Batch {
     ) -> Batch {
         Batch {
             conversion,
+            results: Vec::with_capacity(records.len()),
             records,
-            done: 0,
+            failures: 0,
             bytes: 0,
             bytes_max,
             has_schema: false,
@@ -112,14 +117,19 @@ impl Batch {
         }
     }
 
-    fn advance(&mut self, result: Result<Vec<u8>, Error>) -> Result<(), CodecError> {
-        let converted = result.map_err(|error| CodecError::Record(self.done, error))?;
-        self.bytes += converted.len();
+    fn advance(&mut self, mut result: Converted) -> Result<(), CodecError> {
+        match &mut result {
+            Ok(converted) => self.bytes += converted.len(),
+            Err(CodecError::Record(reason)) if self.failures >= CODEC_REASONS_MAX => {
+                *reason = Error::Invalid("reason omitted".to_owned());
+            }
+            Err(_) => self.failures += 1,
+        }
         if self.bytes > self.bytes_max {
             return Err(CodecError::TooLarge(self.bytes_max));
         }
-        self.records[self.done] = converted;
-        self.done += 1;
+        self.records[self.results.len()] = Vec::new();
+        self.results.push(result);
         Ok(())
     }
 
@@ -133,7 +143,7 @@ impl Batch {
             return Ok(None);
         };
         let (mut total, started) = (0, Instant::now());
-        while let Some(record) = self.records.get(self.done)
+        while let Some(record) = self.records.get(self.results.len())
             && total < INLINE_EFFORT_MAX
         {
             let convert = || self.conversion.apply(&held.parsed.schema, record);
@@ -141,7 +151,7 @@ impl Batch {
                 self.time += started.elapsed();
                 return Ok(None);
             };
-            self.advance(result)?;
+            self.advance(result.map_err(CodecError::Record))?;
             total += effort;
         }
         self.time += started.elapsed();
@@ -152,7 +162,7 @@ impl Batch {
     fn run_in_job(&mut self, parsed: &Parsed) -> Result<(), CodecError> {
         let started = Instant::now();
         self.has_schema = true;
-        while let Some(record) = self.records.get(self.done) {
+        while let Some(record) = self.records.get(self.results.len()) {
             let result = temporarily(|| {
                 charge(parsed.schema.retained_bytes())?;
                 self.conversion.apply(&parsed.schema, record)
@@ -160,7 +170,7 @@ impl Batch {
             if charge(0).is_err() {
                 break;
             }
-            self.advance(result)?;
+            self.advance(result.map_err(CodecError::Record))?;
             if started.elapsed() > CODEC_JOB_TIME {
                 break;
             }
@@ -172,7 +182,7 @@ impl Batch {
         self,
         parser: &Parser,
         source: &Source,
-    ) -> Result<Vec<Vec<u8>>, CodecError> {
+    ) -> Result<Vec<Converted>, CodecError> {
         let shared = Arc::new(Mutex::new(self));
         loop {
             let effort = shared.lock().unpoisoned().run_inline(parser, source)?;
@@ -185,8 +195,8 @@ impl Batch {
                 None => run_job(&shared, parser, source.clone()).await?,
             }
             let mut batch = shared.lock().unpoisoned();
-            if batch.done == batch.records.len() {
-                return Ok(std::mem::take(&mut batch.records));
+            if batch.results.len() == batch.records.len() {
+                return Ok(std::mem::take(&mut batch.results));
             }
             if batch.time > CODEC_TIME_MAX {
                 let reason = "encoding takes too long: retry, if possible with fewer records";
@@ -221,11 +231,8 @@ async fn run_job(
     };
     match parser.job(job).await {
         Err(error) if error.code == TOO_LARGE_TO_PARSE && shared.lock().unpoisoned().has_schema => {
-            let index = shared.lock().unpoisoned().done;
-            Err(CodecError::RecordTooLarge(
-                index,
-                parser.budgets.large_job_bytes(),
-            ))
+            let error = CodecError::RecordTooLarge(parser.budgets.large_job_bytes());
+            shared.lock().unpoisoned().advance(Err(error))
         }
         result => result?,
     }

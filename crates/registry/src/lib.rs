@@ -31,7 +31,7 @@ mod writer;
 
 pub use self::budget::Budgets;
 pub use self::caller::{Caller, Change, Internal, Operation, Resource, topic_of};
-pub use self::codec::CodecError;
+pub use self::codec::{CodecError, Converted};
 pub use self::limits::REQUEST_BYTES_MAX;
 pub use self::log::{APPEND_BYTES_MAX, Appended, Fetched, Head, Log, Record, Unavailable};
 pub use self::registry::{Registry, Statistics, WriterSchema};

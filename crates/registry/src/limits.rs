@@ -33,5 +33,7 @@ pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(8);
 pub(crate) const CODEC_JOB_TIME: Duration = Duration::from_millis(50);
 /// Thread time after which the conversion of one batch of records fails with a retriable error.
 pub(crate) const CODEC_TIME_MAX: Duration = Duration::from_secs(60);
+/// Maximum number of failed records in a batch that keep their reason, which can quote the schema.
+pub(crate) const CODEC_REASONS_MAX: usize = 100;
 /// Timeout of a request, including its retries.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);

@@ -11,7 +11,7 @@ use tokio::sync::Mutex;
 use crate::api::Api;
 use crate::budget::{Budgets, Leases};
 use crate::caller::Caller;
-use crate::codec::{Batch, CodecError, Conversion};
+use crate::codec::{Batch, CodecError, Conversion, Converted};
 use crate::follower::Follower;
 use crate::limits::REQUEST_TIMEOUT;
 use crate::log::{Log, Unavailable};
@@ -115,6 +115,14 @@ impl Registry {
         })
     }
 
+    /// Whether a subject that `is_wanted` has or had this schema, in the local state.
+    pub fn is_in_any_subject(&self, id: SchemaId, is_wanted: impl Fn(&str) -> bool) -> bool {
+        let state = self.follower.state();
+        let schemas = state.schemas(id);
+        let mut uses = schemas.iter().flat_map(|stored| state.uses(stored.id));
+        uses.any(|(subject, _)| is_wanted(subject))
+    }
+
     /// Whether the local state has this schema.
     pub fn has_schema(&self, id: SchemaId) -> bool {
         !self.follower.state().schemas(id).is_empty()
@@ -160,7 +168,7 @@ impl Registry {
         texts: Vec<Vec<u8>>,
         bytes_max: usize,
         meter: Box<dyn Fn(Duration) + Send>,
-    ) -> BoxFuture<'_, Result<Vec<Vec<u8>>, CodecError>> {
+    ) -> BoxFuture<'_, Result<Vec<Converted>, CodecError>> {
         Box::pin(async move {
             let source = {
                 let state = self.follower.state();
@@ -201,7 +209,7 @@ impl Registry {
             Box::new(drop),
         );
         Box::pin(async move {
-            let json = batch.run(&self.record_parser, source).await?.remove(0);
+            let json = batch.run(&self.record_parser, source).await?.remove(0)?;
             Ok(String::from_utf8(json).expect("the decoder writes a string"))
         })
     }

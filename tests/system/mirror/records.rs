@@ -12,7 +12,7 @@ use crate::cluster::keyed::{CODECS, KeyedBatch, pair, read, read_from};
 use crate::cluster::reassignments::{start_reassignment, wait_reassigned};
 use crate::cluster::replication::wait_fully_replicated;
 use crate::cluster::transactions::{Producer, Protocol};
-use crate::conditional_append::at;
+use crate::conditional_append::{DISABLED, at};
 
 fn wait_offsets(kafka: &Kafka, topic: &str, expected: &[i64]) {
     eventually(&format!("{topic} to have the offsets {expected:?}"), || {
@@ -23,7 +23,7 @@ fn wait_offsets(kafka: &Kafka, topic: &str, expected: &[i64]) {
 #[test]
 fn mirrored_records_are_neither_conditional_nor_validated() {
     let ((source, theirs), (destination, ours)) = (start(1), start(1));
-    theirs.create("events", 1, &[]);
+    theirs.create("events", 1, &[DISABLED]);
     append(&theirs, "events", at(7, "without a schema id").encode());
     for name in [
         "conditional.append.enable",
@@ -31,10 +31,18 @@ fn mirrored_records_are_neither_conditional_nor_validated() {
     ] {
         drave(&source, &format!("topic alter events --config {name}=true"));
     }
+    theirs.create("unset", 1, &[DISABLED]);
+    append(&theirs, "unset", at(7, "copied").encode());
+    drave(
+        &source,
+        "topic alter unset --delete-config conditional.append.enable",
+    );
     wait_for_level(&destination, 12);
-    let mirror = Mirror::create(&destination, &source.bootstrap(), "--topics events");
-    mirror.wait_copied("events", 1);
-    assert_same(&theirs, &ours, "events", 0);
+    let mirror = Mirror::create(&destination, &source.bootstrap(), "--topics events|unset");
+    for topic in ["events", "unset"] {
+        mirror.wait_copied(topic, 1);
+        assert_same(&theirs, &ours, topic, 0);
+    }
 }
 
 #[test]

@@ -48,10 +48,12 @@ fn a_text_search_matches_the_displayed_keys_and_values() {
     let cluster = Cluster::start_with_registry(1, &[]);
     cluster.kafka().create("orders", 1, &[]);
     let schema = avro_record("Order", &["a"]);
-    cluster.registry(1).register("orders", &schema);
+    for subject in ["orders-key", "orders-value"] {
+        cluster.registry(1).register(subject, &schema);
+    }
     let bootstrap = cluster.bootstrap();
     let produce = ["produce", "orders", "--bootstrap", &bootstrap];
-    let subjects = "--key-subject orders --value-subject orders --key-separator =";
+    let subjects = "--key-subject orders-key --value-subject orders-value --key-separator =";
     let encode: Vec<&str> = produce.into_iter().chain(subjects.split(' ')).collect();
     let lines = "{\"a\":16396}={\"a\":77}\n{\"a\":77}={\"a\":16396}\n";
     succeeds(&run(drave(), &encode, lines));
@@ -135,7 +137,9 @@ fn a_user_sees_no_schema_that_only_another_user_may_read() {
     succeeds(&cluster.drave(&["topic", "create", "orders", "--partitions", "1"], ""));
     let schema = avro_record("Secret", &["salary"]);
     succeeds(&cluster.drave(&["schema", "register", "secrets-value", "-"], &schema));
-    succeeds(&cluster.drave(&["produce", "orders"], &encoded(1)));
+    let header = json!({ "__value_schema_id": "\0\0\0\0\x01" });
+    let line = json!({ "value": "\x06", "headers": header }).to_string();
+    succeeds(&cluster.drave(&["produce", "orders", "--input=json"], &line));
     for (user, topics) in [("alice", "topic:orders"), ("bob", "topic:*")] {
         succeeds(&cluster.drave(&["user", "add", user], "wonderland\n"));
         succeeds(&cluster.drave(&["acl", "allow", user, "read", topics], ""));

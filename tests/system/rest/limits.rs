@@ -40,8 +40,10 @@ fn a_body_past_the_limit_is_refused_before_it_is_sent() {
     assert_eq!(response["offsets"][9_999]["offset"], 9_999);
 
     http.open_stream("orders", &v3_string("small"));
-    http.chunk(&v3_string(&huge));
     assert_eq!(http.report().unwrap()["error_code"], 200);
+    // This record never ends.
+    http.chunk("{\"");
+    (0..8).for_each(|_| http.chunk(&huge));
     assert_eq!(http.report().unwrap()["error_code"], 413);
     assert_eq!(http.report(), None);
 }

@@ -107,5 +107,5 @@ fn a_stream_that_writes_nothing_or_ends_early_has_an_error_status() {
     assert_eq!(http.report(), None);
     let keyed = r#"{"key": {"type": "JSON", "data": 1}}"#;
     (http.send(&path, JSON, format!("{keyed},{keyed}").as_bytes())).unwrap();
-    assert_eq!(http.head().unwrap().0, 500);
+    assert_eq!(http.head().unwrap().0, 422);
 }

@@ -78,7 +78,7 @@ fn a_key_goes_to_the_same_partition_as_with_the_java_producer() {
 }
 
 #[test]
-fn an_invalid_request_writes_none_of_its_records() {
+fn an_invalid_record_fails_alone_and_an_invalid_request_writes_nothing() {
     let cluster = start(1, &[]);
     cluster.kafka().create("orders", 1, &[]);
     let mut http = Http::to(&cluster, 1);
@@ -86,7 +86,7 @@ fn an_invalid_request_writes_none_of_its_records() {
         (
             json!({ "value": "?" }),
             400,
-            "records[1]: value: invalid base64",
+            "records[0]: value: invalid base64",
         ),
         (json!(["", "", 0, null]), 400, "expected an object"),
         (json!({ "value": 7 }), 400, "needs a JSON string"),
@@ -94,9 +94,15 @@ fn an_invalid_request_writes_none_of_its_records() {
         (json!({ "partition": 1 }), 40402, "Partition 1"),
         (json!({ "partition": -1 }), 40402, "Partition -1"),
     ] {
-        let body = json!({ "records": [{ "value": "" }, record] });
-        assert_error(http.produce("orders", "binary", &body), code, text);
+        let alone = json!({ "records": [record] });
+        assert_error(http.produce("orders", "binary", &alone), code, text);
+        let body = json!({ "records": [{}, record, {}] });
+        let (status, body) = http.produce("orders", "binary", &body);
+        assert_eq!(body["offsets"][1]["error_code"], code);
+        assert!(body["offsets"][2]["offset"].is_i64(), "{body}");
+        assert_error((status, body), 422, "only 2 of the records were written");
     }
+    assert_eq!(cluster.kafka().end("orders", 0), 12);
     let empty = json!({ "records": [] });
     assert_error(http.produce("orders", "json", &empty), 422, "1 to 150000");
     assert_error(http.produce("other", "json", &one(1)), 40401, "other");
@@ -115,7 +121,7 @@ fn an_invalid_request_writes_none_of_its_records() {
         "cluster id",
     );
     assert_error(post("/consumers/group", JSON), 404, "Kafka Bridge");
-    assert_eq!(cluster.kafka().end("orders", 0), 0);
+    assert_eq!(cluster.kafka().end("orders", 0), 12);
 }
 
 #[test]
@@ -242,7 +248,7 @@ fn a_batch_has_a_result_for_each_id() {
         "own id",
     );
     let (status, body) = post([entry("a", "BINARY"), entry("b", "STRING")]);
-    assert_eq!(status, 207);
+    assert_eq!(status, 422);
     let (success, failure) = (&body["successes"][0], &body["failures"][0]);
     assert_eq!(
         (&success["id"], &success["offset"]),
@@ -252,7 +258,8 @@ fn a_batch_has_a_result_for_each_id() {
         (&failure["id"], &failure["error_code"]),
         (&json!("a"), &json!(400))
     );
-    assert_eq!(values(&cluster, "orders"), [b"?"]);
+    assert_eq!(post([entry("a", "STRING"), entry("b", "STRING")]).0, 207);
+    assert_eq!(values(&cluster, "orders"), [b"?"; 3]);
 }
 
 #[test]

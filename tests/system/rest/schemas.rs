@@ -35,12 +35,13 @@ fn each_schema_type_is_registered_and_written_in_confluents_wire_format() {
         assert_eq!(registered.1["id"], id);
         let with_id = |records| json!({ "value_schema_id": id, "records": records });
         http.written(topic, format, &with_id(json!([{ "value": value }])));
-        let mismatch = with_id(json!([{ "value": value }, {}, { "value": { "a": "x" } }]));
-        assert_error(
-            http.produce(topic, format, &mismatch),
-            400,
-            "records[2].value",
-        );
+        let mismatch =
+            with_id(json!([{ "key": 1 }, { "value": { "a": "x" } }, { "value": value }]));
+        let (status, body) = http.produce(topic, format, &mismatch);
+        let codes = [0, 1, 2].map(|it| &body["offsets"][it]["error_code"]);
+        assert_eq!(json!([status, codes]), json!([422, [42201, 400, null]]));
+        let reason = body["offsets"][1]["error"].as_str().unwrap();
+        assert!(reason.starts_with("records[1].value"), "{reason}");
         assert_error(
             http.produce(topic, format, &one(value)),
             42202,
@@ -48,7 +49,7 @@ fn each_schema_type_is_registered_and_written_in_confluents_wire_format() {
         );
         let (_, unframed) = http.produce(topic, "string", &one("no schema id"));
         assert_eq!(unframed["offsets"][0]["error_code"], 50002, "{unframed}");
-        assert_eq!(values(&cluster, topic), vec![framed(&id, payload); 2]);
+        assert_eq!(values(&cluster, topic), vec![framed(&id, payload); 3]);
     }
     let other_subject = json!({ "value_schema_id": 1, "records": [{}] });
     assert_error(
@@ -82,7 +83,9 @@ fn a_request_with_many_unknown_ids_is_refused_before_its_records_time_out() {
     // The magic byte, the id 999, and one more byte.
     let body = json!({ "records": vec![json!({ "value": "AAAAA+cB" }); 60_000] });
     let response = http.produce("orders", "binary", &body);
-    assert_error(response, 422, "too many invalid records");
+    let last = response.1["offsets"][59_999]["error"].to_string();
+    assert!(last.contains("too many invalid records"), "{last}");
+    assert_eq!(response.0, 422);
     let valid = json!({ "value_schema": AVRO, "records": [{ "value": { "a": null } }] });
     http.written("orders", "avro", &valid);
 }

@@ -6,7 +6,9 @@
 use std::time::Duration;
 
 use anyhow::bail;
-use drave_registry_client::{Client, Decoder, DecoderLimits, KEY_HEADER, VALUE_HEADER};
+use drave_registry_client::{
+    Client, Decoder, DecoderLimits, Field, FieldDecoder, KEY_HEADER, VALUE_HEADER,
+};
 use drave_schema::Notation;
 use drave_schema::limits::IMPORTS_MAX;
 
@@ -35,7 +37,7 @@ pub enum Parts {
 
 /// Decodes records, and counts the failures.
 pub struct Decoding {
-    decoder: Decoder,
+    decoder: FieldDecoder,
     parts: Parts,
     warn: fn(&str),
     failures: u64,
@@ -45,7 +47,7 @@ impl Decoding {
     /// `warn` is called for the first few failures.
     pub fn new(registry: Client, parts: Parts, notation: Notation, warn: fn(&str)) -> Decoding {
         Decoding {
-            decoder: Decoder::new(registry, LIMITS, notation).lossless(),
+            decoder: FieldDecoder::new(Decoder::new(registry, LIMITS, notation).lossless()),
             parts,
             warn,
             failures: 0,
@@ -75,7 +77,15 @@ impl Decoding {
             };
             let headers = record.headers().filter(|(name, _)| *name == header);
             let id = headers.last().and_then(|(_, id)| id);
-            let problem = match self.decoder.decode(id, bytes).await.map(|it| it.json) {
+            let decoded = match (self.parts, part) {
+                (Parts::Both, Parts::Key) => {
+                    self.decoder.decode(Field::Key(at.topic), id, bytes).await
+                }
+                (Parts::Both, _) => self.decoder.decode(Field::Value(at.topic), id, bytes).await,
+                // The user has stated that this part has a schema.
+                _ => self.decoder.unchecked.decode(id, bytes).await,
+            };
+            let problem = match decoded.map(|it| it.json) {
                 Some(Err(problem)) => problem,
                 json => {
                     *text = json.and_then(Result::ok);

@@ -19,6 +19,7 @@ use drave_broker::collectors::RestMetrics;
 use drave_broker::rest_records::{ANY_RECORD, RECORD_ERRORS_MAX, Verdict};
 use drave_client::partition_of;
 use drave_config::memory::Memory;
+use drave_metadata::state::topic_configs::Conditions;
 use drave_partition::registry::TopicHandle;
 use drave_storage::Unpoisoned;
 use tokio::sync::{Notify, oneshot};
@@ -161,6 +162,12 @@ impl Batcher {
         mut charge: Charge,
     ) -> Result<Vec<Pending>> {
         let targets = self.targets(topic, &records)?;
+        let is_conditional = match topic.settings.conditions {
+            Conditions::Checked => true,
+            Conditions::Ignored => false,
+            // The other records may depend on the one that the leader will refuse.
+            Conditions::Refused => records.iter().any(Record::has_condition),
+        };
         let mut groups: Vec<u64> = targets.iter().map(|it| it.group.0).collect();
         groups.sort_unstable();
         groups.dedup();
@@ -188,7 +195,7 @@ impl Batcher {
             timeout(POLL, freed).await.ok();
         };
         reserve(&mut charge, weight - share)?;
-        let (now, is_conditional) = (Instant::now(), topic.settings.has_conditional_append);
+        let now = Instant::now();
         let ticket = Arc::new(Ticket {
             deadline: begun + DELIVERY_TIMEOUT,
             batch_bytes_max: if is_conditional {
@@ -380,9 +387,7 @@ impl Batcher {
             match causes.get(&index).copied().or(common_cause) {
                 Some(reason) => {
                     let message = format!("the record's batch was refused: {reason}");
-                    let mut error = Error::new(code::RECORD_REFUSED, message);
-                    error.may_be_valid = is_whole && !causes.contains_key(&index);
-                    refused.push((queued, Err(error)));
+                    refused.push((queued, Err(Error::new(code::RECORD_REFUSED, message))));
                 }
                 None => others.push(queued),
             }
@@ -395,9 +400,8 @@ impl Batcher {
 
     /// Fails the queued records of a request, without finding out which of them are valid.
     fn give_up(&self, to: Target, ticket: &Weak<Ticket>, reason: &str) {
-        let mut error = Error::new(code::RECORD_REFUSED, reason)
+        let error = Error::new(code::RECORD_REFUSED, reason)
             .within("the request has too many invalid records");
-        error.may_be_valid = true;
         let mut queues = self.queues.lock().unpoisoned();
         let queue = &mut queues.of(to).records;
         let own: VecDeque<_>;

@@ -47,9 +47,6 @@ pub(super) struct Error {
     pub message: String,
     #[serde(skip)]
     pub may_be_written: bool,
-    /// Whether the cause is not in the record, so that a valid record fails too.
-    #[serde(skip)]
-    pub may_be_valid: bool,
     #[serde(flatten)]
     pub overtaken: Option<Box<Overtaken>>,
 }
@@ -73,7 +70,6 @@ impl Error {
             code,
             message,
             may_be_written: false,
-            may_be_valid: matches!(code, code::NOT_AUTHORIZED | code::TOPIC_NOT_FOUND),
             overtaken: None,
         }
     }

@@ -60,6 +60,27 @@ pub(super) fn is_strict(text: &str) -> bool {
         })
 }
 
+/// Whether `json` is a number that a reader with doubles would change.
+pub(super) fn is_rounded(json: &str) -> bool {
+    let json = json.trim_ascii();
+    let parsed = json.parse::<f64>();
+    parsed.is_ok_and(|it| significant_digits(json) != significant_digits(&format!("{it:e}")))
+}
+
+/// Whether `json` is a number that a reader with doubles could confuse with another key. For
+/// example, `1e3` and `1000.0` would both become 1000.
+pub(super) fn is_ambiguous_key(json: &str) -> bool {
+    /// From this number on, a double also stands for its neighbouring integers.
+    const EXACT_END: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
+    let parsed = json.trim_ascii().parse::<f64>();
+    parsed.is_ok_and(|it| it.abs() >= EXACT_END || it.to_string() != json)
+}
+
+fn significant_digits(number: &str) -> String {
+    let mantissa = number.split(['e', 'E']).next().unwrap_or_default();
+    mantissa.trim_matches(['-', '.', '0']).replace('.', "")
+}
+
 /// Splits valid JSON into pairs: the text before a string, and the string with its quotes. The
 /// last pair may have no string.
 fn pieces(mut json: &str) -> impl Iterator<Item = (&str, &str)> {
@@ -110,9 +131,15 @@ impl Splitter {
         self.buffer = BytesMut::from(&self.buffer[..]);
     }
 
+    /// Frees the start of an incomplete object. [`Splitter::next_object`] returns only its rest.
+    pub(super) fn discard(&mut self) {
+        self.buffer.advance(std::mem::take(&mut self.scanned));
+        self.shrink();
+    }
+
     /// Returns the next object, or `None` if it is not complete yet. The object may be malformed.
     pub(super) fn next_object(&mut self) -> Result<Option<Bytes>> {
-        while self.scanned == 0 && !self.buffer.starts_with(b"{") {
+        while self.depth == 0 && !self.buffer.starts_with(b"{") {
             let rest = self.buffer.trim_ascii_start();
             match self.buffer.len() - rest.len() + mark_length(rest)? {
                 0 if BYTE_ORDER_MARK.starts_with(rest) => return Ok(None),

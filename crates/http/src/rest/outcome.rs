@@ -1,5 +1,9 @@
 //! Derives the status of a produce request from the results of its records. Many clients read
 //! nothing but the status.
+//!
+//! Log shippers repeat a request after a 5xx status, and Vector does so without a limit. A request
+//! therefore gets that status only if a retry can write a missing record. Otherwise the shipper
+//! would stall, and duplicate the written records with each attempt.
 
 use super::error::{Error, Result, code};
 
@@ -7,9 +11,7 @@ use super::error::{Error, Result, code};
 pub(super) struct Outcome {
     pub written: u64,
     may_be_written: bool,
-    /// Whether a valid record may be missing, also because a stream has ended before its body.
-    pub is_incomplete: bool,
-    /// The first retriable error, or else the first of a valid record, or else the first.
+    /// The first retriable error, or else the first.
     error: Option<Error>,
 }
 
@@ -20,22 +22,23 @@ impl Outcome {
             return;
         };
         self.may_be_written |= error.may_be_written;
-        self.is_incomplete |= error.may_be_valid;
-        let rank = |it: &Error| (it.is_retriable(), it.may_be_valid);
-        if (self.error.as_ref()).is_none_or(|it| rank(error) > rank(it)) {
+        let is_preferred = |kept: &Error| error.is_retriable() && !kept.is_retriable();
+        if self.error.as_ref().is_none_or(is_preferred) {
             self.error = Some(error.clone());
         }
     }
 
-    /// The error of the whole request. A request succeeds only if it has a valid record, and all
-    /// its valid records are written.
+    /// The error of the whole request. A request succeeds only if all its records are written.
     pub(super) fn failure(&self) -> Option<Error> {
         let error = self.error.as_ref()?;
         let has_effect = self.written > 0 || self.may_be_written;
         Some(match (has_effect, error.is_retriable()) {
-            (true, false) if !self.is_incomplete => return None,
-            (true, _) => Error::new(code::RECORD_RETRIABLE, &error.message)
+            (true, true) => Error::new(code::RECORD_RETRIABLE, &error.message)
                 .within("the request is incomplete, and a retry can duplicate records"),
+            (true, false) => Error::new(code::UNPROCESSABLE, &error.message).within(format_args!(
+                "only {} of the records were written, and a retry would duplicate them",
+                self.written
+            )),
             (false, true) => Error::new(code::UNAVAILABLE, &error.message),
             (false, false) if error.code == code::RECORD_REFUSED => {
                 Error::new(code::UNPROCESSABLE, &error.message)
@@ -55,10 +58,10 @@ mod tests {
         let (late, unknown) = (&Err(Error::not_written("")), &Err(Error::unknown("")));
         let denied = &Err(Error::new(code::NOT_AUTHORIZED, ""));
         for (results, status) in [
-            ([&Ok(()), denied], Some(500)),
-            ([refused, denied], Some(403)),
+            ([&Ok(()), denied], Some(422)),
+            ([denied, denied], Some(403)),
             ([&Ok(()), &Ok(())], None),
-            ([&Ok(()), refused], None),
+            ([&Ok(()), refused], Some(422)),
             ([refused, refused], Some(422)),
             ([refused, late], Some(503)),
             ([&Ok(()), late], Some(500)),

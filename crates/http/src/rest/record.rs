@@ -6,7 +6,9 @@ use std::str::FromStr;
 use base64::Engine;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use bytes::Bytes;
+use drave_broker::rest_records::EXPECTED_OFFSET_HEADER;
 use drave_client::BatchBuilder;
+use drave_partition::registry::TopicHandle;
 use drave_schema::SchemaType;
 use serde::de::{self, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -95,6 +97,21 @@ impl Record {
     /// The memory that the record is charged.
     pub(super) fn weight(&self) -> usize {
         self.bytes() + size_of_val(&self.headers[..]) + REST_RECORD_OVERHEAD_BYTES
+    }
+
+    pub(super) fn has_condition(&self) -> bool {
+        let mut names = self.headers.iter().map(|(name, _)| name);
+        names.any(|name| name == EXPECTED_OFFSET_HEADER)
+    }
+
+    /// Fails if the record names a partition that the topic lacks.
+    pub(super) fn check_partition(&self, topic: &TopicHandle) -> Result<()> {
+        match self.partition {
+            Some(index) if topic.partition(index).is_none() => {
+                Err(Error::partition_not_found(&topic.topic.name, index))
+            }
+            _ => Ok(()),
+        }
     }
 }
 

@@ -171,34 +171,32 @@ impl Schemas {
         }
     }
 
-    /// Replaces JSON texts with their encodings. `name` describes the text at an index.
+    /// Encodes JSON texts. Each has its own result.
     pub(super) async fn encode(
         &self,
         schema: &Found,
-        mut texts: Vec<&mut Vec<u8>>,
-        name: impl Fn(usize) -> String,
+        texts: Vec<Vec<u8>>,
         meter: Box<dyn Fn(Duration) + Send>,
-    ) -> Result<()> {
-        let taken = texts.iter_mut().map(|it| std::mem::take(*it)).collect();
+    ) -> Result<Vec<Result<Vec<u8>>>> {
         let registry = &self.broker.registry;
-        let encoded = (registry.encode(schema.id, taken, REST_REQUEST_BYTES_MAX, meter)).await;
-        let encoded = encoded.map_err(|error| match error {
-            CodecError::Schema(_) => Error::new(code::INVALID_SCHEMA, error),
-            CodecError::Unavailable(_) => Error::new(code::UNAVAILABLE, error),
-            CodecError::TooLarge(_) => Error::new(code::TOO_LARGE, error),
-            CodecError::RecordTooLarge(index, _) => {
-                Error::new(code::TOO_LARGE, error).within(name(index))
-            }
-            CodecError::Record(index, reason) => {
-                let (name, id) = (name(index), schema.id);
-                let message = format_args!("{name} does not match schema {id}: {reason}");
-                Error::new(code::BAD_REQUEST, message)
-            }
-        })?;
-        for (text, bytes) in texts.into_iter().zip(encoded) {
-            *text = bytes;
+        let encoding = registry.encode(schema.id, texts, REST_REQUEST_BYTES_MAX, meter);
+        let explain = |error| codec_error(schema.id, error);
+        let results = encoding.await.map_err(explain)?;
+        Ok(results.into_iter().map(|it| it.map_err(explain)).collect())
+    }
+}
+
+fn codec_error(schema_id: u32, error: CodecError) -> Error {
+    match error {
+        CodecError::Schema(_) => Error::new(code::INVALID_SCHEMA, error),
+        CodecError::Unavailable(_) => Error::new(code::UNAVAILABLE, error),
+        CodecError::TooLarge(_) | CodecError::RecordTooLarge(_) => {
+            Error::new(code::TOO_LARGE, error)
         }
-        Ok(())
+        CodecError::Record(reason) => {
+            let message = format_args!("the data does not match schema {schema_id}: {reason}");
+            Error::new(code::BAD_REQUEST, message)
+        }
     }
 }
 

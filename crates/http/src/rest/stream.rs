@@ -30,15 +30,15 @@ use super::v3::{Submitted, admit, prepare, report};
 use crate::api_listener::{BodyError, Charge, Decoder, Exchange, Slot, discard};
 use crate::http_server::connection::Client;
 use crate::limits::{
-    API_SMALL_BODY_BYTES_MAX, REST_REQUEST_BYTES_MAX, REST_STREAM_BYTES_MAX,
-    REST_STREAM_RECORDS_MAX, REST_UNSENT_BYTES_MAX,
+    API_SMALL_BODY_BYTES_MAX, REST_REQUEST_BYTES_MAX, REST_SKIPPED_BYTES_MAX,
+    REST_STREAM_BYTES_MAX, REST_STREAM_RECORDS_MAX, REST_UNSENT_BYTES_MAX,
 };
 
 /// How long a stream relies on the verification of a token, which is expensive.
 const PROVEN_FOR: Duration = Duration::from_secs(1);
 /// How long a stream waits at the limit of unsent reports for its client to read.
 const UNSENT_TIMEOUT: Duration = Duration::from_secs(10);
-/// A client that sends nothing for this long may be waiting for reports.
+/// A stopping broker ends a stream whose client sends nothing for this long.
 const PAUSE: Duration = Duration::from_secs(3);
 /// How long the head of the response to a chunked body waits for the first written record.
 const HEAD_DELAY: Duration = Duration::from_millis(500);
@@ -57,7 +57,7 @@ struct State {
     unsent: UnsentReports,
     charge: Charge,
     outcome: Outcome,
-    /// Whether the stream may be unable to continue until the client reads reports.
+    /// Whether the stream is unable to continue until the client reads reports.
     needs_reader: bool,
     is_reading: bool,
     is_finished: bool,
@@ -80,8 +80,9 @@ impl Progress {
         bytes <= REST_UNSENT_BYTES_MAX && state.charge.resize(bytes)
     }
 
-    /// Waits until the response can begin, and returns the failure of a finished stream. nginx stops
-    /// sending a body when it sees the response, so that is as late as the client allows.
+    /// Waits until the response can begin, and returns the failure of a finished stream. An earlier
+    /// status cannot cover all records, and nginx stops sending a body when it sees the response.
+    /// The response therefore begins as late as the client allows.
     async fn head(&self, is_chunked: bool) -> Option<Error> {
         let begun = Instant::now();
         loop {
@@ -140,21 +141,28 @@ struct Source {
 type Item = (Result<Submitted>, Option<OwnedSemaphorePermit>);
 
 impl Source {
-    /// Returns the next record's JSON, or `None` at the end of the body.
-    async fn read(&mut self) -> Result<Option<Bytes>> {
+    /// Returns the next record's JSON, or `None` at the end of the body. The inner error is that of
+    /// one record. The outer error ends the stream.
+    async fn read(&mut self) -> Result<Option<Result<Bytes>>> {
         self.slot.touch();
         loop {
             let object = self.splitter.next_object()?;
             let bytes = object.as_ref().map_or(self.splitter.buffered(), Bytes::len);
             if bytes > REST_REQUEST_BYTES_MAX {
-                return Err(BodyError::TooLarge(REST_REQUEST_BYTES_MAX).into());
+                self.charge = None;
+                if object.is_none() {
+                    self.skip_record().await?;
+                }
+                self.splitter.shrink();
+                let error = BodyError::TooLarge(REST_REQUEST_BYTES_MAX);
+                return Ok(Some(Err(error.into())));
             }
             if let Some(object) = object {
                 let Some((charge, _)) = self.charge.take() else {
-                    return Ok(Some(object));
+                    return Ok(Some(Ok(object)));
                 };
                 self.splitter.shrink();
-                return Ok(Some(charge.attach(object)));
+                return Ok(Some(Ok(charge.attach(object))));
             }
             if bytes > (self.charge.as_ref()).map_or(API_SMALL_BODY_BYTES_MAX, |it| it.1) {
                 if self.charge.take().is_none() {
@@ -164,18 +172,38 @@ impl Source {
                 let charge = self.slot.charge(2 * bytes).ok_or(BodyError::OutOfMemory)?;
                 self.charge = Some((charge, 2 * bytes));
             }
-            match timeout(PAUSE, self.decoder.next(&mut self.body)).await {
-                Ok(chunk) => match chunk? {
-                    Some(chunk) => self.splitter.push(&chunk),
-                    None if bytes == 0 => return Ok(None),
-                    None => return Err(BodyError::Incomplete.into()),
-                },
-                Err(_) if self.rest.batcher.delivery.is_stopping_for(Duration::ZERO) => {
-                    // Nothing is left to discard, so the connection can close after the reports.
-                    self.body = Body::empty();
-                    return Err(Error::stopping());
-                }
-                Err(_) => self.progress.update(|it| it.needs_reader = true),
+            match self.next_chunk().await? {
+                Some(chunk) => self.splitter.push(&chunk),
+                None if bytes == 0 => return Ok(None),
+                None => return Err(BodyError::Incomplete.into()),
+            }
+        }
+    }
+
+    /// Reads to the end of the current record, without keeping it.
+    async fn skip_record(&mut self) -> Result<()> {
+        let mut skipped = 0;
+        while self.splitter.next_object()?.is_none() {
+            skipped += self.splitter.buffered();
+            self.splitter.discard();
+            if skipped > REST_SKIPPED_BYTES_MAX {
+                return Err(BodyError::TooLarge(REST_REQUEST_BYTES_MAX).into());
+            }
+            let chunk = self.next_chunk().await?.ok_or(BodyError::Incomplete)?;
+            self.splitter.push(&chunk);
+        }
+        Ok(())
+    }
+
+    async fn next_chunk(&mut self) -> Result<Option<Bytes>> {
+        loop {
+            if let Ok(chunk) = timeout(PAUSE, self.decoder.next(&mut self.body)).await {
+                return Ok(chunk?);
+            }
+            if self.rest.batcher.delivery.is_stopping_for(Duration::ZERO) {
+                // Nothing is left to discard, so the connection can close after the reports.
+                self.body = Body::empty();
+                return Err(Error::stopping());
             }
         }
     }
@@ -254,11 +282,15 @@ impl Source {
         }
     }
 
-    async fn run(mut self, first: Bytes, items: mpsc::Sender<Item>) {
+    async fn run(mut self, first: Result<Bytes>, items: mpsc::Sender<Item>) {
         let (mut next, mut count) = (Some(first), 0u64);
         let all = async {
             while let Some(json) = next.take() {
-                drop(items.send(self.queue(json).await?).await);
+                let item = match json {
+                    Ok(json) => self.queue(json).await?,
+                    Err(error) => (Err(error), None),
+                };
+                drop(items.send(item).await);
                 count += 1;
                 next = self.read().await?;
             }
@@ -266,10 +298,7 @@ impl Source {
         };
         let ended = all.await;
         self.slot.begin_wait();
-        self.progress.update(|state| {
-            state.is_reading = false;
-            state.outcome.is_incomplete |= ended.is_err();
-        });
+        self.progress.update(|state| state.is_reading = false);
         if let Err(error) = ended {
             discard(self.body);
             let error = error.within(format_args!("the stream ends after record {count}"));

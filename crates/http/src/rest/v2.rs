@@ -1,7 +1,10 @@
 //! `POST /topics/T` and `POST /topics/T/partitions/P`: records in one format, which the content
-//! type names.
+//! type names. An invalid record fails alone, unless the topic has conditional append.
 
 use axum::response::Response;
+use drave_metadata::state::acls::Operation;
+use drave_metadata::state::topic_configs::Conditions;
+use drave_partition::registry::TopicHandle;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -41,7 +44,7 @@ struct RequestRecord<'a> {
 }
 
 struct Decoded {
-    records: Vec<Record>,
+    records: Vec<Result<Record>>,
     key_schema: Option<Selector>,
     value_schema: Option<Selector>,
 }
@@ -83,19 +86,19 @@ impl From<Result<Written>> for Offset {
 /// The key or the value of records.
 struct Part {
     name: &'static str,
-    of: fn(&mut Record) -> Option<&mut Vec<u8>>,
+    of: fn(&mut Record) -> &mut Option<Vec<u8>>,
     /// The error code for a missing schema.
     missing: u32,
 }
 
 const KEY: Part = Part {
     name: "key",
-    of: |record| record.key.as_mut(),
+    of: |record| &mut record.key,
     missing: code::KEY_SCHEMA_MISSING,
 };
 const VALUE: Part = Part {
     name: "value",
-    of: |record| record.value.as_mut(),
+    of: |record| &mut record.value,
     missing: code::VALUE_SCHEMA_MISSING,
 };
 
@@ -110,15 +113,16 @@ pub(super) async fn produce(
     session.admit_producer(topic).await?;
     let body = read_json(exchange).await?;
     let now_ms = session.rest.broker.partitions.now_ms();
+    let handle = session.topic(Operation::Write, topic)?;
+    let is_conditional = handle.settings.conditions == Conditions::Checked;
     let decoded = session.decode(body.len(), move || {
-        decode(&body, format, partition, now_ms).map_err(|error| classify(error, &body))
+        decode(&body, format, &handle, partition, now_ms).map_err(|error| classify(error, &body))
     });
     let Decoded {
         mut records,
         key_schema,
         value_schema,
     } = decoded.await?;
-    let weight = |records: &[Record]| records.iter().map(Record::weight).sum::<usize>();
     let mut charge = exchange.slot.empty_charge();
     let (mut key_schema_id, mut value_schema_id) = (None, None);
     if format.schema_type().is_some() {
@@ -128,13 +132,25 @@ pub(super) async fn produce(
         reserve(&mut charge, weight(&records))?;
         value_schema_id = Box::pin(encode(to, VALUE, value_schema, &mut records)).await?;
     }
+    let errors = || records.iter().filter_map(|it| it.as_ref().err());
+    // A record can depend on the condition of another record.
+    if is_conditional && let Some(error) = errors().next() {
+        return Err(error.clone());
+    }
     // The queues charge the records. The response must not be refused after they were written.
-    reserve(&mut charge, records.len() * REST_RECORD_OVERHEAD_BYTES / 2)?;
-    let mut offsets = Vec::with_capacity(records.len());
+    let messages: usize = errors().map(|it| it.message.len()).sum();
+    let overhead = records.len() * REST_RECORD_OVERHEAD_BYTES / 2;
+    reserve(&mut charge, overhead + messages)?;
+    let (valid, checks) = separate(records);
+    let pending = session.submit(&exchange.slot, topic, valid, None);
+    let mut pending = pending.await?.into_iter();
+    let mut offsets = Vec::with_capacity(checks.len());
     let mut outcome = Outcome::default();
-    let submitted = session.submit(&exchange.slot, topic, records, None);
-    for pending in submitted.await? {
-        let result = pending.result().await;
+    for check in checks {
+        let result = match check.map(|()| pending.next().expect("each valid record is queued")) {
+            Ok(queued) => queued.result().await,
+            Err(error) => Err(error),
+        };
         outcome.add(&result);
         offsets.push(result.into());
     }
@@ -149,6 +165,25 @@ pub(super) async fn produce(
         failure.set_status(&mut response);
     }
     Ok(response)
+}
+
+/// Returns the valid records, and for each record of the request whether it is among them.
+fn separate(records: Vec<Result<Record>>) -> (Vec<Record>, Vec<Result<()>>) {
+    let mut valid = Vec::with_capacity(records.len());
+    let mut checks = Vec::with_capacity(records.len());
+    for record in records {
+        checks.push(record.map(|it| valid.push(it)));
+    }
+    (valid, checks)
+}
+
+/// The memory of decoded records, and of the errors of the invalid ones.
+fn weight(records: &[Result<Record>]) -> usize {
+    let weights = records.iter().map(|record| match record {
+        Ok(record) => record.weight(),
+        Err(error) => size_of_val(record) + error.message.len(),
+    });
+    weights.sum()
 }
 
 /// A type without a format is refused: a string could be meant as JSON, as text or as base64.
@@ -169,37 +204,57 @@ fn format_of(media_type: &str) -> Result<Format> {
     }
 }
 
-fn decode(body: &[u8], format: Format, partition: Option<i32>, now_ms: i64) -> Result<Decoded> {
+fn decode(
+    body: &[u8],
+    format: Format,
+    topic: &TopicHandle,
+    partition: Option<i32>,
+    now_ms: i64,
+) -> Result<Decoded> {
     let body: RequestBody<'_> = serde_json::from_slice(body)?;
     if body.records.0.is_empty() {
         let message = format_args!("a request must have 1 to {RECORDS_MAX} records");
         return Err(Error::new(code::UNPROCESSABLE, message));
     }
     let mut weight = 0;
-    let mut record = |json: &RawValue| -> Result<Record> {
-        // serde would also read a struct from an array.
-        if !json.get().starts_with('{') {
-            return Err(Error::new(code::BAD_REQUEST, "expected an object"));
+    let mut records = Vec::with_capacity(body.records.0.len());
+    for (index, json) in body.records.0.into_iter().enumerate() {
+        let record = decode_record(json, format, topic, partition, now_ms);
+        if let Ok(record) = &record {
+            add_weight(&mut weight, record)?;
         }
-        let record: RequestRecord<'_> = serde_json::from_str(json.get())?;
-        let record = Record {
-            partition: record.partition.or(partition),
-            timestamp_ms: now_ms,
-            key: format.decode(record.key).map_err(|it| it.within("key"))?,
-            value: (format.decode(record.value)).map_err(|it| it.within("value"))?,
-            headers: decode_headers(record.headers)?,
-        };
-        add_weight(&mut weight, &record)?;
-        Ok(record)
-    };
-    let records = body.records.0.iter().enumerate().map(|(index, json)| {
-        record(json).map_err(|error: Error| error.within(format_args!("records[{index}]")))
-    });
+        records.push(record.map_err(|error| error.within(format_args!("records[{index}]"))));
+    }
     Ok(Decoded {
-        records: records.collect::<Result<_>>()?,
+        records,
         key_schema: selector(format, body.key_schema_id, body.key_schema)?,
         value_schema: selector(format, body.value_schema_id, body.value_schema)?,
     })
+}
+
+fn decode_record(
+    json: &RawValue,
+    format: Format,
+    topic: &TopicHandle,
+    partition: Option<i32>,
+    now_ms: i64,
+) -> Result<Record> {
+    // serde would also read a struct from an array.
+    if !json.get().starts_with('{') {
+        return Err(Error::new(code::BAD_REQUEST, "expected an object"));
+    }
+    let record: RequestRecord<'_> = serde_json::from_str(json.get())?;
+    let record = Record {
+        partition: record.partition.or(partition),
+        timestamp_ms: now_ms,
+        key: format.decode(record.key).map_err(|it| it.within("key"))?,
+        value: format
+            .decode(record.value)
+            .map_err(|it| it.within("value"))?,
+        headers: decode_headers(record.headers)?,
+    };
+    record.check_partition(topic)?;
+    Ok(record)
 }
 
 /// As in Confluent's proxy, a body is a bad request unless its records are a list of objects.
@@ -238,23 +293,23 @@ fn selector(
     }
 }
 
-/// Encodes one part of all records. Returns the schema id.
+/// Encodes one part of all records, or replaces a record with its error. Returns the schema id.
 async fn encode(
     (session, topic, format): (&Session, &str, Format),
     part: Part,
     selector: Option<Selector>,
-    records: &mut [Record],
+    records: &mut [Result<Record>],
 ) -> Result<Option<u32>> {
     let Part { name, of, missing } = part;
     let present = records.iter_mut().enumerate();
-    let present = present.filter_map(|(index, record)| Some((index, of(record)?)));
+    let present = present.filter_map(|(index, it)| Some((index, of(it.as_mut().ok()?).take()?)));
     let (indexes, texts): (Vec<usize>, Vec<_>) = present.unzip();
     let Some(selector) = selector else {
-        if texts.is_empty() {
-            return Ok(None);
+        let message = format!("records with a {name} need {name}_schema or {name}_schema_id");
+        for index in indexes {
+            records[index] = Err(Error::new(missing, &message));
         }
-        let message = format_args!("records with a {name} need {name}_schema or {name}_schema_id");
-        return Err(Error::new(missing, message));
+        return Ok(None);
     };
     let lookup = Lookup {
         topic,
@@ -270,9 +325,15 @@ async fn encode(
         let message = format_args!("schema {id} has type {kind}, unlike the content type");
         return Err(Error::new(code::INVALID_SCHEMA, message));
     }
-    let place = |index: usize| format!("records[{}].{name}", indexes[index]);
-    schemas
-        .encode(&schema, texts, place, session.meter())
-        .await?;
+    let results = schemas.encode(&schema, texts, session.meter()).await?;
+    for (index, result) in indexes.into_iter().zip(results) {
+        match (result, &mut records[index]) {
+            (Ok(bytes), Ok(record)) => *of(record) = Some(bytes),
+            (Ok(_), Err(_)) => unreachable!("only valid records are encoded"),
+            (Err(error), record) => {
+                *record = Err(error.within(format_args!("records[{index}].{name}")));
+            }
+        }
+    }
     Ok(Some(schema.id))
 }

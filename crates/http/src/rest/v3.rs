@@ -8,6 +8,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use chrono::{DateTime, SecondsFormat};
 use drave_metadata::state::acls::Operation;
+use drave_metadata::state::topic_configs::Conditions;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -199,10 +200,9 @@ async fn encode(
             let message = format_args!("{part}: schema {id} has type {kind}");
             return Err(Error::new(code::INVALID_SCHEMA, message));
         }
-        let texts = target.iter_mut().collect();
-        schemas
-            .encode(&found, texts, |_| part.to_owned(), session.meter())
-            .await?;
+        let texts = Vec::from_iter(target.take());
+        let encoded = schemas.encode(&found, texts, session.meter()).await?.pop();
+        *target = encoded.transpose().map_err(|error| error.within(part))?;
         schema = Some(SchemaReport {
             subject: found.subject.clone(),
             schema_id: found.id,
@@ -325,14 +325,12 @@ pub(super) async fn batch(
     let (mut charge, mut weight) = (exchange.slot.empty_charge(), 0);
     let handle = session.topic(Operation::Write, topic)?;
     // An entry can depend on the condition of another entry.
-    let is_conditional = handle.settings.has_conditional_append;
+    let is_conditional = handle.settings.conditions == Conditions::Checked;
     for (id, json) in entries {
         let entry = Box::pin(prepare(session, &exchange.slot, topic, json)).await;
-        let entry = entry.and_then(|entry| match entry.record.partition {
-            Some(it) if handle.partition(it).is_none() => {
-                Err(Error::partition_not_found(topic, it))
-            }
-            _ => Ok(entry.split()),
+        let entry = entry.and_then(|entry| {
+            entry.record.check_partition(&handle)?;
+            Ok(entry.split())
         });
         match entry {
             Ok((record, entry)) => {

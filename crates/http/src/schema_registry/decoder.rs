@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use drave_broker::broker::Broker;
 use drave_registry::{CodecError, Registry, Unavailable, WriterSchema};
-use drave_registry_client::{ApiError, Client, Decoded, Framed, Problem};
+use drave_registry_client::{ApiError, Client, Decoded, Field, Framed, Problem};
 use drave_schema::{Notation, SchemaId};
 use drave_storage::Unpoisoned;
 use futures_util::future::BoxFuture;
@@ -44,9 +44,10 @@ impl Decoder {
     }
 
     /// Decodes a key or value, given its schema id header. Returns `None` if there is no header,
-    /// and the data does not start with a registered id.
+    /// and the data is known to have no schema.
     pub fn decode<'a>(
         &'a self,
+        field: Field<'a>,
         header: Option<&'a [u8]>,
         bytes: &'a [u8],
     ) -> BoxFuture<'a, Option<Decoded>> {
@@ -57,9 +58,13 @@ impl Decoder {
             };
             // Any binary data can look like a schema id. Requesting each unknown id would wait for
             // a quorum, and write a denial to the audit log.
-            let json = match self.is_registered(framed.id).await {
+            let applies = || match header {
+                Some(_) => self.registry.has_schema(framed.id),
+                None => self.accepts(field, framed.id, bytes),
+            };
+            let json = match self.holds(applies).await {
                 Ok(true) => self.decode_payload(framed).await,
-                Ok(false) if header.is_none() => return None,
+                Ok(false) if header.is_none() => return self.unrelated(field, framed.id),
                 Ok(false) => Err(unreadable()),
                 Err(error) => Err(outage(&error)),
             };
@@ -68,13 +73,28 @@ impl Decoder {
         })
     }
 
-    async fn is_registered(&self, id: SchemaId) -> Result<bool, Unavailable> {
-        if self.registry.has_schema(id) {
+    /// Whether the id at the start of `bytes` counts, according to this broker's state.
+    pub fn accepts(&self, field: Field<'_>, id: SchemaId, bytes: &[u8]) -> bool {
+        // The first check follows an alias, and is fast however many subjects have the schema.
+        self.registry.subject_has_schema(&field.subject(), id)
+            || self
+                .registry
+                .is_in_any_subject(id, |it| field.accepts(it, bytes))
+    }
+
+    /// The result for data whose id does not count.
+    pub fn unrelated(&self, field: Field<'_>, id: SchemaId) -> Option<Decoded> {
+        self.registry.has_schema(id).then(|| field.unrelated(id))?
+    }
+
+    /// Whether a condition on the registry holds, at the latest once this broker has caught up.
+    async fn holds(&self, condition: impl Fn() -> bool + Send) -> Result<bool, Unavailable> {
+        if condition() {
             return Ok(true);
         }
         let caught_up = self.caught_up.get_or_init(|| self.registry.catch_up());
         caught_up.await.clone()?;
-        Ok(self.registry.has_schema(id))
+        Ok(condition())
     }
 
     async fn decode_payload(&self, framed: Framed<'_>) -> Result<String, Problem> {
@@ -126,7 +146,7 @@ fn outage(error: &dyn std::fmt::Display) -> Problem {
 
 fn problem(error: CodecError) -> Problem {
     match error {
-        CodecError::Record(_, error) => error.into(),
+        CodecError::Record(error) => error.into(),
         CodecError::Unavailable(reason) => Problem::outage(&reason),
         error => Problem::new(&error.to_string()),
     }

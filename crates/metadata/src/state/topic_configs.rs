@@ -28,7 +28,7 @@ use drave_protocol::conditional_append;
 use kafka_protocol::ResponseError;
 
 pub use self::settings::{
-    Compaction, RemoteStorage, RetentionStep, SubjectStrategy, Tiering, TimestampType,
+    Compaction, Conditions, RemoteStorage, RetentionStep, SubjectStrategy, Tiering, TimestampType,
     TopicSettings,
 };
 use crate::schemas_topic::is_registry;

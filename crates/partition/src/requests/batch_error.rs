@@ -78,6 +78,7 @@ impl From<BatchError> for Refused {
                 error,
                 BatchError::MalformedExpectedOffset { .. }
                     | BatchError::ConflictingExpectedOffsets { .. }
+                    | BatchError::UncheckedCondition
                     | BatchError::Schemas(_)
                     | BatchError::TooManySchemas
             ),

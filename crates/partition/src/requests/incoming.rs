@@ -9,7 +9,7 @@ use drave_base::failed_batches::Turn;
 use drave_base::request_charge::SharedCharge;
 use drave_metadata::state::feature_level::CONDITIONAL_APPEND;
 use drave_metadata::state::mirrors::Phase;
-use drave_metadata::state::topic_configs::TimestampType;
+use drave_metadata::state::topic_configs::{Conditions, TimestampType};
 use drave_protocol::decompress;
 use drave_protocol::inspect::{self, TimeRange};
 use drave_protocol::keys;
@@ -75,6 +75,8 @@ pub struct Incoming {
     records: Bytes,
     /// The record information that the topic's configs require.
     wanted: ScanOptions,
+    /// Whether a record with the header of a conditional append is invalid.
+    refuses_conditions: bool,
 }
 
 /// A valid batch.
@@ -189,17 +191,20 @@ impl Incoming {
             now_ms: partitions.now_ms(),
             records,
             wanted: ScanOptions {
-                expected_offset: topic.settings.has_conditional_append,
+                expected_offset: topic.settings.conditions == Conditions::Checked,
                 key_schemas: topic.settings.key_schemas.is_some(),
                 value_schemas: topic.settings.value_schemas.is_some(),
             },
+            refuses_conditions: topic.settings.conditions == Conditions::Refused,
         })
     }
 
     /// Whether the topic's configs require inspecting the records, even if the broker's record
     /// validation is off.
     fn always_inspects(&self) -> bool {
-        self.topic.settings.compaction.is_some() || self.wanted != ScanOptions::default()
+        self.refuses_conditions
+            || self.topic.settings.compaction.is_some()
+            || self.wanted != ScanOptions::default()
     }
 
     /// Validates the batch, unless that would take too long.
@@ -220,7 +225,7 @@ impl Incoming {
     }
 
     /// Validates the batch and sets its timestamps. Decompresses up to `decompressed_bytes_max`, or
-    /// [`decompress::bytes_max`] if that is less. The full check, with `u64::MAX`, may block.
+    /// the batch's own limit if that is less. The full check, with `u64::MAX`, may block.
     pub fn check(&self, inspects: bool, decompressed_bytes_max: u64) -> Result<Checked, Refused> {
         let (records, settings) = (&self.records, &self.topic.settings);
         let header =
@@ -243,7 +248,9 @@ impl Incoming {
         let compression = (settings.compression).filter(|it| it.number() != header.compression());
         let needs_records = inspects || header.compression() == 0 || compression.is_some();
         let (timestamp_max, recompression) = if needs_records {
-            let bytes_max = decompress::bytes_max(records.len());
+            // Compression must not make a batch invalid that the topic accepts without it.
+            let bytes_max =
+                decompress::bytes_max(records.len()).max(settings.max_message_bytes as u64);
             let checked_bytes_max = bytes_max.min(decompressed_bytes_max);
             let checked =
                 inspect::scan_records(records, &header, times, checked_bytes_max, scan.as_mut());
@@ -257,6 +264,9 @@ impl Incoming {
                 }
                 error => error.into(),
             })?;
+            if inspected.has_condition && self.refuses_conditions {
+                return Err(BatchError::UncheckedCondition.into());
+            }
             let (record, record_max) = (
                 inspected.record_bytes_max,
                 settings.max_decompressed_record_bytes,
@@ -546,6 +556,7 @@ impl Partitions {
         let to = (known, slot);
         let mut incoming = Incoming::new(self, to, Acks::All, produce_version, records)?;
         incoming.wanted = ScanOptions::default();
+        incoming.refuses_conditions = false;
         let inspects = self.validates_records();
         let checked = self.run_cpu_bound(move || incoming.check(inspects, u64::MAX));
         let mut checked = checked.await.ok_or(ResponseError::NotLeaderOrFollower)??;

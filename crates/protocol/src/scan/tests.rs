@@ -1,5 +1,7 @@
 //! Tests of the expected offsets and schema ids that a scan finds.
 
+use std::io::BufReader;
+
 use bytes::Bytes;
 use uuid::Uuid;
 
@@ -12,6 +14,7 @@ use crate::limits::{BATCH_SCHEMAS_MAX, RECORD_ERRORS_MAX};
 use crate::new_batch::{NewBatch, NewRecord};
 use crate::recompress::Recompression;
 use crate::record_batch::{BatchError, BatchHeader};
+use crate::records;
 use crate::schema_ids::{RecordPart, WireId};
 
 const OFFSETS: ScanOptions = ScanOptions {
@@ -138,6 +141,26 @@ fn fields_that_span_the_chunks_of_a_compressed_batch_are_read() {
         assert_eq!(scanned.expected_offset, Some(1_000));
         let ids: Vec<_> = scanned.schema_ids.iter().collect();
         assert_eq!(ids, [(RecordPart::Value, WireId::Id(3))]);
+    }
+}
+
+#[test]
+fn a_condition_is_noticed_without_a_scan_wherever_a_chunk_ends() {
+    for (name, is_condition) in [
+        (EXPECTED_OFFSET_HEADER, true),
+        ("drave.expected.offsex", false),
+        ("Drave.expected.offset", false),
+        ("drave.expected.offse", false),
+        ("drave.expected.offsets", false),
+    ] {
+        let mut batch = NewBatch::default();
+        push(&mut batch, None, None, &[(name, b"7"), ("other", b"")]);
+        let batch = batch.finish(5);
+        for chunk_bytes in 1..batch.len() {
+            let mut from = BufReader::with_capacity(chunk_bytes, &batch[HEADER_BYTES..]);
+            let record = records::next(&mut from).expect("valid");
+            assert_eq!(record.has_condition, is_condition, "{name}");
+        }
     }
 }
 

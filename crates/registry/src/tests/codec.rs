@@ -7,10 +7,11 @@ use serde_json::{Value, json};
 use tokio::task::unconstrained;
 
 use super::{Node, with};
+use crate::limits::CODEC_REASONS_MAX;
 use crate::memory_log::MemoryLog;
-use crate::{Budgets, CodecError};
+use crate::{Budgets, CodecError, Converted};
 
-type Encoded = Result<Vec<Vec<u8>>, CodecError>;
+type Encoded = Result<Vec<Converted>, CodecError>;
 
 async fn register(node: &Node, subject: &str, body: Value) -> u32 {
     let id = node.id(subject, body).await;
@@ -45,10 +46,10 @@ async fn later_records_need_neither_a_parser_nor_a_thread() {
         let id = register(&node, subject, schema).await;
         let writer = node.registry.writer_schema(SchemaId::Id(id)).unwrap();
         let round_trip = async || {
-            let encoded = encode(&node, id, &[&record]).await?;
+            let encoded = encode(&node, id, &[&record]).await?.remove(0)?;
             (node
                 .registry
-                .decode(&writer, &[], &encoded[0][5..], Notation::Plain))
+                .decode(&writer, &[], &encoded[5..], Notation::Plain))
             .await
         };
         round_trip().await.unwrap();
@@ -79,12 +80,26 @@ async fn large_records_wait_for_memory_and_only_one_that_cannot_fit_is_refused()
     assert!(unconstrained(&mut requests).now_or_never().is_none());
     encode(&node, id, &[&small]).await.unwrap();
     drop(busy);
-    let expected = records.map(|it| format!("\0\0\0\0\x01{it}").into_bytes());
+    let expected = records.map(|it| Ok(format!("\0\0\0\0\x01{it}").into_bytes()));
     for encoded in requests.await {
         assert!(encoded.unwrap() == expected);
     }
-    let refusal = encode(&node, id, &[&small, &huge]).await.err();
-    assert_eq!(refusal, Some(CodecError::RecordTooLarge(1, 4 << 20)));
+    let results = encode(&node, id, &[&small, &huge, &large]).await.unwrap();
+    assert_eq!(results[1], Err(CodecError::RecordTooLarge(4 << 20)));
+    assert!(results[0] == expected[0] && results[2] == expected[1]);
+}
+
+#[tokio::test]
+async fn a_mismatch_fails_alone_and_only_the_first_ones_keep_their_reason() {
+    let node = Node::new();
+    let id = register(&node, "a", json_schema(json!({"type": "string"}))).await;
+    let [valid, invalid] = [json!("a"), json!(1)];
+    let mut records = vec![&invalid; CODEC_REASONS_MAX + 1];
+    records.push(&valid);
+    let mut results = encode(&node, id, &records).await.unwrap();
+    assert!(results.pop().unwrap().is_ok());
+    let is_omitted = |it: &Converted| it.clone().unwrap_err().to_string().contains("omitted");
+    assert_eq!(results.iter().position(is_omitted), Some(CODEC_REASONS_MAX));
 }
 
 #[tokio::test]

@@ -1,12 +1,15 @@
 //! The records of a page, and their formats.
 
 use kafka_protocol::records::Compression;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{all, start};
 use crate::cluster::batch::Batch;
+use crate::cluster::kafka::{code, eventually};
 use crate::cluster::raw_batch::{RawBatch, RawRecord};
+use crate::cluster::registry::avro_record;
 use crate::cluster::transactions::{Producer, Protocol};
+use crate::console::ask;
 use crate::recover::write;
 use crate::rest::{Http, assert_error};
 
@@ -109,13 +112,66 @@ fn json_that_a_strict_parser_refuses_or_reads_as_infinite_is_text() {
         r#"["\ud83d"]"#,
         r#"{"\ude00":1}"#,
     ];
-    let values = ["1e308", "1e-999", r#"["1e999", "\ud83d\ude00", "\\ud83d"]"#];
+    let values = [
+        "1e308",
+        "[1e-999]",
+        r#"["1e999", "\ud83d\ude00", "\\ud83d"]"#,
+    ];
     for text in texts.iter().chain(&values) {
         write(&cluster.kafka(), "orders", 0, text);
     }
     let parsed = values.map(|it| serde_json::from_str(it).unwrap());
     let expected = [&texts.map(|it| json!(it))[..], &parsed].concat();
     assert_eq!(Http::to(&cluster, 1).page("").0, json!(expected));
+}
+
+#[test]
+fn a_number_that_a_double_would_change_is_text() {
+    let cluster = start(1, &[]);
+    cluster.kafka().create("orders", 1, &[]);
+    let mut http = Http::to(&cluster, 1);
+    // Each text, and its formats as a key and as a value.
+    let cases = [
+        ("1234567890123456789", "string", "string"),
+        ("-9007199254740993", "string", "string"),
+        ("0.12345678901234567891", "string", "string"),
+        ("1e-999", "string", "string"),
+        ("1234567890123456800", "string", "json"),
+        ("12e3", "string", "json"),
+        ("1.10", "string", "json"),
+        ("1.0E-5", "string", "json"),
+        ("9007199254740991", "json", "json"),
+        ("0.30000000000000004", "json", "json"),
+        ("-700", "json", "json"),
+        ("0", "json", "json"),
+    ];
+    let records = cases.map(|it| json!({ "key": it.0, "value": it.0 }));
+    http.written("orders", "string", &json!({ "records": records }));
+    let records = http.fetch("").1["records"].take();
+    assert_eq!(all(&records, "key_format"), json!(cases.map(|it| it.1)));
+    assert_eq!(all(&records, "value_format"), json!(cases.map(|it| it.2)));
+    assert_eq!(records[0]["key"], cases[0].0);
+}
+
+#[test]
+fn a_compressed_record_can_be_as_large_as_max_message_bytes() {
+    let cluster = start(1, &[]);
+    let kafka = cluster.kafka();
+    kafka.create("orders", 1, &[("max.message.bytes", "22020096")]);
+    kafka.create("default", 1, &[]);
+    let batch = |mib: usize| {
+        let spaces = RawRecord::of(vec![b' '; mib << 20]);
+        let batch = RawBatch::of(&[spaces, RawRecord::of("next")]);
+        batch.compressed(Compression::Zstd).encode()
+    };
+    for (topic, mib, expected) in [
+        ("default", 20, code::MESSAGE_TOO_LARGE),
+        ("orders", 22, code::MESSAGE_TOO_LARGE),
+        ("orders", 20, code::NONE),
+    ] {
+        assert_eq!(kafka.produce(topic, 0, batch(mib)).error_code, expected);
+    }
+    assert_eq!(Http::to(&cluster, 1).page("from=1").0, json!(["next"]));
 }
 
 #[test]
@@ -178,6 +234,65 @@ fn records_are_decoded_with_their_schemas() {
 }
 
 #[test]
+fn no_reader_decodes_a_key_or_a_value_with_an_unrelated_schema() {
+    /// As a Java `long`, this number looks like schema 1 with the Avro integer -865730.
+    const LONG: [u8; 8] = 25_417_577_i64.to_be_bytes();
+    /// The integer 3 with schema 1, which belongs to another topic.
+    const FOREIGN: &[u8] = b"\0\0\0\0\x01\x06";
+    /// The same with schema 2, whose subject is a record name, and with schema 3 of `orders-key`.
+    const SHARED: &[u8] = b"\0\0\0\0\x02\x06";
+    const OWN_KEY: &[u8] = b"\0\0\0\0\x03\x06";
+    const SHARED_LONG: [u8; 8] = (25_417_577_i64 + (1 << 24)).to_be_bytes();
+    let cluster = start(1, &[]);
+    let address = cluster.node(1).flag("schema-registry-listen");
+    let external = start(
+        1,
+        &[&format!("--console-schema-registry-url=http://{address}")],
+    );
+    for subject in ["invoices-value", "Invoice", "orders-key"] {
+        let schema = avro_record(&subject.replace('-', "_"), &["a"]);
+        cluster.registry(1).register(subject, &schema);
+    }
+    let records = [&LONG[..], &SHARED_LONG, FOREIGN, SHARED, OWN_KEY].map(|bytes| RawRecord {
+        key: Some(bytes.to_vec()),
+        ..RawRecord::of(bytes)
+    });
+    let has_schema = |it: &Value| it.to_string().replace('\\', "").contains(r#"{"a":"#);
+    // The offsets of the decoded keys, and those of the decoded values.
+    let decoded = |records: &Value| {
+        ["key", "value"].map(|it| Vec::from_iter((0..5).filter(|at| has_schema(&records[*at][it]))))
+    };
+    for cluster in [&cluster, &external] {
+        cluster.kafka().create("orders", 1, &[]);
+        let batch = RawBatch::of(&records).encode();
+        assert_eq!(cluster.kafka().produce("orders", 0, batch).error_code, 0);
+        let search = "topics/orders/records?from=beginning";
+        let shown = eventually("the console's records", || {
+            let shown = ask(&cluster.node(1).http(), search, &[]).0["records"].take();
+            shown[4].is_object().then_some(shown)
+        });
+        assert_eq!(decoded(&shown), [[4], [3]], "{shown}");
+    }
+    for query in ["", "notation=plain"] {
+        let page = Http::to(&cluster, 1).fetch(query).1["records"].take();
+        assert_eq!(decoded(&page), [[4], [3]], "{page}");
+        assert_eq!(page[0]["key"], "AAAAAAGD12k=");
+        assert_eq!(page[0]["key_error"], Value::Null);
+        let reason = page[2]["value_error"].as_str().unwrap();
+        assert!(reason.contains("orders-value"), "{reason}");
+    }
+    let consume = |part: &str| {
+        let command = "consume orders --from beginning --max-messages 5 --output json --decode";
+        let output = cluster.cli(1, &format!("{command}{part}"));
+        let lines = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>();
+        let printed: Value = lines.map(Result::unwrap).collect();
+        (output.status.success(), decoded(&printed))
+    };
+    assert_eq!(consume(""), (false, [vec![4], vec![3]]));
+    assert_eq!(consume("=value"), (true, [vec![], vec![0, 1, 2, 3, 4]]));
+}
+
+#[test]
 fn the_plain_notation_returns_a_decimal_as_a_number() {
     let cluster = start(1, &[]);
     let mut http = Http::to(&cluster, 1);
@@ -223,7 +338,7 @@ fn a_batch_that_cannot_be_decompressed_is_a_permanent_error() {
     const GZIP: i16 = 1;
     let cluster = start(1, &["--record-validation-enable=false"]);
     let (kafka, mut http) = (cluster.kafka(), Http::to(&cluster, 1));
-    kafka.create("orders", 1, &[]);
+    kafka.create("orders", 1, &[("conditional.append.enable", "false")]);
     write(&kafka, "orders", 0, "valid");
     let mut batch = Batch::of(&[("k", "not gzip")]);
     batch.attributes = GZIP;

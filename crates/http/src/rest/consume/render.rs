@@ -4,11 +4,11 @@
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use drave_broker::rest_reads::Record;
-use drave_registry_client::{KEY_HEADER, VALUE_HEADER};
+use drave_registry_client::{Field, KEY_HEADER, VALUE_HEADER};
 use serde::{Deserialize, Serialize};
 
 use crate::rest::error::{Error, Result, code};
-use crate::rest::json_text::is_strict;
+use crate::rest::json_text::{is_ambiguous_key, is_rounded, is_strict};
 use crate::rest::session::Session;
 use crate::schema_registry::Decoder;
 
@@ -47,13 +47,17 @@ impl Renderer<'_> {
             ("key", record.key, self.formats[0]),
             ("value", record.value, self.formats[1]),
         ];
-        for ((name, bytes, format), header) in fields.iter_mut().zip([KEY_HEADER, VALUE_HEADER]) {
+        let sources = [
+            (Field::Key(self.topic), KEY_HEADER),
+            (Field::Value(self.topic), VALUE_HEADER),
+        ];
+        for ((name, bytes, format), (field, header)) in fields.iter_mut().zip(sources) {
             let Some(bytes) = bytes.as_mut().filter(|_| *format == Format::Json) else {
                 continue;
             };
             let header = record.headers.iter().rfind(|(it, _)| it == header);
             let header = header.and_then(|(_, id)| id.as_deref());
-            let Some(decoded) = self.decoder.decode(header, bytes).await else {
+            let Some(decoded) = self.decoder.decode(field, header, bytes).await else {
                 continue;
             };
             put(&mut json, &[",\"", name, "_schema\":"], decoded.id);
@@ -106,9 +110,14 @@ fn put_field(json: &mut Vec<u8>, name: &str, bytes: Option<Bytes>, format: Forma
     let Some(bytes) = bytes else {
         return put(json, &prefix, ());
     };
+    let is_changed = if name == "key" {
+        is_ambiguous_key
+    } else {
+        is_rounded
+    };
     let used = match (format, std::str::from_utf8(&bytes)) {
-        // Other JSON could make a client reject the whole response.
-        (Format::Json, Ok(text)) if is_strict(text) => {
+        // Other JSON could make a client reject the whole response, or read another number.
+        (Format::Json, Ok(text)) if is_strict(text) && !is_changed(text) => {
             // In valid JSON, a line break is whitespace. It would end the data of an event.
             let pieces = prefix.into_iter().chain(text.split(['\r', '\n']));
             pieces.for_each(|it| json.extend(it.as_bytes()));

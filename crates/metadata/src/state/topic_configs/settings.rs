@@ -24,6 +24,17 @@ pub enum TimestampType {
     LogAppendTime,
 }
 
+/// How a topic treats a produced record that has the header of a conditional append.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Conditions {
+    /// The topic sets `conditional.append.enable` to `true`.
+    Checked,
+    /// The topic sets the config to `false`, so the header is ordinary data.
+    Ignored,
+    /// The topic does not set the config. The writer may rely on a check, so the record is refused.
+    Refused,
+}
+
 /// How schema validation names the subject of a key or value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum SubjectStrategy {
@@ -169,7 +180,7 @@ pub struct TopicSettings {
     /// The use of tiered storage.
     pub remote: RemoteStorage,
     /// `conditional.append.enable`
-    pub has_conditional_append: bool,
+    pub conditions: Conditions,
     /// Set if the schema ids of keys are validated.
     pub key_schemas: Option<SubjectStrategy>,
     /// Set if the schema ids of values are validated.
@@ -237,9 +248,16 @@ impl TopicSettings {
             let class = flag(switch).then_some(strategy).and_then(text);
             class.map(|class| SubjectStrategy::of(&class))
         };
+        let conditions = match flag(conditional_append::TOPIC_CONFIG) {
+            true => Conditions::Checked,
+            false if topic.configs.contains_key(conditional_append::TOPIC_CONFIG) => {
+                Conditions::Ignored
+            }
+            false => Conditions::Refused,
+        };
         Self {
             remote,
-            has_conditional_append: flag(conditional_append::TOPIC_CONFIG),
+            conditions,
             key_schemas: schemas(KEY_SCHEMA_VALIDATION, KEY_SUBJECT_STRATEGY),
             value_schemas: schemas(VALUE_SCHEMA_VALIDATION, VALUE_SUBJECT_STRATEGY),
             max_message_bytes: FETCH_BYTES_MAX.min(number("max.message.bytes") as usize),

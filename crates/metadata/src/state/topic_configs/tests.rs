@@ -154,7 +154,7 @@ fn config_precedence_is_topic_then_broker_then_cluster_then_file() {
         defaults,
         TopicSettings {
             remote: RemoteStorage::Disabled,
-            has_conditional_append: false,
+            conditions: Conditions::Refused,
             key_schemas: None,
             value_schemas: None,
             max_message_bytes: 1_048_588,
@@ -303,7 +303,7 @@ fn conditional_append_and_schema_validation_are_enabled_per_topic_from_level_12(
     let mut configs = switches.map(|name| (name, "true")).to_vec();
     configs.push((VALUE_SUBJECT_STRATEGY, class));
     let settings = TopicSettings::of(&topic(&configs), &Image::default(), &Config::default());
-    assert!(settings.has_conditional_append);
+    assert_eq!(settings.conditions, Conditions::Checked);
     assert_eq!(settings.key_schemas, Some(SubjectStrategy::Topic));
     assert_eq!(settings.value_schemas, Some(SubjectStrategy::Record));
 }
