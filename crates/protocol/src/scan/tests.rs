@@ -154,7 +154,12 @@ fn a_condition_is_noticed_without_a_scan_wherever_a_chunk_ends() {
         ("drave.expected.offsets", false),
     ] {
         let mut batch = NewBatch::default();
-        push(&mut batch, None, None, &[(name, b"7"), ("other", b"")]);
+        push(
+            &mut batch,
+            None,
+            None,
+            &[(name, "7".as_bytes()), ("other", "".as_bytes())],
+        );
         let batch = batch.finish(5);
         for chunk_bytes in 1..batch.len() {
             let mut from = BufReader::with_capacity(chunk_bytes, &batch[HEADER_BYTES..]);

@@ -17,15 +17,19 @@ use crate::schema_registry::validation::CATCH_UP_INTERVAL;
 
 const VALIDATED: (&str, &str) = ("confluent.value.schema.validation", "true");
 
-/// A batch with one record for each schema id. Every record expects offset 0.
+/// A batch with one record for each schema id.
 fn with_ids(ids: &[u32]) -> Bytes {
+    with_ids_and_headers(ids, &[])
+}
+
+fn with_ids_and_headers(ids: &[u32], headers: &[(&str, &[u8])]) -> Bytes {
     let mut batch = NewBatch::default();
     for id in ids {
         let value = [&[0u8][..], &id.to_be_bytes()[..]].concat();
         let record = NewRecord {
             key: None,
             value: Some(&value[..]),
-            headers: &[(EXPECTED_OFFSET_HEADER, "0".as_bytes())],
+            headers,
         };
         assert!(batch.push(&record, usize::MAX));
     }
@@ -163,7 +167,8 @@ async fn headers_and_schema_ids_have_no_effect_in_broker_generated_records() {
     let registry = partitions.registry();
     let topic = registry.by_name("orders").expect("created").topic.id;
     for (expected_offset, outcome) in [(None, Ok(())), (Some(1), Err(true)), (Some(2), Ok(()))] {
-        let (batch, timeout) = (with_ids(&[8, 9]), Duration::from_secs(30));
+        let batch = with_ids_and_headers(&[8, 9], &[(EXPECTED_OFFSET_HEADER, "0".as_bytes())]);
+        let timeout = Duration::from_secs(30);
         let appended = partitions.append_own(&topic, 0, PRODUCE, batch, expected_offset, timeout);
         assert_eq!(appended.await.map_err(|it| it.is_conflict), outcome);
     }
