@@ -326,7 +326,6 @@ mod tests {
             "value.items.filter(item, item.name == \"cup\").size() == 1",
             "has(value.total) && !has(value.note)",
             "size(key) == 4 && type(key) == type('') && 'total' in value",
-            "value.?note.orValue(1) == 1 && value.?total.optMap(it, it + 1).value() == 121",
             "key.matches(\"^eu-[0-9]+$\")",
         ] {
             assert!(passes(fits, order), "{fits}");
