@@ -249,7 +249,7 @@ pub const TOPIC_CONFIGS: &[TopicConfig] = {
             Acts, "Level of zstd."),
         row(CONDITIONAL_APPEND_ENABLE, CONDITIONAL_APPEND_ENABLE, Boolean, "false", Acts,
             "Whether a record with the header drave.expected.offset is appended only at that \
-             offset."),
+             offset. A topic that does not set this config refuses such records."),
         row(KEY_SCHEMA_VALIDATION, KEY_SCHEMA_VALIDATION, Boolean, "false", Acts,
             "Whether each key must have a schema id of its subject."),
         row(KEY_SUBJECT_STRATEGY, KEY_SUBJECT_STRATEGY, Word(SUBJECT_STRATEGIES),

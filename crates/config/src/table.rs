@@ -148,8 +148,8 @@ settings! {
     /// The claim with the user's roles (Role:NAME in ACLs); OUTER.INNER for a nested claim.
     "sasl.oauthbearer.roles.claim.name" sasl_oauthbearer_roles_claim_name: Option<String> = None;
     /// ACL enforcement: on, off, or audit (allow every request, and log those that ACLs would
-    /// deny); auto enforces them while any exist; default: on if a listener authenticates its
-    /// clients, otherwise auto.
+    /// deny); auto enforces existing ACLs, and refuses to delete them; default: on if a listener
+    /// authenticates its clients, otherwise auto.
     "authorizer" authorizer: Option<AuthorizerMode> = None;
     /// Superusers besides admin, as User:NAME, separated by semicolons.
     "super.users" super_users: Option<String> = None;
@@ -183,8 +183,8 @@ settings! {
     /// Address for /health, /metrics and the console (HOST:PORT).
     "http_listen" http_listen: HostPort = loopback(9644);
     /// Protocol of http_listen: PLAINTEXT, SSL (mTLS if the client listener requires it), SASL_SSL
-    /// (HTTP Basic) or SASL_PLAINTEXT (the same, local only); default: the first client listener's
-    /// if all of them authenticate, otherwise PLAINTEXT. Users need Describe on the cluster.
+    /// (HTTP Basic) or SASL_PLAINTEXT (the same, local only); default: that of the most secure
+    /// client listener if any authenticates, otherwise PLAINTEXT. Users need Describe on the cluster.
     "http.security.protocol" http_security_protocol: Option<SecurityProtocol> = None;
     /// Address of the schema registry (HOST:PORT); default: no listener.
     "schema.registry.listen" schema_registry_listen: Option<HostPort> = None;
@@ -263,7 +263,8 @@ settings! {
     /// Default of the topic config max.message.bytes, the largest batch. Values above 55 MiB act as
     /// 55 MiB.
     "message.max.bytes" message_max_bytes: u32 = MESSAGE_BYTES_MAX_DEFAULT as u32;
-    /// Whether compressed batches are decompressed and validated.
+    /// Whether compressed batches are decompressed and validated on topics that set
+    /// conditional.append.enable to false.
     "record.validation.enable" record_validation_enable: bool = true;
     /// Number of coordinators. Applies when the cluster is formed.
     "coordinator_groups" coordinator_groups: u32 = 8, min 1, max 1_000;

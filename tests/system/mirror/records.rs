@@ -38,7 +38,7 @@ fn mirrored_records_are_neither_conditional_nor_validated() {
         "topic alter unset --delete-config conditional.append.enable",
     );
     wait_for_level(&destination, 12);
-    let mirror = Mirror::create(&destination, &source.bootstrap(), "--topics events|unset");
+    let mirror = Mirror::create_failing(&destination, &source.bootstrap(), "--topics events|unset");
     for topic in ["events", "unset"] {
         mirror.wait_copied(topic, 1);
         assert_same(&theirs, &ours, topic, 0);
