@@ -83,8 +83,8 @@ async fn write_some(
     append(broker, source, to, letters, Some(&originals)).await
 }
 
-/// Appends `letters` until a transient error occurs. Returns how many were handled, if any. A batch
-/// that the queue refuses is split, so that a dead letter is dropped only if it is refused alone.
+/// Appends `letters` until an error occurs. Returns how many were written, if any. A batch that the
+/// queue refuses is split. A dead letter that is refused alone waits, and so do the later ones.
 async fn append(
     broker: &Broker,
     source: &Source,
@@ -122,11 +122,12 @@ async fn append(
                 break;
             }
             Err(_) if count > 1 => count_max = count / 2,
-            // Even the headers exceed the limit of the queue's leader, so no record would fit.
-            Err(ResponseError::MessageTooLarge) => break,
             Err(error) => {
-                note_loss(broker, source, 1, &error.to_string());
-                handled += 1;
+                if let Some(withheld) = log_message_rate::pass("dead letter refused") {
+                    let group = &source.group;
+                    warn!(group, %error, withheld, "the dead-letter queue refuses a dead letter");
+                }
+                break;
             }
         }
     }
