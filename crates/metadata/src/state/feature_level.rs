@@ -142,8 +142,6 @@ pub const RESTARTED_ROUNDS: FeatureLevel = FeatureLevel(15);
 pub const ERASURE_LAG_FLOOR: FeatureLevel = FeatureLevel(15);
 /// From this level on, a forced promotion raises copied group offsets to the log start offset.
 pub const RAISED_OFFSETS: FeatureLevel = FeatureLevel(15);
-/// From this level on, a committed offset shows whether its transaction has named no member.
-pub const ANONYMOUS_COMMITS: FeatureLevel = FeatureLevel(15);
 /// From this level on, share groups count discarded records, and a forward reset keeps their state.
 pub const SHARE_ACCOUNTING: FeatureLevel = FeatureLevel(15);
 /// From this level on, a cursor of HTTP consume can follow the log start offset.
