@@ -6,7 +6,6 @@
 //! itself, even if the Kafka connection uses SCRAM. Inherited credentials are therefore sent only
 //! over TLS or to the local machine.
 
-use std::net::IpAddr;
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
@@ -199,8 +198,8 @@ impl Transport for AsKafkaUser {
 }
 
 fn is_loopback(host: Option<&str>) -> bool {
-    let host = host.unwrap_or_default().trim_matches(['[', ']']);
-    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+    let host = host.unwrap_or_default().trim_matches(['[', ']']).to_owned();
+    HostPort { host, port: 0 }.is_loopback()
 }
 
 /// Whether a broker reports `url` as its registry. Fails only if the URL is invalid.
@@ -267,7 +266,7 @@ fn url_of(
     }
     // On this machine, the port could belong to any program.
     ensure!(
-        !is_loopback(Some(address.host.as_str())) || is_loopback(Some(advertised_host)),
+        !address.is_loopback() || is_loopback(Some(advertised_host)),
         "the registry of {advertised_host} listens only on {address}"
     );
     let has_tls = value(PROTOCOL).map_or(has_tls, |it| it.ends_with("SSL"));

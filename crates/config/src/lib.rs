@@ -54,7 +54,7 @@ pub use self::convert::convert;
 pub use self::group_ranges::{GROUP_RANGES, NO_MAX, Range, SESSIONS_AND_HEARTBEATS};
 pub use self::kafka_settings::{Class, KAFKA_SETTINGS, KafkaSettings, is_kafka_setting};
 pub use self::overrides::Overrides;
-pub use self::peer_security::open_peer_port_warning;
+pub use self::peer_security::{open_peer_port_warning, requires_peer_tls};
 pub use self::report::ConfigError;
 pub use self::setting::Setting;
 use self::setting::canonical;

@@ -123,15 +123,13 @@ fn has_peer_tls(config: &Config) -> bool {
     config.peer_ssl_keystore_location.is_some()
 }
 
-fn requires_peer_tls(config: &Config) -> bool {
+/// Whether brokers connect to each other only with TLS.
+pub fn requires_peer_tls(config: &Config) -> bool {
     has_peer_tls(config) && !config.peer_ssl_optional
 }
 
 /// Whether only this machine can reach the peer port. `peer_advertise` reveals a forwarded port.
 fn is_local(config: &Config) -> bool {
-    is_loopback(&config.peer_listen) && config.peer_advertise.as_ref().is_none_or(is_loopback)
-}
-
-fn is_loopback(address: &HostPort) -> bool {
-    address.host == "localhost" || address.ip().is_some_and(|ip| ip.is_loopback())
+    let advertised = config.peer_advertise.as_ref();
+    config.peer_listen.is_loopback() && advertised.is_none_or(HostPort::is_loopback)
 }

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use drave_auth::client_properties::{self, Properties, Resolve};
 use drave_base::java_properties;
 use drave_client::{Restrictions, SaslMechanism, Security};
-use drave_config::Config;
 use drave_config::memory::Memory;
+use drave_config::{Config, requires_peer_tls};
 use drave_metadata::mirror_api::Problem;
 use drave_metadata::state::mirror_schemas::is_valid_url;
 use drave_metadata::state::mirror_secrets;
@@ -201,9 +201,8 @@ impl Mirroring {
     /// Refuses to store secrets that the brokers would replicate unencrypted.
     pub(crate) fn check_replication(&self, credentials: &Credentials) -> Result<(), Problem> {
         let config = &self.config;
-        let has_tls = config.peer_ssl_keystore_location.is_some() && !config.peer_ssl_optional;
-        let is_local = mirror_secrets::is_loopback(&config.peer_advertised().to_string());
-        if has_tls || is_local || !mirror_secrets::need_encryption(credentials) {
+        let is_private = requires_peer_tls(config) || config.peer_advertised().is_loopback();
+        if is_private || !mirror_secrets::need_encryption(credentials) {
             return Ok(());
         }
         Err(problems::cleartext(

@@ -25,6 +25,12 @@ impl HostPort {
         self.host.parse().ok()
     }
 
+    /// Whether the address names the local machine. Other host names than `localhost` are not
+    /// resolved.
+    pub fn is_loopback(&self) -> bool {
+        self.host == "localhost" || self.ip().is_some_and(|ip| ip.to_canonical().is_loopback())
+    }
+
     /// Returns whether this is a wildcard address, which can be bound but not connected to.
     pub fn is_unspecified(&self) -> bool {
         self.ip().is_some_and(|ip| ip.is_unspecified())

@@ -38,10 +38,8 @@ pub fn need_encryption(Credentials(properties): &Credentials) -> bool {
 
 /// Whether `HOST:PORT` names the local machine. Host names are not resolved.
 pub fn is_loopback(address: &str) -> bool {
-    address.trim().parse::<HostPort>().is_ok_and(|address| {
-        let ip = address.ip();
-        address.host == "localhost" || ip.is_some_and(|ip| ip.to_canonical().is_loopback())
-    })
+    let address = address.trim().parse::<HostPort>();
+    address.is_ok_and(|it| it.is_loopback())
 }
 
 /// Formats the remedy for a refusal, with the exception as its last alternative.

@@ -85,8 +85,7 @@ impl Metadata {
         let others = image.advertised_brokers();
         let others = others.filter(|other| other.replica.broker != here);
         // An additional listener on a loopback address serves only its own machine.
-        let is_local =
-            |it: &HostPort| it.host == "localhost" || it.ip().is_some_and(|ip| ip.is_loopback());
+        let is_local = HostPort::is_loopback;
         let shared = others.filter_map(|other| {
             let mut own = self.endpoints().iter().map(|it| &it.address);
             let address = own.find(|own| {
