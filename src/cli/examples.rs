@@ -146,7 +146,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("remote list", &["drave remote list", "drave remote list --from s3://backups/prod"]),
     ("remote restore", &[
         "drave remote restore --adopt",
-        "drave remote restore --from s3://backups/prod --download",
+        "drave remote restore --from s3://backups/prod",
         "drave remote restore --topic orders --as orders-before --until 2026-12-17T18:00:00Z",
     ]),
     ("group config", &["drave group config workers", "drave group config workers --config share.retry.backoff.ms=1s"]),

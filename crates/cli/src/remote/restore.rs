@@ -192,6 +192,7 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<()> {
             return Err(error);
         }
     };
+    let dependency = report.progress.as_ref().and_then(dependency_on_source);
     if let Some(progress) = report.progress {
         print_report(&session, progress, report.was_finished)?;
     } else if report.refusal.is_none() {
@@ -201,10 +202,23 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<()> {
             json!({ "has_adopted": true }),
         )?;
     }
-    if let Some(refusal) = report.refusal {
+    if let Some(refusal) = report.refusal.or(dependency) {
         bail!(UnsafeChange(refusal));
     }
     Ok(())
+}
+
+/// Describes the records that an earlier version has left in another cluster's bucket.
+fn dependency_on_source(progress: &Progress) -> Option<String> {
+    let mut restored = progress.partitions.iter().flat_map(|it| &it.restored);
+    let has_attached = restored.any(|it| it.attached_end_offset > it.start_offset);
+    (has_attached && !progress.owns_source).then(|| {
+        format!(
+            "the attached records are only in {}, and are lost if its owner deletes them: add \
+             --adopt, or restore again into a new cluster or with --topic and --as",
+            progress.url
+        )
+    })
 }
 
 /// What a running command has shown.
