@@ -16,11 +16,11 @@ use crate::client_listeners::bind;
 /// The client listeners, whose certificates the HTTP listeners use.
 type Opened = [(TcpListener, drave_kafka_server::listener::Access)];
 
-/// The settings of `http_listen`. Only an explicit protocol exempts anonymous clients from ACLs.
+/// The settings of `http_listen`. Only an explicit PLAINTEXT exempts anonymous clients from ACLs.
 pub(crate) fn console_access(broker: &Arc<Broker>, opened: &Opened) -> anyhow::Result<Access> {
     let protocol = listeners::http_protocol(&broker.config);
     let access = access(broker, opened, "http.security.protocol", protocol)?;
-    if broker.config.http_security_protocol.is_some() {
+    if broker.config.http_security_protocol == Some(SecurityProtocol::Plaintext) {
         return Ok(access);
     }
     Ok(access.with_anonymous_acls(broker.authorizer.clone()))
