@@ -46,6 +46,14 @@ const NEW_MEMBER_JOIN_MS: Millis = 5 * 60 * 1000;
 /// the metadata index of the pause as a big-endian u64, and by one more byte.
 const PAUSED_ASSIGNMENT: &[u8] = b"\0\0\0\0\0\0\xff\xff\xff\xff";
 
+/// The metadata index in a [`PAUSED_ASSIGNMENT`].
+fn read_pause(assignment: &[u8]) -> Option<u64> {
+    match assignment.strip_prefix(PAUSED_ASSIGNMENT)? {
+        [index @ .., 0 | 1] => index.try_into().ok().map(u64::from_be_bytes),
+        _ => None,
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     /// `group.initial.rebalance.delay.ms`
@@ -228,11 +236,7 @@ impl ClassicGroup {
 
     /// The metadata index of the pause, if the members have a [`PAUSED_ASSIGNMENT`].
     pub(crate) fn stored_pause(&self) -> Option<u64> {
-        let assignment = &self.members().next()?.assignment;
-        match assignment.strip_prefix(PAUSED_ASSIGNMENT)? {
-            [index @ .., 0 | 1] => index.try_into().ok().map(u64::from_be_bytes),
-            _ => None,
-        }
+        read_pause(&self.members().next()?.assignment)
     }
 
     /// An unparsable subscription is assumed to include every topic.

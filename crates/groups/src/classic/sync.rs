@@ -3,7 +3,7 @@
 
 use kafka_protocol::ResponseError;
 
-use super::{ClassicGroup, OnStored, Phase, Sync, Synced};
+use super::{ClassicGroup, OnStored, Phase, Sync, Synced, read_pause};
 use crate::live_group::{Millis, Token};
 use crate::membership::Membership;
 
@@ -40,7 +40,9 @@ impl ClassicGroup {
                 let leads = self.leader.as_deref() == Some(&id);
                 if leads {
                     let bytes: usize = sync.assignments.values().map(|bytes| bytes.len()).sum();
-                    if bytes > self.limits.bytes_max {
+                    // The coordinator would take such an assignment for a stored pause.
+                    let is_reserved = sync.assignments.values().any(|it| read_pause(it).is_some());
+                    if bytes > self.limits.bytes_max || is_reserved {
                         return Err(ResponseError::UnknownServerError);
                     }
                 }
