@@ -162,7 +162,9 @@ fn restarts(copy: &PartitionCopy) -> Option<(FindingKind, String)> {
     Some(if copy.is_first && copy.restarts >= RESTARTS_MAX {
         (
             Blocked,
-            format!("{text}: raise the source's retention or the mirror's rate"),
+            format!(
+                "{text}: raise the source's retention, its delete.retention.ms or the mirror's rate"
+            ),
         )
     } else {
         (Warning, text)

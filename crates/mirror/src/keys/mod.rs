@@ -32,7 +32,7 @@ use crate::records::throttle::RateLimit;
 use crate::source::{self, Bound, Remote};
 use crate::{Mirroring, problems};
 
-/// The record counts of source batches with tombstones, by base offset.
+/// The record counts of source batches with tombstones of the copy's keys, by base offset.
 pub(crate) type TombstoneBatches = BTreeMap<i64, i32>;
 
 /// The result of [`compare`].
@@ -177,8 +177,10 @@ impl Pass {
             }
             // The source's event replaces the copy's, so a record that both have is no suspect.
             for batch in overlapping(theirs, &part) {
-                let has_tombstone = add_events(&batch, Side::Source, &mut events);
-                if has_tombstone && batch.base_offset() >= copy_end {
+                let deleted_keys = add_events(&batch, Side::Source, &mut events);
+                // The source has not cleaned any other tombstone yet, or the copy lacks its key.
+                let is_needed = deleted_keys.iter().any(|key| self.suspects.has(*key));
+                if is_needed && batch.base_offset() >= copy_end {
                     self.tombstones
                         .insert(batch.base_offset(), batch.record_count());
                 }
@@ -248,8 +250,8 @@ enum Side {
     Copy,
 }
 
-/// Adds the events of a batch by offset. Returns whether the batch has a tombstone.
-fn add_events(batch: &Batch<'_>, side: Side, events: &mut BTreeMap<i64, Event>) -> bool {
+/// Adds the events of a batch by offset. Returns the key hashes of its tombstones.
+fn add_events(batch: &Batch<'_>, side: Side, events: &mut BTreeMap<i64, Event>) -> Vec<u64> {
     if batch.is_control() {
         if let Some(marker) = Marker::decode(batch) {
             let event = Event::Marker {
@@ -258,10 +260,10 @@ fn add_events(batch: &Batch<'_>, side: Side, events: &mut BTreeMap<i64, Event>) 
             };
             events.insert(batch.base_offset(), event);
         }
-        return false;
+        return Vec::new();
     }
     let producer_id = batch.is_transactional().then(|| batch.producer_id());
-    let mut has_tombstone = false;
+    let mut deleted_keys = Vec::new();
     let visited = filter::visit(batch.bytes, &DefaultHasher::new(), |record, key| {
         if record.has_key {
             let event = Event::Record {
@@ -271,10 +273,12 @@ fn add_events(batch: &Batch<'_>, side: Side, events: &mut BTreeMap<i64, Event>) 
             };
             let offset = batch.base_offset().saturating_add(record.offset_delta);
             events.insert(offset, event);
-            has_tombstone |= !record.has_value;
+            if !record.has_value {
+                deleted_keys.push(key.finish());
+            }
         }
     });
     // No consumer can read the rest of a malformed batch, so it has no keys.
     drop(visited);
-    has_tombstone
+    deleted_keys
 }

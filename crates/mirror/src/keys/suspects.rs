@@ -59,7 +59,7 @@ impl Suspects {
                 }
                 match producer_id {
                     None => self.clear_before(key, offset),
-                    Some(id) if self.first_of(key, i64::MAX).is_some() => {
+                    Some(id) if self.has(key) => {
                         self.undecided.entry(id).or_default().push((key, offset));
                     }
                     Some(_) => {}
@@ -78,6 +78,11 @@ impl Suspects {
                 }
             }
         }
+    }
+
+    /// Whether a record with this key hash is a suspect.
+    pub(super) fn has(&self, key: u64) -> bool {
+        self.first_of(key, i64::MAX).is_some()
     }
 
     pub(super) fn is_empty(&self) -> bool {

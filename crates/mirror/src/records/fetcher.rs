@@ -10,6 +10,7 @@ use drave_metadata::mirror_api::{Problem, ProblemKind};
 use drave_metadata::state::mirrors::{Phase, Stop};
 use drave_partition::import::leader::ImportError;
 use drave_partition::irreversible::Trim;
+use drave_partition::registry::{PartitionSlot, Registry};
 use drave_partition::{Partition, Partitions};
 use drave_raft::{GroupId, ProposeError};
 use futures_util::future::{join, join_all};
@@ -400,6 +401,12 @@ async fn compare_and_commit(
     if end < facts.source_end {
         progress.observe(&replica, facts.source_end, end);
     }
+    // On a full disk, each retry of the step would read the whole source again.
+    let registry = broker.partitions.registry();
+    let admitted =
+        mirrored_slot(&registry, &replica).and_then(|slot| broker.partitions.admit_import(slot, 0));
+    admitted.map_err(problems::local)?;
+    drop(registry);
     progress.set_problem(&replica, Some(problems::comparing_keys()));
     match keys::compare(broker, &shared.source, &remote, &replica, &shared.rate).await? {
         Keys::Equal { awaited } => {
@@ -429,17 +436,23 @@ async fn commit(
     )
 }
 
+fn mirrored_slot<'a>(
+    registry: &'a Registry,
+    replica: &Partition,
+) -> Result<&'a PartitionSlot, ImportError> {
+    let topic = registry.by_name(&replica.topic);
+    let topic = topic.filter(|it| it.mirror_phase.is_some_and(Phase::follows_source));
+    let slot = topic.and_then(|it| it.partition(replica.index));
+    slot.map(Arc::as_ref).ok_or(ImportError::Outdated)
+}
+
 async fn import(
     partitions: &Partitions,
     replica: &Partition,
     step: Step,
 ) -> Result<(), ImportError> {
     let registry = partitions.registry();
-    let topic = registry.by_name(&replica.topic);
-    let topic = topic.filter(|it| it.mirror_phase.is_some_and(Phase::follows_source));
-    let slot = topic
-        .and_then(|it| it.partition(replica.index))
-        .ok_or(ImportError::Outdated)?;
+    let slot = mirrored_slot(&registry, replica)?;
     let appended = async {
         let mut pending = Vec::new();
         if let Some(offset) = step.begin {
