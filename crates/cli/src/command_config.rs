@@ -10,8 +10,8 @@ use drave_base::java_properties::{self, ParseError, Property};
 use drave_client::Security;
 use drave_metadata::state::mirrors::Credentials;
 
+use crate::bootstrap::addresses;
 use crate::output::print_message;
-use crate::profile::addresses;
 
 /// The setting with the broker addresses, and its older name in librdkafka.
 const BOOTSTRAP_KEYS: [&str; 2] = ["bootstrap.servers", "metadata.broker.list"];

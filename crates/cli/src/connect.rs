@@ -8,9 +8,10 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use drave_client::{Cluster, PinnedId, Security};
 
+use super::bootstrap::addresses;
 use super::command_config::CommandConfig;
 use super::output::OutputArgs;
-use super::profile::{Profile, addresses};
+use super::profile::Profile;
 use super::{command_config, waiting};
 
 /// The connection options and the output format of a subcommand.

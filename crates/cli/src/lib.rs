@@ -7,6 +7,7 @@ pub mod acl;
 mod assignment;
 mod balance;
 pub mod bench;
+mod bootstrap;
 mod cancellation;
 pub mod cert;
 pub mod cluster;

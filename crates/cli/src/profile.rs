@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 
 use drave_base::text;
 use drave_client::Security;
-use drave_config::HostPort;
 
+use super::bootstrap::addresses;
 use super::command_config;
 
 /// The key for the bootstrap brokers, in drave and in Kafka.
@@ -89,26 +89,6 @@ pub fn read(profile: &str) -> Result<Profile, String> {
     })
 }
 
-/// Validates a comma-separated list of broker addresses, and removes `PLAINTEXT://` from them. Other
-/// prefixes are refused, because they would suggest a security that only the settings provide.
-pub(crate) fn addresses(text: &str) -> Result<String, String> {
-    let plain = text.split(',').map(|it| match it.trim().split_once("://") {
-        Some((prefix, address)) if prefix.eq_ignore_ascii_case("PLAINTEXT") => address,
-        _ => it,
-    });
-    let text = plain.collect::<Vec<_>>().join(",");
-    let addresses = text.split(',').map(str::trim);
-    let mut addresses = addresses.filter(|address| !address.is_empty()).peekable();
-    if addresses.peek().is_none() {
-        return Err("HOST:PORT is expected".to_owned());
-    }
-    addresses.try_for_each(|address| {
-        let parsed = address.parse::<HostPort>();
-        parsed.map(drop).map_err(|why| format!("{address}: {why}"))
-    })?;
-    Ok(text)
-}
-
 fn find(profile: &str) -> Result<PathBuf, String> {
     let given = PathBuf::from(profile);
     if given.is_file() || profile.contains('/') {
@@ -151,21 +131,6 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, text).unwrap();
         read(file.path().to_str().unwrap())
-    }
-
-    #[test]
-    fn broker_addresses_require_a_port() {
-        for good in ["kafka:9092", "[::1]:9092, 10.0.0.2:9092,"] {
-            assert_eq!(addresses(good).as_deref(), Ok(good));
-        }
-        let refused = addresses("10.0.0.1:9092,10.0.0.2").unwrap_err();
-        assert_eq!(refused, "10.0.0.2: HOST:PORT is expected");
-        assert!(addresses(" ,").is_err());
-        assert_eq!(
-            addresses("PLAINTEXT://a:1, plaintext://b:2").unwrap(),
-            "a:1,b:2"
-        );
-        assert!(addresses("SASL_PLAINTEXT://a:1").is_err() && addresses("SSL://a:1").is_err());
     }
 
     #[test]

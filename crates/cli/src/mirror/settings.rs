@@ -15,9 +15,9 @@ use tokio::time::Instant;
 
 use super::describe;
 use super::session::{MirrorArgs, Session, pattern};
+use crate::bootstrap::addresses;
 use crate::command_config::MirrorConfig;
 use crate::output::{Output, print_line};
-use crate::profile::addresses;
 use crate::units;
 use crate::unsafe_change::UnsafeChange;
 
