@@ -84,11 +84,11 @@ fn alone(dir: &Path) -> Vec<String> {
     let ports = cluster::ports::free_ports(3);
     vec![
         "--node-id=1".to_owned(),
-        "--cluster-id-file=".to_owned(),
         format!("--listen=127.0.0.1:{}", ports[0]),
         format!("--peer-listen=127.0.0.1:{}", ports[1]),
         format!("--http-listen=127.0.0.1:{}", ports[2]),
         format!("--data={}", dir.join("data").display()),
+        "--cluster-id-file=".to_owned(),
     ]
 }
 

@@ -44,7 +44,7 @@ const BOOKKEEPING: &str = "metadata.next_group metadata.answered image.topic_nam
     coordinator.open_transactions coordinator.snapshot coordinator.bytes partition.clock \
     partition.rounds partition.withheld partition.import partition.manifest \
     partition.appended_bytes partition.restores partition.discarded_letters shares.last_revision \
-    shares.initial_partitions shares.fences share.revision commit.earlier_reset";
+    shares.initial_partitions shares.fences share.revision";
 
 #[derive(Clone, Copy)]
 enum Fate {

@@ -118,7 +118,7 @@ pub(super) const SERIES: &[Series] = &[
         kind: MetricType::Counter,
         labels: &["outcome"],
         help: "Dead letters, reported by the leader: written, or dropped because their queue \
-         refused them, was unset, or they were deleted first.",
+         was unset, or they were deleted first.",
         samples: |now| per_label(now.dead_letters, Value::Counter),
     },
 ];

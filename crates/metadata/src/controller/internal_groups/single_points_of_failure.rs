@@ -6,7 +6,6 @@ use std::fmt::Display;
 
 use drave_extensions::internal_groups::InternalGroups;
 use drave_primitives::CollectTree;
-use drave_raft::HostPort;
 
 use super::plan::majority_rack;
 use crate::controller::placement::brokers_of;
@@ -85,12 +84,11 @@ impl Metadata {
         let others = image.advertised_brokers();
         let others = others.filter(|other| other.replica.broker != here);
         // An additional listener on a loopback address serves only its own machine.
-        let is_local = HostPort::is_loopback;
         let shared = others.filter_map(|other| {
             let mut own = self.endpoints().iter().map(|it| &it.address);
             let address = own.find(|own| {
                 (&own.host, own.port) == (&other.host, other.port)
-                    || (!is_local(own) && other.endpoints.iter().any(|it| it.address == **own))
+                    || (!own.is_loopback() && other.endpoints.iter().any(|it| it.address == **own))
             })?;
             Some(describe_shared_address(
                 &[
