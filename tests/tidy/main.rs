@@ -158,7 +158,7 @@ fn only_the_bindings_to_c_libraries_have_their_own_lints() {
     for folder in fs::read_dir(crates).expect("the crates").flatten() {
         let manifest = fs::read_to_string(folder.path().join("Cargo.toml")).expect("a manifest");
         let inherits = manifest.contains("[lints]\nworkspace = true");
-        let is_binding = ["gssapi", "x509"]
+        let is_binding = ["gssapi", "socket-queue", "x509"]
             .iter()
             .any(|it| folder.file_name() == *it);
         assert_eq!(inherits, !is_binding, "{folder:?}");

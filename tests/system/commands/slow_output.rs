@@ -2,6 +2,8 @@
 
 use std::fs::File;
 use std::io::Read;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -64,12 +66,16 @@ impl Jobs {
 
     /// Starts a member whose output blocks until the test reads it.
     fn member(&self, options: &[&str]) -> Reader {
+        self.member_with_output(options, Stdio::piped())
+    }
+
+    fn member_with_output(&self, options: &[&str], output: Stdio) -> Reader {
         let folder = tempfile::tempdir().unwrap();
         let child = Command::new(cluster::drave())
             .args(["consume", "jobs", "-g", "workers", "--from-beginning"])
             .args(options)
             .env("DRAVE_BOOTSTRAP", self.cluster.bootstrap())
-            .stdout(Stdio::piped())
+            .stdout(output)
             .stderr(File::create(folder.path().join("err")).unwrap())
             .spawn()
             .unwrap();
@@ -152,6 +158,27 @@ fn a_member_whose_output_fits_into_the_pipe_waits_for_its_reader() {
     drop(member.child.stdout.take());
     finish(&mut member, 1);
     assert_eq!(jobs.committed(), 1);
+}
+
+#[test]
+fn a_member_that_writes_to_a_socket_commits_only_what_was_read() {
+    let jobs = Jobs::with_records(1, 10);
+    let start = || {
+        let (ours, theirs) = UnixStream::pair().unwrap();
+        let output = Stdio::from(OwnedFd::from(theirs));
+        (ours, jobs.member_with_output(&["-e"], output))
+    };
+    let (mut socket, mut member) = start();
+    socket.read_exact(&mut [0]).unwrap();
+    drop(socket);
+    assert_eq!(member.child.wait().unwrap().code(), Some(1));
+    assert_eq!(jobs.committed(), 0);
+
+    let (mut socket, mut member) = start();
+    let mut printed = String::new();
+    socket.read_to_string(&mut printed).unwrap();
+    assert!(member.child.wait().unwrap().success());
+    jobs.assert_printed_once_and_committed(&printed);
 }
 
 #[test]

@@ -173,9 +173,7 @@ pub async fn run(mut args: ConsumeArgs) -> anyhow::Result<()> {
     with_timeout(&cluster, patience, findable).await?;
     with_messages(&cluster, reader.find_last_records(args.connect.timeout)).await?;
     printer.write_bytes = GROUP_WRITE_BYTES;
-    if pipe::is_stdout() {
-        printer.wait_for_reader = Some(pipe::wait_for_reader);
-    }
+    printer.wait_for_reader = pipe::wait_for_reader();
     let mut membership = Membership {
         member: GroupMember::new(&cluster, group, &args.topics).await?,
         group,

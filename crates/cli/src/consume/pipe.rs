@@ -1,23 +1,48 @@
-//! Finds out what the reader of standard output has taken from its pipe. The rest is lost if that
-//! reader exits, so a group member must not commit it.
+//! Finds out what the reader of standard output has taken from its pipe or socket. The rest is lost
+//! if that reader exits, so a group member must not commit it.
 
 use std::io::{self, ErrorKind};
+use std::os::fd::AsFd;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FileType, fstat};
-use rustix::io::{Errno, ioctl_fionread};
+use rustix::io::{Errno, ioctl_fionread, retry_on_intr};
 
 /// No event reports that a pipe has become empty, so the pipe is checked at growing intervals.
 const PAUSE_NS_MIN: i64 = 10_000;
 const PAUSE_NS_MAX: i64 = 10_000_000;
 
-pub(super) fn is_stdout() -> bool {
-    fstat(io::stdout()).is_ok_and(|it| FileType::from_raw_mode(it.st_mode) == FileType::Fifo)
+/// Waits until at most the given number of bytes are unread, and returns an upper bound on their
+/// number. Fails if the reader exits first.
+type WaitForReader = fn(usize) -> io::Result<usize>;
+
+/// Returns how to wait for the reader of standard output, unless that is a file or a terminal.
+/// Node.js and systemd give a process a socket instead of a pipe.
+pub(super) fn wait_for_reader() -> Option<WaitForReader> {
+    match FileType::from_raw_mode(fstat(io::stdout()).ok()?.st_mode) {
+        FileType::Fifo => Some(|bytes_max| wait(bytes_max, unread_in_pipe)),
+        FileType::Socket => Some(|bytes_max| wait(bytes_max, unread_in_socket)),
+        _ => None,
+    }
 }
 
-/// Waits until at most `bytes_max` are unread, and returns their number. Fails if the reader closes
-/// the pipe first.
-pub(super) fn wait_for_reader(bytes_max: usize) -> io::Result<usize> {
+fn unread_in_pipe() -> io::Result<usize> {
+    Ok(ioctl_fionread(io::stdout())? as usize)
+}
+
+fn unread_in_socket() -> io::Result<usize> {
+    let stdout = io::stdout();
+    let unread = drave_socket_queue::untaken_bytes(stdout.as_fd())?;
+    // A reader that exits discards its unread bytes, but first leaves an error on this socket.
+    let mut polled = [PollFd::new(&stdout, PollFlags::empty())];
+    retry_on_intr(|| poll(&mut polled, Some(&Timespec::default())))?;
+    if polled[0].revents().contains(PollFlags::ERR) {
+        return Err(ErrorKind::BrokenPipe.into());
+    }
+    Ok(unread)
+}
+
+fn wait(bytes_max: usize, unread_bytes: fn() -> io::Result<usize>) -> io::Result<usize> {
     let stdout = io::stdout();
     let mut pause = Timespec {
         tv_sec: 0,
@@ -25,14 +50,14 @@ pub(super) fn wait_for_reader(bytes_max: usize) -> io::Result<usize> {
     };
     let mut is_closed = false;
     loop {
-        let unread = ioctl_fionread(&stdout)? as usize;
+        let unread = unread_bytes()?;
         if unread <= bytes_max {
             return Ok(unread);
         }
         if is_closed {
             return Err(ErrorKind::BrokenPipe.into());
         }
-        // Without requested events, only the error of a pipe without readers ends the pause.
+        // Without requested events, only the exit of the reader ends the pause.
         is_closed = match poll(
             &mut [PollFd::new(&stdout, PollFlags::empty())],
             Some(&pause),
