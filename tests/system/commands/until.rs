@@ -5,6 +5,7 @@ use std::process::Stdio;
 
 use super::{Reader, drave, refused, run, stdout_of, unique};
 use crate::cluster;
+use crate::cluster::batch::now_ms;
 use crate::cluster::kafka::{code, eventually};
 use crate::cluster::raw_batch::{RawBatch, RawRecord};
 use crate::cluster::transactions::{Producer, Protocol};
@@ -88,6 +89,29 @@ fn consume_waits_for_an_open_transaction_and_then_prints_the_whole_range() {
     assert_eq!(producer.end(true), code::NONE);
     assert!(reader.child.wait().unwrap().success());
     assert_eq!(reader.text("out"), "a\nb\n");
+}
+
+#[test]
+fn consume_until_a_time_waits_only_for_transactions_that_began_before_it() {
+    let topic = unique("until");
+    let kafka = cluster::shared().kafka();
+    kafka.create(&topic, 1, &[]);
+    stdout_of(&["produce", &topic], b"a\n");
+    let pass_a_millisecond = || {
+        let time = now_ms() + 1;
+        eventually("a later time", || (now_ms() > time).then_some(()));
+        time.to_string()
+    };
+    let before = pass_a_millisecond();
+    let mut producer = Producer::start(&kafka, Protocol::One, &topic, 600_000);
+    assert_eq!(producer.produce(&topic, 0, "b"), code::NONE);
+    let after = pass_a_millisecond();
+    assert_eq!(consume(&topic, &["--until", &before]), "a");
+    let error = refused(
+        &["consume", &topic, "--until", &after, "--timeout", "3"],
+        b"",
+    );
+    assert!(error.contains("an open transaction"), "{error}");
 }
 
 #[test]

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 
 use anyhow::bail;
 use drave_admin::inspect::times;
-use drave_client::{ByTopic, Cluster, Fetched};
+use drave_client::{
+    ByTopic, Cluster, Consumer, ConsumerConfig, Fetched, LATEST, list_readable_offsets,
+};
 
 use super::ConsumeArgs;
 use crate::start_position::StartPosition;
@@ -45,8 +47,41 @@ impl Ends {
             let mut ends = StartPosition::End.offsets(cluster, topic).await?;
             ends.retain(|partition, _| args.partition.is_none_or(|it| it == *partition));
             found.offsets.insert(topic.clone(), ends);
+            if found.time.is_some() && !args.uncommitted {
+                found.exclude_later_transactions(cluster, topic).await?;
+            }
         }
         Ok(found)
+    }
+
+    /// Lowers the ends to the open transactions that began after the time. A reader of committed
+    /// records cannot see their timestamps, and would wait for them.
+    async fn exclude_later_transactions(
+        &mut self,
+        cluster: &Cluster,
+        topic: &str,
+    ) -> anyhow::Result<()> {
+        let ends = &self.offsets[topic];
+        let partitions = Vec::from_iter(ends.keys().copied());
+        let mut open = list_readable_offsets(cluster, topic, &partitions, LATEST).await?;
+        open.retain(|partition, first| *first < ends[partition]);
+        if open.is_empty() {
+            return Ok(());
+        }
+        let cluster = cluster.with_own_connections();
+        let mut consumer =
+            Consumer::start(cluster, topic, &open, ConsumerConfig::default()).await?;
+        let first_only = BTreeMap::from_iter(open.iter().map(|(index, it)| (*index, it + 1)));
+        while !open.is_empty()
+            && let Some(fetched) = consumer.next().await
+        {
+            let fetched = fetched?;
+            if open.remove(&fetched.partition).is_some() {
+                self.limit(topic, fetched);
+                consumer.stop_at(&first_only);
+            }
+        }
+        Ok(())
     }
 
     /// Limits `fetched` to its partition's end. Returns `None` for batches that were prefetched
