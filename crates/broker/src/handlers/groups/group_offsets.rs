@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
+use drave_base::log_message_rate;
 use drave_groups::Groups;
 use drave_groups::coordinator::ConfirmedCoordinator;
 use drave_groups::offsets::CommittedOffset;
@@ -27,6 +28,7 @@ use kafka_protocol::messages::{
     OffsetDeleteRequest, OffsetDeleteResponse, OffsetFetchRequest, OffsetFetchResponse,
 };
 use kafka_protocol::protocol::StrBytes;
+use tracing::warn;
 use uuid::Uuid;
 
 use super::group_members::{code, coordinator_of, text};
@@ -322,10 +324,18 @@ async fn start_at_retained(
     let lags = unread_at(broker, &positions).await;
     for (committed, lag) in missing.into_iter().zip(lags) {
         // From offset 0, all offsets below the log start offset count as expired.
-        let log_start_offset = lag.and_then(|it| it.expired);
+        let Some(log_start_offset) = lag.and_then(|it| it.expired) else {
+            if let Some(withheld) = log_message_rate::pass("retained records are offline") {
+                warn!(
+                    group,
+                    withheld, "a group in retention.groups waits for a partition without a leader"
+                );
+            }
+            // The client retries this error. After any guessed offset, it could skip the records.
+            return Err(ResponseError::CoordinatorLoadInProgress);
+        };
         *committed = Some(CommittedOffset {
-            // The client retries this error.
-            offset: log_start_offset.ok_or(ResponseError::CoordinatorLoadInProgress)?,
+            offset: log_start_offset,
             ..no_offset()
         });
     }
