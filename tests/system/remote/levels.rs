@@ -49,7 +49,6 @@ pub(crate) fn keep_bucket(cluster: Cluster) -> Cluster {
 
 fn assert_kept_records(site: &Site) {
     let topic = site.topic("tiered");
-    assert!(topic.offset(EARLIEST_LOCAL) >= BLOCKS + 2);
     let keys = site
         .kafka
         .read_all(topic.name, 0)
@@ -88,22 +87,26 @@ fn buckets_written_at_every_feature_level_are_read_and_restored() {
         site.restart();
         site.bucket.wait_collection();
         assert_kept_records(&site);
+        assert!(site.topic("tiered").offset(EARLIEST_LOCAL) >= BLOCKS + 2);
         site.run("remote check");
 
-        site.kill();
-        fs::remove_dir_all(data).unwrap();
-        site.set_flag(
-            URL_FLAG,
-            &Bucket::create(&site.cluster.dir().join("new")).url(),
-        );
-        site.restart();
-        // Some of the backups have a mirrored topic, or no consistent point.
-        site.run(&format!(
-            "remote restore --from {} --accept-unknown",
-            pristine.url()
-        ));
-        assert_kept_records(&site);
-        assert_eq!(site.topic("tiered").offset(LATEST), BLOCKS + 6);
+        // Another cluster's records are copied, and those of an adopted bucket are attached.
+        let new = Bucket::create(&site.cluster.dir().join("new"));
+        for (bucket, flags) in [(&new, ""), (&pristine, "--adopt --yes")] {
+            site.kill();
+            fs::remove_dir_all(&data).unwrap();
+            site.set_flag(URL_FLAG, &bucket.url());
+            site.restart();
+            // Some of the backups have a mirrored topic, or no consistent point.
+            site.run(&format!(
+                "remote restore --from {} --accept-unknown {flags}",
+                pristine.url()
+            ));
+            assert_kept_records(&site);
+            let topic = site.topic("tiered");
+            assert_eq!(topic.offset(LATEST), BLOCKS + 6);
+            assert!(flags.is_empty() || topic.offset(EARLIEST_LOCAL) >= BLOCKS + 2);
+        }
     }
 }
 
