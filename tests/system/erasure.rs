@@ -186,6 +186,25 @@ fn a_deleted_record_in_a_retained_batch_is_reported_until_the_batch_is_erased() 
 }
 
 #[test]
+fn a_deleted_topic_is_erased_within_a_day_by_default() {
+    let mut cluster = Cluster::start_with(1, &[]);
+    for topic in ["dropped", "kept"] {
+        cluster.kafka().create(topic, 1, &[]);
+        produce(&cluster, topic, topic);
+    }
+    cluster.kafka().delete("dropped");
+    eventually("a pending erasure", || {
+        (cluster.node(1).metric("drave_erasure_oldest_seconds") > 0.0).then_some(())
+    });
+    assert!(cluster.node_mut(1).terminate().success());
+    assert!(has(&cluster, 1, "dropped"));
+    cluster.node_mut(1).set_clock_ahead("+1d");
+    cluster.start_and_wait([1]);
+    wait_erased(&cluster, 1, &["dropped"]);
+    assert!(has(&cluster, 1, "kept"));
+}
+
+#[test]
 fn a_replica_without_a_leader_is_not_reported_as_erased() {
     let mut cluster = Cluster::start_with(3, &[]);
     cluster.kafka().create("orders", 1, &[]);

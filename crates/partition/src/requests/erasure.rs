@@ -18,6 +18,10 @@ use super::Partitions;
 use super::registry::Registry;
 use crate::replica::Partition;
 
+/// The longest lag of a deleted topic. Topics are deleted rarely, so this costs few erasures. A day
+/// is enough to erase terabytes, and the backup keeps a deleted topic for as long.
+const DELETED_TOPIC_LAG_MS_MAX: i64 = 24 * 3_600_000;
+
 /// The latest results of the erasure task.
 #[derive(Default)]
 pub(crate) struct Progress {
@@ -40,7 +44,10 @@ pub(crate) fn lags(registry: &Registry, config: &Config) -> impl Fn(GroupId, Opt
         // The metadata and the coordinators have no records.
         None if group.0 < PARTITION_GROUP_MIN => i64::MAX,
         // The topic is deleted, so only the broker's default can still shorten its lag.
-        None => stored.unwrap_or(default).min(default),
+        None => stored
+            .unwrap_or(default)
+            .min(default)
+            .min(DELETED_TOPIC_LAG_MS_MAX),
     }
 }
 
