@@ -148,3 +148,13 @@ fn a_reset_warns_of_a_time_in_the_future() {
         assert_eq!(printed.contains("is in the future"), warns, "{printed}");
     }
 }
+
+#[test]
+fn a_reset_refuses_an_unknown_topic_without_waiting_for_it() {
+    let group = Group::new();
+    let started = std::time::Instant::now();
+    let reset = group.reset("@ --topic @-typo --to-earliest --timeout 120", "");
+    let error = reset.unwrap_err();
+    assert!(error.contains("@-typo"), "{error}");
+    assert!(started.elapsed().as_secs() < 60, "{error}");
+}

@@ -334,8 +334,7 @@ impl GroupOffsets {
         }
         let mut all: ByTopic<BTreeSet<i32>> = BTreeMap::new();
         for Selection { topic, partitions } in selected {
-            let leaders = cluster.retry(cluster.retry_timeout(), || cluster.leaders(&topic, false));
-            let existing = 0..leaders.await?.len() as i32;
+            let existing = 0..cluster.leaders_with_retry(&topic).await?.len() as i32;
             let partitions: Vec<i32> = match source.map(|it| it.get(&topic)) {
                 _ if !partitions.is_empty() => partitions,
                 None => existing.clone().collect(),
