@@ -4,10 +4,11 @@
 //! translate with this broker's metadata image, so a re-created topic does not inherit the offsets
 //! of the deleted one.
 
+mod retained;
+
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use drave_base::log_message_rate;
 use drave_groups::Groups;
 use drave_groups::coordinator::ConfirmedCoordinator;
 use drave_groups::offsets::CommittedOffset;
@@ -28,16 +29,15 @@ use kafka_protocol::messages::{
     OffsetDeleteRequest, OffsetDeleteResponse, OffsetFetchRequest, OffsetFetchResponse,
 };
 use kafka_protocol::protocol::StrBytes;
-use tracing::warn;
 use uuid::Uuid;
 
+use self::retained::start_at_retained;
 use super::group_members::{code, coordinator_of, text};
 use super::topic_ids::{self, TOPIC_IDS, topic_ref};
 use crate::broker::Broker;
 use crate::handlers::context::Context;
 use crate::handlers::duplicates::distinct_by;
 use crate::handlers::round_trips::in_advance;
-use crate::lag::{Position, unread_at};
 
 /// The offset of the partitions of [`to_retry`]: librdkafka's `RD_KAFKA_OFFSET_STORED`. With -1, it
 /// would apply `auto.offset.reset` if its assignment has changed since the request.
@@ -286,60 +286,6 @@ async fn fetch(
             Err(newest) => groups.wait_for_image(newest).await?,
         }
     }
-}
-
-/// Replaces the missing offsets in topics that list the group in `retention.groups` with their log
-/// start offsets. A consumer would otherwise skip the retained records, and its first commit would
-/// have them deleted.
-async fn start_at_retained(
-    broker: &Broker,
-    image: &Image,
-    group: &str,
-    found: &mut Found,
-) -> Result<(), ResponseError> {
-    let mut positions = Vec::new();
-    let mut missing = Vec::new();
-    for (topic, partitions) in found {
-        let known = topic_ids::find(image, topic);
-        let Some(known) = known.filter(|it| image.is_retained_for(&it.id, group)) else {
-            continue;
-        };
-        for (partition, lookup) in partitions {
-            if let Ok(committed) = lookup
-                && committed.as_ref().is_none_or(|it| it.offset < 0)
-                && known.has_partition(*partition)
-            {
-                positions.push(Position {
-                    topic: known.id,
-                    partition: *partition,
-                    offset: 0,
-                });
-                missing.push(committed);
-            }
-        }
-    }
-    if missing.is_empty() {
-        return Ok(());
-    }
-    let lags = unread_at(broker, &positions).await;
-    for (committed, lag) in missing.into_iter().zip(lags) {
-        // From offset 0, all offsets below the log start offset count as expired.
-        let Some(log_start_offset) = lag.and_then(|it| it.expired) else {
-            if let Some(withheld) = log_message_rate::pass("retained records are offline") {
-                warn!(
-                    group,
-                    withheld, "a group in retention.groups waits for a partition without a leader"
-                );
-            }
-            // The client retries this error. After any guessed offset, it could skip the records.
-            return Err(ResponseError::CoordinatorLoadInProgress);
-        };
-        *committed = Some(CommittedOffset {
-            offset: log_start_offset,
-            ..no_offset()
-        });
-    }
-    Ok(())
 }
 
 /// Returns the committed offsets of the topics in `image`. Unknown topic ids get `missing`.
