@@ -87,8 +87,8 @@ fn alone(dir: &Path) -> Vec<String> {
         format!("--listen=127.0.0.1:{}", ports[0]),
         format!("--peer-listen=127.0.0.1:{}", ports[1]),
         format!("--http-listen=127.0.0.1:{}", ports[2]),
-        format!("--data={}", dir.join("data").display()),
         "--cluster-id-file=".to_owned(),
+        format!("--data={}", dir.join("data").display()),
     ]
 }
 
