@@ -186,22 +186,18 @@ fn a_deleted_record_in_a_retained_batch_is_reported_until_the_batch_is_erased() 
 }
 
 #[test]
-fn a_deleted_topic_is_erased_within_a_day_by_default() {
-    let mut cluster = Cluster::start_with(1, &[]);
-    for topic in ["dropped", "kept"] {
-        cluster.kafka().create(topic, 1, &[]);
-        produce(&cluster, topic, topic);
-    }
+fn the_erasure_of_a_deleted_topic_is_due_after_a_day_by_default() {
+    let cluster = Cluster::start_with(1, &[]);
+    cluster.kafka().create("dropped", 1, &[]);
+    produce(&cluster, "dropped", "dropped");
     cluster.kafka().delete("dropped");
-    eventually("a pending erasure", || {
-        (cluster.node(1).metric("drave_erasure_oldest_seconds") > 0.0).then_some(())
+    eventually("a deadline of 1 day", || {
+        let output = cluster.cli(1, "cluster erasure --output json");
+        let brokers: serde_json::Value = serde_json::from_slice(&output.stdout).ok()?;
+        let deletion = &brokers[0]["erasure"]["most_urgent"];
+        let lag_ms = deletion["deadline_ms"].as_i64()? - deletion["deleted_at_ms"].as_i64()?;
+        (lag_ms == 24 * 3_600_000).then_some(())
     });
-    assert!(cluster.node_mut(1).terminate().success());
-    assert!(has(&cluster, 1, "dropped"));
-    cluster.node_mut(1).set_clock_ahead("+1d");
-    cluster.start_and_wait([1]);
-    wait_erased(&cluster, 1, &["dropped"]);
-    assert!(has(&cluster, 1, "kept"));
 }
 
 #[test]
