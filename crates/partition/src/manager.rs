@@ -27,6 +27,7 @@ use crate::limits::REPLICAS_CHANGING_MAX;
 use crate::replica::appenders::Appenders;
 use crate::replica::{Partition, traffic};
 use crate::requests::Partitions;
+use crate::requests::erasure::DELETED_TOPIC_LAG_MS_MAX;
 use crate::state::machine::PartitionMachine;
 use crate::state::view::PartitionView;
 
@@ -429,11 +430,15 @@ impl Manager {
         let topic = registry.by_name(&partition.topic);
         let slot = topic.and_then(|topic| topic.partition(partition.index));
         partition.close();
-        let lag_ms = self.removed_lags.remove(&group);
+        let exists_on_other_brokers = slot.is_some_and(|slot| slot.group == group);
+        let mut lag_ms = self.removed_lags.remove(&group);
+        if !exists_on_other_brokers {
+            lag_ms = lag_ms.map(|it| it.min(DELETED_TOPIC_LAG_MS_MAX));
+        }
         self.erase(Erasure {
             group,
             lag_ms,
-            exists_on_other_brokers: slot.is_some_and(|slot| slot.group == group),
+            exists_on_other_brokers,
         });
     }
 

@@ -20,7 +20,7 @@ use crate::replica::Partition;
 
 /// The longest lag of a deleted topic. Topics are deleted rarely, so this costs few erasures. A day
 /// is enough to erase terabytes, and the backup keeps a deleted topic for as long.
-const DELETED_TOPIC_LAG_MS_MAX: i64 = 24 * 3_600_000;
+pub(crate) const DELETED_TOPIC_LAG_MS_MAX: i64 = 24 * 3_600_000;
 
 /// The latest results of the erasure task.
 #[derive(Default)]
