@@ -18,8 +18,8 @@ use super::Partitions;
 use super::registry::Registry;
 use crate::replica::Partition;
 
-/// The longest lag of a deleted topic. Topics are deleted rarely, so this costs few erasures. A day
-/// is enough to erase terabytes, and the backup keeps a deleted topic for as long.
+/// The longest lag of a deleted topic. The backup keeps a deleted topic for as long. A shorter lag
+/// would cost more erasures, and each of them rewrites files that the topics share.
 pub(crate) const DELETED_TOPIC_LAG_MS_MAX: i64 = 24 * 3_600_000;
 
 /// The latest results of the erasure task.
