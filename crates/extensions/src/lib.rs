@@ -28,9 +28,6 @@ pub mod waiting_records;
 pub const STARTING_BROKER: i32 = 7_287;
 /// [`registry_status`], in the DescribeCluster request and response.
 pub const REGISTRY_STATUS: i32 = 7_281;
-/// Lists the settings whose directories other users can read, in the format of [`refusals`]. In the
-/// DescribeCluster request and response.
-pub const EXPOSED_DIRECTORIES: i32 = 7_282;
 /// [`replica_progress`], in the DescribeCluster response.
 pub const REPLICA_PROGRESS: i32 = 7_283;
 /// [`metadata_state`], in the DescribeCluster response.

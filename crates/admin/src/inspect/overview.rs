@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use anyhow::Context;
+use drave_api::Question;
 use drave_base::utc;
 use drave_client::{ClientError, Cluster, Connection, PinnedId, host_port, metadata_request};
 use drave_extensions::erasure_status::{self, ErasureStatus};
@@ -33,6 +34,7 @@ use serde::Serialize;
 use super::controller::{REQUEST_TIMEOUT, sentence, state, try_describe};
 use super::plural::count;
 use super::visibility::Hidden;
+use crate::query::ask;
 
 /// State of the cluster for `drave cluster`.
 #[derive(Default, Serialize)]
@@ -484,6 +486,33 @@ pub async fn call_live<R: Request>(
         });
     }
     join_all(calls).await.into_iter().flatten().collect_tree()
+}
+
+/// Sends a query to every broker that is up. Returns the results by broker id.
+pub async fn ask_live<Q: Question + Clone>(
+    cluster: &Cluster,
+    brokers: &[BrokerLine],
+    question: Q,
+) -> BTreeMap<i32, Result<Q::Answer, ClientError>> {
+    let live = brokers.iter().filter(|broker| broker.state == State::Up);
+    let calls = live.map(|broker| {
+        let question = question.clone();
+        async move { (broker.id, ask_at(cluster, &broker.address, question).await) }
+    });
+    join_all(calls).await.into_iter().collect_tree()
+}
+
+async fn ask_at<Q: Question>(
+    cluster: &Cluster,
+    address: &str,
+    question: Q,
+) -> Result<Q::Answer, ClientError> {
+    ask(
+        &cluster.connection(address).await?,
+        question,
+        REQUEST_TIMEOUT,
+    )
+    .await
 }
 
 /// Queries the free disk space of every live broker. Brokers that don't respond are skipped.

@@ -15,6 +15,7 @@ use drave_protocol::control::api;
 use drave_protocol::header::Request;
 use drave_protocol::header::UnsupportedVersion;
 use drave_protocol::produce::ProduceResponse;
+use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 
 use super::admin::metadata::wait_caught_up;
 use super::admin::{
@@ -28,6 +29,7 @@ use super::disabled_protocols;
 use super::groups::{
     consumer_groups, group_admin, group_members, group_offsets, offset_commit, streams_groups,
 };
+use super::queries;
 use super::records::{delete_records, fetch, offset_lookup, produce, record_calls};
 use super::round_trips::started;
 use super::security::authentication::Session;
@@ -242,7 +244,12 @@ fn dispatch(
             call.list(broker, handler, |it| it.topics.len())
         }
         ApiKey::DescribeTopicPartitions => call.on(broker, metadata::describe_topic_partitions),
-        ApiKey::DescribeCluster => call.on(broker, cluster::describe_cluster),
+        ApiKey::DescribeCluster => {
+            let operator = operator();
+            call.on(broker, |broker, context, request| {
+                describe_cluster_or_query(broker, operator, context, request)
+            })
+        }
         ApiKey::DescribeLogDirs => call.on(broker, cluster::describe_log_dirs),
         ApiKey::AlterReplicaLogDirs => call.on(broker, cluster::alter_replica_log_dirs),
 
@@ -306,6 +313,19 @@ fn dispatch(
         }
 
         key => dispatch_to_groups(&broker.groups, key, call),
+    }
+}
+
+/// A DescribeCluster request can carry a query of drave's tools instead.
+async fn describe_cluster_or_query(
+    broker: Arc<Broker>,
+    operator: Operator,
+    context: Context,
+    mut request: DescribeClusterRequest,
+) -> Result<DescribeClusterResponse, CloseConnection> {
+    match request.unknown_tagged_fields.remove(&drave_api::TAG) {
+        Some(field) => queries::handle(broker, operator, context, field).await,
+        None => cluster::describe_cluster(broker, context, request).await,
     }
 }
 

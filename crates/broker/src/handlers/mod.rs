@@ -18,6 +18,7 @@ mod duplicates;
 pub(crate) mod groups;
 mod lookup;
 mod outcome;
+mod queries;
 pub(crate) mod records;
 mod round_trips;
 pub(crate) mod security;

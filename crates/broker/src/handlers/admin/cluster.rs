@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use drave_auth::authorizer::Resource;
 use drave_extensions::{self as extensions, stalled_replicas};
-use drave_extensions::{EXPOSED_DIRECTORIES, HOLDS, erasure_status, registry_status};
+use drave_extensions::{HOLDS, erasure_status, registry_status};
 use drave_extensions::{
     cleaning_status, hidden_topics, internal_groups, machine, metadata_state, placement_state,
     readers, refusals, replica_progress, report,
@@ -151,15 +151,6 @@ pub(crate) async fn describe_cluster(
         let hidden = view.image.topics.keys().filter(is_hidden).count();
         let hidden = u32::try_from(hidden).unwrap_or(u32::MAX);
         fields.insert(hidden_topics::TAG, hidden_topics::encode(hidden));
-    }
-    if request
-        .unknown_tagged_fields
-        .contains_key(&EXPOSED_DIRECTORIES)
-        && (context.permissions).allows(Operation::Describe, Resource::Cluster)
-        && let Some(settings) = crate::exposure::exposed_directories(&broker.config).await
-    {
-        let fields = &mut response.unknown_tagged_fields;
-        fields.insert(EXPOSED_DIRECTORIES, refusals::encode(&settings));
     }
     if (request.unknown_tagged_fields).contains_key(&registry_status::TAG)
         && (context.permissions).allows(Operation::Describe, Resource::Cluster)

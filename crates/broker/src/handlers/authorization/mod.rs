@@ -19,6 +19,7 @@ mod cluster;
 mod configs;
 mod group_offsets;
 mod groups;
+pub(super) mod queries;
 mod records;
 mod topics;
 mod transactions;
@@ -88,10 +89,14 @@ fn on_transaction(permissions: &Permissions, operation: Operation, id: &Transact
 }
 
 fn message(code: i16) -> Option<StrBytes> {
-    nullable_text(match code {
+    nullable_text(denial(code))
+}
+
+fn denial(code: i16) -> &'static str {
+    match code {
         TOPIC_DENIED => "Topic authorization failed.",
         GROUP_DENIED => "Group authorization failed.",
         TRANSACTION_DENIED => "Transactional Id authorization failed.",
         _ => "Cluster authorization failed.",
-    })
+    }
 }

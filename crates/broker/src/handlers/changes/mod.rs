@@ -3,11 +3,13 @@
 //!
 //! - [`descriptions`]: the changes of each request, with one `impl` per request type.
 //! - [`error_responses`]: the error responses for when changes are temporarily impossible.
+//! - [`queries`]: the changes of the queries of drave's own tools.
 //!
 //! Some requests create topics as a side effect; see [`Operator::auto_create_used_topics`].
 
 mod descriptions;
 mod error_responses;
+pub(super) mod queries;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +29,7 @@ use drave_protocol::header::RequestHeader;
 use kafka_protocol::ResponseError;
 use serde_json::{Value, json};
 
+use self::queries::MutatingQuery;
 use super::authorization::{Authorize, Refusable};
 use super::context::Context;
 use super::outcome::nullable_text;
@@ -112,6 +115,19 @@ impl Operator {
         let changes = request.changes(&self.broker.metadata.image());
         let api = format!("{:?}", control::api(header).key);
         self.announce_each(context, &api, changes).await
+    }
+
+    /// Like `announce`, for a query of drave's own tools.
+    pub(super) async fn announce_query(
+        &self,
+        context: &Context,
+        query: &dyn MutatingQuery,
+    ) -> Result<Vec<Change>, Refusal> {
+        if !self.broker.audit.is_on() {
+            return Ok(Vec::new());
+        }
+        let changes = query.changes(&self.broker.metadata.image());
+        self.announce_each(context, query.api(), changes).await
     }
 
     async fn announce_each(
