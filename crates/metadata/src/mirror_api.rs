@@ -165,28 +165,20 @@ pub struct Description {
     pub problems: Vec<Problem>,
     /// The topics that the mirror has created and that still exist.
     pub topics: Vec<TopicStatus>,
-    /// `None` if the controller's version does not check readiness.
-    #[serde(default)]
-    pub readiness: Option<Readiness>,
+    /// The controller's latest check.
+    pub readiness: Readiness,
     /// The number of ACLs that the mirror owns and the operator does not.
-    #[serde(default)]
     pub owned_acls: usize,
     /// The name of the mirror's file in `mirror.secrets.dir`.
-    #[serde(default)]
     pub secret: Option<String>,
-    /// The cluster's feature level; 0 if the broker does not report it.
-    #[serde(default)]
+    /// The cluster's feature level.
     pub feature_level: u16,
     /// `None` if the mirror has no schema registry.
-    #[serde(default)]
     pub schemas: Option<SchemaStatus>,
     /// The id of the only cluster that the mirror reads; `None` before the first contact.
-    #[serde(default)]
     pub source_id: Option<String>,
     /// What the promotions have cost, and what a promotion of the other topics would cost now.
-    /// `None` below feature level 14.
-    #[serde(default)]
-    pub account: Option<Account>,
+    pub account: Account,
 }
 
 impl Description {
@@ -307,7 +299,6 @@ pub struct TopicStatus {
     /// Status by partition index; `None` if no leader has responded.
     pub partitions: Vec<Option<PartitionStatus>>,
     /// The stops and restarts of the topic's partitions, and its armed promotion.
-    #[serde(default)]
     pub state: std::sync::Arc<TopicState>,
 }
 

@@ -17,7 +17,7 @@ use tracing::warn;
 /// Version of requests and responses.
 const VERSION: u8 = 1;
 
-/// Inter-broker services and their wire ids. Never reuse an id; 8 was used for reassignments.
+/// Inter-broker services and their wire ids. Never reuse an id; 8 and 26 are retired.
 #[derive(Clone, Copy, Debug)]
 #[repr(u8)]
 pub enum Service {
@@ -77,8 +77,6 @@ pub enum Service {
     RequestReadLeases = 70,
     /// Makes a broker upload the newest records of the partitions that it leads.
     RemoteFlush = 25,
-    /// Fetches the manifests of partitions from their leader.
-    RemoteManifests = 26,
     /// Reads group offsets for a backup, and stores restored offsets.
     RemoteOffsets = 27,
     /// Fetches the progress of a restore.
@@ -93,7 +91,7 @@ pub enum Service {
     RemoteCommits = 44,
     /// Reads the log ends of a backup's consistent point.
     RemoteEnds = 45,
-    /// Like `RemoteManifests`, but with the partitions' last transaction markers.
+    /// Fetches the manifests and the last transaction markers of partitions from their leader.
     RemoteReports = 46,
     /// Reads the schema registry's topic on its leader.
     SchemaLog = 60,

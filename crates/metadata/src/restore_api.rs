@@ -18,7 +18,6 @@ pub struct Choice {
     /// The catalog of the preview, which is restored even if there is a newer one.
     pub catalog: Option<CatalogId>,
     /// Whether the restore may begin although its account has unknown counts.
-    #[serde(default)]
     pub accept_unknown: bool,
 }
 
@@ -34,7 +33,7 @@ pub enum Preview {
     Ready(Box<Discarded>),
 }
 
-/// What each choice of point discards. The totals are for clients that predate the accounts.
+/// What each choice of point discards. The totals are sums over the accounts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Discarded {
     /// The catalog that was counted.
@@ -43,10 +42,10 @@ pub struct Discarded {
     pub backup_at_ms: i64,
     /// The time of its consistent point, if it has one.
     pub point_at_ms: Option<i64>,
-    /// The account of a restore to the consistent point; `None` from an earlier release.
-    pub consistent: Option<Account>,
-    /// The account of a restore with `--latest`; `None` from an earlier release.
-    pub latest: Option<Account>,
+    /// The account of a restore to the consistent point.
+    pub consistent: Account,
+    /// The account of a restore with `--latest`.
+    pub latest: Account,
     /// The committed records that only `--latest` restores.
     pub committed: Count,
     /// The records without a marker in their partition, which both choices abort.
@@ -75,16 +74,15 @@ pub struct Count {
 /// The current or last restore.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Progress {
-    /// The id of the restore; `None` from an earlier release.
-    pub id: Option<Uuid>,
-    /// The restored catalog; `None` from an earlier release.
-    pub catalog: Option<CatalogId>,
-    /// The lost and repeated records; `None` if the restore began before feature level 14.
+    /// The id of the restore.
+    pub id: Uuid,
+    /// The restored catalog.
+    pub catalog: CatalogId,
+    /// The lost and repeated records; `None` if the restore was stored without an account.
     pub account: Option<Account>,
     /// The request that started the restore.
     pub request: Request,
     /// The kinds of data loss that the operator has accepted.
-    #[serde(default)]
     pub options: Options,
     /// The URL of the source bucket.
     pub url: String,
@@ -115,7 +113,6 @@ pub struct PartitionProgress {
     /// or if the partition has gaps.
     pub complete_at_ms: Option<i64>,
     /// The records that cannot be restored.
-    #[serde(default)]
     pub gaps: Vec<Gap>,
     /// The restored state; `None` while no leader responds.
     pub restored: Option<Restored>,
@@ -143,8 +140,8 @@ pub struct Restored {
 /// The newest catalog of a bucket.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Backup {
-    /// The id of the catalog; `None` from an earlier release.
-    pub catalog: Option<CatalogId>,
+    /// The id of the catalog.
+    pub catalog: CatalogId,
     /// The URL of the bucket.
     pub url: String,
     /// The cluster that wrote the catalog.

@@ -6,9 +6,6 @@ use drave_base::pattern::Pattern;
 use drave_metadata::SUBMIT_TIMEOUT;
 use drave_metadata::mirror_api::{Action, Problem};
 use drave_metadata::state::command::Refusal;
-use drave_metadata::state::feature_level::{
-    ACCOUNTS, FeatureLevel, MIRROR_COPIES, MIRRORS, SCHEMA_REGISTRY,
-};
 use drave_metadata::state::mirror_changes::{MirrorChange, MirrorError};
 use drave_metadata::state::mirror_copies::CopyId;
 use drave_metadata::state::mirrors::{Credentials, Mirror, Promotion, Settings};
@@ -26,7 +23,6 @@ impl Mirroring {
     /// Applies an action to a mirror, and waits until the brokers have applied the change.
     pub fn act<'a>(&'a self, name: &'a str, action: Action) -> BoxFuture<'a, Result<(), Refusal>> {
         Box::pin(async move {
-            self.metadata.wait_for_feature(MIRRORS).await?;
             let caught_up = self.metadata.catch_up(SUBMIT_TIMEOUT).await;
             caught_up.map_err(|error| error.refusal())?;
             let id = match action {
@@ -42,10 +38,6 @@ impl Mirroring {
 
     fn check_new(&self, name: &str) -> Result<(), Refusal> {
         let image = self.metadata.image();
-        if image.feature_level < MIRRORS {
-            let message = "mirrors need feature level 9: run `drave cluster upgrade finalize`";
-            return Err(Refusal::new(ResponseError::UnsupportedVersion, message));
-        }
         if topic_name_fault(name).is_some() {
             return Err(invalid(
                 "a mirror name has 1 to 249 ASCII letters, digits, '.', '_' and '-'",
@@ -59,17 +51,6 @@ impl Mirroring {
         Ok(())
     }
 
-    fn check_level(&self, level: FeatureLevel) -> Result<(), Refusal> {
-        if self.metadata.image().feature_level < level {
-            let message = format!(
-                "this needs feature level {}: run `drave cluster upgrade finalize`",
-                level.0
-            );
-            return Err(Refusal::new(ResponseError::UnsupportedVersion, message));
-        }
-        Ok(())
-    }
-
     /// `url` is the URL of the source's schema registry.
     async fn check_source(
         &self,
@@ -78,9 +59,6 @@ impl Mirroring {
         url: Option<&str>,
     ) -> Result<(), Refusal> {
         check(settings)?;
-        if credentials.secret().is_some() {
-            self.check_level(MIRROR_COPIES)?;
-        }
         let refused = |problem: Problem| invalid(problem.to_string());
         self.security(settings, credentials)
             .await
@@ -132,7 +110,6 @@ impl Mirroring {
         topic: &str,
         indexes: BTreeSet<i32>,
     ) -> Result<MirrorChange, Refusal> {
-        self.check_level(MIRROR_COPIES)?;
         let (image, mirror) = (self.metadata.image(), self.mirror(name)?);
         let is_own = image
             .mirrors
@@ -160,7 +137,7 @@ impl Mirroring {
                 "it has fewer partitions in the source: delete the local topic to mirror it again",
             ));
         }
-        let configs = configs::read(&source, &layout, &[topic], image.feature_level)
+        let configs = configs::read(&source, &layout, &[topic])
             .await
             .remove(0)
             .complete()
@@ -204,7 +181,6 @@ impl Mirroring {
                 credentials,
                 url,
             } => {
-                self.check_level(SCHEMA_REGISTRY)?;
                 self.check_source(&settings, &credentials, Some(url.as_str()))
                     .await?;
                 MirrorChange::CreateWithSchemas(settings, credentials, url)
@@ -224,21 +200,16 @@ impl Mirroring {
                 credentials,
                 url,
             } => {
-                self.check_level(SCHEMA_REGISTRY)?;
                 let known = self.mirror(name)?;
                 self.check_update(&known, &settings, credentials.as_ref(), url.as_deref())
                     .await?;
                 MirrorChange::UpdateWithSchemas(settings, credentials, url)
             }
             Action::Rebind { source_id } => {
-                self.check_level(ACCOUNTS)?;
                 self.check_source_id(name, &source_id).await?;
                 MirrorChange::Rebind(source_id)
             }
-            Action::AcceptUnknown { topics } => {
-                self.check_level(ACCOUNTS)?;
-                MirrorChange::AcceptUnknown(topics)
-            }
+            Action::AcceptUnknown { topics } => MirrorChange::AcceptUnknown(topics),
             Action::Pause => MirrorChange::Pause(true),
             Action::Resume => MirrorChange::Pause(false),
             Action::Delete => MirrorChange::Delete,
@@ -261,16 +232,12 @@ impl Mirroring {
                 )
             }
             Action::PromoteNow { topics } => MirrorChange::Force(topics),
-            Action::Arm { topics, quiet_ms } => {
-                self.check_level(MIRROR_COPIES)?;
-                MirrorChange::Arm(topics, quiet_ms)
-            }
+            Action::Arm { topics, quiet_ms } => MirrorChange::Arm(topics, quiet_ms),
             Action::Resync { topic, partitions } => {
                 self.plan_resync(name, &topic, BTreeSet::from_iter(partitions))
                     .await?
             }
             Action::DeleteWithTopics { topics } => {
-                self.check_level(MIRROR_COPIES)?;
                 if !topics.is_empty() && !self.config.delete_topic_enable {
                     return Err(Refusal::new(
                         ResponseError::TopicDeletionDisabled,

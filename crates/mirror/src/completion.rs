@@ -16,7 +16,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drave_metadata::peer_calls::{self, Service, peer_request};
-use drave_metadata::state::feature_level::RAISED_OFFSETS;
 use drave_metadata::state::image::Image;
 use drave_metadata::state::mirror_changes::MirrorChange;
 use drave_metadata::state::mirrors::{Mirror, Phase};
@@ -104,8 +103,7 @@ async fn end_imports(broker: &Mirroring, (unraised, since): &mut Unraised) {
     let (image, mut led, mut starts) = (registry.image(), Vec::new(), BTreeMap::new());
     for topic in image.mirrors.topics.values() {
         let mirror = image.mirrors.by_name.get(&topic.mirror);
-        let is_forced = image.feature_level >= RAISED_OFFSETS
-            && mirror.is_some_and(|it| it.accepts_unknown.contains(&topic.id));
+        let is_forced = mirror.is_some_and(|it| it.accepts_unknown.contains(&topic.id));
         let known = registry
             .by_id(&topic.id)
             .filter(|_| topic.phase == Phase::Promoting);

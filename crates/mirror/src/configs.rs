@@ -7,10 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use drave_client::{Cluster, Connection, str_bytes};
 use drave_config::limits::FETCH_BYTES_MAX;
 use drave_metadata::mirror_api::Problem;
-use drave_metadata::state::feature_level::FeatureLevel;
-use drave_metadata::state::topic_configs::{
-    Kind, Source, check_level, check_topic_config, topic_config,
-};
+use drave_metadata::state::topic_configs::{Kind, Source, check_topic_config, topic_config};
 use futures_util::future::join_all;
 use kafka_protocol::messages::DescribeConfigsRequest;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -90,13 +87,11 @@ impl ByLeader<'_> {
     }
 }
 
-/// Returns the configs of topics in `layout`, in order, omitting configs that need a higher
-/// `level`.
+/// Returns the configs of topics in `layout`, in order.
 pub(crate) async fn read<'a>(
     source: &Cluster,
     layout: &Layout,
     topics: &[&'a str],
-    level: FeatureLevel,
 ) -> Vec<ByLeader<'a>> {
     let leaders = |topic: &str| {
         BTreeSet::from_iter(
@@ -131,22 +126,12 @@ pub(crate) async fn read<'a>(
                 Some(Err(problem)) => Err(problem.clone()),
                 None => missing(),
             });
-        let responses = responses.map(|it| it.map(|configs| supported(configs, level)));
         ByLeader {
             topic,
             responses: responses.collect(),
         }
     };
     topics.iter().map(of_topic).collect()
-}
-
-fn supported(mut configs: Configs, level: FeatureLevel) -> Configs {
-    configs.retain(|(name, value)| {
-        value
-            .as_ref()
-            .is_none_or(|it| check_level(name, it, level).is_ok())
-    });
-    configs
 }
 
 async fn read_from(
@@ -275,10 +260,10 @@ mod tests {
     }
 
     #[test]
-    fn schema_validation_is_copied_from_feature_level_12_on() {
-        let configs = response(&[("confluent.value.schema.validation", "true")]).unwrap();
-        let count = |level| supported(configs.clone(), FeatureLevel(level)).len();
-        assert_eq!([11, 12].map(count), [0, 1]);
+    fn schema_validation_is_copied() {
+        let name = "confluent.value.schema.validation";
+        let configs = response(&[(name, "true")]).unwrap();
+        assert_eq!(configs, [(name.to_owned(), Some("true".to_owned()))]);
     }
 
     #[test]

@@ -22,8 +22,8 @@ pub(crate) struct Preview {
     pub log_start_offset: i64,
     /// Retention would delete the records before this offset.
     pub retained_from: i64,
-    /// Only from 0.6.0 and earlier: retention would also delete remote records before this time.
-    pub remote_cutoff: Option<i64>,
+    /// Always `None`. Keeps the position of the next field on the wire.
+    pub reserved: Option<i64>,
     /// The age of the first record of the oldest open transaction.
     pub transaction_age_ms: Option<i64>,
 }
@@ -67,7 +67,7 @@ async fn local(broker: &Mirroring, (topic, index): &TopicPartition) -> Option<Pr
         Ok(Preview {
             log_start_offset: replica.view.log_start_offset(),
             retained_from,
-            remote_cutoff: None,
+            reserved: None,
             transaction_age_ms: began_at.map(|at| now_ms - at),
         })
     });

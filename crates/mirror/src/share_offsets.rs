@@ -11,7 +11,6 @@ use std::time::Duration;
 use drave_groups::coordinator::Coordinator;
 use drave_groups::group_type::GroupType;
 use drave_metadata::peer_calls::{self, PeerRequest, Service, peer_request};
-use drave_metadata::state::feature_level::SHARE_ADDED_PARTITIONS;
 use drave_partition::isolation::Isolation;
 use drave_partition::share::stored::ShareChange;
 use drave_primitives::CollectTree;
@@ -164,7 +163,7 @@ impl ShareOffsets {
         let image = broker.metadata.image();
         let partitions = |(id, index): &Key| {
             let count = image.topic_by_id(id)?.partitions.len() as u32;
-            (*index == 0 && image.feature_level >= SHARE_ADDED_PARTITIONS).then_some(count)
+            (*index == 0).then_some(count)
         };
         let changes = (self.starts.iter()).filter_map(|(key, start)| {
             Some((*key, usage.change(local[key], *start, partitions(key))?))

@@ -187,8 +187,6 @@ pub(crate) enum Bound {
     End,
     /// The log end offset. Records above the high watermark can be acknowledged with `acks=1`.
     LogEnd,
-    /// The first record with at least this timestamp; `i64::MAX` if there is none.
-    Time(i64),
 }
 
 type Offsets = Vec<Result<i64, Problem>>;
@@ -211,7 +209,6 @@ pub(crate) async fn request_offsets(
     let timestamp = match bound {
         Bound::Start => drave_client::EARLIEST,
         Bound::Stable | Bound::End | Bound::LogEnd => drave_client::LATEST,
-        Bound::Time(timestamp) => timestamp,
     };
     let mut topics: BTreeMap<&str, Vec<_>> = BTreeMap::new();
     for remote in remotes {
@@ -237,11 +234,11 @@ pub(crate) async fn request_offsets(
     let remotes = Vec::from_iter(remotes.iter().copied().cloned());
     Ok(async move {
         let response = sent.answer(REQUEST_TIMEOUT).await.map_err(problems::of)?;
-        Ok(listed_offsets(&response, &remotes, bound))
+        Ok(listed_offsets(&response, &remotes))
     })
 }
 
-fn listed_offsets(response: &ListOffsetsResponse, remotes: &[Remote], bound: Bound) -> Offsets {
+fn listed_offsets(response: &ListOffsetsResponse, remotes: &[Remote]) -> Offsets {
     let mut listed = BTreeMap::new();
     for topic in &response.topics {
         listed.extend(
@@ -259,7 +256,6 @@ fn listed_offsets(response: &ListOffsetsResponse, remotes: &[Remote], bound: Bou
         remote.check(partition.error_code)?;
         Some(partition.offset)
             .filter(|it| *it >= 0)
-            .or(matches!(bound, Bound::Time(_)).then_some(i64::MAX))
             .ok_or_else(missing)
     });
     offsets.collect()

@@ -10,7 +10,6 @@ use drave_metadata::mirror_api::{
 };
 use drave_metadata::peer_calls::{self, Service, peer_request};
 use drave_metadata::state::command::Refusal;
-use drave_metadata::state::feature_level::{ACCOUNTS, MIRROR_COPIES};
 use drave_metadata::state::image::METADATA_GROUP;
 use drave_metadata::state::mirror_changes::MirrorError;
 use drave_metadata::state::mirrors::{Stop, TopicState};
@@ -180,9 +179,7 @@ impl Mirroring {
 
     async fn describe_one(&self, name: &str) -> Result<Description, MirrorError> {
         let checked = async {
-            let Some(controller) = self.raft.leadership(METADATA_GROUP) else {
-                return Some(Readiness::default());
-            };
+            let controller = self.raft.leadership(METADATA_GROUP)?;
             let request = ReadinessRequest(name.to_owned());
             let call =
                 peer_calls::call(&self.raft, controller.leader.broker, &request, CALL_TIMEOUT);
@@ -199,10 +196,9 @@ impl Mirroring {
         .await;
         let (image, description) = (self.metadata.image(), description?);
         let account = description.count(&image, &*self.mirror(name)?);
-        let is_supported = image.feature_level >= MIRROR_COPIES;
         Ok(Description {
-            account: (image.feature_level >= ACCOUNTS).then_some(account),
-            readiness: checked.or(is_supported.then(Readiness::default)),
+            account,
+            readiness: checked.unwrap_or_default(),
             schemas,
             ..description
         })

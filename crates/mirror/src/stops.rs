@@ -3,12 +3,11 @@
 //!
 //! A fetcher records a stop event in memory immediately. A deposed leader's shorter log can look as
 //! if the source had deleted records, so the event is submitted only after a quorum has confirmed
-//! the log end offset. Below feature level 11, the event is lost on a leader change.
+//! the log end offset.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use drave_metadata::state::feature_level::MIRROR_COPIES;
 use drave_metadata::state::mirror_changes::MirrorChange;
 use drave_metadata::state::mirror_copies::{CopyEvent, CopyId};
 use drave_metadata::state::mirrors::{Mirror, TopicState};
@@ -41,7 +40,6 @@ pub(crate) async fn run(broker: Arc<Mirroring>, name: String, mirror: Arc<Mirror
         }
         let events = join_all(observations).await.concat();
         if !events.is_empty()
-            && registry.image().feature_level >= MIRROR_COPIES
             && let Err(error) = broker
                 .change(&name, mirror.id, MirrorChange::Observe(events))
                 .await

@@ -47,7 +47,6 @@ use drave_auth::audit::recorder::Recorder;
 use drave_config::Config;
 use drave_groups::Groups;
 use drave_metadata::state::command::Command;
-use drave_metadata::state::feature_level::{CONSISTENT_BACKUPS, REMOTE_STORAGE};
 use drave_metadata::state::image::METADATA_GROUP;
 use drave_metadata::state::remote::RemoteChange;
 use drave_metadata::{Metadata, done_or_refusal};
@@ -144,8 +143,7 @@ impl Remote {
             }
             return;
         }
-        while !self.metadata.has_caught_up() || self.metadata.image().feature_level < REMOTE_STORAGE
-        {
+        while !self.metadata.has_caught_up() {
             sleep(TICK).await;
         }
         let mut tasks = JoinSet::new();
@@ -215,13 +213,16 @@ impl Remote {
         self.raft.group(METADATA_GROUP)?.ready_term()
     }
 
-    /// `remote.backup.history.ms`, or 0 if the backup cannot have a history.
+    /// `remote.backup.history.ms`, or 0 if backup is off.
     fn history_ms(&self) -> i64 {
-        let (config, level) = (self.bucket.settings(), self.metadata.image().feature_level);
-        if !config.remote_backup_enable || level < CONSISTENT_BACKUPS {
+        let config = self.bucket.settings();
+        if !config.remote_backup_enable {
             return 0;
         }
-        (config.remote_backup_history_ms.try_into()).unwrap_or(i64::MAX)
+        config
+            .remote_backup_history_ms
+            .try_into()
+            .unwrap_or(i64::MAX)
     }
 
     async fn change(&self, change: RemoteChange) -> Result<(), RemoteError> {

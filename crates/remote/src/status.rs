@@ -8,7 +8,6 @@ use drave_metadata::peer_calls::{self, Service, peer_request};
 use drave_metadata::remote_api::{
     Backup, BrokerStatus, Mode, Problem, Sizes, Status, Tiers, TopicStatus,
 };
-use drave_metadata::state::feature_level::REMOTE_STORAGE;
 use drave_metadata::state::topic_configs::RemoteStorage;
 use drave_partition::Partition;
 use drave_partition::tiers::manifest::ChainKind;
@@ -203,14 +202,11 @@ impl Remote {
 
     /// This broker's failures, including the reason why its tasks have not started.
     pub fn problems(&self) -> Vec<Problem> {
-        let (image, mut all) = (self.metadata.image(), self.bucket.problems.current());
-        match self.bucket.url() {
-            Err(error) if self.has_remote_data() => all.push((Activity::Access, error.to_string())),
-            Ok(_) if self.metadata.has_caught_up() && image.feature_level < REMOTE_STORAGE => {
-                let message = "the feature level is too low: run `drave cluster upgrade finalize`";
-                all.push((Activity::Access, message.to_owned()));
-            }
-            _ => {}
+        let mut all = self.bucket.problems.current();
+        if let Err(error) = self.bucket.url()
+            && self.has_remote_data()
+        {
+            all.push((Activity::Access, error.to_string()));
         }
         let problem = |(activity, message): (Activity, String)| Problem {
             activity: activity.name().to_owned(),

@@ -28,7 +28,7 @@ fn the_counts_survive_a_restart_an_update_and_the_loss_of_the_source() {
     mirror.run("promote --quiet-period 0");
     drop(source);
     mirror.run("update --rate 1000000");
-    mirror.wait(|it| it.account.clone().filter(|it| it.has_unknown()));
+    mirror.wait(|it| it.account.has_unknown().then_some(()));
     let counts = [None, Some("hasty"), Some("retired")].map(|it| mirror.counts(it));
     assert_eq!(counts, [(57, 0), (0, 70), (0, 0)]);
     for text in [
@@ -98,7 +98,7 @@ fn a_failover_names_the_topics_whose_positions_can_be_ahead_of_their_data() {
 
     assert!(destination.node_mut(1).terminate().success());
     let _destination = destination.start_all();
-    let mut rows = mirror.wait(|it| it.account.clone()).rows().to_vec();
+    let mut rows = mirror.wait(|it| Some(it.account.clone())).rows().to_vec();
     rows.retain(|it| it.cause == Cause::PositionsAhead);
     let expected = Row::new(Some("positions"), None, Cause::PositionsAhead);
     assert_eq!(rows, [expected.unknown(true)]);

@@ -205,7 +205,7 @@ fn late_commits_survive_a_new_local_partition_but_not_a_deleted_source_topic() {
     drave(&source, "topic delete invoices");
     mirror.run("describe --wait");
     let unknown = Row::new(Some("invoices"), None, Cause::RecordsNotCopied).unknown(true);
-    assert_eq!(mirror.wait(|it| it.account.clone()).rows(), [unknown]);
+    assert_eq!(mirror.wait(|it| Some(it.account.clone())).rows(), [unknown]);
     commit(&theirs, "orders", "billing", 9, "");
     assert_mentions(
         &mirror.fails("promote --quiet-period 0"),
@@ -250,7 +250,7 @@ fn a_forced_promotion_prints_the_obstacles_from_before_the_loss_of_the_source() 
     assert_mentions(&mirror.fails("describe --wait"), &[DENIED_GROUP]);
     drop(source);
     mirror.wait(|it| {
-        let findings = &it.readiness.as_ref()?.findings;
+        let findings = &it.readiness.findings;
         findings
             .iter()
             .position(|it| it.message.contains("last complete check"))

@@ -37,7 +37,7 @@ fn no_acl_is_deleted_while_the_source_has_lost_all_topics() {
     });
     assert_mentions(&listed, &["alice"]);
     mirror.wait(|it| {
-        let mut findings = it.readiness.iter().flat_map(|it| &it.findings);
+        let mut findings = it.readiness.findings.iter();
         findings.position(|it| it.message.contains("ACLs") && it.message.contains("orders"))
     });
 

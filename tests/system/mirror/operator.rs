@@ -147,7 +147,7 @@ impl Mirror {
                 .topics
                 .iter()
                 .all(|it| !it.partitions.contains(&None));
-            mirror.account.clone().filter(|_| is_led)
+            is_led.then(|| mirror.account.clone())
         });
         let rows = account
             .rows()

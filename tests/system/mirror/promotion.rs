@@ -246,7 +246,7 @@ fn slow_lookups_in_the_source_are_no_obstacle_to_a_promotion() {
     // Together, the lookups exceed the timeout of one request, which is 10 s.
     source.delay_lookups(Duration::from_millis(1_400));
     let mut findings = mirror.wait(|it| {
-        let readiness = it.readiness.clone()?;
+        let readiness = it.readiness.clone();
         let check_ms = readiness.checked_ms_ago?.checked_sub(it.synced_ms_ago?)?;
         (check_ms > 9_000).then_some(readiness.findings)
     });

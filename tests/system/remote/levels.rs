@@ -1,4 +1,4 @@
-//! Remote storage across feature levels and releases.
+//! The buckets that earlier releases have written.
 
 use std::fs;
 
@@ -14,7 +14,6 @@ use crate::cluster::isolation::read_committed_from;
 use crate::cluster::kafka::code;
 use crate::cluster::transactions::{Producer, Protocol};
 use crate::mirror::assert_mentions;
-use crate::topics::configs::alter;
 use crate::upgrade::{newest_level, unpack};
 
 /// The first feature level with remote storage.
@@ -111,22 +110,13 @@ fn buckets_written_at_every_feature_level_are_read_and_restored() {
 }
 
 #[test]
-fn the_bucket_is_unused_until_the_upgrade_is_finalized() {
+fn a_topic_from_before_remote_storage_can_be_tiered() {
     let mut site = Site::prepared(1, &[]);
     unpack("tests/levels/9.tar.gz".as_ref(), site.cluster.node_mut(1));
-    site.cluster = site.cluster.start_all();
+    site.restart();
     let topic = site.topic("kept");
     let written = topic.log();
-    for (error, message) in [
-        alter(&site.kafka, topic.name, "remote.storage.enable", "true"),
-        site.kafka
-            .try_create("new", 1, 1, &[("remote.storage.enable", "true")]),
-    ] {
-        assert_eq!(error, code::INVALID_CONFIG);
-        assert!(message.contains("drave cluster upgrade"), "{message}");
-    }
-    assert!(site.bucket.fingerprint().is_empty());
-    site.run("cluster upgrade finalize");
+    assert_eq!(written.len(), 20);
     topic.set("remote.storage.enable", "true");
     topic.evict();
     assert_eq!(topic.log(), written);

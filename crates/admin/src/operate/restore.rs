@@ -69,14 +69,12 @@ impl Command {
     pub async fn run(&self, terminal: &mut impl Terminal) -> Result<Report> {
         let request = &self.request;
         let before: Option<Progress> = terminal.query(Query::Restore).await?;
-        let finished = before
-            .filter(|it| it.step == Step::Done)
-            .and_then(|it| it.id);
+        let finished = before.filter(|it| it.step == Step::Done).map(|it| it.id);
         self.begin(terminal).await?;
         let progress = self.follow(terminal).await?;
         let mut report = Report {
             progress: None,
-            was_finished: finished.is_some() && finished == progress.id,
+            was_finished: finished == Some(progress.id),
             refusal: None,
         };
         if progress.request.topic != request.topic || progress.request.new_name != request.new_name

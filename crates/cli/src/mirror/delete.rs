@@ -1,13 +1,11 @@
 //! `drave mirror delete`.
 
-use anyhow::{Context, bail, ensure};
+use anyhow::bail;
 use clap::Args;
 use drave_admin::inspect::mirrors::{following, late_writes};
-use drave_admin::operate;
 use drave_admin::operate::cutover::operator::{Operator, listed, names, poll};
 use drave_admin::operate::cutover::readiness;
 use drave_metadata::mirror_api::{Action, Description, FindingKind};
-use drave_metadata::state::feature_level::MIRROR_COPIES;
 use drave_metadata::state::mirrors::Phase;
 use serde_json::json;
 use tokio::time::Instant;
@@ -17,7 +15,6 @@ use super::session::{MirrorArgs, Selection, Session};
 use crate::confirm::confirm_topics;
 use crate::output::{count, print_done, print_message};
 use crate::unsafe_change::UnsafeChange;
-use crate::waiting;
 
 /// Arguments of `drave mirror delete`.
 #[derive(Args)]
@@ -45,7 +42,6 @@ pub(super) async fn run(args: DeleteArgs) -> anyhow::Result<()> {
         Ok(is_final || is_checked || started.elapsed() >= session.timeout)
     });
     let mirror = described.await?;
-    let (is_upgraded, mut action) = (mirror.feature_level >= MIRROR_COPIES.0, Action::Delete);
     if has_promoted(&mirror) {
         late_writes(&mirror).for_each(|it| print_message("warning", &it.to_string()));
         let warnings = readiness::messages(&mirror, &Selection::default(), FindingKind::Warning);
@@ -58,37 +54,26 @@ pub(super) async fn run(args: DeleteArgs) -> anyhow::Result<()> {
             )));
         }
     }
-    if args.delete_topics {
+    let action = if args.delete_topics {
         deleted = names(following(&mirror));
         if !args.yes && !deleted.is_empty() {
             let question = format!("Delete {} from this cluster?", listed(&deleted));
             confirm_topics(&session.cluster, session.timeout, &deleted, &question).await?;
         }
-        if is_upgraded {
-            action = Action::DeleteWithTopics {
-                topics: deleted.clone(),
-            };
-        } else {
-            // A running mirror would create the topics again.
-            session.act(Action::Pause).await?;
-            let outcome = delete_topics(&session).await;
-            deleted =
-                outcome.with_context(|| format!("mirror {name} was paused, but not deleted"))?;
+        Action::DeleteWithTopics {
+            topics: deleted.clone(),
         }
-    }
+    } else {
+        Action::Delete
+    };
     session.act(action).await?;
     let mut sentence = match deleted[..] {
         [] => format!("Deleted mirror {name}."),
         _ => format!("Deleted mirror {name} and {}.", listed(&deleted)),
     };
     if mirror.owned_acls > 0 {
-        let fate = if is_upgraded {
-            "only those that promoted topics can need"
-        } else {
-            "all"
-        };
         sentence += &format!(
-            " Of its {}, {fate} remain: see `drave acl list`.",
+            " Of its {}, only those that promoted topics can need remain: see `drave acl list`.",
             count(mirror.owned_acls, "ACL")
         );
     }
@@ -106,7 +91,7 @@ fn has_promoted(mirror: &Description) -> bool {
 /// Explains why the promoted topics may lack data of the source. Repeated records are no loss.
 fn possible_loss(mirror: &Description, started: Instant) -> Option<String> {
     let unpromoted = names(following(mirror));
-    let rows = mirror.account.iter().flat_map(|it| it.rows());
+    let rows = mirror.account.rows().iter();
     let mut rows = rows.filter(|it| it.topic.as_ref().is_none_or(|it| !unpromoted.contains(it)));
     if let Some(row) = rows.find(|it| it.lost > 0 || it.unknown) {
         return Some(format!(
@@ -118,30 +103,4 @@ fn possible_loss(mirror: &Description, started: Instant) -> Option<String> {
     }
     let is_checked = readiness::is_checked_after(mirror, started);
     (!is_checked).then(|| "the source has not been checked for later writes".to_owned())
-}
-
-/// Deletes the mirrored topics below feature level 11, which lacks conditional deletion.
-async fn delete_topics(session: &Session) -> anyhow::Result<Vec<String>> {
-    // Describe the mirror again, because a topic may have been promoted just before the pause.
-    let mirror = session.describe().await?;
-    ensure!(
-        mirror.paused,
-        "the broker reports it as running: repeat the command"
-    );
-    if mirror.topics.iter().any(|it| it.phase == Phase::Promoting) {
-        bail!(UnsafeChange(
-            "a promotion is in progress: wait for its outcome".to_owned()
-        ));
-    }
-    let topics = names(following(&mirror));
-    for topic in &topics {
-        if !following(&session.describe().await?).any(|it| it.name == *topic) {
-            bail!(UnsafeChange(format!(
-                "topic {topic} was promoted or deleted meanwhile"
-            )));
-        }
-        let work = async { Ok(operate::topics::delete(&session.cluster, topic).await?) };
-        waiting::with_timeout(&session.cluster, session.timeout, work).await?;
-    }
-    Ok(topics)
 }

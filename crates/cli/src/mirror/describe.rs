@@ -62,13 +62,11 @@ pub(super) async fn run(args: DescribeArgs) -> anyhow::Result<()> {
 
 /// Prints the table of the account. In JSON, the account is a field of the command's result.
 pub(super) fn print_account(output: OutputArgs, mirror: &Description) -> anyhow::Result<()> {
-    match &mirror.account {
-        Some(account) if output.output == Output::Table => {
-            let table = format!("\n{}", crate::account::format(account));
-            print_done(output, &table, serde_json::Value::Null)
-        }
-        _ => Ok(()),
+    if output.output != Output::Table {
+        return Ok(());
     }
+    let table = format!("\n{}", crate::account::format(&mirror.account));
+    print_done(output, &table, serde_json::Value::Null)
 }
 
 pub(super) fn print(
@@ -97,7 +95,9 @@ pub(super) fn print(
     }
     let faults = faults(mirror);
     let of_kind = |kind| {
-        let found = readiness::findings(mirror)
+        let found = mirror
+            .readiness
+            .findings
             .iter()
             .filter(|it| it.kind == kind)
             .filter(|_| kind == FindingKind::Warning || summary.state != State::Promoted);

@@ -9,29 +9,19 @@ use crate::output::{Output, OutputArgs, count, print_json, print_line, print_mes
 
 /// Returns the description and the account of each choice.
 fn choices(it: &Discarded) -> Vec<(String, &Account)> {
-    let (Some(consistent), Some(latest)) = (&it.consistent, &it.latest) else {
-        return Vec::new();
-    };
     let newest = times::utc(it.backup_at_ms);
     let Some(point) = it.point_at_ms.map(times::utc) else {
-        return vec![(format!("the backup is from {newest}"), latest)];
+        return vec![(format!("the backup is from {newest}"), &it.latest)];
     };
     let title = |flag, time| format!("{flag} restores the transactions up to {time}");
     vec![
-        (title("--consistent", point), consistent),
-        (title("--latest", newest), latest),
+        (title("--consistent", point), &it.consistent),
+        (title("--latest", newest), &it.latest),
     ]
 }
 
 /// Prints one note for each choice.
 pub(super) fn print_totals(discarded: &Discarded) {
-    if discarded.latest.is_none() {
-        let text = format!(
-            "these brokers keep no account; --consistent discards {}",
-            count(discarded.committed.records as usize, "committed record")
-        );
-        print_message("warning", &text);
-    }
     for (title, account) in choices(discarded) {
         let total = |of: fn(&Row) -> u64| {
             let sum = account.rows().iter().map(of).fold(0, u64::saturating_add);

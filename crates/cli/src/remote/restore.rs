@@ -208,7 +208,8 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Describes the records that an earlier version has left in another cluster's bucket.
+/// Describes the restored records that exist only in another cluster's bucket. No new restore
+/// attaches such records, but the cluster's stored restore may have.
 fn dependency_on_source(progress: &Progress) -> Option<String> {
     let mut restored = progress.partitions.iter().flat_map(|it| &it.restored);
     let has_attached = restored.any(|it| it.attached_end_offset > it.start_offset);
@@ -353,7 +354,7 @@ fn print_report(session: &Session, progress: Progress, was_finished: bool) -> an
         if is_adopted { adopted } else { "" },
     );
     print_line(&format!("{verb} {topics} from {}{adopted}.", progress.url))?;
-    // Accounts and holds need the same feature level.
+    // A restore that was stored without an account has no hold either.
     if progress.account.is_some() && !was_finished {
         print_line(HOLD)?;
     }

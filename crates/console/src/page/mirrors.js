@@ -45,7 +45,7 @@ export function MirrorProblems() {
 
 function accountOf({ name, state, account }) {
   const isPromoted = state === 'promoted';
-  if (!account || (account.length === 0 && !isPromoted)) return null;
+  if (account.length === 0 && !isPromoted) return null;
   return html`<${Account} label=${`Lost and repeated records of ${name}${isPromoted ? '' : ', if it is promoted now'}`} rows=${account} />`;
 }
 

@@ -11,7 +11,6 @@ use drave_metadata::limits::ACLS_MAX;
 use drave_metadata::mirror_api::{FindingKind, Problem};
 use drave_metadata::state::acls::{ANY, Acl, Operation, PatternType, Permission, ResourceType};
 use drave_metadata::state::command::Refusal;
-use drave_metadata::state::feature_level::MIRROR_COPIES;
 use drave_metadata::state::image::Image;
 use drave_metadata::state::mirror_changes::MirrorChange;
 use drave_metadata::state::names::summarize;
@@ -136,8 +135,7 @@ impl Control<'_> {
                 "delete unused ACLs",
             ));
         }
-        let is_owner = image.feature_level < MIRROR_COPIES || wanted.is_subset(&mirror.acls);
-        if is_owner && wanted.is_subset(&existing) && mirror.acls.is_subset(&wanted) {
+        if wanted == mirror.acls && wanted.is_subset(&existing) {
             return Ok(());
         }
         self.link

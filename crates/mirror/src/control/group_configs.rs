@@ -59,11 +59,8 @@ impl Control<'_> {
             let name = config.name.as_str();
             let is_override = config.config_source == Source::Group as i8;
             let value = config.value.as_deref().filter(|_| is_override);
-            let is_accepted = value.is_none_or(|value| {
-                has_capacity
-                    && group_configs::check(name, value).is_ok()
-                    && group_configs::check_level(name, image.feature_level).is_ok()
-            });
+            let is_accepted =
+                value.is_none_or(|value| has_capacity && group_configs::check(name, value).is_ok());
             // A value that is out of bounds is stored, and acts as the nearest bound.
             is_exact &= is_accepted && value.is_none_or(|it| bounds.check(name, it).is_ok());
             let topic = value.filter(|it| name == DEAD_LETTER_TOPIC && !it.is_empty());

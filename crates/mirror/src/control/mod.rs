@@ -31,7 +31,6 @@ use drave_base::pattern::Pattern;
 use drave_base::planted_bugs::FORGET_COMPARISON;
 use drave_client::Cluster;
 use drave_metadata::mirror_api::Problem;
-use drave_metadata::state::feature_level::ACCOUNTS;
 use drave_metadata::state::mirror_account::Comparison;
 use drave_metadata::state::mirror_changes::MirrorChange;
 use drave_metadata::state::mirrors::{TopicFilter, Verdict};
@@ -178,7 +177,7 @@ impl Control<'_> {
                 "set another one with `drave mirror update --from`",
             ));
         }
-        if image.feature_level >= ACCOUNTS && self.link.mirror.source_id.is_none() {
+        if self.link.mirror.source_id.is_none() {
             let bound = self.link.change(MirrorChange::Bind(id.clone())).await;
             bound.map_err(problems::local)?;
         }

@@ -9,7 +9,6 @@ use drave_groups::command::{PartitionCommit, TopicCommit};
 use drave_groups::offsets::CommittedOffset;
 use drave_metadata::mirror_api::{FindingKind, Problem, ProblemKind, TopicStatus};
 use drave_metadata::state::acls::Operation;
-use drave_metadata::state::feature_level::{MIRROR_COPIES, MIRROR_CUTOVERS};
 use drave_primitives::CollectTree;
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
@@ -63,15 +62,10 @@ impl Control<'_> {
         let ids = BTreeSet::from_iter(image.mirrors.topics_of(&self.link.name).map(|it| it.1.id));
         let (stored, is_complete) = stored_offsets::collect(&self.link.broker, &ids).await;
         if !is_complete {
-            let kind = if image.feature_level < MIRROR_COPIES {
-                FindingKind::Warning
-            } else {
-                FindingKind::Pending
-            };
             report.add(
-                kind,
+                FindingKind::Pending,
                 None,
-                "group offsets were not reconciled: a coordinator is unavailable or not upgraded",
+                "group offsets were not reconciled: a coordinator is unavailable",
             );
         }
         let has_pattern = !self.link.mirror.settings.groups.is_empty();
@@ -110,11 +104,10 @@ impl Control<'_> {
             by_id,
             stored,
             is_complete,
-            late_commits: match late_commits {
-                _ if !is_complete => LateCommits::Undecided,
-                // The coordinators of earlier versions ignore offsets of promoted topics.
-                _ if image.feature_level < MIRROR_CUTOVERS => LateCommits::Reported,
-                verdict => verdict,
+            late_commits: if is_complete {
+                late_commits
+            } else {
+                LateCommits::Undecided
             },
             metadata_index: image.applied_index,
             number: self

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use drave_metadata::mirror_api::{FindingKind, Problem, ProblemKind};
-use drave_metadata::state::feature_level::ACCOUNTS;
 use drave_metadata::state::names::summarize;
 
 use super::Control;
@@ -37,8 +36,6 @@ const SHARE_GROUPS: &str = "share groups resume at their start offsets, without 
                             acknowledgements";
 const DIFFERENT: &str = "groups have other offsets in promoted topics than in the source, where \
                          they have not committed since";
-const UNCOUNTED: &str = "groups can repeat or skip records, which are counted after `drave \
-                         cluster upgrade finalize`";
 
 impl Control<'_> {
     /// Reports the outcome of each group, and keeps the state for the next pass.
@@ -49,7 +46,6 @@ impl Control<'_> {
         report: &mut Report,
     ) {
         let mut warned: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-        let is_counted = self.link.broker.metadata.image().feature_level >= ACCOUNTS;
         let mut read = BTreeMap::new();
         self.known_groups.clear();
         self.obsolete.clear();
@@ -61,7 +57,7 @@ impl Control<'_> {
             let mut outcome = outcome
                 .map_err(|it| report.fail(None, it))
                 .unwrap_or_default();
-            let (mut differs, mut is_exact) = (false, true);
+            let mut differs = false;
             for (key, source) in &outcome.source {
                 let groups = &mut self.comparison.topics.entry(key.0).or_default().groups;
                 let positions = groups.entry(group.clone()).or_default();
@@ -70,7 +66,6 @@ impl Control<'_> {
                 let own = local.filter(|it| !it.is_imported).map(|it| it.offset);
                 it.update(*source, outcome.copied.get(key).copied(), own);
                 it.is_share = listed.is_share;
-                is_exact &= it.copied == Some(*source);
                 // The source's retention raises a share group's offset, which is not a commit.
                 let is_expired = listed.is_share && *source == targets.log_start(key);
                 let source = targets.within_import(key, *source);
@@ -84,7 +79,6 @@ impl Control<'_> {
                 (listed.has_members && has_offsets).then_some(ACTIVE_IN_SOURCE),
                 (listed.is_share && has_offsets).then_some(SHARE_GROUPS),
                 differs.then_some(DIFFERENT),
-                (!is_exact && !is_counted).then_some(UNCOUNTED),
                 outcome.config_warning,
             ];
             for warning in warnings.into_iter().flatten() {

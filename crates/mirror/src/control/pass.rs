@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use drave_metadata::mirror_api::{FindingKind, Problem, ProblemKind, TopicStatus};
-use drave_metadata::state::feature_level::{ACCOUNTS, MIRROR_COPIES};
 use drave_metadata::state::mirror_changes::MirrorChange;
 use futures_util::future::join_all;
 use tokio::time::Instant;
@@ -39,9 +38,7 @@ impl Control<'_> {
         }
         self.recall_findings(&mut report);
         let is_truncated = self.comparison.truncate();
-        if let Ok(mirror) = self.link.broker.mirror(&self.link.name)
-            && image.feature_level >= ACCOUNTS
-        {
+        if let Ok(mirror) = self.link.broker.mirror(&self.link.name) {
             for (name, topic) in image.mirrors.topics_of(&self.link.name) {
                 if topic.phase.follows_source() && !mirror.accepts_unknown.contains(&topic.id) {
                     let compared = &self.comparison.topics[&topic.id];
@@ -161,17 +158,16 @@ impl Control<'_> {
         let found = Vec::from_iter(preview::collect(&self.link.broker, needed).await);
         for some in found.chunks(LOOKUPS_MAX) {
             let mut sent = Vec::new();
-            for (place, it) in some {
-                let lookup = self.complete_preview(layout, place, *it, &report.bounds);
-                sent.extend(lookup.await.map(|responses| (place, responses)));
+            for (place, preview) in some {
+                let lookup = self.request_source_start(layout, place, *preview, &report.bounds);
+                sent.extend(lookup.await.map(|start| (place, *preview, start)));
             }
             // The source serves a connection's requests in order, so each gets a whole timeout.
-            for (place, responses) in sent {
-                previews.extend(responses.await.map(|it| (place, it)));
+            for (place, preview, start) in sent {
+                previews.extend(start.await.map(|start| (place, (preview, start))));
             }
         }
         let image = self.link.broker.metadata.image();
-        let has_previews = image.feature_level >= MIRROR_COPIES;
         for topic in topics {
             // Retention is evaluated with the configs that the topic will have.
             let is_outdated = image
@@ -190,7 +186,6 @@ impl Control<'_> {
                     status: status.as_ref(),
                     copy: topic.state.copies.get(&index),
                     preview: preview.map(|it| it.0),
-                    has_previews,
                     open_for: self
                         .open_since
                         .get(&place)
@@ -206,35 +201,28 @@ impl Control<'_> {
         }
     }
 
-    /// Looks up the expiry of tiered records in the source's time index. Also returns the source's
-    /// current log start offset, which may have advanced since `bounds` were read. The returned
-    /// future waits for the responses.
-    async fn complete_preview(
+    /// Requests the source's log start offset again if the copy starts later, because the source's
+    /// offset may have advanced since `bounds` were read. The returned future waits for the response.
+    async fn request_source_start(
         &self,
         layout: &Layout,
         place: &TopicPartition,
-        mut preview: Preview,
+        preview: Preview,
         bounds: &SourceBounds,
-    ) -> Option<impl Future<Output = Option<(Preview, i64)>> + use<>> {
-        let mut start = bounds.get(place)?.as_ref().ok()?.start;
-        let mut sent = Vec::new();
-        if preview.remote_cutoff.is_some() || preview.log_start_offset > start {
+    ) -> Option<impl Future<Output = Option<i64>> + use<>> {
+        let known = bounds.get(place)?.as_ref().ok()?.start;
+        let mut sent = None;
+        if preview.log_start_offset > known {
             let remote = self.remote(layout, place, 0).ok()?;
             let leader = self.source.broker(remote.leader).await.ok()?;
-            let expiry = preview.remote_cutoff.map(Bound::Time);
-            for bound in expiry.into_iter().chain([Bound::Start]) {
-                let response = source::request_offsets(&leader, &[&remote], bound).await;
-                sent.push((bound, response.ok()?));
-            }
+            let response = source::request_offsets(&leader, &[&remote], Bound::Start).await;
+            sent = Some(response.ok()?);
         }
         Some(async move {
-            for (bound, response) in sent {
-                match (bound, response.await.ok()?.pop()?.ok()?) {
-                    (Bound::Start, offset) => start = offset,
-                    (_, offset) => preview.retained_from = preview.retained_from.max(offset),
-                }
+            match sent {
+                Some(response) => response.await.ok()?.pop()?.ok(),
+                None => Some(known),
             }
-            Some((preview, start))
         })
     }
 

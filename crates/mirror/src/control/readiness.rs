@@ -47,8 +47,6 @@ pub(super) struct PartitionFacts<'a> {
     pub copy: Option<&'a PartitionCopy>,
     /// Must be set if [`needs_preview`] returns `true`.
     pub preview: Option<Preview>,
-    /// Whether every broker runs a version that supports preview requests.
-    pub has_previews: bool,
     /// For how long the source's last stable offset has been held back at the same offset.
     pub open_for: Duration,
     /// Whether the previous pass found records above the same high watermark.
@@ -218,9 +216,8 @@ fn transaction(
 
 fn unread_records(source: Bounds, facts: &PartitionFacts<'_>) -> Option<(FindingKind, String)> {
     let Some(preview) = facts.preview else {
-        let kind = if facts.has_previews { Pending } else { Warning };
-        let text = "was not checked for unread records: its leader is unavailable or not upgraded";
-        return needs_preview(source, facts.positions).then(|| (kind, text.to_owned()));
+        let text = "was not checked for unread records: its leader is unavailable";
+        return needs_preview(source, facts.positions).then(|| (Pending, text.to_owned()));
     };
     let retained_from = preview.retained_from.min(source.end);
     let behind =
@@ -293,7 +290,6 @@ mod tests {
             status: Some(status),
             copy: None,
             preview: None,
-            has_previews: true,
             open_for: Duration::ZERO,
             is_stalled: false,
             positions: &[],

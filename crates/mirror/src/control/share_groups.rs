@@ -151,7 +151,7 @@ fn refused(group: &str, error: ResponseError) -> Problem {
             &format!("delete the local group, or {LEAVE_OUT}"),
         ),
         _ => problems::local(format!(
-            "cannot store the offsets of share group {group}, which needs upgraded brokers: {error}"
+            "cannot store the offsets of share group {group}: {error}"
         )),
     }
 }

@@ -27,8 +27,7 @@ impl Control<'_> {
     ) -> Result<(), Problem> {
         let metadata = &self.link.broker.metadata;
         let names = self.select(layout, &metadata.image(), report);
-        let level = metadata.image().feature_level;
-        let all = configs::read(&self.source, layout, &names, level).await;
+        let all = configs::read(&self.source, layout, &names).await;
         let (mut new, mut earlier) = (Vec::new(), std::mem::take(&mut self.unconfirmed));
         for (name, configs) in names.into_iter().zip(all) {
             let partitions = layout.topics[name].partitions.len() as u32;

@@ -5,7 +5,7 @@
 //!    the leaders pin their records.
 //! 3. The coordinators resume, and confirm that nothing has committed.
 //! 4. The controller reads the snapshots, and the leaders unpin the records that all groups have
-//!    consumed. Below feature level 13, it reads the offsets in step 2 instead.
+//!    consumed.
 //!
 //! A transaction thus has all its commit markers and offsets in the cut, or none. So has every
 //! transaction whose output it has read. Produce requests never wait. The cut becomes the
@@ -18,7 +18,6 @@ use std::time::Duration;
 use drave_base::planted_bugs::{READ_OFFSETS_IN_PAUSE, SKIP_COMMIT_PAUSE};
 use drave_groups::coordinator::commit_pause::Quiescence;
 use drave_metadata::peer_calls::{self, Service, peer_request};
-use drave_metadata::state::feature_level::OFFSET_SNAPSHOTS;
 use drave_metadata::state::image::{Image, Topic};
 use drave_primitives::CollectTree;
 use drave_raft::{GroupId, Selection};
@@ -50,7 +49,7 @@ enum Ends {
     Pin(BTreeMap<u64, i64>, Duration),
     /// Releases all pins of the broker.
     Release,
-    /// Narrows the pins to these offsets. Requires feature level 13.
+    /// Narrows the pins to these offsets.
     Narrow(BTreeMap<u64, i64>),
 }
 
@@ -205,24 +204,23 @@ impl Round<'_> {
         if let Some(group) = offsets.missing(image).or(leaderless) {
             return Err(Obstacle::Offline(group));
         }
-        let snapshot = (image.feature_level >= OFFSET_SNAPSHOTS
-            && !READ_OFFSETS_IN_PAUSE.is_planted())
-        .then(Uuid::new_v4);
+        let snapshot = Uuid::new_v4();
         let mut cut = if SKIP_COMMIT_PAUSE.is_planted() {
-            self.read_paused(offsets, snapshot, true, pin).await?
+            self.read_paused(snapshot, true, pin).await?
         } else {
-            self.read_in_pause(offsets, snapshot, pause, pin).await?
+            self.read_in_pause(snapshot, pause, pin).await?
         };
-        if snapshot.is_some() {
-            self.read_committed(offsets, snapshot).await?;
-            let least = offsets.unprocessed(self.topics, self.previous);
-            for (group, (_, point)) in &mut cut.points {
-                let committed = least.get(group).copied().unwrap_or(i64::MAX);
-                point.unconsumed_offset = point.unconsumed_offset.max(committed);
-            }
-            if cut.has_transactional_ids {
-                self.call_leaders(&least, i64::MAX, Ends::Narrow).await;
-            }
+        offsets.read_committed(remote, image, Some(snapshot)).await;
+        if let Some(group) = offsets.missing(image) {
+            return Err(Obstacle::Offline(group));
+        }
+        let least = offsets.unprocessed(self.topics, self.previous);
+        for (group, (_, point)) in &mut cut.points {
+            let committed = least.get(group).copied().unwrap_or(i64::MAX);
+            point.unconsumed_offset = point.unconsumed_offset.max(committed);
+        }
+        if cut.has_transactional_ids {
+            self.call_leaders(&least, i64::MAX, Ends::Narrow).await;
         }
         for topic in self.topics {
             for (index, placement) in (0..).zip(&topic.partitions) {
@@ -253,8 +251,7 @@ impl Round<'_> {
 
     async fn read_in_pause(
         &self,
-        offsets: &mut Offsets,
-        snapshot: Option<Uuid>,
+        snapshot: Uuid,
         pause: Duration,
         pin: Duration,
     ) -> Result<Cut, Obstacle> {
@@ -266,10 +263,7 @@ impl Round<'_> {
         let (cut, paused) = match try_join_all(pauses).await {
             Ok(paused) => {
                 let has_ids = paused.iter().any(|it| it.1);
-                (
-                    self.read_paused(offsets, snapshot, has_ids, pin).await,
-                    paused,
-                )
+                (self.read_paused(snapshot, has_ids, pin).await, paused)
             }
             Err(obstacle) => (Err(obstacle), Vec::new()),
         };
@@ -289,20 +283,16 @@ impl Round<'_> {
 
     async fn read_paused(
         &self,
-        offsets: &mut Offsets,
-        snapshot: Option<Uuid>,
+        snapshot: Uuid,
         has_transactional_ids: bool,
         pin: Duration,
     ) -> Result<Cut, Obstacle> {
-        // Until a snapshot is read, all records count as unconsumed.
-        let (least, default) = if let Some(id) = snapshot {
-            let taken = take_snapshot(self.remote, self.image, id).await;
-            taken.map_err(Obstacle::Offline)?;
-            (BTreeMap::new(), 0)
-        } else {
-            self.read_committed(offsets, None).await?;
-            (offsets.unprocessed(self.topics, self.previous), i64::MAX)
-        };
+        let taken = take_snapshot(self.remote, self.image, snapshot).await;
+        taken.map_err(Obstacle::Offline)?;
+        if READ_OFFSETS_IN_PAUSE.is_planted() {
+            let mut offsets = Offsets::default();
+            offsets.read_committed(self.remote, self.image, None).await;
+        }
         if SKIP_COMMIT_PAUSE.is_planted() {
             // Waits long enough for a commit to occur with any simulation seed.
             tokio::time::sleep(3 * crate::TICK).await;
@@ -312,26 +302,15 @@ impl Round<'_> {
         } else {
             Duration::ZERO
         };
+        // Until the snapshot is read, all records count as unconsumed.
+        let points = self
+            .call_leaders(&BTreeMap::new(), 0, |it| Ends::Pin(it, pin))
+            .await;
         Ok(Cut {
             at_ms: self.at_ms,
             has_transactional_ids,
-            points: self
-                .call_leaders(&least, default, |it| Ends::Pin(it, pin))
-                .await,
+            points,
         })
-    }
-
-    async fn read_committed(
-        &self,
-        offsets: &mut Offsets,
-        snapshot: Option<Uuid>,
-    ) -> Result<(), Obstacle> {
-        offsets
-            .read_committed(self.remote, self.image, snapshot)
-            .await;
-        offsets
-            .missing(self.image)
-            .map_or(Ok(()), |it| Err(Obstacle::Offline(it)))
     }
 
     /// Sends each leader a request with an offset for each of its partitions.

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use drave_base::scaled;
 use drave_metadata::peer_calls::{self, Service, peer_request};
-use drave_metadata::state::feature_level::CONSISTENT_BACKUPS;
 use drave_partition::Partition;
 use drave_partition::tiers::manifest::{ChainKind, Manifest};
 use drave_primitives::CollectTree;
@@ -30,7 +29,7 @@ pub(crate) struct Report {
     /// The high watermark during the flush, if this replica was the leader at that time.
     pub high_watermark: Option<i64>,
     pub epoch: i32,
-    /// The log's transaction markers, which are unknown below feature level 11.
+    /// The log's transaction markers.
     pub markers: Markers,
 }
 
@@ -59,7 +58,7 @@ struct Flush {
 // The response has the high watermarks, by group and leader epoch.
 peer_request!(Flush, BTreeMap<(u64, i32), i64>, Service::RemoteFlush);
 
-/// Like [`Flush`], but flushes only if the given partition needs it. Requires feature level 12.
+/// Like [`Flush`], but flushes only if the given partition needs it.
 #[derive(Serialize, Deserialize)]
 struct FlushPartition {
     group: u64,
@@ -73,19 +72,7 @@ peer_request!(
     Service::RemoteFlushPartition
 );
 
-#[derive(Serialize, Deserialize)]
-struct Manifests {
-    groups: Vec<u64>,
-}
-
-// The response has the manifests, each with its group and leader epoch.
-peer_request!(
-    Manifests,
-    Vec<((u64, i32), Arc<Manifest>)>,
-    Service::RemoteManifests
-);
-
-/// The equivalent of [`Manifests`] from feature level 11 on.
+/// A request for the reports of the partitions with these Raft groups.
 #[derive(Serialize, Deserialize)]
 struct Reports(Vec<u64>);
 
@@ -101,14 +88,6 @@ pub(crate) fn serve(remote: &Arc<Remote>) {
     peer_calls::serve(&remote.raft, remote, |remote, _, request| {
         flush_partition(remote, request)
     });
-    peer_calls::serve(
-        &remote.raft,
-        remote,
-        |remote, _, Manifests { groups }| async move {
-            let reports = confirm_all(remote, groups).await.into_iter();
-            reports.map(|(key, manifest, _)| (key, manifest)).collect()
-        },
-    );
     peer_calls::serve(&remote.raft, remote, |remote, _, Reports(groups)| {
         confirm_all(remote, groups)
     });
@@ -139,18 +118,6 @@ async fn confirm(replica: Arc<Partition>) -> Option<Confirmed> {
     );
     drop(shared);
     (replica.serving_epoch() == Some(epoch)).then_some(report)
-}
-
-async fn request(remote: &Remote, broker: u32, groups: Vec<u64>) -> Option<Vec<Confirmed>> {
-    if remote.metadata.image().feature_level >= CONSISTENT_BACKUPS {
-        return peer_calls::call(&remote.raft, broker, &Reports(groups), CALL_TIMEOUT)
-            .await
-            .ok();
-    }
-    let manifests =
-        peer_calls::call(&remote.raft, broker, &Manifests { groups }, CALL_TIMEOUT).await;
-    let report = |(key, manifest)| (key, manifest, Markers::default());
-    Some(manifests.ok()?.into_iter().map(report).collect())
 }
 
 /// A partition with its leader epoch and high watermark.
@@ -259,10 +226,12 @@ async fn collect_from(
     };
     let mut reports = Vec::new();
     for page in groups.chunks(PAGE_PARTITIONS) {
-        let Some(manifests) = request(remote, broker, page.to_vec()).await else {
+        let request = Reports(page.to_vec());
+        let Ok(confirmed) = peer_calls::call(&remote.raft, broker, &request, CALL_TIMEOUT).await
+        else {
             break;
         };
-        for (key, manifest, markers) in manifests {
+        for (key, manifest, markers) in confirmed {
             reports.push((
                 key.0,
                 Report {

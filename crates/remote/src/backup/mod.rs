@@ -29,7 +29,6 @@ use std::time::Duration;
 
 use drave_metadata::broker::confirmation::{Decision, Premise};
 use drave_metadata::schemas_state::is_mirrored;
-use drave_metadata::state::feature_level::CONSISTENT_BACKUPS;
 use drave_metadata::state::image::Image;
 use drave_metadata::state::remote::{CatalogId, CatalogRef, RemoteChange};
 use drave_metadata::state::topic_configs::TopicSettings;
@@ -243,13 +242,8 @@ impl Publisher {
             );
         }
         let (id, base) = (catalog.id, known.intact_base(&store).await);
-        let level = image.feature_level;
         let encoded = remote.compute(move || {
-            let object = if level >= CONSISTENT_BACKUPS {
-                catalog.encode(level, base)
-            } else {
-                (catalog.encode_v1(), None)
-            };
+            let object = catalog.encode(base);
             (Arc::new(catalog), object)
         });
         let (catalog, (bytes, base)) = encoded.await?;
@@ -276,14 +270,13 @@ impl Publisher {
     }
 
     /// The maximum pause of transaction commits; `None` if consistent points are disabled.
-    fn commit_pause(&self, image: &Image) -> Option<Duration> {
+    fn commit_pause(&self) -> Option<Duration> {
         let ms = self
             .remote
             .bucket
             .settings()
             .remote_backup_commit_pause_max_ms;
-        (ms > 0 && image.feature_level >= CONSISTENT_BACKUPS)
-            .then(|| Duration::from_millis(ms.into()))
+        (ms > 0).then(|| Duration::from_millis(ms.into()))
     }
 
     /// The time for which a round waits for uploads.
@@ -299,7 +292,7 @@ impl Publisher {
         round: &Round<'_>,
         known: &mut Previous,
     ) -> (usize, Option<Obstacle>) {
-        let pause = self.commit_pause(round.image);
+        let pause = self.commit_pause();
         let (offsets, cut) = round.read(pause, self.flush_wait() + PIN_MARGIN).await;
         let known_at_ms = round.previous.map_or(0, Catalog::offsets_at_ms);
         catalog.cluster = Some(state::capture(round.image, known_at_ms));

@@ -38,7 +38,7 @@ pub(crate) enum Request {
     Store(String, TopicCommit),
     /// Creates a share group, unless its id is in use.
     CreateShareGroup(String),
-    /// Takes the snapshot with this id of a coordinator's offsets. Requires feature level 13.
+    /// Takes the snapshot with this id of a coordinator's offsets.
     Snapshot(u64, Uuid),
     /// Like `Committed`, but reads that snapshot.
     SnapshotPage(u64, Uuid, Option<Position>),

@@ -12,7 +12,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use drave_base::planted_bugs::UNORDERED_POSITIONS;
-use drave_metadata::state::feature_level::SCHEMA_REGISTRY;
 use drave_metadata::state::topic_configs::TopicSettings;
 use drave_partition::tiers::manifest::ChainKind::Unstable;
 use drave_partition::tiers::manifest::Manifest;
@@ -27,7 +26,7 @@ pub(crate) type Manifests = BTreeMap<u64, Arc<Manifest>>;
 /// Returns the previous catalog's manifest of each partition of the position topics.
 pub(super) fn published(round: &Round<'_>) -> Manifests {
     let (config, mut manifests) = (round.remote.bucket.settings(), Manifests::new());
-    if round.image.feature_level < SCHEMA_REGISTRY || UNORDERED_POSITIONS.is_planted() {
+    if UNORDERED_POSITIONS.is_planted() {
         return manifests;
     }
     let parts = config.remote_backup_position_topics.to_lowercase();

@@ -15,7 +15,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use drave_metadata::schemas_topic::{self, is_registry};
-use drave_metadata::state::feature_level::SCHEMA_REGISTRY;
 use drave_metadata::state::image::{Image, Topic};
 use drave_metadata::state::topic_configs::tiering::is_tiered;
 use tokio::time::Instant;
@@ -50,7 +49,7 @@ pub(super) async fn upload(
     wait: Duration,
 ) -> bool {
     let (remote, image) = (round.remote, round.image);
-    if image.feature_level < SCHEMA_REGISTRY || !(has_backup || has_tiered_topic(image)) {
+    if !has_backup && !has_tiered_topic(image) {
         return true;
     }
     let Some(group) = group_in(image) else {

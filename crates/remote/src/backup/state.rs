@@ -6,7 +6,6 @@ use drave_base::scaled;
 use drave_config::Config;
 use drave_metadata::state::acls::Permission;
 use drave_metadata::state::command::{Command, ConfigResource};
-use drave_metadata::state::feature_level::{FeatureLevel, RETENTION_HOLDS};
 use drave_metadata::state::image::Image;
 use drave_metadata::state::retention_holds::RESTORE_HOLD;
 use drave_metadata::state::topic_configs::{CORDONED, FILL, broker_values, topic_config};
@@ -57,14 +56,13 @@ pub(crate) fn topic_configs(
     topic: &TopicBackup,
     defaults: &Configs,
     until_ms: Option<i64>,
-    level: FeatureLevel,
 ) -> Vec<(String, String)> {
     let mut configs = Configs::clone(&topic.defaults);
     configs.retain(|name, value| defaults.get(name) != Some(value));
     configs.extend(topic.configs.clone());
     configs.retain(|name, _| !name.ends_with(".throttled.replicas"));
     configs.remove(RESTORE_HOLD);
-    if topic.has_history_since(until_ms) || level < RETENTION_HOLDS {
+    if topic.has_history_since(until_ms) {
         configs
             .extend(["retention.bytes", "retention.ms"].map(|it| (it.to_owned(), "-1".to_owned())));
     }
@@ -135,15 +133,12 @@ mod tests {
     use crate::catalog::samples::catalog;
 
     #[test]
-    fn retention_is_unlimited_only_if_the_cluster_cannot_hold_it() {
+    fn a_restored_topic_keeps_its_retention_but_not_the_hold_of_an_earlier_restore() {
         let mut topic = catalog(1, 0..10).topics.pop_first().unwrap().1;
         topic.configs.insert("retention.ms".into(), "5".into());
         topic.configs.insert(RESTORE_HOLD.into(), "7".into());
-        for (level, expected) in [(13, "-1"), (14, "5")] {
-            let configs = topic_configs(&topic, &Configs::new(), None, FeatureLevel(level));
-            let configs = BTreeMap::from_iter(configs);
-            assert_eq!(configs["retention.ms"], expected);
-            assert!(!configs.contains_key(RESTORE_HOLD));
-        }
+        let configs = BTreeMap::from_iter(topic_configs(&topic, &Configs::new(), None));
+        assert_eq!(configs["retention.ms"], "5");
+        assert!(!configs.contains_key(RESTORE_HOLD));
     }
 }

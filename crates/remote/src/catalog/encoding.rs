@@ -8,7 +8,6 @@ use std::io::{self, Read, Write};
 
 use bytes::Bytes;
 use drave_base::scaled;
-use drave_metadata::state::feature_level::{FeatureLevel, LOG_IDENTITIES};
 use drave_metadata::state::remote::CatalogId;
 use drave_partition::tiers::manifest::Manifest;
 use drave_raft::{FormatError, codec};
@@ -22,10 +21,11 @@ use crate::limits::{REMOTE_CATALOG_BASE_BYTES_MIN, REMOTE_CATALOG_BYTES_MAX};
 
 const FULL_MAGIC: &[u8] = b"DRAVE-C";
 const DELTA_MAGIC: &[u8] = b"DRAVE-P";
+/// Versions 1 to 3 are only read.
 const EXTENDED_VERSION: u8 = 2;
-/// The same record as version 2, for a catalog that may lack schemas. Requires feature level 12.
+/// The same record as version 2, for a catalog that may lack schemas.
 const LACKING_SCHEMAS_VERSION: u8 = 3;
-/// Requires feature level 13.
+/// The version that is written.
 const IDENTIFIED_VERSION: u8 = 4;
 /// Maximum number of deltas per base.
 const DELTAS_MAX: u64 = scaled!(120, 3);
@@ -60,19 +60,11 @@ impl Base {
 }
 
 impl Catalog {
-    /// Encodes version 1, which has no consistent point and no history.
-    pub(crate) fn encode_v1(&self) -> Bytes {
-        seal(FULL_MAGIC.to_vec(), &codec::encode(VERSION, self), &[])
-    }
-
     /// Returns the object, and the base for the next catalog. The base is replaced once the total
     /// cost of its deltas reaches the cost of a new base.
-    pub(crate) fn encode(
-        &mut self,
-        level: FeatureLevel,
-        base: Option<Base>,
-    ) -> (Bytes, Option<Base>) {
-        let (id, record) = (self.id, self.record(level));
+    pub(crate) fn encode(&mut self, base: Option<Base>) -> (Bytes, Option<Base>) {
+        let id = self.id;
+        let record = self.record();
         if let Some(mut base) = base.filter(|it| is_near(it.id, id)) {
             let CatalogId { sequence, nonce } = base.id;
             let header = [DELTA_MAGIC, &sequence.to_be_bytes(), nonce.as_bytes()].concat();
@@ -97,7 +89,7 @@ impl Catalog {
         )
     }
 
-    fn record(&self, level: FeatureLevel) -> Bytes {
+    fn record(&self) -> Bytes {
         let (mut plain, mut added, mut logs) = (self.clone(), Vec::new(), Vec::new());
         for it in plain.partitions_mut() {
             if it.complete_at_ms == self.taken_at_ms {
@@ -108,16 +100,8 @@ impl Catalog {
             added.push((it.point.take(), std::mem::take(&mut it.history)));
         }
         let extended = (plain, self.transactions, added);
-        if level >= LOG_IDENTITIES {
-            let record = (extended, self.may_lack_schemas, self.lacks_point, logs);
-            return codec::encode::<Identified>(IDENTIFIED_VERSION, &record);
-        }
-        let version = if self.may_lack_schemas {
-            LACKING_SCHEMAS_VERSION
-        } else {
-            EXTENDED_VERSION
-        };
-        codec::encode::<Extended>(version, &extended)
+        let record = (extended, self.may_lack_schemas, self.lacks_point, logs);
+        codec::encode::<Identified>(IDENTIFIED_VERSION, &record)
     }
 
     /// Whether the catalog `id` must stay in the bucket, given that `self` is the newest catalog
@@ -195,7 +179,7 @@ fn parse(record: &[u8]) -> Result<Catalog, FormatError> {
         if let Some(point) = &mut it.point {
             point.start_offset = start;
         }
-        // Earlier versions can have a time of compaction for a log that was never compacted.
+        // Versions before 4 can have a time of compaction for a log that was never compacted.
         if version < IDENTIFIED_VERSION && round_of(&it.manifest) == 0 {
             it.history.compacted_at_ms = 0;
         }
@@ -266,7 +250,10 @@ fn decompress(frame: &[u8], dictionary: &[u8]) -> io::Result<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalog::samples::{catalog, manifest};
+    use crate::catalog::samples::{NOW_MS, catalog, manifest};
+
+    /// The encoding of [`NOW_MS`].
+    const GOLDEN_NOW_MS: &[u8] = &[252, 0x80, 0x84, 0x1e, 0];
 
     /// Begins the next round, in which the first `changed` partitions have new manifests.
     fn advance(catalog: &mut Catalog, changed: usize) {
@@ -284,10 +271,10 @@ mod tests {
     #[test]
     fn a_delta_of_10_000_partitions_has_a_size_proportional_to_its_changes() {
         let mut catalog = catalog(10_000, 0..80);
-        let (full, base) = catalog.encode(LOG_IDENTITIES, None);
+        let (full, base) = catalog.encode(None);
         for (changed, fraction) in [(0, 1_000), (100, 50)] {
             advance(&mut catalog, changed);
-            let (delta, _) = catalog.encode(LOG_IDENTITIES, base.clone());
+            let (delta, _) = catalog.encode(base.clone());
             println!("{changed} changed: {} of {} bytes", delta.len(), full.len());
             assert!(delta.len() < full.len() / fraction);
             let decoded = Catalog::decode(catalog.id, &delta, &full).unwrap();
@@ -299,7 +286,7 @@ mod tests {
     #[test]
     fn a_base_catalog_is_kept_until_it_is_too_old_or_its_deltas_too_large() {
         let mut catalog = catalog(200, 0..80);
-        let (first, (_, base)) = (catalog.id, catalog.encode(LOG_IDENTITIES, None));
+        let (first, (_, base)) = (catalog.id, catalog.encode(None));
         for (age, changed, is_kept) in [
             (DELTAS_MAX, 0, true),
             (DELTAS_MAX + 1, 0, false),
@@ -307,73 +294,113 @@ mod tests {
         ] {
             advance(&mut catalog, changed);
             catalog.id.sequence = first.sequence + age;
-            let (object, _) = catalog.encode(LOG_IDENTITIES, base.clone());
+            let (object, _) = catalog.encode(base.clone());
             assert_eq!(Catalog::base_of(&object), is_kept.then_some(first));
             assert_eq!(catalog.needs(first, None), is_kept);
             assert_eq!(catalog.needs(first, Some(catalog.id)), age <= DELTAS_MAX);
         }
     }
 
+    /// The encoding of `catalog(1, 0..0)` in version 1, with this time for its partition.
+    fn golden_catalog(complete_at_ms: &[u8]) -> Vec<u8> {
+        let nil_uuid = [&[16], &[0; 16][..]].concat();
+        let id = [&[1], &nil_uuid[..]].concat();
+        let empty_manifest = [0; 17];
+        let partition = [&empty_manifest, complete_at_ms, &[0, 0, 0]].concat();
+        let topic = [b"\x05topic", &[0, 1, 0, 1][..], &partition, &[0, 0, 0]].concat();
+        let topics = [&[1], &nil_uuid[..], &topic].concat();
+        let interval_ms = [251, 0xe8, 0x03];
+        let cluster = [&[1, 0, 0, 0, 0, 253, 0xfe], &[0xff; 7][..]].concat();
+        let fields: [&[u8]; 8] = [
+            &id,
+            &nil_uuid,
+            GOLDEN_NOW_MS,
+            &[0],
+            &topics,
+            &[0],
+            &interval_ms,
+            &cluster,
+        ];
+        fields.concat()
+    }
+
+    /// The record of `catalog(1, 0..0)` in version 2. Its partition has a point at offset 0, and
+    /// was compacted at the time 9.
+    fn golden_extended() -> Vec<u8> {
+        let mut record = golden_catalog(&[1]);
+        let transactions = [1];
+        let point = [1, 0, 0, 0, 0, 0, 0, 0];
+        let history = [0, 18, 0];
+        record.extend([&transactions[..], &[1], &point, &history].concat());
+        record
+    }
+
+    fn decode_record(version: u8, body: &[u8]) -> Catalog {
+        let object = seal(FULL_MAGIC.to_vec(), &[&[version], body].concat(), &[]);
+        Catalog::decode(catalog(1, 0..0).id, &object, &[]).unwrap()
+    }
+
     #[test]
-    fn the_feature_level_and_the_schemas_decide_the_version() {
-        let mut catalog = catalog(1, 0..80);
-        let it = catalog.partitions_mut().next().unwrap();
-        (
-            it.group,
-            it.history.replaced_at_ms,
-            it.history.compacted_at_ms,
-        ) = (7, 8, 9);
-        for (level, may_lack_schemas, version, log) in [
-            (12, false, 2, (0, 0, 0)),
-            (12, true, 3, (0, 0, 0)),
-            (13, false, 4, (7, 8, 9)),
-            (13, true, 4, (7, 8, 9)),
-        ] {
-            catalog.may_lack_schemas = may_lack_schemas;
-            let level = FeatureLevel(level);
-            assert_eq!(codec::version_of(&catalog.record(level)).unwrap(), version);
-            let (object, _) = catalog.encode(level, None);
-            let mut decoded = Catalog::decode(catalog.id, &object, &[]).unwrap();
-            assert_eq!(decoded.may_lack_schemas, may_lack_schemas);
-            let it = decoded.partitions_mut().next().unwrap();
-            assert_eq!(
-                (
-                    it.group,
-                    it.history.replaced_at_ms,
-                    it.history.compacted_at_ms
-                ),
-                log
-            );
+    fn version_1_is_read_without_a_point_or_a_history() {
+        let catalog = decode_record(1, &golden_catalog(GOLDEN_NOW_MS));
+        assert_eq!(catalog.transactions, Transactions::Unknown);
+        assert_eq!(catalog.complete_at_ms(), Some(NOW_MS));
+        let topic = &catalog.topics[&Uuid::nil()];
+        assert_eq!(topic.name, "topic");
+        assert!(topic.partitions[0].point.is_none());
+        assert_eq!(topic.partitions[0].history.forgotten_at_ms, NOW_MS);
+    }
+
+    #[test]
+    fn versions_2_and_3_are_read_without_the_identities_of_logs() {
+        for (version, may_lack_schemas) in [(2, false), (3, true)] {
+            let catalog = decode_record(version, &golden_extended());
+            assert_eq!(catalog.may_lack_schemas, may_lack_schemas);
+            assert_eq!(catalog.transactions, Transactions::Unused);
+            assert_eq!(catalog.complete_at_ms(), Some(NOW_MS));
+            let partition = &catalog.topics[&Uuid::nil()].partitions[0];
+            assert_eq!(partition.point.as_ref().unwrap().start_offset, None);
+            assert_eq!(partition.group, 0);
+            assert_eq!(partition.history.replaced_at_ms, 0);
+            assert_eq!(partition.history.compacted_at_ms, 0);
         }
     }
 
     #[test]
     fn version_4_appends_the_logs_to_the_record_of_version_2() {
-        let mut catalog = catalog(2, 0..80);
-        let it = catalog.partitions_mut().next().unwrap();
-        (it.group, it.history.replaced_at_ms, it.is_mirrored) = (7, 8, true);
-        it.point = Some(Point {
+        let mut catalog = catalog(1, 0..0);
+        let partition = catalog.partitions_mut().next().unwrap();
+        partition.group = 7;
+        partition.history.replaced_at_ms = 8;
+        partition.history.compacted_at_ms = 9;
+        partition.is_mirrored = true;
+        partition.point = Some(Point {
             start_offset: Some(3),
             ..Point::default()
         });
-        catalog.lacks_point = true;
-        let older = catalog.record(FeatureLevel(12));
-        let expected = [&[4], &older[1..], &[0, 1, 2, 7, 16, 1, 1, 6, 0, 0, 0, 0]].concat();
-        assert_eq!(catalog.record(LOG_IDENTITIES), expected);
-        assert_eq!(parse(&expected).unwrap().record(LOG_IDENTITIES), expected);
+        for may_lack_schemas in [false, true] {
+            catalog.may_lack_schemas = may_lack_schemas;
+            catalog.lacks_point = !may_lack_schemas;
+            let mut body = golden_extended();
+            body.extend([may_lack_schemas, !may_lack_schemas].map(u8::from));
+            body.extend([1, 7, 16, 1, 1, 6]);
+            let expected = [&[4], &body[..]].concat();
+            assert_eq!(catalog.record(), expected);
+            assert_eq!(decode_record(4, &body).record(), expected);
+        }
     }
 
     #[test]
     fn a_delta_with_a_truncated_or_wrong_base_is_corrupt() {
         let (mut right, mut other) = (catalog(200, 0..80), catalog(200, 0..80));
-        let (full, base) = right.encode(LOG_IDENTITIES, None);
+        let (full, base) = right.encode(None);
         advance(&mut right, 1);
-        let (delta, _) = right.encode(LOG_IDENTITIES, base);
+        let (delta, _) = right.encode(base);
         for base in [
             Bytes::new(),
             full.slice(..99),
             delta.clone(),
-            other.encode(LOG_IDENTITIES, None).0,
+            other.encode(None).0,
         ] {
             assert!(Catalog::decode(right.id, &delta, &base).is_err_and(|it| it.is_corruption()));
         }

@@ -31,7 +31,6 @@ use std::time::Duration;
 use drave_base::planted_bugs::{COLLECT_HELD_POSITIONS, DELETE_BEFORE_REPACK};
 use drave_config::memory::Memory;
 use drave_metadata::peer_calls::{self, PeerRequest};
-use drave_metadata::state::feature_level::REMOTE_MAINTENANCE;
 use drave_metadata::state::remote::CatalogId;
 use drave_metadata::state::topic_configs::TopicSettings;
 use drave_object_store::{Store, StoreError};
@@ -188,8 +187,7 @@ impl Collector<'_> {
 
     async fn search(&mut self, start: Rank) -> Result<Rank, RemoteError> {
         let (remote, before) = (self.remote, self.remote.metadata.image());
-        let may_repack = before.feature_level >= REMOTE_MAINTENANCE
-            && remote.bucket.settings().remote_log_repack_enable;
+        let may_repack = remote.bucket.settings().remote_log_repack_enable;
         if std::mem::replace(&mut self.may_repack, may_repack) != may_repack {
             self.ledger.touch_scheduled();
         }
@@ -416,8 +414,7 @@ async fn has_unused_block(store: &Store, entry: &Entry) -> Result<bool, StoreErr
 /// Sends a request to all brokers. If the request is lost, the next search sends it again.
 async fn broadcast(remote: &Remote, request: &(impl PeerRequest + Sync)) {
     let image = remote.metadata.image();
-    if image.feature_level >= REMOTE_MAINTENANCE {
-        let call = |id: &u32| peer_calls::call(&remote.raft, *id, request, CALL_TIMEOUT);
-        join_all(Vec::from_iter(image.brokers.keys().map(call))).await;
-    }
+
+    let call = |id: &u32| peer_calls::call(&remote.raft, *id, request, CALL_TIMEOUT);
+    join_all(Vec::from_iter(image.brokers.keys().map(call))).await;
 }

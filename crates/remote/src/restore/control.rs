@@ -171,7 +171,6 @@ async fn create_topics(
                 &catalog.topics[&it.source_id],
                 &defaults,
                 restore.request.until_ms,
-                image.feature_level,
             ),
         })
         .collect();

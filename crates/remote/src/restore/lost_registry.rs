@@ -1,7 +1,6 @@
 //! Lets the restore of a single topic bring back the schema registry.
 
 use drave_metadata::schemas_topic::{self, SCHEMAS_TOPIC, is_registry};
-use drave_metadata::state::feature_level::SCHEMA_REGISTRY;
 use drave_metadata::state::image::Image;
 use drave_metadata::state::remote::Restore;
 
@@ -36,11 +35,6 @@ pub(super) async fn prepare(
 ) -> Result<(), RemoteError> {
     if restore.request.topic.is_none() || !restore.topics.contains_key(SCHEMAS_TOPIC) {
         return Ok(());
-    }
-    if image.feature_level < SCHEMA_REGISTRY {
-        return Err(refused(
-            "the schema registry needs a finalized upgrade: see `drave cluster upgrade`",
-        ));
     }
     let Some(existing) = schemas_topic::find(image) else {
         return Ok(remote.metadata.skip_schema_ids().await?);

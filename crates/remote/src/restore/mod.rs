@@ -37,7 +37,6 @@ use std::time::Duration;
 use drave_metadata::SUBMIT_TIMEOUT;
 use drave_metadata::restore_api::{Backup, Choice, Options, Preview, Progress};
 use drave_metadata::state::command::Refusal;
-use drave_metadata::state::feature_level::REMOTE_STORAGE;
 use drave_metadata::state::image::Image;
 use drave_metadata::state::remote::{RemoteChange, Request, Restore, Step};
 use drave_object_store::StoreError;
@@ -211,10 +210,6 @@ async fn current_image(remote: &Remote) -> Result<Arc<Image>, RemoteError> {
     if image.coordinators.is_empty() {
         Err(unavailable(
             "the brokers of the new cluster have not all started",
-        ))
-    } else if image.feature_level < REMOTE_STORAGE {
-        Err(refused(
-            "remote storage needs a finalized upgrade: see `drave cluster upgrade`",
         ))
     } else {
         Ok(image)

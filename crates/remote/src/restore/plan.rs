@@ -10,7 +10,6 @@ use drave_metadata::protected_topics::{Protected, check_creation};
 use drave_metadata::restore_api::{Backup, BackupTopic, Choice, Options};
 use drave_metadata::schemas_topic::SCHEMAS_TOPIC;
 use drave_metadata::state::account::{Account, Cause, Row};
-use drave_metadata::state::feature_level::{ACCOUNTS, CONSISTENT_BACKUPS};
 use drave_metadata::state::image::Image;
 use drave_metadata::state::names::{
     COORDINATOR_TOPICS, METADATA_TOPIC, kafka_uuid, summarize, topic_name_fault,
@@ -29,7 +28,7 @@ use crate::Remote;
 use crate::bucket::read_catalog;
 use crate::catalog::{Catalog, PartitionBackup, Transactions};
 use crate::error::RemoteError;
-use crate::format::{origin_of, split_region};
+use crate::format::origin_of;
 
 /// A plan is outdated if a catalog is published before it is committed.
 const ATTEMPTS_MAX: usize = 16;
@@ -87,12 +86,6 @@ async fn attempt(
     url: &str,
 ) -> Result<(), RemoteError> {
     let state = &image.remote;
-    let has_options = options != Options::default();
-    if image.feature_level < CONSISTENT_BACKUPS && (has_options || split_region(url).1.is_some()) {
-        return Err(refused(
-            "--skip-missing, --latest and ?region= need a finalized upgrade: see `drave cluster upgrade`",
-        ));
-    }
     let is_repeated = |it: &Restore| {
         it.request == *request
             && state.losses.options.latest == options.latest
@@ -193,18 +186,8 @@ async fn attempt(
         restore.warnings.push(warning.to_owned());
     }
     lost_registry::prepare(remote, image, &restore).await?;
-    if image.feature_level < ACCOUNTS {
-        let rows = account.rows().iter();
-        restore.warnings.extend(rows.map(Row::to_string));
-    }
-    let (previous, restore) = (state.restore_id(), restore.into());
-    let change = if image.feature_level >= ACCOUNTS {
-        RemoteChange::BeginCountedRestore(previous, restore, options, account)
-    } else if has_options {
-        RemoteChange::BeginRestoreWith(previous, restore, options)
-    } else {
-        RemoteChange::BeginRestore(previous, restore)
-    };
+    let change =
+        RemoteChange::BeginCountedRestore(state.restore_id(), restore.into(), options, account);
     remote.change(change).await
 }
 
@@ -512,7 +495,7 @@ pub(super) async fn list(remote: &Remote, from: Option<String>) -> Result<Backup
     let mut topics: Vec<_> = topics.collect();
     topics.sort_by(|a, b| (&a.name, a.deleted_at_ms).cmp(&(&b.name, b.deleted_at_ms)));
     Ok(Backup {
-        catalog: Some(catalog.id),
+        catalog: catalog.id,
         url,
         cluster_id: kafka_uuid(catalog.cluster_id),
         complete_at_ms: source.catalog.complete_at_ms,

@@ -155,8 +155,8 @@ impl Scan {
         let has = |cause| self.consistent.rows().iter().any(|it| it.cause == cause);
         let deleted = [Cause::InputDeleted, Cause::DeletedAfterPoint];
         Discarded {
-            consistent: Some(self.consistent.clone()),
-            latest: Some(self.latest.clone()),
+            consistent: self.consistent.clone(),
+            latest: self.latest.clone(),
             committed: count(sum(&self.consistent, &[Cause::AfterPoint])),
             open: count(sum(&self.consistent, &[Cause::OpenTransaction])),
             deleted_input_at_point: sum(&self.consistent, &deleted),

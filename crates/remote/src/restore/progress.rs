@@ -112,8 +112,8 @@ pub(super) async fn describe(remote: &Remote) -> Result<Option<Progress>, Remote
     };
     let (source, topics) = (&restore.source, image.restored_topics(restore));
     let mut progress = Progress {
-        id: Some(restore.id),
-        catalog: Some(source.catalog.id),
+        id: restore.id,
+        catalog: source.catalog.id,
         account: image.remote.account.as_deref().cloned(),
         request: restore.request.clone(),
         options: image.remote.losses.options,

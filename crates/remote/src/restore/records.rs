@@ -10,8 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drave_config::memory::Memory;
-use drave_metadata::restore_api::{Cause, Gap};
-use drave_metadata::state::feature_level::CONSISTENT_BACKUPS;
+use drave_metadata::restore_api::Gap;
 use drave_metadata::state::image::Image;
 use drave_metadata::state::remote::{RemoteChange, Restore, Step};
 use drave_partition::Partition;
@@ -214,8 +213,7 @@ impl Task {
     /// Stores the gaps in the metadata. Fails if the operator has not accepted all of them.
     async fn record_gaps(&self, recorded: &mut Vec<Gap>, gaps: &[Gap]) -> Result<(), RemoteError> {
         let image = self.remote.metadata.image();
-        let can_record = image.feature_level >= CONSISTENT_BACKUPS;
-        if can_record && recorded != gaps {
+        if recorded != gaps {
             let change = RemoteChange::SetGaps {
                 restore: self.restore.id,
                 group: self.replica.group().0,
@@ -224,12 +222,10 @@ impl Task {
             };
             self.remote.change(change).await?;
         }
-        // Before the upgrade is finalized, the other causes are warnings of the plan.
-        let blocking = gaps
-            .iter()
-            .find(|it| can_record || matches!(it.cause, Cause::Object(_)));
-        let blocking = blocking.filter(|_| !image.remote.losses.options.skip_missing);
-        blocking.map_or(Ok(()), |it| Err(refused(it.to_string())))
+        match gaps.first() {
+            Some(gap) if !image.remote.losses.options.skip_missing => Err(refused(gap.to_string())),
+            _ => Ok(()),
+        }
     }
 
     /// Imports the rest of the log, and aborts the transactions that commit from `point_end` on.

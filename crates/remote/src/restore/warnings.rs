@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use drave_config::AuthorizerMode;
 use drave_config::authorization::mode_of;
-use drave_metadata::state::feature_level::{CONSISTENT_BACKUPS, RETENTION_HOLDS};
 use drave_metadata::state::names::summarize;
 use drave_metadata::state::remote::Restore;
 use drave_primitives::CollectTree;
@@ -18,20 +17,8 @@ pub(super) fn add(remote: &Remote, restore: &mut Restore, catalog: &Catalog) {
         .warnings
         .extend(exposure(remote, restore, catalog).map(str::to_owned));
     add_for_topics(restore, catalog);
-    if remote.metadata.image().feature_level < RETENTION_HOLDS {
-        let warning = "a hold on retention needs a finalized upgrade, so the restored topics have \
-                       unlimited retention: set retention.ms and retention.bytes again";
-        restore.warnings.push(warning.to_owned());
-    }
     if restore.request.topic.is_none() {
         restore.warnings.extend(deleted_topics(restore, catalog));
-    }
-    if restore.request.until_ms.is_some()
-        && remote.metadata.image().feature_level < CONSISTENT_BACKUPS
-    {
-        let warning = "records from before the chosen time may be missing because of retention, \
-                       compaction or unordered timestamps: the check needs a finalized upgrade";
-        restore.warnings.push(warning.to_owned());
     }
 }
 

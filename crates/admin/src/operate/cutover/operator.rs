@@ -51,8 +51,7 @@ pub async fn poll(
         let sent = Instant::now();
         let mut mirror = operator.describe().await?;
         // A slow response must not make an earlier check look recent.
-        let readiness = mirror.readiness.as_mut();
-        if let Some(age_ms) = readiness.and_then(|it| it.checked_ms_ago.as_mut()) {
+        if let Some(age_ms) = &mut mirror.readiness.checked_ms_ago {
             *age_ms += sent.elapsed().as_millis() as u64;
         }
         if is_done(&mirror)? {

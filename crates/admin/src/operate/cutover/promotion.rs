@@ -56,7 +56,7 @@ pub async fn check(
     args: &Options,
 ) -> anyhow::Result<Description> {
     let mirror = operator.describe().await?;
-    if args.accept_unknown && args.mode != Mode::Now && mirror.account.is_some() {
+    if args.accept_unknown && args.mode != Mode::Now {
         let topics = names(undecided(&mirror, &names(selection.of(&mirror)?)));
         operator.act(Action::AcceptUnknown { topics }).await?;
     }

@@ -27,18 +27,15 @@ pub fn is_after(ms_ago: Option<u64>, time: Instant) -> bool {
     ms_ago.is_some_and(|ms| Duration::from_millis(ms) <= time.elapsed())
 }
 
-/// The findings of the controller's latest check.
-pub fn findings(mirror: &Description) -> &[Finding] {
-    mirror.readiness.as_ref().map_or(&[], |it| &it.findings)
-}
-
 /// Returns the messages of the findings of this kind that concern the selected topics.
 pub fn messages(
     mirror: &Description,
     selection: &impl Selector,
     kind: FindingKind,
 ) -> BTreeSet<String> {
-    let found = findings(mirror)
+    let found = mirror
+        .readiness
+        .findings
         .iter()
         .filter(|it| it.kind == kind && it.applies_to(|it| selection.matches(it)));
     found.map(|it| it.message.clone()).collect_tree()
@@ -48,7 +45,9 @@ pub fn messages(
 pub fn left_out<'a>(mirror: &'a Description, selection: &impl Selector) -> Vec<&'a Finding> {
     let is_left_out =
         |topic: &str| selection.matches(topic) && mirror.topics.iter().all(|it| it.name != topic);
-    findings(mirror)
+    mirror
+        .readiness
+        .findings
         .iter()
         .filter(|it| {
             it.kind != FindingKind::Warning && it.topic.as_deref().is_some_and(is_left_out)
@@ -58,13 +57,7 @@ pub fn left_out<'a>(mirror: &'a Description, selection: &impl Selector) -> Vec<&
 
 /// Whether the controller has checked the mirror after `time`.
 pub fn is_checked_after(mirror: &Description, time: Instant) -> bool {
-    is_after(
-        mirror
-            .readiness
-            .as_ref()
-            .map_or(mirror.synced_ms_ago, |it| it.checked_ms_ago),
-        time,
-    )
+    is_after(mirror.readiness.checked_ms_ago, time)
 }
 
 fn not_ready(mirror: &Description, reasons: impl IntoIterator<Item = String>) -> NotReady {
@@ -86,13 +79,6 @@ fn check(mirror: &Description, selection: &impl Selector, started: Instant) -> a
         if mirror.paused || is_checked_after(mirror, started) {
             reasons.extend(late_writes(mirror).map(ToString::to_string));
         }
-    } else if mirror.readiness.is_none() {
-        reasons.extend(
-            faults(mirror)
-                .iter()
-                .filter(|it| it.problem.kind.stops())
-                .map(ToString::to_string),
-        );
     } else if is_checked_after(mirror, started) {
         reasons = messages(mirror, selection, FindingKind::Blocked);
     }
@@ -132,11 +118,7 @@ pub async fn wait(
         );
         Ok(is_ready)
     });
-    let mirror = ready.await?;
-    if mirror.readiness.is_none() {
-        operator.note("only the lag was checked: upgrade the brokers for a full readiness check");
-    }
-    Ok(mirror)
+    ready.await
 }
 
 /// Waits until every partition has reached its source's end offset from the previous poll.

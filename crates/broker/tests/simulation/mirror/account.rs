@@ -18,7 +18,7 @@ use crate::cluster::STATE;
 use crate::consumer;
 
 fn rows(mirror: &Description) -> impl Iterator<Item = &Row> {
-    mirror.account.iter().flat_map(Account::rows)
+    mirror.account.rows().iter()
 }
 
 fn counts(mirror: &Description) -> Account {
@@ -50,7 +50,7 @@ pub(super) fn check_forced(scenario: &Scenario, printed: &Description) -> Result
 async fn checked(scenario: &Scenario, is_done: fn(&Description) -> bool) -> Result<Description> {
     let (command, started) = (Command::new(scenario, &[]), Instant::now());
     let checked = poll(&command, |mirror| {
-        let age_ms = mirror.readiness.as_ref().and_then(|it| it.checked_ms_ago);
+        let age_ms = mirror.readiness.checked_ms_ago;
         let is_led = mirror
             .topics
             .iter()

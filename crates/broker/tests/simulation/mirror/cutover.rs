@@ -115,7 +115,7 @@ fn remedy(scenario: &Scenario, message: &str, workers: bool) {
 
 /// The findings for the orders that make `describe --wait` fail or wait.
 fn obstacles(mirror: &Description) -> impl Iterator<Item = &Finding> {
-    let findings = mirror.readiness.iter().flat_map(|it| &it.findings);
+    let findings = mirror.readiness.findings.iter();
     findings.filter(|it| {
         matches!(it.kind, FindingKind::Blocked | FindingKind::Pending)
             && it.applies_to(|topic| topic == ORDERS.0)

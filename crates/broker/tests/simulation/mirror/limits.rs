@@ -268,10 +268,12 @@ async fn mirror_until_ready(
 }
 
 fn is_ready(mirror: &Description) -> bool {
-    mirror.readiness.as_ref().is_some_and(|readiness| {
-        readiness.checked_ms_ago.is_some()
-            && (readiness.findings.iter()).all(|it| it.kind == FindingKind::Warning)
-    })
+    let readiness = &mirror.readiness;
+    readiness.checked_ms_ago.is_some()
+        && readiness
+            .findings
+            .iter()
+            .all(|it| it.kind == FindingKind::Warning)
 }
 
 /// Returns the duration of the next readiness check, which must find no obstacle.
@@ -286,7 +288,7 @@ async fn next_check(client: &mut Client) -> Result<(u64, Description)> {
     // The margin exceeds the latency of a description.
     let after_ms = now_ms() + 100;
     wait_for(client, |mirror| {
-        let ms = mirror.readiness.as_ref()?.checked_ms_ago?;
+        let ms = mirror.readiness.checked_ms_ago?;
         (now_ms() > after_ms + ms).then_some((ms, mirror))
     })
     .await

@@ -146,7 +146,7 @@ async fn operate(scenario: Arc<Scenario>, adopt: bool) -> Result<Report> {
         ..Request::default()
     };
     let (progress, command) = restore(&mut Client::new(&scenario.cluster), request).await?;
-    let key = Key::Catalog(progress.catalog.context("the report has no catalog")?).to_string();
+    let key = Key::Catalog(progress.catalog).to_string();
     let catalog = read_catalog(scenario.store().bucket(ORIGINAL), &key);
     let catalog = catalog.context("the restored catalog is missing")?;
     if let Transactions::ConsistentAt(at_ms) = catalog.transactions {
