@@ -4,10 +4,9 @@
 //! receiving broker authorizes the request as that principal. Kafka uses similar envelopes from
 //! brokers to the controller (KIP-590).
 
-use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -19,8 +18,6 @@ use drave_config::protocol::ClientListener;
 use drave_kafka_server::{Connection, Dispatch, Dispatched};
 use drave_metadata::peer_calls::{self, Service, peer_request};
 use drave_protocol::header;
-use drave_raft::{CallError, PeerStatus};
-use drave_storage::Unpoisoned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
@@ -39,8 +36,6 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 /// This broker's placeholder address until it has registered. Afterwards, all brokers use their
 /// advertised addresses.
 const THIS_BROKER: &str = "this broker";
-/// Brokers whose highest feature level is at most this don't support [`Envelope`].
-const OLDER_LEVEL_MAX: u16 = 6;
 
 /// A request and its principal. Sent between brokers.
 #[derive(Serialize, Deserialize)]
@@ -99,9 +94,6 @@ fn listener(broker: &Broker) -> ClientListener {
     })
 }
 
-/// Brokers that run an older version without support for envelopes.
-pub type OlderBrokers = Arc<Mutex<BTreeSet<u32>>>;
-
 /// The identity on whose behalf requests are forwarded.
 #[derive(Clone)]
 pub struct Sender {
@@ -114,8 +106,9 @@ pub struct Sender {
 }
 
 /// Returns a cluster client whose requests are authorized as the sender.
-pub fn cluster_for(broker: &Arc<Broker>, sender: Sender, older: &OlderBrokers) -> Cluster {
-    let (broker, older, client_id) = (broker.clone(), older.clone(), sender.client_id);
+pub fn cluster_for(broker: &Arc<Broker>, sender: Sender) -> Cluster {
+    let broker = broker.clone();
+    let client_id = sender.client_id;
     let own = address_of(&broker, broker.config.node_id).unwrap_or_else(|| THIS_BROKER.to_owned());
     let bootstrap = own.clone();
     let dial = move |address: &str| {
@@ -123,12 +116,7 @@ pub fn cluster_for(broker: &Arc<Broker>, sender: Sender, older: &OlderBrokers) -
         let id = here.or_else(|| broker_at(&broker, address));
         let id = id.ok_or(io::ErrorKind::NotFound)?;
         let (client, server) = tokio::io::duplex(ENVELOPE_PIPE_BYTES);
-        tokio::spawn(carry(
-            (broker.clone(), older.clone()),
-            sender.clone(),
-            id,
-            server,
-        ));
+        tokio::spawn(carry(broker.clone(), sender.clone(), id, server));
         Ok(client)
     };
     let security = Security::dialed(Arc::new(dial));
@@ -142,7 +130,7 @@ pub fn balancer_client(broker: &Arc<Broker>) -> Cluster {
         address: Ipv4Addr::LOCALHOST.into(),
         client_id: BALANCER_CLIENT_ID,
     };
-    cluster_for(broker, sender, &OlderBrokers::default())
+    cluster_for(broker, sender)
 }
 
 fn address_of(broker: &Broker, id: u32) -> Option<String> {
@@ -157,20 +145,8 @@ fn broker_at(broker: &Broker, address: &str) -> Option<u32> {
     brokers.find(|id| address_of(broker, *id).is_some_and(|it| it == address))
 }
 
-/// Whether the broker's version predates envelopes. Newer versions reject them too during startup.
-fn is_older(peers: &[PeerStatus], broker: u32) -> bool {
-    peers
-        .iter()
-        .any(|peer| peer.broker == broker && peer.levels.max <= OLDER_LEVEL_MAX)
-}
-
 /// Forwards a connection's requests in order, until the client or the broker closes it.
-async fn carry(
-    (broker, older): (Arc<Broker>, OlderBrokers),
-    sender: Sender,
-    to: u32,
-    mut stream: DuplexStream,
-) {
+async fn carry(broker: Arc<Broker>, sender: Sender, to: u32, mut stream: DuplexStream) {
     while let Ok(length) = stream.read_u32().await {
         if length as usize > ENVELOPE_BYTES_MAX {
             return;
@@ -185,12 +161,6 @@ async fn carry(
             request: request.into(),
         };
         let responded = peer_calls::call(&broker.raft, to, &envelope, CALL_TIMEOUT).await;
-        let is_unknown = matches!(responded, Err(CallError::UnknownService(..)));
-        if is_unknown && is_older(&broker.raft.peers(), to) {
-            older.lock().unpoisoned().insert(to);
-        } else if is_unknown || responded.is_ok() {
-            older.lock().unpoisoned().remove(&to);
-        }
         let Ok(Some(response)) = responded else {
             return;
         };
@@ -203,27 +173,5 @@ async fn carry(
         if written.await.is_err() {
             return;
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_broker_below_feature_level_7_lacks_envelope_support() {
-        let peer = |broker: u32, max: u16| PeerStatus {
-            broker,
-            replica: None,
-            alive: true,
-            present: true,
-            incarnation: 1,
-            sync_age_ms: 0,
-            levels: drave_raft::Levels { min: 1, max },
-        };
-        let peers = [peer(1, 6), peer(2, 7)];
-        assert!(is_older(&peers, 1));
-        assert!(!is_older(&peers, 2));
-        assert!(!is_older(&peers, 3));
     }
 }

@@ -11,7 +11,6 @@ use std::time::Duration;
 use drave_extensions::share_counts::ShareCounts;
 use drave_extensions::waiting_records::WaitingRecords;
 use drave_metadata::peer_calls::{self, Service, peer_request};
-use drave_metadata::state::feature_level::RETENTION_HOLDS;
 use drave_partition::Partitions;
 use drave_partition::lag::Unread;
 use drave_raft::{GroupId, RaftNode};
@@ -164,12 +163,7 @@ pub async fn unread_at(broker: &Broker, positions: &[Position]) -> Vec<Option<Un
 }
 
 async fn call(broker: &Broker, leader: u32, request: &LagRequest) -> Option<Vec<Option<Unread>>> {
-    let raft = &broker.raft;
-    if broker.metadata.image().feature_level < RETENTION_HOLDS {
-        return peer_calls::call(raft, leader, request, TIMEOUT).await.ok();
-    }
-    let request = WithExpired(request.0.clone());
-    let found = peer_calls::call(raft, leader, &request, TIMEOUT)
+    let found = peer_calls::call(&broker.raft, leader, request, TIMEOUT)
         .await
         .ok()?;
     let join = |(unread, expired): (Unread, Option<i64>)| Unread { expired, ..unread };
@@ -185,15 +179,10 @@ fn leader_of(raft: &RaftNode, group: GroupId) -> u32 {
 #[derive(Serialize, Deserialize)]
 struct LagRequest(Vec<Position>);
 
-// The response is in request order, with `None` if the broker has no replica of the partition.
-peer_request!(LagRequest, Vec<Option<Unread>>, Service::Unread);
-
-/// Replaces [`LagRequest`] from feature level 14 on.
-#[derive(Serialize, Deserialize)]
-struct WithExpired(Vec<Position>);
-
+// The response is in request order, with `None` if the broker has no replica of the partition. Each
+// lag is followed by its `Unread::expired`.
 peer_request!(
-    WithExpired,
+    LagRequest,
     Vec<Option<(Unread, Option<i64>)>>,
     Service::UnreadAndExpired
 );
@@ -204,14 +193,8 @@ pub fn serve(broker: &Broker) {
     peer_calls::serve(
         &broker.raft,
         &broker.partitions,
-        move |partitions, _, request| local_lag(partitions, remote.upgrade(), request),
-    );
-    let remote = Arc::downgrade(&broker.remote);
-    peer_calls::serve(
-        &broker.raft,
-        &broker.partitions,
-        move |partitions, _, request: WithExpired| {
-            let found = local_lag(partitions, remote.upgrade(), LagRequest(request.0));
+        move |partitions, _, request: LagRequest| {
+            let found = local_lag(partitions, remote.upgrade(), request);
             async move {
                 let found = found.await.into_iter();
                 Vec::from_iter(found.map(|it| it.map(|unread| (unread, unread.expired))))

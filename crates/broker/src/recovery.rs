@@ -18,7 +18,6 @@ use std::time::Duration;
 use anyhow::Context;
 use drave_groups::coordinator::RecoveredEnd;
 use drave_metadata::peer_calls::{self, Service, peer_request};
-use drave_metadata::state::feature_level::RECOVERY_SERVICES;
 use drave_metadata::state::image::PARTITION_GROUP_MIN;
 use drave_primitives::CollectTree;
 use drave_raft::{COMMAND_TAG_MIN, GroupId, restoration};
@@ -253,15 +252,6 @@ async fn rewind_everywhere(broker: &Broker, ends: &[RecoveredEnd]) -> bool {
     let (raft, image) = (&broker.raft, broker.metadata.image());
     let calls = image.coordinators.iter().map(|placed| async move {
         let leader = raft.need_leader(GroupId(placed.group))?.leader.broker;
-        let mut peers = raft.peers().into_iter();
-        if peers.any(|it| it.broker == leader && it.levels.max < RECOVERY_SERVICES.0) {
-            warn!(
-                broker = leader,
-                "a coordinator on an earlier version cannot rewind committed offsets; check the \
-                 lag of its groups"
-            );
-            return Some(());
-        }
         for ends in ends.chunks(PARTITIONS_MAX) {
             let request = Rewind {
                 coordinator: placed.group,

@@ -7,7 +7,6 @@ use std::hash::Hasher;
 use std::io::{self, BufRead};
 use std::ops::Range;
 
-use drave_metadata::state::feature_level::ARRIVALS;
 use drave_metadata::verify_message::{
     Content, ReplicaState, Request, Response, Scan, ScanRequest, Span,
 };
@@ -39,15 +38,11 @@ pub(crate) async fn handle(broker: &Broker, request: Request) -> Response {
         // The client waits until the followers have applied what the leader has applied.
         replica.announce_commit().await;
     }
-    let can_add_replicas = broker.metadata.image().feature_level >= ARRIVALS;
     let is_disk_full = partitions.disk.refusal().is_some();
     let responded = partitions.run_blocking(move || {
-        let before = state_of(&replica, can_add_replicas, is_disk_full);
+        let before = state_of(&replica, is_disk_full);
         let scan = (request.scan.as_ref()).map(|request| scan(&replica, &before, request));
-        let (scan, state) = (
-            scan.transpose()?,
-            state_of(&replica, can_add_replicas, is_disk_full),
-        );
+        let (scan, state) = (scan.transpose()?, state_of(&replica, is_disk_full));
         Ok(if state.compaction_round == before.compaction_round {
             Response::Replica { state, scan }
         } else {
@@ -78,7 +73,7 @@ async fn without_replica(broker: &Broker, request: &Request) -> Response {
     Response::Unassigned { has_data }
 }
 
-fn state_of(replica: &Partition, can_add_replicas: bool, is_disk_full: bool) -> ReplicaState {
+fn state_of(replica: &Partition, is_disk_full: bool) -> ReplicaState {
     let prefix = replica.log.prefix();
     let shared = replica.view.read();
     ReplicaState {
@@ -89,7 +84,7 @@ fn state_of(replica: &Partition, can_add_replicas: bool, is_disk_full: bool) -> 
         high_watermark: replica.view.high_watermark(),
         compaction_round: prefix.round,
         compacted_end: prefix.end.base_offset.0,
-        can_add_replicas,
+        can_add_replicas: true,
         is_disk_full,
     }
 }

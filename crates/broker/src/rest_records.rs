@@ -30,7 +30,7 @@ const PRODUCE_VERSION: i16 = 13;
 const APPEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// The RPC timeout, which exceeds `APPEND_TIMEOUT`.
 const CALL_TIMEOUT: Duration = Duration::from_secs(12);
-/// The index in [`Verdict::Refused`] if the topic accepts no records. Older brokers ignore it.
+/// The index in [`Verdict::Refused`] if the topic accepts no records.
 pub const ANY_RECORD: i32 = -1;
 
 /// Sent between brokers.
@@ -74,8 +74,8 @@ impl Verdict {
         Verdict::Refused { reason, records }
     }
 
-    /// Whether the batch was refused because it does not follow its producer's last batch. Version
-    /// 0.5 reports that only in the reason.
+    /// Whether the batch was refused because it does not follow its producer's last batch. Only
+    /// the reason reports that.
     pub fn is_out_of_sequence(&self) -> bool {
         let name = || error_counts::name(ResponseError::OutOfOrderSequenceNumber.code());
         matches!(self, Verdict::Unknown(reason) if reason.contains(&*name()))
@@ -97,10 +97,10 @@ impl Request {
         match peer_calls::call(&broker.raft, leader, self, CALL_TIMEOUT).await {
             Ok(verdict) => verdict,
             Err(error @ CallError::Unreachable(_)) => Verdict::Unavailable(error.to_string()),
-            // A broker also gives this response for a request that it abandons at shutdown.
-            Err(CallError::UnknownService(..)) => Verdict::Unknown(format!(
-                "broker {leader} is shutting down, or its version does not support HTTP produce"
-            )),
+            // A broker gives this response for a request that it abandons at shutdown.
+            Err(CallError::UnknownService(..)) => {
+                Verdict::Unknown(format!("broker {leader} is starting or shutting down"))
+            }
             Err(error) => Verdict::Unknown(error.to_string()),
         }
     }

@@ -29,7 +29,7 @@ pub async fn leave(broker: &Broker) {
     if has_successor && needs_redirect {
         info!("waiting for clients to find their new coordinators");
         tokio::time::sleep(REDIRECT_TIME).await;
-        // An election, or a broker of an earlier version, may have returned a leadership.
+        // An election may have returned a leadership.
         broker.raft.transfer_leaderships().await;
     }
     broker.metadata.fence_before_exit().await;

@@ -15,7 +15,7 @@ use std::time::Duration;
 use drave_metadata::peer_calls::{self, PeerRequest, Service};
 use drave_metadata::state::image::PARTITION_GROUP_MIN;
 use drave_primitives::CollectTree;
-use drave_raft::{CallError, FormatError, GroupId, RaftNode, ReplicaId};
+use drave_raft::{FormatError, GroupId, RaftNode, ReplicaId};
 use drave_storage::Unpoisoned;
 use drave_storage::unusable_directory::store_bytes;
 use futures_util::future::join_all;
@@ -52,11 +52,8 @@ impl PeerRequest for HasUnreadableTable {
 pub(crate) async fn poll(raft: &RaftNode) -> BTreeMap<u32, bool> {
     let peers = raft.peers().into_iter().filter(|peer| peer.alive);
     let calls = peers.map(|peer| async move {
-        match peer_calls::call(raft, peer.broker, &HasUnreadableTable, TIMEOUT).await {
-            // The broker runs an earlier version.
-            Err(CallError::UnknownService(..)) => Some((peer.broker, false)),
-            response => Some((peer.broker, response.ok()?)),
-        }
+        let response = peer_calls::call(raft, peer.broker, &HasUnreadableTable, TIMEOUT).await;
+        Some((peer.broker, response.ok()?))
     });
     join_all(calls).await.into_iter().flatten().collect_tree()
 }

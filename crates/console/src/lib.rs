@@ -40,7 +40,6 @@ use axum::http::StatusCode;
 use axum::middleware::from_fn_with_state;
 use axum::routing::get;
 use drave_broker::broker::Broker;
-use drave_broker::envelope::OlderBrokers;
 use drave_config::Config;
 use drave_config::listeners::{self, Listener};
 use drave_http::http_server::Access;
@@ -60,7 +59,6 @@ use crate::limits::CONSOLE_SEARCHES_MAX;
 struct Console {
     broker: Arc<Broker>,
     cache: Arc<ResponseCache>,
-    older: OlderBrokers,
     forged: Arc<RejectedRequests>,
     /// Limits the number of concurrent record searches, encodings and schema diffs.
     searches: Arc<Semaphore>,
@@ -136,7 +134,6 @@ fn routes(broker: &Arc<Broker>, forged: &Arc<RejectedRequests>) -> anyhow::Resul
     let console = Console {
         broker: broker.clone(),
         cache: Arc::default(),
-        older: Arc::default(),
         forged: forged.clone(),
         searches: Arc::new(Semaphore::new(CONSOLE_SEARCHES_MAX)),
         external_schemas: Schemas::of(&broker.config, schemas::parser(broker))?,

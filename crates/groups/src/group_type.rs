@@ -1,9 +1,5 @@
 //! Kafka's group types.
 
-use drave_metadata::state::feature_level::{
-    CONSUMER_PROTOCOL, FeatureLevel, SHARE_GROUPS, STREAMS_GROUPS,
-};
-
 /// The protocol that the members of a group use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum GroupType {
@@ -19,16 +15,6 @@ pub enum GroupType {
 }
 
 impl GroupType {
-    /// The feature level that this group type requires.
-    pub fn feature_level(self) -> FeatureLevel {
-        match self {
-            GroupType::Classic => FeatureLevel::default(),
-            GroupType::Consumer => CONSUMER_PROTOCOL,
-            GroupType::Share => SHARE_GROUPS,
-            GroupType::Streams => STREAMS_GROUPS,
-        }
-    }
-
     /// Name in ListGroups.
     pub fn name(self) -> &'static str {
         match self {

@@ -58,7 +58,6 @@ use drave_config::protocol::ClientListener;
 use drave_config::{Config, ConsumerAssignors, MigrationPolicy};
 use drave_extensions::group_pause::PauseStatus;
 use drave_metadata::broker::freshness::has_caught_up;
-use drave_metadata::state::feature_level::TRANSACTIONS;
 use drave_metadata::state::group_configs::{
     self, Bounds, HEARTBEAT_INTERVAL_MS, PAUSED, SHARE_HEARTBEAT_INTERVAL_MS,
     STREAMS_HEARTBEAT_INTERVAL_MS, STREAMS_OFFSET_INTERVAL_MS,
@@ -235,26 +234,15 @@ impl Groups {
         self.image.borrow().clone()
     }
 
-    /// Whether the cluster supports transactions; `None` if that is unknown until this broker has
-    /// caught up with the metadata and the cluster has formed.
-    pub fn has_transactions(&self) -> Option<bool> {
+    /// Fails until the cluster has formed and this broker has caught up with the metadata. No member
+    /// may join a group with broker-side assignment before, because topics may be missing.
+    pub fn check_caught_up(&self) -> Result<(), ResponseError> {
         let image = self.image();
-        if image.feature_level >= TRANSACTIONS {
-            Some(true)
+        if image.is_formed() && has_caught_up(&image, &self.raft) {
+            Ok(())
         } else {
-            (image.is_formed() && has_caught_up(&image, &self.raft)).then_some(false)
+            Err(ResponseError::CoordinatorLoadInProgress)
         }
-    }
-
-    /// Whether the cluster supports groups of this type; `None` if that is unknown until this
-    /// broker has caught up with the metadata. A joining member must wait for the catch-up in any
-    /// case, because topics may be missing.
-    pub fn has(&self, group_type: GroupType, joins: bool) -> Option<bool> {
-        let image = self.image();
-        let has_it = image.feature_level >= group_type.feature_level();
-        let is_known =
-            (has_it && !joins) || (image.is_formed() && has_caught_up(&image, &self.raft));
-        is_known.then_some(has_it)
     }
 
     /// How often the members of a group of this type send heartbeats.

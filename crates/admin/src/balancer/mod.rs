@@ -18,7 +18,6 @@ use drave_config::Config;
 use drave_metadata::Metadata;
 use drave_metadata::placement::majority;
 use drave_metadata::state::command::{Command, ConfigResource, Reply};
-use drave_metadata::state::feature_level::ARRIVALS;
 use drave_metadata::state::image::Image;
 use drave_metadata::state::topic_configs::effective_config;
 use drave_primitives::CollectTree;
@@ -102,8 +101,9 @@ impl Balancer<'_> {
 
     /// The configuration in force, if this broker may reassign replicas.
     fn config_if_active(&self, image: &Image) -> Option<Config> {
-        let may_reassign = self.is_controller() && image.feature_level >= ARRIVALS;
-        let config = may_reassign.then(|| effective_config(image, self.config));
+        let config = self
+            .is_controller()
+            .then(|| effective_config(image, self.config));
         config.filter(|config| config.balancer_enable)
     }
 
@@ -128,7 +128,7 @@ impl Balancer<'_> {
     /// Acts on every trigger that is due, the most urgent first.
     async fn check(&mut self, cluster: &Cluster, new: &[u32]) -> anyhow::Result<()> {
         let image = self.metadata.image();
-        if self.is_controller() && image.feature_level >= ARRIVALS {
+        if self.is_controller() {
             self.update_intent(&image, new).await?;
         }
         loop {

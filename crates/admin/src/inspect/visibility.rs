@@ -30,8 +30,8 @@ pub enum Hidden {
 }
 
 impl Hidden {
-    /// Detects hidden state from the response to [`try_describe`]. Kafka and earlier versions of
-    /// drave report the cluster permissions, but not the number of hidden topics.
+    /// Detects hidden state from the response to [`try_describe`]. Kafka reports the cluster
+    /// permissions, but not the number of hidden topics.
     pub(super) fn of(described: &DescribeClusterResponse) -> Option<Hidden> {
         if described.cluster_authorized_operations & (1 << Operation::Describe.number()) == 0 {
             return Some(Hidden::Cluster);

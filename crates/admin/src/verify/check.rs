@@ -33,7 +33,6 @@ pub struct Checked {
     pub unverified: BTreeMap<i32, Unavailable>,
     /// Brokers that found corrupt log entries and repaired them, with the first affected offset.
     pub repaired_on_read: BTreeMap<i32, i64>,
-    pub(super) can_add_replicas: bool,
     /// A broker that hosts a replica and rejects produce requests because its disk is full.
     pub(super) full_broker: Option<i32>,
 }
@@ -70,7 +69,6 @@ impl<'a> Checker<'a> {
             differences: Vec::new(),
             unverified: BTreeMap::new(),
             repaired_on_read: BTreeMap::new(),
-            can_add_replicas: false,
             full_broker: None,
         };
         let mut checker = Checker {
@@ -80,7 +78,6 @@ impl<'a> Checker<'a> {
         };
         let start = checker.catch_up().await?;
         let states = || start.values().map(|(state, _)| state);
-        checker.checked.can_add_replicas = states().all(|state| state.can_add_replicas);
         let full = start.iter().find(|(_, (state, _))| state.is_disk_full);
         checker.checked.full_broker = full.map(|(broker, _)| *broker);
         let mut next = states().map(|state| state.log_start).max().unwrap_or(0);

@@ -31,9 +31,6 @@ pub enum Refusal {
     /// This broker's disk is full.
     #[error("the disk of broker {0} is full: free space first")]
     DiskFull(i32),
-    /// The cluster's feature level does not allow adding replicas.
-    #[error("the feature level is too low to add replicas: run `drave cluster upgrade finalize`")]
-    FeatureLevel,
     /// The partition was reassigned after the comparison, or is being reassigned.
     #[error("the partition was reassigned or is being reassigned: run the command again later")]
     Reassigned,
@@ -56,9 +53,6 @@ impl Plan {
         // An unverified replica could become the leader and replicate bad data to the new replicas.
         if let Some(broker) = checked.unverified.keys().next() {
             return Err(Refusal::Unverified(*broker));
-        }
-        if !checked.can_add_replicas {
-            return Err(Refusal::FeatureLevel);
         }
         // Every write needs the whole majority until the new replicas have caught up.
         if let Some(broker) = checked.full_broker {

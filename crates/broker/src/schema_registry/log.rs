@@ -12,7 +12,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use drave_metadata::broker::freshness::has_registration;
 use drave_metadata::schemas_topic::{self, SCHEMAS_TOPIC};
-use drave_metadata::state::feature_level::{RETAINED_SCHEMAS, SCHEMA_REGISTRY};
 use drave_metadata::state::image::Image;
 use drave_metadata::{Metadata, peer_calls, schemas_state};
 use drave_partition::Partitions;
@@ -101,17 +100,10 @@ impl TopicLog {
     }
 
     async fn read_head(&self) -> Result<Head, Unavailable> {
-        let formed = self.metadata.wait_for_feature(SCHEMA_REGISTRY).await;
-        formed.map_err(|refusal| Unavailable(refusal.message))?;
         // The topic's absence, a restore and a mirror must all be current facts.
         let caught_up = self.metadata.catch_up(TIMEOUT).await;
         caught_up.map_err(|_| unavailable("no controller is reachable"))?;
         let image = self.metadata.image();
-        if image.feature_level < SCHEMA_REGISTRY {
-            return Err(unavailable(
-                "the schema registry needs a finalized upgrade: see `drave cluster upgrade`",
-            ));
-        }
         if is_restoring_cluster(&image) {
             return Err(unavailable("the cluster is being restored"));
         }
@@ -132,7 +124,6 @@ impl TopicLog {
             end_offset,
             history: schemas_state::history(&image),
             is_mirrored: schemas_state::is_mirrored(&image),
-            has_feature_level_13: image.feature_level >= RETAINED_SCHEMAS,
         })
     }
 

@@ -117,8 +117,6 @@ impl Transactions {
             };
             of_leader.groups.insert(group.clone());
         }
-        // The confirmed image has at least the feature level that earlier coordinators used.
-        let revision = self.name(revision);
         let calls = by_leader.into_iter();
         let calls = calls.map(|(leader, led)| self.write_markers_at(leader, marker, revision, led));
         for lacking in join_all(calls).await {

@@ -44,7 +44,6 @@ use drave_groups::Groups;
 use drave_groups::coordinator::Coordinator;
 use drave_groups::transactions::{Participants, Producer};
 use drave_metadata::Metadata;
-use drave_metadata::state::feature_level::NAMED_MARKERS;
 use drave_partition::Partitions;
 use drave_raft::{Clock, RaftNode};
 use kafka_protocol::ResponseError;
@@ -139,7 +138,7 @@ impl Transactions {
         producer: &TransactionalProducer,
         partitions: Vec<TopicPartition>,
         adds: bool,
-    ) -> Result<Option<u64>, ResponseError> {
+    ) -> Result<u64, ResponseError> {
         let mut participants = Participants::default();
         for TopicPartition { topic, partition } in &partitions {
             participants.insert_partition(topic, *partition);
@@ -154,7 +153,7 @@ impl Transactions {
         &self,
         producer: &TransactionalProducer,
         group: &str,
-    ) -> Result<Option<u64>, ResponseError> {
+    ) -> Result<u64, ResponseError> {
         let participants = Participants::of_group(group);
         self.verify_with_coordinator(producer, participants, true)
             .await
@@ -165,25 +164,14 @@ impl Transactions {
         &self,
         producer: &TransactionalProducer,
         group: &str,
-    ) -> Result<Option<u64>, ResponseError> {
+    ) -> Result<u64, ResponseError> {
         let participants = Participants::of_group(group);
         self.verify_with_coordinator(producer, participants, false)
             .await
     }
 
-    /// The revision to send to participants. `None` below the feature level at which all brokers
-    /// can decode it.
-    fn name(&self, revision: u64) -> Option<u64> {
-        (self.metadata.image().feature_level >= NAMED_MARKERS).then_some(revision)
-    }
-
-    /// The coordinator of a transactional id, if this broker leads it and transactions are enabled.
+    /// The coordinator of a transactional id, if this broker leads it.
     fn coordinator(&self, id: &str) -> Result<Arc<Coordinator>, ResponseError> {
-        match self.groups.has_transactions() {
-            Some(true) => {}
-            Some(false) => return Err(ResponseError::UnsupportedVersion),
-            None => return Err(ResponseError::CoordinatorLoadInProgress),
-        }
         if id.is_empty() {
             return Err(ResponseError::InvalidRequest);
         }

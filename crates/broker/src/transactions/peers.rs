@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use drave_groups::transactions::Participants;
 use drave_metadata::peer_calls::{self, PeerRequest, Service};
-use drave_metadata::state::feature_level::VERIFIED_GROUP_IDS;
 use drave_protocol::marker::Marker;
 use drave_raft::FormatError;
 use kafka_protocol::ResponseError;
@@ -27,10 +26,10 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Sent between brokers: never reorder the variants.
 #[derive(Debug, Serialize, Deserialize)]
 enum Request {
-    /// As [`Request::VerifyWithIds`], if either broker does not support [`VERIFIED_GROUP_IDS`].
+    /// 0.7.0 sends this request until its first handshake with the receiver.
     Verify(Verification),
-    /// As [`Request::WriteNamedMarkers`], below feature level 11.
-    WriteMarkers(Markers),
+    /// Keeps its number unused.
+    Reserved1,
     /// A verification request, with the sender's [`routing::group_ids`] of its partitions.
     VerifyWithIds(Verification, Vec<Option<u64>>),
     /// Markers, with the revision of the prepared transaction.
@@ -60,11 +59,11 @@ struct Verification {
 /// Sent between brokers: never reorder the variants.
 #[derive(Debug, Serialize, Deserialize)]
 enum Response {
-    /// Kafka's error code; 0 if the participants are in the transaction.
+    /// Kafka's error code.
     ErrorCode(i16),
     /// Participants that have no marker yet.
     Missing(Participants),
-    /// The participants are in the transaction, which has this revision. Requires feature level 11.
+    /// The participants are in the transaction, which has this revision.
     Verified(u64),
 }
 
@@ -101,21 +100,19 @@ async fn handle_request(
         transactions.check(producer, participants).await
     };
     match verified {
-        Ok(revision) => {
-            (transactions.name(revision)).map_or(Response::ErrorCode(0), Response::Verified)
-        }
+        Ok(revision) => Response::Verified(revision),
         Err(error) => Response::ErrorCode(error.code()),
     }
 }
 
-async fn write(transactions: &Transactions, markers: Markers, revision: Option<u64>) -> Response {
+async fn write(transactions: &Transactions, markers: Markers, revision: u64) -> Response {
     let marker = Marker {
         producer_id: markers.producer_id,
         producer_epoch: markers.producer_epoch,
         coordinator_epoch: markers.coordinator_epoch,
         committed: markers.committed,
     };
-    let missing = transactions.write_markers_here(marker, revision, markers.participants);
+    let missing = transactions.write_markers_here(marker, Some(revision), markers.participants);
     Response::Missing(missing.await)
 }
 
@@ -125,9 +122,9 @@ async fn handle(transactions: &Arc<Transactions>, request: Request) -> Response 
         Request::VerifyWithIds(verification, ids) => {
             handle_request(transactions, verification, &ids).await
         }
-        Request::WriteMarkers(markers) => write(transactions, markers, None).await,
+        Request::Reserved1 => Response::ErrorCode(ResponseError::InvalidRequest.code()),
         Request::WriteNamedMarkers(markers, revision) => {
-            write(transactions, markers, Some(revision)).await
+            write(transactions, markers, revision).await
         }
     }
 }
@@ -139,7 +136,7 @@ impl Transactions {
         producer: &TransactionalProducer,
         participants: Participants,
         adds: bool,
-    ) -> Result<Option<u64>, ResponseError> {
+    ) -> Result<u64, ResponseError> {
         let verification = Verification {
             producer: producer.clone(),
             participants,
@@ -166,19 +163,11 @@ impl Transactions {
         &self,
         broker: u32,
         verification: Verification,
-    ) -> Result<Option<u64>, ResponseError> {
-        let takes_ids = (self.raft.watch_peers().borrow().iter())
-            .any(|peer| peer.broker == broker && peer.levels.max >= VERIFIED_GROUP_IDS.0);
-        let request = if takes_ids {
-            let ids =
-                routing::group_ids(&self.metadata.image(), &verification.participants).collect();
-            Request::VerifyWithIds(verification, ids)
-        } else {
-            Request::Verify(verification)
-        };
+    ) -> Result<u64, ResponseError> {
+        let ids = routing::group_ids(&self.metadata.image(), &verification.participants).collect();
+        let request = Request::VerifyWithIds(verification, ids);
         match peer_calls::call(&self.raft, broker, &request, REQUEST_TIMEOUT).await {
-            Ok(Response::ErrorCode(0)) => Ok(None),
-            Ok(Response::Verified(revision)) => Ok(Some(revision)),
+            Ok(Response::Verified(revision)) => Ok(revision),
             Ok(Response::ErrorCode(code)) => {
                 let error = ResponseError::try_from_code(code);
                 Err(error.unwrap_or(ResponseError::UnknownServerError))
@@ -193,7 +182,7 @@ impl Transactions {
         &self,
         broker: u32,
         marker: Marker,
-        revision: Option<u64>,
+        revision: u64,
         participants: Participants,
     ) -> Participants {
         let markers = Markers {
@@ -203,10 +192,7 @@ impl Transactions {
             committed: marker.committed,
             participants: participants.clone(),
         };
-        let request = match revision {
-            Some(revision) => Request::WriteNamedMarkers(markers, revision),
-            None => Request::WriteMarkers(markers),
-        };
+        let request = Request::WriteNamedMarkers(markers, revision);
         match peer_calls::call(&self.raft, broker, &request, WRITE_TIMEOUT).await {
             Ok(Response::Missing(missing)) => missing,
             _ => participants,

@@ -66,8 +66,8 @@ pub(super) fn resolve(
 }
 
 impl Routing {
-    /// Compares the [`group_ids`] from a partition leader with this broker's image. Older brokers
-    /// send no ids. Must be called before responding to the leader.
+    /// Compares the [`group_ids`] from a partition leader with this broker's image. Must be
+    /// called before responding to the leader.
     pub(super) fn compare(&self, image: &Image, participants: &Participants, sent: &[Option<u64>]) {
         if !group_ids(image, participants).eq(sent.iter().copied()) {
             self.mismatches.fetch_add(1, Ordering::SeqCst);
@@ -128,6 +128,6 @@ mod tests {
         assert!(!ends_it(None, &[]), "only offsets of a group");
         assert!(ends_it(Some(0), &[Some(2_001)]), "a recreated topic");
         assert!(ends_it(Some(1), &[Some(2_001)]), "an added partition");
-        assert!(ends_it(Some(0), &[]), "sent by an older broker");
+        assert!(ends_it(Some(0), &[]), "a request without ids");
     }
 }

@@ -5,16 +5,13 @@ use std::sync::Arc;
 
 use drave_admin::inspect::configs::{self, Owner, Source};
 use drave_admin::inspect::health::health_of;
-use drave_admin::inspect::overview::{
-    BrokerLine, State as BrokerState, load_free_disk_space, visible_overview,
-};
+use drave_admin::inspect::overview::{load_free_disk_space, visible_overview};
 use drave_admin::inspect::{next_steps, reassignment_progress};
 use drave_auth::authorizer::Resource;
 use drave_base::version;
 use drave_http::http_server::Caller;
 use drave_metadata::state::acls::Operation;
 use drave_primitives::CollectTree;
-use drave_storage::Unpoisoned;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
@@ -43,25 +40,11 @@ async fn load_state(console: &Console, caller: &Caller) -> Result<Value, ApiErro
     let cluster = console.cluster(caller);
     let mut overview = visible_overview(&cluster).await?;
     load_free_disk_space(&cluster, &mut overview.brokers).await;
-    // A broker on an older version serves clients, but cannot respond to the console.
-    let older = console.older.lock().unpoisoned().clone();
-    let is_older = |it: &&mut BrokerLine| u32::try_from(it.id).is_ok_and(|id| older.contains(&id));
-    let mut notes = Vec::new();
-    if overview.hidden.is_some() {
-        notes.push("this status covers only what you are authorized to describe".to_owned());
-    }
-    for broker in overview.brokers.iter_mut().filter(is_older) {
-        if broker.state == BrokerState::NoAnswer {
-            broker.state = BrokerState::Up;
-            broker.no_answer_because = None;
-            notes.push(format!(
-                "broker {} runs an older version, which this console cannot inspect",
-                broker.id
-            ));
-        }
-    }
     let (health, mut reasons) = health_of(&overview);
-    reasons.extend(notes.into_iter().chain(overview.warnings.clone()));
+    if overview.hidden.is_some() {
+        reasons.push("this status covers only what you are authorized to describe".to_owned());
+    }
+    reasons.extend(overview.warnings.clone());
     Ok(json!({
         "this_broker": console.broker.config.node_id,
         "version": version::text(),

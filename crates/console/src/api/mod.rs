@@ -109,6 +109,6 @@ impl Console {
             address: caller.address,
             client_id: "drave-console",
         };
-        envelope::cluster_for(&self.broker, sender, &self.older)
+        envelope::cluster_for(&self.broker, sender)
     }
 }

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use drave_auth::authorizer::{Resource, broker_principal};
 use drave_auth::quotas::{self, Cached};
 use drave_broker::broker::Broker;
-use drave_broker::envelope::{self, OlderBrokers, Sender};
+use drave_broker::envelope::{self, Sender};
 use drave_client::Cluster;
 use drave_metadata::state::acls::Operation;
 use drave_metadata::state::names::kafka_uuid;
@@ -74,7 +74,7 @@ impl Rest {
             batcher: Batcher::new(broker),
             schemas: Schemas::new(broker),
             readers: Readers::new(broker, connections_max),
-            cluster: envelope::cluster_for(broker, sender, &OlderBrokers::default()),
+            cluster: envelope::cluster_for(broker, sender),
         }
     }
 }

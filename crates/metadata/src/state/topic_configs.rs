@@ -51,13 +51,9 @@ const OF_VALIDATION: [&str; 4] = [
     VALUE_SUBJECT_STRATEGY,
 ];
 
-/// Whether a change of this topic config succeeds only once the brokers enforce it. Below feature
-/// level 12, such a config can only be deleted, and brokers may lack the service that confirms
-/// enforcement.
-pub fn needs_enforcement(name: &str, level: FeatureLevel) -> bool {
-    (name == conditional_append::TOPIC_CONFIG && level >= CONDITIONAL_APPEND)
-        || (name == ERASURE_LAG && level >= ERASURE)
-        || (OF_VALIDATION.contains(&name) && level >= SCHEMA_REGISTRY)
+/// Whether a change of this topic config succeeds only once the brokers enforce it.
+pub fn needs_enforcement(name: &str) -> bool {
+    name == conditional_append::TOPIC_CONFIG || name == ERASURE_LAG || OF_VALIDATION.contains(&name)
 }
 
 /// Finds a topic config by its name.

@@ -32,7 +32,7 @@ async fn describe_once(cluster: &Cluster, name: &str) -> Result<Description, Cli
                          `kafka-features describe`";
             true
         }
-        // An older broker has classic groups only.
+        // Kafka before 4.0 has classic groups only.
         _ => matches!(error, ClientError::Unsupported(_)),
     };
     match describe_consumer_group(cluster, name).await {

@@ -73,7 +73,7 @@ pub struct Progress {
     pub(crate) expired: BTreeMap<(String, i32), i64>,
     /// The waiting records of each partition whose leader reports them.
     pub waiting: BTreeMap<(String, i32), WaitingRecords>,
-    /// The counts of each partition, from feature level 15 on.
+    /// The counts of each partition, if the broker reports them.
     pub counts: BTreeMap<(String, i32), ShareCounts>,
     /// Why the group's dead letters have to wait, if its configs are wrong.
     pub dead_letter_fault: Option<String>,

@@ -168,7 +168,7 @@ async fn log_directories(
 fn disk(broker: &BrokerLine, directory: &DescribeLogDirsResult) -> Option<Disk> {
     let total = u64::try_from(directory.total_bytes).ok()?;
     let free = u64::try_from(directory.usable_bytes).ok()?;
-    // A broker of an earlier version does not report its limit.
+    // Kafka reports no limit.
     let default = || Config::default().balancer_disk_max_load;
     Some(Disk::new(
         total.saturating_sub(broker.disk_privileged_bytes),

@@ -5,10 +5,7 @@ use std::net::SocketAddr;
 
 use drave_base::log_message_rate;
 use drave_kafka_server::{Outcome, Pending};
-use drave_metadata::state::feature_level::{
-    CONSUMER_PROTOCOL, DEAD_LETTERS, FEATURE, FeatureLevel, KNOWN, SHARE_GROUPS, STREAMS_GROUPS,
-    TRANSACTIONS,
-};
+use drave_metadata::state::feature_level::{FEATURE, FeatureLevel, KNOWN};
 use drave_metadata::state::image::Image;
 use drave_metadata::state::names::kafka_uuid;
 use drave_protocol::api_key::ApiKey;
@@ -101,7 +98,7 @@ fn handle_request(mut request: Request, client: SocketAddr, broker: u32, image: 
         response.finalized_features_epoch = image.applied_index as i64;
         response.finalized_features = vec![finalized(FEATURE, KNOWN.min as i16, level as i16)];
         for feature in PROTOCOLS {
-            if let Some(level) = level_of(image, feature)
+            if let Some(level) = level_of(feature)
                 && !is_disabled(image, feature)
             {
                 let feature = finalized(feature, level, level);
@@ -146,14 +143,13 @@ pub(crate) fn is_disabled(image: &Image, feature: &str) -> bool {
 }
 
 /// The feature level that a Kafka feature has in this cluster when enabled; `None` if the feature
-/// is unknown or needs a higher `drave.version`.
-pub(crate) fn level_of(image: &Image, feature: &str) -> Option<i16> {
+/// is unknown.
+pub(crate) fn level_of(feature: &str) -> Option<i16> {
     match feature {
-        TRANSACTION_VERSION if image.feature_level >= TRANSACTIONS => Some(TRANSACTION_VERSION_MAX),
-        GROUP_VERSION if image.feature_level >= CONSUMER_PROTOCOL => Some(GROUP_VERSION_MAX),
-        SHARE_VERSION if image.feature_level >= DEAD_LETTERS => Some(SHARE_VERSION_MAX),
-        SHARE_VERSION if image.feature_level >= SHARE_GROUPS => Some(1),
-        STREAMS_VERSION if image.feature_level >= STREAMS_GROUPS => Some(STREAMS_VERSION_MAX),
+        TRANSACTION_VERSION => Some(TRANSACTION_VERSION_MAX),
+        GROUP_VERSION => Some(GROUP_VERSION_MAX),
+        SHARE_VERSION => Some(SHARE_VERSION_MAX),
+        STREAMS_VERSION => Some(STREAMS_VERSION_MAX),
         _ => None,
     }
 }
@@ -248,42 +244,28 @@ mod tests {
     }
 
     #[test]
-    fn protocol_features_follow_the_feature_level() {
-        let mut image = Image {
+    fn protocol_features_are_finalized_and_supported_from_version_4() {
+        let image = Image {
             cluster_id: uuid::Uuid::from_u128(7),
+            feature_level: FeatureLevel(KNOWN.max),
             ..Image::default()
         };
-        for (level, version, supported, finalized) in [
-            (2, 4, 5, 1),
-            (3, 3, 1, 2),
-            (3, 4, 5, 2),
-            (4, 4, 5, 3),
-            (5, 4, 5, 5),
-            (6, 4, 5, 5),
-        ] {
-            image.feature_level = FeatureLevel(level);
+        for (version, supported) in [(3, 1), (4, 5)] {
             let mut reply = send_with(&image, version, body("kcat", version));
             let response = ApiVersionsResponse::decode(&mut reply, version).unwrap();
             assert_eq!(response.supported_features.len(), supported);
-            let features = response.finalized_features;
-            assert_eq!(features.len(), finalized, "at level {level}");
-            if let Some(transactions) = features.get(1) {
-                assert_eq!(&transactions.name[..], "transaction.version");
-                assert_eq!(transactions.max_version_level, 2);
-            }
-            if let Some(groups) = features.get(2) {
-                assert_eq!(
-                    (&groups.name[..], groups.max_version_level),
-                    ("group.version", 1)
-                );
-            }
-            if let Some(shares) = features.get(3) {
-                let newest = if level == 5 { 1 } else { 2 };
-                assert_eq!(
-                    (&shares.name[..], shares.max_version_level),
-                    ("share.version", newest)
-                );
-            }
+            let features = response.finalized_features.iter();
+            let features: Vec<_> = features
+                .map(|it| (it.name.as_str(), it.max_version_level))
+                .collect();
+            let expected = [
+                ("drave.version", KNOWN.max as i16),
+                ("transaction.version", 2),
+                ("group.version", 1),
+                ("share.version", 2),
+                ("streams.version", 1),
+            ];
+            assert_eq!(features, expected);
         }
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use drave_metadata::SUBMIT_TIMEOUT;
 use drave_metadata::state::command::{Command, ConfigResource, Refusal};
-use drave_metadata::state::feature_level::{FEATURE, FeatureLevel, PROTOCOL_SWITCHES};
+use drave_metadata::state::feature_level::{FEATURE, FeatureLevel};
 use drave_metadata::state::image::Image;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
@@ -13,9 +13,7 @@ use kafka_protocol::messages::update_features_response::UpdatableFeatureResult;
 use kafka_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use super::api_versions::{
-    DISABLED_FEATURES, PROTOCOLS, TRANSACTION_VERSION, is_disabled, level_of,
-};
+use super::api_versions::{DISABLED_FEATURES, TRANSACTION_VERSION, is_disabled, level_of};
 use crate::broker::Broker;
 use crate::handlers::context::Context;
 use crate::handlers::duplicates::distinct_by;
@@ -59,7 +57,6 @@ async fn update_all(
     let is_level = |update: &&FeatureUpdateKey| update.feature.as_str() == FEATURE;
     let mut changes = Vec::new();
     for update in updates.iter().filter(|update| !is_level(update)) {
-        broker.metadata.wait_for_feature(PROTOCOL_SWITCHES).await?;
         changes.extend(switch(&broker.metadata.image(), update)?);
     }
     if let Some(update) = updates.iter().find(is_level) {
@@ -83,9 +80,9 @@ fn switch(
     update: &FeatureUpdateKey,
 ) -> Result<Option<(String, Option<String>)>, Refusal> {
     let feature = update.feature.as_str();
-    let can_switch = feature != TRANSACTION_VERSION && image.feature_level >= PROTOCOL_SWITCHES;
+    let can_switch = feature != TRANSACTION_VERSION;
     let may_downgrade = update.allow_downgrade || DOWNGRADES.contains(&update.upgrade_type);
-    let why = match level_of(image, feature) {
+    let why = match level_of(feature) {
         Some(level) if level == update.max_version_level => {
             return Ok(can_switch.then(|| (feature.to_owned(), None)));
         }
@@ -96,13 +93,13 @@ fn switch(
             return Ok(Some((feature.to_owned(), Some("0".to_owned()))));
         }
         Some(_) if can_switch => "The upgrade type does not allow a downgrade.",
-        _ if PROTOCOLS.contains(&feature) => {
+        Some(_) => {
             "The level of this feature is determined by drave.version: see `drave cluster upgrade`."
         }
-        _ if feature == "metadata.version" => {
+        None if feature == "metadata.version" => {
             "The controller does not support this feature: see `drave cluster upgrade`."
         }
-        _ => "The controller does not support this feature.",
+        None => "The controller does not support this feature.",
     };
     Err(invalid(update, why))
 }
@@ -136,31 +133,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_explicit_downgrade_in_an_upgraded_cluster_disables_a_protocol() {
-        for (cluster, feature, level, upgrade_type, writes) in [
-            (11, "group.version", 0, 2, Some(true)),
-            (11, "group.version", 0, 1, None),
-            (11, "group.version", 1, 1, Some(true)),
-            (11, "share.version", 1, 2, None),
-            (11, "transaction.version", 0, 2, None),
-            (11, "unknown", 0, 2, None),
-            (10, "group.version", 0, 2, None),
-            (10, "group.version", 1, 1, Some(false)),
+    fn only_an_explicit_downgrade_disables_a_protocol() {
+        for (feature, level, upgrade_type, writes) in [
+            ("group.version", 0, 2, Some(true)),
+            ("group.version", 0, 1, None),
+            ("group.version", 1, 1, Some(true)),
+            ("share.version", 1, 2, None),
+            ("transaction.version", 0, 2, None),
+            ("unknown", 0, 2, None),
+            ("transaction.version", 2, 1, Some(false)),
         ] {
-            let image = Image {
-                feature_level: FeatureLevel(cluster),
-                ..Image::default()
-            };
             let update = FeatureUpdateKey::default()
                 .with_feature(StrBytes::from_static_str(feature))
                 .with_max_version_level(level)
                 .with_upgrade_type(upgrade_type);
-            let change = switch(&image, &update).ok();
-            assert_eq!(
-                change.map(|it| it.is_some()),
-                writes,
-                "{cluster}: {update:?}"
-            );
+            let change = switch(&Image::default(), &update).ok();
+            assert_eq!(change.map(|it| it.is_some()), writes, "{update:?}");
         }
     }
 }

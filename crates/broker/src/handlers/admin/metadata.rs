@@ -13,7 +13,6 @@ use drave_kafka_server::CloseConnection;
 use drave_metadata::broker::view::{ClusterView, PartitionInfo};
 use drave_metadata::protected_topics::is_protected;
 use drave_metadata::state::acls::Operation;
-use drave_metadata::state::feature_level::LISTENERS;
 use drave_metadata::state::image::{BrokerRegistration, Topic};
 use drave_metadata::state::names::kafka_uuid;
 use drave_primitives::CollectTree;
@@ -115,8 +114,8 @@ pub(crate) fn check_listener(broker: &Broker, context: &Context) -> Result<(), C
         return Ok(());
     }
     Err(CloseConnection::because(format_args!(
-        "listener {} needs feature level {} of the cluster: run `drave cluster upgrade finalize`",
-        context.listener.name, LISTENERS.0
+        "listener {} is not registered in the cluster's metadata yet",
+        context.listener.name
     )))
 }
 

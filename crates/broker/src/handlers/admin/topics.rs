@@ -65,10 +65,6 @@ pub(crate) async fn create_topics(
 ) -> CreateTopicsResponse {
     let timeout = timeout(request.timeout_ms);
     let deadline = Instant::now() + timeout;
-    let configs = request.topics.iter().flat_map(|topic| &topic.configs);
-    let configs = configs.map(|it| (&*it.name, it.value.as_deref().unwrap_or_default()));
-    // After a timeout, config validation rejects the topics that need a higher feature level.
-    drop(broker.metadata.wait_for_level(configs, deadline).await);
     let duplicates = duplicates(request.topics.iter().map(|topic| topic.name.clone()));
     let mut reported = BTreeSet::new();
     let mut wanted = Vec::new();

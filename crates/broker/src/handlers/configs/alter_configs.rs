@@ -9,7 +9,6 @@ use drave_extensions::{MIRROR, REMOTE, ROLE};
 use drave_metadata::limits::CONFIGURED_GROUPS_MAX;
 use drave_metadata::protected_topics;
 use drave_metadata::state::command::{Command, ConfigResource, Refusal};
-use drave_metadata::state::feature_level::{CONSUMER_PROTOCOL, FeatureLevel, ROLES};
 use drave_metadata::state::group_configs::{self, Bounds, PAUSED};
 use drave_metadata::state::image::Image;
 use drave_metadata::state::names::topic_name_fault;
@@ -23,7 +22,6 @@ use kafka_protocol::messages::{
     IncrementalAlterConfigsResponse,
 };
 use kafka_protocol::protocol::StrBytes;
-use tokio::time::Instant;
 
 use super::mirrors::{self, Tags};
 use super::operations::{DELETE, Operation, SET, alter_levels, change, group_change, plain_change};
@@ -124,10 +122,10 @@ impl<'a> RequestedResource<'a> {
 
     /// Whether the request changes a topic config that brokers must enforce. A config named in the
     /// request counts even if its value is unchanged, so that a retry also waits for the brokers.
-    fn needs_enforcement(&self, level: FeatureLevel) -> bool {
+    fn needs_enforcement(&self) -> bool {
         let named = self.operations.iter().map(|it| it.name);
         let mut names = named.chain(self.replaced.iter().map(String::as_str));
-        self.kind == TOPIC && names.any(|name| topic_configs::needs_enforcement(name, level))
+        self.kind == TOPIC && names.any(topic_configs::needs_enforcement)
     }
 
     /// Rejects a malformed request, before any config is looked up.
@@ -191,10 +189,9 @@ async fn confirm_enforcement(
     broker: &Broker,
     outcomes: &mut [(RequestedResource<'_>, i16, Option<StrBytes>)],
 ) {
-    let level = broker.metadata.image().feature_level;
     let (mut topics, mut errors) = (Vec::new(), Vec::new());
     for (requested, code, message) in outcomes {
-        if *code == 0 && requested.needs_enforcement(level) {
+        if *code == 0 && requested.needs_enforcement() {
             topics.push(requested.name.as_str());
             errors.push((code, message));
         }
@@ -237,18 +234,6 @@ async fn alter(
         let caught_up = broker.metadata.catch_up(CATCH_UP_TIMEOUT).await;
         caught_up.map_err(|error| error.refusal())?;
     }
-    if requested.kind == ROLE || requested.kind == GROUP {
-        broker.metadata.wait_for_feature(ROLES).await?;
-    }
-    let values = requested
-        .operations
-        .iter()
-        .map(|it| (it.name, it.value.unwrap_or_default()));
-    let values: Vec<_> = values.collect();
-    broker
-        .metadata
-        .wait_for_level(values.into_iter(), Instant::now() + CATCH_UP_TIMEOUT)
-        .await?;
     let image = broker.metadata.image();
     let topic = image.topic(name).filter(|_| requested.kind == TOPIC);
     if let Some(topic) = topic {
@@ -293,19 +278,15 @@ async fn alter(
         }
         if let ConfigResource::Group(_) = resource {
             let change = group_change(operation, &broker.config)?;
-            if change.is_some() {
-                group_configs::check_level(operation.name, image.feature_level)?;
-            }
             changes.push((operation.name.to_owned(), change));
             continue;
         }
         let current = before.and_then(|configs| configs.get(operation.name));
         let change = change(topic.is_some(), operation, current)?;
-        if let Some(value) = &change {
-            if let Some(internal) = topic.filter(|topic| topic.is_internal()) {
-                topic_configs::check_internal(&internal.configs, operation.name, value)?;
-            }
-            topic_configs::check_level(operation.name, value, image.feature_level)?;
+        if let Some(value) = &change
+            && let Some(internal) = topic.filter(|topic| topic.is_internal())
+        {
+            topic_configs::check_internal(&internal.configs, operation.name, value)?;
         }
         changes.push((operation.name.to_owned(), change));
     }
@@ -380,8 +361,6 @@ fn check_group(image: &Image, name: &str) -> Result<String, Refusal> {
     let has_capacity = image.group_configs.len() < CONFIGURED_GROUPS_MAX;
     if name.is_empty() {
         Err(invalid_request("Group name must not be empty"))
-    } else if image.feature_level < CONSUMER_PROTOCOL {
-        Err(invalid_config("Group configs need feature level 4."))
     } else if !has_capacity && !image.group_configs.contains_key(name) {
         let message =
             format!("The limit of {CONFIGURED_GROUPS_MAX} groups with configs is reached.");
@@ -421,13 +400,12 @@ mod tests {
 
     #[test]
     fn only_conditional_append_and_schema_validation_wait_for_enforcement() {
-        for (kind, name, level, expected) in [
-            (TOPIC, "conditional.append.enable", 12, true),
-            (TOPIC, "confluent.key.schema.validation", 12, true),
-            (TOPIC, "confluent.value.subject.name.strategy", 12, true),
-            (TOPIC, "conditional.append.enable", 11, false),
-            (TOPIC, "retention.ms", 12, false),
-            (BROKER, "conditional.append.enable", 12, false),
+        for (kind, name, expected) in [
+            (TOPIC, "conditional.append.enable", true),
+            (TOPIC, "confluent.key.schema.validation", true),
+            (TOPIC, "confluent.value.subject.name.strategy", true),
+            (TOPIC, "retention.ms", false),
+            (BROKER, "conditional.append.enable", false),
         ] {
             let operation = Operation {
                 name,
@@ -441,12 +419,12 @@ mod tests {
                 tags: &Tags::new(),
                 replaced: Vec::new(),
             };
-            let waits = requested.needs_enforcement(FeatureLevel(level));
-            assert_eq!(waits, expected, "{name} at level {level}");
+            let waits = requested.needs_enforcement();
+            assert_eq!(waits, expected, "{name}");
             requested.operations.clear();
             requested.replaced.push(name.to_owned());
-            let waits = requested.needs_enforcement(FeatureLevel(level));
-            assert_eq!(waits, expected, "omitted {name} at level {level}");
+            let waits = requested.needs_enforcement();
+            assert_eq!(waits, expected, "omitted {name}");
         }
     }
 }

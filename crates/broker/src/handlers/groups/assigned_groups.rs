@@ -10,23 +10,6 @@ use kafka_protocol::protocol::StrBytes;
 use super::group_admin::not_described;
 use crate::handlers::outcome::nullable_text;
 
-/// Checks that the cluster supports this group type. A joining member must wait until this broker
-/// has loaded the metadata.
-pub(crate) fn check_level(groups: &Groups, of: GroupType, joins: bool) -> Result<(), Refused> {
-    match groups.has(of, joins) {
-        Some(true) => Ok(()),
-        None => Err(ResponseError::CoordinatorLoadInProgress.into()),
-        Some(false) => {
-            let (name, level) = (of.name(), of.feature_level().0);
-            let message = format!(
-                "Groups of type {name} need feature level {level} of the cluster: run `drave \
-                 cluster upgrade finalize`."
-            );
-            Err(Refused::new(ResponseError::UnsupportedVersion, message))
-        }
-    }
-}
-
 /// Passes a heartbeat to the coordinator. Also returns the heartbeat interval in ms, or 0 if the
 /// member has left.
 pub(crate) async fn accept(

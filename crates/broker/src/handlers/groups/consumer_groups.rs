@@ -26,7 +26,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
-use super::assigned_groups::{self, check_level, message};
+use super::assigned_groups::{self, message};
 use super::group_admin::tagged_fields;
 use super::group_members::text;
 use crate::handlers::admin::topics::GROUP_OPERATIONS;
@@ -69,7 +69,9 @@ fn check(
     context: &Context,
     request: &ConsumerGroupHeartbeatRequest,
 ) -> Result<(), Refused> {
-    check_level(groups, GroupType::Consumer, request.member_epoch == 0)?;
+    if request.member_epoch == 0 {
+        groups.check_caught_up()?;
+    }
     let is_blank = |text: &StrBytes| text.trim().is_empty();
     let is_given_blank = |text: &Option<StrBytes>| text.as_ref().is_some_and(is_blank);
     let epoch = request.member_epoch;

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drave_base::log_message_rate;
 use drave_extensions::group_pause::{self, PauseStatus};
 use drave_extensions::rebalances;
 use drave_groups::coordinator::Description;
@@ -23,7 +22,6 @@ use kafka_protocol::messages::{
     ListGroupsRequest, ListGroupsResponse,
 };
 use kafka_protocol::protocol::StrBytes;
-use tracing::warn;
 
 use super::group_members::{code, text};
 use crate::handlers::admin::topics::GROUP_OPERATIONS;
@@ -38,11 +36,6 @@ const TRANSACTION_KEY: i8 = 1;
 const SHARE_KEY: i8 = 2;
 /// First version with the share key type.
 const SHARE_KEYS: i16 = 6;
-/// Sent with CLUSTER_AUTHORIZATION_FAILED below the feature level of transactions. That is the only
-/// FindCoordinator error that both Java and librdkafka producers treat as fatal and report with its
-/// message. They retry most other errors for a minute.
-const NO_TRANSACTIONS: &str =
-    "transactions need feature level 3 of the cluster: run `drave cluster upgrade finalize`";
 
 /// Handles FindCoordinator. From version 4 on, one request can list several keys.
 pub(crate) async fn find_coordinator(
@@ -50,29 +43,11 @@ pub(crate) async fn find_coordinator(
     context: Context,
     request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
-    let has_transactions = groups.has_transactions();
     let find = |key: &str| match request.key_type {
-        GROUP_KEY => groups.find(key, &context.listener),
+        GROUP_KEY | TRANSACTION_KEY => groups.find(key, &context.listener),
         SHARE_KEY if context.version >= SHARE_KEYS => groups.find_share(key, &context.listener),
-        TRANSACTION_KEY if has_transactions == Some(true) => groups.find(key, &context.listener),
-        TRANSACTION_KEY if has_transactions.is_none() => {
-            Err(ResponseError::CoordinatorNotAvailable)
-        }
-        TRANSACTION_KEY => {
-            if let Some(withheld) = log_message_rate::pass("transactional producer refused") {
-                warn!(
-                    transactional_id = key,
-                    withheld, "refusing a transactional producer: {NO_TRANSACTIONS}"
-                );
-            }
-            Err(ResponseError::ClusterAuthorizationFailed)
-        }
         _ => Err(ResponseError::InvalidRequest),
     };
-    let message = Some(StrBytes::from_static_str(match request.key_type {
-        TRANSACTION_KEY if has_transactions == Some(false) => NO_TRANSACTIONS,
-        _ => "",
-    }));
     if context.version >= 4 {
         let keys = request.coordinator_keys.iter();
         let coordinators = keys.map(|key| {
@@ -83,7 +58,7 @@ pub(crate) async fn find_coordinator(
                 .with_host(host)
                 .with_port(port)
                 .with_error_code(error_code)
-                .with_error_message(message.clone())
+                .with_error_message(Some(StrBytes::default()))
         });
         return FindCoordinatorResponse::default().with_coordinators(coordinators.collect());
     }
@@ -93,7 +68,7 @@ pub(crate) async fn find_coordinator(
         .with_host(host)
         .with_port(port)
         .with_error_code(error_code)
-        .with_error_message(message)
+        .with_error_message(Some(StrBytes::default()))
 }
 
 fn fields_of(found: Result<CoordinatorAddress, ResponseError>) -> (i16, BrokerId, StrBytes, i32) {

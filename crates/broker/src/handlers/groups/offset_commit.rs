@@ -41,8 +41,8 @@ const ABORTABLE_SINCE: i16 = 4;
 /// First version that adds the group to the transaction (KIP-890). Older clients send
 /// AddOffsetsToTxn first.
 const ADDS_GROUP: i16 = 5;
-/// In version 0.7, an offset with this metadata never replaced a committed offset. It is refused,
-/// because storing it could make the group skip records.
+/// The `drave group pause` of 0.7.0 commits a position with this metadata for every partition, and
+/// expects committed offsets to be kept. Storing it would make the group skip or repeat records.
 const IF_MISSING: &str = "drave.if-missing";
 
 /// Queues the offsets before its first wait, which keeps the commits of a connection in order.
@@ -135,7 +135,7 @@ pub(crate) async fn commit_in_transaction(
     groups: &Groups,
     request: TxnOffsetCommitRequest,
     by_id: bool,
-    confirmed: impl Future<Output = Result<Option<u64>, ResponseError>>,
+    confirmed: impl Future<Output = Result<u64, ResponseError>>,
 ) -> TxnOffsetCommitResponse {
     let topics = request.topics.into_iter();
     let topics = topics.map(|topic| {

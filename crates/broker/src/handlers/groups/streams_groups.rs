@@ -41,7 +41,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use super::assigned_groups::{self, check_level, message};
+use super::assigned_groups::{self, message};
 use super::group_admin::tagged_fields;
 use super::group_members::text;
 use crate::broker::Broker;
@@ -96,7 +96,9 @@ async fn accept(
 
 /// Runs the checks that do not depend on the group, in Kafka's order.
 fn check(groups: &Groups, request: &StreamsGroupHeartbeatRequest) -> Result<(), Refused> {
-    check_level(groups, GroupType::Streams, request.member_epoch == 0)?;
+    if request.member_epoch == 0 {
+        groups.check_caught_up()?;
+    }
     let is_blank = |text: &StrBytes| text.trim().is_empty();
     let is_given_blank = |text: &Option<StrBytes>| text.as_ref().is_some_and(is_blank);
     let epoch = request.member_epoch;

@@ -16,7 +16,6 @@ use drave_metadata::state::acls::{
     ResourceType,
 };
 use drave_metadata::state::command::{Command, Refusal};
-use drave_metadata::state::feature_level::ACLS;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::create_acls_response::AclCreationResult;
@@ -43,23 +42,17 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 const ANY: i8 = 1;
 const MATCH: i8 = 2;
 
-async fn check_authorizer(broker: &Broker) -> Result<(), Refusal> {
+fn check_authorizer(broker: &Broker) -> Result<(), Refusal> {
     if broker.authorizer.mode() == AuthorizerMode::Off {
         let message = "No Authorizer is configured on the broker: see `authorizer`.";
         return Err(Refusal::new(ResponseError::SecurityDisabled, message));
-    }
-    broker.metadata.wait_for_feature(ACLS).await?;
-    if broker.metadata.image().feature_level < ACLS {
-        let message =
-            "ACLs need feature level 7 of the cluster: run `drave cluster upgrade finalize`.";
-        return Err(Refusal::new(ResponseError::UnsupportedVersion, message));
     }
     Ok(())
 }
 
 /// Waits until this broker has all ACLs that existed when the request arrived.
 async fn catch_up(broker: &Broker) -> Result<(), Refusal> {
-    check_authorizer(broker).await?;
+    check_authorizer(broker)?;
     let caught_up = broker.metadata.catch_up(CATCH_UP_TIMEOUT).await;
     caught_up.map(drop).map_err(|error| error.refusal())
 }
@@ -121,7 +114,7 @@ pub(crate) async fn create_acls(
     _context: Context,
     request: CreateAclsRequest,
 ) -> CreateAclsResponse {
-    let checked = check_authorizer(&broker).await;
+    let checked = check_authorizer(&broker);
     let creations = request.creations.iter();
     let acls: Vec<Result<Acl, Refusal>> = creations
         .map(|creation| checked.clone().and_then(|()| read_acl(creation)))

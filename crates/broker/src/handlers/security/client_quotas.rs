@@ -7,7 +7,6 @@ use std::sync::Arc;
 use drave_metadata::limits::CLIENT_ENTITIES_MAX;
 use drave_metadata::state::clients::{self, Entity, IP, ROLE};
 use drave_metadata::state::command::{Command, ConfigResource, Refusal};
-use drave_metadata::state::feature_level::ROLES;
 use drave_metadata::state::image::Image;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData};
@@ -122,14 +121,7 @@ async fn alter(
             return Err(invalid_request(format!("Duplicate quota key {name}.")));
         }
     }
-    if entity.contains_key(ROLE) {
-        broker.metadata.wait_for_feature(ROLES).await?;
-    }
     let image = broker.metadata.image();
-    if entity.contains_key(ROLE) && image.feature_level < ROLES {
-        let message = "Role quotas need feature level 7 of the cluster.";
-        return Err(Refusal::new(ResponseError::UnsupportedVersion, message));
-    }
     let resource = resource(&image, &entity)?;
     if validate_only {
         return Ok(());

@@ -12,7 +12,6 @@ use drave_auth::sasl::SessionCredential;
 use drave_metadata::state::acls::Operation;
 use drave_metadata::state::clients;
 use drave_metadata::state::command::{Command, ConfigResource};
-use drave_metadata::state::feature_level::TOKENS;
 use drave_metadata::state::image::Image;
 use drave_metadata::state::names::kafka_uuid;
 use drave_metadata::state::tokens::{SECRET_BYTES, Secret, Token};
@@ -47,17 +46,11 @@ type Outcome<T> = Result<T, ResponseError>;
 
 impl Session {
     /// The requesting principal, if it may use the delegation token APIs.
-    async fn requester(&self) -> Outcome<Arc<str>> {
+    fn requester(&self) -> Outcome<Arc<str>> {
         let login = &self.connection.login;
         let is_by_token = matches!(login.basis(), Some(SessionCredential::Token(_)));
         let proven = login.authenticated_principal().filter(|_| !is_by_token);
-        let proven = proven.ok_or(ResponseError::DelegationTokenRequestNotAllowed)?;
-        let known = self.broker.metadata.wait_for_feature(TOKENS).await;
-        known.map_err(|_| ResponseError::NotController)?;
-        if self.broker.metadata.image().feature_level < TOKENS {
-            return Err(ResponseError::UnsupportedVersion);
-        }
-        Ok(proven)
+        proven.ok_or(ResponseError::DelegationTokenRequestNotAllowed)
     }
 }
 
@@ -118,7 +111,7 @@ async fn create(
     request: &CreateDelegationTokenRequest,
     owner: String,
 ) -> Outcome<Token> {
-    let (requester, broker) = (session.requester().await?, &session.broker);
+    let (requester, broker) = (session.requester()?, &session.broker);
     let image = broker.metadata.image();
     if (session.connection.login.basis())
         .is_some_and(|it| !broker.accounts.credential_exists(&image, &it))
@@ -207,7 +200,7 @@ async fn set_end(
     secret: &[u8],
     end: impl FnOnce(i64) -> Option<i64>,
 ) -> Outcome<Option<i64>> {
-    let (requester, broker) = (session.requester().await?, &session.broker);
+    let (requester, broker) = (session.requester()?, &session.broker);
     let image = broker.metadata.image();
     let token = image.tokens.by_secret(secret);
     let token = token.ok_or(ResponseError::DelegationTokenNotFound)?;
@@ -268,7 +261,7 @@ pub(crate) async fn describe_tokens(
     request: DescribeDelegationTokenRequest,
 ) -> DescribeDelegationTokenResponse {
     let response = DescribeDelegationTokenResponse::default();
-    let requester = match session.requester().await {
+    let requester = match session.requester() {
         Ok(requester) => requester,
         Err(error) => return response.with_error_code(error.code()),
     };

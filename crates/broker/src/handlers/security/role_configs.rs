@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 
 use drave_metadata::state::command::Refusal;
-use drave_metadata::state::feature_level::ROLES;
 use drave_metadata::state::image::Image;
 use drave_metadata::state::roles;
 use kafka_protocol::ResponseError;
@@ -22,11 +21,6 @@ pub(crate) type Change = (String, Option<String>);
 
 /// Rejects changes that are invalid or exceed the limits.
 pub(crate) fn check(image: &Image, role: &str, changes: &[Change]) -> Result<(), Refusal> {
-    if image.feature_level < ROLES {
-        let message =
-            "Roles need feature level 7 of the cluster: run `drave cluster upgrade finalize`.";
-        return Err(Refusal::new(ResponseError::UnsupportedVersion, message));
-    }
     if role.is_empty() {
         let message = "The role name must not be empty.";
         return Err(Refusal::new(ResponseError::InvalidRequest, message));

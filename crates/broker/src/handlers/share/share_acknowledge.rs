@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use drave_metadata::state::feature_level::SHARE_GROUPS;
 use drave_partition::Partitions;
 use drave_partition::registry::Registry;
 use drave_partition::share::Pending;
@@ -136,9 +135,6 @@ pub(crate) fn begin(
 ) -> Result<(SessionKey, ShareSettings), ResponseError> {
     if !partitions.image().is_formed() {
         return Err(ResponseError::NotLeaderOrFollower);
-    }
-    if partitions.image().feature_level < SHARE_GROUPS {
-        return Err(ResponseError::UnsupportedVersion);
     }
     let lengths = 1..=SHARE_ID_LENGTH_MAX;
     let group = group

@@ -30,7 +30,7 @@ use crate::broker::Broker;
 use crate::handlers::admin::topics::GROUP_OPERATIONS;
 use crate::handlers::context::Context;
 use crate::handlers::duplicates::distinct_by;
-use crate::handlers::groups::assigned_groups::{self, check_level, message};
+use crate::handlers::groups::assigned_groups::{self, message};
 use crate::handlers::groups::group_admin::tagged_fields;
 use crate::handlers::groups::group_members::text;
 
@@ -60,7 +60,9 @@ pub(crate) async fn heartbeat(
 
 /// Runs the checks that do not depend on the group.
 fn check(groups: &Groups, request: &ShareGroupHeartbeatRequest) -> Result<(), Refused> {
-    check_level(groups, GroupType::Share, request.member_epoch == 0)?;
+    if request.member_epoch == 0 {
+        groups.check_caught_up()?;
+    }
     let is_blank = |text: &StrBytes| text.trim().is_empty();
     let epoch = request.member_epoch;
     let topics = request.subscribed_topic_names.as_ref();

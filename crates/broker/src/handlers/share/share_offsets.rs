@@ -9,7 +9,6 @@ use bytes::Bytes;
 use drave_extensions::{DEAD_LETTER_FAULT, EXPIRED_RECORDS, FORWARD_RESET, JOB_QUEUE, SHARE_LAG};
 use drave_groups::coordinator::JoinPause;
 use drave_groups::group_type::GroupType;
-use drave_metadata::state::feature_level::SHARE_ACCOUNTING;
 use drave_metadata::state::image::Image;
 use drave_partition::share::peers::Outcomes;
 use drave_partition::share::sessions::TopicPartition;
@@ -174,11 +173,7 @@ async fn describe_group(
 
 /// Like [`check_group`], but creates a missing group, which may get offsets before it has members.
 async fn ensure_group(broker: &Broker, group: &str) -> Result<(), ResponseError> {
-    match broker.groups.has(GroupType::Share, true) {
-        Some(true) => {}
-        Some(false) => return Err(ResponseError::UnsupportedVersion),
-        None => return Err(ResponseError::CoordinatorLoadInProgress),
-    }
+    broker.groups.check_caught_up()?;
     match check_group(broker, group) {
         Err(ResponseError::GroupIdNotFound) => {
             let coordinator = broker.groups.coordinator(group)?;
@@ -207,8 +202,7 @@ pub(crate) async fn alter(
         for partition in &topic.partitions {
             let start_offset = partition.start_offset.max(0);
             let at = (found.id, partition.partition_index);
-            let is_forward = partition.unknown_tagged_fields.contains_key(&FORWARD_RESET);
-            if is_forward && image.feature_level >= SHARE_ACCOUNTING {
+            if partition.unknown_tagged_fields.contains_key(&FORWARD_RESET) {
                 changes.insert(at, ShareChange::Advance { start_offset });
             } else {
                 changes.insert(at, ShareChange::Reset { start_offset });

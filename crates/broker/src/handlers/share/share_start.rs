@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use drave_metadata::broker::confirmation::Premise;
-use drave_metadata::state::feature_level::SHARE_ADDED_PARTITIONS;
 use drave_metadata::state::group_configs::OffsetReset;
 use drave_metadata::state::image::Image;
 use drave_partition::irreversible::ShareStart;
@@ -105,10 +104,8 @@ pub(super) async fn sharing(
             found.map_or_else(|| replica.view.high_watermark(), |found| found.offset)
         }
     };
-    let partition_count = |image: &Image| {
-        let count = u32::try_from(image.topic_by_id(&at.0)?.partitions.len()).ok();
-        count.filter(|_| image.feature_level >= SHARE_ADDED_PARTITIONS)
-    };
+    let partition_count =
+        |image: &Image| u32::try_from(image.topic_by_id(&at.0)?.partitions.len()).ok();
     let (count, log_start_offset) = (partition_count(&image), replica.view.log_start_offset());
     if count.is_some()
         && replica.index > 0

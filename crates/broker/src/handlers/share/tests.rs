@@ -191,11 +191,11 @@ impl Group {
             .broker
             .partitions
             .prepare_share_change(NAME, vec![self.partition]);
-        prepared.await[&self.partition].unwrap().unwrap()
+        prepared.await[&self.partition].unwrap()
     }
 
     async fn redeem(&self, ticket: Ticket, change: ShareChange) -> Result<(), ResponseError> {
-        let changes = BTreeMap::from([(self.partition, (change, Some(ticket)))]);
+        let changes = BTreeMap::from([(self.partition, (change, ticket))]);
         self.broker
             .partitions
             .change_share_group(NAME, changes)

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use drave_base::pattern::Pattern;
 use drave_groups::Groups;
 use drave_groups::transactions::{TransactionRecord, TransactionState};
-use drave_metadata::state::feature_level::NAMED_MARKERS;
 use drave_metadata::state::internal_topic::OFFSETS_TOPIC;
 use drave_partition::append::AppendError;
 use drave_partition::producers::BatchRefusal;
@@ -194,7 +193,7 @@ async fn end_offsets(groups: &Groups, partition: i32, marker: Marker) -> Result<
         .into_iter()
         .find(|it| it.id().0 == placed.group);
     // The highest revision ends any transaction up to the marker's producer epoch.
-    let revision = (image.feature_level >= NAMED_MARKERS).then_some(u64::MAX);
+    let revision = Some(u64::MAX);
     let ended = async {
         let coordinator = coordinator.ok_or(ResponseError::NotCoordinator)?;
         for group in coordinator.groups_in_transaction(marker.producer_id)? {

@@ -29,7 +29,7 @@ pub struct Query {
     pub partition: i32,
 }
 
-/// Sent between brokers from feature level 14 on: never reorder the fields.
+/// Sent between brokers: never reorder the fields.
 #[derive(Serialize, Deserialize)]
 pub struct Request {
     /// The coordinator's Raft group.

@@ -9,8 +9,6 @@ use std::time::Duration;
 
 use drave_extensions::share_counts::ShareCounts;
 use drave_metadata::peer_calls::{self, PeerRequest, Service};
-use drave_metadata::state::feature_level::{RETENTION_HOLDS, SHARE_ACCOUNTING, SHARE_TICKETS};
-use drave_primitives::CollectTree;
 use drave_raft::FormatError;
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
@@ -36,66 +34,76 @@ const DEAD_LETTERS_PAUSE: Duration = Duration::from_millis(50);
 
 /// The result of each partition, from its leader.
 pub type Outcomes = BTreeMap<TopicPartition, Result<(), ResponseError>>;
-/// The ticket of each partition; `None` below feature level [`SHARE_TICKETS`].
-pub type Prepared = BTreeMap<TopicPartition, Result<Option<Ticket>, ResponseError>>;
+/// The ticket of each partition, from its leader.
+pub type Prepared = BTreeMap<TopicPartition, Result<Ticket, ResponseError>>;
 
-/// Sent between brokers: never reorder the variants.
+/// Sent between brokers: never reorder the variants. Reserved variants keep their numbers unused.
 #[derive(Debug, Serialize, Deserialize)]
 enum Request {
-    /// Requests the group's offsets in all partitions with a replica on the receiving broker.
-    Describe { group: String },
-    /// Changes the group's state in partitions that the receiving broker leads.
-    Change {
-        group: String,
-        changes: Vec<(TopicPartition, ShareChange)>,
-    },
-    /// Waits until the group has no pending dead letters in the partitions the receiver leads.
-    Clear {
-        group: String,
-        partitions: Vec<TopicPartition>,
-    },
-    /// Replaces `Clear` from feature level 11 on, and returns tickets.
+    Reserved0,
+    Reserved1,
+    Reserved2,
+    /// Waits until the group has no pending dead letters in the partitions that the receiver leads,
+    /// and returns tickets.
     Prepare {
         group: String,
         partitions: Vec<TopicPartition>,
     },
-    /// Replaces `Change` from feature level 11 on.
+    /// Changes the group's state in partitions that the receiving broker leads.
     Redeem {
         group: String,
         changes: Vec<(TopicPartition, (ShareChange, Option<Ticket>))>,
     },
     /// Queries the leader of partition 0 to find out whether another partition was added later.
-    /// From feature level 11 on.
     IsAdded {
         group: String,
         partition: TopicPartition,
     },
-    /// Fences a paused group, and checks that it has no acquired records. From feature level 14 on.
+    /// Fences a paused group, and checks that it has no acquired records.
     IsDrained {
         metadata_index: u64,
         group: String,
         partitions: Vec<TopicPartition>,
     },
-    /// Replaces `Describe` from feature level 14 on.
-    DescribeExpired { group: String },
-    /// Replaces `DescribeExpired` from feature level 15 on.
-    DescribeCounts { group: String },
+    Reserved7,
+    /// Requests the group's offsets in all partitions with a replica on the receiving broker.
+    DescribeCounts {
+        group: String,
+    },
 }
 
-/// Sent between brokers: never reorder the variants.
+/// Sent between brokers: never reorder the variants. Reserved variants keep their numbers unused.
 #[derive(Debug, Serialize, Deserialize)]
 enum Response {
-    Described(Vec<(TopicPartition, SharedOffset)>),
+    Reserved0,
     /// Kafka's error code for each change or partition; 0 on success.
     Changed(Vec<i16>),
     /// A ticket or Kafka's error code for each partition.
     Prepared(Vec<Result<Ticket, i16>>),
     /// `None` if the broker does not lead partition 0.
     IsAdded(Option<bool>),
-    /// Like `Described`, with each [`SharedOffset::expired`].
-    WithExpired(Vec<(TopicPartition, SharedOffset, i64)>),
-    /// Like `WithExpired`, with each [`SharedOffset::counts`].
+    Reserved4,
+    /// Each offset, followed by its [`SharedOffset::expired`] and [`SharedOffset::counts`].
     WithCounts(Vec<(TopicPartition, SharedOffset, i64, Option<ShareCounts>)>),
+}
+
+impl Response {
+    fn into_outcomes(self) -> Vec<Result<(), i16>> {
+        let Response::Changed(codes) = self else {
+            return Vec::new();
+        };
+        codes
+            .into_iter()
+            .map(|code| if code == 0 { Ok(()) } else { Err(code) })
+            .collect()
+    }
+
+    fn into_tickets(self) -> Vec<Result<Ticket, i16>> {
+        match self {
+            Response::Prepared(tickets) => tickets,
+            _ => Vec::new(),
+        }
+    }
 }
 
 /// A share group's progress in a partition.
@@ -110,7 +118,7 @@ pub struct SharedOffset {
     /// Records that were deleted before they were settled. Sent separately.
     #[serde(skip)]
     pub expired: i64,
-    /// `None` below feature level 15. Sent separately.
+    /// `None` if the partition has no state of the group. Sent separately.
     #[serde(skip)]
     pub counts: Option<ShareCounts>,
 }
@@ -142,31 +150,19 @@ pub(crate) fn serve(partitions: &Arc<Partitions>) {
 
 async fn handle_request(partitions: &Arc<Partitions>, request: Request) -> Response {
     match request {
-        Request::Describe { group } => Response::Described(partitions.describe_shared(&group)),
-        Request::DescribeExpired { group } => {
-            let known = partitions.describe_shared(&group).into_iter();
-            Response::WithExpired(known.map(|(at, it)| (at, it, it.expired)).collect())
+        Request::Reserved0 | Request::Reserved1 | Request::Reserved2 | Request::Reserved7 => {
+            Request::refuse(None)
         }
         Request::DescribeCounts { group } => {
             let known = partitions.describe_shared(&group).into_iter();
             let known = known.map(|(at, it)| (at, it, it.expired, it.counts));
             Response::WithCounts(known.collect())
         }
-        Request::Change { group, changes } => {
-            let changes = changes.into_iter();
-            let made =
-                changes.map(|(at, change)| partitions.change_shared(&group, at, (change, None)));
-            codes(join_all(made).await)
-        }
         Request::Redeem { group, changes } => {
             let changes = changes.into_iter();
             let made = changes.map(|(at, change)| partitions.change_shared(&group, at, change));
             codes(join_all(made).await)
         }
-        Request::Clear {
-            group,
-            partitions: wanted,
-        } => codes(join_all(wanted.into_iter().map(|at| partitions.prepare(&group, at))).await),
         Request::Prepare {
             group,
             partitions: wanted,
@@ -270,8 +266,7 @@ impl Partitions {
 
     /// A share group's [`SharedOffset::counts`], according to the local replica.
     pub fn share_counts(&self, group: &str, at: TopicPartition) -> Option<ShareCounts> {
-        let counts = self.replica(at).ok()?.view.read().shares.counts(group);
-        counts.filter(|_| self.image().feature_level >= SHARE_ACCOUNTING)
+        self.replica(at).ok()?.view.read().shares.counts(group)
     }
 
     pub(super) fn replica(
@@ -295,7 +290,6 @@ impl Partitions {
         let replica = self.replica(at)?;
         // The state machine can't decide this: a repeated proposal would no longer move forward.
         if let ShareChange::Reset { start_offset } = change
-            && self.image().feature_level >= SHARE_ACCOUNTING
             && QueueRules::of(&self.image(), group).is_some()
             && (replica.view.read().shares.get(group))
                 .is_some_and(|it| it.start_offset < start_offset)
@@ -343,7 +337,10 @@ impl Partitions {
             partitions: partitions.into_iter().map(|(at, ())| at).collect(),
         };
         let wanted = Vec::from_iter(partitions.into_iter().map(|at| (at, ())));
-        let mut outcomes = self.call_leaders(wanted, request).await.into_iter();
+        let mut outcomes = self
+            .call_leaders(wanted, request, Response::into_outcomes)
+            .await
+            .into_iter();
         outcomes.find_map(|(at, outcome)| Some((at, outcome.err()?)))
     }
 
@@ -371,13 +368,8 @@ impl Partitions {
     /// Requests a share group's offsets from all brokers.
     pub async fn shared_offsets(&self, group: &str) -> SharedOffsets {
         let image = self.image();
-        let group = group.to_owned();
-        let request = if image.feature_level >= SHARE_ACCOUNTING {
-            Request::DescribeCounts { group }
-        } else if image.feature_level >= RETENTION_HOLDS {
-            Request::DescribeExpired { group }
-        } else {
-            Request::Describe { group }
+        let request = Request::DescribeCounts {
+            group: group.to_owned(),
         };
         let requested = image.brokers.keys().map(|broker| async {
             let called = peer_calls::call(&self.raft, *broker, &request, TIMEOUT);
@@ -385,23 +377,16 @@ impl Partitions {
         });
         let (mut by_partition, mut silent) = (BTreeMap::new(), BTreeSet::new());
         for (broker, response) in join_all(requested).await {
-            let known = match response {
-                Ok(Response::Described(known)) => known,
-                Ok(Response::WithExpired(known)) => (known.into_iter())
-                    .map(|(at, it, expired)| (at, SharedOffset { expired, ..it }))
-                    .collect(),
-                Ok(Response::WithCounts(known)) => (known.into_iter())
-                    .map(|(at, mut it, expired, counts)| {
-                        (it.expired, it.counts) = (expired, counts);
-                        (at, it)
-                    })
-                    .collect(),
-                _ => {
-                    silent.insert(broker);
-                    continue;
-                }
+            let Ok(Response::WithCounts(known)) = response else {
+                silent.insert(broker);
+                continue;
             };
-            for (at, offset) in known {
+            for (at, offset, expired, counts) in known {
+                let offset = SharedOffset {
+                    expired,
+                    counts,
+                    ..offset
+                };
                 let newest = by_partition.entry(at).or_insert(offset);
                 *newest = offset.max(*newest);
             }
@@ -436,17 +421,12 @@ impl Partitions {
         group: &str,
         partitions: Vec<TopicPartition>,
     ) -> Prepared {
-        let has_tickets = self.image().feature_level >= SHARE_TICKETS;
-        let request = |partitions: Vec<(TopicPartition, ())>| {
-            let group = group.to_owned();
-            let partitions = partitions.into_iter().map(|(at, ())| at).collect();
-            if has_tickets {
-                Request::Prepare { group, partitions }
-            } else {
-                Request::Clear { group, partitions }
-            }
+        let request = |partitions: Vec<(TopicPartition, ())>| Request::Prepare {
+            group: group.to_owned(),
+            partitions: partitions.into_iter().map(|(at, ())| at).collect(),
         };
-        self.call_leaders(partitions.into_iter().map(|at| (at, ())), request)
+        let wanted = partitions.into_iter().map(|at| (at, ()));
+        self.call_leaders(wanted, request, Response::into_tickets)
             .await
     }
 
@@ -455,31 +435,27 @@ impl Partitions {
     pub async fn change_share_group(
         &self,
         group: &str,
-        changes: BTreeMap<TopicPartition, (ShareChange, Option<Ticket>)>,
+        changes: BTreeMap<TopicPartition, (ShareChange, Ticket)>,
     ) -> Outcomes {
-        let has_tickets = changes.values().any(|(_, ticket)| ticket.is_some());
-        let request = |changes: Vec<_>| {
-            let group = group.to_owned();
-            if has_tickets {
-                return Request::Redeem { group, changes };
-            }
-            let changes = changes.into_iter().map(|(at, (change, _))| (at, change));
-            Request::Change {
-                group,
-                changes: changes.collect(),
-            }
+        let request = |changes| Request::Redeem {
+            group: group.to_owned(),
+            changes,
         };
-        let outcomes = self.call_leaders(changes, request).await.into_iter();
-        outcomes.map(|(at, it)| (at, it.map(drop))).collect_tree()
+        let wanted = changes
+            .into_iter()
+            .map(|(at, (change, ticket))| (at, (change, Some(ticket))));
+        self.call_leaders(wanted, request, Response::into_outcomes)
+            .await
     }
 
-    async fn call_leaders<T>(
+    async fn call_leaders<T, R>(
         &self,
         wanted: impl IntoIterator<Item = (TopicPartition, T)>,
         request: impl Fn(Vec<(TopicPartition, T)>) -> Request,
-    ) -> Prepared {
+        results: fn(Response) -> Vec<Result<R, i16>>,
+    ) -> BTreeMap<TopicPartition, Result<R, ResponseError>> {
         let registry = self.registry();
-        let mut outcomes = Prepared::new();
+        let mut outcomes = BTreeMap::new();
         let mut by_leader: BTreeMap<u32, Vec<(TopicPartition, T)>> = BTreeMap::new();
         for (at, wanted) in wanted {
             let topic = registry.by_id(&at.0);
@@ -505,21 +481,12 @@ impl Partitions {
             }
         });
         for (partitions, response) in join_all(requested).await {
-            let results = match response {
-                Ok(Response::Changed(codes)) => {
-                    let result = |code| if code == 0 { Ok(None) } else { Err(code) };
-                    codes.into_iter().map(result).collect()
-                }
-                Ok(Response::Prepared(tickets)) => {
-                    tickets.into_iter().map(|it| it.map(Some)).collect()
-                }
-                _ => Vec::new(),
-            };
+            let results = response.map(results).unwrap_or_default();
             let error = |code| {
                 ResponseError::try_from_code(code).unwrap_or(ResponseError::UnknownServerError)
             };
             let results = results.into_iter().map(|it| it.map_err(error));
-            let timed_out = std::iter::repeat(Err(ResponseError::RequestTimedOut));
+            let timed_out = std::iter::repeat_with(|| Err(ResponseError::RequestTimedOut));
             outcomes.extend(partitions.into_iter().zip(results.chain(timed_out)));
         }
         outcomes

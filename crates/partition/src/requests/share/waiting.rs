@@ -18,7 +18,7 @@ use crate::requests::Partitions;
 /// A leader that does not respond within this time is skipped.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Sent between brokers from feature level 14 on: never reorder the fields.
+/// Sent between brokers: never reorder the fields.
 #[derive(Debug, Serialize, Deserialize)]
 struct Request {
     group: String,

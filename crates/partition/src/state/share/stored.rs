@@ -22,8 +22,7 @@ pub enum RecordState {
     },
     /// The record is acknowledged or archived, and never delivered again.
     Settled,
-    /// The record is not delivered again, and is settled once it is in the dead-letter queue. From
-    /// feature level 6 on.
+    /// The record is not delivered again, and is settled once it is in the dead-letter queue.
     Archiving {
         /// Number of deliveries.
         deliveries: u16,
@@ -31,7 +30,7 @@ pub enum RecordState {
         is_rejected: bool,
     },
     /// The record has reached the delivery limit, and the group has no dead-letter queue. It is
-    /// counted, and stored as [`RecordState::Settled`]. From feature level 15 on.
+    /// counted, and stored as [`RecordState::Settled`].
     Discarded,
 }
 
@@ -94,24 +93,24 @@ pub enum ShareChange {
     },
     /// Deletes the group's state.
     Delete,
-    /// [`ShareChange::Begin`] in partition 0. Requires feature level 11.
+    /// [`ShareChange::Begin`] in partition 0.
     BeginTopic {
         /// The first offset to deliver.
         start_offset: i64,
         /// The topic's partition count. The group reads later partitions from their beginning.
         partitions: u32,
     },
-    /// Keeps leaders with older metadata from delivering to the group. Requires feature level 14.
+    /// Keeps leaders with older metadata from delivering to the group.
     Fence {
         /// An index at which the metadata has the group's `consumer.paused`.
         metadata_index: u64,
     },
-    /// Removes a [`ShareChange::Fence`]. Requires feature level 14.
+    /// Removes a [`ShareChange::Fence`].
     Unfence {
         /// The index of the fence. The fence of a later pause is kept.
         metadata_index: u64,
     },
-    /// Raises the start offset, and keeps the state of later records. Requires feature level 15.
+    /// Raises the start offset, and keeps the state of later records.
     Advance {
         /// Earlier records are skipped.
         start_offset: i64,
