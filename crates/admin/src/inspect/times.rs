@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use chrono::{NaiveDate, NaiveDateTime};
+use chrono::{DateTime, NaiveDate, NaiveDateTime};
 use drave_base::units::Unit;
 pub use drave_base::utc::text as utc;
 
@@ -20,7 +20,8 @@ const LOCAL_FORMATS: &[&str] = &[
 ];
 
 /// Describes the accepted formats in error messages.
-pub(crate) const EXPECTED: &str = "a time such as 2026-12-17T18:00:00Z, or 15m for 15 minutes ago";
+pub(crate) const EXPECTED: &str =
+    "a time such as 2026-12-17T18:00:00Z, 2026-12-17T19:00+01:00, or 15m for 15 minutes ago";
 
 /// Parses a date, a timestamp in milliseconds, or a duration before now such as `90s`, `15m`, `2h`
 /// or `7d`. A date without a time zone is in UTC. Returns milliseconds since 1970.
@@ -56,31 +57,20 @@ fn date(text: &str) -> Option<i64> {
     if let Ok(day) = NaiveDate::parse_from_str(text, "%Y-%m-%d") {
         return Some(day.and_hms_opt(0, 0, 0)?.and_utc().timestamp_millis());
     }
-    let mut formats = LOCAL_FORMATS.iter();
-    let (local, zone) = formats.find_map(|it| NaiveDateTime::parse_and_remainder(text, it).ok())?;
-    Some(local.and_utc().timestamp_millis() - zone_minutes(zone.trim_start())? * 60_000)
+    LOCAL_FORMATS
+        .iter()
+        .find_map(|format| date_and_time(text, format))
 }
 
-/// Returns a zone's offset from UTC. Abbreviations such as CST are refused, because several zones
-/// share them.
-fn zone_minutes(zone: &str) -> Option<i64> {
-    if ["", "Z", "UTC", "GMT"].contains(&zone) {
-        return Some(0);
+/// The zone is UTC or an offset. Other names, such as CST, are refused, because several zones share
+/// them.
+fn date_and_time(text: &str, local_format: &str) -> Option<i64> {
+    if let Ok(time) = DateTime::parse_from_str(text, &format!("{local_format}%#z")) {
+        return Some(time.timestamp_millis());
     }
-    let offset = zone.strip_prefix("UTC").or(zone.strip_prefix("GMT"));
-    let (sign, digits) = offset.unwrap_or(zone).split_at_checked(1)?;
-    let (hours, minutes) = match digits.split_once(':') {
-        Some(parts) => parts,
-        None if digits.len() == 4 => digits.split_at_checked(2)?,
-        None => (digits, "0"),
-    };
-    let below = |text: &str, end: u8| text.parse::<u8>().ok().filter(|it| *it < end);
-    let minutes = i64::from(below(hours, 24)?) * 60 + i64::from(below(minutes, 60)?);
-    match sign {
-        "+" => Some(minutes),
-        "-" => Some(-minutes),
-        _ => None,
-    }
+    let local = text.strip_suffix("UTC").unwrap_or(text).trim_end();
+    let time = NaiveDateTime::parse_from_str(local, local_format).ok()?;
+    Some(time.and_utc().timestamp_millis())
 }
 
 #[cfg(test)]
@@ -96,7 +86,8 @@ mod tests {
             "2026-12-17 18:00",
             "2026-12-17 18:00:00 UTC",
             " 2026-12-18 03:00:00.000 +09:00\n",
-            "2026-12-18 03:00 UTC+9",
+            "2026-12-18 03:00 +09:00",
+            "2026-12-18 03:00+09",
             "2026-12-17T14:30:00-0330",
             "2026-12-17t18:00:00.000123z",
             "1797530400000",
@@ -115,6 +106,7 @@ mod tests {
             "5y",
             "1797530400",
             "2026-12-17 18:00 CST",
+            "2026-12-18 03:00 UTC+9",
             "2026-12-17 06:00 PM",
             "2026-12-17 18:00:61",
             "2026-12-17 18:00 +24:00",
