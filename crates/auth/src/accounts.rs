@@ -53,7 +53,7 @@ impl Accounts {
         };
         let path = Path::new(file);
         super::files::check_private(path)?;
-        let password = drave_base::text::read_file(path).with_context(|| file.to_owned())?;
+        let password = drave_primitives::text::read_file(path).with_context(|| file.to_owned())?;
         let password = password.trim_end_matches(['\r', '\n']).as_bytes();
         ensure!(
             password.len() >= PASSWORD_LENGTH_MIN,

@@ -7,10 +7,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use drave_primitives::text;
 use regex::Regex;
 
+use crate::java_properties;
 use crate::pattern::{InvalidPattern, JavaPattern};
-use crate::{java_properties, text};
 
 const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
 
@@ -114,9 +115,8 @@ fn look_up(
     match class.and_then(|class| class.trim().strip_prefix(PACKAGE)) {
         Some("EnvVarConfigProvider") => variable(key).ok_or_else(|| Reason::Variable(key.into())),
         Some("FileConfigProvider") => {
-            let parse = |bytes: Vec<u8>| java_properties::parse(&bytes);
-            let properties =
-                std::fs::read(path).and_then(|bytes| parse(bytes).map_err(std::io::Error::other));
+            let properties = text::read_file(Path::new(path))
+                .and_then(|text| java_properties::parse(&text).map_err(std::io::Error::other));
             let properties = properties.map_err(|error| Reason::File(path.into(), error))?;
             let found = properties.into_iter().rfind(|it| it.key == key);
             let value = found.map(|property| property.value);

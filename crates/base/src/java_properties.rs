@@ -1,13 +1,11 @@
 //! The format of `java.util.Properties`, which Kafka's brokers and tools read their configuration
 //! in.
 //!
-//! The syntax is exactly Java's. The encoding is not: Java reads every file as Latin-1, while this
-//! parser also detects UTF-8 and UTF-16, because that is how editors and shells save files. Values
-//! can be passwords, so neither errors nor `Debug` output contain them.
+//! The syntax is exactly Java's. The encoding is not: Java reads every file as Latin-1, while drave
+//! decodes these files like [all text files](drave_primitives::text). Values can be passwords, so
+//! neither errors nor `Debug` output contain them.
 
 use std::fmt::{self, Write};
-
-use crate::text::{self, NotUtf8};
 
 /// The characters that Java skips before a key and around a separator.
 const BLANKS: [char; 3] = [' ', '\t', '\x0c'];
@@ -29,32 +27,20 @@ impl fmt::Debug for Property {
     }
 }
 
-/// Why a file cannot be read.
+/// A `\uXXXX` escape sequence is malformed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ParseError {
-    /// The file contains bytes that are not text.
-    #[error("line {line} is not text: save the file as UTF-8")]
-    Encoding {
-        /// Line number, counted from 1.
-        line: usize,
-    },
-    /// A `\uXXXX` escape sequence is malformed.
-    #[error(
-        "line {line} has a malformed \\uXXXX escape: write a literal backslash as two backslashes"
-    )]
-    UnicodeEscape {
-        /// Line number, counted from 1.
-        line: usize,
-    },
+#[error("line {line} has a malformed \\uXXXX escape: write a literal backslash as two backslashes")]
+pub struct ParseError {
+    /// Line number, counted from 1.
+    pub line: usize,
 }
 
 /// Returns the entries in file order. If a key is repeated, Java uses the last entry.
-pub fn parse(bytes: &[u8]) -> Result<Vec<Property>, ParseError> {
-    let text = decode(bytes)?;
+pub fn parse(text: &str) -> Result<Vec<Property>, ParseError> {
     let mut properties = Vec::new();
     let (mut entry, mut first_line) = (String::new(), 0);
     // The extra empty line completes an entry that ends with a backslash.
-    for (index, line) in text.split('\n').chain([""]).enumerate() {
+    for (index, line) in lines(text).chain([""]).enumerate() {
         let line = line.trim_start_matches(BLANKS);
         if entry.is_empty() {
             if line.is_empty() || line.starts_with(['#', '!']) {
@@ -69,7 +55,7 @@ pub fn parse(bytes: &[u8]) -> Result<Vec<Property>, ParseError> {
             continue;
         }
         let (key, value) = split(&entry);
-        let malformed = ParseError::UnicodeEscape { line: first_line };
+        let malformed = ParseError { line: first_line };
         properties.push(Property {
             key: unescape(key).ok_or(malformed)?,
             value: unescape(value).ok_or(malformed)?,
@@ -80,25 +66,9 @@ pub fn parse(bytes: &[u8]) -> Result<Vec<Property>, ParseError> {
     Ok(properties)
 }
 
-/// Decodes a file and converts its line endings to `\n`. Text that is neither UTF-8 nor UTF-16 is
-/// read as Latin-1.
-pub fn decode(bytes: &[u8]) -> Result<String, ParseError> {
-    let converted = text::to_utf8(bytes);
-    let is_utf16 = !bytes.ends_with(&converted);
-    let text = match String::from_utf8(converted) {
-        Ok(text) => text,
-        Err(error) if is_utf16 => {
-            let line = NotUtf8::find(error.as_bytes()).map_or(1, |found| found.line);
-            return Err(ParseError::Encoding { line });
-        }
-        Err(error) => error.as_bytes().iter().copied().map(char::from).collect(),
-    };
-    let text = text.replace("\r\n", "\n").replace('\r', "\n");
-    // A keystore or another binary file that was passed by mistake.
-    match text.split('\n').position(|line| line.contains('\0')) {
-        Some(index) => Err(ParseError::Encoding { line: index + 1 }),
-        None => Ok(text),
-    }
+/// Splits text into lines, which end in LF, CRLF or CR, as in Java.
+pub fn lines(text: &str) -> impl Iterator<Item = &str> {
+    text.lines().flat_map(|line| line.split('\r'))
 }
 
 /// Escapes a value so that both Java and [`parse`] read it back unchanged.
@@ -156,12 +126,13 @@ fn unescape(text: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use drave_corpus::{self as corpus, fuzz};
+    use drave_primitives::text;
     use proptest::prelude::*;
 
     use super::*;
 
-    fn pairs(bytes: impl AsRef<[u8]>) -> Vec<(String, String)> {
-        let properties = parse(bytes.as_ref()).unwrap();
+    fn pairs(text: &str) -> Vec<(String, String)> {
+        let properties = parse(text).unwrap();
         let properties = properties.into_iter();
         properties.map(|it| (it.key, it.value)).collect()
     }
@@ -192,7 +163,7 @@ mod tests {
 
     #[test]
     fn an_entry_records_its_first_line_number() {
-        let properties = parse(b"# x\r\n\r\na=1\\\r\n  2\r\nb=\\\\\rb=3\n").unwrap();
+        let properties = parse("# x\r\n\r\na=1\\\r\n  2\r\nb=\\\\\rb=3\n").unwrap();
         assert_eq!(
             format!("{properties:?}"),
             r#"[Property("a", line 3), Property("b", line 5), Property("b", line 6)]"#
@@ -200,31 +171,10 @@ mod tests {
     }
 
     #[test]
-    fn the_encoding_is_detected() {
-        let utf16 = |text: &str, unit: fn(u16) -> [u8; 2]| -> Vec<u8> {
-            text.encode_utf16().flat_map(unit).collect()
-        };
-        for bytes in [
-            "a=ä".as_bytes(),
-            "\u{feff}a=ä".as_bytes(),
-            b"a=\xe4",
-            &utf16("\u{feff}a=ä\r\n", u16::to_le_bytes),
-            &utf16("\u{feff}a=ä", u16::to_be_bytes),
-            &utf16("a=ä", u16::to_le_bytes),
-        ] {
-            assert_eq!(pairs(bytes), [("a".into(), "ä".into())], "{bytes:?}");
-        }
-        let cut_off = parse(b"\xff\xfea\0\n\0b\0=");
-        assert_eq!(cut_off, Err(ParseError::Encoding { line: 2 }));
-        let keystore = parse(b"\xfe\xed\xfe\xed\0\0\0\x02");
-        assert_eq!(keystore, Err(ParseError::Encoding { line: 1 }));
-    }
-
-    #[test]
     fn a_malformed_escape_is_reported_with_its_line_number() {
         for value in [r"C:\users", r"\u00e", r"\u+0e4", r"\uD83D"] {
-            let refused = parse(format!("a=b\nc={value}").as_bytes());
-            assert_eq!(refused, Err(ParseError::UnicodeEscape { line: 2 }));
+            let refused = parse(&format!("a=b\nc={value}"));
+            assert_eq!(refused, Err(ParseError { line: 2 }));
         }
     }
 
@@ -234,7 +184,11 @@ mod tests {
             b"# x\na\\ b : \\u00e4\\\r\n c\n".to_vec(),
             b"\xff\xfea\0=\0".to_vec(),
         ];
-        fuzz("properties", &good, 5_000, |bytes| drop(parse(bytes)));
+        fuzz("properties", &good, 5_000, |bytes| {
+            if let Ok(text) = text::decode(bytes) {
+                drop(parse(&text));
+            }
+        });
     }
 
     proptest! {
@@ -242,7 +196,7 @@ mod tests {
 
         #[test]
         fn an_escaped_value_round_trips(value in r"[ \\\n\x00=#uä😀]{0,8}") {
-            prop_assert_eq!(pairs(format!("a={}", escape(&value))), [("a".into(), value)]);
+            prop_assert_eq!(pairs(&format!("a={}", escape(&value))), [("a".into(), value)]);
         }
     }
 }

@@ -16,7 +16,7 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use clap::Subcommand;
 use drave_auth::ca::CertificateAuthority;
 use drave_auth::peers;
-use drave_base::text;
+use drave_primitives::text;
 use serde_json::json;
 
 use super::output::{OutputArgs, print_done};
@@ -192,9 +192,9 @@ pub fn run(command: CertCommand) -> anyhow::Result<()> {
         } => {
             let authority = authority(&ca)?;
             let list = ca.join(REVOKED);
-            let list = list.exists().then(|| text::read_file(&list)).transpose()?;
+            let list = list.exists().then(|| read_pem(&list)).transpose()?;
             let renew = |file: &PathBuf| {
-                let renewed = authority.renew(&text::read_file(file)?, list.as_deref(), days);
+                let renewed = authority.renew(&read_pem(file)?, list.as_deref(), days);
                 renewed.with_context(|| file.display().to_string())
             };
             // Renew all files or none.
@@ -219,12 +219,10 @@ pub fn run(command: CertCommand) -> anyhow::Result<()> {
             let authority = authority(&ca)?;
             let file = out.unwrap_or(ca).join(REVOKED);
             let shown = file.display().to_string();
-            let earlier = file.exists().then(|| text::read_file(&file)).transpose();
-            let read =
-                |file: &PathBuf| text::read_file(file).with_context(|| file.display().to_string());
-            let revoked: Vec<String> = certificates.iter().map(read).collect::<Result<_, _>>()?;
+            let earlier = file.exists().then(|| read_pem(&file)).transpose()?;
+            let revoked = certificates.iter().map(|file| read_pem(file));
+            let revoked: Vec<String> = revoked.collect::<Result<_, _>>()?;
             let revoked: Vec<&str> = revoked.iter().map(String::as_str).collect();
-            let earlier = earlier.with_context(|| shown.clone())?;
             let list = authority.revoke(earlier.as_deref(), &revoked, days);
             replace(&file, &list.with_context(|| shown.clone())?)?;
             let message = format!(
@@ -236,13 +234,14 @@ pub fn run(command: CertCommand) -> anyhow::Result<()> {
     }
 }
 
+fn read_pem(file: &Path) -> anyhow::Result<String> {
+    text::read_file(file).with_context(|| file.display().to_string())
+}
+
 /// Reads the files that `drave cert ca` created.
 fn authority(folder: &Path) -> anyhow::Result<CertificateAuthority> {
-    let read = |name| {
-        let file = folder.join(name);
-        text::read_file(&file).with_context(|| file.display().to_string())
-    };
-    let authority = CertificateAuthority::read(read(CERTIFICATE)?, &read(KEY)?);
+    let certificate = read_pem(&folder.join(CERTIFICATE))?;
+    let authority = CertificateAuthority::read(certificate, &read_pem(&folder.join(KEY))?);
     authority.with_context(|| folder.display().to_string())
 }
 

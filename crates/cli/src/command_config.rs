@@ -2,6 +2,7 @@
 //! [`client_properties`] interprets the settings.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use anyhow::{Context, ensure};
 use drave_auth::client_properties::{self, Properties};
@@ -9,6 +10,7 @@ use drave_base::config_providers;
 use drave_base::java_properties::{self, ParseError, Property};
 use drave_client::Security;
 use drave_metadata::state::mirrors::Credentials;
+use drave_primitives::text;
 
 use crate::bootstrap::addresses;
 use crate::output::print_message;
@@ -152,9 +154,9 @@ fn mentions_registry_credentials(properties: &Properties) -> bool {
     texts.any(|it| it.contains("basic.auth.user") || it.contains("bearer.auth."))
 }
 
-fn parse(bytes: &[u8]) -> Result<BTreeMap<String, String>, ParseError> {
+fn parse(text: &str) -> Result<BTreeMap<String, String>, ParseError> {
     let (mut properties, mut java) = (Vec::new(), String::new());
-    for (index, line) in java_properties::decode(bytes)?.lines().enumerate() {
+    for (index, line) in java_properties::lines(text).enumerate() {
         match line.split_once('=') {
             Some((key, value)) if LITERAL_KEYS.contains(&key.trim()) => properties.push(Property {
                 key: key.trim().to_owned(),
@@ -165,15 +167,15 @@ fn parse(bytes: &[u8]) -> Result<BTreeMap<String, String>, ParseError> {
         }
         java.push('\n');
     }
-    properties.extend(java_properties::parse(java.as_bytes())?);
+    properties.extend(java_properties::parse(&java)?);
     properties.sort_by_key(|property| property.line);
     let pair = |it: Property| (it.key, it.value.trim().to_owned());
     Ok(properties.into_iter().map(pair).collect())
 }
 
 fn load(file: &str) -> Result<Properties, String> {
-    let bytes = std::fs::read(file).map_err(|error| error.to_string())?;
-    let properties = parse(&bytes).map_err(|error| error.to_string())?;
+    let text = text::read_file(Path::new(file)).map_err(|error| error.to_string())?;
+    let properties = parse(&text).map_err(|error| error.to_string())?;
     if is_jaas_file(&properties) {
         return Err(JAAS_FILE.to_owned());
     }
@@ -235,7 +237,7 @@ mod tests {
                 r"a\user\",
             ),
         ] {
-            let settings = parse(format!("# C:\\kafka\\\n{SCRAM}{text}").as_bytes()).unwrap();
+            let settings = parse(&format!("# C:\\kafka\\\n{SCRAM}{text}")).unwrap();
             let account = client_properties::portable(&settings, &resolve).unwrap();
             assert_eq!(
                 (&*account["sasl.username"], &*account["sasl.password"]),
@@ -278,7 +280,7 @@ mod tests {
             ("basic.auth.credentials.source=URL", false),
             ("", false),
         ] {
-            let properties = parse(text.as_bytes()).unwrap();
+            let properties = parse(text).unwrap();
             assert_eq!(
                 mentions_registry_credentials(&properties),
                 is_noticed,
@@ -326,7 +328,7 @@ mod tests {
         ] {
             let ca = concat!(env!("CARGO_MANIFEST_DIR"), "/../tls/fixtures/ca.pem");
             let text = format!("security.protocol=SSL\nssl.ca.location={ca}\n{text}");
-            let portable = client_properties::portable(&parse(text.as_bytes()).unwrap(), &resolve);
+            let portable = client_properties::portable(&parse(&text).unwrap(), &resolve);
             assert_eq!(
                 portable.unwrap().get(key).map(String::as_str),
                 expected,
@@ -347,7 +349,7 @@ mod tests {
         let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config.unwrap()));
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let security = security(&parse(settings.as_bytes()).unwrap()).unwrap();
+        let security = security(&parse(&settings).unwrap()).unwrap();
         let client = Client::secured(&address, "test", Duration::from_secs(600), security);
         let connecting = tokio::spawn(async move { client.metadata(None, false).await.is_ok() });
         let accepted = acceptor.accept(listener.accept().await.unwrap().0).await;

@@ -20,7 +20,9 @@ const URL_FILE: &str = "remote-url";
 /// Returns the remote storage URL that is saved in the cluster directory `data`.
 pub(crate) fn saved(data: &Path) -> anyhow::Result<Option<String>> {
     let path = data.join(URL_FILE);
-    let url = path.exists().then(|| drave_base::text::read_file(&path));
+    let url = path
+        .exists()
+        .then(|| drave_primitives::text::read_file(&path));
     let url = url
         .transpose()
         .with_context(|| path.display().to_string())?;

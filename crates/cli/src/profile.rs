@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::env;
 use std::path::{Path, PathBuf};
 
-use drave_base::text;
 use drave_client::Security;
+use drave_primitives::text;
 
 use super::bootstrap::addresses;
 use super::command_config;

@@ -1,13 +1,13 @@
 //! `drave user`: manages users and their SCRAM credentials.
 
-use std::io::IsTerminal;
+use std::io::{IsTerminal, Read};
 use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
 use clap::Subcommand;
 use drave_admin::inspect::users::{HASHES, find, list};
-use drave_base::text;
 use drave_client::{Cluster, SaslMechanism, check, random_text, str_bytes};
+use drave_primitives::text;
 use kafka_protocol::messages::AlterUserScramCredentialsRequest;
 use kafka_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
@@ -80,7 +80,7 @@ fn password(file: Option<PathBuf>) -> anyhow::Result<String> {
     let text = match file {
         Some(file) => text::read_file(&file).with_context(|| file.display().to_string())?,
         None if std::io::stdin().is_terminal() => typed()?,
-        None => std::io::read_to_string(std::io::stdin())?,
+        None => piped().context("standard input")?,
     };
     let password = text.trim_end_matches(['\r', '\n']);
     ensure!(!password.is_empty(), "the password is empty");
@@ -89,6 +89,12 @@ fn password(file: Option<PathBuf>) -> anyhow::Result<String> {
         "the password must be a single line"
     );
     Ok(password.to_owned())
+}
+
+fn piped() -> anyhow::Result<String> {
+    let mut bytes = Vec::new();
+    std::io::stdin().read_to_end(&mut bytes)?;
+    Ok(text::decode(&bytes)?.into_owned())
 }
 
 /// Prompts for a line without echoing it.

@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-use drave_base::text;
+use drave_primitives::text;
 
 use super::draft::Draft;
 use super::listeners;

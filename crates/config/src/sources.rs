@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use drave_base::{java_properties, text};
+use drave_base::java_properties;
+use drave_primitives::text;
 
 use super::canonical;
 
@@ -170,9 +171,8 @@ fn plain(value: &toml::Value) -> String {
 /// Reads a `server.properties` file. If a key is repeated, the last entry applies, as in Java.
 pub(crate) fn properties_file(path: &Path) -> Result<Vec<Entry>, String> {
     let origin = format!("config file {}", path.display());
-    let bytes = std::fs::read(path).map_err(|error| format!("{origin}: {error}"))?;
-    let properties =
-        java_properties::parse(&bytes).map_err(|error| format!("{origin}: {error}"))?;
+    let text = text::read_file(path).map_err(|error| format!("{origin}: {error}"))?;
+    let properties = java_properties::parse(&text).map_err(|error| format!("{origin}: {error}"))?;
     let mut seen = BTreeSet::new();
     let last = (properties.into_iter().rev()).filter(|it| seen.insert(it.key.clone()));
     let mut entries: Vec<_> = last

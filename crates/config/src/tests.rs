@@ -125,7 +125,18 @@ fn a_file_must_be_utf8_or_have_a_byte_order_mark() {
     let legacy = b"node_id = 1\nrack = \"k\xfcche\"\n";
     let error = load_bytes(Some(legacy), &[]).unwrap_err().to_string();
     assert!(
-        error.contains("line 2 is not UTF-8: save the file in that encoding"),
+        error.contains("line 2 is not valid UTF-8: save the file as UTF-8"),
+        "{error}"
+    );
+}
+
+#[test]
+fn a_latin1_password_in_a_properties_file_is_refused_with_the_file_and_the_line() {
+    let file = b"node.id=1\nssl.key.password=p\xe4ss\n";
+    let setup = Setup::new().config_file("server.properties", file);
+    let error = setup.load().err().unwrap().to_string();
+    assert!(
+        error.contains("server.properties: line 2 is not valid UTF-8"),
         "{error}"
     );
 }

@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use anyhow::Context;
 use bytes::Bytes;
-use drave_base::text;
 use drave_broker::broker::Broker;
 use drave_config::Config;
 use drave_config::memory::Memory;
 use drave_http::http_server::Caller;
 use drave_http::schema_registry;
+use drave_primitives::text;
 use drave_registry_client::{
     Client, Decoded, Decoder, DecoderLimits, Field, FieldDecoder, Framed, HttpTransport, Parse,
     Problem, basic_authorization,

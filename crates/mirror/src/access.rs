@@ -18,7 +18,7 @@ use drave_metadata::state::mirror_schemas::is_valid_url;
 use drave_metadata::state::mirror_secrets;
 use drave_metadata::state::mirrors::{Credentials, Settings};
 use drave_metadata::state::names::topic_name_fault;
-use drave_primitives::CollectTree;
+use drave_primitives::{CollectTree, text};
 use drave_raft::HostPort;
 use drave_registry_client::HttpTransport;
 
@@ -100,8 +100,8 @@ fn read_secret(directory: Option<&str>, name: &str) -> Result<Properties, Proble
         return Err(problems::secret("the name is not a plain file name"));
     }
     let directory = directory.ok_or_else(|| problems::secret("mirror.secrets.dir is not set"))?;
-    let bytes = std::fs::read(Path::new(directory).join(name)).map_err(problems::secret)?;
-    let parsed = java_properties::parse(&bytes)
+    let text = text::read_file(&Path::new(directory).join(name)).map_err(problems::secret)?;
+    let parsed = java_properties::parse(&text)
         .map_err(|_| problems::secret("it is not a properties file"))?;
     Ok(parsed
         .into_iter()

@@ -11,6 +11,7 @@ mod fatal;
 mod limits;
 mod poison;
 mod rate_limiter;
+pub mod text;
 
 pub use address::{HostPort, HostPortError};
 pub use collect_tree::CollectTree;

@@ -2,6 +2,8 @@
 
 use std::io;
 
+use drave_primitives::text::TextError;
+
 use crate::der::Malformed;
 use crate::rejection::Refusal;
 
@@ -28,9 +30,11 @@ pub(crate) enum Problem {
     Malformed,
     #[error(
         "the format is not PEM, PKCS#12 or JKS: convert a Java store with `keytool \
-         -importkeystore -deststoretype PKCS12`"
+         -importkeystore -deststoretype PKCS12`, or save a PEM file as UTF-8"
     )]
     UnknownFormat,
+    #[error("{0}")]
+    NotText(TextError),
     #[error("the PEM block {0} is truncated or corrupt: export it again")]
     MalformedPem(String),
     #[error("{0} is not supported: convert it with `{1}`")]
@@ -67,6 +71,16 @@ pub(crate) enum Problem {
          MD5: get a new CRL from that CA"
     )]
     CrlSignature(String),
+}
+
+impl From<TextError> for Problem {
+    fn from(error: TextError) -> Problem {
+        match error {
+            // Every binary store contains NUL.
+            TextError::Nul { .. } => Problem::UnknownFormat,
+            TextError::Malformed { .. } => Problem::NotText(error),
+        }
+    }
 }
 
 impl From<Malformed> for Problem {

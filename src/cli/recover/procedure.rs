@@ -2,13 +2,13 @@
 //! on this broker, and prompts for confirmation.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::PathBuf;
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use drave_cli::output::print_line;
 use drave_metadata::name_brokers;
+use drave_primitives::text;
 
 use super::apply::{self, INTERRUPTED};
 use super::plan::{self, Input, Plan, Scope};
@@ -189,8 +189,8 @@ fn run(args: &Request<'_>, broker: &BrokerArgs, yes: bool) -> anyhow::Result<()>
 fn read_reports(paths: &[PathBuf]) -> anyhow::Result<Vec<Report>> {
     let reports = paths.iter().map(|path| {
         let name = || path.display().to_string();
-        let bytes = fs::read(path).with_context(name)?;
-        Report::parse(&bytes).with_context(name)
+        let text = text::read_file(path).with_context(name)?;
+        Report::parse(&text).with_context(name)
     });
     let reports = reports.collect::<anyhow::Result<Vec<Report>>>()?;
     let mut files = BTreeMap::new();

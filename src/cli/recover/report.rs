@@ -188,22 +188,20 @@ impl Report {
     }
 
     /// Parses a report from untrusted text.
-    pub(super) fn parse(text: &[u8]) -> anyhow::Result<Report> {
+    pub(super) fn parse(text: &str) -> anyhow::Result<Report> {
         #[derive(Deserialize)]
         struct Version {
             format: u32,
         }
-        // An editor on Windows may have added a byte order mark.
-        let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
         let wrong = |error| anyhow!("not valid output of `drave recover report`: {error}");
-        let Version { format } = serde_json::from_slice(text).map_err(wrong)?;
+        let Version { format } = serde_json::from_str(text).map_err(wrong)?;
         if ![FORMAT, FORMAT_WITH_UNREADABLE].contains(&format) {
             return Err(anyhow!(
                 "the report has format {format}, but this version of drave supports format \
                  {FORMAT}: use the same version on all brokers"
             ));
         }
-        serde_json::from_slice(text).map_err(wrong)
+        serde_json::from_str(text).map_err(wrong)
     }
 }
 

@@ -1,7 +1,6 @@
 //! Encodes JSON keys and values with their schemas, as Confluent's serializers do.
 
 use anyhow::{Context, bail};
-use drave_base::text;
 use drave_registry_client::{KEY_HEADER, VALUE_HEADER};
 use drave_schema::{Notation, Schema};
 
@@ -22,10 +21,10 @@ pub(super) const SIDES: [(&str, &str); 2] = [("key", KEY_HEADER), ("value", VALU
 
 impl Encoder {
     pub(super) fn encode(&self, json: &[u8]) -> anyhow::Result<Vec<u8>> {
-        // The input of `--whole` is not decoded yet.
-        let json = String::from_utf8(text::to_utf8(json)).ok();
-        let json = json.context("the JSON is not UTF-8")?;
-        let encoded = (self.schema).encode(&json, self.message.as_deref(), self.notation)?;
+        let json = str::from_utf8(json).context("the JSON is not UTF-8")?;
+        let encoded = self
+            .schema
+            .encode(json, self.message.as_deref(), self.notation)?;
         if let Some(ambiguity) = encoded.warning {
             bail!(ambiguity);
         }

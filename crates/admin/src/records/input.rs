@@ -6,14 +6,17 @@ use std::pin::Pin;
 
 use anyhow::{Context, anyhow, ensure};
 use bytes::Bytes;
-use drave_base::text::{Marks, TextReader};
+use drave_primitives::text::{self, TextError};
 use serde::de::IgnoredAny;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 
 use super::encode::{Encoder, SIDES};
 use super::json_input::JsonInput;
+use super::text_reader::TextReader;
 use crate::inspect::json_fields::JsonFields;
 use crate::limits::INPUT_RECORD_BYTES_MAX;
+
+const READ_BYTES: usize = 256 << 10;
 
 /// Indented JSON and arrays of records fail on their first line, with a misleading syntax error.
 const ONE_VALUE_PER_LINE: &str = "each record must be on its own line, as `jq -c .` prints it \
@@ -34,13 +37,14 @@ pub enum InputFormat {
 /// How lines are read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LineBytes {
-    /// Lines are unchanged. A line that looks like text from Windows is refused as the key of a
-    /// tombstone, which would delete nothing.
+    /// Lines are unchanged. UTF-16 is refused, because its lines do not end at the byte LF. Other
+    /// text from Windows is refused as the key of a tombstone, which would delete nothing.
     #[default]
     Checked,
     /// Lines are unchanged, whatever they look like.
     Kept,
-    /// A byte order mark and the CR of CRLF are removed, and UTF-16 is converted.
+    /// A byte order mark and the CR of CRLF are removed, and UTF-16 is converted. Input that is not
+    /// text is refused.
     Text,
 }
 
@@ -150,23 +154,24 @@ pub(super) struct RecordReader<'a> {
 
 impl<'a> RecordReader<'a> {
     pub(super) async fn open(options: &'a InputOptions) -> anyhow::Result<RecordReader<'a>> {
-        let input: Pin<Box<dyn AsyncRead + Send>> = match &options.file {
+        let mut input: Pin<Box<dyn AsyncRead + Send>> = match &options.file {
             Some(path) => {
                 let file = tokio::fs::File::open(path).await;
                 Box::pin(file.with_context(|| path.display().to_string())?)
             }
             None => Box::pin(tokio::io::stdin()),
         };
-        let input: Pin<Box<dyn AsyncRead + Send>> = match options.format {
-            InputFormat::Lines if options.line_bytes == LineBytes::Text => {
-                Box::pin(TextReader::new(input, Marks::Only))
-            }
-            InputFormat::Lines | InputFormat::Whole => input,
-            InputFormat::Json => Box::pin(TextReader::new(input, Marks::AndGuess)),
+        let is_text = match options.format {
+            InputFormat::Lines => options.line_bytes == LineBytes::Text,
+            InputFormat::Whole => false,
+            InputFormat::Json => true,
         };
+        if is_text {
+            input = Box::pin(TextReader::new(BufReader::with_capacity(READ_BYTES, input)));
+        }
         Ok(RecordReader {
             options,
-            input: BufReader::with_capacity(256 << 10, input),
+            input: BufReader::with_capacity(READ_BYTES, input),
             text: Vec::new(),
             json: JsonInput::default(),
             line: 0,
@@ -224,6 +229,7 @@ impl<'a> RecordReader<'a> {
             "the lines of the input end in CR without LF: convert it with `tr '\\r' '\\n'`"
         );
         if is_text {
+            self.check_nul()?;
             // The last line can end in CR without LF, for example after a shell's `$(…)`.
             self.text.pop_if(|last| *last == b'\r');
         } else if self.options.line_bytes == LineBytes::Checked {
@@ -232,7 +238,21 @@ impl<'a> RecordReader<'a> {
         Ok(Some(self.of_text()))
     }
 
+    /// UTF-16 without a byte order mark can be valid UTF-8, but it contains NUL.
+    fn check_nul(&self) -> Result<(), TextError> {
+        let (key, value) = split(&self.text, self.options.key_separator.as_deref());
+        if value.contains(&0) || key.is_some_and(|key| key.contains(&0)) {
+            return Err(TextError::Nul { line: self.line });
+        }
+        Ok(())
+    }
+
     fn check_windows_text(&self) -> anyhow::Result<()> {
+        let has_utf16_mark = matches!(self.text[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
+        ensure!(
+            !(self.line == 1 && has_utf16_mark && self.text.contains(&0)),
+            "the input is UTF-16: pass --text to convert it, or --keep-bytes for binary data"
+        );
         let sign = match self.text[..] {
             [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => {
                 "starts with a byte order mark"
@@ -259,6 +279,10 @@ impl<'a> RecordReader<'a> {
         read.context("cannot read the input")?;
         self.line = 1;
         self.check_size(0)?;
+        // A value with a schema is given as JSON text.
+        if self.options.encoders[1].is_some() {
+            self.text = text::decode(&self.text)?.into_owned().into_bytes();
+        }
         Ok(self.of_text())
     }
 
@@ -342,7 +366,7 @@ mod tests {
     use super::*;
 
     /// Parses `text`, which must contain exactly one record.
-    fn made(options: InputOptions, text: &str) -> anyhow::Result<InputRecord<'static>> {
+    fn made(options: InputOptions, text: impl AsRef<[u8]>) -> anyhow::Result<InputRecord<'static>> {
         let file = tempfile::NamedTempFile::new()?;
         std::fs::write(file.path(), text)?;
         let options = InputOptions {
@@ -403,14 +427,64 @@ mod tests {
 
     #[test]
     fn text_whose_lines_end_in_cr_is_refused() {
-        let text = || InputOptions {
-            line_bytes: LineBytes::Text,
-            ..InputOptions::default()
-        };
-        let refusal = made(text(), "a\rb\r").unwrap_err();
+        let refusal = made(lines(LineBytes::Text), "a\rb\r").unwrap_err();
         assert!(refusal.to_string().contains("end in CR"), "{refusal}");
-        assert_eq!(made(text(), "a\r").unwrap().value, bytes("a"));
-        assert_eq!(made(text(), "a\rb\n").unwrap().value, bytes("a\rb"));
+        assert_eq!(
+            made(lines(LineBytes::Text), "a\r").unwrap().value,
+            bytes("a")
+        );
+        assert_eq!(
+            made(lines(LineBytes::Text), "a\rb\n").unwrap().value,
+            bytes("a\rb")
+        );
+    }
+
+    fn lines(line_bytes: LineBytes) -> InputOptions {
+        InputOptions {
+            line_bytes,
+            ..InputOptions::default()
+        }
+    }
+
+    #[test]
+    fn utf16_lines_are_converted_only_on_request() {
+        let utf16 = b"\xff\xfea\0b\0";
+        let refusal = made(lines(LineBytes::Checked), utf16).unwrap_err();
+        assert!(
+            refusal.to_string().contains("UTF-16: pass --text"),
+            "{refusal}"
+        );
+        assert_eq!(
+            made(lines(LineBytes::Text), utf16).unwrap().value,
+            bytes("ab")
+        );
+        let kept = made(lines(LineBytes::Kept), utf16).unwrap();
+        assert_eq!(kept.value.as_deref(), Some(&utf16[..]));
+    }
+
+    #[test]
+    fn input_that_should_be_text_is_refused_if_it_is_not() {
+        for (options, input, expected) in [
+            (
+                lines(LineBytes::Text),
+                &b"caf\xe9\n"[..],
+                "line 1 is not valid UTF-8",
+            ),
+            (lines(LineBytes::Text), b"a\0b\0\n\0", "line 1 has a NUL"),
+            (
+                json(),
+                b"\n{\"value\":\n\"caf\xe9\"}",
+                "line 3 is not valid UTF-8",
+            ),
+        ] {
+            let refusal = format!("{:#}", made(options, input).unwrap_err());
+            assert!(refusal.contains(expected), "{refusal}");
+        }
+        let options = InputOptions {
+            key_separator: Some("\0".into()),
+            ..lines(LineBytes::Text)
+        };
+        assert_eq!(made(options, "k\0v\r\n").unwrap().value, bytes("v"));
     }
 
     #[test]
@@ -446,7 +520,7 @@ mod tests {
         assert!(made(json(), "v").is_err());
         let timed = |time: &str| {
             let line = format!(r#"{{"value":"v","timestamp":{time}}}"#);
-            made(json(), &line).map(|made| made.timestamp)
+            made(json(), line).map(|made| made.timestamp)
         };
         assert_eq!(timed("-1").unwrap(), None);
         assert!(timed("-2").is_err() && timed(&i64::MIN.to_string()).is_err());

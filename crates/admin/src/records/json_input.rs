@@ -1,9 +1,11 @@
 //! Splits JSON input into records. The records are either concatenated or in arrays, and a record
 //! can span several lines.
 
-use anyhow::{Context, anyhow, bail};
-use drave_base::text::NotUtf8;
+use anyhow::{anyhow, bail};
+use drave_base::json_splitter::Splitter;
+use drave_primitives::text::TextError;
 
+use super::text_reader::line_breaks;
 use crate::inspect::json_fields::JsonFields;
 use crate::limits::INPUT_RECORD_BYTES_MAX;
 
@@ -19,79 +21,65 @@ enum Place {
     AfterComma,
 }
 
-#[derive(Clone, Copy, Debug)]
-struct PartialRecord {
-    at: usize,
-    line: u64,
-    /// Number of open brackets.
-    depth: usize,
-    in_text: bool,
-    escaped: bool,
-}
-
-/// Incrementally splits JSON text into records.
-#[derive(Debug)]
+/// Incrementally splits UTF-8 text into records.
 pub(super) struct JsonInput {
-    text: Vec<u8>,
-    /// Number of bytes scanned so far.
-    at: usize,
-    /// The line number at `at`.
+    splitter: Splitter,
+    /// The line of the first byte that `splitter` has buffered.
     line: u64,
     place: Place,
-    begun: Option<PartialRecord>,
 }
 
 impl Default for JsonInput {
     fn default() -> JsonInput {
         JsonInput {
-            text: Vec::new(),
-            at: 0,
+            splitter: Splitter::default(),
             line: 1,
             place: Place::Outside,
-            begun: None,
         }
     }
 }
 
 impl JsonInput {
     pub(super) fn push(&mut self, text: &[u8]) {
-        let done = self.begun.map_or(self.at, |begun| begun.at);
-        self.text.drain(..done);
-        self.at -= done;
-        if let Some(begun) = &mut self.begun {
-            begun.at = 0;
-        }
-        self.text.extend_from_slice(text);
+        self.splitter.push(text);
     }
 
     /// Returns the next complete record and its line number; `None` if more text is needed.
     pub(super) fn next(&mut self) -> anyhow::Result<Option<(u64, JsonFields)>> {
-        while let Some(byte) = self.text.get(self.at).copied() {
-            let is_whole = match &mut self.begun {
-                Some(begun) => begun.ends_with(byte),
-                None => {
-                    self.begin(byte)?;
-                    false
-                }
-            };
-            self.at += 1;
-            self.line += u64::from(byte == b'\n');
-            if is_whole {
-                return self.take().map(Some);
-            }
-            if let Some(begun) = &self.begun
-                && self.at - begun.at >= INPUT_RECORD_BYTES_MAX
-            {
-                bail!("line {}: the record is too long", begun.line);
-            }
+        while let Some(&[byte, ..]) = self.splitter.gap() {
+            self.skip(byte)?;
         }
-        Ok(None)
+        if self.splitter.buffered().is_empty() {
+            return Ok(None);
+        }
+        if self.place == Place::AfterRecord {
+            return Err(self.unexpected());
+        }
+        let object = self.splitter.next_object();
+        let text = object.as_deref().unwrap_or(self.splitter.buffered());
+        if text.len() >= INPUT_RECORD_BYTES_MAX {
+            // After an unbalanced quote or brace, the splitter finds no end.
+            return match serde_json::from_slice::<JsonFields>(text) {
+                Err(error) if !error.is_eof() => Err(self.malformed(text, &error)),
+                _ => bail!("line {}: the record is too long", self.line),
+            };
+        }
+        let Some(object) = object else {
+            return Ok(None);
+        };
+        let record = (self.line, self.parse(&object)?);
+        self.line += line_breaks(&object);
+        if self.place != Place::Outside {
+            self.place = Place::AfterRecord;
+        }
+        Ok(Some(record))
     }
 
     /// Called at the end of the text.
-    pub(super) fn finish(&mut self) -> anyhow::Result<()> {
-        if self.begun.is_some() {
-            self.take()?;
+    pub(super) fn finish(&self) -> anyhow::Result<()> {
+        let incomplete = self.splitter.buffered();
+        if !incomplete.is_empty() {
+            self.parse(incomplete)?;
         }
         match self.place {
             Place::Outside => Ok(()),
@@ -99,94 +87,58 @@ impl JsonInput {
         }
     }
 
-    /// Processes a byte outside of any record.
-    fn begin(&mut self, byte: u8) -> anyhow::Result<()> {
+    /// Processes a byte between two records.
+    fn skip(&mut self, byte: u8) -> anyhow::Result<()> {
         self.place = match (byte, self.place) {
             (b' ' | b'\t' | b'\r' | b'\n', place) => place,
-            (b'{', Place::Outside | Place::ListStart | Place::AfterComma) => {
-                self.begun = Some(PartialRecord {
-                    at: self.at,
-                    line: self.line,
-                    depth: 1,
-                    in_text: false,
-                    escaped: false,
-                });
-                match self.place {
-                    Place::Outside => Place::Outside,
-                    _ => Place::AfterRecord,
-                }
-            }
             (b'[', Place::Outside) => Place::ListStart,
             (b',', Place::AfterRecord) => Place::AfterComma,
             (b']', Place::ListStart | Place::AfterRecord) => Place::Outside,
-            _ => {
-                let rest = &self.text[self.at..];
-                let line = rest.split(|byte| *byte == b'\n').next().unwrap_or(rest);
-                if NotUtf8::find(line).is_some() {
-                    return Err(self.not_utf8(self.line, line));
-                }
-                let line = String::from_utf8_lossy(line);
-                let found: String = line.trim_end().chars().take(SHOWN_CHARS).collect();
-                let expected = match self.place {
-                    Place::AfterRecord => "`,` or `]`",
-                    _ => r#"a record like {"key": "a", "value": "b"}"#,
-                };
-                bail!("line {}: expected {expected}, found `{found}`", self.line);
-            }
+            _ => return Err(self.unexpected()),
         };
+        self.line += u64::from(byte == b'\n');
+        self.splitter.skip(1);
         Ok(())
     }
 
-    fn not_utf8(&self, first_line: u64, text: &[u8]) -> anyhow::Error {
-        let found = NotUtf8::find(text).unwrap_or(NotUtf8 { line: 1 });
-        let line = found.line + first_line as usize - 1;
-        NotUtf8 { line }.into()
+    fn parse(&self, text: &[u8]) -> anyhow::Result<JsonFields> {
+        serde_json::from_slice(text).map_err(|error| self.malformed(text, &error))
     }
 
-    /// Removes and parses the current record, even if it is incomplete.
-    fn take(&mut self) -> anyhow::Result<(u64, JsonFields)> {
-        let begun = self.begun.take().context("no record has begun")?;
-        let text = &self.text[begun.at..self.at];
-        if begun.in_text && NotUtf8::find(text).is_none() {
-            let line = self.line - u64::from(text.ends_with(b"\n"));
-            bail!("line {line}: expected `\"` before the end of the line");
+    /// The error for buffered text that is not allowed at this place.
+    fn unexpected(&self) -> anyhow::Error {
+        let text = String::from_utf8_lossy(self.splitter.buffered());
+        let line = text.lines().next().unwrap_or_default();
+        if line.contains('\0') {
+            return TextError::Nul { line: self.line }.into();
         }
-        let record = serde_json::from_slice(text).map_err(|error| {
-            if NotUtf8::find(text).is_some() {
-                return self.not_utf8(begun.line, text);
-            }
-            let line = begun.line + (error.line() as u64).saturating_sub(1);
-            let place = format!(" at line {} column {}", error.line(), error.column());
-            let message = error.to_string();
-            let message = message.strip_suffix(&place).unwrap_or(&message);
-            let message = message.replace("expected i64", "expected a whole number");
-            anyhow!("line {line}, column {}: {message}", error.column())
-        });
-        Ok((begun.line, record?))
+        let found: String = line.trim_end().chars().take(SHOWN_CHARS).collect();
+        let expected = match self.place {
+            Place::AfterRecord => "`,` or `]`",
+            _ => r#"a record like {"key": "a", "value": "b"}"#,
+        };
+        anyhow!("line {}: expected {expected}, found `{found}`", self.line)
     }
-}
 
-impl PartialRecord {
-    /// Returns whether `byte` ends the record, because the record is complete or invalid.
-    fn ends_with(&mut self, byte: u8) -> bool {
-        if self.in_text {
-            let was_escaped = std::mem::replace(&mut self.escaped, false);
-            match byte {
-                // A JSON string cannot span lines. The parser reports the error.
-                b'\n' => return true,
-                b'\\' => self.escaped = !was_escaped,
-                b'"' => self.in_text = was_escaped,
-                _ => {}
-            }
-            return false;
+    /// Restates the parser's error for the record `text`, with its line in the whole input.
+    fn malformed(&self, text: &[u8], error: &serde_json::Error) -> anyhow::Error {
+        if let Some(at) = text.iter().position(|byte| *byte == 0) {
+            let line = self.line + line_breaks(&text[..at]);
+            return TextError::Nul { line }.into();
         }
-        match byte {
-            b'"' => self.in_text = true,
-            b'{' | b'[' => self.depth += 1,
-            b'}' | b']' => self.depth -= 1,
-            _ => {}
+        let line = self.line + (error.line() as u64).saturating_sub(1);
+        let message = error.to_string();
+        // The parser reports a line break in a string at column 0 of the next line.
+        if message.starts_with("control character") && error.column() == 0 {
+            return anyhow!(
+                "line {}: expected `\"` before the end of the line",
+                line - 1
+            );
         }
-        self.depth == 0
+        let place = format!(" at line {} column {}", error.line(), error.column());
+        let message = message.strip_suffix(&place).unwrap_or(&message);
+        let message = message.replace("expected i64", "expected a whole number");
+        anyhow!("line {line}, column {}: {message}", error.column())
     }
 }
 
@@ -263,8 +215,8 @@ mod tests {
                 b"{\"key\":\"a\"}",
                 "line 1, column 11: missing field `value`",
             ),
-            (b"\n{\"value\":\n\"caf\xe9\"}", "line 3 is not UTF-8"),
-            (b"\ncaf\xe9", "line 2 is not UTF-8"),
+            (b"{\0\"\0a\0\"\0}\0", "line 1 has a NUL character"),
+            (b"\n\0{\0}", "line 2 has a NUL character"),
             (
                 b"[{\"value\":\"a\"}\n{",
                 "line 2: expected `,` or `]`, found `{`",

@@ -12,6 +12,7 @@ mod input;
 mod json_input;
 mod json_line;
 mod print;
+mod text_reader;
 
 pub use copy::copy_records;
 pub use decode::{Decoding, Parts};

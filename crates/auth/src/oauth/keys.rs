@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use arc_swap::ArcSwap;
-use drave_base::{log_message_rate, text};
+use drave_base::log_message_rate;
 use drave_config::Config;
+use drave_primitives::text;
 use drave_raft::Retries;
 use serde::Deserialize;
 use serde_json::Value;
@@ -44,7 +45,8 @@ impl KeySet {
         struct Jwks {
             keys: Vec<Value>,
         }
-        let jwks: Jwks = serde_json::from_slice(&text::to_utf8(json))
+        let json = text::decode(json).context("not a JWKS")?;
+        let jwks: Jwks = serde_json::from_str(&json)
             .context("not a JWKS: use the jwks_uri of the provider's OpenID configuration")?;
         let mut set = KeySet::default();
         for jwk in &jwks.keys {

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context, bail, ensure};
 use drave_admin::operate::group_offsets::{Offsets, ResetLine};
-use drave_base::text;
+use drave_primitives::text;
 
 use crate::output::print_line;
 
@@ -47,10 +47,9 @@ fn parse(text: &str) -> anyhow::Result<Offsets> {
     Ok(offsets)
 }
 
-/// Spreadsheets also separate fields with semicolons or tabs, and append empty ones.
+/// Spreadsheets quote fields, and append empty ones.
 fn fields(line: &str) -> Vec<&str> {
-    let separator = [';', ',', '\t'].into_iter().find(|it| line.contains(*it));
-    let fields = line.split(separator.unwrap_or(' '));
+    let fields = line.split(',');
     let mut fields: Vec<&str> = fields.map(|it| it.trim().trim_matches('"')).collect();
     while fields.last() == Some(&"") {
         fields.pop();
@@ -60,7 +59,10 @@ fn fields(line: &str) -> Vec<&str> {
 
 fn entry<'a>(fields: &[&'a str]) -> anyhow::Result<(&'a str, i32, i64)> {
     let &[topic, partition, offset] = fields else {
-        bail!("expected 3 fields, but found {}", fields.len());
+        bail!(
+            "expected 3 fields with commas between them, but found {}",
+            fields.len()
+        );
     };
     ensure!(!topic.is_empty(), "the topic is empty");
     let number = |text: &str| {
@@ -80,10 +82,18 @@ mod tests {
         for text in [
             "a,1,20",
             "a,0,5\ra,1,20\r",
-            "Topic;Partition;Offset\r\n\"a\";1;20;\r\n;;;\r\n",
-            "# before the upgrade\na\t1\t20\n\na 1 20\n",
+            "Topic,Partition,Offset\r\n\"a\",1,20,\r\n,,,\r\n",
+            "# before the upgrade\na, 1, 20\n\n",
         ] {
             assert_eq!(parse(text).unwrap()["a"][&1], 20, "{text}");
+        }
+    }
+
+    #[test]
+    fn another_separator_is_refused_with_the_expected_one() {
+        for text in ["a;1;20", "a\t1\t20", "a 1 20"] {
+            let error = format!("{:#}", parse(text).unwrap_err());
+            assert!(error.contains("with commas between them"), "{error}");
         }
     }
 

@@ -5,7 +5,7 @@ use std::io::Read;
 use std::path::Path;
 
 use anyhow::{Context, bail, ensure};
-use drave_base::text::{self, NotUtf8};
+use drave_primitives::text;
 use drave_schema::SchemaType;
 use drave_schema::json::Json;
 use drave_schema::limits::SCHEMA_BYTES_MAX;
@@ -21,16 +21,18 @@ pub(super) fn read(path: &Path) -> anyhow::Result<String> {
         Box::new(File::open(path)?)
     };
     let mut bytes = Vec::new();
-    (input.take(FILE_BYTES_MAX as u64 + 1)).read_to_end(&mut bytes)?;
-    let text = text::to_utf8(&bytes);
+    input
+        .take(FILE_BYTES_MAX as u64 + 1)
+        .read_to_end(&mut bytes)?;
     ensure!(
-        bytes.len() <= FILE_BYTES_MAX && text.len() <= SCHEMA_BYTES_MAX,
+        bytes.len() <= FILE_BYTES_MAX,
         "the schema exceeds {SCHEMA_BYTES_MAX} bytes"
     );
-    if let Some(error) = NotUtf8::find(&text) {
-        return Err(error.into());
-    }
-    let text = String::from_utf8(text)?;
+    let text = text::decode(&bytes)?;
+    ensure!(
+        text.len() <= SCHEMA_BYTES_MAX,
+        "the schema exceeds {SCHEMA_BYTES_MAX} bytes"
+    );
     ensure!(!text.trim().is_empty(), "the schema is empty");
     // A `//` comment of Protobuf ends only at LF, so it would hide the lines after a lone CR.
     Ok(text.replace("\r\n", "\n").replace('\r', "\n"))

@@ -1,7 +1,8 @@
 //! Works on JSON as text: splits a stream into objects, validates, and removes formatting. A tree
 //! would take many times the memory, and would round numbers.
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::Bytes;
+use drave_base::json_splitter::Splitter;
 use serde::de::IgnoredAny;
 
 use super::error::{Error, Result, code};
@@ -106,67 +107,21 @@ fn string_length(json: &str) -> Option<usize> {
     }
 }
 
-/// Splits concatenated JSON objects. Each byte is scanned once.
-#[derive(Default)]
-pub(super) struct Splitter {
-    buffer: BytesMut,
-    scanned: usize,
-    depth: usize,
-    is_in_string: bool,
-    is_escaped: bool,
-}
-
-impl Splitter {
-    pub(super) fn push(&mut self, chunk: &[u8]) {
-        self.buffer.extend_from_slice(chunk);
-    }
-
-    /// The bytes that were not returned yet.
-    pub(super) fn buffered(&self) -> usize {
-        self.buffer.len()
-    }
-
-    /// Frees the space of the objects that were returned.
-    pub(super) fn shrink(&mut self) {
-        self.buffer = BytesMut::from(&self.buffer[..]);
-    }
-
-    /// Frees the start of an incomplete object. [`Splitter::next_object`] returns only its rest.
-    pub(super) fn discard(&mut self) {
-        self.buffer.advance(std::mem::take(&mut self.scanned));
-        self.shrink();
-    }
-
-    /// Returns the next object, or `None` if it is not complete yet. The object may be malformed.
-    pub(super) fn next_object(&mut self) -> Result<Option<Bytes>> {
-        while self.depth == 0 && !self.buffer.starts_with(b"{") {
-            let rest = self.buffer.trim_ascii_start();
-            match self.buffer.len() - rest.len() + mark_length(rest)? {
-                0 if BYTE_ORDER_MARK.starts_with(rest) => return Ok(None),
-                0 => {
-                    let message = "the body must be a sequence of JSON objects, without commas";
-                    return Err(Error::new(code::BAD_REQUEST, message));
-                }
-                skipped => self.buffer.advance(skipped),
+/// Returns the next object of a streamed body, or `None` if it is not complete yet. Only whitespace
+/// and the byte order marks of concatenated files may separate the objects.
+pub(super) fn next_object(splitter: &mut Splitter) -> Result<Option<Bytes>> {
+    while let Some(gap) = splitter.gap() {
+        let rest = gap.trim_ascii_start();
+        match gap.len() - rest.len() + mark_length(rest)? {
+            0 if BYTE_ORDER_MARK.starts_with(rest) => return Ok(None),
+            0 => {
+                let message = "the body must be a sequence of JSON objects, without commas";
+                return Err(Error::new(code::BAD_REQUEST, message));
             }
+            length => splitter.skip(length),
         }
-        while let Some(&byte) = self.buffer.get(self.scanned) {
-            self.scanned += 1;
-            match (self.is_in_string, byte) {
-                (true, _) if self.is_escaped => self.is_escaped = false,
-                (true, b'\\') => self.is_escaped = true,
-                (_, b'"') => self.is_in_string = !self.is_in_string,
-                (false, b'{') => self.depth += 1,
-                (false, b'}') => self.depth -= 1,
-                _ => {}
-            }
-            if self.depth == 0 {
-                let length = std::mem::take(&mut self.scanned);
-                return Ok(Some(self.buffer.split_to(length).freeze()));
-            }
-        }
-        Ok(None)
     }
+    Ok(splitter.next_object())
 }
 
 #[cfg(test)]
@@ -199,12 +154,12 @@ mod tests {
             let (mut splitter, mut found) = (Splitter::default(), Vec::new());
             for chunk in stream.as_bytes().chunks(size) {
                 splitter.push(chunk);
-                found.extend(std::iter::from_fn(|| splitter.next_object().unwrap()));
+                found.extend(std::iter::from_fn(|| next_object(&mut splitter).unwrap()));
             }
             assert_eq!(found, objects);
-            assert_eq!(splitter.buffered(), 0);
+            assert_eq!(splitter.buffered(), b"");
             splitter.push(b"}");
-            assert!(splitter.next_object().is_err());
+            assert!(next_object(&mut splitter).is_err());
         }
     }
 }

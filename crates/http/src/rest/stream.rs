@@ -13,6 +13,7 @@ use axum::body::{Body, HttpBody};
 use axum::http::HeaderMap;
 use axum::response::Response;
 use bytes::Bytes;
+use drave_base::json_splitter::Splitter;
 use drave_storage::Unpoisoned;
 use futures_util::stream::unfold;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
@@ -22,7 +23,7 @@ use tokio::time::{sleep, timeout};
 use super::batcher::{DELIVERY_TIMEOUT, Gap};
 use super::delivery::POLL;
 use super::error::{Error, JSON, Result, code, respond, to_json};
-use super::json_text::Splitter;
+use super::json_text::next_object;
 use super::outcome::Outcome;
 use super::session::{Rest, Session};
 use super::unsent_reports::UnsentReports;
@@ -146,8 +147,10 @@ impl Source {
     async fn read(&mut self) -> Result<Option<Result<Bytes>>> {
         self.slot.touch();
         loop {
-            let object = self.splitter.next_object()?;
-            let bytes = object.as_ref().map_or(self.splitter.buffered(), Bytes::len);
+            let object = next_object(&mut self.splitter)?;
+            let bytes = object
+                .as_ref()
+                .map_or(self.splitter.buffered().len(), Bytes::len);
             if bytes > REST_REQUEST_BYTES_MAX {
                 self.charge = None;
                 if object.is_none() {
@@ -183,8 +186,8 @@ impl Source {
     /// Reads to the end of the current record, without keeping it.
     async fn skip_record(&mut self) -> Result<()> {
         let mut skipped = 0;
-        while self.splitter.next_object()?.is_none() {
-            skipped += self.splitter.buffered();
+        while next_object(&mut self.splitter)?.is_none() {
+            skipped += self.splitter.buffered().len();
             self.splitter.discard();
             if skipped > REST_SKIPPED_BYTES_MAX {
                 return Err(BodyError::TooLarge(REST_REQUEST_BYTES_MAX).into());

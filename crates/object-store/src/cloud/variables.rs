@@ -1,14 +1,14 @@
 //! Reads credentials from a file or the environment into the providers' variable names.
 //!
-//! A file can have assignments (AWS profiles, shell, PowerShell, YAML), JSON, the CSV of the AWS
-//! console, or an Azure connection string. No error repeats the file's content.
+//! A file can have `NAME=VALUE` lines, also in AWS profiles, JSON, the CSV of the AWS console, or
+//! an Azure connection string. No error repeats the file's content.
 
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
 
 use drave_base::limits::REMOTE_TEXT_BYTES_MAX;
-use drave_base::text;
+use drave_primitives::text;
 use serde_json::Value;
 
 use crate::StoreError;
@@ -54,7 +54,7 @@ pub(super) struct Variables {
     origin: String,
 }
 
-/// Reads a small text file in UTF-8 or UTF-16.
+/// Reads a small text file.
 pub(super) fn read(path: &str) -> Result<String, StoreError> {
     let invalid = |reason: &str| StoreError::Invalid(format!("credentials file {path}: {reason}"));
     let mut bytes = Vec::new();
@@ -67,7 +67,8 @@ pub(super) fn read(path: &str) -> Result<String, StoreError> {
     if bytes.len() > REMOTE_TEXT_BYTES_MAX {
         return Err(invalid("the file is too large"));
     }
-    Ok(String::from_utf8_lossy(&text::to_utf8(&bytes)).into_owned())
+    let text = text::decode(&bytes).map_err(|error| invalid(&error.to_string()))?;
+    Ok(text.into_owned())
 }
 
 impl Variables {
@@ -166,14 +167,21 @@ impl Variables {
     /// profile.
     fn profile(&self, text: &str, wanted: Option<&str>) -> Result<Pairs, StoreError> {
         let (mut profiles, mut current) = (BTreeMap::<&str, Pairs>::new(), "");
-        for line in lines(text) {
-            match line.strip_prefix('[').and_then(|it| it.split_once(']')) {
-                Some((name, _)) => current = name.trim().trim_start_matches("profile ").trim(),
-                None => profiles
-                    .entry(current)
-                    .or_default()
-                    .extend(assignment(line)),
+        for (number, line) in (1_u64..).zip(text.lines().map(str::trim)) {
+            if line.is_empty() || line.starts_with(['#', ';']) {
+                continue;
             }
+            if let Some((name, _)) = line.strip_prefix('[').and_then(|it| it.split_once(']')) {
+                current = name.trim().trim_start_matches("profile ").trim();
+                continue;
+            }
+            let pair = assignment(line).ok_or_else(|| {
+                self.invalid(&format!(
+                    "line {number} is not NAME=VALUE, and the file is neither a JSON object nor \
+                     CSV with commas"
+                ))
+            })?;
+            profiles.entry(current).or_default().push(pair);
         }
         let mut pairs = profiles.remove("").unwrap_or_default();
         if let Some(&first) = profiles.keys().next() {
@@ -197,24 +205,17 @@ fn simplified(name: &str) -> String {
         .to_lowercase()
 }
 
-/// The lines that are neither empty nor comments.
-fn lines(text: &str) -> impl Iterator<Item = &str> {
-    let lines = text.split(['\n', '\r']).map(str::trim);
-    lines.filter(|it| !it.is_empty() && !it.starts_with(['#', ';']))
-}
-
+/// Parses `NAME=VALUE`, also after a shell's `export`, or a connection string.
 fn assignment(line: &str) -> Option<(String, String)> {
-    let prefixes = ["export ", "set ", "SET ", "$env:", "$Env:"];
-    let line = prefixes
-        .iter()
-        .find_map(|it| line.strip_prefix(it))
-        .unwrap_or(line);
-    let (name, value) = line.split_once(['=', ':'])?;
+    let line = line.strip_prefix("export ").unwrap_or(line);
+    let (name, value) = line.split_once('=')?;
     let first_fields = ["defaultendpointsprotocol", "accountname", "blobendpoint"];
     if first_fields.contains(&&*simplified(name)) && value.contains(';') {
         return Some((CONNECTION_STRING.to_owned(), unquoted(line).to_owned()));
     }
-    Some((name.to_owned(), unquoted(value).to_owned()))
+    let name = name.trim();
+    let is_name = !name.contains([':', ' ', '\t']);
+    is_name.then(|| (name.to_owned(), unquoted(value).to_owned()))
 }
 
 /// Removes quotes, or a comment after the value.
@@ -233,21 +234,11 @@ fn unquoted(value: &str) -> &str {
 
 /// Parses a CSV file whose header includes the secret key's column, and reads the first data row.
 fn csv(text: &str) -> Option<Pairs> {
-    [',', ';', '\t'].into_iter().find_map(|separator| {
-        let mut rows = text
-            .split(['\n', '\r'])
-            .filter(|it| !simplified(it).is_empty());
-        let header = rows.find(|row| {
-            !row.contains(['=', ':'])
-                && row
-                    .split(separator)
-                    .any(|it| simplified(it) == "secretaccesskey")
-        })?;
-        let cells = header.split(separator).zip(rows.next()?.split(separator));
-        Some(
-            cells
-                .map(|(name, value)| (name.to_owned(), unquoted(value).to_owned()))
-                .collect(),
-        )
-    })
+    let mut rows = text.lines().filter(|row| !simplified(row).is_empty());
+    let header = rows.find(|row| {
+        !row.contains('=') && row.split(',').any(|it| simplified(it) == "secretaccesskey")
+    })?;
+    let cells = header.split(',').zip(rows.next()?.split(','));
+    let pairs = cells.map(|(name, value)| (name.to_owned(), unquoted(value).to_owned()));
+    Some(pairs.collect())
 }

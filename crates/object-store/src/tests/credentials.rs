@@ -14,7 +14,6 @@ async fn credentials_files_are_parsed_in_each_tools_format() {
         "[a]\naws_session_token=x\n[default] # main\naws_access_key_id = id ; new\naws_secret_access_key = s/+=",
         "[profile only]\naws_access_key_id=id\naws_secret_access_key=s",
         "# keys\nexport AWS_ACCESS_KEY_ID=\"id\"\nexport AWS_SECRET_ACCESS_KEY='s';\nAWS_SESSION_TOKEN=",
-        "$Env:AWS_ACCESS_KEY_ID=\"id\"\nSET AWS_SECRET_ACCESS_KEY=s",
         "User name,Access key ID,Secret access key\nu,id,s\n",
         r#"{"AccessKey": {"AccessKeyId": "id", "SecretAccessKey": "s"}}"#,
         r#"{"accessKey": "id", "secretKey": "s", "api": "s3v4"}"#,
@@ -48,7 +47,29 @@ async fn credentials_files_are_parsed_in_each_tools_format() {
 async fn a_malformed_file_is_rejected_without_revealing_its_content() {
     let mock = Mock::scripted(&[String::new()]).await;
     for (scheme, text, expected) in [
-        ("s3", "hunter2", "no credentials"),
+        ("s3", "PASSWORD=hunter2", "no credentials"),
+        ("s3", "hunter2", "line 1 is not NAME=VALUE"),
+        (
+            "s3",
+            "# keys\r\nsecretKey: hunter2=",
+            "line 2 is not NAME=VALUE",
+        ),
+        (
+            "s3",
+            "$Env:AWS_SECRET_ACCESS_KEY=\"hunter2\"",
+            "line 1 is not NAME=VALUE",
+        ),
+        (
+            "s3",
+            "SET AWS_SECRET_ACCESS_KEY=hunter2",
+            "line 1 is not NAME=VALUE",
+        ),
+        (
+            "s3",
+            "Access key ID;Secret access key\nid;hunter2",
+            "CSV with commas",
+        ),
+        ("s3", "A\0=\0hunter2", "UTF-16 without a byte order mark"),
         (
             "s3",
             "AWS_SECRET_ACCESS_KEY=hunter2",

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fmt, fs};
 
+use drave_primitives::text;
 use rustls::SignatureAlgorithm;
 use rustls::crypto::aws_lc_rs::sign::any_supported_type;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
@@ -112,6 +113,15 @@ impl Source {
         }
     }
 
+    /// Reads a file in a truststore directory, which may also contain files that are no stores.
+    fn read_in_directory(&self) -> Option<Contents> {
+        let contents = self.read(None);
+        if let Err(Problem::NotText(error)) = &contents {
+            warn!(file = %self, %error, "ignoring a file in the truststore");
+        }
+        contents.ok()
+    }
+
     /// The CRLs in DER, of which there must be at least one.
     pub(crate) fn crls(&self) -> Result<Vec<Vec<u8>>, StoreError> {
         let crls = self.read(None).map_err(|it| self.error(it))?.crls;
@@ -129,7 +139,7 @@ fn decode(bytes: &[u8], password: Option<&Secret>) -> Result<Contents, Problem> 
     }
     // A binary store starts with a long-form ASN.1 length, whose first byte is not ASCII.
     if !matches!(bytes, [SEQUENCE, 0x80..=0x84, ..]) {
-        return pem::read(&pem::text(bytes)?, pem::Start::OfLine);
+        return pem::read(&text::decode(bytes)?, pem::Start::OfLine);
     }
     let (outer, _) = Element::split(bytes)?;
     if pkcs12::is_pfx(outer) {
@@ -174,7 +184,7 @@ impl Truststore {
             Some(directory) => {
                 let files = fs::read_dir(directory).map_err(|it| error(Problem::Unreadable(it)))?;
                 let files = files.flatten().map(|file| Source::File(file.path()));
-                files.filter_map(|file| file.read(None).ok()).collect()
+                files.filter_map(|file| file.read_in_directory()).collect()
             }
             None => vec![self.source.read(self.password.as_ref()).map_err(error)?],
         };

@@ -1,5 +1,5 @@
-//! A lenient PEM parser. It accepts files with a byte order mark, in UTF-16, indented, on one line,
-//! or concatenated without a line break.
+//! A lenient PEM parser. It accepts blocks that are indented, on one line, or concatenated without
+//! a line break.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -21,22 +21,9 @@ pub(super) enum Start {
     Anywhere,
 }
 
-/// Decodes a text file.
-pub(super) fn text(bytes: &[u8]) -> Result<String, Problem> {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let units = bytes.as_chunks().0.iter().copied().map(unit);
-        String::from_utf16_lossy(&units.collect::<Vec<_>>())
-    };
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        _ => String::from_utf8_lossy(bytes).into_owned(),
-    };
-    if text.contains('\0') && !text.contains(BEGIN) {
-        return Err(Problem::UnknownFormat);
-    }
-    // Concatenated files have byte order marks in the middle.
-    Ok(text.replace('\u{feff}', ""))
+/// Where files were concatenated, the byte order mark of a later file precedes its first block.
+fn is_indentation(character: char) -> bool {
+    character.is_whitespace() || character == '\u{feff}'
 }
 
 pub(super) fn read(text: &str, start: Start) -> Result<Contents, Problem> {
@@ -45,7 +32,7 @@ pub(super) fn read(text: &str, start: Start) -> Result<Contents, Problem> {
     let mut rest = text;
     while let Some((before, block)) = rest.split_once(BEGIN) {
         let prefix = before.rsplit(['\n', '\r']).next().unwrap_or_default();
-        if start == Start::OfLine && !prefix.trim().is_empty() {
+        if start == Start::OfLine && !prefix.chars().all(is_indentation) {
             rest = block.trim_start_matches(|it| it != '\n' && it != '\r');
             continue;
         }

@@ -129,6 +129,20 @@ fn irregular_pem_is_accepted_but_commented_out_blocks_are_ignored() {
 }
 
 #[test]
+fn pem_in_another_encoding_is_refused_with_the_remedy() {
+    let pem = ca("1", None).certificate.pem();
+    let latin1 = [b"Bag Attributes\n  friendlyName: B\xfcro\n", pem.as_bytes()].concat();
+    let unmarked_utf16 = pem.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for (content, expected) in [
+        (latin1, "line 2 is not valid UTF-8"),
+        (unmarked_utf16, "save a PEM file as UTF-8"),
+    ] {
+        let error = with_file(&content, |path| subjects(path, None)).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
 fn an_unordered_keystore_chain_is_sorted_from_leaf_to_root() {
     let root = ca("root", None);
     let middle = ca("middle", Some(&root));
