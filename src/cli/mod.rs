@@ -244,32 +244,6 @@ mod tests {
     }
 
     #[test]
-    fn former_command_and_flag_names_are_accepted_as_aliases() {
-        let parse = |line: String| {
-            let words = std::iter::once("drave").chain(line.split(' '));
-            Cli::command().try_get_matches_from(words).unwrap()
-        };
-        for (line, former, current) in [
-            ("bench NAME history.jsonl", "judge", "check"),
-            ("bench durability --NAME 8", "sharers", "share-consumers"),
-            ("bench durability --NAME drave", "program", "binary"),
-            (
-                "bench durability --NAME",
-                "lose-names",
-                "lose-directory-changes",
-            ),
-            ("cluster NAME 2", "forget-broker", "unregister"),
-            ("recover NAME", "set-aside", "quarantine"),
-            ("server --NAME stop", "on-damage", "on-corruption"),
-        ] {
-            for name in [former, current] {
-                let matches = parse(line.replace("NAME", name));
-                assert!(Cli::from_arg_matches(&matches).is_ok(), "{name}");
-            }
-        }
-    }
-
-    #[test]
     fn the_help_and_the_package_describe_drave_as_the_readme_does() {
         let about = command_line().get_about().unwrap().to_string();
         for text in [

@@ -36,19 +36,20 @@ fn assert_matches_list(kind: &str, current: &Lines) {
     let removed = text(stored.difference(current));
     assert!(
         removed.is_empty(),
-        "these {kind} were removed or renamed, but docs/STABILITY.md promises that they keep \
-         working:\n{removed}Restore them, or keep the former names as aliases. Delete a line of \
-         {path} only if no release has it."
+        "these {kind} were removed or renamed:\n{removed}docs/STABILITY.md promises that the \
+         documented interfaces of the previous release keep working. A break needs a gain for \
+         users, and an upgrade step in CHANGELOG.md. In that case, or if the previous release does \
+         not document them, delete their lines from {path}. Former names are not kept as aliases."
     );
     let added = text(current.difference(&stored));
     assert!(
         added.is_empty(),
-        "{path} lacks these {kind}:\n{added}They cannot be removed after their release. To add \
-         them, run this test with DRAVE_UPDATE_INTERFACES=1."
+        "{path} lacks these {kind}:\n{added}Users can rely on them once a release documents them. \
+         To add them, run this test with DRAVE_UPDATE_INTERFACES=1."
     );
 }
 
-/// Lists a command and its subcommands under every name, so that a former name keeps its lines.
+/// Lists a command and its subcommands under every name, including those of other Kafka tools.
 fn list_command(name: &str, command: &clap::Command, lines: &mut Lines) {
     lines.insert(name.to_owned());
     for argument in command.get_arguments() {
@@ -98,8 +99,7 @@ fn the_commands_and_flags_match_their_stored_list() {
 #[test]
 fn the_settings_match_their_stored_list() {
     let mut lines = Lines::new();
-    let keys = SETTINGS.iter().flat_map(|it| it.keys());
-    lines.extend(keys.map(|key| format!("broker {key}")));
+    lines.extend(SETTINGS.iter().map(|it| format!("broker {}", it.key)));
     let honoured = (KAFKA_SETTINGS.iter())
         .filter(|row| matches!(row.class, Class::Renamed(_) | Class::Checked(_)));
     for pattern in honoured.flat_map(|row| row.patterns.split_whitespace()) {

@@ -16,7 +16,6 @@ pub mod limits;
 pub mod log_levels;
 pub mod log_message_rate;
 pub mod log_tail;
-mod log_targets;
 pub mod pattern;
 pub mod planted_bugs;
 pub mod request_charge;

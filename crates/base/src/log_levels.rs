@@ -12,8 +12,6 @@ use tracing::{info, warn};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::{LevelFilter, ParseError};
 
-use crate::log_targets::with_current_paths;
-
 /// The logger name for all modules without their own level.
 pub const ROOT: &str = "root";
 /// Crates of the broker that log.
@@ -78,12 +76,14 @@ impl Levels {
     }
 
     fn of(&self, module: &str) -> LevelFilter {
-        let module = with_current_paths(module);
-        let named = (self.by_module.iter())
-            .map(|(name, level)| (with_current_paths(name), level))
+        let named = self
+            .by_module
+            .iter()
             .filter(|(name, _)| module.starts_with(name.as_str()))
             .max_by_key(|(name, _)| name.len());
-        let level = (named.map(|(_, level)| level)).or_else(|| self.by_module.get(ROOT));
+        let level = named
+            .map(|(_, level)| level)
+            .or_else(|| self.by_module.get(ROOT));
         // A filter without levels logs only errors.
         level.copied().unwrap_or(LevelFilter::ERROR)
     }
@@ -125,7 +125,7 @@ pub fn with_defaults(text: &str) -> String {
 
 /// Parses the text of a log filter.
 pub fn parse_filter(text: &str) -> Result<EnvFilter, ParseError> {
-    tracing::parse_filter(&with_current_paths(text)).map(without_false_errors)
+    tracing::parse_filter(text).map(without_false_errors)
 }
 
 /// Suppresses the errors that openraft logs for calls that are under way when a replica closes, as
@@ -196,8 +196,6 @@ mod tests {
         }
         assert_eq!(levels.all().len(), CRATES.len() + 2);
         assert_eq!(Levels::parse("").of(ROOT), LevelFilter::ERROR);
-        let former = Levels::parse("info,drave::partition=debug");
-        assert_eq!(former.of("drave_partition"), LevelFilter::DEBUG);
     }
 
     #[test]

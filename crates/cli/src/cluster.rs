@@ -50,7 +50,6 @@ pub enum ClusterCommand {
     /// Decommission a broker: drain it, wait until it is stopped, and unregister it
     Remove(MemberArgs),
     /// Unregister a broker that is down and has no replicas
-    #[command(alias = "forget-broker")]
     Unregister(MemberArgs),
     /// Show the cluster's feature level, and raise it after an upgrade
     #[command(subcommand)]

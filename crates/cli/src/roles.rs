@@ -15,7 +15,7 @@ pub(crate) type Roles = BTreeMap<String, BTreeMap<String, String>>;
 pub(crate) async fn all(cluster: &Cluster) -> anyhow::Result<Roles> {
     let request = ListConfigResourcesRequest::default().with_resource_types(vec![ROLE]);
     let known = cluster.wait_and_call(&request).await?;
-    // Older brokers do not support roles.
+    // Kafka's brokers have no roles.
     if known.error_code == ResponseError::UnsupportedVersion.code() {
         return Ok(Roles::new());
     }

@@ -2,10 +2,10 @@
 
 use drave_base::spelling;
 
-use super::kafka_settings::{self, Class, FORMERLY_IGNORED, Match, TIERING_PLUGIN, USERS_REMEDY};
+use super::kafka_settings::{self, Class, Match, TIERING_PLUGIN, USERS_REMEDY};
 use super::listeners::PerListenerSettings;
 use super::sources::{Entry, Source};
-use super::{Config, RACK_AWARE_SELECTOR, SETTINGS, Setting, TopicDefaults, canonical, find};
+use super::{RACK_AWARE_SELECTOR, SETTINGS, Setting, TopicDefaults, canonical, find};
 use crate::dynamic::{Support, TOPIC_CONFIGS};
 
 /// Parts of the keys of settings that decide where records are kept, for how long, or who reads
@@ -55,7 +55,7 @@ pub(crate) fn classify(entry: &Entry) -> Classification {
         return Classification::Warning(entry.message(&text));
     }
     if let Some(setting) = find(key).filter(|it| !source.is_kafka_variable() || is_for_kafka(it)) {
-        return of_setting(entry, setting);
+        return Classification::Setting(setting);
     }
     if TopicDefaults::has(key) {
         return Classification::TopicDefault;
@@ -72,21 +72,6 @@ pub(crate) fn classify(entry: &Entry) -> Classification {
         Some(found) => by_class(entry, found),
         None => unknown(entry),
     }
-}
-
-fn of_setting(entry: &Entry, setting: &'static Setting) -> Classification {
-    if FORMERLY_IGNORED.contains(&setting.key) && entry.source != Source::Flag {
-        let error = match setting.set(&mut Config::default(), &entry.value) {
-            Ok(()) => setting
-                .range_error(&entry.value)
-                .map(|error| format!("the value {error}")),
-            Err(error) => Some(error.0),
-        };
-        if let Some(error) = error {
-            return Classification::Warning(entry.message(&format!("is ignored: {error}")));
-        }
-    }
-    Classification::Setting(setting)
 }
 
 fn is_known(key: &str) -> bool {

@@ -136,11 +136,7 @@ impl Config {
     /// Reports an empty range, or a session timeout that does not exceed its heartbeat interval.
     pub(crate) fn group_settings_error(&self) -> Option<String> {
         let ranges = GROUP_RANGES.map(|(name, range)| (name, range(self)));
-        // Earlier releases started with any bounds of the assignment intervals. Every range is
-        // widened to include the broker's default, so these bounds are still usable.
-        let empty = ranges
-            .iter()
-            .find(|(name, [min, _, max])| min > max && !name.ends_with(".assignment.interval.ms"));
+        let empty = ranges.iter().find(|(_, [min, _, max])| min > max);
         if let Some((kind, rest)) = empty.and_then(|(name, _)| name.split_once('.')) {
             return Some(format!(
                 "group.{kind}.min.{rest} is larger than group.{kind}.max.{rest}"
@@ -174,6 +170,11 @@ mod tests {
         let error = refused(&["--group-consumer-session-timeout-ms", "5000"]);
         let expected = "group.consumer.session.timeout.ms must be greater than group.consumer.heartbeat.interval.ms";
         assert!(error.contains(expected), "{error}");
+        let error = refused(&["--group-share-min-assignment-interval-ms", "20000"]);
+        assert!(
+            error.contains("is larger than group.share.max.assignment"),
+            "{error}"
+        );
         let shorter = ["--group-consumer-session-timeout-ms", "6000"];
         load(None, &shorter).unwrap();
     }

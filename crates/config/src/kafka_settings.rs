@@ -202,22 +202,6 @@ const IMAGE_VARIABLES: &[KafkaSettings] = &[
          skip.kraft.storage.init tls.type tools.log4j.* version"),
 ];
 
-/// Settings that earlier releases ignored. An invalid value in a file or a variable causes only a
-/// warning, so that a broker still starts after an upgrade.
-pub(crate) const FORMERLY_IGNORED: &[&str] = &[
-    "group.consumer.assignors",
-    "group.consumer.max.assignment.interval.ms",
-    "group.consumer.max.size",
-    "group.consumer.min.assignment.interval.ms",
-    "group.max.size",
-    "group.share.max.assignment.interval.ms",
-    "group.share.min.assignment.interval.ms",
-    "group.streams.max.assignment.interval.ms",
-    "group.streams.min.assignment.interval.ms",
-    "offset.metadata.max.bytes",
-    "offsets.retention.check.interval.ms",
-];
-
 /// The pattern that matches a key.
 #[derive(Clone, Copy)]
 pub(crate) struct Match {

@@ -483,7 +483,7 @@ fn assignors_are_listed_by_their_short_names_or_class_names() {
 }
 
 #[test]
-fn an_invalid_value_of_a_formerly_ignored_setting_is_only_a_warning() {
+fn an_invalid_value_of_a_group_setting_is_refused() {
     for (key, value) in [
         ("group.consumer.assignors", "com.example.Assignor,range"),
         ("group.max.size", "0"),
@@ -495,12 +495,10 @@ fn an_invalid_value_of_a_formerly_ignored_setting_is_only_a_warning() {
             "${vault:interval}",
         ),
     ] {
-        let setting = super::find(key).unwrap();
-        let (config, report) = Setup::properties(&format!("{key}={value}")).load().unwrap();
-        assert_eq!(setting.value(&config), setting.value(&Config::default()));
-        assert_messages(&report.warnings, &[&format!("{key} is ignored: ")]);
-        let flag = format!("--{}={value}", setting.flag());
-        assert!(Setup::new().flags(&[&flag]).load().is_err(), "{flag}");
+        let errors = Setup::properties(&format!("{key}={value}")).report().errors;
+        assert!(
+            errors.iter().any(|it| it.contains(key)),
+            "{key}: {errors:?}"
+        );
     }
-    Setup::properties("group.share.min.assignment.interval.ms=20000").config();
 }

@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use clap::parser::ValueSource;
 
 use super::container::Container;
-use super::setting::flag;
 use super::sources::{Entry, Source};
 use super::{Config, SETTINGS, cluster_id_file};
 
@@ -59,8 +58,7 @@ impl clap::Args for Overrides {
                     .env(setting.variable())
                     .hide_env_values(true)
                     .help(help)
-                    .long(setting.flag())
-                    .aliases(setting.former_key.map(flag)),
+                    .long(setting.flag()),
             )
         })
     }

@@ -6,8 +6,6 @@ use super::{Config, InvalidValue, ValueType};
 pub struct Setting {
     /// Key in the configuration file, as in docs/CONFIGURATION.md.
     pub key: &'static str,
-    /// The key in earlier releases, which is still accepted but not documented.
-    pub former_key: Option<&'static str>,
     /// Description for `--help` and docs/CONFIGURATION.md.
     pub help: &'static str,
     /// Kafka's type of its values, for DescribeConfigs.
@@ -25,14 +23,9 @@ pub struct Setting {
 }
 
 impl Setting {
-    /// The key, followed by the former key if the setting was renamed.
-    pub fn keys(&self) -> impl Iterator<Item = &'static str> {
-        std::iter::once(self.key).chain(self.former_key)
-    }
-
     /// Name of the command line flag, without leading dashes.
     pub fn flag(&self) -> String {
-        flag(self.key)
+        self.key.replace(['.', '_'], "-")
     }
 
     /// Name of the environment variable.
@@ -61,11 +54,6 @@ impl Setting {
     pub fn value(&self, config: &Config) -> String {
         (self.show)(config)
     }
-}
-
-/// Returns the command line flag of a key, without leading dashes.
-pub(crate) fn flag(key: &str) -> String {
-    key.replace(['.', '_'], "-")
 }
 
 /// Returns the spelling in which keys are compared: `.`, `-` and `_` are equivalent.

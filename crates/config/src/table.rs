@@ -1,8 +1,7 @@
 //! The table of broker settings.
 //!
 //! Each setting has one row in `settings!`. The row defines the field of [`Config`], the key in the
-//! file, the `DRAVE_*` variable, the flag and its help. A renamed setting lists its former key
-//! after a `|`.
+//! file, the `DRAVE_*` variable, the flag and its help.
 
 use std::path::PathBuf;
 
@@ -22,7 +21,7 @@ use crate::limits::{MESSAGE_BYTES_MAX_DEFAULT, PRODUCERS_MAX_DEFAULT};
 
 /// Defines [`Config`] and [`SETTINGS`] from one table.
 macro_rules! settings {
-    ($($(#[doc = $doc:literal])+ $key:literal $(| $former_key:literal)? $field:ident: $type:ty = $default:expr $(, min $min:literal $(, max $max:literal)?)? $(=> $alterable:ident)?;)+) => {
+    ($($(#[doc = $doc:literal])+ $key:literal $field:ident: $type:ty = $default:expr $(, min $min:literal $(, max $max:literal)?)? $(=> $alterable:ident)?;)+) => {
         /// A broker's settings, after file, environment and flags.
         #[derive(Clone, Debug, PartialEq)]
         pub struct Config {
@@ -46,7 +45,6 @@ macro_rules! settings {
         /// All settings, in the order of docs/CONFIGURATION.md.
         pub const SETTINGS: &[Setting] = &[$(Setting {
             key: $key,
-            former_key: [$($former_key,)?].first().copied(),
             help: concat!($($doc),+),
             value_type: <$type as value_type::HasValueType>::TYPE,
             min: [$($min,)?].first().copied(),
@@ -237,7 +235,7 @@ settings! {
     "disk.ballast.enable" disk_ballast_enable: bool = true;
     /// Handling of a corrupt or outdated data directory: replace (quarantine and rebuild it, if the
     /// other brokers have all its data) or stop.
-    "on.corruption" | "on.damage" on_corruption: OnCorruption = OnCorruption::Replace;
+    "on.corruption" on_corruption: OnCorruption = OnCorruption::Replace;
     /// Interval at which small batches are rewritten as packs, from feature level 8 on. 0 disables
     /// it.
     "pack.interval.ms" pack_interval_ms: u64 = 30_000, min 0, max 86_400_000;
@@ -562,5 +560,5 @@ pub(crate) fn find(key: &str) -> Option<&'static Setting> {
     let key = canonical(key);
     SETTINGS
         .iter()
-        .find(|setting| setting.keys().any(|it| canonical(it) == key))
+        .find(|setting| canonical(setting.key) == key)
 }

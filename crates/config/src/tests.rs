@@ -142,48 +142,26 @@ fn a_latin1_password_in_a_properties_file_is_refused_with_the_file_and_the_line(
 }
 
 #[test]
-fn a_renamed_setting_is_accepted_under_both_keys_in_every_source() {
-    for name in ["corruption", "damage"] {
-        let variable = |prefix: &str| format!("{prefix}_ON_{}", name.to_uppercase());
-        for setup in [
-            Setup::toml(format!("on.{name} = \"stop\"")),
-            Setup::properties(&format!("on.{name}=stop")),
-            Setup::new().env(&[(variable("DRAVE").as_str(), "stop")]),
-            (Setup::new().container(&[])).env(&[(variable("KAFKA").as_str(), "stop")]),
-            Setup::new().flags(&[format!("--on-{name}=stop").as_str()]),
-        ] {
-            assert_eq!(setup.config().on_corruption, OnCorruption::Stop, "{name}");
-        }
-        assert!(is_setting(&format!("on.{name}")));
+fn a_setting_is_accepted_in_every_source() {
+    for setup in [
+        Setup::toml("on.corruption = \"stop\""),
+        Setup::properties("on.corruption=stop"),
+        Setup::new().env(&[("DRAVE_ON_CORRUPTION", "stop")]),
+        Setup::new()
+            .container(&[])
+            .env(&[("KAFKA_ON_CORRUPTION", "stop")]),
+        Setup::new().flags(&["--on-corruption=stop"]),
+    ] {
+        assert_eq!(setup.config().on_corruption, OnCorruption::Stop);
     }
 }
 
 #[test]
-fn the_two_keys_of_a_renamed_setting_must_agree() {
-    let setup = Setup::toml("on.corruption = \"replace\"\non.damage = \"stop\"");
-    assert_messages(&setup.report().errors, &["contradicts"]);
-}
-
-#[test]
-fn a_former_key_is_not_in_the_help_or_in_a_converted_file() {
-    let mut command = Overrides::augment_args(clap::Command::new("server"));
-    let help = command.render_long_help().to_string();
-    assert!(help.contains("--on-corruption") && !help.contains("on-damage"));
-    let (converted, _) = Setup::properties("on.damage=stop").convert();
-    assert!(
-        converted.contains("\"on.corruption\" = \"stop\""),
-        "{converted}"
-    );
-}
-
-#[test]
-fn console_allow_accepts_moves_as_an_alias_of_reassignments() {
-    for name in ["reassignments", "moves"] {
-        let config = load(None, &["--console-allow", name]).unwrap();
-        let shown = find("console.allow").unwrap().value(&config);
-        assert_eq!(shown, "reassignments");
-        assert_eq!(config.console_allow.names(), ["moves"]);
-    }
+fn the_consoles_api_lists_allowed_reassignments_as_moves() {
+    let config = load(None, &["--console-allow", "reassignments"]).unwrap();
+    let shown = find("console.allow").unwrap().value(&config);
+    assert_eq!(shown, "reassignments");
+    assert_eq!(config.console_allow.names(), ["moves"]);
 }
 
 #[test]

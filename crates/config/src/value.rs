@@ -193,7 +193,7 @@ impl ConsoleChange {
         }
     }
 
-    /// The name in the console's API. `console.allow` accepts it too.
+    /// The name in the console's API.
     fn api_name(self) -> &'static str {
         match self {
             ConsoleChange::Reassignments => "moves",
@@ -218,10 +218,7 @@ impl Value for ConsoleChanges {
         let words = split(text).filter(|word| !word.is_empty());
         let changes = words.map(|word| {
             let mut all = ConsoleChange::ALL.into_iter();
-            let found = all.find(|change| {
-                let names = [change.name(), change.api_name()];
-                names.iter().any(|name| name.eq_ignore_ascii_case(word))
-            });
+            let found = all.find(|change| change.name().eq_ignore_ascii_case(word));
             found.ok_or_else(|| {
                 "a comma-separated list of produce, topics, configs, offsets or reassignments is \
                  expected"

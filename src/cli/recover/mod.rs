@@ -47,7 +47,6 @@ enum RecoverCommand {
     /// Clone a cluster: assign a new cluster id to a copy of a data directory
     NewCluster(new_cluster::NewClusterArgs),
     /// Quarantine a stopped broker's data, so that the broker is rebuilt from the other replicas
-    #[command(alias = "set-aside")]
     Quarantine(quarantine::QuarantineArgs),
 }
 

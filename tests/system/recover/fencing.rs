@@ -343,8 +343,7 @@ fn a_recovery_during_an_upgrade_fences_old_versions_and_allows_a_rollback() {
     cluster.node_mut(1).set_binary(drave());
     recover_on_broker_1(&mut cluster);
     for id in [2, 3] {
-        // The former name of `on-corruption`, which every release accepts.
-        cluster.node_mut(id).set_flag("on-damage", "stop");
+        cluster.node_mut(id).set_flag("on-corruption", "stop");
         cluster.start_brokers([id]);
         assert_exits(&mut cluster, id, reason);
     }

@@ -202,13 +202,6 @@ fn a_broker_describes_the_kafka_version_that_it_implements() {
 }
 
 #[test]
-fn a_renamed_setting_is_described_under_both_keys() {
-    let configs = broker_configs(&shared());
-    assert_eq!(configs["on.corruption"].1.as_deref(), Some("replace"));
-    assert_eq!(configs["on.damage"], configs["on.corruption"]);
-}
-
-#[test]
 fn broker_configs_are_described_with_kafkas_names_and_types() {
     let kafka = shared();
     let configs = broker_configs(&kafka);

@@ -110,15 +110,9 @@ impl Implementation {
         }
     }
 
-    /// Whether the brokers can accept records over HTTP, which older versions of drave cannot.
+    /// Whether the brokers can accept records over HTTP.
     pub(super) fn has_rest(&self) -> bool {
-        let Implementation::Drave { program } = self else {
-            return false;
-        };
-        program.as_ref().is_none_or(|program| {
-            let help = Command::new(program).args(["server", "--help"]).output();
-            help.is_ok_and(|it| String::from_utf8_lossy(&it.stdout).contains("--rest-listen"))
-        })
+        matches!(self, Implementation::Drave { .. })
     }
 
     /// Time limit for the start of a cluster, in seconds.

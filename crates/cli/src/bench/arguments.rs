@@ -23,7 +23,7 @@ pub struct DurabilityArgs {
     #[arg(long, value_enum, default_value = "drave")]
     pub(super) target: Vec<Target>,
     /// Binary to run for the `drave` target, such as an earlier version [default: this binary]
-    #[arg(long, alias = "program", value_name = "FILE")]
+    #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
     /// Directory with Apache Kafka's JAR files
     #[arg(
@@ -71,7 +71,7 @@ pub struct DurabilityArgs {
     #[arg(long, value_enum, default_value = "pages")]
     torn: TornWrites,
     /// Power cuts also undo directory changes (create, rename, unlink) that were not synced
-    #[arg(long, alias = "lose-names")]
+    #[arg(long)]
     lose_directory_changes: bool,
     /// Partitions of the topic
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u32).range(1..=10_000))]
@@ -93,7 +93,7 @@ pub struct DurabilityArgs {
     transformers: u32,
     /// Share consumers, if the brokers support share groups; some are crashed, or paused until
     /// their record locks expire
-    #[arg(long, alias = "sharers", default_value_t = 3)]
+    #[arg(long, default_value_t = 3)]
     share_consumers: u32,
     /// Consumers that read during the faults
     #[arg(long, default_value_t = 2)]

@@ -47,7 +47,6 @@ pub enum BenchCommand {
     #[command(hide = true)]
     Copy(CopyArgs),
     /// Run the checker again on saved histories
-    #[command(alias = "judge")]
     Check(CheckHistoryArgs),
 }
 

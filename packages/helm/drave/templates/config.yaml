@@ -11,6 +11,3 @@ data:
   # healthy, and then waits for that pod to be ready, which a broker without a quorum never is.
   maintenance: "true"
   {{- end }}
-  # Only pods from an earlier version of the chart read this copy, until the upgrade replaces them.
-  node.toml: |
-    {{- .Values.config | nindent 4 }}

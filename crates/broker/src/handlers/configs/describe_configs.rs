@@ -243,9 +243,7 @@ impl Describer<'_> {
         let settings = (SETTINGS.iter())
             .filter(|setting| topic_configs::by_broker_name(setting.key).is_none())
             .filter(|setting| kafka_names.iter().all(|config| config.name != setting.key))
-            // A renamed setting is also listed under its former key, which tools may look up.
-            .flat_map(|setting| setting.keys().map(move |name| (name, setting)))
-            .map(|(name, setting)| {
+            .map(|setting| {
                 // A default replication factor of 0 means 3, or the broker count if that is lower.
                 // Tools expect the effective value.
                 let value = match (setting.key, setting.value(config)) {
@@ -265,7 +263,7 @@ impl Describer<'_> {
                     |value: &String| !value.is_empty() || setting.value_type == ValueType::List;
                 let default = setting.value(&defaults);
                 self.static_config(StaticConfig {
-                    name,
+                    name: setting.key,
                     value_type: setting.value_type,
                     value: Some(value).filter(is_set),
                     is_default: setting.value(config) == default,
