@@ -13,6 +13,7 @@ mod http_listeners;
 mod limits;
 mod log_writer;
 mod node;
+mod older_brokers;
 mod service_manager;
 mod shutdown;
 mod stored_level;

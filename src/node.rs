@@ -1,7 +1,8 @@
 //! Wires the parts of a broker, starts them and stops them.
 //!
-//! Startup order: listeners, data directory, store, Raft node, metadata, coordinators, partitions,
-//! client server. Listeners come first, so that a port in use is detected before anything changes.
+//! Startup order: the check for older brokers, listeners, data directory, store, Raft node, metadata,
+//! coordinators, partitions, client server. Listeners precede the data directory, so that a port in
+//! use is detected before anything changes.
 //! On shutdown, the broker finishes the requests of its HTTP APIs. It transfers its leaderships and
 //! is fenced while it still serves Kafka clients. It then stops the components in reverse order.
 //!
@@ -55,6 +56,7 @@ use crate::data_directory;
 use crate::descriptors::{DescriptorBudget, Optional, raise_limit};
 use crate::divergence;
 use crate::http_listeners::{REGISTRY, REST, console_access};
+use crate::older_brokers;
 use crate::service_manager;
 use crate::shutdown::{API_DRAIN, CONSOLE_DRAIN, finish, with_deadlines};
 use crate::stored_level;
@@ -81,6 +83,7 @@ pub(crate) async fn run(config: Config, shutdown: impl Future<Output = ()>) -> a
     let end = tokio::select! {
         () = shutdown => End::Shutdown,
         (reason, by) = running.broker.raft.rejected() => End::Rejected(reason, by),
+        broker = running.broker.raft.older_peer() => End::OlderPeer(broker),
         () = running.broker.raft.outdated() => End::Outdated(running.directory.mark_outdated()),
         fence = running.broker.raft.fenced() => End::Unusable(fenced(&running.directory, fence)),
         error = stored_level::follow(&running.broker, &running.directory) => End::Unusable(error),
@@ -116,6 +119,7 @@ pub(crate) async fn run(config: Config, shutdown: impl Future<Output = ()>) -> a
              broker to the version that the other brokers run",
             name_brokers(&by)
         ),
+        End::OlderPeer(broker) => Err(older_brokers::error(&[broker])),
         End::Outdated(error) => {
             if on_corruption == OnCorruption::Replace {
                 drave_broker::restart::restart_process(&error);
@@ -130,6 +134,8 @@ enum End {
     Shutdown,
     /// The listed brokers reject this broker.
     Rejected(Rejected, Vec<u32>),
+    /// That broker runs below the lowest feature level of this version.
+    OlderPeer(u32),
     /// The other brokers have seen a later incarnation of this broker's data directory.
     Outdated(StorageError),
     /// The other brokers have lost entries that were committed on this broker.
@@ -151,6 +157,10 @@ async fn start(mut config: Config) -> anyhow::Result<Running> {
     let clients_max = config.max_connections as usize;
     let brokers = config.brokers().len();
     let files = DescriptorBudget::of(raise_limit()?, clients_max, brokers, Optional::of(&config))?;
+    let peer_tls = PeerTls::of(&config)?;
+    let security = peer_tls.clone().map(|tls| tls as Arc<dyn Security>);
+    // With a bound peer port, brokers that start together would wait for each other's responses.
+    older_brokers::check(&config, security.clone()).await?;
     let clients = ClientListeners::open(&config).await?;
     let HostPort { host, port } = &config.peer_listen;
     let peers = PeerListener::bind((host.as_str(), *port)).await;
@@ -160,8 +170,6 @@ async fn start(mut config: Config) -> anyhow::Result<Running> {
     let registry = REGISTRY.bind(&mut config.schema_registry_listen).await?;
     let rest = REST.bind(&mut config.rest_listen).await?;
     let config = Arc::new(config);
-    let peer_tls = PeerTls::of(&config)?;
-    let security = peer_tls.clone().map(|tls| tls as Arc<dyn Security>);
     let opened = data_directory::open(&config, files.store, security.clone());
     let (directory, store) = opened.await?;
     let cluster_id = directory.cluster_id().map(uuid::Uuid::from_u128);
@@ -210,7 +218,7 @@ async fn start(mut config: Config) -> anyhow::Result<Running> {
             listener: peers,
             peer_dead_after: Duration::from_millis(config.peer_dead_after_ms),
             peers_max: files.peers,
-            levels: feature_level::KNOWN,
+            levels: feature_level::SUPPORTED,
             security,
         },
         store.clone(),
@@ -316,12 +324,12 @@ async fn start(mut config: Config) -> anyhow::Result<Running> {
     })
 }
 
-/// Starts the store's packer once the feature level prevents a rollback to a release that cannot
-/// read packs.
+/// Starts the store's packer once the broker has metadata. Until then, an old data directory must
+/// stay readable for the version that wrote it.
 async fn start_packing(broker: Arc<Broker>) {
     let interval = Duration::from_millis(broker.config.pack_interval_ms);
     let mut images = broker.metadata.watch();
-    let has_level = images.wait_for(|image| image.feature_level >= feature_level::PACKS);
+    let has_level = images.wait_for(|image| image.feature_level >= feature_level::BASELINE);
     if has_level.await.is_ok() && !interval.is_zero() {
         broker.store.start_packing(interval);
     }
@@ -372,7 +380,7 @@ impl Running {
         self.broker.http_stopping.send_replace(true);
         finish(self.apis, allowed(API_DRAIN)).await;
         // A broker that must not use its data directory must not transfer leaderships either.
-        let is_member = !matches!(end, End::Outdated(_) | End::Unusable(_));
+        let is_member = !matches!(end, End::Outdated(_) | End::Unusable(_) | End::OlderPeer(_));
         if is_member {
             shutdown::leave(&self.broker).await;
         }

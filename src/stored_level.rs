@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drave_broker::broker::Broker;
-use drave_metadata::state::feature_level::{KNOWN, STORED_LEVEL};
+use drave_metadata::state::feature_level::{BASELINE, KNOWN};
 use drave_storage::{DataDirectory, StorageError};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -36,7 +36,7 @@ fn check_level(directory: &DataDirectory, level: u16) -> Result<(), StorageError
 pub(crate) async fn follow(broker: &Broker, directory: &Arc<DataDirectory>) -> StorageError {
     let mut images = broker.metadata.watch();
     loop {
-        let stored = directory.feature_level().unwrap_or(STORED_LEVEL.0 - 1);
+        let stored = directory.feature_level().unwrap_or(BASELINE.0 - 1);
         let raised = images.wait_for(|image| image.feature_level.0 > stored);
         let Ok(level) = raised.await.map(|image| image.feature_level.0) else {
             return std::future::pending().await;

@@ -16,8 +16,8 @@ use crate::replication::messages::{concat_payload, kind};
 use crate::transport::Message;
 use crate::transport::frames::{Frame, FrameType, WireError};
 use crate::transport::handshake::{
-    GUEST_TIMEOUT, HandshakeError, HandshakeRefusal, Hello, HelloGeneration, Identity,
-    NO_DIRECTORY, PROTOCOL_VERSION, initiate,
+    GUEST_TIMEOUT, HANDSHAKE_TIMEOUT, HandshakeError, HandshakeRefusal, Hello, HelloGeneration,
+    Identity, NO_DIRECTORY, PROTOCOL_VERSION, initiate,
 };
 use crate::transport::reader::FrameReader;
 use crate::transport::secured::{Channel, Security};
@@ -56,6 +56,7 @@ impl From<HandshakeError> for GuestError {
                 GuestError::NotConnected(error.to_string())
             }
             HandshakeError::Insecure(_)
+            | HandshakeError::OlderPeer
             | HandshakeError::RefusedByPeer(_)
             | HandshakeError::RefusedWith(_) => GuestError::NoResponse(error.to_string()),
             _ => GuestError::NotConnected(error.to_string()),
@@ -113,6 +114,16 @@ impl Guest {
                 "the request to the peer timed out".to_owned(),
             )),
         }
+    }
+
+    /// Whether a broker is running at this address, and below the guest's feature levels. Sends
+    /// only the handshake.
+    pub async fn is_older(&self, peer: &(u32, HostPort)) -> bool {
+        let Ok(stream) = connect(&peer.1).await else {
+            return false;
+        };
+        let greeted = timeout(HANDSHAKE_TIMEOUT, self.greet(stream, peer)).await;
+        matches!(greeted, Ok(Err(HandshakeError::OlderPeer)))
     }
 
     async fn greet(

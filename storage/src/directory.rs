@@ -57,7 +57,25 @@ pub struct DataDirectory {
     _lock: File,
 }
 
+/// What a directory has stored about its cluster.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct StoredCluster {
+    /// See [`DataDirectory::cluster_id`].
+    pub cluster_id: Option<u128>,
+    /// See [`DataDirectory::feature_level`].
+    pub feature_level: Option<u16>,
+}
+
 impl DataDirectory {
+    /// Reads the directory at `path`, which may be missing, without locking or changing it.
+    pub fn peek(path: &Path) -> Result<StoredCluster, StorageError> {
+        let stored = Identity::read(path)?.map(|identity| StoredCluster {
+            cluster_id: identity.cluster_id.map(|id| id.as_u128()),
+            feature_level: identity.feature_level,
+        });
+        Ok(stored.unwrap_or_default())
+    }
+
     /// Opens the directory of this broker; formats it if it is missing or empty.
     pub fn open_or_format(path: &Path, broker_id: u32) -> Result<DataDirectory, StorageError> {
         let directory = DataDirectory::open_stopped(path, broker_id)?;
@@ -358,7 +376,7 @@ impl DataDirectory {
         self.identity().feature_level
     }
 
-    /// Durably raises that level. Releases up to 0.5.0 refuse the directory afterwards.
+    /// Durably raises that level.
     pub fn set_feature_level(&self, level: u16) -> Result<(), StorageError> {
         self.change(|identity| identity.feature_level = identity.feature_level.max(Some(level)))
     }

@@ -12,6 +12,7 @@ use drave_auth::oauth::Provider;
 use drave_auth::peers::PeerTls;
 use drave_auth::tls::Tls;
 use drave_config::{Config, ConfigError, Overrides, listeners};
+use drave_metadata::old_cluster;
 use drave_registry_client::{HttpTransport, basic_authorization};
 use drave_tls::StoreError;
 
@@ -54,7 +55,8 @@ async fn check(file: &Path) -> anyhow::Result<()> {
         .partition(is_inaccessible);
     local.extend(Kerberos::load(&config).await.err());
     local.extend(deployment::check_writable(&config.data).err());
-    (report.warnings).extend(deployment::misplaced_files(&config));
+    report.warnings.extend(deployment::misplaced_files(&config));
+    report.warnings.extend(old_cluster::warning(&config.data));
     let resolving = tokio::task::spawn_blocking(move || deployment::unreachable_listeners(&config));
     match tokio::time::timeout(RESOLVE_TIMEOUT, resolving).await {
         Ok(warnings) => report.warnings.extend(warnings?),

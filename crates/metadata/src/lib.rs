@@ -7,6 +7,7 @@
 //! [`Metadata::start`] spawns these tasks on every broker:
 //!
 //! - [`broker::bootstrap`] opens the group, bootstraps a new cluster and persists the cluster id.
+//! - [`controller::baseline`] raises the feature level, without which the image stays empty.
 //! - [`broker::registration`] registers this broker.
 //! - [`controller::duties`] and [`controller::membership`] act only on the controller.
 //! - [`controller::internal_groups`] adds coordinator replicas and voters as the cluster grows.
@@ -26,6 +27,7 @@ pub mod broker;
 pub mod controller;
 pub mod limits;
 pub mod mirror_api;
+pub mod old_cluster;
 pub mod peer_calls;
 pub mod placement;
 pub mod protected_topics;
@@ -54,7 +56,7 @@ use controller::load::Load;
 use controller::planning::{ConditionalMove, NewPartitions, NewTopic};
 use controller::request::{MemberChange, Request};
 use state::command::{Command, Refusal, Reply};
-use state::feature_level::{FeatureLevel, PLANNED_MOVES};
+use state::feature_level::FeatureLevel;
 use state::image::{Endpoint, Image, METADATA_GROUP, Placement};
 use state::machine::MetadataMachine;
 
@@ -204,6 +206,7 @@ impl Metadata {
                 persist_cluster_id,
                 never_blocks,
             )),
+            tokio::spawn(controller::baseline::run(metadata.clone())),
             tokio::spawn(broker::registration::run(metadata.clone())),
             tokio::spawn(controller::duties::run(metadata.clone())),
             tokio::spawn(controller::membership::run(metadata.clone())),
@@ -324,19 +327,7 @@ impl Metadata {
         moves: Vec<ConditionalMove>,
         timeout: Duration,
     ) -> Result<Reply, SubmitError> {
-        // A controller of an earlier version cannot check premises. During an election, any live
-        // broker may become the controller.
-        let controller = self.controller();
-        let is_older = self.raft.peers().iter().any(|peer| {
-            controller.map_or(peer.alive, |it| it == peer.broker)
-                && !peer.levels.contains(PLANNED_MOVES.0)
-        });
-        let request = if is_older || moves.iter().all(|(_, expected)| expected.is_none()) {
-            Request::MoveReplicas(moves.into_iter().map(|(moved, _)| moved).collect())
-        } else {
-            Request::MoveReplicasIf(moves)
-        };
-        broker::client::call(self, request, timeout).await
+        broker::client::call(self, Request::MoveReplicasIf(moves), timeout).await
     }
 
     /// Reassigns all replicas of a broker. Replies as [`Metadata::move_replicas`] does.
@@ -386,24 +377,6 @@ impl Metadata {
         matches!(timeout_at(deadline, applied).await, Ok(Ok(_)))
     }
 
-    /// Waits until the cluster has reached `level`, or is known to be below it. The error is
-    /// retriable: a new cluster has no final level yet, and a starting broker may not know it.
-    pub async fn wait_for_feature(&self, level: FeatureLevel) -> Result<(), Refusal> {
-        let mut images = self.watch();
-        let known = images.wait_for(|image| {
-            image.feature_level >= level
-                || (image.is_formed() && broker::freshness::has_caught_up(image, &self.raft))
-        });
-        let is_known = matches!(
-            timeout_at(Instant::now() + SUBMIT_TIMEOUT, known).await,
-            Ok(Ok(_))
-        );
-        let message = "the cluster is still forming: not all of its brokers have started";
-        is_known
-            .then_some(())
-            .ok_or_else(|| Refusal::new(ResponseError::NotController, message))
-    }
-
     /// Waits until the coordinators are placed, which needs all initial brokers.
     pub async fn wait_until_formed(&self, deadline: Instant) {
         let mut images = self.watch();
@@ -426,7 +399,8 @@ impl Metadata {
 
     /// This broker's replica of the metadata group while it is the controller and may serve.
     fn leading(&self) -> Option<Group<MetadataMachine>> {
-        self.group().filter(|group| group.ready_term().is_some())
+        let group = self.group().filter(|group| group.ready_term().is_some());
+        group.filter(|_| self.has_baseline())
     }
 }
 

@@ -462,6 +462,12 @@ impl RaftNode {
         std::future::pending().await
     }
 
+    /// Waits until a live broker runs below this binary's lowest feature level, and returns its id.
+    /// Never returns once this node has reached that level: it then only refuses such brokers.
+    pub async fn older_peer(&self) -> u32 {
+        self.inner.transport.older_peer().await
+    }
+
     /// Waits until a peer reports an incarnation of this data directory that is unknown locally.
     /// This means that the directory was restored from a backup, or that a copy of it has run.
     pub async fn outdated(&self) {

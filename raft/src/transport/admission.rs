@@ -53,7 +53,7 @@ impl Shared {
         hello: &Hello,
         direction: Direction,
     ) -> Result<Option<HandshakeRefusal>, HandshakeError> {
-        // A version without generations stops permanently on this refusal.
+        // A lost broker of an old version must stop too, and does so permanently on this refusal.
         if hello.side().generation.is_none() && self.fences(hello) {
             return Ok(Some(HandshakeRefusal::Outdated));
         }

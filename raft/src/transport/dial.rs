@@ -138,6 +138,10 @@ async fn note_refusal(
     let (refusal, by_peer) = match error {
         HandshakeError::RefusedByPeer(refusal) => (*refusal, true),
         HandshakeError::RefusedHere(refusal) => (*refusal, false),
+        HandshakeError::OlderPeer => {
+            shared.older_peer.send_replace(Some(peer.broker));
+            return;
+        }
         _ => return,
     };
     // A different broker at the peer's former address is no evidence about this node.

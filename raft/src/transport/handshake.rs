@@ -81,7 +81,7 @@ pub(crate) struct Hello {
     pub(crate) address: Option<HostPort>,
     /// Earlier incarnations of the node's data directory, oldest first.
     pub(crate) predecessors: Vec<u64>,
-    /// Feature levels that the sender's binary supports.
+    /// Feature levels at which the sender can be in the cluster.
     pub(crate) levels: Levels,
     pub(crate) generation: HelloGeneration,
 }
@@ -181,6 +181,8 @@ pub(crate) enum HandshakeError {
     RefusedHere(HandshakeRefusal),
     #[error("the TCP connection is open, but the handshake timed out")]
     TimedOut,
+    #[error("the peer runs at a feature level that this version does not support")]
+    OlderPeer,
     #[error("too many handshakes are in progress")]
     Evicted,
 }
@@ -355,6 +357,13 @@ impl Hello {
         }
     }
 
+    /// Whether this response shows that its sender runs below the `levels` of the dialer: its
+    /// binary lacks them, or it refuses the dialer although it knows no higher level.
+    fn runs_below(&self, levels: Levels) -> bool {
+        let refuses_levels = self.subject == HandshakeRefusal::OldBinary as u32;
+        self.levels.max < levels.min || (refuses_levels && self.levels.max <= levels.max)
+    }
+
     fn clashes_with(&self, other: &Hello) -> bool {
         matches!((self.cluster_id, other.cluster_id), (Some(a), Some(b)) if a != b)
     }
@@ -403,7 +412,10 @@ pub(super) async fn exchange(
 
 async fn read_response(channel: &mut Channel, local: &Hello) -> Result<Hello, HandshakeError> {
     let response = Hello::read(&mut channel.stream()).await?;
-    let refusal = if response.version != PROTOCOL_VERSION {
+    let is_older = response.runs_below(local.levels);
+    let refusal = if response.version < PROTOCOL_VERSION && is_older {
+        return Err(HandshakeError::OlderPeer);
+    } else if response.version != PROTOCOL_VERSION {
         HandshakeRefusal::UnknownVersion
     } else if !response.is_permitted(channel, local.cluster_id) {
         HandshakeRefusal::Certificate
@@ -415,6 +427,8 @@ async fn read_response(channel: &mut Channel, local: &Hello) -> Result<Hello, Ha
     } else if response.identity.replica.broker != local.subject {
         response.check_accepted()?;
         HandshakeRefusal::WrongBroker
+    } else if is_older {
+        return Err(HandshakeError::OlderPeer);
     } else {
         return Ok(response);
     };

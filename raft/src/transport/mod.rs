@@ -213,6 +213,8 @@ struct Shared {
     statuses: watch::Sender<Vec<PeerStatus>>,
     /// Becomes `true` when peers have seen newer incarnations of this node's directory.
     outdated: watch::Sender<bool>,
+    /// A broker that was found running below this binary's lowest feature level.
+    older_peer: watch::Sender<Option<u32>>,
     /// Why this node's directory is fenced. Also notified when its generation changes.
     fence: watch::Sender<Option<Fence>>,
     /// Locked for reading by each incoming handshake that may fence the directory.
@@ -246,6 +248,7 @@ impl Transport {
             new_peer: Notify::new(),
             statuses: watch::Sender::new(Vec::new()),
             outdated: watch::Sender::new(false),
+            older_peer: watch::Sender::new(None),
             fence: watch::Sender::new(None),
             responding: RwLock::new(()),
             recheck: Notify::new(),
@@ -517,6 +520,18 @@ impl Transport {
         self.shared.forget_address(broker);
         self.shared.publish();
         true
+    }
+
+    /// Waits until a broker is found running below this binary's lowest feature level. Only a node
+    /// that has not seen that level itself looks for one.
+    pub async fn older_peer(&self) -> u32 {
+        let mut older = self.shared.older_peer.subscribe();
+        let found = older
+            .wait_for(Option::is_some)
+            .await
+            .ok()
+            .and_then(|it| *it);
+        found.expect("the transport owns the sender")
     }
 
     /// Sets the cluster's feature level. Peers that don't support it are refused from now on.

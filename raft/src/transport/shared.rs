@@ -9,12 +9,24 @@ use super::addresses::Addresses;
 use super::handshake::{Hello, HelloGeneration, Identity, PROTOCOL_VERSION};
 use super::peer::{Peer, PeerStatus};
 use super::{Shared, lock};
+use crate::types::Levels;
 
 impl Shared {
     /// Returns whether a peer's binary supports the cluster's feature level.
     pub(super) fn can_follow(&self, hello: &Hello) -> bool {
         let level = self.level.load(Ordering::Relaxed);
-        level == 0 || hello.levels.contains(level)
+        hello.levels.contains(level.max(self.config.levels.min))
+    }
+
+    /// The levels in this node's hello. A broker refuses a peer that lacks its cluster's level. A
+    /// node that has not seen its own lowest level yet uses that to learn of older brokers. Later
+    /// it announces the lower levels too, so that a broker that is still replaying them connects.
+    fn announced_levels(&self) -> Levels {
+        let levels = self.config.levels;
+        if self.level.load(Ordering::Relaxed) < levels.min {
+            return levels;
+        }
+        Levels { min: 1, ..levels }
     }
 
     pub(super) fn peer(&self, broker: u32) -> Option<Arc<Peer>> {
@@ -85,7 +97,7 @@ impl Shared {
                 Some(directory) => HelloGeneration::Known(directory.generation().generation),
                 None => HelloGeneration::Absent,
             },
-            levels: self.config.levels,
+            levels: self.announced_levels(),
         }
     }
 

@@ -26,6 +26,7 @@ use tracing::{error, info, warn};
 use crate::controller::change_log::log_changes;
 use crate::limits::METADATA_CHECKPOINT_BYTES;
 use crate::peer_calls::{self, PeerRequest, Service};
+use crate::state::feature_level::BASELINE;
 use crate::state::image::{Image, METADATA_GROUP};
 use crate::state::machine::MetadataMachine;
 use crate::state::names::kafka_uuid;
@@ -49,8 +50,7 @@ enum InitialVoterStatus {
     Empty,
     NotEmpty,
     OtherInitialVoters,
-    /// Empty, but may have belonged to a cluster. Releases up to 0.6.0 cannot decode this, and ask
-    /// again.
+    /// Empty, but may have belonged to a cluster.
     FormerMember,
 }
 
@@ -151,6 +151,7 @@ async fn open_with(
     let raft = Arc::downgrade(&metadata.raft);
     let own = metadata.settings.peer_address.clone();
     let mut machine = MetadataMachine::new(published);
+    machine.published_from = BASELINE;
     machine.deleted = metadata.deleted.clone();
     machine.answered = metadata.answered.clone();
     machine.is_left_behind = Box::new(move |address| {

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use drave_base::planted_bugs::REPEAT_REQUESTS;
 use drave_raft::CallError;
 use futures_util::future::BoxFuture;
-use kafka_protocol::ResponseError;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
@@ -12,7 +12,7 @@ use crate::broker::propagation::propagate;
 use crate::controller::request::{ATTEMPT_TIMEOUT, Request, Response};
 use crate::controller::service::handle;
 use crate::peer_calls;
-use crate::state::command::{Command, Reply, RequestId};
+use crate::state::command::{Reply, RequestId};
 use crate::state::image::METADATA_GROUP;
 use crate::state::reply_cache::unknown_outcome;
 use crate::{Metadata, SubmitError};
@@ -68,7 +68,7 @@ async fn call_with_retry(
                     propagate(metadata, index, deadline).await;
                 }
                 return Ok(if uncertain {
-                    resolve_retry(metadata, &request, id, reply)
+                    resolve_retry(&request, reply)
                 } else {
                     reply
                 });
@@ -89,7 +89,7 @@ async fn call_with_retry(
 
 fn new_id(metadata: &Metadata, request: &Request) -> Option<RequestId> {
     let image = metadata.image();
-    (image.has_conditional_commands() && request.needs_id()).then(|| RequestId {
+    (request.needs_id() && !REPEAT_REQUESTS.is_planted()).then(|| RequestId {
         id: Uuid::new_v4(),
         sent_after: image.applied_index,
     })
@@ -112,26 +112,11 @@ async fn attempt_once(metadata: &Metadata, request: Request, timeout: Duration) 
 
 /// Converts the refusal of a retry into success, if the refusal only shows that an earlier attempt
 /// with an unknown outcome succeeded.
-fn resolve_retry(
-    metadata: &Metadata,
-    request: &Request,
-    id: Option<RequestId>,
-    reply: Reply,
-) -> Reply {
-    let done_before = match (request, &reply) {
-        (Request::CreatePartitions { partitions, .. }, Reply::Refused(refusal)) => {
-            let image = metadata.image();
-            let name = image.topic_names.get(&partitions.topic);
-            let topic = name.and_then(|name| image.topics.get(name));
-            refusal.code == ResponseError::InvalidPartitions.code()
-                && topic.is_some_and(|t| t.partitions.len() == partitions.total as usize)
+fn resolve_retry(request: &Request, reply: Reply) -> Reply {
+    match (request, &reply) {
+        (Request::ChangeMembers(change), Reply::Refused(refusal)) if change.is_done(refusal) => {
+            Reply::Done
         }
-        // Otherwise the caller would resolve the name again, and delete a recreated topic.
-        (Request::Submit(Command::DeleteTopicOnce { .. }), Reply::Refused(refusal)) => {
-            id.is_none() && refusal.code == ResponseError::UnknownTopicId.code()
-        }
-        (Request::ChangeMembers(change), Reply::Refused(refusal)) => change.is_done(refusal),
-        _ => false,
-    };
-    if done_before { Reply::Done } else { reply }
+        _ => reply,
+    }
 }

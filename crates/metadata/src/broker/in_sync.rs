@@ -22,10 +22,6 @@ use crate::peer_calls::{self, PeerRequest, Service, peer_request};
 
 /// Timeout of an ISR report. A broker that misses a report receives it again at the next check.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
-/// Brokers that support only this feature level or lower send no reports.
-const LAST_LEVEL_WITHOUT_REPORTS: u16 = 6;
-/// Every broker that supports this feature level accepts an [`AddingReport`].
-const ADDING_REPORTS_LEVEL: u16 = 15;
 
 /// A broker's ISR findings for the groups that it leads.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,18 +66,13 @@ impl From<AddingReport> for IsrReport {
 }
 
 impl AddingReport {
-    /// Sends only the inner report if that is complete, or if the broker runs an older version.
+    /// Sends only the inner report if that is complete.
     async fn send(&self, raft: &RaftNode, broker: u32) -> Result<(), CallError> {
-        if !self.caught_up.is_empty() {
-            // A starting broker also returns `UnknownService`. It could accept the inner report.
-            let is_old =
-                |it: &PeerStatus| it.broker == broker && it.levels.max < ADDING_REPORTS_LEVEL;
-            match peer_calls::notify(raft, broker, self, CALL_TIMEOUT).await {
-                Err(CallError::UnknownService(..)) if raft.peers().iter().any(is_old) => {}
-                outcome => return outcome,
-            }
+        if self.caught_up.is_empty() {
+            peer_calls::notify(raft, broker, &self.report, CALL_TIMEOUT).await
+        } else {
+            peer_calls::notify(raft, broker, self, CALL_TIMEOUT).await
         }
-        peer_calls::notify(raft, broker, &self.report, CALL_TIMEOUT).await
     }
 }
 
@@ -132,9 +123,6 @@ impl InSync {
         group: GroupId,
         replica: ReplicaId,
     ) -> bool {
-        if leader.levels.max <= LAST_LEVEL_WITHOUT_REPORTS {
-            return true;
-        }
         replica.broker == leader.broker
             || self.has_reported(leader, |findings| findings.has_in_sync(group, replica))
     }
@@ -245,15 +233,8 @@ impl IsrPublisher {
         let mut calls = JoinSet::new();
         for process in uninformed {
             let (raft, message) = (metadata.raft.clone(), message.clone());
-            let is_old = (peers.iter()).any(|peer| {
-                peer.broker == process.0 && peer.levels.max <= LAST_LEVEL_WITHOUT_REPORTS
-            });
             calls.spawn(async move {
-                // A starting broker also returns `UnknownService`, but still needs the findings.
-                let is_delivered = match message.send(&raft, process.0).await {
-                    Ok(_) => true,
-                    Err(error) => is_old && matches!(error, CallError::UnknownService(..)),
-                };
+                let is_delivered = message.send(&raft, process.0).await.is_ok();
                 is_delivered.then_some(process)
             });
         }
@@ -270,10 +251,9 @@ mod tests {
 
     const GROUP: GroupId = GroupId(7);
 
-    fn leader(incarnation: u64, level: u16) -> PeerStatus {
+    fn leader(incarnation: u64) -> PeerStatus {
         PeerStatus {
             incarnation,
-            levels: drave_raft::Levels { min: 1, max: level },
             ..peer(replica(1, 1))
         }
     }
@@ -294,7 +274,7 @@ mod tests {
         let known = InSync::default();
         let follower = replica(2, 1);
         let is_in_sync =
-            |replica, incarnation| known.is_in_sync(&leader(incarnation, 7), GROUP, replica);
+            |replica, incarnation| known.is_in_sync(&leader(incarnation), GROUP, replica);
         assert!(!is_in_sync(follower, 1), "the leader has not reported");
         assert!(is_in_sync(replica(1, 1), 1), "the leader itself");
         known.receive(1, 1, isr_report(1, &[]));
@@ -315,11 +295,5 @@ mod tests {
         report.findings.caught_up = report.findings.out_of_sync.clone();
         let released = (1_u64, &report.findings.nodes, &report.findings.out_of_sync);
         assert_eq!(report.encode(), drave_raft::codec::encode(1, &released));
-    }
-
-    #[test]
-    fn followers_of_an_older_leader_that_sends_no_reports_are_in_sync() {
-        let known = InSync::default();
-        assert!(known.is_in_sync(&leader(1, 6), GROUP, replica(2, 1)));
     }
 }

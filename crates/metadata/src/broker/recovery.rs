@@ -10,12 +10,10 @@ use tracing::info;
 use uuid::Uuid;
 
 use crate::state::command::{Command, ConfigResource};
-use crate::state::feature_level::SCHEMA_REGISTRY;
 use crate::state::image::Image;
-use crate::{Metadata, SUBMIT_TIMEOUT, done_or_refusal};
+use crate::{Metadata, done_or_refusal};
 
-/// The time is stored as a broker config under a name that no broker has, so that it works at every
-/// feature level.
+/// The time is stored as a broker config, under a name that no broker has.
 const RESOURCE: &str = "recovery";
 const TIME_MS: &str = "time.ms";
 
@@ -42,8 +40,6 @@ pub(crate) async fn report(metadata: &Metadata) -> anyhow::Result<()> {
     if !tokio::task::spawn_blocking(move || marked.is_recovered()).await?? {
         return Ok(());
     }
-    // The image of a starting broker can have an old feature level.
-    metadata.catch_up(SUBMIT_TIMEOUT).await?;
     let now_ms = metadata.raft.clock().now_ms();
     let time = Command::AlterConfigs {
         resource: ConfigResource::Broker(RESOURCE.to_owned()),
@@ -51,11 +47,9 @@ pub(crate) async fn report(metadata: &Metadata) -> anyhow::Result<()> {
         replace_all: false,
     };
     done_or_refusal(metadata.submit(time).await)?;
-    if metadata.image().feature_level >= SCHEMA_REGISTRY {
-        let command = Command::SetSchemaHistory(Uuid::new_v4());
-        done_or_refusal(metadata.submit(command).await)?;
-        info!("the schema registry will skip the ids that the recovery may have lost");
-    }
+    let history = Command::SetSchemaHistory(Uuid::new_v4());
+    done_or_refusal(metadata.submit(history).await)?;
+    info!("the schema registry will skip the ids that the recovery may have lost");
     tokio::task::spawn_blocking(move || directory.clear_recovered()).await??;
     Ok(())
 }

@@ -16,7 +16,6 @@ use tracing::{info, warn};
 use crate::Metadata;
 use crate::broker::{broker_discovery, recovery};
 use crate::state::command::{Command, Reply};
-use crate::state::feature_level::{FeatureLevel, LISTENERS};
 use crate::state::image::{BrokerRegistration, Image};
 
 /// Pause after a failed registration.
@@ -160,7 +159,7 @@ impl Difference {
 
 /// Registers this broker unless the image already shows it. Returns `true` if it is registered.
 async fn register(metadata: &Metadata, image: &Image) -> bool {
-    let Some(registration) = registration(metadata, image.feature_level) else {
+    let Some(registration) = registration(metadata) else {
         return false;
     };
     let broker = registration.replica.broker;
@@ -172,10 +171,8 @@ async fn register(metadata: &Metadata, image: &Image) -> bool {
     {
         return true;
     }
-    let command = match registration.endpoints.clone() {
-        none if none.is_empty() => Command::RegisterBroker(registration),
-        endpoints => Command::RegisterListeners(registration, endpoints),
-    };
+    let endpoints = registration.endpoints.clone();
+    let command = Command::RegisterListeners(registration, endpoints);
     match metadata.submit(command).await {
         Ok(Reply::Done) => {
             info!(broker, "registered with the cluster");
@@ -193,7 +190,7 @@ async fn register(metadata: &Metadata, image: &Image) -> bool {
 }
 
 /// Builds this broker's expected registration.
-fn registration(metadata: &Metadata, level: FeatureLevel) -> Option<BrokerRegistration> {
+fn registration(metadata: &Metadata) -> Option<BrokerRegistration> {
     let replica = metadata.raft.replica();
     let process = metadata
         .raft
@@ -201,7 +198,6 @@ fn registration(metadata: &Metadata, level: FeatureLevel) -> Option<BrokerRegist
         .into_iter()
         .find(|peer| peer.broker == replica.broker)?;
     let settings = &metadata.settings;
-    let endpoints = settings.endpoints.iter();
     let first = &settings.endpoints[0].address;
     Some(BrokerRegistration {
         replica,
@@ -211,7 +207,7 @@ fn registration(metadata: &Metadata, level: FeatureLevel) -> Option<BrokerRegist
         peer_address: settings.peer_address.clone(),
         rack: settings.rack.clone(),
         fenced: false,
-        endpoints: endpoints.filter(|_| level >= LISTENERS).cloned().collect(),
+        endpoints: settings.endpoints.clone(),
     })
 }
 

@@ -20,7 +20,7 @@ use crate::schemas_topic::{self, SCHEMAS_TOPIC};
 use crate::state::command::{Refusal, Reply, TopicCreated};
 use crate::state::names::COORDINATOR_TOPICS;
 use crate::state::topic_configs;
-use crate::{Metadata, SUBMIT_TIMEOUT, SubmitError};
+use crate::{Metadata, SUBMIT_TIMEOUT};
 
 impl Assignment {
     /// Returns the default partition count and replication factor of a new topic.
@@ -45,34 +45,10 @@ impl Metadata {
             let value = value.trim();
             topic_configs::check_topic_config(&name, value)?;
             topic_configs::log_caveat(&name, value);
-            let checked = topic_configs::check_level(&name, value, image.feature_level);
-            if image.coordinators.is_empty() {
-                // A new cluster has no feature level yet. Clients retry, as they do without a
-                // controller.
-                checked.map_err(|_| SubmitError::NoController.refusal())?;
-            } else {
-                checked?;
-            }
             configs.insert(name, value.to_owned());
         }
         topic_configs::check_together(&configs, &image, config)?;
         Ok(configs.into_iter().collect())
-    }
-
-    /// Waits for a new cluster's feature level if a config depends on it. The error is retriable.
-    pub async fn wait_for_level<'a>(
-        &self,
-        mut configs: impl Iterator<Item = (&'a str, &'a str)>,
-        deadline: Instant,
-    ) -> Result<(), Refusal> {
-        let level = self.image().feature_level;
-        if configs.any(|(name, value)| topic_configs::check_level(name, value, level).is_err()) {
-            self.wait_until_formed(deadline).await;
-            if !self.image().is_formed() {
-                return Err(SubmitError::NoController.refusal());
-            }
-        }
-        Ok(())
     }
 
     /// Creates topics through the controller. Returns one outcome for each, in order.

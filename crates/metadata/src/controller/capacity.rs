@@ -1,9 +1,7 @@
 //! This broker's view of the disks of all brokers, and the inter-broker request that reports a
 //! disk.
 //!
-//! `crates/broker/src/disk_reports.rs` serves the request and keeps the reports current. A broker
-//! that supports only feature level 7 or lower does not report, and the planner applies no limit to
-//! its disk.
+//! `crates/broker/src/disk_reports.rs` serves the request and keeps the reports current.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicU64;
@@ -18,8 +16,6 @@ use serde::{Deserialize, Serialize};
 use crate::peer_calls::{self, Service, peer_request};
 use crate::placement::Disk;
 
-/// Brokers that support only this feature level or lower lack [`DescribeDisk`].
-const LAST_LEVEL_WITHOUT_REPORTS: u16 = 7;
 /// Timeout of a disk request. Short enough to leave time for the rest of a controller request.
 const TIMEOUT: Duration = Duration::from_millis(1_500);
 
@@ -59,15 +55,14 @@ pub struct DiskReport {
 // The response is `None` if the broker is stopping.
 peer_request!(DescribeDisk, Option<DiskReport>, Service::DescribeDisk);
 
-/// Queries every live broker that supports disk reports, including this one. A broker that does not
-/// respond maps to `None`.
+/// Queries every live broker, including this one. A broker that does not respond maps to `None`.
 pub async fn describe_disks(
     raft: &RaftNode,
     with_replicas: bool,
 ) -> BTreeMap<u32, Option<DiskReport>> {
     let request = &DescribeDisk { with_replicas };
     let mut peers = raft.peers();
-    peers.retain(|peer| peer.alive && peer.levels.max > LAST_LEVEL_WITHOUT_REPORTS);
+    peers.retain(|peer| peer.alive);
     let calls = peers.into_iter().map(|peer| async move {
         let response = peer_calls::call(raft, peer.broker, request, TIMEOUT).await;
         (peer.broker, response)

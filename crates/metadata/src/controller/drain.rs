@@ -140,7 +140,6 @@ fn loaded_planner(image: &Image, reports: &Reports) -> Planner {
 mod tests {
     use std::sync::Arc;
 
-    use drave_raft::Levels;
     use uuid::Uuid;
 
     use super::*;
@@ -155,10 +154,7 @@ mod tests {
         let topic = new_topic(Uuid::from_u128(1), "t", (0..total).map(placement).collect());
         let mut image = with_brokers(2);
         image.topics.insert("t".to_owned(), Arc::new(topic));
-        let mut peers = peers(&[replica(1, 1), replica(2, 1)]);
-        for peer in &mut peers {
-            peer.levels = Levels { min: 1, max: 8 };
-        }
+        let peers = peers(&[replica(1, 1), replica(2, 1)]);
         plan_drain(&image, &Reports::new(), 1, &peers, &BTreeSet::new()).unwrap()
     }
 

@@ -3,8 +3,8 @@
 //!
 //! The task sets the cluster id and the cluster's secret, fences dead brokers, unfences brokers
 //! that have returned, and removes expired delegation tokens. In a new cluster it also sets the
-//! feature level and places the coordinator groups. It decides from the image and the transport's
-//! view of the peers, and proposes every change as a command.
+//! highest common feature level and places the coordinator groups. It decides from the image and
+//! the transport's view of the peers, and proposes every change as a command.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::controller::load::Load;
 use crate::controller::placement;
 use crate::controller::upgrade;
 use crate::state::command::{Command, Reply};
-use crate::state::feature_level::{FeatureLevel, SECRET};
+use crate::state::feature_level::FeatureLevel;
 use crate::state::image::Image;
 use crate::state::names::kafka_uuid;
 use crate::state::tokens::Secret;
@@ -119,7 +119,7 @@ fn decide(
     if image.tokens.expired(now_ms).next().is_some() {
         commands.push(Command::RemoveExpiredTokens { now_ms });
     }
-    if image.secret.is_none() && image.feature_level >= SECRET {
+    if image.secret.is_none() {
         let random = [Uuid::new_v4(), Uuid::new_v4()].map(Uuid::into_bytes);
         commands.push(Command::SetSecret(Secret(random.concat())));
     }

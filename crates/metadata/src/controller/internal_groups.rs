@@ -25,7 +25,6 @@ use crate::controller::propose::catch_up;
 use crate::controller::request::Response;
 use crate::controller::service::{begin_placing, move_replicas};
 use crate::state::command::Reply;
-use crate::state::feature_level::ARRIVALS;
 use crate::state::image::{BrokerRegistration, Image, METADATA_GROUP};
 use crate::state::machine::MetadataMachine;
 use crate::state::topic_configs::QUORUM_AUTO_JOIN;
@@ -106,7 +105,7 @@ async fn follow_with_replicas(
         groups.retain(|(_, placed)| {
             let has_quorum =
                 metadata.has_assigned_majority(placed) || recovered.contains(&placed.group);
-            image.feature_level >= ARRIVALS && has_quorum && metadata.has_leader(placed)
+            has_quorum && metadata.has_leader(placed)
         });
         planned_from(&image, plan::plan_replicas(&groups, &hosts, factor))
     };

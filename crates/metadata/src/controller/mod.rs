@@ -1,6 +1,7 @@
 //! The controller, which is the leader of the metadata group. It handles requests from brokers and
 //! runs the cluster's maintenance tasks.
 
+pub(crate) mod baseline;
 pub mod capacity;
 pub(crate) mod change_log;
 mod drain;

@@ -13,7 +13,6 @@ use crate::limits::PARTITIONS_PER_COMMAND_MAX;
 use crate::placement::Planner;
 use crate::state::command::{Command, Refusal, TopicCreated, TopicToCreate};
 use crate::state::expected::{Author, Expected};
-use crate::state::feature_level::ARRIVALS;
 use crate::state::image::{Image, Place, PlacementChange};
 use crate::state::internal_topic::{OFFSETS_TOPIC, not_writable};
 use crate::state::names;
@@ -292,14 +291,6 @@ pub(crate) fn plan_move(image: &Image, moved: RequestedMove) -> Result<Placement
                 "The replication factor is changed from {factor} to {}",
                 replicas.len()
             ),
-        ));
-    }
-    let is_new = |node: &ReplicaId| !placed.is_on(node.broker);
-    if image.feature_level < ARRIVALS && replicas.iter().any(is_new) {
-        return Err(Refusal::new(
-            ResponseError::UnsupportedVersion,
-            "Replicas can't be reassigned to other brokers until the upgrade is finalized: see \
-             `drave cluster upgrade`.",
         ));
     }
     Ok(PlacementChange {

@@ -2,7 +2,6 @@
 //!
 //! A request is retried if its response is lost. A client's request is sent as [`Request::Once`],
 //! so that it is applied once. A broker's own requests identify their incarnation or reassignment.
-//! Below feature level 11, only repeated creations, deletions and member changes are recognized.
 
 use std::time::Duration;
 
@@ -40,20 +39,20 @@ pub(crate) enum Request {
         level: FeatureLevel,
         validate_only: bool,
     },
-    /// Reassigns replicas. From feature level 5 on.
+    /// Reassigns replicas without premises. Only 0.7.0 sends this, during a rolling upgrade.
     MoveReplicas(Vec<RequestedMove>),
-    /// Reassigns all replicas of a broker. From feature level 5 on.
+    /// Reassigns all replicas of a broker.
     Drain {
         broker: u32,
     },
-    /// One attempt of a request that must be applied at most once. Requires feature level 11.
+    /// One attempt of a request that must be applied at most once.
     Once {
         id: RequestId,
         /// An earlier attempt may have been applied, or may still arrive.
         is_retry: bool,
         request: Box<Request>,
     },
-    /// Like `MoveReplicas`, with premises. The controller must support feature level 13.
+    /// Reassigns replicas whose premises still hold.
     MoveReplicasIf(Vec<ConditionalMove>),
 }
 

@@ -20,7 +20,6 @@ use crate::controller::request::{ATTEMPT_TIMEOUT, Request, Response};
 use crate::controller::upgrade;
 use crate::limits::PARTITIONS_PER_COMMAND_MAX;
 use crate::state::command::{Command, Planned, Refusal, Reply, RequestId};
-use crate::state::feature_level::{MOVES, PLANNED_MOVES};
 use crate::state::machine::MetadataMachine;
 
 /// How long placement waits for the brokers of a new cluster. Below [`ATTEMPT_TIMEOUT`].
@@ -307,14 +306,6 @@ pub(crate) async fn move_replicas(
     timeout: Duration,
 ) -> Response {
     let image = metadata.image();
-    if !image.is_formed() {
-        // The caller retries until the new cluster has its feature level.
-        return Response::NotLeader;
-    }
-    if image.feature_level < MOVES {
-        let why = "Partition reassignment requires feature level 5: see `drave cluster upgrade`.";
-        return Response::refused(ResponseError::UnsupportedVersion, why);
-    }
     if moves.len() > PARTITIONS_PER_COMMAND_MAX {
         let why =
             format!("At most {PARTITIONS_PER_COMMAND_MAX} partitions can be reassigned at once.");
@@ -334,10 +325,6 @@ pub(crate) async fn move_replicas(
         return Response::unproposed(Reply::Moves(planned));
     }
     let planned = planned.into_iter().map(|it| it.map(|()| None)).collect();
-    let command = if image.feature_level >= PLANNED_MOVES {
-        Command::MoveReplicasIf(accepted)
-    } else {
-        Command::MoveReplicas(accepted.into_iter().map(|(change, _)| change).collect())
-    };
+    let command = Command::MoveReplicasIf(accepted);
     propose_planned(metadata, group, id, planned, command, timeout).await
 }

@@ -14,7 +14,6 @@ use uuid::Uuid;
 
 use crate::state::acls::Acl;
 use crate::state::clients::Clients;
-use crate::state::feature_level::FeatureLevel;
 use crate::state::image::{
     BrokerRegistration, COORDINATOR_GROUP_MIN, Endpoint, GroupNumber, Image, Move,
     PARTITION_GROUP_MIN, Placement, Topic,
@@ -24,12 +23,12 @@ use crate::state::reply_cache::ReplyCache;
 use crate::state::tagged_sections::TaggedSections;
 use crate::state::tokens::{Secret, Token};
 
-/// The version that introduced each field of a checkpoint. A checkpoint contains all fields up to
-/// the last one in use. The first version is [`format1`].
+/// The version that introduced each field of a checkpoint. A stored checkpoint contains all fields
+/// up to its version. The first version is [`format1`].
 mod version {
     /// A [`super::State`].
     pub(super) const STATE: u8 = 2;
-    /// The feature level, unless it is 1.
+    /// The feature level.
     pub(super) const LEVEL: u8 = 3;
     /// Configs of groups.
     pub(super) const GROUP_CONFIGS: u8 = 4;
@@ -125,29 +124,7 @@ pub(crate) fn encode(state: &State) -> Bytes {
     let schemas: Schemas = (image.schema_history, image.mirrors.schema_sources());
     let mirror_sources = image.mirrors.sources();
     let sections = TaggedSections::default().with(LAG_FLOOR_SECTION, &image.first_lag_floor_group);
-    let version = match image.feature_level {
-        _ if !sections.is_empty() => version::SECTIONS,
-        _ if image.first_erasure_group > 0 => version::ERASURE,
-        _ if !mirror_sources.is_empty() => version::MIRROR_SOURCES,
-        _ if image.remote.account.is_some() => version::RESTORE_ACCOUNT,
-        _ if !rebalanced.is_empty() => version::REBALANCES,
-        _ if schemas != Schemas::default() => version::SCHEMAS,
-        _ if image.remote.losses != Default::default() => version::RESTORE_LOSSES,
-        _ if mirror_states != Default::default() => version::MIRROR_STATES,
-        _ if !state.answered.is_empty() => version::ANSWERED,
-        _ if image.remote != Arc::default() => version::REMOTE,
-        _ if !image.mirrors.by_name.is_empty() => version::MIRRORS,
-        _ if image.secret.is_some() => version::SECRET,
-        _ if !roles.is_empty() => version::ROLES,
-        _ if !tokens.is_empty() => version::TOKENS,
-        _ if !endpoints.is_empty() => version::ENDPOINTS,
-        _ if !acls.is_empty() => version::ACLS,
-        _ if !moving.is_empty() => version::MOVES,
-        _ if !groups.is_empty() => version::GROUP_CONFIGS,
-        level if level != FeatureLevel::default() => version::LEVEL,
-        _ => version::STATE,
-    };
-    FieldsWriter::new(version)
+    FieldsWriter::new(version::SECTIONS)
         .field(version::STATE, &state)
         .field(version::LEVEL, &image.feature_level)
         .field(version::GROUP_CONFIGS, &groups)
@@ -324,6 +301,7 @@ mod tests {
     use super::*;
     use crate::broker::replacement::tests::{new_move, registration, replica};
     use crate::state::acls::{Operation, PatternType, Permission, ResourceType};
+    use crate::state::feature_level::FeatureLevel;
     use crate::state::tokens::tests::token;
 
     fn broker(id: u32, directory: u128) -> (u32, Arc<BrokerRegistration>) {
@@ -339,6 +317,13 @@ mod tests {
 
     fn hex(bytes: &[u8]) -> String {
         bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+
+    fn unhex(digits: &str) -> Vec<u8> {
+        let starts = (0..digits.len()).step_by(2);
+        starts
+            .map(|at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap())
+            .collect()
     }
 
     /// Broker 1 had data directory 7 when the partitions were placed, and now has directory 9.
@@ -407,8 +392,8 @@ mod tests {
         }
     }
 
-    /// Changes [`state`] at a feature level, and checks that its checkpoint consists of `format`,
-    /// the golden fields and the hex digits of `tail`. Returns the decoded state.
+    /// Changes [`state`] at a feature level, and checks that it is stored in a checkpoint that
+    /// consists of `format`, the golden fields and the hex digits of `tail`. Returns that state.
     #[track_caller]
     fn assert_encoding(
         level: u16,
@@ -420,17 +405,18 @@ mod tests {
         let image = Arc::make_mut(&mut state.image);
         image.feature_level = FeatureLevel(level);
         change(image);
-        let (bytes, tail) = (encode(&state), tail.replace(' ', ""));
-        assert_eq!(hex(&bytes), format!("{format:02x}{}{tail}", &GOLDEN[2..]));
-        let decoded = decode(&bytes).expect("our own bytes");
-        assert_eq!(decoded, state);
-        decoded
+        let fields = format!("{}{}", &GOLDEN[2..], tail.replace(' ', ""));
+        let stored = decode(&unhex(&format!("{format:02x}{fields}"))).expect("a released format");
+        assert_eq!(stored, state);
+        let written = encode(&state);
+        assert!(hex(&written).starts_with(&format!("{:02x}{fields}", version::SECTIONS)));
+        assert_eq!(decode(&written).expect("our own bytes"), state);
+        stored
     }
 
     #[test]
-    fn the_checkpoint_encoding_is_stable() {
-        assert_eq!(hex(&encode(&state())), GOLDEN);
-        assert_eq!(decode(&encode(&state())).expect("our own bytes"), state());
+    fn a_checkpoint_without_a_feature_level_has_the_first_one() {
+        assert_encoding(1, 2, "", |_| {});
     }
 
     #[test]
@@ -504,13 +490,14 @@ mod tests {
     }
 
     #[test]
-    fn the_schema_history_is_the_last_field() {
+    fn the_schema_history_is_encoded_after_the_losses_of_a_restore() {
+        let history = "100000000000000000000000000000000900";
         let mut recovered = state();
         Arc::make_mut(&mut recovered.image).schema_history = Uuid::from_u128(9);
-        let bytes = encode(&recovered);
-        assert_eq!(bytes[0], 16);
-        assert!(hex(&bytes).ends_with("100000000000000000000000000000000900"));
-        assert_eq!(decode(&bytes).expect("our own bytes"), recovered);
+        let written = hex(&encode(&recovered));
+        let (before, _) = written.rsplit_once(history).expect("the history");
+        let stored = format!("{:02x}{}{history}", version::SCHEMAS, &before[2..]);
+        assert_eq!(decode(&unhex(&stored)).expect("format 16"), recovered);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The state that conditional commands compare, from feature level 11 on.
+//! The state that conditional commands compare.
 
 use std::collections::BTreeMap;
 
@@ -6,15 +6,9 @@ use drave_base::planted_bugs::REPEAT_REQUESTS;
 
 use crate::state::clients;
 use crate::state::command::{Command, ConfigResource};
-use crate::state::feature_level::REQUESTS_ONCE;
 use crate::state::image::Image;
 
 impl Image {
-    /// Whether every broker can apply [`Command::Once`] and [`Command::IfConfigs`].
-    pub(crate) fn has_conditional_commands(&self) -> bool {
-        self.feature_level >= REQUESTS_ONCE && !REPEAT_REQUESTS.is_planted()
-    }
-
     /// Returns a resource's dynamic configs. For a user, they include the SCRAM credentials.
     pub(crate) fn configs_of(&self, resource: &ConfigResource) -> BTreeMap<String, String> {
         let configs = match resource {
@@ -35,7 +29,7 @@ impl Image {
     /// Makes a command fail with [`super::command::Refusal::conflict`] unless `resource` still has
     /// the configs of this image.
     pub fn if_unchanged(&self, resource: ConfigResource, command: Command) -> Command {
-        if !self.has_conditional_commands() {
+        if REPEAT_REQUESTS.is_planted() {
             return command;
         }
         Command::IfConfigs {

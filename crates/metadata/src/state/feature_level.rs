@@ -32,6 +32,13 @@ use serde::{Deserialize, Serialize};
 
 /// The levels that this version supports. A new level requires a new minor version.
 pub const KNOWN: Levels = Levels { min: 1, max: 15 };
+/// The lowest level at which this version runs. Data of lower levels is only replayed.
+pub const BASELINE: FeatureLevel = FeatureLevel(15);
+/// The levels at which this version can share a cluster with other brokers.
+pub const SUPPORTED: Levels = Levels {
+    min: BASELINE.0,
+    max: KNOWN.max,
+};
 /// The level that enables transactions.
 pub const TRANSACTIONS: FeatureLevel = FeatureLevel(3);
 /// The level that enables log compaction.

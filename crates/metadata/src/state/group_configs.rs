@@ -13,9 +13,6 @@ use kafka_protocol::ResponseError;
 pub use self::bounds::Bounds;
 pub use self::offset_reset::OffsetReset;
 use crate::state::command::Refusal;
-use crate::state::feature_level::{
-    DEAD_LETTERS, FeatureLevel, PAUSED_GROUPS, RECOVERY_LAG, SHARE_QUEUES, SHARE_RENEWAL_SWITCH,
-};
 use crate::state::image::Image;
 use crate::state::names::topic_name_fault;
 
@@ -334,29 +331,6 @@ pub fn is_on(image: &Image, group: &str, name: &str) -> bool {
 pub fn acceptable_recovery_lag(image: &Image, group: &str) -> i64 {
     let set = text(image, group, STREAMS_RECOVERY_LAG).and_then(|value| value.parse().ok());
     set.unwrap_or(STREAMS_RECOVERY_LAG_DEFAULT)
-}
-
-/// Rejects a config that the cluster's feature level does not support.
-pub fn check_level(name: &str, level: FeatureLevel) -> Result<(), Refusal> {
-    let needed = match name {
-        PAUSED => PAUSED_GROUPS,
-        DEAD_LETTER_TOPIC | DEAD_LETTER_COPIES => DEAD_LETTERS,
-        STREAMS_RECOVERY_LAG => RECOVERY_LAG,
-        SHARE_RENEWAL => SHARE_RENEWAL_SWITCH,
-        SHARE_BACKOFF_MS | SHARE_BACKOFF_MAX_MS | SHARE_ORDERING | SHARE_DELIVERY_TIME => {
-            SHARE_QUEUES
-        }
-        _ => return Ok(()),
-    };
-    if level < needed {
-        let message = format!(
-            "Group config {name} can't be set until the upgrade is finalized: see `drave cluster \
-             upgrade`"
-        );
-        Err(Refusal::new(ResponseError::InvalidConfig, message))
-    } else {
-        Ok(())
-    }
 }
 
 /// Completes "the dead-letter topic ..." if no dead-letter topic can have this name.

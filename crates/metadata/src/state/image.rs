@@ -104,7 +104,7 @@ pub struct Image {
 }
 
 impl Image {
-    /// Whether the coordinators are placed. Until then, a new cluster's feature level is not final.
+    /// Whether the coordinators are placed, which completes the formation of a new cluster.
     pub fn is_formed(&self) -> bool {
         !self.coordinators.is_empty()
     }

@@ -46,6 +46,8 @@ pub(crate) struct MetadataMachine {
     pub(crate) deleted: RecentDeletions,
     pub(crate) answered: watch::Sender<ReplyCache>,
     published: watch::Sender<Arc<Image>>,
+    /// Images below this feature level are not published.
+    pub(crate) published_from: FeatureLevel,
     /// Returns whether an address belongs to the cluster that this one was copied from.
     pub(crate) is_left_behind: Box<dyn Fn(&HostPort) -> bool + Send + Sync>,
     pub(crate) observer: Observer,
@@ -63,6 +65,7 @@ impl MetadataMachine {
             deleted: RecentDeletions::default(),
             answered: watch::Sender::default(),
             published,
+            published_from: FeatureLevel::default(),
             is_left_behind: Box::new(|_| false),
             observer: Box::new(|_, _| {}),
             #[cfg(any(test, feature = "simulation"))]
@@ -511,6 +514,9 @@ impl MetadataMachine {
     }
 
     fn publish(&self) {
+        if self.state.image.feature_level < self.published_from {
+            return;
+        }
         let mut image = Image::clone(&self.state.image);
         image.offsets_topic = internal_topic::derive(&image, &self.published.borrow());
         let foreign_brokers = (image.brokers.iter())

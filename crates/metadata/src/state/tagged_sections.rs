@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 pub struct TaggedSections(Vec<Bytes>);
 
 impl TaggedSections {
-    /// Adds a section. A default value is omitted, so that older binaries can read the checkpoint.
+    /// Adds a section. A default value is omitted, so that the previous release can read the checkpoint.
     #[must_use]
     pub fn with<T: Serialize + Default + PartialEq>(mut self, tag: u8, value: &T) -> Self {
         if *value != T::default() {

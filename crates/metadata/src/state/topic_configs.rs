@@ -33,10 +33,6 @@ pub use self::settings::{
 };
 use crate::schemas_topic::is_registry;
 use crate::state::command::Refusal;
-use crate::state::feature_level::{
-    COMPACTION, CONDITIONAL_APPEND, DEAD_LETTERS, ERASURE, FeatureLevel, REMOTE_STORAGE,
-    RETENTION_HOLDS, SCHEMA_REGISTRY,
-};
 use crate::state::image::{Image, Topic};
 use crate::state::retention_holds::Holds;
 
@@ -159,28 +155,6 @@ fn effective(
 pub fn default_erasure_lag_ms(image: &Image, config: &Config) -> i64 {
     let lag = effective(ERASURE_LAG, &BTreeMap::new(), image, config);
     (lag.and_then(|it| it.parse().ok())).expect("the default is a valid number")
-}
-
-/// Rejects a value that the cluster's feature level does not support. `name` is a topic or broker
-/// config.
-pub fn check_level(name: &str, value: &str, level: FeatureLevel) -> Result<(), Refusal> {
-    let compacts = ["cleanup.policy", "log.cleanup.policy"].contains(&name)
-        && split(value).any(|word| word == COMPACT);
-    let is_too_new = (compacts && level < COMPACTION)
-        || (name == RETENTION_GROUPS && level < RETENTION_HOLDS)
-        || ([ERASURE_LAG, "log.erasure.lag.ms"].contains(&name) && level < ERASURE)
-        || (name == DEAD_LETTERS_ENABLE && level < DEAD_LETTERS)
-        || (sets_tiering_switch(name, value) && level < REMOTE_STORAGE)
-        || (name == conditional_append::TOPIC_CONFIG && level < CONDITIONAL_APPEND)
-        || (OF_VALIDATION.contains(&name) && level < SCHEMA_REGISTRY);
-    if is_too_new {
-        Err(invalid(format!(
-            "Configuration {name} can't be '{value}' until the upgrade is finalized: see `drave \
-             cluster upgrade`"
-        )))
-    } else {
-        Ok(())
-    }
 }
 
 /// The refusal for a broker config that is not dynamic, or does not exist.

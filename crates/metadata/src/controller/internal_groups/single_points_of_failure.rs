@@ -10,7 +10,6 @@ use drave_primitives::CollectTree;
 use super::plan::majority_rack;
 use crate::controller::placement::brokers_of;
 use crate::controller::voter_selection::voters_wanted;
-use crate::state::feature_level::ARRIVALS;
 use crate::state::image::{Image, Placement, Topic};
 use crate::{Metadata, name_brokers};
 
@@ -196,7 +195,6 @@ fn check_coordinators(image: &Image) -> Option<String> {
     };
     let mended = match image.open_brokers().count() {
         0..=2 => "start a third broker",
-        _ if image.feature_level < ARRIVALS => "see `drave cluster upgrade`",
         _ => "replicas are added automatically once every broker has been up for a while",
     };
     Some(format!(
@@ -213,14 +211,12 @@ mod tests {
 
     use super::*;
     use crate::broker::replacement::tests::{new_move, on, with_brokers};
-    use crate::state::feature_level::FeatureLevel;
     use crate::state::topic_configs::QUORUM_AUTO_JOIN;
 
     fn image(brokers: u32, coordinators: &[&[u32]]) -> Image {
         let placed = |(group, brokers): (u64, &&[u32])| Placement::new(group, on(brokers));
         Image {
             coordinators: Arc::new((16..).zip(coordinators).map(placed).collect()),
-            feature_level: FeatureLevel(7),
             ..with_brokers(brokers)
         }
     }

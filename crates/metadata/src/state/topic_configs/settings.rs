@@ -11,7 +11,6 @@ use drave_protocol::compress::Compression;
 use drave_protocol::conditional_append;
 
 use super::{COMPACT, split, topic_config, topic_values};
-use crate::state::feature_level::{ERASURE, ERASURE_LAG_FLOOR};
 use crate::state::image::{Image, Topic};
 use crate::state::retention_holds::Holds;
 
@@ -293,9 +292,7 @@ pub(super) fn implied_erasure_lag_ms(topic: &Topic, image: &Image, config: &Conf
     split(&text("cleanup.policy")?).find(|it| *it == COMPACT)?;
     let compaction_lag_ms: i64 = text("max.compaction.lag.ms")?.parse().ok()?;
     let group = topic.partitions.first().map_or(u64::MAX, |it| it.group);
-    let is_since = |level, first_group| image.feature_level >= level && group >= first_group;
-    let is_exempt = is_since(ERASURE, image.first_erasure_group)
-        && !is_since(ERASURE_LAG_FLOOR, image.first_lag_floor_group);
+    let is_exempt = (image.first_erasure_group..image.first_lag_floor_group).contains(&group);
     let floor_ms = if is_exempt {
         ERASURE_LAG_MS_MIN
     } else {

@@ -266,31 +266,14 @@ fn retention_applies_only_with_the_delete_cleanup_policy() {
 }
 
 #[test]
-fn compaction_and_dead_letter_configs_require_their_feature_levels() {
-    let check = |name, value, level| check_level(name, value, FeatureLevel(level)).is_ok();
-    assert!(!check("cleanup.policy", "delete,compact", 2));
-    assert!(!check("log.cleanup.policy", "compact", 2));
-    assert!(check("cleanup.policy", "delete", 2) && check("cleanup.policy", "compact", 3));
-    assert!(!check(DEAD_LETTERS_ENABLE, "true", 5) && check(DEAD_LETTERS_ENABLE, "true", 6));
-    for name in ["erasure.lag.ms", "log.erasure.lag.ms"] {
-        assert!(!check(name, "10000", 13) && check(name, "10000", 14));
-    }
-    let check = |name, level| group_configs::check_level(name, FeatureLevel(level)).is_ok();
-    assert!(!check(group_configs::DEAD_LETTER_TOPIC, 5));
-    assert!(!check(group_configs::PAUSED, 13) && check(group_configs::PAUSED, 14));
-    assert!(check(group_configs::DEAD_LETTER_TOPIC, 6) && check("share.auto.offset.reset", 5));
-}
-
-#[test]
-fn conditional_append_and_schema_validation_are_enabled_per_topic_from_level_12() {
+fn conditional_append_and_schema_validation_are_enabled_per_topic() {
     let switches = [
         conditional_append::TOPIC_CONFIG,
         KEY_SCHEMA_VALIDATION,
         VALUE_SCHEMA_VALIDATION,
     ];
     for name in switches {
-        assert!(check_level(name, "true", FeatureLevel(11)).is_err());
-        assert_eq!(check_level(name, "true", FeatureLevel(12)), Ok(()));
+        assert_eq!(check_topic_config(name, "true"), Ok(()));
         assert!(check_broker_config(name, "true").is_err());
         let mut config = Config::default();
         assert!(matches!(
@@ -321,9 +304,7 @@ fn the_internal_topic_accepts_only_configs_that_do_not_affect_records() {
 }
 
 #[test]
-fn retention_groups_need_level_14_and_an_uncompacted_topic_and_are_limited() {
-    assert!(check_level(RETENTION_GROUPS, "a", FeatureLevel(13)).is_err());
-    assert!(check_level(RETENTION_GROUPS, "a", FeatureLevel(14)).is_ok());
+fn retention_groups_need_an_uncompacted_topic_and_are_limited() {
     assert!(check_broker_config(RETENTION_GROUPS, "a").is_err());
     let list = |count: usize| Vec::from_iter((0..count).map(|it| it.to_string())).join(",");
     for (groups, policy, is_valid) in [

@@ -118,9 +118,8 @@ pub(super) fn check(own: &Configs, image: &Image, config: &Config) -> Result<(),
 
 #[cfg(test)]
 mod tests {
-    use super::super::{check_broker_config, check_level};
+    use super::super::check_broker_config;
     use super::*;
-    use crate::state::feature_level::{FeatureLevel, REMOTE_STORAGE};
 
     fn configs(text: &str) -> Configs {
         let pairs = text.split(' ').filter_map(|it| it.split_once('='));
@@ -182,10 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn tiered_storage_is_enabled_per_topic_after_the_upgrade() {
+    fn tiered_storage_is_enabled_per_topic() {
         assert!(check_broker_config(REMOTE_STORAGE_ENABLE, "true").is_err());
-        assert!(check_level(REMOTE_STORAGE_ENABLE, "true", FeatureLevel(9)).is_err());
-        assert!(check_level(REMOTE_STORAGE_ENABLE, "false", FeatureLevel(9)).is_ok());
-        assert!(check_level(REMOTE_STORAGE_ENABLE, "true", REMOTE_STORAGE).is_ok());
     }
 }

@@ -5,7 +5,7 @@ use drave_config::Config;
 use super::{Bench, bench};
 use crate::state::checkpoint::{decode, encode};
 use crate::state::command::Command;
-use crate::state::feature_level::{ERASURE, ERASURE_LAG_FLOOR};
+use crate::state::feature_level::{BASELINE, ERASURE, ERASURE_LAG_FLOOR};
 use crate::state::topic_configs::TopicSettings;
 
 /// The lag of a topic with a `max.compaction.lag.ms` of 6 s, after a restart.
@@ -25,12 +25,10 @@ fn lag_ms(bench: &Bench, name: &str) -> i64 {
 fn an_upgrade_gives_no_existing_topic_an_erasure_lag_below_one_day() {
     let mut bench = bench();
     bench.create("old", 1, 1).unwrap();
-    assert_eq!(lag_ms(&bench, "old"), 86_400_000);
-    bench.apply(Command::RaiseFeatureLevel(ERASURE));
+    bench.apply(Command::RaiseFeatureLevel(BASELINE));
     bench.create("new", 2, 1).unwrap();
-    bench.apply(Command::RaiseFeatureLevel(ERASURE));
     assert_eq!(lag_ms(&bench, "old"), 86_400_000);
-    assert_eq!(lag_ms(&bench, "new"), 12_000);
+    assert_eq!(lag_ms(&bench, "new"), 86_400_000);
 }
 
 #[test]
@@ -39,12 +37,14 @@ fn only_the_topics_of_feature_level_14_keep_an_implied_erasure_lag_below_one_day
     bench.create("13", 1, 1).unwrap();
     bench.apply(Command::RaiseFeatureLevel(ERASURE));
     bench.create("14", 2, 1).unwrap();
-    let version = |bench: &Bench| encode(&bench.machine.state)[0];
-    assert_eq!(version(&bench), 20, "0.6.0 must read the checkpoint");
+    // Format 20 ends before the sections, which are still empty.
+    let mut stored = encode(&bench.machine.state).to_vec();
+    assert_eq!(stored.pop(), Some(0));
+    stored[0] = 20;
+    assert_eq!(decode(&stored).unwrap(), bench.machine.state);
     bench.apply(Command::RaiseFeatureLevel(ERASURE_LAG_FLOOR));
     bench.create("15", 3, 1).unwrap();
     bench.apply(Command::RaiseFeatureLevel(ERASURE_LAG_FLOOR));
-    assert_eq!(version(&bench), 21);
     // Group 1025 from level 14 on. Then one section of 4 bytes: tag 1, and group 1026.
     let mut checkpoint = encode(&bench.machine.state).to_vec();
     assert!(checkpoint.ends_with(&[251, 1, 4, 1, 4, 1, 251, 2, 4]));

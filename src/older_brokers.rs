@@ -1,0 +1,59 @@
+//! Keeps this version out of a running cluster that is below the [`BASELINE`] feature level.
+//!
+//! The broker asks its peers before it opens the data directory, so that the version that ran on
+//! the directory can run on it again. If an older broker starts later, the transport finds it.
+
+use std::sync::Arc;
+
+use anyhow::{anyhow, bail};
+use drave_config::Config;
+use drave_metadata::name_brokers;
+use drave_metadata::old_cluster::{self, UPGRADE_ADVICE};
+use drave_metadata::state::feature_level::{BASELINE, SUPPORTED};
+use drave_raft::{Guest, Security};
+use drave_storage::DataDirectory;
+use tokio::task::JoinSet;
+use tracing::warn;
+
+/// Fails if a configured peer runs below the baseline, unless this broker has already reached it.
+pub(crate) async fn check(
+    config: &Config,
+    security: Option<Arc<dyn Security>>,
+) -> anyhow::Result<()> {
+    // Opening the directory reports why it is unreadable.
+    let stored = DataDirectory::peek(&config.data).unwrap_or_default();
+    if stored.feature_level >= Some(BASELINE.0) {
+        return Ok(());
+    }
+    let guest = Guest {
+        broker: config.node_id,
+        cluster_id: stored.cluster_id,
+        levels: SUPPORTED,
+        security,
+    };
+    let mut handshakes = JoinSet::new();
+    for peer in config.brokers() {
+        if peer.0 != config.node_id {
+            let guest = guest.clone();
+            handshakes.spawn(async move { guest.is_older(&peer).await.then_some(peer.0) });
+        }
+    }
+    let mut older: Vec<u32> = handshakes.join_all().await.into_iter().flatten().collect();
+    if !older.is_empty() {
+        older.sort_unstable();
+        bail!("{}. The data directory is unchanged.", error(&older));
+    }
+    if let Some(warning) = old_cluster::warning(&config.data) {
+        warn!("{warning}");
+    }
+    Ok(())
+}
+
+/// The error with which this broker exits because of these brokers.
+pub(crate) fn error(older: &[u32]) -> anyhow::Error {
+    anyhow!(
+        "this version cannot join {}, whose version or feature level is older than that of a \
+         finalized drave 0.7.0. {UPGRADE_ADVICE}",
+        name_brokers(older)
+    )
+}
