@@ -1,20 +1,24 @@
-//! Upgrades: data directories of every feature level can be opened, and brokers of an earlier
-//! version (built by `scripts/earlier`) and of this version form one cluster.
+//! Upgrades: data directories of every feature level can be opened, and brokers of the previous
+//! release (built by `scripts/earlier`) and of this version form one cluster.
 
 mod before_levels;
+mod compacted_archives;
 mod compaction;
 mod groups;
 mod mirrors;
 mod mixed;
-mod new_configs;
+mod older_brokers;
+mod rolling;
 mod stored_level;
 
 use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, UNIX_EPOCH};
+use std::thread;
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
+use drave_metadata::state::feature_level::BASELINE;
 use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, GroupId};
 use serde_json::{Value, json};
 
@@ -22,10 +26,10 @@ use crate::cli;
 use crate::cluster::batch::{Batch, now_ms};
 use crate::cluster::groups::{at_coordinator, commit, committed};
 use crate::cluster::kafka::{Kafka, code, eventually, text, topic_name};
-use crate::cluster::ledger::{Writers, check, wait_in_sync};
+use crate::cluster::ledger::wait_in_sync;
 use crate::cluster::registry::avro_record;
 use crate::cluster::transactions::{Producer, Protocol};
-use crate::cluster::{Cluster, Node, drave, skipped};
+use crate::cluster::{Cluster, Node, drave};
 use crate::remote::levels::{REMOTE_STORAGE, keep_bucket};
 use crate::share_groups::{self, dead_letters};
 use crate::steps::{ProduceOk, StartBrokers};
@@ -50,7 +54,7 @@ const TRANSACTED: &str = "transacted";
 /// A group with a consumer protocol member. It shares the coordinator of `group-0`, which stores a
 /// checkpoint.
 const SUBSCRIBERS: &str = "subscribers";
-/// Environment variable with the path of a binary of an earlier release.
+/// Environment variable with the path of a binary of the previous release.
 const EARLIER: &str = "TEST_EARLIER";
 /// Environment variable that makes the test write the directories instead of opening them.
 const UPDATE: &str = "DRAVE_UPDATE_LEVELS";
@@ -147,8 +151,8 @@ fn assert_intact(kafka: &Kafka) {
     }
 }
 
-fn first_epoch(cluster: &Cluster) -> i32 {
-    1 + i32::from(level(cluster) >= NAMED_MARKERS)
+fn first_epoch(level: i64) -> i32 {
+    1 + i32::from(level >= NAMED_MARKERS)
 }
 
 fn keep_transactions(kafka: &Kafka) {
@@ -253,6 +257,12 @@ fn set_back(node: &mut Node) {
     node.set_clock_ahead(&format!("-{back_s}"));
 }
 
+/// Archives the data directory of a stopped broker.
+fn pack(data: &Path, archive: &Path) {
+    let [create, from, all] = ["-czSf", "-C", "."].map(OsStr::new);
+    tar([create, archive.as_os_str(), from, data.as_os_str(), all]);
+}
+
 /// Extracts an archive as the data directory of a broker that has no data directory yet.
 pub(crate) fn unpack(archive: &Path, node: &mut Node) {
     let data = node.data();
@@ -277,7 +287,7 @@ fn keep(program: &Path) {
         cluster = keep_bucket(cluster);
     }
     if level(&cluster) >= CONSUMER_PROTOCOL {
-        assert_eq!(beat(&cluster.kafka(), 0), first_epoch(&cluster));
+        assert_eq!(beat(&cluster.kafka(), 0), first_epoch(level(&cluster)));
     }
     if level(&cluster) >= NAMED_MARKERS {
         keep_transactions(&cluster.kafka());
@@ -294,8 +304,7 @@ fn keep(program: &Path) {
     if has_bucket {
         fs::rename(cluster.dir().join("bucket"), data.join("bucket")).expect("a bucket");
     }
-    let from = ["-czSf", &archive, "-C"].map(OsStr::new);
-    tar([from[0], from[1], from[2], data.as_os_str(), OsStr::new(".")]);
+    pack(&data, Path::new(&archive));
 }
 
 /// The archived data directories, one for each feature level.
@@ -310,16 +319,35 @@ pub(crate) fn newest_level() -> i64 {
     archives().len() as i64
 }
 
-#[test]
-fn data_directories_of_every_feature_level_can_be_opened() {
-    if std::env::var_os(UPDATE).is_some() {
-        earlier()
-            .as_deref()
-            .into_iter()
-            .chain([drave()])
-            .for_each(keep);
+/// The log messages at which a broker is killed during its first start on an old directory: before
+/// it opens the store, after that, and while it raises the level.
+const FIRST_START: [&str; 3] = [
+    "is below feature level",
+    " starting ",
+    "setting the feature level",
+];
+
+/// Starts a broker and kills it, once at each step of [`FIRST_START`].
+fn crash_while_starting(node: &mut Node) {
+    for step in FIRST_START {
+        fs::write(node.log(), "").expect("an empty log");
+        node.start();
+        let deadline = Instant::now() + Duration::from_secs(60);
+        loop {
+            let log = fs::read_to_string(node.log()).expect("a log");
+            // A step is skipped if an earlier start has completed it.
+            if log.contains(step) || log.contains("registered with the cluster") {
+                break;
+            }
+            assert!(Instant::now() < deadline, "no `{step}` in {log}");
+            thread::sleep(Duration::from_millis(1));
+        }
+        node.kill();
     }
-    let archives = archives();
+}
+
+/// Opens the directory of each level after `prepare`, and checks all that [`keep`] has written.
+fn open_every_level(prepare: fn(&mut Node)) {
     // From feature level 10 on, the directories have ACLs, which a broker enforces by default.
     let mut cluster = Cluster::start_with_registry(1, &["--authorizer=off"]);
     // A new cluster is raised to the newest feature level once its brokers have connected.
@@ -327,24 +355,16 @@ fn data_directories_of_every_feature_level_can_be_opened() {
     eventually("one directory for each level", || {
         (level(&cluster) == newest).then_some(())
     });
-    for archive in &archives {
+    for written_at in 1..=newest {
         cluster.node_mut(1).kill();
-        let data = cluster.node(1).data();
-        fs::remove_dir_all(&data).expect("removed");
-        unpack(archive, cluster.node_mut(1));
+        fs::remove_dir_all(cluster.node(1).data()).expect("removed");
+        let archive = PathBuf::from(format!("tests/levels/{written_at}.tar.gz"));
+        unpack(&archive, cluster.node_mut(1));
+        prepare(cluster.node_mut(1));
         cluster.start_and_wait([1]);
-        let name = archive.file_name().and_then(OsStr::to_str).expect("a name");
-        assert_eq!(name, format!("{}.tar.gz", level(&cluster)));
+        assert_eq!(level(&cluster), written_at.max(BASELINE.0.into()));
         assert_intact(&cluster.kafka());
-        let has_member = level(&cluster) >= CONSUMER_PROTOCOL;
-        let (epoch, has_transactions) = (first_epoch(&cluster), level(&cluster) >= NAMED_MARKERS);
-        let has_shares = level(&cluster) >= SHARE_GROUPS;
-        let has_letters = level(&cluster) >= DEAD_LETTERS;
-        let has_mirror = level(&cluster) >= MIRRORS;
-        let has_schemas = level(&cluster) >= SCHEMA_REGISTRY;
         upgrade(&cluster, "finalize");
-        assert_eq!(level(&cluster), newest);
-        assert_intact(&cluster.kafka());
         commit_often(&cluster.kafka());
         assert!(cluster.node_mut(1).terminate().success());
         cluster.start_and_wait([1]);
@@ -352,28 +372,47 @@ fn data_directories_of_every_feature_level_can_be_opened() {
         assert_intact(&cluster.kafka());
         cluster.restart_and_wait(1);
         assert_intact(&cluster.kafka());
-        if has_member {
-            assert_eq!(beat(&cluster.kafka(), epoch), epoch, "the member continues");
-        }
-        if has_transactions {
-            let kafka = cluster.kafka();
-            Producer::start(&kafka, Protocol::One, TRANSACTED, 60_000);
-            assert_eq!(committed(&kafka, TRANSACTED, TRANSACTED).0, 1);
-            assert_committed(&cluster.bootstrap(), TRANSACTED, &["1"]);
-        }
-        if has_shares {
-            share_groups::has_settled_some(&cluster.kafka(), TOPIC);
-        }
-        if has_mirror {
-            promote_kept_mirror(&cluster);
-        }
-        if has_schemas {
-            assert_kept_schemas(&cluster);
-        }
-        if has_letters {
-            dead_letters::has_left_one(&cluster.kafka());
-        }
+        assert_features_of(written_at, &cluster);
     }
+}
+
+/// Checks the state of the features that a directory of this level has used.
+fn assert_features_of(level: i64, cluster: &Cluster) {
+    let kafka = cluster.kafka();
+    if level >= CONSUMER_PROTOCOL {
+        let epoch = first_epoch(level);
+        assert_eq!(beat(&kafka, epoch), epoch, "the member continues");
+    }
+    if level >= NAMED_MARKERS {
+        Producer::start(&kafka, Protocol::One, TRANSACTED, 60_000);
+        assert_eq!(committed(&kafka, TRANSACTED, TRANSACTED).0, 1);
+        assert_committed(&cluster.bootstrap(), TRANSACTED, &["1"]);
+    }
+    if level >= SHARE_GROUPS {
+        share_groups::has_settled_some(&kafka, TOPIC);
+    }
+    if level >= MIRRORS {
+        promote_kept_mirror(cluster);
+    }
+    if level >= SCHEMA_REGISTRY {
+        assert_kept_schemas(cluster);
+    }
+    if level >= DEAD_LETTERS {
+        dead_letters::has_left_one(&kafka);
+    }
+}
+
+#[test]
+fn data_directories_of_every_feature_level_can_be_opened() {
+    if std::env::var_os(UPDATE).is_some() {
+        keep(drave());
+    }
+    open_every_level(|_| {});
+}
+
+#[test]
+fn data_directories_of_every_feature_level_survive_crashes_during_their_first_start() {
+    open_every_level(crash_while_starting);
 }
 
 /// Performs a rolling restart with another binary.
@@ -384,73 +423,4 @@ fn roll(cluster: &mut Cluster, program: &Path, topics: &[&str]) {
         cluster.start_and_wait([id]);
         wait_in_sync(&cluster.addresses(), topics);
     }
-}
-
-#[test]
-fn finalize_names_the_broker_with_an_older_version() {
-    let Some(earlier) = earlier() else {
-        return skipped(
-            "an upgrade",
-            "TEST_EARLIER names no program: see scripts/earlier",
-        );
-    };
-    let mut cluster = Cluster::start_binary(&earlier, 2);
-    assert!(cluster.node_mut(1).terminate().success());
-    cluster.node_mut(1).set_binary(drave());
-    cluster.start_and_wait([1]);
-    let is_older = upgrade(&cluster, "status")["highest"] != newest_level();
-    let outdated = Value::from_iter(is_older.then_some(2));
-    let output = cluster.cli(1, "cluster upgrade finalize --output json");
-    let printed: Value = serde_json::from_slice(&output.stdout).expect("JSON");
-    assert_eq!(printed["outdated_brokers"], outdated);
-    assert_eq!(output.status.code(), Some(i32::from(is_older)));
-}
-
-#[test]
-fn a_cluster_is_upgraded_rolled_back_and_upgraded_again_under_load() {
-    let Some(earlier) = earlier() else {
-        return skipped(
-            "an upgrade",
-            "TEST_EARLIER names no program: see scripts/earlier",
-        );
-    };
-    let mut cluster = Cluster::start_binary(&earlier, 3);
-    let kafka = cluster.kafka();
-    fill(&kafka);
-    kafka.create("written", 3, &[]);
-    let mut writers = Writers::with_pauses("written", Duration::from_millis(2));
-    (0..3).for_each(|partition| writers.follow(&cluster.bootstrap(), partition));
-    let topics = [TOPIC, "written"];
-    let before = level(&cluster);
-    for program in [drave(), &earlier, drave()] {
-        roll(&mut cluster, program, &topics);
-        assert_eq!(level(&cluster), before, "the upgrade is not finalized");
-        assert_intact(&kafka);
-    }
-    if before == newest_level() {
-        // Both binaries have the same feature level, so there is nothing to finalize.
-        check(&kafka, "written", &writers.stop());
-        return;
-    }
-    let finalized = upgrade(&cluster, "finalize");
-    assert_eq!(finalized["before"], before);
-    assert!(level(&cluster) > before);
-    assert_intact(&kafka);
-    roll(&mut cluster, drave(), &topics);
-    assert_eq!(finalized["level"], level(&cluster));
-    assert_intact(&kafka);
-    check(&kafka, "written", &writers.stop());
-    // The earlier binary can't read the new formats, so it refuses the data directory.
-    cluster.node_mut(3).kill();
-    cluster.node_mut(3).set_binary(&earlier);
-    cluster.node_mut(3).start();
-    assert_eq!(cluster.node_mut(3).wait().code(), Some(1));
-    let log = fs::read_to_string(cluster.node(3).log()).expect("a log");
-    assert!(log.ends_with("run a newer version of drave\n"), "{log}");
-    assert_intact(&Kafka::new(&cluster.bootstrap_without(3)));
-    cluster.node_mut(3).kill();
-    cluster.node_mut(3).set_binary(drave());
-    cluster.start_and_wait([3]);
-    wait_in_sync(&cluster.addresses(), &topics);
-    assert_intact(&kafka);
 }

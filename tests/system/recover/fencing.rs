@@ -336,16 +336,12 @@ fn a_recovery_during_an_upgrade_fences_old_versions_and_allows_a_rollback() {
         );
     };
     let mut cluster = with_a_record(Cluster::start_binary(&earlier, 3));
-    let reason = match crate::upgrade::level(&cluster) {
-        ..14 => "older than the state that other brokers have seen",
-        _ => "has declared this directory lost",
-    };
     cluster.node_mut(1).set_binary(drave());
     recover_on_broker_1(&mut cluster);
     for id in [2, 3] {
         cluster.node_mut(id).set_flag("on-corruption", "stop");
         cluster.start_brokers([id]);
-        assert_exits(&mut cluster, id, reason);
+        assert_exits(&mut cluster, id, "has declared this directory lost");
     }
     destroy(&mut cluster, &[2, 3]);
     cluster.start_and_wait([2, 3]);

@@ -7,11 +7,11 @@ use crate::cluster::batch::Batch;
 use crate::cluster::kafka::{code, eventually};
 use crate::cluster::reassignments::{partitions, wait_reassigned};
 use crate::cluster::registry::avro_record;
-use crate::cluster::{Cluster, drave, skipped};
+use crate::cluster::{Cluster, drave};
 use crate::security::{fails, run, succeeds};
 use crate::steps::ProduceOk;
 use crate::topics::configs::{alter, alter_brokers};
-use crate::upgrade::{earlier, unpack};
+use crate::upgrade::unpack;
 
 fn command(cluster: &Cluster, line: &str) -> std::process::Output {
     let line = format!("{line} --bootstrap {}", cluster.bootstrap());
@@ -107,43 +107,18 @@ fn the_registry_topic_gains_replicas_as_the_cluster_grows() {
 }
 
 #[test]
-fn the_registry_is_unavailable_until_the_upgrade_is_finalized() {
-    let mut cluster = Cluster::prepared(1, &["--authorizer=off"]);
-    cluster.node_mut(1).enable_registry();
-    unpack("tests/levels/11.tar.gz".as_ref(), cluster.node_mut(1));
-    let cluster = cluster.start_all();
-    let (registry, schema) = (cluster.registry(1), avro_record("Order", &["a"]));
-    eventually("an error that names the remedy", || {
-        let response = registry.try_send("POST", VERSIONS, &json!({ "schema": schema }));
-        let (status, body) = response.ok()?;
-        assert_eq!(status, 503, "{body}");
-        let message = body["message"].as_str().unwrap();
-        message.contains("drave cluster upgrade").then_some(())
-    });
-    let metadata = cluster.kafka().metadata(&[SCHEMAS_TOPIC]).unwrap();
-    assert_ne!(metadata.topics[0].error_code, code::NONE);
-    succeeds(&command(&cluster, "cluster upgrade finalize"));
-    let id = registry.register("orders-value", &schema);
-    assert_schema(&registry, id, &schema);
-}
-
-#[test]
 fn a_clients_topic_of_the_same_name_from_an_earlier_release_stays_an_ordinary_topic() {
-    let Some(earlier) = earlier() else {
-        return skipped(
-            "a client's topic __schemas",
-            "TEST_EARLIER names no program: see scripts/earlier",
-        );
-    };
-    let mut cluster = Cluster::start_binary(&earlier, 1);
-    let kafka = cluster.kafka();
-    kafka.create(SCHEMAS_TOPIC, 1, &[]);
-    kafka.produce(SCHEMAS_TOPIC, 0, batch());
-    assert!(cluster.node_mut(1).terminate().success());
-    cluster.node_mut(1).set_binary(drave());
+    let mut cluster = Cluster::prepared(1, &[]);
     cluster.node_mut(1).enable_registry();
+    // With release 60d7ac7, a client has created the topic and written one record.
+    unpack(
+        "tests/levels/schemas/10.tar.gz".as_ref(),
+        cluster.node_mut(1),
+    );
+    cluster.node_mut(1).set_clock_ahead("+0");
     let cluster = cluster.start_all();
-    succeeds(&command(&cluster, "cluster upgrade finalize"));
+    let kafka = cluster.kafka();
+    kafka.wait_leaders(SCHEMAS_TOPIC, 1);
 
     kafka.produce_at(SCHEMAS_TOPIC, 0, batch(), 1);
     let (error, _) = kafka.try_create(SCHEMAS_TOPIC, 1, -1, &[]);

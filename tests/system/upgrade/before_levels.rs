@@ -1,11 +1,12 @@
 //! Data directories of three brokers from the last version without feature levels. In that cluster,
 //! retention had trimmed a log, and a broker had lost its disk.
 
-use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::{TOPIC, assert_intact, fill, level, newest_level, set_back, tar, upgrade};
+use drave_metadata::state::feature_level::BASELINE;
+
+use super::{TOPIC, assert_intact, crash_while_starting, fill, level, pack, unpack};
 use crate::cluster::Cluster;
 use crate::cluster::batch::Batch;
 use crate::cluster::kafka::{Kafka, code, eventually};
@@ -15,7 +16,7 @@ use crate::steps::{ProduceOk, StartBrokers};
 /// Environment variable with the path of the last binary without feature levels, which
 /// `scripts/earlier fdec004` builds. If it is set, the test first rewrites the directories.
 const BEFORE_LEVELS: &str = "TEST_BEFORE_LEVELS";
-const TRIMMED: &str = "trimmed";
+pub(super) const TRIMMED: &str = "trimmed";
 /// Number of records in the trimmed log, including the deleted ones.
 const RECORDS: i64 = 50;
 const DELETED: i64 = 40;
@@ -56,20 +57,21 @@ fn keep(program: &Path) {
     fs::create_dir_all("tests/levels/before").expect("a folder");
     for broker in 1..=3 {
         assert!(cluster.node_mut(broker).terminate().success());
-        let (data, archive) = (cluster.node(broker).data(), archive(broker));
-        let [pack, into] = ["-czSf", "-C"].map(OsStr::new);
-        tar([
-            pack,
-            archive.as_os_str(),
-            into,
-            data.as_os_str(),
-            OsStr::new("."),
-        ]);
+        pack(&cluster.node(broker).data(), &archive(broker));
     }
 }
 
+/// Three stopped brokers on the directories.
+pub(super) fn unpacked() -> Cluster {
+    let mut cluster = Cluster::prepared(3, &[]);
+    for broker in 1..=3 {
+        unpack(&archive(broker), cluster.node_mut(broker));
+    }
+    cluster
+}
+
 /// Checks all written data, on whichever broker leads.
-fn assert_all_data(kafka: &Kafka) {
+pub(super) fn assert_all_data(kafka: &Kafka) {
     assert_intact(kafka);
     assert_eq!(kafka.offset(TRIMMED, 0, EARLIEST).offset, DELETED);
     let records = kafka.read_all(TRIMMED, 0);
@@ -84,34 +86,24 @@ fn directories_from_before_feature_levels_open_without_loss() {
     if let Some(program) = std::env::var_os(BEFORE_LEVELS) {
         keep(Path::new(&program));
     }
-    let mut cluster = Cluster::start();
-    for broker in 1..=3 {
-        let node = cluster.node_mut(broker);
-        node.kill();
-        let (data, archive) = (node.data(), archive(broker));
-        fs::remove_dir_all(&data).expect("removed");
-        fs::create_dir(&data).expect("created");
-        let [unpack, into] = ["-xzf", "-C"].map(OsStr::new);
-        tar([
-            unpack,
-            archive.as_os_str(),
-            into,
-            data.as_os_str(),
-            OsStr::new("."),
-        ]);
-        set_back(node);
-    }
-    cluster
-        .nodes_mut()
-        .iter_mut()
-        .for_each(crate::cluster::Node::start);
-    cluster.wait_ready();
+    assert_opens_whole(unpacked().start_all());
+}
+
+#[test]
+fn directories_from_before_feature_levels_survive_crashes_during_their_first_start() {
+    let mut cluster = unpacked();
+    // With one other broker, the crashing broker is needed for the majority that raises the level.
+    cluster.start_brokers([2]);
+    crash_while_starting(cluster.node_mut(1));
+    cluster.node_mut(2).kill();
+    assert_opens_whole(cluster.start_all());
+}
+
+fn assert_opens_whole(mut cluster: Cluster) {
     let topics = [TOPIC, TRIMMED];
     wait_in_sync(&cluster.addresses(), &topics);
-    assert_eq!(level(&cluster), 1);
+    assert_eq!(level(&cluster), i64::from(BASELINE.0));
     assert_all_data(&cluster.kafka());
-    upgrade(&cluster, "finalize");
-    assert_eq!(level(&cluster), newest_level());
     // Every broker has all data, so it stays available with any one broker down.
     for broker in 1..=3 {
         cluster.node_mut(broker).kill();

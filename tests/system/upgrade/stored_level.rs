@@ -14,12 +14,11 @@ use crate::security::fails;
 fn a_single_broker_exits_above_its_feature_level() {
     let mut cluster = Cluster::start_with(1, &[]);
     let node = cluster.node_mut(1);
-    let identity = eventually("the level to be stored", || {
+    eventually("the level to be stored", || {
         let bytes = fs::read(node.data().join("identity.json")).unwrap();
         let identity: serde_json::Value = serde_json::from_slice(&bytes).unwrap();
-        (identity["feature_level"] == newest_level()).then_some(identity)
+        (identity["feature_level"] == newest_level()).then_some(())
     });
-    assert_eq!(identity["format_version"], 6, "0.5.0 reads formats up to 5");
     node.kill();
     let next = newest_level() as u16 + 1;
     let directory = DataDirectory::open_stopped(&node.data(), 1).unwrap();

@@ -534,6 +534,72 @@ async fn a_full_queue_refuses_bulk_frames_and_control_frames_overtake_them() {
     assert!(one.transport.notify(2, message(KIND_ECHO, 0, chunk)));
 }
 
+/// The levels of a binary that runs only at level 5.
+const ONLY_5: Levels = Levels { min: 5, max: 5 };
+
+/// Starts node 2 with these levels, in a cluster at `level`. Returns both addresses, and node 1's
+/// listener.
+async fn node_two(levels: Levels, level: u16) -> (Node, Vec<(u32, SocketAddr)>, TcpListener) {
+    let ((one, at_one), (two, at_two)) = (bind().await, bind().await);
+    let peers = vec![(1, at_one), (2, at_two)];
+    let config = TransportConfig {
+        levels,
+        ..config(2, &peers)
+    };
+    let two = Node::start(config, two).await;
+    two.transport.set_level(level);
+    (two, peers, one)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_peer_below_the_lowest_level_counts_as_older() {
+    for (levels, level, is_older) in [
+        (Levels { min: 1, max: 4 }, 4, true),
+        (Levels { min: 1, max: 4 }, 0, true),
+        (Levels { min: 1, max: 5 }, 4, true),
+        (Levels { min: 1, max: 5 }, 5, false),
+        (ONLY_5, 0, false),
+        (Levels { min: 5, max: 6 }, 6, false),
+    ] {
+        let (_two, peers, listener) = node_two(levels, level).await;
+        let guest = crate::Guest {
+            broker: 1,
+            cluster_id: Some(1),
+            levels: ONLY_5,
+            security: None,
+        };
+        let found = guest.is_older(&(2, peers[1].1.into())).await;
+        assert_eq!(found, is_older, "{levels:?} at level {level}");
+        if is_older {
+            let config = TransportConfig {
+                levels: ONLY_5,
+                ..config(1, &peers)
+            };
+            let one = Node::start(config, listener).await;
+            assert_eq!(timeout(SOON, one.transport.older_peer()).await, Ok(2));
+            assert!(!one.transport.is_alive(2));
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_at_its_lowest_level_refuses_an_older_binary_and_keeps_running() {
+    let (two, peers, listener) = node_two(ONLY_5, 5).await;
+    let config = TransportConfig {
+        levels: Levels { min: 1, max: 4 },
+        ..config(1, &peers)
+    };
+    let one = Node::start(config, listener).await;
+    let rejected = timeout(SOON, async {
+        while one.transport.rejected_by().is_none_or(|by| by.is_empty()) {
+            sleep(Duration::from_millis(5)).await;
+        }
+    });
+    rejected.await.expect("a refusal");
+    assert!(!two.transport.is_alive(1));
+    assert_eq!(*two.transport.shared.older_peer.borrow(), None);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_guest_gets_a_response_and_is_not_considered_alive() {
     let (one, address, listener) = node_one(SOON).await;
