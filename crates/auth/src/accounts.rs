@@ -125,9 +125,8 @@ pub fn of_token(image: &Image, id: &str, mechanism: Mechanism) -> Credential {
     Credential::of_password(mechanism, ITERATIONS, &salt, password.as_bytes())
 }
 
-/// Derives the salt for a name that has no stored salt. Below feature level
-/// [`drave_metadata::state::feature_level::SECRET`] it is derived from the cluster id, which only
-/// authenticated clients can read.
+/// Derives the salt for a name that has no stored salt. Until the cluster has a secret, the
+/// salt is derived from the cluster id, which only authenticated clients can read.
 fn salt_of(image: &Image, name: &str, mechanism: Mechanism) -> Vec<u8> {
     let secret = image.secret.as_ref().map(|secret| &*secret.0);
     let key = secret.unwrap_or(image.cluster_id.as_bytes());

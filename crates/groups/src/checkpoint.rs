@@ -1,7 +1,7 @@
 //! Encodes a coordinator's checkpoint: in parts, one for each stored object, or as a single value.
 //!
-//! Version 1 of the single value contains only plain groups, and every release can read it. Version
-//! 2 is a list of the key-value pairs that a checkpoint in parts would contain.
+//! Version 1 of the single value contains only classic groups, and is no longer written.
+//! Version 2 is a list of the key-value pairs that a checkpoint in parts would contain.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use super::part_key;
 use super::stored_group::{self, GroupState};
 use super::transactions::record::TransactionRecord;
 
-/// Version of a checkpoint that has plain groups only.
+/// Version of a checkpoint that has classic groups only.
 const GROUPS: u8 = 1;
 /// Version of a checkpoint that lists its parts as key-value pairs.
 const PARTS: u8 = 2;
@@ -40,10 +40,6 @@ pub(crate) struct Contents<'a> {
 
 impl Contents<'_> {
     pub(crate) fn encode(&self) -> Bytes {
-        let are_plain = self.groups.values().all(GroupState::is_plain);
-        if self.transactions.is_empty() && self.open_transactions.is_empty() && are_plain {
-            return codec::encode(GROUPS, self.groups);
-        }
         let parts = self.all_parts().into_iter();
         let parts = parts.filter_map(|(key, value)| Some((key, value?)));
         codec::encode(PARTS, &Vec::from_iter(parts))

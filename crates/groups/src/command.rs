@@ -55,21 +55,19 @@ pub(crate) enum GroupCommand {
     ExpireOffsets(ExpireOffsets),
     /// Deletes all groups' offsets of deleted topics.
     DropTopics(DropTopics),
-    /// Stores offsets that a group has committed in a transaction. From feature level 3 on.
+    /// Stores offsets that a group has committed in a transaction.
     CommitPendingOffsets(CommitPendingOffsets),
-    /// Commits or drops pending offsets when their transaction ends. From feature level 3 on.
+    /// Commits or drops pending offsets when their transaction ends.
     EndPendingOffsets(EndPendingOffsets),
-    /// Stores the state of a transactional id. From feature level 3 on.
+    /// Stores the state of a transactional id.
     StoreTransaction(StoreTransaction),
-    /// Stores member changes of a group. Requires feature level 4 for a consumer group, and feature
-    /// level 5 for a share or streams group.
+    /// Stores member changes of a group.
     ChangeMembers(ChangeMembers),
-    /// Deletes expired offsets of topics that no member of their group subscribes to. From feature
-    /// level 8 on.
+    /// Deletes expired offsets of topics that no member of their group subscribes to.
     ExpireUnsubscribed(ExpireUnsubscribed),
-    /// Replaces an older record of any protocol with a classic group. From feature level 11 on.
+    /// Replaces an older record of any protocol with a classic group.
     ReplaceGroup(StoreGroup),
-    /// Stores offsets that a group has committed. From feature level 11 on.
+    /// Stores offsets that a group has committed.
     CommitWithOptions(CommitOffsets, CommitOptions),
 }
 
@@ -238,7 +236,7 @@ pub struct CommitPendingOffsets {
     pub producer_id: i64,
     /// The producer's epoch in the transaction.
     pub producer_epoch: i16,
-    /// The revision at which the transaction was verified. From feature level 11 on.
+    /// The revision at which the transaction was verified. `None` below feature level 11.
     #[serde(skip)]
     pub revision: Option<u64>,
     /// The group and its offsets.
@@ -254,7 +252,7 @@ pub struct EndPendingOffsets {
     pub producer_id: i64,
     /// The transaction's producer epoch. Offsets with a higher epoch belong to a later transaction.
     pub producer_epoch: i16,
-    /// The revision at which the outcome was decided. From feature level 11 on.
+    /// The revision at which the outcome was decided. `None` below feature level 11.
     #[serde(skip)]
     pub revision: Option<u64>,
     /// Whether the transaction was committed, rather than aborted.

@@ -152,7 +152,7 @@ fn transaction() -> GroupCommand {
 
 /// The checkpoint after the first `commands_applied` commands.
 fn checkpoint(commands_applied: usize) -> Vec<u8> {
-    let (mut machine, _) = CoordinatorMachine::new(Arc::default());
+    let (mut machine, _) = CoordinatorMachine::new();
     for (tag, payload) in commands().into_iter().take(commands_applied) {
         assert_eq!(apply(&mut machine, tag, &payload), Some(Outcome::Done));
     }
@@ -164,7 +164,7 @@ const WITHOUT_AND_WITH_TRANSACTION: [usize; 2] = [2, 3];
 
 /// Returns whether the bytes are a valid checkpoint, and checks that a valid one round-trips.
 fn check_checkpoint(bytes: &[u8]) -> bool {
-    let (mut machine, _) = CoordinatorMachine::new(Arc::default());
+    let (mut machine, _) = CoordinatorMachine::new();
     let restored = machine.restore(9, bytes).is_ok();
     if restored {
         let again = machine.checkpoint();
@@ -185,7 +185,7 @@ fn check_part(key: &[u8], value: &[u8]) -> bool {
 
 /// Like `check_checkpoint`, but for the part of one transactional id.
 fn check_transaction(key: &[u8], value: &[u8]) -> bool {
-    let (mut machine, _) = CoordinatorMachine::new(Arc::default());
+    let (mut machine, _) = CoordinatorMachine::new();
     let part = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
     let restored = machine.restore_parts(9, vec![part]).is_ok();
     assert!(check_checkpoint(&machine.checkpoint()));
@@ -216,7 +216,7 @@ fn part(commands_applied: usize) -> (Bytes, Bytes) {
 }
 
 fn parts(commands_applied: usize) -> Parts {
-    let (mut machine, _) = CoordinatorMachine::new(Arc::new(true.into()));
+    let (mut machine, _) = CoordinatorMachine::new();
     let checkpoint = checkpoint(commands_applied);
     machine.restore(9, &checkpoint).expect("its own bytes");
     machine.take_parts().expect("parts")
@@ -224,11 +224,7 @@ fn parts(commands_applied: usize) -> Parts {
 
 fn check_command(tag: u8, payload: &[u8]) -> Option<Outcome> {
     let payload = Bytes::copy_from_slice(payload);
-    apply(
-        &mut CoordinatorMachine::new(Arc::default()).0,
-        tag,
-        &payload,
-    )
+    apply(&mut CoordinatorMachine::new().0, tag, &payload)
 }
 
 #[test]

@@ -50,7 +50,6 @@ mod tracked_map;
 pub mod transactions;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
@@ -160,8 +159,6 @@ pub struct Groups {
     image: watch::Receiver<Arc<Image>>,
     config: GroupsConfig,
     coordinators: RwLock<BTreeMap<usize, Opened>>,
-    /// Every broker of the cluster can read checkpoints in parts, one for each group.
-    may_store_parts: Arc<AtomicBool>,
     rebalance_counts: Arc<rebalances::Counts>,
     /// Held while replicas are opened or closed.
     opening: tokio::sync::Mutex<()>,
@@ -186,7 +183,6 @@ impl Groups {
             image,
             config,
             coordinators: RwLock::default(),
-            may_store_parts: Arc::default(),
             rebalance_counts: Arc::default(),
             opening: tokio::sync::Mutex::default(),
         });

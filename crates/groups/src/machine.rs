@@ -4,7 +4,6 @@
 //! Pure and deterministic: it has no access to a clock, clients or brokers. The state machine is
 //! the only writer of its state. Readers on the leader access the state through a [`StateView`].
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
@@ -61,20 +60,14 @@ pub(crate) type StateView = Arc<RwLock<State>>;
 #[derive(Default)]
 pub(crate) struct CoordinatorMachine {
     state: StateView,
-    /// Every broker of the cluster can read checkpoints in parts, one for each group.
-    may_store_parts: Arc<AtomicBool>,
-    /// Checkpoints are written in parts. Set once `may_store_parts` is true, and never cleared.
+    /// Whether the last checkpoint is in parts, so that the next one needs only the changed parts.
     stores_parts: bool,
 }
 
 impl CoordinatorMachine {
-    /// Creates a state machine without groups, and a view of its state. Once `may_store_parts` is
-    /// set, the state machine stores its checkpoints as separate parts.
-    pub(crate) fn new(may_store_parts: Arc<AtomicBool>) -> (CoordinatorMachine, StateView) {
-        let machine = CoordinatorMachine {
-            may_store_parts,
-            ..CoordinatorMachine::default()
-        };
+    /// Creates a state machine without groups, and a view of its state.
+    pub(crate) fn new() -> (CoordinatorMachine, StateView) {
+        let machine = CoordinatorMachine::default();
         let view = machine.state.clone();
         (machine, view)
     }
@@ -113,7 +106,7 @@ impl StateMachine for CoordinatorMachine {
 
     fn take_parts(&mut self) -> Option<Parts> {
         let is_first = !self.stores_parts;
-        self.stores_parts |= self.may_store_parts.load(Ordering::Relaxed);
+        self.stores_parts = true;
         let mut state = self.write();
         let changed = [
             state.groups.take_changed(),
@@ -122,7 +115,7 @@ impl StateMachine for CoordinatorMachine {
         ];
         drop(state);
         if is_first {
-            (self.stores_parts).then(|| self.read().contents().all_parts())
+            Some(self.read().contents().all_parts())
         } else {
             let changed = changed.each_ref().map(Vec::from_iter);
             Some(self.read().contents().parts(changed))

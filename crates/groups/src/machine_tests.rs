@@ -1,8 +1,6 @@
 //! A coordinator's replies and state after each command.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use drave_raft::{Applied, Parts, StateMachine};
@@ -24,11 +22,6 @@ use super::transactions::{Participants, Producer, TransactionRecord, Transaction
 
 const TOPIC: Uuid = Uuid::from_u128(1);
 const RECREATED: Uuid = Uuid::from_u128(2);
-
-/// A machine that checkpoints all groups as a single value.
-fn new_machine() -> (CoordinatorMachine, StateView) {
-    CoordinatorMachine::new(Arc::default())
-}
 
 fn groups(view: &StateView) -> BTreeMap<String, GroupState> {
     view.read().unwrap().groups.clone()
@@ -123,7 +116,7 @@ fn offset(view: &StateView, topic: Uuid) -> Option<CommittedOffset> {
 
 #[test]
 fn a_consumer_group_that_replaces_a_streams_group_is_stored_as_a_consumer_group() {
-    let (mut machine, view) = new_machine();
+    let (mut machine, view) = CoordinatorMachine::new();
     let mut change = |changes: Changes| {
         let group = "g".to_owned();
         let command = GroupCommand::ChangeMembers(ChangeMembers { group, changes });
@@ -154,10 +147,10 @@ fn a_consumer_group_that_replaces_a_streams_group_is_stored_as_a_consumer_group(
 
 #[test]
 fn commits_and_groups_survive_checkpoint_and_restore() {
-    let (mut machine, view) = new_machine();
+    let (mut machine, view) = CoordinatorMachine::new();
     assert_eq!(run(&mut machine, 1, store(1, 3, &["a"])), Outcome::Done);
     assert_eq!(run(&mut machine, 2, commit(3, TOPIC, 42)), Outcome::Done);
-    let (mut other, restored) = new_machine();
+    let (mut other, restored) = CoordinatorMachine::new();
     run(&mut other, 1, commit(-1, RECREATED, 1));
     other.restore(9, &machine.checkpoint()).unwrap();
     assert_eq!(groups(&restored), groups(&view));
@@ -173,7 +166,7 @@ fn commits_and_groups_survive_checkpoint_and_restore() {
 
 #[test]
 fn a_corrupt_checkpoint_is_refused_and_changes_nothing() {
-    let (mut machine, view) = new_machine();
+    let (mut machine, view) = CoordinatorMachine::new();
     run(&mut machine, 1, commit(-1, TOPIC, 42));
     let bytes = machine.checkpoint();
     assert!(machine.restore(1, &bytes[..bytes.len() - 1]).is_err());
@@ -186,7 +179,7 @@ fn a_corrupt_checkpoint_is_refused_and_changes_nothing() {
 
 #[test]
 fn a_commit_of_an_older_generation_is_refused() {
-    let (mut machine, view) = new_machine();
+    let (mut machine, view) = CoordinatorMachine::new();
     run(&mut machine, 1, store(1, 3, &["a"]));
     assert_eq!(
         run(&mut machine, 2, commit(2, TOPIC, 42)),
@@ -198,7 +191,7 @@ fn a_commit_of_an_older_generation_is_refused() {
 
 #[test]
 fn an_older_group_record_never_replaces_a_newer_record() {
-    let (mut machine, view) = new_machine();
+    let (mut machine, view) = CoordinatorMachine::new();
     run(&mut machine, 1, store(2, 5, &["a"]));
     assert_eq!(
         run(&mut machine, 2, store(1, 4, &["b"])),
@@ -218,7 +211,7 @@ fn an_older_group_record_never_replaces_a_newer_record() {
 
 #[test]
 fn a_recreated_topic_has_separate_offsets() {
-    let (mut machine, view) = new_machine();
+    let (mut machine, view) = CoordinatorMachine::new();
     run(&mut machine, 1, commit(-1, TOPIC, 42));
     assert_eq!(offset(&view, RECREATED), None);
     run(&mut machine, 2, commit(-1, RECREATED, 7));
@@ -235,7 +228,7 @@ fn a_recreated_topic_has_separate_offsets() {
 
 #[test]
 fn only_groups_without_members_can_be_deleted() {
-    let (mut machine, view) = new_machine();
+    let (mut machine, view) = CoordinatorMachine::new();
     let delete = || GroupCommand::DeleteGroup(DeleteGroup { group: "g".into() });
     assert_eq!(run(&mut machine, 1, delete()), Outcome::UnknownGroup);
     run(&mut machine, 1, store(1, 3, &["a"]));
@@ -247,7 +240,7 @@ fn only_groups_without_members_can_be_deleted() {
 
 #[test]
 fn offsets_expire_only_while_the_group_has_no_members() {
-    let (mut machine, view) = new_machine();
+    let (mut machine, view) = CoordinatorMachine::new();
     let expire = || {
         GroupCommand::ExpireOffsets(ExpireOffsets {
             retention_ms: 100,
@@ -272,7 +265,7 @@ fn offsets_expire_only_while_the_group_has_no_members() {
 
 #[test]
 fn offsets_of_an_unsubscribed_topic_expire_while_the_group_has_members() {
-    let (mut machine, view) = new_machine();
+    let (mut machine, view) = CoordinatorMachine::new();
     let expire = |revision| {
         GroupCommand::ExpireUnsubscribed(ExpireUnsubscribed {
             retention_ms: 100,
@@ -300,7 +293,7 @@ fn offsets_of_an_unsubscribed_topic_expire_while_the_group_has_members() {
 
 #[test]
 fn deleting_offsets_does_not_affect_other_topics() {
-    let (mut machine, view) = new_machine();
+    let (mut machine, view) = CoordinatorMachine::new();
     run(&mut machine, 0, commit(-1, TOPIC, 1));
     run(&mut machine, 0, commit(-1, RECREATED, 2));
     let delete = DeleteOffsets {
@@ -317,7 +310,7 @@ fn deleting_offsets_does_not_affect_other_topics() {
 
 #[test]
 fn a_transaction_record_derived_from_a_stale_revision_is_refused() {
-    let (mut machine, view) = new_machine();
+    let (mut machine, view) = CoordinatorMachine::new();
     let (open, ends) = (TransactionState::Ongoing, TransactionState::PrepareCommit);
     assert_eq!(run(&mut machine, 1, transaction(1, open)), Outcome::Done);
     assert_eq!(run(&mut machine, 2, transaction(2, ends)), Outcome::Done);
@@ -348,11 +341,11 @@ const GOLDEN_WITH_TRANSACTION: &[u8] = b"\x02\x02\x02\x01g\x4b\x01\
 
 #[test]
 fn the_encoding_of_a_checkpoint_with_a_transaction_is_stable() {
-    let (mut machine, view) = CoordinatorMachine::new(Arc::new(AtomicBool::new(true)));
+    let (mut machine, view) = CoordinatorMachine::new();
     machine.restore(9, GOLDEN).unwrap();
     run(&mut machine, 1, transaction(1, TransactionState::Ongoing));
     assert_eq!(&machine.checkpoint()[..], GOLDEN_WITH_TRANSACTION);
-    let (mut other, copy) = new_machine();
+    let (mut other, copy) = CoordinatorMachine::new();
     other.restore(9, GOLDEN_WITH_TRANSACTION).unwrap();
     assert_eq!(groups(&copy), groups(&view));
     assert_eq!(transactions(&copy), transactions(&view));
@@ -362,14 +355,14 @@ fn the_encoding_of_a_checkpoint_with_a_transaction_is_stable() {
     let (key, value) = &parts[1];
     assert_eq!(&key[..], b"\x02x");
     assert!(GOLDEN_WITH_TRANSACTION.ends_with(value));
-    let (mut restored, copy) = new_machine();
+    let (mut restored, copy) = CoordinatorMachine::new();
     restored.restore_parts(9, parts).unwrap();
     assert_eq!(transactions(&copy), transactions(&view));
     assert_eq!(copy.read().unwrap().transactions.unfinished().count(), 1);
     assert_eq!(restored.take_parts(), Some(vec![]));
 }
 
-/// A checkpoint in the single-value format, which every snapshot also uses.
+/// A checkpoint of version 1.
 const GOLDEN: &[u8] = b"\x01\x01\x01g\
     \x01\x01\x04\x08consumer\x01\x05range\x01\x01a\
     \x01\x01a\x00\x01c\x01h\x14\x28\x01\x05range\x01p\x01x\x0a\
@@ -383,9 +376,8 @@ fn golden_part() -> (Bytes, Bytes) {
 }
 
 #[test]
-fn the_encoding_of_a_checkpoint_and_of_a_group_part_is_stable() {
-    let may_store_parts = Arc::new(AtomicBool::new(false));
-    let (mut machine, view) = CoordinatorMachine::new(may_store_parts.clone());
+fn a_checkpoint_of_version_1_is_restored_and_stored_as_parts() {
+    let (mut machine, view) = CoordinatorMachine::new();
     machine.restore(9, GOLDEN).unwrap();
     let group = groups(&view).remove("g").unwrap();
     let record = group.classic.record.unwrap();
@@ -401,17 +393,10 @@ fn the_encoding_of_a_checkpoint_and_of_a_group_part_is_stable() {
         stamp: 7,
     };
     assert_eq!(topic.partitions[&1], expected);
-    assert_eq!(&machine.checkpoint()[..], GOLDEN);
 
-    assert_eq!(
-        machine.take_parts(),
-        None,
-        "an older version could not read it"
-    );
-    may_store_parts.store(true, Ordering::Relaxed);
     let (key, value) = golden_part();
     assert_eq!(machine.take_parts(), Some(vec![(key, Some(value))]));
-    let (mut restored, copy) = new_machine();
+    let (mut restored, copy) = CoordinatorMachine::new();
     restored.restore_parts(9, vec![golden_part()]).unwrap();
     assert_eq!(groups(&copy), groups(&view));
     assert_eq!(restored.take_parts(), Some(vec![]), "still in parts");
@@ -419,7 +404,7 @@ fn the_encoding_of_a_checkpoint_and_of_a_group_part_is_stable() {
 
 #[test]
 fn an_incremental_checkpoint_writes_only_the_changed_group() {
-    let (mut machine, _) = CoordinatorMachine::new(Arc::new(AtomicBool::new(true)));
+    let (mut machine, _) = CoordinatorMachine::new();
     let commit_of = |group: &str| match commit(-1, TOPIC, 1) {
         GroupCommand::CommitOffsets(commit) => GroupCommand::CommitOffsets(CommitOffsets {
             group: group.into(),
@@ -460,7 +445,7 @@ fn commit_with(offset: i64, retention_ms: Option<i64>, keeps_existing: bool) -> 
 #[test]
 fn an_offset_expires_after_the_retention_of_its_last_commit() {
     for (requested, expires_at) in [(Some(500), 510), (Some(5), 15), (None, 110)] {
-        let (mut machine, view) = new_machine();
+        let (mut machine, view) = CoordinatorMachine::new();
         run(&mut machine, 1, commit_with(1, Some(i64::MAX), false));
         run(&mut machine, 10, commit_with(2, requested, false));
         machine.restore(9, &machine.checkpoint()).unwrap();
@@ -478,7 +463,7 @@ fn an_offset_expires_after_the_retention_of_its_last_commit() {
 
 #[test]
 fn a_late_commit_of_an_earlier_version_replays_without_overwriting_a_reset() {
-    let (mut machine, view) = new_machine();
+    let (mut machine, view) = CoordinatorMachine::new();
     let reset = crate::offsets::CommittedOffset::RESET_EPOCH;
     for (at, leader_epoch, is_late, expected) in [
         (1, -1, true, 1),
@@ -522,7 +507,7 @@ fn the_marks_of_earlier_versions_are_not_served_as_leader_epochs() {
 
 #[test]
 fn a_restored_offset_does_not_replace_a_committed_offset() {
-    let (mut machine, view) = new_machine();
+    let (mut machine, view) = CoordinatorMachine::new();
     for (command, expected) in [
         (commit_with(1, None, true), 1),
         (commit(-1, TOPIC, 2), 2),
@@ -650,26 +635,23 @@ fn put(stored: &mut BTreeMap<Bytes, Bytes>, parts: Parts) {
 }
 
 proptest! {
-    /// Covers the switch to checkpoints in parts, snapshots and restarts.
+    /// Covers snapshots and restarts.
     #[test]
     fn checkpoint_parts_restore_the_whole_state(
-        steps in prop::collection::vec((commands(), 0..20_u8), 1..60), apart_from in 0..60_usize,
+        steps in prop::collection::vec((commands(), 0..20_u8), 1..60),
     ) {
-        let may_store_parts = Arc::new(AtomicBool::new(false));
-        let (mut machine, mut view) = CoordinatorMachine::new(may_store_parts.clone());
+        let (mut machine, mut view) = CoordinatorMachine::new();
         let mut stored = BTreeMap::new();
         for (number, (command, then)) in steps.into_iter().enumerate() {
-            may_store_parts.store(number >= apart_from, Ordering::Relaxed);
             run(&mut machine, number as i64, continuing(command, &view));
             match then {
                 // A snapshot from a leader that has only one group left.
                 0 => machine.restore(9, GOLDEN).unwrap(),
                 1..8 => {}
                 _ => {
-                    let Some(parts) = machine.take_parts() else { continue };
-                    prop_assert!(number >= apart_from);
+                    let parts = machine.take_parts().unwrap();
                     put(&mut stored, parts);
-                    let (mut restarted, copy) = CoordinatorMachine::new(may_store_parts.clone());
+                    let (mut restarted, copy) = CoordinatorMachine::new();
                     let parts = stored.clone().into_iter().collect();
                     restarted.restore_parts(9, parts).unwrap();
                     prop_assert_eq!(groups(&copy), groups(&view));

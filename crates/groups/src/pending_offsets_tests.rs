@@ -1,8 +1,5 @@
 //! Tests of transactional offsets, from the offset commit to the end of the transaction.
 
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-
 use bytes::Bytes;
 use drave_raft::{Applied, StateMachine};
 use uuid::Uuid;
@@ -26,7 +23,7 @@ struct Group {
 
 impl Group {
     fn new() -> Group {
-        let (machine, view) = CoordinatorMachine::new(Arc::new(AtomicBool::new(true)));
+        let (machine, view) = CoordinatorMachine::new();
         Group {
             machine,
             view,
@@ -238,14 +235,11 @@ fn an_open_transaction_has_a_stable_encoding_and_survives_a_restart() {
     let parts = vec![(key, Bytes::from_static(GOLDEN))];
     restarted.machine.restore_parts(9, parts).unwrap();
     let snapshot = group.machine.checkpoint();
-    assert_eq!(snapshot[0], 2, "version 1 has no place for it");
     behind.machine.restore(9, &snapshot).unwrap();
     for mut copy in [restarted, behind, group] {
         assert!(copy.is_pending());
         copy.end(7, 3, COMMITTED);
         assert_eq!(copy.committed(), Some(10));
-        // Versions with a lower feature level can read the checkpoint again.
-        assert_eq!(copy.machine.checkpoint()[0], 1);
         let part = copy.machine.take_parts().unwrap().remove(0);
         assert_eq!(part.1.unwrap()[0], 1);
     }

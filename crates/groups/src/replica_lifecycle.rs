@@ -2,11 +2,9 @@
 //! the metadata.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use drave_metadata::broker::freshness::has_caught_up;
-use drave_metadata::state::feature_level::FeatureLevel;
 use drave_metadata::state::image::Image;
 use drave_raft::{COMMIT_NOTICE_WAIT, DataAfterClose, GroupId, GroupSpec, StoredLog};
 use drave_storage::Unpoisoned;
@@ -20,8 +18,6 @@ use super::machine::CoordinatorMachine;
 use super::{Groups, Opened, raft_group};
 use crate::limits::COORDINATOR_CHECKPOINT_BYTES;
 
-/// From this feature level on, a coordinator's checkpoint has one part for each group.
-const CHECKPOINT_PARTS: FeatureLevel = FeatureLevel(2);
 /// Backoff after a coordinator fails to open.
 const OPEN_RETRY: Duration = Duration::from_secs(1);
 
@@ -70,7 +66,7 @@ impl Groups {
                 all_open = false;
                 continue;
             }
-            let (machine, view) = CoordinatorMachine::new(self.may_store_parts.clone());
+            let (machine, view) = CoordinatorMachine::new();
             let (voters, first_term) = match restart {
                 Some((group, term)) if group == raft_group(position) => (vec![replica], term),
                 _ => (placement.first_voters(replica), 0),
@@ -169,9 +165,6 @@ pub(crate) async fn follow_placement(groups: Arc<Groups>) {
     let mut changes = groups.image.clone();
     loop {
         let image = changes.borrow_and_update().clone();
-        if image.feature_level >= CHECKPOINT_PARTS {
-            groups.may_store_parts.store(true, Ordering::Relaxed);
-        }
         let opening = groups.opening.lock().await;
         groups.close_moved(&image).await;
         let all_open = groups.open_placed(&image, None).await;
@@ -180,9 +173,7 @@ pub(crate) async fn follow_placement(groups: Arc<Groups>) {
             tokio::time::sleep(OPEN_RETRY).await;
             continue;
         }
-        let is_relevant = |now: &Arc<Image>| {
-            now.coordinators != image.coordinators || now.feature_level != image.feature_level
-        };
+        let is_relevant = |now: &Arc<Image>| now.coordinators != image.coordinators;
         if changes.wait_for(is_relevant).await.is_err() {
             return;
         }

@@ -87,13 +87,6 @@ impl GroupState {
         self.classic.stamp.max(self.consumer.stamp)
     }
 
-    /// Whether checkpoint version 1 can represent the group.
-    pub(crate) fn is_plain(&self) -> bool {
-        self.pending.is_empty()
-            && !self.consumer.exists()
-            && self.offsets.retentions().next().is_none()
-    }
-
     /// The lowest offset at which the group can resume, however its open transactions end. `None`
     /// without a committed offset.
     pub(crate) fn lowest_offset(&self, topic: &Uuid, partition: i32) -> Option<i64> {

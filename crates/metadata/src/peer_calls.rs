@@ -55,9 +55,7 @@ pub enum Service {
     RestWaits = 121,
     /// Fetches a broker's recent metrics for the console.
     History = 14,
-    /// Queries a partition leader for consumer lag.
-    Unread = 15,
-    /// Like `Unread`, but with the number of records that have expired unread.
+    /// Queries a partition leader for consumer lag, and the number of records that expired unread.
     UnreadAndExpired = 126,
     /// Queries a coordinator for the offsets that hold retention.
     HoldingOffsets = 125,

@@ -6,13 +6,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use drave_base::limits::scaled;
 use drave_metadata::broker::confirmation::{Confirmed, Decision, Premise};
 use drave_metadata::broker::freshness::has_caught_up;
-use drave_metadata::state::feature_level::{HELD_RECORD_ENTRIES, RETENTION_HOLDS};
 use drave_metadata::state::image::{Image, PARTITION_GROUP_MIN, Placement, Topic};
 use drave_primitives::CollectTree;
 use drave_raft::{
@@ -232,10 +230,6 @@ impl Manager {
         let registry = registry.updated(image, caught_up, &self.partitions.config, &self.open);
         self.partitions.registry.store(Arc::new(registry));
         self.partitions.metadata.note_served(image.applied_index);
-        let may_note = image.feature_level >= HELD_RECORD_ENTRIES;
-        (self.appenders.supports_holds).store(may_note, Ordering::Relaxed);
-        let may_count = image.feature_level >= RETENTION_HOLDS;
-        (self.appenders.counts_expired).store(may_count, Ordering::Relaxed);
         if !closing.is_empty() {
             // Otherwise only a scrape forgets the counters of deleted topics.
             traffic::of_closed(|topic| image.topic(topic).is_some());

@@ -24,8 +24,6 @@ pub struct Head {
     pub history: u128,
     /// Whether a mirror copies another registry into this one. Only that mirror may write.
     pub is_mirrored: bool,
-    /// Whether every broker understands retained versions and the config `validateNewSchemas`.
-    pub has_feature_level_13: bool,
 }
 
 /// The result of [`Log::read`].

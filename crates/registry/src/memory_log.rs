@@ -21,7 +21,6 @@ struct Topic {
     history: u128,
     is_mirrored: bool,
     is_unavailable: bool,
-    is_being_upgraded: bool,
     /// The end offset of each batch, and the records that compaction has left in it.
     batches: Vec<(i64, Vec<Record>)>,
 }
@@ -40,7 +39,6 @@ impl Topic {
             end_offset: self.end_offset(),
             history: self.history,
             is_mirrored: self.is_mirrored,
-            has_feature_level_13: !self.is_being_upgraded,
         })
     }
 
@@ -68,11 +66,6 @@ impl MemoryLog {
     /// Sets [`Head::is_mirrored`].
     pub fn set_mirrored(&self, is_mirrored: bool) {
         self.0.send_modify(|topic| topic.is_mirrored = is_mirrored);
-    }
-
-    /// Sets [`Head::has_feature_level_13`].
-    pub fn set_upgraded(&self, is_upgraded: bool) {
-        (self.0).send_modify(|topic| topic.is_being_upgraded = !is_upgraded);
     }
 
     /// While the log is unavailable, [`Log::head`] and [`Log::append`] fail, as without a quorum.

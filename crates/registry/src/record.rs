@@ -164,7 +164,6 @@ struct VersionValue {
     id: u32,
     #[serde(default, skip_serializing_if = "is_default")]
     deleted: bool,
-    /// Needs feature level 13.
     #[serde(default, skip_serializing_if = "is_default")]
     retained: bool,
     #[serde(default, skip_serializing_if = "is_default")]

@@ -7,9 +7,7 @@
 //! produce rate u64 | disk rate u64 | count u8 | that many ids u32 of other brokers with stalled disks
 //! ```
 //!
-//! Integers are big-endian, and times are in µs. Further bytes are ignored. Brokers before 0.4.0
-//! send no produce rate, and those before 0.5.0 none after it. Brokers without flow control send no
-//! payload, and ignore this one.
+//! Integers are big-endian, and times are in µs. Further bytes are ignored.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,8 +16,8 @@ use bytes::{Buf, BufMut, Bytes};
 
 use super::disk::DiskTimes;
 
-/// The size of a report without its rates.
-const REPORT_BYTES_MIN: usize = 57;
+/// The size of a report without its stalled peers.
+const REPORT_BYTES_MIN: usize = 74;
 const FLAG_STALLED: u8 = 1;
 const FLAG_PRODUCERS: u8 = 2;
 const FLAG_ONLY_LOW_RATE: u8 = 4;
@@ -51,7 +49,7 @@ pub(crate) struct Report {
 impl Report {
     pub(crate) fn encode(&self) -> Bytes {
         let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-        let mut out = Vec::with_capacity(REPORT_BYTES_MIN + 3 * size_of::<u64>());
+        let mut out = Vec::with_capacity(REPORT_BYTES_MIN + size_of_val(&*self.stalled_peers));
         out.put_u64(micros(self.sent));
         out.put_u64(micros(self.echo));
         out.put_u64(self.window_bytes as u64);
@@ -75,24 +73,31 @@ impl Report {
     }
 
     /// Returns `None` if the payload is too short.
-    pub(crate) fn decode(bytes: &[u8]) -> Option<Report> {
-        let (required, mut optional) = bytes.split_at_checked(REPORT_BYTES_MIN)?;
-        let (flags, mut bytes) = required.split_last()?;
-        let [produce_rate, bytes_per_second] =
-            [(); 2].map(|()| optional.try_get_u64().unwrap_or(0));
-        let count = optional.try_get_u8().unwrap_or(0);
+    pub(crate) fn decode(mut bytes: &[u8]) -> Option<Report> {
+        if bytes.len() < REPORT_BYTES_MIN {
+            return None;
+        }
+        let sent = Duration::from_micros(bytes.get_u64());
+        let echo = Duration::from_micros(bytes.get_u64());
+        let window_bytes = usize::try_from(bytes.get_u64()).unwrap_or(usize::MAX);
+        let [waiting, sync, latency, unloaded] =
+            [(); 4].map(|()| Duration::from_micros(bytes.get_u64()));
+        let flags = bytes.get_u8();
+        let produce_rate = bytes.get_u64();
+        let bytes_per_second = bytes.get_u64();
+        let count = bytes.get_u8();
         let stalled_peers = (0..count)
-            .map_while(|_| optional.try_get_u32().ok())
-            .collect();
+            .map(|_| bytes.try_get_u32().ok())
+            .collect::<Option<_>>()?;
         Some(Report {
-            sent: Duration::from_micros(bytes.get_u64()),
-            echo: Duration::from_micros(bytes.get_u64()),
-            window_bytes: usize::try_from(bytes.get_u64()).unwrap_or(usize::MAX),
+            sent,
+            echo,
+            window_bytes,
             disk: DiskTimes {
-                waiting: Duration::from_micros(bytes.get_u64()),
-                sync: Duration::from_micros(bytes.get_u64()),
-                latency: Duration::from_micros(bytes.get_u64()),
-                unloaded: Duration::from_micros(bytes.get_u64()),
+                waiting,
+                sync,
+                latency,
+                unloaded,
                 bytes_per_second,
             },
             is_stalled: flags & FLAG_STALLED != 0,

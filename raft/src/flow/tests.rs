@@ -339,13 +339,9 @@ fn the_report_encoding_is_fixed_and_ignores_trailing_bytes() {
         .collect();
     assert_eq!(report.encode(), bytes[..78]);
     assert_eq!(Report::decode(&bytes), Some(report.clone()));
-    let mut without_rate = report;
-    without_rate.stalled_peers = [].into();
-    without_rate.disk.bytes_per_second = 0;
-    assert_eq!(Report::decode(&bytes[..65]), Some(without_rate.clone()));
-    without_rate.produce_rate = 0;
-    assert_eq!(Report::decode(&bytes[..57]), Some(without_rate));
-    assert_eq!(Report::decode(&bytes[..56]), None);
+    for length in 0..78 {
+        assert_eq!(Report::decode(&bytes[..length]), None);
+    }
 }
 
 #[test]

@@ -52,7 +52,7 @@ impl DiskStates {
     }
 
     /// Returns the voters that may succeed a leader with a full disk, if a majority has disk space.
-    /// A broker with no reported state runs an older version, and would transfer leadership back.
+    /// A broker with no reported state may have a full disk too.
     pub(crate) fn successors(&self, voters: &[ReplicaId]) -> Vec<ReplicaId> {
         let mut with_space = voters.to_vec();
         with_space.retain(|voter| self.of(voter.broker) == Some(DiskState::Available));

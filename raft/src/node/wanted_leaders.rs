@@ -16,7 +16,7 @@ use crate::node::state::{NodeInner, Service};
 use crate::replication::messages::kind;
 use crate::transport::Message;
 
-/// The service that takes a list of groups. Brokers before 0.5.0 ignore it.
+/// The service that takes a list of groups.
 pub(crate) const WANTED_LEADERS_SERVICE: u8 = 255;
 /// Time between two messages to a broker.
 const PAUSE: Duration = Duration::from_millis(20);

@@ -29,8 +29,7 @@ use crate::flow::Flow;
 use crate::flow::gate::{Route, Voters};
 use crate::flow::pace::Pacers;
 use crate::limits::{
-    FRAME_BYTES_MAX, SNAPSHOT_INSTALL_BYTES_PER_SECOND_MIN, SNAPSHOT_PIECE_BYTES,
-    SNAPSHOT_PIECES_IN_FLIGHT_MAX,
+    SNAPSHOT_INSTALL_BYTES_PER_SECOND_MIN, SNAPSHOT_PIECE_BYTES, SNAPSHOT_PIECES_IN_FLIGHT_MAX,
 };
 use crate::log::entry::{EntryId, encode_membership};
 use crate::log::repairs::Lifecycle;
@@ -224,22 +223,13 @@ impl Client {
             let mut pieces =
                 snapshot_pieces::split(self.network.group, &header, &state).into_iter();
             let first = pieces.next().expect("a large snapshot has pieces");
-            match self
-                .request_bulk(first, false, SNAPSHOT_TIMEOUT)
+            self.request_bulk(first, false, SNAPSHOT_TIMEOUT)
                 .flatten()
-                .await
-            {
-                // Brokers up to feature level 7 support only whole snapshots that fit into a frame.
-                Err(TransportError::Refused) => {}
-                Err(error) => return Err(error),
-                Ok(_) => return self.send_pieces(pieces, timeout).await,
-            }
+                .await?;
+            return self.send_pieces(pieces, timeout).await;
         }
         let mut message = self.message(kind::SNAPSHOT, codec::encode_message(&header));
         message.payload.push(state);
-        if message.wire_bytes() > FRAME_BYTES_MAX {
-            return Err(TransportError::Full);
-        }
         self.request_bulk(message, true, timeout).flatten().await
     }
 

@@ -80,7 +80,6 @@ pub(crate) async fn configure(cluster: &Arc<Cluster>) {
         ("share.isolation.level", "read_committed"),
     ];
     let request = admin::alter_request((GROUP_RESOURCE, GROUP), &configs);
-    // The request is rejected below the feature level of share groups.
     admin::until_accepted(&mut Client::new(cluster), 1, &request, admin::alter_code).await;
 }
 

@@ -119,7 +119,7 @@ impl AssignedGroup {
             .as_ref()?
             .protocols
             .first()?;
-        let is_allowed = self.settings.migration_policy.downgrades() && self.stores_details();
+        let is_allowed = self.settings.migration_policy.downgrades();
         if !is_allowed || !self.is_saved() || !self.queue.is_empty() || !self.is_image_current() {
             return None;
         }

@@ -17,8 +17,6 @@ pub(super) struct MemberIndex {
     pub endpoints: usize,
     /// Sum of [`Member::chosen_bytes`].
     pub chosen_bytes: usize,
-    /// Total size of the topic lists, if each member has its own copy.
-    pub unshared_list_bytes: usize,
 }
 
 impl MemberIndex {
@@ -32,7 +30,6 @@ impl MemberIndex {
             self.endpoints += usize::from(client.endpoint.is_some());
         }
         self.chosen_bytes += member.chosen_bytes();
-        self.unshared_list_bytes += member.subscription.topics.bytes();
     }
 
     pub(super) fn remove(&mut self, id: &str, member: &Member) {
@@ -53,7 +50,6 @@ impl MemberIndex {
             self.endpoints -= usize::from(client.endpoint.is_some());
         }
         self.chosen_bytes -= member.chosen_bytes();
-        self.unshared_list_bytes -= member.subscription.topics.bytes();
     }
 
     /// The maps that count the member, each with the member's key.

@@ -162,7 +162,7 @@ impl AssignedGroup {
             metadata_index: self.state.metadata_index,
             members,
             kind,
-            has_details: self.stores_details(),
+            has_details: true,
             same_topics,
         };
         self.is_storing = true;

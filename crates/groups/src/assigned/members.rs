@@ -212,12 +212,7 @@ impl AssignedGroup {
     /// Checks that the group stays within its size limit when a member changes.
     fn check_capacity(&self, before: &Member, after: &Member) -> Result<(), Refused> {
         let (old, new) = (&before.subscription.topics, &after.subscription.topics);
-        let lists = if self.stores_details() {
-            self.state.lists.bytes_after(old, new)
-        } else {
-            // The older format stores a separate topic list for each member.
-            self.index.unshared_list_bytes + new.bytes() - old.bytes()
-        };
+        let lists = self.state.lists.bytes_after(old, new);
         let chosen = self.index.chosen_bytes + after.chosen_bytes() - before.chosen_bytes();
         if lists + chosen > self.settings.bytes_max {
             Err(Refused::full("subscriptions"))

@@ -47,7 +47,6 @@ use std::sync::Arc;
 use drave_auth::authorizer::Permissions;
 use drave_config::{ConsumerAssignors, MigrationPolicy};
 use drave_metadata::state::changes::TopicChange;
-use drave_metadata::state::feature_level::GROUP_DETAILS;
 use drave_metadata::state::group_configs::{
     Bounds, SESSION_TIMEOUT_MS, SHARE_SESSION_TIMEOUT_MS, STREAMS_SESSION_TIMEOUT_MS,
 };
@@ -324,11 +323,6 @@ impl AssignedGroup {
             }
             None => self.state.lists.has(topic),
         }
-    }
-
-    /// Whether every broker can read [`stored_details`].
-    fn stores_details(&self) -> bool {
-        self.state.has_details || self.image.feature_level >= GROUP_DETAILS
     }
 
     /// Whether the image is at least as new as the one that the target was computed from.

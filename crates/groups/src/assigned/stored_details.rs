@@ -1,4 +1,4 @@
-//! The member fields that are persisted from feature level 11 on.
+//! The member fields that are persisted separately from the members.
 //!
 //! [`Details`] is encoded after the members, which keep their original layout with empty topic
 //! lists. It holds each distinct list once, and omits a list that is already stored for its member.

@@ -8,7 +8,6 @@ use drave_config::limits::COORDINATOR_BYTES_MAX;
 use drave_metadata::Metadata;
 use drave_metadata::broker::confirmation::{Confirmed, Decision, Premise};
 use drave_metadata::state::changes::TopicChange;
-use drave_metadata::state::feature_level::UNSUBSCRIBED_EXPIRY;
 use drave_metadata::state::group_configs::{PAUSED, is_on};
 use drave_metadata::state::image::Image;
 use drave_primitives::CollectTree;
@@ -123,9 +122,6 @@ impl Coordinator {
     /// Finds offsets older than `retention_ms` of topics that their group no longer subscribes to.
     fn expired_topics(&self, now: i64, retention_ms: i64) -> Option<Expiry> {
         let image = self.image.borrow().clone();
-        if image.feature_level < UNSUBSCRIBED_EXPIRY {
-            return None;
-        }
         let term = self.serving().ok()?;
         let state = self.state();
         let groups = state.groups.iter().filter_map(|(id, group)| {

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use drave_metadata::state::feature_level::GROUP_DETAILS;
 use drave_storage::Unpoisoned;
 use kafka_protocol::ResponseError;
 use uuid::Uuid;
@@ -70,8 +69,8 @@ impl Coordinator {
             .await
     }
 
-    /// As [`Coordinator::commit`]. From feature level 11 on, `retention_ms` replaces
-    /// `offsets.retention.minutes` for these offsets.
+    /// As [`Coordinator::commit`]. `retention_ms` replaces `offsets.retention.minutes` for these
+    /// offsets.
     pub async fn commit_with_retention(
         &self,
         group: &str,
@@ -174,9 +173,7 @@ impl Coordinator {
         if !self.state().has_capacity(&commit, bytes_max) {
             return Err(self.refuse_full(locked.id, ResponseError::InvalidCommitOffsetSize));
         }
-        let is_plain = options == CommitOptions::default()
-            || self.image.borrow().feature_level < GROUP_DETAILS;
-        Ok(locked.write(if is_plain {
+        Ok(locked.write(if options == CommitOptions::default() {
             GroupCommand::CommitOffsets(commit)
         } else {
             GroupCommand::CommitWithOptions(commit, options)

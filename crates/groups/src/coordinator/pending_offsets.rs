@@ -95,7 +95,7 @@ impl Coordinator {
         identity: &Identity,
         supports_epochs: bool,
         mut pending: CommitPendingOffsets,
-        confirmed: impl Future<Output = Result<Option<u64>, ResponseError>>,
+        confirmed: impl Future<Output = Result<u64, ResponseError>>,
     ) -> Result<(), ResponseError> {
         let commit = &mut pending.commit;
         let group = &commit.group.clone();
@@ -121,7 +121,7 @@ impl Coordinator {
         let confirmation = self
             .confirmations
             .register(group, pending.producer_id, term);
-        pending.revision = confirmed.await?;
+        pending.revision = Some(confirmed.await?);
         let write = {
             let mut locked = self.lock(group)?;
             if confirmation.is_revoked.load(Ordering::Relaxed)

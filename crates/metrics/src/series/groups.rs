@@ -103,14 +103,14 @@ pub(super) const SERIES: &[Series] = &[
         kind: MetricType::Gauge,
         labels: &["group", "topic", "partition"],
         help: "Records that reached the delivery limit without a dead-letter queue. The count \
-         survives failovers and resets. Requires feature level 15.",
+         survives failovers and resets.",
         samples: |now| per_lag(now, |lag| lag.discarded.map(Value::Gauge)),
     },
     Series {
         name: "share_pending_dead_letters",
         kind: MetricType::Gauge,
         labels: &["group", "topic", "partition"],
-        help: "Records that wait for the dead-letter queue. Requires feature level 15.",
+        help: "Records that wait for the dead-letter queue.",
         samples: |now| per_lag(now, |lag| lag.pending_dead_letters.map(Value::Gauge)),
     },
     Series {

@@ -1,17 +1,13 @@
 //! [`Appenders`]: the state shared by all append queues of a broker.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::queue_memory::QueueBudget;
 
 /// Shared by the append queues of all partitions.
 pub(crate) struct Appenders {
     pub(crate) budget: QueueBudget,
-    /// Whether every broker supports [`crate::state::command::Command::Withhold`].
-    pub supports_holds: AtomicBool,
-    /// Whether every broker supports [`crate::state::command::Command::TrimAndCount`].
-    pub counts_expired: AtomicBool,
     /// Partitions with a running task.
     pub(crate) busy_partitions: AtomicUsize,
     /// Bytes in the queues of all partitions. The space ledger counts them as written.
@@ -22,8 +18,6 @@ impl Appenders {
     pub(crate) fn new(queued_bytes_max: usize, queued_bytes: Arc<AtomicUsize>) -> Appenders {
         Appenders {
             budget: QueueBudget::new(queued_bytes_max),
-            supports_holds: AtomicBool::new(false),
-            counts_expired: AtomicBool::new(false),
             busy_partitions: AtomicUsize::new(0),
             queued_bytes,
         }

@@ -238,8 +238,7 @@ impl<T: Send + 'static> MinInsync<T> {
                     });
                     oldest = waits;
                     let is_late = oldest.is_some_and(|(_, since)| since.elapsed() >= HOLD_AFTER);
-                    let may_note = self.appenders.supports_holds.load(Ordering::Relaxed);
-                    (is_late && may_note).then(|| Some(self.view.high_watermark()))
+                    is_late.then(|| Some(self.view.high_watermark()))
                 }
             };
             if let Some(from) = next_note {

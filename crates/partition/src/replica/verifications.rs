@@ -20,8 +20,8 @@ use crate::limits::CONFIRMED_TRANSACTIONS_MAX;
 pub struct Confirmation {
     /// The partition's log end offset before the verification request.
     pub log_end: i64,
-    /// The revision of the coordinator's record; `None` below feature level 11.
-    pub revision: Option<u64>,
+    /// The revision of the coordinator's record.
+    pub revision: u64,
 }
 
 /// The verification state of a transactional batch.

@@ -7,7 +7,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use drave_base::failed_batches::Turn;
 use drave_base::request_charge::SharedCharge;
-use drave_metadata::state::feature_level::CONDITIONAL_APPEND;
 use drave_metadata::state::mirrors::Phase;
 use drave_metadata::state::topic_configs::{Conditions, TimestampType};
 use drave_protocol::decompress;
@@ -391,10 +390,7 @@ impl Checked {
         match (self.replica).verification_status(header.producer_id, header.producer_epoch) {
             VerificationStatus::Open => self.unconfirmed = None,
             VerificationStatus::Confirmed(confirmation) => {
-                self.batch = match confirmation.revision {
-                    Some(revision) => transactions::named(&self.batch, revision),
-                    None => transactions::confirmed(&self.batch, confirmation.log_end),
-                };
+                self.batch = transactions::named(&self.batch, confirmation.revision);
                 self.unconfirmed = None;
             }
             VerificationStatus::Unconfirmed => {}
@@ -412,13 +408,6 @@ impl Checked {
         turn: &mut Option<Turn>,
         charge: Option<SharedCharge>,
     ) -> Result<Queued, Refused> {
-        // A mirror can copy the topic config before the upgrade is finalized.
-        let has_conditions = || partitions.image().feature_level >= CONDITIONAL_APPEND;
-        if self.expected_offset.is_some() && !has_conditions() {
-            let reason =
-                "conditional append needs a finalized upgrade: see `drave cluster upgrade`";
-            return Err(Refused::because(ResponseError::InvalidRecord, reason));
-        }
         let received_bytes = self.batch.len();
         let queued_bytes = (self.recompression).map_or(received_bytes, |it| it.expected_bytes());
         let budget = &self.replica.appender.shared.budget;

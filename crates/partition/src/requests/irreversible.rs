@@ -70,11 +70,7 @@ impl Partition {
         timeout: Duration,
     ) -> Result<i64, ProposeError> {
         let Trim { offset } = trim.into_action();
-        let trim = if self.appender.shared.counts_expired.load(Ordering::Relaxed) {
-            Command::TrimAndCount { offset }
-        } else {
-            Command::TrimPrefix { offset }
-        };
+        let trim = Command::TrimAndCount { offset };
         match self.group.propose(trim, timeout).await?.reply {
             Reply::LogStart(start) => Ok(start),
             _ => unreachable!("the reply to a trim is the log start offset"),

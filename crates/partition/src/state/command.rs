@@ -54,39 +54,36 @@ pub(crate) enum Command {
         offset: i64,
     },
     /// Like [`Command::TrimPrefix`], and counts the deleted records that each share group has not
-    /// settled. Requires feature level 14.
+    /// settled.
     TrimAndCount { offset: i64 },
     /// Sets the maximum number of idempotent producers whose state is kept.
     BoundProducers { producers_max: u32 },
-    /// Begins a compaction round. Requires feature level 3, or 8 for a partial round.
+    /// Begins a compaction round.
     Clean(Order),
-    /// Begins the unconfirmed round again, from the current log start offset. Requires feature
-    /// level 15.
+    /// Begins the unconfirmed round again, from the current log start offset.
     RestartRound(Order),
-    /// A majority of the replicas has finished a compaction round. Requires feature level 3.
+    /// A majority of the replicas has finished a compaction round.
     ConfirmRound {
         round: u64,
         /// Digest of the round's output.
         digest: u64,
     },
-    /// Stores the delivery state of records for share groups. Requires feature level 5.
+    /// Stores the delivery state of records for share groups.
     Share(Vec<ShareUpdate>),
-    /// Caps the high watermark at an offset across leader changes, or removes the cap. Requires
-    /// feature level 7.
+    /// Caps the high watermark at an offset across leader changes, or removes the cap.
     Withhold { from: Option<i64> },
     /// Sets the start offset of a log that has never had records, and rejects produce requests from
-    /// then on. Requires feature level 9.
+    /// then on.
     BeginImport { offset: i64 },
     /// Record batches with their final offsets, followed by the CRC of the preceding batch (0 if
-    /// none). Requires feature level 9.
+    /// none).
     Import(Bytes),
-    /// Makes the log writable, with an abort marker for each open transaction. Requires feature
-    /// level 9.
+    /// Makes the log writable, with an abort marker for each open transaction.
     EndImport(Bytes),
-    /// Changes the remote storage manifest. Requires feature level 10.
+    /// Changes the remote storage manifest.
     Tiers(Box<TierChange>),
     /// Like [`Command::Append`], but some batches are appended only at a given offset. The offsets
-    /// are stored after the batches, where readers ignore them. Requires feature level 12.
+    /// are stored after the batches, where readers ignore them.
     AppendConditionally {
         batches: Bytes,
         /// The expected base offset of each batch, if the batch is conditional.

@@ -70,7 +70,9 @@ impl ProducerTransactions {
     }
 }
 
-/// Returns the batch with the high watermark of its confirmation in the header.
+/// Returns the batch with the high watermark of its confirmation in the header, as old logs
+/// contain it.
+#[cfg(test)]
 pub(crate) fn confirmed(batch: &[u8], high_watermark: i64) -> Bytes {
     // A client's batch has base offset 0.
     record_batch::with_base_offset(batch, high_watermark + 1)

@@ -128,20 +128,7 @@ fn delete(
         let entries = deleted.map(|version| Entry::Version(subject.clone(), version));
         return Ok(entries.collect());
     }
-    let entries = remove(cx.state.clone(), &subject, deleted);
-    let retained = entries.iter().find_map(|entry| match entry {
-        Entry::Version(_, version) => Some(version.number),
-        _ => None,
-    });
-    if let Some(number) = retained.filter(|_| !cx.head.has_feature_level_13) {
-        let message = format!(
-            "One or more references exist to the schema in version {number} of subject '{name}'. \
-             Permanently delete the soft-deleted schemas that refer to it first, or finalize the \
-             upgrade to feature level 13."
-        );
-        return Err(ApiError::new(REFERENCE_EXISTS, message));
-    }
-    Ok(entries)
+    Ok(remove(cx.state.clone(), &subject, deleted))
 }
 
 /// Marks versions as retained. Then removes each retained version that no schema refers to, and

@@ -128,18 +128,11 @@ pub(super) fn put_config(
     let old = cx.state.config(subject);
     let mut merged = old.map(fields).unwrap_or_default();
     merged.extend(update.0.clone());
-    let mut new: Config = serde_json::from_value(merged.into()).map_err(invalid_body)?;
-    // True is the only behavior below that level, and older brokers would drop the field.
-    (new.validate_new_schemas).take_if(|is_on| *is_on && !cx.head.has_feature_level_13);
+    let new: Config = serde_json::from_value(merged.into()).map_err(invalid_body)?;
     check_contract_size("the config", &new)?;
     if subject.is_none() && new.alias.is_some() {
         let message = "The global config cannot have an alias";
         return Err(ApiError::new(INVALID_SUBJECT, message));
-    }
-    if new.validate_new_schemas == Some(false) && !cx.head.has_feature_level_13 {
-        let message = "The config field 'validateNewSchemas' needs feature level 13. Finalize the \
-                       upgrade first: see `drave cluster upgrade`.";
-        return Err(ApiError::new(UNSUPPORTED_CONFIG, message));
     }
     for rule_set in new.default_rule_set.iter().chain(&new.override_rule_set) {
         rule_set.validate()?;

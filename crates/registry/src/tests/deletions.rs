@@ -131,18 +131,6 @@ async fn a_hard_deleted_reference_is_hidden_but_resolves_until_its_referrer_is_h
 }
 
 #[tokio::test]
-async fn the_hard_deletion_of_a_reference_is_refused_during_an_upgrade() {
-    let log = MemoryLog::default();
-    let node = soft_deleted_pair(&log).await;
-    log.set_upgraded(false);
-    node.delete("/subjects/label?permanent=true")
-        .await
-        .fails(42206);
-    node.delete("/subjects/parcel?permanent=true").await.ok();
-    node.delete("/subjects/label?permanent=true").await.ok();
-}
-
-#[tokio::test]
 async fn hard_deletions_in_any_order_keep_exactly_the_schemas_that_remaining_versions_need() {
     for seed in 0..30 {
         let mut random = StdRng::seed_from_u64(seed);

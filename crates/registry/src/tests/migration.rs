@@ -131,22 +131,17 @@ async fn a_namespace_with_a_hyphen_gets_new_versions_without_validation() {
 
 #[tokio::test]
 async fn a_config_field_that_would_have_no_effect_is_refused() {
-    let log = MemoryLog::default();
-    let node = Node::on(log.clone());
-    log.set_upgraded(false);
+    let node = Node::new();
     for (name, value) in [
         ("validateRules", json!(true)),
         ("compatibilityPolicy", json!("LENIENT")),
         ("aliasForDeks", json!("other")),
         ("compatability", json!("NONE")),
-        ("validateNewSchemas", json!(false)),
     ] {
         let config = json!({"normalize": true, name: value});
         let message = node.send("PUT /config/a", config).await.fails(42291);
         assert!(message.contains(&format!("'{name}'")), "{message}");
     }
-    let default = json!({"validateNewSchemas": true});
-    node.send("PUT /config/a", default).await.ok();
     node.get("/config/a").await.fails(40408);
     let unset = json!({"compatibilityPolicy": "STRICT", "validateRules": null, "aliasForDeks": ""});
     node.send("PUT /config/a", unset).await.ok();

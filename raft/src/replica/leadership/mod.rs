@@ -158,8 +158,7 @@ impl Record {
                 Vec::from_iter(live.map(Action::DenyPreVote).or(leased))
             }
             // Campaigns that start within a network delay of each other would all pass their
-            // pre-votes, and then split the votes. Only the best candidate continues. Both sides
-            // enforce this, because brokers up to 0.5.0 do not.
+            // pre-votes, and then split the votes. Only the best candidate continues.
             Event::PreVoteQualified {
                 candidate,
                 is_ahead,

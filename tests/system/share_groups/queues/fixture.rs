@@ -59,7 +59,7 @@ impl Queue {
         queue
     }
 
-    /// Sets a group config, once the cluster has finalized its feature level.
+    /// Sets a group config, once the cluster has formed.
     pub(super) fn set(&self, (name, value): (&str, &str)) {
         eventually(name, || {
             (configure(&self.kafka, JOBS, name, Some(value)) == code::NONE).then_some(())

@@ -35,7 +35,7 @@ const SHARE_VERSION_MAX: i16 = 2;
 pub(crate) const STREAMS_VERSION: &str = "streams.version";
 const STREAMS_VERSION_MAX: i16 = 1;
 /// The Kafka features whose levels are derived from [`FEATURE`].
-pub(crate) const PROTOCOLS: [&str; 4] = [
+const PROTOCOLS: [&str; 4] = [
     TRANSACTION_VERSION,
     GROUP_VERSION,
     SHARE_VERSION,

@@ -33,7 +33,7 @@ pub(crate) trait TransactionCoordinator: Send + Sync + 'static {
         producer: &TransactionalProducer,
         partitions: Vec<TopicPartition>,
         adds: bool,
-    ) -> impl Future<Output = Result<Option<u64>, ResponseError>> + Send;
+    ) -> impl Future<Output = Result<u64, ResponseError>> + Send;
 }
 
 impl TransactionCoordinator for Transactions {
@@ -42,7 +42,7 @@ impl TransactionCoordinator for Transactions {
         producer: &TransactionalProducer,
         partitions: Vec<TopicPartition>,
         adds: bool,
-    ) -> impl Future<Output = Result<Option<u64>, ResponseError>> + Send {
+    ) -> impl Future<Output = Result<u64, ResponseError>> + Send {
         Transactions::verify(self, producer, partitions, adds)
     }
 }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use drave_auth::authorizer::Permissions;
 use drave_config::Config;
 use drave_metadata::state::acls::Acl;
-use drave_metadata::state::feature_level::{GROUP_DETAILS, STREAMS_GROUPS};
 use drave_metadata::state::group_configs::Bounds;
 use drave_metadata::state::image::{Image, Placement, Topic};
 use drave_raft::Command;
@@ -115,10 +114,7 @@ impl World {
     }
 
     fn with(stored: StoredAssignedGroup, topics: &[usize]) -> World {
-        let image = Arc::new(Image {
-            feature_level: STREAMS_GROUPS,
-            ..Image::default()
-        });
+        let image = Arc::new(Image::default());
         let mut world = World {
             group: AssignedGroup::restore("group", settings(), &stored, image.clone(), 0),
             stored,
@@ -157,11 +153,9 @@ impl World {
         self.image = Arc::new(image);
     }
 
-    /// Raises the feature level to the one that stores group details.
-    pub(super) fn finalize(&mut self) {
-        let image = Arc::make_mut(&mut self.image);
-        image.applied_index += 1;
-        image.feature_level = GROUP_DETAILS;
+    /// Applies a metadata entry that does not concern the group.
+    pub(super) fn advance_image(&mut self) {
+        Arc::make_mut(&mut self.image).applied_index += 1;
     }
 
     /// Sets a config of the group.
@@ -444,7 +438,7 @@ pub(super) enum Event {
         is_acked: bool,
     },
     ChangeLeader,
-    Finalize,
+    AdvanceImage,
     Resize(usize, usize),
     Pass(Millis),
 }
@@ -458,7 +452,7 @@ pub(super) fn events() -> impl Strategy<Value = Vec<Event>> {
         8 => Just(Event::Store { is_stored: true, is_acked: true }),
         1 => any::<bool>().prop_map(|is_stored| Event::Store { is_stored, is_acked: false }),
         1 => Just(Event::ChangeLeader),
-        1 => (0..3u8).prop_map(|it| if it == 0 { Event::Finalize } else { Event::Pass(1) }),
+        1 => (0..3u8).prop_map(|it| if it == 0 { Event::AdvanceImage } else { Event::Pass(1) }),
         1 => (0..3usize, 0..5usize).prop_map(|(topic, count)| Event::Resize(topic, count)),
         1 => (0..120u64).prop_map(Event::Pass),
     ];
@@ -521,7 +515,7 @@ impl Run {
                     client.has_failed |= client.waits_for.take().is_some();
                 }
             }
-            Event::Finalize => world.finalize(),
+            Event::AdvanceImage => world.advance_image(),
             Event::Resize(topic, count) => world.resize(topic, count),
             Event::Pass(ms) => {
                 world.now += ms;

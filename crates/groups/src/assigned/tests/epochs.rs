@@ -64,7 +64,6 @@ fn a_new_leader_computes_the_pending_target_assignment() {
 #[test]
 fn a_commit_requires_an_epoch_in_which_the_member_owned_the_partition() {
     let mut world = World::new(&[1]);
-    world.finalize();
     let mut one = Client::new("one");
     for count in 1..=4 {
         world.resize(0, count);
@@ -96,7 +95,6 @@ fn a_commit_requires_an_epoch_in_which_the_member_owned_the_partition() {
 #[test]
 fn members_with_the_same_subscription_share_one_topic_list() {
     let mut world = World::new(&[4]);
-    world.finalize();
     let settings = &mut world.group.settings;
     (settings.members_max, settings.bytes_max) = (10_000, GROUP_BYTES_MAX);
     world.configure("consumer.assignment.interval.ms", "100");

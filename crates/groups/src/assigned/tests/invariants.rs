@@ -85,7 +85,7 @@ proptest! {
                 7 | 8 => drop(world.request(client.leaving(LEAVE))),
                 9 => world.resize(variant, number),
                 10 if variant == 0 && world.stored.exists() => world.change_leader(),
-                10 => world.finalize(),
+                10 => world.advance_image(),
                 11 => world.store(variant > 0, false),
                 12 => world.pass(200 * variant as u64),
                 _ => world.store(true, true),

@@ -42,11 +42,11 @@ fn a_new_leader_computes_one_target_for_all_first_heartbeats() {
         world.configure("consumer.assignment.interval.ms", &interval_ms.to_string());
         world.change_leader();
         world.pass(delay_ms);
-        // Each computation records the index of its image, which `finalize` increases.
+        // Each computation records the index of its image, which `advance_image` increases.
         let mut indexes = BTreeSet::from([world.stored.metadata_index]);
         for client in &mut clients {
             let before = (client.epoch, client.owned.clone());
-            world.finalize();
+            world.advance_image();
             client.beat(&mut world);
             indexes.insert(world.group.state().metadata_index);
             assert_eq!((client.epoch, client.owned.clone()), before);

@@ -93,7 +93,7 @@ fn is_used(group: &GroupState) -> bool {
 
 impl World {
     fn new(seed: u64, bug: Option<Bug>) -> World {
-        let (machine, view) = CoordinatorMachine::new(Arc::default());
+        let (machine, view) = CoordinatorMachine::new();
         World {
             random: seed,
             bug,

@@ -7,16 +7,15 @@
 //! later releases must accept both.
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
-use drave_broker::broker::Broker;
 use drave_broker::rest_reads::{BEGINNING, Position};
-use drave_metadata::state::feature_level::BEGINNING_CURSORS;
 use uuid::Uuid;
 
-/// The position at a log start offset. It follows retention if all brokers accept such cursors.
-pub(super) fn beginning(broker: &Broker, offset: i64) -> Position {
-    let follows = broker.metadata.image().feature_level >= BEGINNING_CURSORS;
-    let epoch = if follows { BEGINNING } else { -1 };
-    Position { offset, epoch }
+/// The position at a log start offset, which follows retention.
+pub(super) fn beginning(offset: i64) -> Position {
+    Position {
+        offset,
+        epoch: BEGINNING,
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

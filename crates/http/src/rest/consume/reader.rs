@@ -197,7 +197,6 @@ fn follow_log_starts(
 /// Counts the deleted offsets that the cursor has not passed, in all partitions, and the `skipped`
 /// offsets.
 fn overtaken(
-    broker: &Broker,
     cursor: &Cursor,
     outcomes: &BTreeMap<i32, Outcome>,
     skipped: Option<&Overtaken>,
@@ -209,7 +208,7 @@ fn overtaken(
             && offset < start
         {
             lost = lost.saturating_add(start - offset);
-            next.positions[index] = beginning(broker, start);
+            next.positions[index] = beginning(start);
         }
     }
     let cursor = (lost > 0).then(|| next.text())?;
@@ -238,7 +237,7 @@ async fn read_page(
             break read;
         }
     };
-    let overtaken = overtaken(broker, cursor, &outcomes, skipped.as_ref());
+    let overtaken = overtaken(cursor, &outcomes, skipped.as_ref());
     let renderer = Renderer {
         session,
         decoder: Decoder::new(broker, &session.caller, request.notation),

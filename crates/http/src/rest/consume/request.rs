@@ -149,7 +149,7 @@ async fn start(
             _ => Box::pin(list(EARLIEST)).await.map_err(unavailable)?,
         };
         let position = |(partition, offset)| match starts.get(&partition) {
-            Some(start) if offset <= *start => beginning(&session.rest.broker, offset),
+            Some(start) if offset <= *start => beginning(offset),
             _ => Position { offset, epoch: -1 },
         };
         offsets.into_iter().map(position).collect()

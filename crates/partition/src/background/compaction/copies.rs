@@ -85,7 +85,7 @@ pub(super) async fn copy_from_others(
     for (broker, theirs) in offers {
         let rounds = replica.view.read().rounds;
         // A replica that is still catching up could not use a later round's prefix yet.
-        let may_skip = theirs.round <= rounds.last() && peers::has_loans(partitions, broker);
+        let may_skip = theirs.round <= rounds.last();
         if theirs.round < round_min
             || rounds.digest(theirs.round).is_some_and(|it| it != theirs.digest)
             || (purpose == Purpose::Skip && !may_skip)
@@ -310,7 +310,7 @@ impl PrefixCopy<'_> {
         let space = self.partitions.cleaning.space();
         if !space.can_spare(on_disk(self.theirs.retained_bytes(offset))) {
             let start = peers::start_offset(self.partitions, self.replica, self.broker).await;
-            offset = offset.max(start.flatten().unwrap_or(0));
+            offset = offset.max(start.unwrap_or(0));
         }
         Allowance::reserve(space, self.theirs.retained_bytes(offset))
     }

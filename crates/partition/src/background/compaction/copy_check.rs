@@ -48,12 +48,8 @@ impl CopyCheck {
     }
 
     /// Whether a copy with another digest lacks only batches before the sender's log start offset.
-    /// If the sender's version can't report that offset, the copy's first batch counts as the log
-    /// start. Such versions always keep at least one batch.
-    pub(super) fn is_only_trimmed(&self, copy: &Prefix, start_offset: Option<i64>) -> bool {
-        let Some(start) = (start_offset.map(Offset)).or(self.reached.first().map(|it| it.0)) else {
-            return false;
-        };
+    pub(super) fn is_only_trimmed(&self, copy: &Prefix, start_offset: i64) -> bool {
+        let start = Offset(start_offset);
         if start >= copy.end.base_offset {
             return true;
         }

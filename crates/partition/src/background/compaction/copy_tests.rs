@@ -40,7 +40,7 @@ pub(super) fn checked(copy: &Replica, prefix: &Prefix) -> CopyCheck {
     check
 }
 
-fn is_intact(copy: &Replica, prefix: &Prefix, start_offset: Option<i64>) -> bool {
+fn is_intact(copy: &Replica, prefix: &Prefix, start_offset: i64) -> bool {
     let check = checked(copy, prefix);
     check.matches_digest(prefix) || check.is_only_trimmed(prefix, start_offset)
 }
@@ -81,24 +81,22 @@ fn a_copied_prefix_may_lack_only_batches_before_the_log_start_offset() {
     };
     let point = prefix.points[1].base_offset.0;
     let start = point + 5;
-    assert!(check(Some(0), &|_| true) && check(None, &|_| true));
-    assert!(!check(None, &|_| false), "all batches are lost");
-    assert!(check(Some(point), &|offset| offset >= point));
-    assert!(check(Some(start), &|offset| offset >= point));
-    // Earlier versions trim exactly at the log start offset.
-    assert!(check(Some(start), &|offset| offset >= start));
-    assert!(check(None, &|offset| offset >= start));
-    assert!(check(Some(600), &|_| false));
+    assert!(check(0, &|_| true));
+    assert!(!check(0, &|_| false), "all batches are lost");
+    assert!(check(point, &|offset| offset >= point));
+    assert!(check(start, &|offset| offset >= point));
+    // Earlier versions have trimmed stored prefixes exactly at the log start offset.
+    assert!(check(start, &|offset| offset >= start));
+    assert!(check(600, &|_| false));
 
-    assert!(!check(Some(0), &|offset| offset > 0));
-    assert!(!check(Some(point - 1), &|offset| offset >= point));
-    assert!(!check(Some(start), &|offset| offset > start));
-    assert!(!check(Some(599), &|_| false));
+    assert!(!check(0, &|offset| offset > 0));
+    assert!(!check(point - 1, &|offset| offset >= point));
+    assert!(!check(start, &|offset| offset > start));
+    assert!(!check(599, &|_| false));
     for lost in [start + 1, 400, 599] {
-        assert!(!check(Some(0), &|offset| offset != lost), "{lost}");
-        assert!(!check(None, &|offset| offset != lost), "{lost}");
+        assert!(!check(0, &|offset| offset != lost), "{lost}");
         let keep = |offset| offset >= point && offset != lost;
-        assert!(!check(Some(start), &keep), "{lost}");
+        assert!(!check(start, &keep), "{lost}");
     }
 }
 
@@ -118,7 +116,7 @@ fn a_trim_keeps_the_log_start_offset_and_reduces_the_size() {
         assert_eq!(excess.map(|it| it == 0), Some(is_exact), "from {offset}");
         let positions = left.iter().map(|record| record.position as i64);
         assert!(positions.eq(offset..600), "from {offset}");
-        assert!(is_intact(&replica, &prefix, Some(offset)), "from {offset}");
+        assert!(is_intact(&replica, &prefix, offset), "from {offset}");
         sizes.push(bytes as u64);
     }
     assert!(sizes.is_sorted_by(|a, b| a > b), "{sizes:?}");

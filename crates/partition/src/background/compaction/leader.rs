@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use drave_base::planted_bugs::{crash_after, last_step};
 use drave_metadata::broker::confirmation::{Confirmed, Premise};
-use drave_metadata::state::feature_level::{COMPACTION, ROUNDS_BY_KEYS};
 use drave_metadata::state::topic_configs::Compaction;
 use drave_raft::ReplicaId;
 use drave_storage::Unpoisoned;
@@ -91,9 +90,7 @@ pub(super) async fn find_due(
     let (image, registry) = (partitions.image(), partitions.registry());
     // A stopped mirror's configs are frozen, and its source may no longer be compacted.
     let is_stopped = (image.mirrors.topics.get(&replica.topic)).is_some_and(|it| it.is_stopped());
-    let may_order = image.feature_level >= COMPACTION
-        && !is_stopped
-        && replica.view.remote_offsets().is_empty();
+    let may_order = !is_stopped && replica.view.remote_offsets().is_empty();
     let topic = registry.by_name(&replica.topic).filter(|_| may_order);
     let is_due = &replica.compaction.is_due;
     let Some(configs) = topic.and_then(|topic| topic.settings.compaction) else {
@@ -138,16 +135,11 @@ async fn limit_keys(
     } else if worker.turn.is_none() {
         return Ok(None);
     }
-    let limit = if partitions.image().feature_level >= ROUNDS_BY_KEYS {
-        KeyLimit::Keys
-    } else {
-        KeyLimit::Records
-    };
     let (log, reader) = (Arc::clone(&replica.log), worker.clone());
     let read = partitions.run_blocking(move || {
         let round = Round::planned(order, start_offset);
         let job = Job::new(&log, &prefix, &round, &reader);
-        let keys = background::run(|| job.read_keys(limit))?;
+        let keys = background::run(|| job.read_keys(KeyLimit::Keys))?;
         Ok((log.end_before(keys.range.2)?, keys))
     });
     let (end, keys) = read.await?;

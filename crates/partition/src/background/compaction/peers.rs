@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drave_metadata::peer_calls::{self, PeerRequest, Service};
-use drave_metadata::state::feature_level::{COMPACTION, FeatureLevel, KNOWN, ROUNDS_BY_KEYS};
-use drave_raft::{CallError, FormatError, ReplicaId};
+use drave_raft::{FormatError, ReplicaId};
 use drave_storage::{RunRecord, Unpoisoned};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
@@ -23,8 +22,6 @@ use crate::state::log::prefix::Prefix;
 const TIMEOUT: Duration = Duration::from_secs(10);
 const COPY_RETRIES: usize = 4;
 const COPY_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// A broker that supports this level implements [`Query::StartOffset`].
-const REPORTS_START_OFFSET: FeatureLevel = FeatureLevel(8);
 
 /// A request about one partition.
 #[derive(Debug, Serialize, Deserialize)]
@@ -45,16 +42,16 @@ enum Query {
     Prefix,
     /// Requests the served prefix's batches from a position on. Begins or renews its loan.
     Batches { round: u64, position: u64 },
-    /// Requests the log start offset. Versions without this request respond with `Nothing`.
+    /// Requests the log start offset.
     StartOffset,
     /// Requests the offset before which no replica needs its Raft log. The response is a
     /// `StartOffset`.
     ObsoleteEnd,
-    /// Like `Prefix`, but prefers the prefix of a round that is still lent. From level 15 on.
+    /// Like `Prefix`, but prefers the prefix of a round that is still lent.
     Resume { round: u64 },
-    /// Reports that the sender's copy is complete. From level 15 on.
+    /// Reports that the sender's copy is complete.
     Copied { round: u64 },
-    /// Asks whether the replica's entry is corrupt, and its repair has failed. From level 15 on.
+    /// Asks whether the replica's entry is corrupt, and its repair has failed.
     Unrepaired { index: u64 },
 }
 
@@ -233,32 +230,9 @@ async fn send_query(
         group: replica.group().0,
         query,
     };
-    let called = peer_calls::call(&partitions.raft, broker, &request, TIMEOUT).await;
-    response_of(called, level_max(partitions, broker))
-}
-
-/// The highest feature level that a broker supports. An unknown broker counts as up to date.
-fn level_max(partitions: &Partitions, broker: u32) -> FeatureLevel {
-    let peers = partitions.raft.peers();
-    let peer = peers.iter().find(|peer| peer.broker == broker);
-    FeatureLevel(peer.map_or(KNOWN.max, |peer| peer.levels.max))
-}
-
-/// Whether a broker keeps only the data that a copy needs. Earlier versions purge nothing for 60 s.
-pub(super) fn has_loans(partitions: &Partitions, broker: u32) -> bool {
-    level_max(partitions, broker) >= ROUNDS_BY_KEYS
-}
-
-/// Interprets the result of a call to a broker with the given [`level_max`].
-fn response_of(called: Result<Response, CallError>, level_max: FeatureLevel) -> Option<Response> {
-    match called {
-        // The broker predates compaction, so no log is compacted yet. A newer broker returns the
-        // same error during startup, but may have a prefix.
-        Err(CallError::UnknownService(..)) if level_max < COMPACTION => {
-            Some(Response::Prefix(Prefix::default().encode()))
-        }
-        response => response.ok(),
-    }
+    peer_calls::call(&partitions.raft, broker, &request, TIMEOUT)
+        .await
+        .ok()
 }
 
 /// Returns the digest of a round on another replica, if that replica has finished the round.
@@ -310,7 +284,6 @@ pub(super) async fn prefix(
     broker: u32,
     resumed: Option<u64>,
 ) -> Option<Prefix> {
-    let resumed = resumed.filter(|_| has_loans(partitions, broker));
     let query = resumed.map_or(Query::Prefix, |round| Query::Resume { round });
     match send_query(partitions, replica, broker, query).await? {
         Response::Prefix(bytes) => Prefix::decode(&bytes)
@@ -322,21 +295,14 @@ pub(super) async fn prefix(
     }
 }
 
-/// Returns the log start offset of another replica: `None` without a response, `Some(None)` if the
-/// broker's version can't report it.
+/// Returns the log start offset of another replica.
 pub(super) async fn start_offset(
     partitions: &Partitions,
     replica: &Partition,
     broker: u32,
-) -> Option<Option<i64>> {
-    let response = send_query(partitions, replica, broker, Query::StartOffset).await?;
-    start_offset_of(&response, level_max(partitions, broker))
-}
-
-fn start_offset_of(response: &Response, level_max: FeatureLevel) -> Option<Option<i64>> {
-    match *response {
-        Response::StartOffset(offset) => Some(Some(offset)),
-        _ if level_max < REPORTS_START_OFFSET => Some(None),
+) -> Option<i64> {
+    match send_query(partitions, replica, broker, Query::StartOffset).await? {
+        Response::StartOffset(offset) => Some(offset),
         // The broker is stopping, or its replica is not open.
         _ => None,
     }
@@ -356,23 +322,16 @@ pub(crate) async fn obsolete_end(
 
 /// Begins or renews the loan of a prefix, without requesting batches.
 pub(super) async fn renew(partitions: &Partitions, replica: &Partition, broker: u32, round: u64) {
-    if has_loans(partitions, broker) {
-        let position = RENEWAL;
-        send_query(
-            partitions,
-            replica,
-            broker,
-            Query::Batches { round, position },
-        )
-        .await;
-    }
+    let query = Query::Batches {
+        round,
+        position: RENEWAL,
+    };
+    send_query(partitions, replica, broker, query).await;
 }
 
 /// Reports a complete copy. Without this report, the loan expires.
 pub(super) async fn copied(partitions: &Partitions, replica: &Partition, broker: u32, round: u64) {
-    if has_loans(partitions, broker) {
-        send_query(partitions, replica, broker, Query::Copied { round }).await;
-    }
+    send_query(partitions, replica, broker, Query::Copied { round }).await;
 }
 
 /// Returns batches of the last requested prefix from a position on; empty at the end.
@@ -399,33 +358,5 @@ pub(super) async fn batches(
             Some(records.collect())
         }
         _ => None,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_starting_broker_is_not_mistaken_for_a_broker_without_a_prefix() {
-        let response = |level_max| {
-            let unknown = CallError::UnknownService(2, Service::Compaction as u8);
-            response_of(Err(unknown), FeatureLevel(level_max))
-        };
-        let empty = Prefix::default().encode();
-        assert!(matches!(response(2), Some(Response::Prefix(bytes)) if bytes == empty));
-        assert!(response(3).is_none());
-        assert!(response(KNOWN.max).is_none());
-    }
-
-    #[test]
-    fn a_closed_replica_is_not_mistaken_for_a_version_without_start_offset_support() {
-        let (old, new) = (FeatureLevel(7), FeatureLevel(8));
-        assert_eq!(start_offset_of(&Response::Nothing, old), Some(None));
-        assert_eq!(start_offset_of(&Response::Nothing, new), None);
-        assert_eq!(
-            start_offset_of(&Response::StartOffset(5), new),
-            Some(Some(5))
-        );
     }
 }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drave_metadata::placement::Disk;
-use drave_metadata::state::feature_level::PARTIAL_ROUNDS;
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -73,7 +72,7 @@ fn followers_free_space(partitions: &Partitions, replica: &Partition) -> u64 {
     let mut free_spaces: Vec<u64> = followers
         .map(|voter| match partitions.count_alive(&[*voter]) {
             0 => 0,
-            // Brokers with an older version send no disk report.
+            // A broker may not have sent a disk report yet.
             _ => disks.get(&voter.broker).map_or(u64::MAX, free_space_on),
         })
         .collect();
@@ -92,7 +91,6 @@ pub(super) async fn check_fit(
 ) -> Result<Fit, ReadError> {
     let available = followers_free_space(partitions, replica);
     let (replica, worker) = (Arc::clone(replica), worker.clone());
-    let may_be_partial = partitions.image().feature_level >= PARTIAL_ROUNDS;
     let checked = partitions.run_blocking(move || {
         let (prefix, start_offset) = (replica.log.prefix(), replica.view.local_start_offset());
         let round = Round::planned(order, start_offset);
@@ -109,7 +107,7 @@ pub(super) async fn check_fit(
                 _ => check_space(space, input_bytes, left_bytes),
             };
             match fit {
-                Err(error) if may_be_partial && estimate.prefix.end <= order.end => (job
+                Err(error) if estimate.prefix.end <= order.end => (job
                     .partial_order(&estimate.prefix, available)?
                     .map(Fit::Fits))
                 .ok_or(error),

@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use drave_metadata::state::feature_level::RESTARTED_ROUNDS;
 use futures_util::future::join_all;
 use tracing::{debug, info};
 
@@ -29,10 +28,7 @@ pub(super) async fn restart_after(
     index: u64,
 ) -> Result<(), ReadError> {
     let (log, start) = (Arc::clone(&replica.log), replica.view.log_start_offset());
-    if partitions.image().feature_level < RESTARTED_ROUNDS
-        || start <= input.start_offset
-        || !replica.group.is_unrepaired(index)
-    {
+    if start <= input.start_offset || !replica.group.is_unrepaired(index) {
         return Ok(());
     }
     let first = partitions.run_blocking(move || log.entry_at(Offset(start)));

@@ -45,8 +45,6 @@ pub(super) enum KeyLimit {
     /// The end of the round is already fixed.
     None,
     Keys,
-    /// Below [`drave_metadata::state::feature_level::ROUNDS_BY_KEYS`].
-    Records,
 }
 
 /// One round on this replica.
@@ -205,15 +203,13 @@ impl<'a, R: RaftLog + Sync> Job<'a, R> {
         dirty.end = self.round.order.keys_end.unwrap_or(dirty.end);
         let offsets = (dirty.end.base_offset - dirty.start.base_offset).max(0) as usize;
         let mut map = KeyMap::new(offsets.min(keys_max), &self.secret);
-        let (mut meter, mut records) = (self.worker.meter(), 0);
+        let mut meter = self.worker.meter();
         let end = dirty.visit(|batch| {
             map.add(&batch);
-            records += batch.batch.record_count().max(0) as usize;
             meter.add(batch.batch.bytes.len())?;
             let is_full = match limit {
                 KeyLimit::None => false,
                 KeyLimit::Keys => map.keys() >= keys_max,
-                KeyLimit::Records => records >= keys_max,
             };
             Ok(is_full && batch.end_offset() > self.round.start_offset)
         })?;

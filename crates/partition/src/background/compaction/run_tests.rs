@@ -386,11 +386,7 @@ fn a_round_ends_with_the_entry_that_fills_the_key_map() {
             .digest
     };
     let expected = digest(&worker);
-    for (limit, end) in [
-        (KeyLimit::Records, 3),
-        (KeyLimit::Keys, 6),
-        (KeyLimit::None, 7),
-    ] {
+    for (limit, end) in [(KeyLimit::Keys, 6), (KeyLimit::None, 7)] {
         let keys = Job::new(&replica.log, &prefix, &round, &worker).read_keys(limit);
         let keys = keys.expect("readable");
         assert_eq!(keys.range, (1, 0, end));

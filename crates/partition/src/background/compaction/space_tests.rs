@@ -180,7 +180,7 @@ fn deleting_records_lets_a_postponed_round_finish_with_the_same_digest() {
         assert_eq!(next, whole.expect("a round"));
         let positions = stored(&replica, 1).into_iter().map(|it| it.position as i64);
         assert!(positions.skip_while(|it| *it < offset).eq(offset..600));
-        assert!(checked(&replica, &next).is_only_trimmed(&next, Some(offset)));
+        assert!(checked(&replica, &next).is_only_trimmed(&next, offset));
     }
 }
 

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use drave_config::Config;
-use drave_metadata::state::feature_level::{DEAD_LETTERS, SHARE_ACCOUNTING};
 use drave_metadata::state::group_configs::{
     self, Bounds, DEAD_LETTER_TOPIC, OffsetReset, READ_COMMITTED, SHARE_DELIVERIES_MAX,
     SHARE_ISOLATION_LEVEL, SHARE_LOCK_MS, SHARE_LOCKS_MAX, SHARE_OFFSET_RESET, SHARE_RENEWAL,
@@ -46,10 +45,8 @@ impl ShareSettings {
             lock: Duration::from_millis(number(SHARE_LOCK_MS).into()),
             rules: DeliveryRules {
                 deliveries_max: u16::try_from(number(SHARE_DELIVERIES_MAX)).unwrap_or(u16::MAX),
-                has_dead_letters: image.feature_level >= DEAD_LETTERS
-                    && group_configs::text(image, group, DEAD_LETTER_TOPIC)
-                        .is_some_and(|topic| !topic.is_empty()),
-                counts_discards: image.feature_level >= SHARE_ACCOUNTING,
+                has_dead_letters: group_configs::text(image, group, DEAD_LETTER_TOPIC)
+                    .is_some_and(|topic| !topic.is_empty()),
             },
             acquired_max: number(SHARE_LOCKS_MAX).into(),
             allows_renewal: group_configs::text(image, group, SHARE_RENEWAL)

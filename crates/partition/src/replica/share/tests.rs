@@ -116,7 +116,6 @@ impl Simulation {
             rules: DeliveryRules {
                 deliveries_max: DELIVERIES_MAX,
                 has_dead_letters,
-                counts_discards: true,
             },
             log_start_offset: 0,
             now: 0,

@@ -17,8 +17,6 @@ pub struct DeliveryRules {
     pub deliveries_max: u16,
     /// Whether undeliverable records go to a dead-letter queue.
     pub has_dead_letters: bool,
-    /// Whether the feature level allows [`RecordState::Discarded`].
-    pub counts_discards: bool,
 }
 
 impl DeliveryRules {
@@ -42,10 +40,10 @@ impl DeliveryRules {
                 deliveries,
                 is_rejected,
             }
-        } else if self.counts_discards && !is_rejected {
-            RecordState::Discarded
-        } else {
+        } else if is_rejected {
             RecordState::Settled
+        } else {
+            RecordState::Discarded
         }
     }
 }

@@ -8,9 +8,8 @@
 //!    then on, the follower gets commit notices without delay.
 //! 2. One task per follower broker renews all of its leases in one request. The response has the
 //!    progress and the readers of each replica.
-//! 3. The leader redirects consumers only while the follower confirms the lease. A broker with an
-//!    older version never does. A broker without `replica.selector.class` confirms only the leases
-//!    that it has requested.
+//! 3. The leader redirects consumers only while the follower confirms the lease. A broker without
+//!    `replica.selector.class` confirms only the leases that it has requested.
 //! 4. The leader revokes the lease of a follower that lags, and offers it again after a backoff.
 //!    The lease of an isolated follower expires.
 //!

@@ -8,12 +8,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use drave_metadata::peer_calls;
-use drave_raft::{CallError, GroupId};
+use drave_raft::GroupId;
 use drave_storage::Unpoisoned;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::messages::RequestLeases;
-use crate::replica::Partition;
 use crate::replica::follower_fetch::LEASE_DURATION;
 use crate::requests::Partitions;
 use crate::requests::registry::PartitionSlot;
@@ -23,8 +22,8 @@ const BATCH_WAIT: Duration = Duration::from_millis(20);
 /// After a refusal, consumers are sent to the leader for this long.
 const REFUSAL_DURATION: Duration = Duration::from_secs(5);
 
-/// The partitions of one request, with their leader epochs.
-type Batch = BTreeMap<GroupId, (Arc<Partition>, i32)>;
+/// The topic and index of each partition in one request.
+type Batch = BTreeMap<GroupId, (String, i32)>;
 
 /// The next request to each leader. Each entry has a task that sends it.
 #[derive(Default)]
@@ -56,7 +55,7 @@ impl Partitions {
         if batch.is_empty() {
             tokio::spawn(send(Arc::clone(self), leader));
         }
-        batch.insert(slot.group, (partition, epoch));
+        batch.insert(slot.group, (partition.topic.clone(), partition.index));
         true
     }
 }
@@ -65,13 +64,6 @@ async fn send(partitions: Arc<Partitions>, leader: u32) {
     sleep(BATCH_WAIT).await;
     let batch = (partitions.lease_requests.0.lock().unpoisoned()).remove(&leader);
     let batch = batch.unwrap_or_default();
-    let keys = batch.values().map(|(it, _)| (it.topic.clone(), it.index));
-    let request = RequestLeases(keys.collect());
-    let response = peer_calls::call(&partitions.raft, leader, &request, LEASE_DURATION).await;
-    if matches!(response, Err(CallError::UnknownService(..))) {
-        for (partition, epoch) in batch.into_values() {
-            let mut lease = partition.read_lease.0.lock().unpoisoned();
-            lease.get_or_insert_default().refused = Some((epoch, Instant::now()));
-        }
-    }
+    let request = RequestLeases(batch.into_values().collect());
+    drop(peer_calls::call(&partitions.raft, leader, &request, LEASE_DURATION).await);
 }

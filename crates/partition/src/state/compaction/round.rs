@@ -26,7 +26,7 @@ pub(crate) struct Order {
     pub delete_horizon: i64,
     /// Set in a partial round: records up to this position supersede older records, although the
     /// round ends earlier. Every transaction with records before this position has ended. Persisted
-    /// as the last field. Requires feature level 8.
+    /// as the last field.
     #[serde(skip)]
     pub keys_end: Option<Position>,
 }

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drave_groups::{Groups, GroupsConfig};
+use drave_metadata::state::feature_level::KNOWN;
 use drave_metadata::state::image::{
     BrokerRegistration, COORDINATOR_GROUP_MIN, Image, Placement, Topic,
 };
-use drave_raft::{Levels, NodeConfig, RaftNode, ReplicaId};
+use drave_raft::{NodeConfig, RaftNode, ReplicaId};
 use drave_storage::MemoryDisk;
 use drave_storage::memory::Sync;
 use imbl::OrdMap;
@@ -117,7 +118,7 @@ impl Cluster {
                 listener,
                 peer_dead_after: Duration::from_secs(3),
                 peers_max: 16,
-                levels: Levels::default(),
+                levels: KNOWN,
                 security: None,
             };
             let raft = RaftNode::start(config, disk()).await.unwrap();

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use drave_config::MigrationPolicy;
 use drave_groups::GroupsConfig;
-use drave_metadata::state::feature_level::CONSUMER_PROTOCOL;
 use drave_metadata::state::image::Image;
 use drave_storage::MemoryDisk;
 use drave_storage::memory::Sync;
@@ -35,13 +34,9 @@ async fn a_starting_broker_does_not_permanently_reject_a_member() {
         cluster.image.send_replace(Arc::new(image.clone()));
         call(&groups, 1, member("one", epoch)).await.error_code
     };
-    let unsupported = ResponseError::UnsupportedVersion.code();
     let retriable = ResponseError::CoordinatorLoadInProgress.code();
-    assert_eq!(response(&caught_up, 1).await, unsupported);
     let mut behind = caught_up.clone();
     behind.brokers.clear();
-    assert_eq!(response(&behind, 1).await, retriable);
-    behind.feature_level = CONSUMER_PROTOCOL;
     assert_eq!(response(&behind, 0).await, retriable);
     let unknown = ResponseError::GroupIdNotFound.code();
     assert_eq!(response(&behind, 1).await, unknown);
@@ -55,9 +50,6 @@ async fn a_group_cannot_mix_protocols_if_migration_is_disabled() {
     };
     let disk = || Arc::new(MemoryDisk::new(Sync::Always));
     let cluster = Cluster::start_with(1, config, disk).await;
-    let mut image = Image::clone(&cluster.image.borrow());
-    image.feature_level = CONSUMER_PROTOCOL;
-    cluster.image.send_replace(Arc::new(image));
     let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
     join_alone(&groups, 9).await;
     let refused = call(&groups, 1, member("one", 0)).await.error_code;

@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use drave_groups::GroupsConfig;
-use drave_metadata::state::feature_level::FeatureLevel;
 use drave_metadata::state::image::Image;
 use drave_storage::memory::Sync;
 use drave_storage::{LogStore, MemoryDisk};
@@ -16,25 +15,6 @@ use tokio::time::{Instant, sleep};
 
 use super::cluster::{Cluster, topic, with_topic};
 use super::{GROUP, LONG, call, commit, committed, group, heartbeat, join, join_alone};
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_starting_broker_does_not_report_transactions_as_unsupported() {
-    let cluster = Cluster::start(1).await;
-    cluster.image.send_modify(|image| {
-        // Simulate the registration of an earlier process, from before the feature level was
-        // raised.
-        let registered = Arc::make_mut(image).brokers.get_mut(&1).unwrap();
-        let incarnation = &mut Arc::make_mut(registered).incarnation;
-        *incarnation = incarnation.wrapping_add(1);
-    });
-    let find = FindCoordinatorRequest::default()
-        .with_key_type(1)
-        .with_coordinator_keys(vec!["transaction".into()]);
-    let groups = &cluster.nodes[&1].groups;
-    let found = call(groups, 6, find).await.coordinators.remove(0);
-    let retriable = ResponseError::CoordinatorNotAvailable.code();
-    assert_eq!(found.error_code, retriable);
-}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_consumer_resumes_at_its_committed_offset_after_a_failover() {
@@ -161,9 +141,8 @@ async fn sessions_expire_on_time_while_maintenance_waits_for_the_disk() {
     syncing.abort();
 }
 
-/// A binary of the previous feature level can't read separately stored groups.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn groups_are_stored_separately_from_feature_level_2_on() {
+async fn each_group_is_stored_as_a_checkpoint_part() {
     let disk = Arc::new(MemoryDisk::new(Sync::Always));
     let cluster = Cluster::start_with(1, GroupsConfig::default(), || disk.clone()).await;
     let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
@@ -176,22 +155,10 @@ async fn groups_are_stored_separately_from_feature_level_2_on() {
         });
         parts.sum::<usize>()
     };
-    let checkpoints = || {
-        let coordinators = disk.groups().unwrap().into_iter();
-        let states = coordinators.map(|id| disk.log(id).unwrap().state());
-        states.flat_map(|state| state.checkpoints.to_vec()).max()
-    };
-    // At each level, commit until a checkpoint is written.
-    for level in [1, 2] {
-        let mut image = Image::clone(&cluster.image.borrow());
-        image.feature_level = FeatureLevel(level);
-        cluster.image.send_replace(Arc::new(image));
-        let before = checkpoints();
-        let deadline = Instant::now() + LONG;
-        while checkpoints() == before || parts() < usize::from(level - 1) {
-            assert!(Instant::now() < deadline, "nothing is stored");
-            call(&groups, 9, commit(&no_member, -1, 1)).await;
-        }
-        assert_eq!(parts(), usize::from(level - 1));
+    let deadline = Instant::now() + LONG;
+    while parts() == 0 {
+        assert!(Instant::now() < deadline, "nothing is stored");
+        call(&groups, 9, commit(&no_member, -1, 1)).await;
     }
+    assert_eq!(parts(), 1);
 }

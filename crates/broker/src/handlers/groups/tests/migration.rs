@@ -1,11 +1,10 @@
-//! Tests of groups that change their protocol, at feature levels with and without group details.
+//! Tests of groups that change their protocol.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use drave_groups::Groups;
 use drave_groups::group_type::GroupType;
-use drave_metadata::state::feature_level::{CONSUMER_PROTOCOL, FeatureLevel, GROUP_DETAILS};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{JoinGroupRequest, SyncGroupRequest};
@@ -15,13 +14,8 @@ use super::cluster::{Cluster, topic, with_topic};
 use super::consumer::member;
 use super::{GROUP, call, commit, group, heartbeat, join};
 
-const LEVELS: [FeatureLevel; 2] = [CONSUMER_PROTOCOL, GROUP_DETAILS];
-
-async fn start(level: FeatureLevel) -> (Cluster, Arc<Groups>) {
+async fn start() -> (Cluster, Arc<Groups>) {
     let cluster = Cluster::start(1).await;
-    cluster
-        .image
-        .send_modify(|image| Arc::make_mut(image).feature_level = level);
     let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
     (cluster, groups)
 }
@@ -79,25 +73,23 @@ pub(super) async fn start_static(groups: &Arc<Groups>) -> StrBytes {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_keeps_its_revision_across_protocols() {
-    for level in LEVELS {
-        let (_cluster, groups) = start(level).await;
-        for epoch in [0, -1, 0, -1] {
-            assert_eq!(call(&groups, 1, member("one", epoch)).await.error_code, 0);
-        }
-        assert_eq!(
-            call(&groups, 9, join_static(&"".into(), false))
-                .await
-                .error_code,
-            0
-        );
-        assert_eq!(call(&groups, 1, member("one", 0)).await.error_code, 0);
+    let (_cluster, groups) = start().await;
+    for epoch in [0, -1, 0, -1] {
+        assert_eq!(call(&groups, 1, member("one", epoch)).await.error_code, 0);
     }
+    assert_eq!(
+        call(&groups, 9, join_static(&"".into(), false))
+            .await
+            .error_code,
+        0
+    );
+    assert_eq!(call(&groups, 1, member("one", 0)).await.error_code, 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_protocol_upgrade_during_a_rebalance_keeps_the_partition_owner() {
     for (reports_it, is_revoking) in [(false, false), (true, false), (true, true)] {
-        let (_cluster, groups) = start(GROUP_DETAILS).await;
+        let (_cluster, groups) = start().await;
         let id = start_static(&groups).await;
         assert_eq!(
             call(&groups, 9, join_static(&id, reports_it))
@@ -116,7 +108,7 @@ async fn a_protocol_upgrade_during_a_rebalance_keeps_the_partition_owner() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replaced_static_member_does_not_fence_its_successor_in_a_mixed_group() {
-    let (_cluster, groups) = start(GROUP_DETAILS).await;
+    let (_cluster, groups) = start().await;
     let old = start_static(&groups).await;
     assert_eq!(call(&groups, 1, member("one", 0)).await.error_code, 0);
     let new = call(&groups, 9, join_static(&"".into(), false)).await;
@@ -138,61 +130,52 @@ async fn a_replaced_static_member_does_not_fence_its_successor_in_a_mixed_group(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_downgrade_keeps_the_generation_and_the_assignment_of_each_member() {
-    for level in LEVELS {
-        let (_cluster, groups) = start(level).await;
-        let coordinator = groups.coordinator(GROUP).unwrap();
-        let group_type = || coordinator.describe(GROUP).unwrap().unwrap().group_type;
-        let id = start_static(&groups).await;
-        for epoch in [0, -1] {
-            assert_eq!(call(&groups, 1, member("one", epoch)).await.error_code, 0);
-        }
-        assert_eq!(
-            group_type(),
-            GroupType::Consumer,
-            "the member is in an older epoch"
-        );
-        let generation = call(&groups, 9, join_static(&id, true)).await.generation_id;
-        let committed = call(&groups, 9, commit(&id, generation, 5)).await;
-        assert_eq!(committed.topics[0].partitions[0].error_code, 0);
-        if level < GROUP_DETAILS {
-            assert_eq!(group_type(), GroupType::Consumer);
-            assign(&groups, &id, generation, true).await;
-            continue;
-        }
-        let stored = coordinator.read(GROUP, |it| it.unwrap().classic.record.clone());
-        assert_eq!(
-            stored.await.unwrap().unwrap().members[0].assignment,
-            assignment(true)
-        );
-        let beat = call(&groups, 4, heartbeat(&id, generation)).await;
-        assert_eq!(beat.error_code, ResponseError::RebalanceInProgress.code());
-        assert_eq!(call(&groups, 9, join_static(&id, true)).await.leader, id);
-        assign(&groups, &id, generation + 1, true).await;
+    let (_cluster, groups) = start().await;
+    let coordinator = groups.coordinator(GROUP).unwrap();
+    let group_type = || coordinator.describe(GROUP).unwrap().unwrap().group_type;
+    let id = start_static(&groups).await;
+    for epoch in [0, -1] {
+        assert_eq!(call(&groups, 1, member("one", epoch)).await.error_code, 0);
     }
+    assert_eq!(
+        group_type(),
+        GroupType::Consumer,
+        "the member is in an older epoch"
+    );
+    let generation = call(&groups, 9, join_static(&id, true)).await.generation_id;
+    let committed = call(&groups, 9, commit(&id, generation, 5)).await;
+    assert_eq!(committed.topics[0].partitions[0].error_code, 0);
+    let stored = coordinator.read(GROUP, |it| it.unwrap().classic.record.clone());
+    assert_eq!(
+        stored.await.unwrap().unwrap().members[0].assignment,
+        assignment(true)
+    );
+    let beat = call(&groups, 4, heartbeat(&id, generation)).await;
+    assert_eq!(beat.error_code, ResponseError::RebalanceInProgress.code());
+    assert_eq!(call(&groups, 9, join_static(&id, true)).await.leader, id);
+    assign(&groups, &id, generation + 1, true).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn offset_retention_time_is_stored_once_all_brokers_support_it() {
-    for level in LEVELS {
-        let (_cluster, groups) = start(level).await;
-        let coordinator = groups.coordinator(GROUP).unwrap();
-        for (version, requested) in [(2, 900), (4, -1), (4, 0), (5, -1)] {
-            call(
-                &groups,
-                version,
-                commit(&"".into(), -1, 5).with_retention_time_ms(requested),
-            )
-            .await;
-            let stored = coordinator.read(GROUP, |it| it.unwrap().offsets.all().next().cloned());
-            let expected = (requested >= 0 && level == GROUP_DETAILS).then_some(requested);
-            assert_eq!(stored.await.unwrap().unwrap().retention_ms, expected);
-        }
+async fn offset_retention_time_is_stored_with_the_offsets() {
+    let (_cluster, groups) = start().await;
+    let coordinator = groups.coordinator(GROUP).unwrap();
+    for (version, requested) in [(2, 900), (4, -1), (4, 0), (5, -1)] {
+        call(
+            &groups,
+            version,
+            commit(&"".into(), -1, 5).with_retention_time_ms(requested),
+        )
+        .await;
+        let stored = coordinator.read(GROUP, |it| it.unwrap().offsets.all().next().cloned());
+        let expected = (requested >= 0).then_some(requested);
+        assert_eq!(stored.await.unwrap().unwrap().retention_ms, expected);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replaced_consumer_does_not_fence_its_classic_successor() {
-    let (_cluster, groups) = start(GROUP_DETAILS).await;
+    let (_cluster, groups) = start().await;
     let old = member("old", 0).with_instance_id(instance());
     for joining in [member("other", 0), old.clone()] {
         assert_eq!(call(&groups, 1, joining).await.error_code, 0);
@@ -207,7 +190,7 @@ async fn a_replaced_consumer_does_not_fence_its_classic_successor() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rejected_member_does_not_change_the_group_protocol() {
-    let (_cluster, groups) = start(GROUP_DETAILS).await;
+    let (_cluster, groups) = start().await;
     let id = start_static(&groups).await;
     let invalid = member("one", 0).with_subscribed_topic_regex(Some("(".into()));
     assert_eq!(
@@ -219,7 +202,7 @@ async fn a_rejected_member_does_not_change_the_group_protocol() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_protocol_upgrade_keeps_the_owner_of_a_partition_missing_from_the_metadata() {
-    let (cluster, groups) = start(GROUP_DETAILS).await;
+    let (cluster, groups) = start().await;
     start_static(&groups).await;
     for count in [0, 1] {
         let mut known = topic(1);

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use drave_groups::Groups;
-use drave_metadata::state::feature_level::CONSUMER_PROTOCOL;
 use drave_metadata::state::image::Image;
 use drave_protocol::marker::Marker;
 use kafka_protocol::ResponseError;
@@ -23,6 +22,8 @@ use super::{GROUP, call, commit, committed, group, join_alone, orders};
 use crate::handlers::groups::offset_commit::commit_in_transaction;
 
 const PRODUCER: i64 = 7;
+/// The revision at which each transaction is verified.
+const REVISION: u64 = 1;
 
 fn marker(coordinator_epoch: i32, committed: bool) -> Marker {
     Marker {
@@ -48,7 +49,7 @@ fn in_transaction(member_id: &str, generation: i32, offset: i64) -> TxnOffsetCom
 
 /// Commits offsets in a transaction that includes the group. Returns the partition's error code.
 async fn commit_pending(groups: &Groups, request: TxnOffsetCommitRequest) -> i16 {
-    let response = commit_in_transaction(groups, request, false, async { Ok(None) }).await;
+    let response = commit_in_transaction(groups, request, false, async { Ok(REVISION) }).await;
     response.topics[0].partitions[0].error_code
 }
 
@@ -81,7 +82,7 @@ async fn a_stable_offset_fetch_fails_while_a_transactional_commit_is_pending() {
     let refused = call(&groups, 2, delete).await.results.remove(0);
     assert_eq!(refused.error_code, ResponseError::NonEmptyGroup.code());
 
-    let end = coordinator.end_offsets(GROUP, marker(1, true), None);
+    let end = coordinator.end_offsets(GROUP, marker(1, true), Some(REVISION + 1));
     end.await.unwrap();
     assert_eq!(stable(&groups).await, (20, 0));
 }
@@ -93,8 +94,8 @@ async fn txn_offset_commit_is_rejected_after_its_transaction_has_ended() {
     let coordinator = groups.coordinator(GROUP).unwrap();
     // The transaction coordinator verifies the transaction, and ends it before the response
     // arrives.
-    let ended = coordinator.end_offsets(GROUP, marker(1, true), None);
-    let confirmed = async { ended.await.map(|()| None) };
+    let ended = coordinator.end_offsets(GROUP, marker(1, true), Some(REVISION + 1));
+    let confirmed = async { ended.await.map(|()| REVISION) };
     let late = commit_in_transaction(&groups, in_transaction("", -1, 20), false, confirmed).await;
     let retriable = ResponseError::CoordinatorLoadInProgress.code();
     assert_eq!(late.topics[0].partitions[0].error_code, retriable);
@@ -111,9 +112,6 @@ async fn txn_offset_commit_is_rejected_after_its_transaction_has_ended() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_consumer_protocol_member_can_commit_in_a_transaction_until_it_leaves() {
     let cluster = Cluster::start(1).await;
-    let mut image = Image::clone(&cluster.image.borrow());
-    image.feature_level = CONSUMER_PROTOCOL;
-    cluster.image.send_replace(Arc::new(image));
     let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
     for id in ["one", "two"] {
         assert_eq!(call(&groups, 1, member(id, 0)).await.error_code, 0);
@@ -137,7 +135,7 @@ async fn a_consumer_protocol_member_can_commit_in_a_transaction_until_it_leaves(
     for (leaving, expected) in [("two", 0), ("one", unknown)] {
         let leaves = async {
             assert_eq!(call(&groups, 1, member(leaving, -1)).await.error_code, 0);
-            Ok(None)
+            Ok(REVISION)
         };
         let late =
             commit_in_transaction(&groups, in_transaction("one", 2, 30), false, leaves).await;
@@ -158,7 +156,7 @@ async fn a_static_member_replaced_during_verification_cannot_commit() {
             1
         );
         assert_eq!(stable(&groups).await, (-1, 0));
-        Ok(None)
+        Ok(REVISION)
     };
     let request = in_transaction(&old, 1, 20).with_group_instance_id(instance());
     let late = commit_in_transaction(&groups, request, false, replaced).await;
@@ -202,14 +200,16 @@ async fn a_former_transaction_coordinator_does_not_end_the_next_transaction() {
         0
     );
     coordinator
-        .end_offsets(GROUP, marker(2, true), None)
+        .end_offsets(GROUP, marker(2, true), Some(REVISION + 1))
         .await
         .unwrap();
     assert_eq!(
         commit_pending(&groups, in_transaction("", -1, 200)).await,
         0
     );
-    let late = coordinator.end_offsets(GROUP, marker(1, true), None).await;
+    let late = coordinator
+        .end_offsets(GROUP, marker(1, true), Some(REVISION + 1))
+        .await;
     assert_eq!(late, Err(ResponseError::TransactionCoordinatorFenced));
     coordinator
         .end_offsets(GROUP, marker(2, false), None)

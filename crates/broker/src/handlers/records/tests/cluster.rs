@@ -1,5 +1,6 @@
 //! The test harness: brokers on in-memory disks, and helpers that build requests.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -78,6 +79,8 @@ pub(super) struct Coordinator {
     pub(super) last_marker: Mutex<Option<(Arc<Partition>, Marker)>>,
     /// The requests received: the producer, its partitions, and whether to add them.
     pub(super) verifications: Mutex<Vec<(TransactionalProducer, Vec<i32>, bool)>>,
+    /// The revision of the last verified transaction.
+    revision: AtomicU64,
 }
 
 impl TransactionCoordinator for Coordinator {
@@ -86,7 +89,7 @@ impl TransactionCoordinator for Coordinator {
         producer: &TransactionalProducer,
         partitions: Vec<TopicPartition>,
         adds: bool,
-    ) -> Result<Option<u64>, ResponseError> {
+    ) -> Result<u64, ResponseError> {
         let indexes = partitions.iter().map(|named| named.partition).collect();
         let verification = (producer.clone(), indexes, adds);
         self.verifications.lock().unpoisoned().push(verification);
@@ -97,7 +100,8 @@ impl TransactionCoordinator for Coordinator {
                 .await
                 .expect("appended");
         }
-        self.refusal.lock().unpoisoned().map_or(Ok(None), Err)
+        let revision = self.revision.fetch_add(1, Ordering::Relaxed) + 1;
+        self.refusal.lock().unpoisoned().map_or(Ok(revision), Err)
     }
 }
 

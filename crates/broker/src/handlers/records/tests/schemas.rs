@@ -4,7 +4,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drave_metadata::state::feature_level::CONDITIONAL_APPEND;
 use drave_protocol::conditional_append::{EXPECTED_OFFSET_HEADER, TOPIC_CONFIG};
 use drave_protocol::new_batch::{NewBatch, NewRecord};
 use drave_protocol::produce::ProducePartitionResponse;
@@ -158,11 +157,6 @@ async fn headers_and_schema_ids_have_no_effect_in_broker_generated_records() {
     let cluster = Cluster::start().await;
     let configs = [VALIDATED, (TOPIC_CONFIG, "true")];
     cluster.create("orders", 1, &configs).await;
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while cluster.metadata.image().feature_level < CONDITIONAL_APPEND {
-        assert!(Instant::now() < deadline, "no feature level");
-        sleep(Duration::from_millis(10)).await;
-    }
     let partitions = &cluster.partitions;
     let registry = partitions.registry();
     let topic = registry.by_name("orders").expect("created").topic.id;

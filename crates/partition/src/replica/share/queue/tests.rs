@@ -28,7 +28,6 @@ const WINDOW_BYTES: usize = 1_000;
 const DELIVERY: DeliveryRules = DeliveryRules {
     deliveries_max: 5,
     has_dead_letters: true,
-    counts_discards: true,
 };
 const ALL_RULES: QueueRules = QueueRules {
     backoff_ms: 10,
