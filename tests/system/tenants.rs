@@ -1,15 +1,16 @@
 //! Tenants that share a cluster. Each owns the names with its prefix, has its own limits, and
 //! cannot see other tenants.
 
-use drave_metadata::state::roles::PREFIX;
+use drave_api::Query;
+use drave_api::role::{AlterRole, DescribeRoles, Roles};
+use drave_metadata::state::roles::{MEMBER, PREFIX};
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
-use kafka_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
 use kafka_protocol::messages::{
-    CreatePartitionsRequest, CreateTopicsRequest, IncrementalAlterConfigsRequest,
-    ListConfigResourcesRequest, MetadataRequest,
+    CreatePartitionsRequest, CreateTopicsRequest, DescribeConfigsRequest,
+    IncrementalAlterConfigsRequest, ListConfigResourcesRequest, MetadataRequest,
 };
 
 use crate::cluster::batch::Batch;
@@ -21,9 +22,8 @@ use crate::security::{fails, run, succeeds};
 
 const TOPIC_DENIED: i16 = 29;
 const CLUSTER_DENIED: i16 = 31;
+const INVALID_REQUEST: i16 = 42;
 const POLICY_VIOLATION: i16 = 44;
-/// The config resource type of roles.
-const ROLE: i8 = 100;
 
 fn create(wire: &mut Wire, topics: &[(&str, i32)]) -> Vec<i16> {
     let topics = topics.iter().map(|(name, partitions)| {
@@ -56,6 +56,15 @@ fn topics(wire: &mut Wire) -> Vec<String> {
     let known = wire.call(12, &request).unwrap().topics;
     let names = known.iter().filter_map(|topic| topic.name.as_ref());
     names.map(|name| name.to_string()).collect()
+}
+
+/// Sets a config of a role. Returns the error code.
+fn alter_role(wire: &mut Wire, name: &str, key: &str, value: &str) -> i16 {
+    let query = Query::from(AlterRole {
+        name: name.to_owned(),
+        configs: [(key.to_owned(), Some(value.to_owned()))].into(),
+    });
+    wire.call(1, &query.to_request()).unwrap().error_code
 }
 
 #[test]
@@ -98,13 +107,20 @@ fn a_tenant_is_confined_to_its_prefix_and_its_limits() {
         (topics(&mut bob) == ["acme.a", "acme.b"]).then_some(())
     });
     // Listing roles, which `drave acl check` needs, requires the same permission as listing ACLs.
-    let roles = ListConfigResourcesRequest::default().with_resource_types(vec![ROLE]);
+    let roles = Query::from(DescribeRoles { name: None }).to_request();
     assert_eq!(bob.call(1, &roles).unwrap().error_code, CLUSTER_DENIED);
     succeeds(&drave("acl allow bob describe cluster"));
     eventually("bob to see the roles", || {
-        let known = bob.call(1, &roles).unwrap().config_resources;
+        let fields = bob.call(1, &roles).unwrap().unknown_tagged_fields;
+        let known: Roles = serde_json::from_slice(fields.get(&drave_api::TAG)?).unwrap();
         (known.len() == 2).then_some(())
     });
+    // Changing a role requires the same permission as changing ACLs.
+    let member = format!("{MEMBER}User:carol");
+    succeeds(&drave("acl allow bob alter-configs cluster"));
+    assert_eq!(alter_role(&mut bob, "initech", &member, ""), CLUSTER_DENIED);
+    succeeds(&drave("acl allow bob alter cluster"));
+    assert_eq!(alter_role(&mut bob, "initech", &member, ""), 0);
     succeeds(&drave("tenant remove-member acme bob"));
     eventually("bob to see nothing any more", || {
         topics(&mut bob).is_empty().then_some(())
@@ -160,20 +176,48 @@ fn without_an_authorizer_a_tenant_is_not_created_but_can_be_removed() {
     assert!(fails(&drave("remove")).contains("does not exist"));
 
     // Simulate a tenant that was created while the cluster had an authorizer.
-    let prefix = AlterableConfig::default()
-        .with_name(PREFIX.into())
-        .with_value(Some("unenforced.".into()));
-    let role = AlterConfigsResource::default()
-        .with_resource_type(ROLE)
-        .with_resource_name("unenforced".into())
-        .with_configs(vec![prefix]);
-    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![role]);
-    let altered = Wire::connect(&address).unwrap().call(1, &request).unwrap();
-    assert_eq!(altered.responses[0].error_code, 0);
+    let mut wire = Wire::connect(&address).unwrap();
+    assert_eq!(
+        alter_role(&mut wire, "unenforced", PREFIX, "unenforced."),
+        0
+    );
     eventually("the removal", || {
         drave("remove").status.success().then_some(())
     });
     eventually("the tenant to be gone", || {
         (!drave("remove").status.success()).then_some(())
     });
+}
+
+/// An outdated `drave acl check` would otherwise ignore roles, and print a wrong result.
+#[test]
+fn the_retired_resource_types_of_roles_mirrors_and_remote_storage_are_refused() {
+    let cluster = Cluster::start();
+    let mut wire = Wire::connect(&cluster.node(1).address()).unwrap();
+    for kind in 100..=102 {
+        let list = ListConfigResourcesRequest::default().with_resource_types(vec![kind]);
+        assert_eq!(wire.call(1, &list).unwrap().error_code, INVALID_REQUEST);
+
+        let resource = DescribeConfigsResource::default().with_resource_type(kind);
+        let describe = DescribeConfigsRequest::default().with_resources(vec![resource]);
+        let described = wire.call(4, &describe).unwrap().results.remove(0);
+        assert_eq!(described.error_code, INVALID_REQUEST);
+        assert!(
+            described
+                .error_message
+                .unwrap()
+                .contains("older than the broker")
+        );
+
+        let resource = AlterConfigsResource::default().with_resource_type(kind);
+        let alter = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+        let altered = wire.call(1, &alter).unwrap().responses.remove(0);
+        assert_eq!(altered.error_code, INVALID_REQUEST);
+        assert!(
+            altered
+                .error_message
+                .unwrap()
+                .contains("older than the broker")
+        );
+    }
 }

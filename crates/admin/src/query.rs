@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use drave_api::{Query, Question};
-use drave_client::{ClientError, Connection, check};
+use drave_client::{ClientError, Cluster, Connection, check};
+use drave_metadata::state::feature_level::FEATURE;
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::DescribeClusterRequest;
+use kafka_protocol::messages::{ApiVersionsRequest, DescribeClusterRequest};
 
 /// Sends a query to the broker of `connection`, without retries.
 ///
@@ -57,6 +58,16 @@ fn unsupported(connection: &Connection) -> ClientError {
 /// Whether a query has failed because the broker does not know it.
 pub fn is_unsupported(error: &ClientError) -> bool {
     error.code() == Some(ResponseError::UnsupportedVersion.code())
+}
+
+/// Whether a broker of the cluster is drave, of any version. Tells an older drave from Kafka after
+/// an error that [`is_unsupported`].
+pub async fn is_drave(cluster: &Cluster) -> Result<bool, ClientError> {
+    let request = ApiVersionsRequest::default()
+        .with_client_software_name("drave".into())
+        .with_client_software_version(env!("CARGO_PKG_VERSION").into());
+    let features = cluster.wait_and_call(&request).await?.supported_features;
+    Ok(features.iter().any(|it| it.name.as_str() == FEATURE))
 }
 
 /// Replaces the subject of a refusal, for example with `mirror east`. An error that

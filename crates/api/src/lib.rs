@@ -16,6 +16,10 @@
 //!   answer needs `#[serde(default)]`.
 
 pub mod broker;
+pub mod mirror;
 mod query;
+pub mod remote;
+pub mod restore;
+pub mod role;
 
 pub use self::query::{QUERY_BYTES_MAX, Query, Question, TAG};

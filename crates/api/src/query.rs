@@ -7,7 +7,7 @@ use kafka_protocol::messages::DescribeClusterRequest;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::broker;
+use crate::{broker, mirror, remote, restore, role};
 
 /// The tag of the query in a DescribeCluster request, and of the answer in the response. It is far
 /// above the tags that Kafka may add.
@@ -46,6 +46,21 @@ macro_rules! queries {
 
 queries! {
     ExposedDirectories(broker::ExposedDirectories) -> Vec<String>,
+
+    DescribeMirrors(mirror::DescribeMirrors) -> Vec<mirror::Description>,
+    AlterMirror(mirror::AlterMirror) -> (),
+    VerifyMirrorRecords(mirror::VerifyRecords) -> mirror::Verified,
+    VerifyMirrorKeys(mirror::VerifyKeys) -> mirror::VerifiedKeys,
+
+    DescribeRemote(remote::DescribeRemote) -> remote::Status,
+    OperateRemote(remote::Action) -> (),
+    DescribeCheck(remote::DescribeCheck) -> remote::CheckReport,
+    DescribeRestore(restore::DescribeRestore) -> Option<restore::Progress>,
+    PreviewRestore(restore::PreviewRestore) -> restore::Preview,
+    ListBackup(restore::ListBackup) -> restore::Backup,
+
+    DescribeRoles(role::DescribeRoles) -> role::Roles,
+    AlterRole(role::AlterRole) -> (),
 }
 
 impl Query {

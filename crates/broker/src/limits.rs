@@ -17,8 +17,6 @@ pub const ENVELOPE_BYTES_MAX: usize = MIB;
 /// Buffer size of the pipe between the console's client and the inter-broker connections.
 pub(crate) const ENVELOPE_PIPE_BYTES: usize = 256 * KIB;
 
-/// Maximum size of a request that creates or changes a mirror, including its certificates.
-pub(crate) const MIRROR_REQUEST_BYTES_MAX: usize = MIB;
 /// Maximum number of offsets in one consumer lag request to a partition leader.
 pub(crate) const LAG_POSITIONS_MAX: usize = 20_000;
 /// Maximum number of records that the leader reads from disk per lag request to determine their

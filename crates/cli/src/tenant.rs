@@ -8,9 +8,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context, ensure};
 use clap::Subcommand;
 use drave_admin::inspect::acls;
-use drave_admin::inspect::configs::Owner;
 use drave_admin::inspect::topics;
-use drave_admin::operate;
 use drave_client::{ClientError, Cluster, str_bytes};
 use drave_metadata::state::acls::{ANY, Operation, PatternType, Permission, ResourceType};
 use drave_metadata::state::roles::{MEMBER, PARTITIONS_MAX, PREFIX, members, principal};
@@ -144,7 +142,7 @@ pub async fn run(command: TenantCommand) -> anyhow::Result<()> {
                     .with_context(|| format!("tenant {name} needs ACLs, so nothing was changed"))?;
                 quota::validate(cluster, &entity, &quota).await?;
                 // Create the ACLs last, so that no member has permissions without the limits.
-                operate::configs::alter(cluster, Owner::Role(&name), &configs, &[]).await?;
+                roles::set(cluster, &name, &configs).await?;
                 quota::set(cluster, &entity, &quota).await?;
                 acl::create(cluster, OWN.map(|of| prefix_acl(&name, of)).into(), &name).await
             };
@@ -199,12 +197,12 @@ async fn change(args: Members, are_in: bool) -> anyhow::Result<()> {
         let keys: Vec<String> = users.iter().map(|user| key(user)).collect();
         if are_in {
             let set: Vec<_> = keys.into_iter().map(|key| (key, String::new())).collect();
-            return operate::configs::alter(cluster, Owner::Role(name), &set, &[]).await;
+            return roles::set(cluster, name, &set).await;
         }
         for (user, key) in users.iter().zip(&keys) {
             ensure!(known.contains_key(key), "{user} is not a member of {name}");
         }
-        operate::configs::alter(cluster, Owner::Role(name), &[], &keys).await
+        roles::remove(cluster, name, &keys).await
     };
     args.connect.run(change).await?;
     let done = json!({ "tenant": name, "users": users });
@@ -237,7 +235,7 @@ async fn remove(cluster: &Cluster, name: &str) -> anyhow::Result<()> {
     quota::remove(cluster, &entity, &quotas).await?;
     // A member may have been added meanwhile.
     let keys: Vec<String> = known(cluster, name).await?.into_keys().collect();
-    operate::configs::alter(cluster, Owner::Role(name), &[], &keys).await
+    roles::remove(cluster, name, &keys).await
 }
 
 async fn list(cluster: &Cluster) -> anyhow::Result<Vec<TenantLine>> {

@@ -1,4 +1,4 @@
-//! drave's private extensions of Kafka's protocol: tagged fields and config resource types.
+//! drave's private extensions of Kafka's protocol: tagged fields.
 //!
 //! This file assigns all numbers. The tags are far above those that Kafka may add, and other
 //! clients ignore them. Each submodule encodes one field.
@@ -90,13 +90,3 @@ pub const SHARE_LAG: i32 = (1 << 20) + 3;
 pub const REBALANCES: i32 = 7_290;
 /// [`group_pause`], in the requests that list or describe groups, and in their responses' groups.
 pub const GROUP_PAUSE: i32 = 7_291;
-
-/// The config resource type of roles and tenants. Kafka's own types are powers of two.
-pub const ROLE: i8 = 100;
-/// The config resource type of mirrors.
-pub const MIRROR: i8 = 101;
-/// The config resource type of remote storage.
-pub const REMOTE: i8 = 102;
-/// A JSON message about a [`MIRROR`] or about [`REMOTE`] storage, in the resources of the
-/// IncrementalAlterConfigs request and of the DescribeConfigs request and response.
-pub const RESOURCE_MESSAGE: i32 = 7_298;

@@ -1,7 +1,7 @@
 //! This broker's metrics for each mirror. The only label is the mirror's name.
 
+use drave_api::mirror::{PartitionStatus, ProblemKind};
 use drave_broker::broker::Broker;
-use drave_metadata::mirror_api::{PartitionStatus, ProblemKind};
 
 /// Values of one mirror on this broker.
 #[derive(Clone, Debug)]

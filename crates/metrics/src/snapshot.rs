@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
+use drave_api::remote::Sizes;
 use drave_auth::quotas::ThrottledUser;
 use drave_broker::broker::Broker;
 use drave_broker::collectors::{ListenerMetrics, RestMetrics, ScrubMetrics};
@@ -16,7 +17,6 @@ use drave_kafka_server::refused_clients::RefusedClient;
 use drave_kafka_server::request_metrics::ApiRequestMetrics;
 use drave_metadata::broker::progress;
 use drave_metadata::broker::view::PartitionInfo;
-use drave_metadata::remote_api::Sizes;
 use drave_metadata::state::image::{Image, METADATA_GROUP, PARTITION_GROUP_MIN};
 use drave_partition::compaction::throttle::{Backlog, CompactionTotals};
 use drave_partition::traffic::{self, Totals};

@@ -8,12 +8,12 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use drave_api::mirror::Problem;
 use drave_auth::client_properties::{self, Properties, Resolve};
 use drave_base::java_properties;
 use drave_client::{Restrictions, SaslMechanism, Security};
 use drave_config::memory::Memory;
 use drave_config::{Config, requires_peer_tls};
-use drave_metadata::mirror_api::Problem;
 use drave_metadata::state::mirror_schemas::is_valid_url;
 use drave_metadata::state::mirror_secrets;
 use drave_metadata::state::mirrors::{Credentials, Settings};

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use drave_api::mirror::{Action, Problem};
 use drave_base::pattern::Pattern;
 use drave_metadata::SUBMIT_TIMEOUT;
-use drave_metadata::mirror_api::{Action, Problem};
 use drave_metadata::state::command::Refusal;
 use drave_metadata::state::mirror_changes::{MirrorChange, MirrorError};
 use drave_metadata::state::mirror_copies::CopyId;
@@ -26,9 +26,7 @@ impl Mirroring {
             let caught_up = self.metadata.catch_up(SUBMIT_TIMEOUT).await;
             caught_up.map_err(|error| error.refusal())?;
             let id = match action {
-                Action::Create { .. } | Action::CreateWithSchemas { .. } => {
-                    self.check_new(name).map(|()| Uuid::new_v4())?
-                }
+                Action::Create { .. } => self.check_new(name).map(|()| Uuid::new_v4())?,
                 _ => self.mirror(name)?.id,
             };
             self.change(name, id, self.validate(name, action).await?)
@@ -172,18 +170,14 @@ impl Mirroring {
             Action::Create {
                 settings,
                 credentials,
-            } => {
-                self.check_source(&settings, &credentials, None).await?;
-                MirrorChange::Create(settings, credentials)
-            }
-            Action::CreateWithSchemas {
-                settings,
-                credentials,
                 url,
             } => {
-                self.check_source(&settings, &credentials, Some(url.as_str()))
+                self.check_source(&settings, &credentials, url.as_deref())
                     .await?;
-                MirrorChange::CreateWithSchemas(settings, credentials, url)
+                match url {
+                    Some(url) => MirrorChange::CreateWithSchemas(settings, credentials, url),
+                    None => MirrorChange::Create(settings, credentials),
+                }
             }
             Action::Update {
                 settings,

@@ -4,9 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use drave_api::mirror::Problem;
 use drave_client::{Cluster, Connection, str_bytes};
 use drave_config::limits::FETCH_BYTES_MAX;
-use drave_metadata::mirror_api::Problem;
 use drave_metadata::state::topic_configs::{Kind, Source, check_topic_config, topic_config};
 use futures_util::future::join_all;
 use kafka_protocol::messages::DescribeConfigsRequest;

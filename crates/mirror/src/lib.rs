@@ -17,6 +17,7 @@
 extern crate drave_simulation as tokio;
 
 mod access;
+mod account;
 mod actions;
 mod audit;
 mod completion;

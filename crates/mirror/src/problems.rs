@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
+use drave_api::mirror::{Problem, ProblemKind};
 use drave_client::ClientError;
-use drave_metadata::mirror_api::{Problem, ProblemKind};
 use drave_metadata::state::mirror_secrets;
 use drave_metadata::state::mirrors::Stop;
 use drave_metadata::state::names::summarize;

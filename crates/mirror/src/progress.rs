@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 
-use drave_metadata::mirror_api::{Finding, Problem};
+use drave_api::mirror::{Finding, Problem};
 use drave_metadata::state::mirrors::Stop;
 use drave_partition::Partition;
 use drave_raft::GroupId;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use drave_api::mirror::Problem;
 use drave_base::planted_bugs;
 use drave_client::{Cluster, Connection, PinnedId, topic_name};
-use drave_metadata::mirror_api::Problem;
 use drave_metadata::state::mirrors::Mirror;
 use drave_primitives::CollectTree;
 use drave_protocol::legacy;

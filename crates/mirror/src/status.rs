@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use drave_metadata::mirror_api::{
+use drave_api::mirror::{
     Description, PartitionStatus, Problem, Readiness, SchemaStatus, TopicStatus,
 };
 use drave_metadata::peer_calls::{self, Service, peer_request};
@@ -195,7 +195,7 @@ impl Mirroring {
         )
         .await;
         let (image, description) = (self.metadata.image(), description?);
-        let account = description.count(&image, &*self.mirror(name)?);
+        let account = crate::account::count(&description, &image, &*self.mirror(name)?);
         Ok(Description {
             account,
             readiness: checked.unwrap_or_default(),

@@ -10,8 +10,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use drave_api::mirror::{Difference, Problem, ProblemKind, Verified, VerifiedKeys};
 use drave_client::Connection;
-use drave_metadata::mirror_api::{Difference, Problem, ProblemKind, Verified, VerifiedKeys};
 use drave_metadata::state::command::Refusal;
 use drave_metadata::state::mirror_changes::MirrorError;
 use drave_metadata::state::mirrors::{Mirror, MirroredTopic};

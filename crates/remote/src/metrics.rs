@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 
-use drave_metadata::remote_api::Backup;
+use drave_api::remote::Backup;
 
 use crate::Remote;
 use crate::problems::Activity;

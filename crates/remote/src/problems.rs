@@ -42,7 +42,7 @@ impl Activity {
             Activity::Read => "read",
             Activity::Backup => "backup",
             Activity::Collection => "collection",
-            Activity::Integrity => drave_metadata::remote_api::INTEGRITY,
+            Activity::Integrity => drave_api::remote::INTEGRITY,
             Activity::Repack => "repack",
         }
     }

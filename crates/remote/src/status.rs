@@ -4,10 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use drave_api::remote::{Backup, BrokerStatus, Mode, Problem, Sizes, Status, Tiers, TopicStatus};
 use drave_metadata::peer_calls::{self, Service, peer_request};
-use drave_metadata::remote_api::{
-    Backup, BrokerStatus, Mode, Problem, Sizes, Status, Tiers, TopicStatus,
-};
 use drave_metadata::state::topic_configs::RemoteStorage;
 use drave_partition::Partition;
 use drave_partition::tiers::manifest::ChainKind;

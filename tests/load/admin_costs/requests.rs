@@ -2,7 +2,8 @@
 
 use std::ops::Range;
 
-use drave_extensions::ROLE;
+use drave_api::Query;
+use drave_api::role::AlterRole;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Request, StrBytes};
 
@@ -141,7 +142,9 @@ impl Admin {
 
     pub(super) fn create_tenant(&mut self, number: usize) {
         let name = format!("tenant-{number}");
-        self.set_config((ROLE, &name), "prefix", &format!("{name}."));
+        let configs = [("prefix".to_owned(), Some(format!("{name}.")))].into();
+        let query = Query::from(AlterRole { name, configs });
+        succeeded([self.call(1, query.to_request()).error_code]);
     }
 
     pub(super) fn elect_leaders(&mut self, number: Option<usize>) {

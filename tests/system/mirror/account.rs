@@ -1,7 +1,7 @@
 //! A mirror's account outlives its controller and its source, and no other cluster replaces that
 //! source without the operator's decision.
 
-use drave_metadata::mirror_api::ProblemKind;
+use drave_api::mirror::ProblemKind;
 use drave_metadata::state::account::{Cause, Row};
 use drave_metadata::state::mirrors::Phase;
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use drave_api::mirror::ProblemKind;
 use drave_config::limits::FETCH_BYTES_MAX;
-use drave_metadata::mirror_api::ProblemKind;
 
 use super::mock::Mock;
 use super::operator::Mirror;

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use drave_metadata::mirror_api::ProblemKind;
+use drave_api::mirror::ProblemKind;
 
 use super::mock::Mock;
 use super::operator::{Mirror, drave};

@@ -3,7 +3,7 @@
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use drave_metadata::mirror_api::{Description, PartitionStatus, ProblemKind};
+use drave_api::mirror::{Description, PartitionStatus, ProblemKind};
 use drave_metadata::state::mirrors::Phase;
 use kafka_protocol::messages::ApiVersionsRequest;
 

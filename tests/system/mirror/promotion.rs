@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use drave_metadata::mirror_api::FindingKind;
+use drave_api::mirror::FindingKind;
 use drave_metadata::state::mirrors::Phase;
 
 use super::mock::Mock;

@@ -1,6 +1,6 @@
 //! Partitions whose mirroring stays stopped, the restart of an initial copy, and `mirror resync`.
 
-use drave_metadata::mirror_api::ProblemKind;
+use drave_api::mirror::ProblemKind;
 use kafka_protocol::messages::MetadataRequest;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 

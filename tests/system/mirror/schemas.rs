@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 
-use drave_metadata::mirror_api::ProblemKind;
+use drave_api::mirror::ProblemKind;
 use serde_json::json;
 
 use super::operator::{Mirror, drave, finish, spawn, wait_for_level};

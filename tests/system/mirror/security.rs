@@ -462,18 +462,17 @@ fn the_allowlist_covers_bootstrap_and_advertised_addresses() {
 
 #[test]
 fn a_password_in_an_address_is_refused_and_not_audited() {
-    use drave_extensions::{MIRROR, RESOURCE_MESSAGE};
-    use kafka_protocol::messages::IncrementalAlterConfigsRequest;
-    use kafka_protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
+    use drave_api::Query;
+    use drave_api::mirror::AlterMirror;
 
     let target = Broker::start("PLAINTEXT", "--audit-topic-enable=true");
     let bootstrap = format!("alice:{SECRET}@{}", target.cluster.address(1));
     let action = json!({ "create": { "settings": { "bootstrap": bootstrap }, "credentials": {} } });
-    let resource = AlterConfigsResource::default()
-        .with_resource_type(MIRROR)
-        .with_resource_name("old".into())
-        .with_unknown_tagged_field(RESOURCE_MESSAGE, action.to_string().into());
-    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+    let query = AlterMirror {
+        name: "old".to_owned(),
+        action: serde_json::from_value(action).unwrap(),
+    };
+    let request = Query::from(query).to_request();
     let response = format!("{:?}", target.cluster.kafka().any(1, &request).unwrap());
     assert!(
         response.contains("HOST:PORT") && !response.contains(SECRET),

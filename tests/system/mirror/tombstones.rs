@@ -1,6 +1,6 @@
 //! A copy of a compacted topic has the keys of its source, or its partition stops.
 
-use drave_metadata::mirror_api::ProblemKind;
+use drave_api::mirror::ProblemKind;
 
 use super::mock::{Log, Mock};
 use super::operator::{Mirror, drave};

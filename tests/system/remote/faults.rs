@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use drave_metadata::remote_api::{CheckReport, Finding};
+use drave_api::remote::{CheckReport, Finding};
 use kafka_protocol::messages::FetchRequest;
 
 use super::DAY_MS;

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
-use drave_metadata::remote_api::Status;
+use drave_api::remote::Status;
 use serde::de::DeserializeOwned;
 
 use super::bucket::Bucket;

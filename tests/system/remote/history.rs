@@ -3,7 +3,7 @@
 use std::fs;
 
 use drave_admin::inspect::times;
-use drave_metadata::restore_api::Progress;
+use drave_api::restore::Progress;
 
 use super::fixture::Site;
 use super::restore::assert_contains;

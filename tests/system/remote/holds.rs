@@ -1,6 +1,6 @@
 //! Holds on retention in both tiers, and the count of records that expire unread.
 
-use drave_metadata::mirror_api::Description;
+use drave_api::mirror::Description;
 use drave_metadata::state::retention_holds::RESTORE_HOLD;
 use kafka_protocol::messages::AlterConfigsRequest;
 use kafka_protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};

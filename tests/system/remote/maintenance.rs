@@ -3,7 +3,7 @@
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use drave_metadata::remote_api::CheckReport;
+use drave_api::remote::CheckReport;
 
 use super::bucket::Bucket;
 use super::fixture::{NO_BACKUP, NO_COLLECTOR, Site};

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use drave_metadata::remote_api::{CheckReport, Mode, Status};
+use drave_api::remote::{CheckReport, Mode, Status};
 use serde_json::{Value, json};
 
 use super::fixture::{NO_BACKUP, Site, URL_FLAG};

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use drave_metadata::restore_api::Backup;
+use drave_api::restore::Backup;
 use serde_json::Value;
 
 use super::fixture::{ACLS, NO_COLLECTOR, Site};

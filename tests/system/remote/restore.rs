@@ -5,8 +5,8 @@ use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 
-use drave_metadata::remote_api::Status;
-use drave_metadata::restore_api::{Backup, Progress};
+use drave_api::remote::Status;
+use drave_api::restore::{Backup, Progress};
 use drave_remote::catalog::PartitionBackup;
 
 use super::TRANSACTION_TIMEOUT_MS;

@@ -3,7 +3,7 @@
 use std::fs;
 
 use drave_admin::inspect::times;
-use drave_metadata::restore_api::CatalogId;
+use drave_api::restore::CatalogId;
 use drave_remote::catalog::{Catalog, Transactions};
 use drave_remote::format::Key;
 use kafka_protocol::records::Compression;

@@ -4,7 +4,7 @@ use std::fs;
 use std::ops::Range;
 
 use drave_admin::inspect::times;
-use drave_metadata::restore_api::Progress;
+use drave_api::restore::Progress;
 use drave_metadata::state::account::Cause;
 
 use super::fixture::Site;

@@ -1,7 +1,7 @@
 //! Restores single topics from a cluster's own bucket.
 
 use drave_admin::inspect::times;
-use drave_metadata::restore_api::Backup;
+use drave_api::restore::Backup;
 
 use super::TRANSACTION_TIMEOUT_MS;
 use super::fixture::{NO_BACKUP, Site};

@@ -3,7 +3,6 @@
 use std::fmt;
 
 use drave_client::{Cluster, check, str_bytes};
-use drave_extensions::ROLE;
 use kafka_protocol::messages::DescribeConfigsRequest;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use serde::Serialize;
@@ -19,8 +18,6 @@ pub enum Owner<'a> {
     Broker(u32),
     /// The cluster-wide defaults for all brokers.
     Brokers,
-    /// A role, by name.
-    Role(&'a str),
     /// A group, by id.
     Group(&'a str),
 }
@@ -40,7 +37,6 @@ impl<'a> Owner<'a> {
             Owner::Topic(name) => (2, name.to_owned()),
             Owner::Broker(id) => (4, id.to_string()),
             Owner::Brokers => (4, String::new()),
-            Owner::Role(name) => (ROLE, name.to_owned()),
             Owner::Group(name) => (32, name.to_owned()),
         }
     }
@@ -52,7 +48,6 @@ impl fmt::Display for Owner<'_> {
             Owner::Topic(name) => write!(f, "topic {name}"),
             Owner::Broker(id) => write!(f, "broker {id}"),
             Owner::Brokers => f.write_str("all brokers"),
-            Owner::Role(name) => write!(f, "role {name}"),
             Owner::Group(name) => write!(f, "group {name}"),
         }
     }

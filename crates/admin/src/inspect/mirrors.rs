@@ -2,70 +2,47 @@
 
 use std::fmt;
 
-use drave_client::{ClientError, Cluster, Connection, check, str_bytes};
-use drave_extensions::{MIRROR, RESOURCE_MESSAGE};
-use drave_metadata::mirror_api::{
-    Description, PartitionStatus, Problem, ProblemKind, Query, TopicStatus,
+use drave_api::Question;
+use drave_api::mirror::{
+    DescribeMirrors, Description, PartitionStatus, Problem, ProblemKind, TopicStatus,
 };
+use drave_client::{ClientError, Cluster, Connection};
 use drave_metadata::state::mirrors::Phase;
-use kafka_protocol::ResponseError;
-use kafka_protocol::messages::DescribeConfigsRequest;
-use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 
 use super::plural::count;
+use crate::query::{about, ask};
 
 /// Describes one mirror, or all mirrors if `name` is empty. Retries with other brokers.
 pub async fn describe(cluster: &Cluster, name: &str) -> Result<Vec<Description>, ClientError> {
     let attempt = || async {
         // Refreshes the broker list, and fails over if the current broker does not respond.
         cluster.metadata(Some(&[]), false).await?;
-        query(cluster, &cluster.any().await?, name, &Query::Describe).await
+        let question = DescribeMirrors {
+            name: name.to_owned(),
+        };
+        query(cluster, &cluster.any().await?, name, question).await
     };
     cluster.retry(cluster.retry_timeout(), attempt).await
 }
 
-/// Sends a query to one broker.
-pub async fn query<T: DeserializeOwned>(
+/// Sends a query about the mirror `name` to one broker.
+pub async fn query<Q: Question>(
     cluster: &Cluster,
     broker: &Connection,
     name: &str,
-    query: &Query,
-) -> Result<T, ClientError> {
-    let message = serde_json::to_vec(query).expect("a query contains no maps");
-    let resource = DescribeConfigsResource::default()
-        .with_resource_type(MIRROR)
-        .with_resource_name(str_bytes(name))
-        .with_unknown_tagged_field(RESOURCE_MESSAGE, message.into());
-    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+    question: Q,
+) -> Result<Q::Answer, ClientError> {
     // Use half of the retry timeout, to leave time for a retry on another broker.
-    let mut response = broker.call(&request, cluster.retry_timeout() / 2).await?;
-    let result = response.results.pop().unwrap_or_default();
-    check_response(name, result.error_code, result.error_message.as_deref())?;
-    let field = result.unknown_tagged_fields.get(&RESOURCE_MESSAGE);
-    serde_json::from_slice(&field.cloned().unwrap_or_default()).map_err(|error| {
-        ClientError::Malformed {
-            address: broker.address().to_owned(),
-            reason: error.to_string(),
-        }
-    })
+    let answer = ask(broker, question, cluster.retry_timeout() / 2).await;
+    answer.map_err(|error| about_mirror(error, name))
 }
 
-/// Converts an error code. Brokers without mirrors reject the resource type as an invalid request.
-pub(crate) fn check_response(
-    name: &str,
-    code: i16,
-    message: Option<&str>,
-) -> Result<(), ClientError> {
-    let about = || match name {
-        _ if code == ResponseError::InvalidRequest.code() => {
-            "--bootstrap must name a drave cluster that supports this mirror request".to_owned()
-        }
-        "" => "mirrors".to_owned(),
-        _ => format!("mirror {name}"),
-    };
-    check(code, about, message)
+pub(crate) fn about_mirror(error: ClientError, name: &str) -> ClientError {
+    match name {
+        "" => about(error, "mirrors"),
+        _ => about(error, format!("mirror {name}")),
+    }
 }
 
 /// A mirror with its state and its total lag.

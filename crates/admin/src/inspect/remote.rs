@@ -1,13 +1,14 @@
 //! Queries remote storage.
 
-use drave_client::{ClientError, Cluster, Connection, check};
-use drave_extensions::{REMOTE, RESOURCE_MESSAGE};
-use drave_metadata::remote_api::{Query, Status};
-use kafka_protocol::messages::DescribeConfigsRequest;
-use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use serde::de::DeserializeOwned;
+use drave_api::Question;
+use drave_api::remote::{DescribeRemote, Status};
+use drave_client::{ClientError, Cluster, Connection};
 
 use super::plural::count;
+use crate::query::{about, ask};
+
+/// The subject of a refusal.
+pub(crate) const SUBJECT: &str = "remote storage";
 
 /// Returns the remote storage status of one topic, or of all topics if `topic` is `None`.
 pub async fn status(
@@ -16,33 +17,20 @@ pub async fn status(
     partitions: bool,
 ) -> Result<Status, ClientError> {
     let topic = topic.map(str::to_owned);
-    query(cluster, None, &Query::Status { topic, partitions }).await
+    query(cluster, None, DescribeRemote { topic, partitions }).await
 }
 
 /// Sends a query to the broker at `address`, or to any broker, with retries.
-pub async fn query<T: DeserializeOwned>(
+pub async fn query<Q: Question + Clone>(
     cluster: &Cluster,
     address: Option<&str>,
-    query: &Query,
-) -> Result<T, ClientError> {
-    let message = serde_json::to_vec(query).expect("a query contains no maps");
-    let resource = DescribeConfigsResource::default()
-        .with_resource_type(REMOTE)
-        .with_unknown_tagged_field(RESOURCE_MESSAGE, message.into());
-    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+    question: Q,
+) -> Result<Q::Answer, ClientError> {
     let attempt = || async {
         let broker = connect(cluster, address).await?;
         // Use half of the retry timeout, to leave time for a retry on another broker.
-        let mut response = broker.call(&request, cluster.retry_timeout() / 2).await?;
-        let mut result = response.results.pop().unwrap_or_default();
-        check_response(result.error_code, result.error_message.as_deref())?;
-        let field = result.unknown_tagged_fields.remove(&RESOURCE_MESSAGE);
-        serde_json::from_slice::<T>(&field.unwrap_or_default()).map_err(|error| {
-            ClientError::Malformed {
-                address: broker.address().to_owned(),
-                reason: error.to_string(),
-            }
-        })
+        let answer = ask(&broker, question.clone(), cluster.retry_timeout() / 2).await;
+        answer.map_err(|error| about(error, SUBJECT))
     };
     cluster.retry(cluster.retry_timeout(), attempt).await
 }
@@ -57,10 +45,6 @@ pub(crate) async fn connect(
     // Refreshes the broker list, and fails over if the current broker does not respond.
     cluster.metadata(Some(&[]), false).await?;
     cluster.any().await
-}
-
-pub(crate) fn check_response(code: i16, message: Option<&str>) -> Result<(), ClientError> {
-    check(code, || "remote storage".to_owned(), message)
 }
 
 /// Lists an overdue backup, broker problems and unresponsive brokers. Merges identical problems.

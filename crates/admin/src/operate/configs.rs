@@ -1,4 +1,4 @@
-//! Sets configs of topics, brokers, groups and roles.
+//! Sets configs of topics, brokers and groups.
 
 use drave_client::{Cluster, check, str_bytes};
 use kafka_protocol::messages::IncrementalAlterConfigsRequest;

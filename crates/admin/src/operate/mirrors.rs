@@ -1,39 +1,28 @@
 //! Creates, changes, promotes and deletes mirrors.
 
-use drave_client::{ClientError, Cluster, Connection, str_bytes};
-use drave_extensions::{MIRROR, RESOURCE_MESSAGE};
-use drave_metadata::mirror_api::Action;
+use drave_api::mirror::{Action, AlterMirror};
+use drave_client::{ClientError, Cluster, Connection};
 use drave_metadata::state::mirror_secrets;
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::IncrementalAlterConfigsRequest;
-use kafka_protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
 
-use crate::inspect::mirrors::check_response;
+use crate::inspect::mirrors::about_mirror;
+use crate::query::ask;
 
 /// Changes a mirror. Retries only idempotent actions.
 pub async fn act(cluster: &Cluster, name: &str, action: &Action) -> Result<(), ClientError> {
-    let message = serde_json::to_vec(action).expect("all map keys are strings");
-    let resource = AlterConfigsResource::default()
-        .with_resource_type(MIRROR)
-        .with_resource_name(str_bytes(name))
-        .with_unknown_tagged_field(RESOURCE_MESSAGE, message.into());
-    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
     let attempt = || async {
         cluster.metadata_with_retry(Some(&[])).await?;
         let broker = cluster.any().await?;
         check_encryption(cluster, &broker, action)?;
-        for response in broker
-            .call(&request, cluster.retry_timeout())
-            .await?
-            .responses
-        {
-            check_response(name, response.error_code, response.error_message.as_deref())?;
-        }
-        Ok(())
+        let question = AlterMirror {
+            name: name.to_owned(),
+            action: action.clone(),
+        };
+        let outcome = ask(&broker, question, cluster.retry_timeout()).await;
+        outcome.map_err(|error| about_mirror(error, name))
     };
     match action {
         Action::Create { .. }
-        | Action::CreateWithSchemas { .. }
         | Action::Delete
         | Action::DeleteWithTopics { .. }
         | Action::Resync { .. } => attempt().await,

@@ -6,11 +6,12 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use drave_metadata::remote_api::{Action, Query};
-use drave_metadata::restore_api::{
-    Backup, Choice, Discarded, Options, PartitionProgress, Preview, Progress, Request, Step,
+use drave_api::Question;
+use drave_api::remote::Action;
+use drave_api::restore::{
+    Choice, DescribeRestore, Discarded, ListBackup, Options, PartitionProgress, Preview,
+    PreviewRestore, Progress, Request, Step,
 };
-use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -20,7 +21,10 @@ const GAPS_WAIT: Duration = Duration::from_secs(2);
 /// The command's connection to the cluster and to the operator.
 pub trait Terminal {
     /// Sends a query, and retries transient failures.
-    fn query<T: DeserializeOwned>(&mut self, query: Query) -> impl Future<Output = Result<T>>;
+    fn query<Q: Question + Clone>(
+        &mut self,
+        question: Q,
+    ) -> impl Future<Output = Result<Q::Answer>>;
     /// Sends an action, and retries transient failures.
     fn act(&mut self, action: Action) -> impl Future<Output = Result<()>>;
     /// Shows an event. An error ends the command.
@@ -68,7 +72,7 @@ impl Command {
     /// Begins the restore unless it has begun, and waits for its end.
     pub async fn run(&self, terminal: &mut impl Terminal) -> Result<Report> {
         let request = &self.request;
-        let before: Option<Progress> = terminal.query(Query::Restore).await?;
+        let before = terminal.query(DescribeRestore).await?;
         let finished = before.filter(|it| it.step == Step::Done).map(|it| it.id);
         self.begin(terminal).await?;
         let progress = self.follow(terminal).await?;
@@ -99,7 +103,7 @@ impl Command {
             ));
         } else if report.was_finished && self.copies_newest() {
             let from = request.from.clone();
-            let newest: Backup = terminal.query(Query::List { from }).await?;
+            let newest = terminal.query(ListBackup { from }).await?;
             let refusal = "nothing was restored: an earlier command has restored an older backup; \
                            to restore the newest one, delete the restored topics or use a new cluster";
             // The backup of a deleted topic no longer changes.
@@ -128,30 +132,26 @@ impl Command {
             None => self.preview(terminal).await?,
         };
         terminal.show(Event::Beginning(preview.as_ref()))?;
-        let (request, options) = (self.request.clone(), self.options);
         let choice = Choice {
             catalog: preview.and_then(|it| it.catalog),
             ..self.choice
         };
-        let action = if choice != Choice::default() {
-            Action::RestoreChosen(request, options, choice)
-        } else if options == Options::default() {
-            Action::Restore(request)
-        } else {
-            Action::RestoreWith(request, options)
+        let action = Action::Restore {
+            request: self.request.clone(),
+            options: self.options,
+            choice,
         };
         terminal.act(action).await?;
         terminal.show(Event::Begun)
     }
 
     async fn preview(&self, terminal: &mut impl Terminal) -> Result<Option<Discarded>> {
-        let query = Query::Preview {
+        let query = PreviewRestore {
             from: self.request.from.clone(),
             before_adoption: self.choice.before_adoption,
         };
         loop {
-            let preview: Preview = terminal.query(query.clone()).await?;
-            match preview {
+            match terminal.query(query.clone()).await? {
                 Preview::Ready(discarded) => return Ok(Some(*discarded)),
                 Preview::NoChoice => return Ok(None),
                 Preview::Reading => terminal.show(Event::Counting)?,
@@ -163,7 +163,7 @@ impl Command {
     async fn follow(&self, terminal: &mut impl Terminal) -> Result<Progress> {
         let (mut furthest, mut since) = ((Step::Waiting, 0), Instant::now());
         loop {
-            let progress: Option<Progress> = terminal.query(Query::Restore).await?;
+            let progress = terminal.query(DescribeRestore).await?;
             let progress = progress.context("the cluster has no restore")?;
             terminal.show(Event::Progress(&progress))?;
             let logs = progress.partitions.iter().flat_map(|it| &it.restored);

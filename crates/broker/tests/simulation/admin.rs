@@ -3,24 +3,22 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use drave_api::mirror::{Action, AlterMirror, DescribeMirrors, Description};
+use drave_api::{Query, Question};
 use drave_client::str_bytes;
-use drave_extensions::{MIRROR, RESOURCE_MESSAGE};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
-use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
 use kafka_protocol::messages::{
-    CreateTopicsRequest, DeleteRecordsRequest, DescribeConfigsRequest,
+    CreateTopicsRequest, DeleteRecordsRequest, DescribeClusterResponse,
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
 };
 use kafka_protocol::protocol::Request;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tokio::time::sleep;
 
 use super::client::{Client, FinalResponse, To, topic_name};
@@ -129,33 +127,46 @@ pub(crate) fn delete_records_request(place: TopicPartition, offset: i64) -> Dele
         .with_timeout_ms(TIMEOUT_MS)
 }
 
-/// Sends an action to the mirror or to remote storage. `kind` is the resource type.
-pub(crate) async fn act(
+/// Sends a query of drave's tools to any broker, until the response is final.
+pub(crate) async fn send(
     client: &mut Client,
-    kind: i8,
-    action: &impl Serialize,
-) -> FinalResponse<IncrementalAlterConfigsResponse> {
-    let resource = AlterConfigsResource::default()
-        .with_resource_type(kind)
-        .with_resource_name(str_bytes(if kind == MIRROR { MIRROR_NAME } else { "" }))
-        .with_unknown_tagged_field(RESOURCE_MESSAGE, serde_json::to_vec(action).unwrap().into());
-    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-    client.request(To::Any, 1, &request, alter_code).await
+    query: impl Into<Query>,
+) -> FinalResponse<DescribeClusterResponse> {
+    let query: Query = query.into();
+    client
+        .request(To::Any, 1, &query.to_request(), |it| it.error_code)
+        .await
 }
 
-/// Queries the mirrors or remote storage. `kind` is the resource type.
-pub(crate) async fn query<T: DeserializeOwned>(
-    client: &mut Client,
-    kind: i8,
-    query: &impl Serialize,
-) -> Result<T> {
-    let resource = DescribeConfigsResource::default()
-        .with_resource_type(kind)
-        .with_unknown_tagged_field(RESOURCE_MESSAGE, serde_json::to_vec(query)?.into());
-    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-    let reply = client.request(To::Any, 4, &request, |it| it.results[0].error_code);
-    let reply = reply.await;
-    ensure!(reply.error.is_none(), "{:?}", reply.response);
-    let json = &reply.response.results[0].unknown_tagged_fields[&RESOURCE_MESSAGE];
+/// Returns the answer to a query. The error of a refusal is the broker's message.
+pub(crate) async fn ask<Q: Question>(client: &mut Client, question: Q) -> Result<Q::Answer> {
+    let reply = send(client, question).await;
+    let message = reply.response.error_message.as_deref();
+    ensure!(reply.error.is_none(), "{}", message.unwrap_or_default());
+    let json = &reply.response.unknown_tagged_fields[&drave_api::TAG];
     Ok(serde_json::from_slice(json)?)
+}
+
+/// Changes the mirror. A repeated request may find the mirror that its first attempt has created.
+pub(crate) async fn alter_mirror(client: &mut Client, action: &Action) -> Result<()> {
+    let query = AlterMirror {
+        name: MIRROR_NAME.to_owned(),
+        action: action.clone(),
+    };
+    let reply = send(client, query).await;
+    let was_created = reply.is_repeated && reply.error == Some(ResponseError::DuplicateResource);
+    ensure!(
+        reply.error.is_none() || was_created,
+        "{action:?} was refused: {:?}",
+        reply.response
+    );
+    Ok(())
+}
+
+/// Describes the mirror, if it exists.
+pub(crate) async fn describe_mirror(client: &mut Client) -> Result<Option<Description>> {
+    let all = DescribeMirrors {
+        name: String::new(),
+    };
+    Ok(ask(client, all).await?.pop())
 }

@@ -3,21 +3,34 @@
 use std::time::Duration;
 
 use drave_admin::inspect::mirrors::{self, State, Summary, faults};
-use drave_client::Cluster;
-use drave_metadata::mirror_api::{Description, Query};
+use drave_admin::query::{is_drave, is_unsupported};
+use drave_api::mirror::{DescribeMirrors, Description};
+use drave_client::{ClientError, Cluster};
 
 /// Exceeds the 2 s that a broker waits for the other brokers when it describes a mirror.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Returns `None` if the cluster is Kafka or an older drave, or if the client is not authorized.
-pub(super) async fn describe(cluster: &Cluster) -> Option<Vec<Description>> {
+/// Returns no mirrors if the cluster is Kafka, if it does not respond, or if the client is not
+/// authorized. Fails if the broker is a version of drave that does not know the query.
+pub(super) async fn describe(cluster: &Cluster) -> Result<Vec<Description>, ClientError> {
+    let described = tokio::time::timeout(DESCRIBE_TIMEOUT, query(cluster)).await;
+    described.unwrap_or(Ok(Vec::new()))
+}
+
+async fn query(cluster: &Cluster) -> Result<Vec<Description>, ClientError> {
     let cluster = cluster.with_own_connections();
-    let broker = cluster.any().await.ok()?;
-    let described = mirrors::query(&cluster, &broker, "", &Query::Describe);
-    tokio::time::timeout(DESCRIBE_TIMEOUT, described)
-        .await
-        .ok()?
-        .ok()
+    let Ok(broker) = cluster.any().await else {
+        return Ok(Vec::new());
+    };
+    let all = DescribeMirrors {
+        name: String::new(),
+    };
+    match mirrors::query(&cluster, &broker, "", all).await {
+        Err(error) if is_unsupported(&error) && is_drave(&cluster).await.unwrap_or(false) => {
+            Err(error)
+        }
+        described => Ok(described.unwrap_or_default()),
+    }
 }
 
 /// Returns the finding and the advice. Problem messages are omitted, because they contain names

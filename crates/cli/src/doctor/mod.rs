@@ -374,7 +374,12 @@ async fn examine_groups(cluster: &Cluster, found: &mut Examination) {
 }
 
 async fn examine_mirrors(cluster: &Cluster, found: &mut Examination) {
-    for mirror in mirrors::describe(cluster).await.unwrap_or_default() {
+    let Ok(described) = mirrors::describe(cluster).await else {
+        let finding = "not checked, because the broker runs an older version than this command";
+        found.warn("mirrors and remote storage", finding.to_owned());
+        return;
+    };
+    for mirror in described {
         let (finding, advice) = mirrors::check(&mirror);
         found.note(format!("mirror {}", mirror.name), finding, advice);
         found.names.mirrors.push(mirror.name);

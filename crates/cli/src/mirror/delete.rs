@@ -5,7 +5,7 @@ use clap::Args;
 use drave_admin::inspect::mirrors::{following, late_writes};
 use drave_admin::operate::cutover::operator::{Operator, listed, names, poll};
 use drave_admin::operate::cutover::readiness;
-use drave_metadata::mirror_api::{Action, Description, FindingKind};
+use drave_api::mirror::{Action, Description, FindingKind};
 use drave_metadata::state::mirrors::Phase;
 use serde_json::json;
 use tokio::time::Instant;

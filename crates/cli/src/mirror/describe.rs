@@ -4,9 +4,7 @@ use clap::Args;
 use drave_admin::inspect::mirrors::{self, Lag, State, Summary, faults};
 use drave_admin::operate::cutover::operator::Operator;
 use drave_admin::operate::cutover::readiness;
-use drave_metadata::mirror_api::{
-    Description, FindingKind, PartitionStatus, SchemaStatus, TopicStatus,
-};
+use drave_api::mirror::{Description, FindingKind, PartitionStatus, SchemaStatus, TopicStatus};
 use drave_metadata::state::mirrors::Verdict;
 
 use super::session::{MirrorArgs, Selection};

@@ -12,7 +12,7 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 use drave_admin::operate::cutover::operator::Operator;
-use drave_metadata::mirror_api::Action;
+use drave_api::mirror::Action;
 use serde_json::json;
 
 use self::session::MirrorArgs;

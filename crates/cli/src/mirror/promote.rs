@@ -8,7 +8,7 @@ use drave_admin::inspect::mirrors::{Lag, following};
 use drave_admin::operate::cutover::operator::{Selector, listed, names};
 use drave_admin::operate::cutover::promotion::{self, Mode, Options, Refused, among, undecided};
 use drave_admin::operate::cutover::readiness::{self, NotReady};
-use drave_metadata::mirror_api::{Description, FindingKind, OpenTransaction, TopicStatus};
+use drave_api::mirror::{Description, FindingKind, OpenTransaction, TopicStatus};
 use drave_metadata::state::mirrors::Phase;
 use serde::Serialize;
 use serde_json::json;

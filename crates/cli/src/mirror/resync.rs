@@ -3,7 +3,7 @@
 use anyhow::ensure;
 use clap::Args;
 use drave_admin::operate::cutover::operator::{Operator, Selector, listed};
-use drave_metadata::mirror_api::Action;
+use drave_api::mirror::Action;
 use serde_json::json;
 
 use super::session::{MirrorArgs, Selection};

@@ -8,9 +8,9 @@ use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use drave_admin::operate::cutover::operator::{Operator, Selector};
 use drave_admin::{inspect, operate};
+use drave_api::mirror::{Action, Description};
 use drave_base::pattern::Pattern;
 use drave_client::Cluster;
-use drave_metadata::mirror_api::{Action, Description};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
 use crate::output::{OutputArgs, print_message};

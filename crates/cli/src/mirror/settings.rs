@@ -7,8 +7,8 @@ use clap::Args;
 use drave_admin::inspect::mirrors::{faults, following};
 use drave_admin::operate::cutover::operator::{Operator, poll};
 use drave_admin::operate::cutover::readiness;
+use drave_api::mirror::{Action, Description, ProblemKind};
 use drave_base::units::Unit;
-use drave_metadata::mirror_api::{Action, Description, ProblemKind};
 use drave_metadata::state::mirror_schemas::is_valid_url;
 use drave_metadata::state::mirrors::{Credentials, Settings};
 use tokio::time::Instant;
@@ -149,16 +149,10 @@ pub(super) async fn create(args: CreateArgs) -> anyhow::Result<()> {
     let (settings, credentials) =
         (args.options).apply(Some(args.from), Settings::default(), url.is_some())?;
     let credentials = credentials.unwrap_or_default();
-    let action = match url {
-        Some(url) => Action::CreateWithSchemas {
-            settings,
-            credentials,
-            url,
-        },
-        None => Action::Create {
-            settings,
-            credentials,
-        },
+    let action = Action::Create {
+        settings,
+        credentials,
+        url,
     };
     session.act(action).await?;
     let mirror = report(&session, "Created", started).await?;

@@ -10,13 +10,13 @@ use clap::Args;
 use drave_admin::inspect::mirrors;
 use drave_admin::operate::cutover::operator::{Operator, Selector};
 use drave_admin::operate::cutover::readiness;
+use drave_api::Question;
+use drave_api::mirror::{Difference, VerifiedKeys, VerifyKeys, VerifyRecords};
 use drave_client::{ClientError, Cluster};
-use drave_metadata::mirror_api::{Difference, Query, Verified, VerifiedKeys};
 use drave_primitives::Unpoisoned;
 use futures_util::future::join_all;
 use indicatif::ProgressBar;
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 
 use super::session::{MirrorArgs, Selection, Session, progress_bar};
@@ -129,13 +129,14 @@ async fn compare(
     let (mut from, mut range, mut shown, mut progressed) = (0, None, 0, Instant::now());
     loop {
         bar.set_message(printable(&format!("{topic}-{partition}")));
-        let query = Query::Verify {
+        let query = VerifyRecords {
+            mirror: session.name.clone(),
             topic: topic.clone(),
             partition,
             from,
         };
-        let attempt = || request(cluster, &session.name, topic, partition, &query);
-        let verified: Verified = cluster.retry(session.timeout, attempt).await?;
+        let attempt = || request(cluster, &session.name, topic, partition, query.clone());
+        let verified = cluster.retry(session.timeout, attempt).await?;
         let (start, end) = *range.get_or_insert((verified.start, verified.end));
         compared.equal_records += verified.equal_records;
         compared.compacted_records += verified.compacted_records;
@@ -170,12 +171,13 @@ async fn compare_keys(
     let partition = compared.partition;
     let mut is_continued = false;
     loop {
-        let query = Query::VerifyKeys {
+        let query = VerifyKeys {
+            mirror: session.name.clone(),
             topic: topic.clone(),
             partition,
             is_continued,
         };
-        let attempt = || request(cluster, &session.name, topic, partition, &query);
+        let attempt = || request(cluster, &session.name, topic, partition, query.clone());
         match cluster.retry(session.timeout, attempt).await? {
             VerifiedKeys::Running => is_continued = true,
             VerifiedKeys::Equal => return Ok(()),
@@ -189,13 +191,13 @@ async fn compare_keys(
 }
 
 /// Sends a query to the partition's leader.
-async fn request<T: DeserializeOwned>(
+async fn request<Q: Question>(
     cluster: &Cluster,
     mirror: &str,
     topic: &str,
     partition: i32,
-    query: &Query,
-) -> Result<T, ClientError> {
+    query: Q,
+) -> Result<Q::Answer, ClientError> {
     let leaders = cluster.leaders(topic, false).await?;
     let Some(leader @ 0..) = leaders.get(partition as usize).copied() else {
         return Err(ClientError::NoLeader {

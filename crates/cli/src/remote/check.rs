@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::bail;
 use clap::Args;
-use drave_metadata::remote_api::{Action, CheckReport, Finding, Query};
+use drave_api::remote::{Action, CheckReport, DescribeCheck, Finding};
 use indicatif::HumanBytes;
 use uuid::Uuid;
 
@@ -34,7 +34,7 @@ pub(super) async fn run(CheckArgs { quick, remote }: CheckArgs) -> anyhow::Resul
     let bar = progress_bar();
     let report = loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let report: CheckReport = session.query(Some(&broker), Query::Check { id }).await?;
+        let report = session.query(Some(&broker), DescribeCheck { id }).await?;
         if report.done {
             break report;
         }

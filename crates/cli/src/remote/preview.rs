@@ -1,7 +1,7 @@
 //! Prints the account of each choice of point, before a restore of the whole cluster begins.
 
 use drave_admin::inspect::times;
-use drave_metadata::restore_api::Discarded;
+use drave_api::restore::Discarded;
 use drave_metadata::state::account::{Account, Cause, Row};
 
 use crate::account;

@@ -4,13 +4,13 @@ use anyhow::{Context, bail};
 use clap::Args;
 use drave_admin::inspect::times;
 use drave_admin::operate::restore::{Command, Event, Terminal, list_gaps};
-use drave_metadata::remote_api::{Action, Query};
-use drave_metadata::restore_api::{
-    Backup, Choice, Discarded, Options, Progress, Request, Restored, Step,
+use drave_api::Question;
+use drave_api::remote::Action;
+use drave_api::restore::{
+    Choice, DescribeRestore, Discarded, ListBackup, Options, Progress, Request, Restored, Step,
 };
 use indicatif::{HumanBytes, ProgressBar};
 use kafka_protocol::ResponseError;
-use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use super::preview;
@@ -101,7 +101,7 @@ pub struct RestoreArgs {
 
 pub(super) async fn list(args: ListArgs) -> anyhow::Result<()> {
     let session = args.remote.session();
-    let backup: Backup = session.query(None, Query::List { from: args.from }).await?;
+    let backup = session.query(None, ListBackup { from: args.from }).await?;
     if session.output.output == Output::Json {
         return print_json(&backup);
     }
@@ -134,7 +134,7 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<()> {
     let session = args.remote.session();
     if args.cancel {
         session.act(Action::CancelRestore).await?;
-        let progress: Option<Progress> = session.query(None, Query::Restore).await?;
+        let progress = session.query(None, DescribeRestore).await?;
         let is_cancelled = progress.context("the cluster has no restore")?.step != Step::Done;
         let sentence = if is_cancelled {
             "Cancelled the restore and deleted its topics."
@@ -241,8 +241,8 @@ impl Screen<'_> {
 }
 
 impl Terminal for Screen<'_> {
-    async fn query<T: DeserializeOwned>(&mut self, query: Query) -> anyhow::Result<T> {
-        self.session.query(None, query).await.map_err(|error| {
+    async fn query<Q: Question + Clone>(&mut self, question: Q) -> anyhow::Result<Q::Answer> {
+        self.session.query(None, question).await.map_err(|error| {
             let code = client_error(&error).and_then(|it| it.code());
             if code == Some(ResponseError::PolicyViolation.code()) {
                 UnsafeChange(error.to_string()).into()

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use clap::Args;
 use drave_admin::{inspect, operate};
+use drave_api::Question;
+use drave_api::remote::Action;
 use drave_client::Cluster;
-use drave_metadata::remote_api::{Action, Query};
-use serde::de::DeserializeOwned;
 
 use crate::output::OutputArgs;
 use crate::{Connect, unsafe_change, waiting};
@@ -50,12 +50,12 @@ impl Session {
     }
 
     /// Queries the broker at `address`, or any broker.
-    pub(super) async fn query<T: DeserializeOwned>(
+    pub(super) async fn query<Q: Question + Clone>(
         &self,
         address: Option<&str>,
-        query: Query,
-    ) -> anyhow::Result<T> {
-        let work = async { Ok(inspect::remote::query(&self.cluster, address, &query).await?) };
+        question: Q,
+    ) -> anyhow::Result<Q::Answer> {
+        let work = async { Ok(inspect::remote::query(&self.cluster, address, question).await?) };
         waiting::with_timeout(&self.cluster, self.timeout, work).await
     }
 }

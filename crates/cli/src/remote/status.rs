@@ -2,7 +2,7 @@
 
 use clap::Args;
 use drave_admin::inspect::remote::faults;
-use drave_metadata::remote_api::{Backup, INTEGRITY, Query, Sizes, Status, TopicStatus};
+use drave_api::remote::{Backup, INTEGRITY, Query, Sizes, Status, TopicStatus};
 use indicatif::HumanBytes;
 
 use super::session::RemoteArgs;

@@ -1,7 +1,7 @@
 //! The API endpoint for mirrors.
 
 use drave_admin::inspect::mirrors::{self, Lag, Summary, faults};
-use drave_metadata::mirror_api::{Description, PartitionStatus, TopicStatus};
+use drave_api::mirror::{Description, PartitionStatus, TopicStatus};
 use serde_json::{Value, json};
 
 use super::{ApiResult, Session, UncachedJson};

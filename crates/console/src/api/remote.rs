@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use drave_admin::inspect::remote;
+use drave_api::remote::TopicStatus;
+use drave_api::restore::Step;
 use drave_auth::authorizer::Resource;
 use drave_http::http_server::Caller;
-use drave_metadata::remote_api::TopicStatus;
-use drave_metadata::restore_api::Step;
 use drave_metadata::state::acls::Operation;
 use drave_primitives::CollectTree;
 use serde_json::{Value, json};

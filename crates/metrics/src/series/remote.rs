@@ -1,6 +1,6 @@
 //! The metrics of tiered storage and backup. They are absent on a cluster without a bucket.
 
-use drave_metadata::remote_api::Backup;
+use drave_api::remote::Backup;
 use drave_remote::metrics::Calls;
 use prometheus_client::metrics::MetricType;
 

@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use drave_api::mirror::{FindingKind, Problem};
 use drave_config::AuthorizerMode;
 use drave_config::authorization::mode_of;
 use drave_metadata::limits::ACLS_MAX;
-use drave_metadata::mirror_api::{FindingKind, Problem};
 use drave_metadata::state::acls::{ANY, Acl, Operation, PatternType, Permission, ResourceType};
 use drave_metadata::state::command::Refusal;
 use drave_metadata::state::image::Image;

@@ -3,9 +3,9 @@
 //! A config that the source would never describe keeps its local value, so an operator can set
 //! drave's own configs during a migration from Kafka.
 
+use drave_api::mirror::Problem;
 use drave_metadata::done_or_refusal;
 use drave_metadata::limits::CONFIGURED_GROUPS_MAX;
-use drave_metadata::mirror_api::Problem;
 use drave_metadata::state::command::{Command, ConfigResource};
 use drave_metadata::state::group_configs::{self, Bounds, DEAD_LETTER_TOPIC, OMITTED_BY_DEFAULT};
 use drave_metadata::state::topic_configs::Source;

@@ -27,10 +27,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use drave_api::mirror::Problem;
 use drave_base::pattern::Pattern;
 use drave_base::planted_bugs::FORGET_COMPARISON;
 use drave_client::Cluster;
-use drave_metadata::mirror_api::Problem;
 use drave_metadata::state::mirror_account::Comparison;
 use drave_metadata::state::mirror_changes::MirrorChange;
 use drave_metadata::state::mirrors::{TopicFilter, Verdict};

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
+use drave_api::mirror::{FindingKind, Problem, ProblemKind, TopicStatus};
 use drave_base::planted_bugs;
 use drave_client::{ClientError, Connection, str_bytes};
 use drave_groups::command::{PartitionCommit, TopicCommit};
 use drave_groups::offsets::CommittedOffset;
-use drave_metadata::mirror_api::{FindingKind, Problem, ProblemKind, TopicStatus};
 use drave_metadata::state::acls::Operation;
 use drave_primitives::CollectTree;
 use futures_util::future::join_all;

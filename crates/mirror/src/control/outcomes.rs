@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drave_metadata::mirror_api::{FindingKind, Problem, ProblemKind};
+use drave_api::mirror::{FindingKind, Problem, ProblemKind};
 use drave_metadata::state::names::summarize;
 
 use super::Control;

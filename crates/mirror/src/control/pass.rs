@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drave_metadata::mirror_api::{FindingKind, Problem, ProblemKind, TopicStatus};
+use drave_api::mirror::{FindingKind, Problem, ProblemKind, TopicStatus};
 use drave_metadata::state::mirror_changes::MirrorChange;
 use futures_util::future::join_all;
 use tokio::time::Instant;

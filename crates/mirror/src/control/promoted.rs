@@ -5,7 +5,7 @@
 //! this cluster has all records of all promoted topics. Otherwise the group's output may be missing
 //! here, and a copied offset would make the group skip the input for that output.
 
-use drave_metadata::mirror_api::{Problem, ProblemKind, TopicStatus};
+use drave_api::mirror::{Problem, ProblemKind, TopicStatus};
 use drave_metadata::state::mirror_account::ComparedTopic;
 
 use super::report::{Report, SourceBounds};
@@ -102,7 +102,7 @@ fn compare_ends(topic: &TopicStatus, count: usize, bounds: &SourceBounds) -> Lat
 
 #[cfg(test)]
 mod tests {
-    use drave_metadata::mirror_api::PartitionStatus;
+    use drave_api::mirror::PartitionStatus;
     use drave_metadata::state::mirrors::Phase;
 
     use super::super::readiness::Bounds;

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use drave_metadata::mirror_api::FindingKind;
+use drave_api::mirror::FindingKind;
 use drave_metadata::state::mirror_changes::MirrorChange;
 use drave_metadata::state::mirrors::{Phase, Promotion, Verdict};
 use tokio::time::{Instant, sleep};

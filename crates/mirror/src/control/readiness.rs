@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use drave_metadata::mirror_api::FindingKind::{Blocked, Lag, Pending, Transaction, Warning};
-use drave_metadata::mirror_api::{Finding, FindingKind, PartitionStatus, Problem, ProblemKind};
+use drave_api::mirror::FindingKind::{Blocked, Lag, Pending, Transaction, Warning};
+use drave_api::mirror::{Finding, FindingKind, PartitionStatus, Problem, ProblemKind};
 use drave_metadata::state::mirror_account::ComparedTopic;
 use drave_metadata::state::mirrors::PartitionCopy;
 use drave_metadata::state::names::summarize;
@@ -264,7 +264,7 @@ pub(super) fn obstacle(
 
 #[cfg(test)]
 mod tests {
-    use drave_metadata::mirror_api::OpenTransaction;
+    use drave_api::mirror::OpenTransaction;
 
     use super::*;
     use crate::problems;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use drave_metadata::mirror_api::{Finding, FindingKind, Problem};
+use drave_api::mirror::{Finding, FindingKind, Problem};
 
 use super::readiness::{self, Bounds};
 use crate::TopicPartition;

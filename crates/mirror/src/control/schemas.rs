@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use drave_metadata::mirror_api::{FindingKind, Problem, TopicStatus};
+use drave_api::mirror::{FindingKind, Problem, TopicStatus};
 use drave_metadata::state::topic_configs::{SubjectStrategy, TopicSettings};
 
 use super::report::Report;

@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use drave_api::mirror::Problem;
 use drave_client::str_bytes;
-use drave_metadata::mirror_api::Problem;
 use drave_metadata::state::names::summarize;
 use drave_primitives::CollectTree;
 use kafka_protocol::ResponseError;

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use drave_api::mirror::TopicStatus;
 use drave_base::planted_bugs;
 use drave_client::Connection;
-use drave_metadata::mirror_api::TopicStatus;
 use uuid::Uuid;
 
 use super::promoted::{self, LateCommits};

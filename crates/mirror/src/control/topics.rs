@@ -1,8 +1,8 @@
 //! Creates the source's matching topics here, and follows their partition counts and configs.
 
+use drave_api::mirror::{FindingKind, Problem, TopicStatus};
 use drave_metadata::audit_topic::AUDIT_TOPIC;
 use drave_metadata::controller::planning::{Assignment, NewPartitions, NewTopic};
-use drave_metadata::mirror_api::{FindingKind, Problem, TopicStatus};
 use drave_metadata::schemas_topic::SCHEMAS_TOPIC;
 use drave_metadata::state::command::Refusal;
 use drave_metadata::state::image::{Image, Topic};

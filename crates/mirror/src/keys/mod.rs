@@ -13,8 +13,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use drave_api::mirror::Problem;
 use drave_client::{Cluster, Connection};
-use drave_metadata::mirror_api::Problem;
 use drave_partition::Partition;
 use drave_partition::import::state::Fingerprint;
 use drave_partition::isolation::Isolation;

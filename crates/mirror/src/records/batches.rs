@@ -1,7 +1,7 @@
 //! Validates fetched batches without decompressing them. Pure.
 
+use drave_api::mirror::Problem;
 use drave_config::limits::FETCH_BYTES_MAX;
-use drave_metadata::mirror_api::Problem;
 use drave_partition::import::state::Fingerprint;
 use drave_protocol::batch_layout::{
     BATCH_LENGTH, HEADER_BYTES, LENGTH_OVERHEAD, MAGIC, PATCHED_BYTES,

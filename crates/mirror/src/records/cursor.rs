@@ -8,8 +8,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use drave_api::mirror::Problem;
 use drave_client::Connection;
-use drave_metadata::mirror_api::Problem;
 use drave_partition::Partition;
 use drave_partition::import::entries::entries;
 use drave_partition::import::state::Fingerprint;

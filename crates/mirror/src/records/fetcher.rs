@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use drave_api::mirror::{Problem, ProblemKind};
 use drave_client::Connection;
-use drave_metadata::mirror_api::{Problem, ProblemKind};
 use drave_metadata::state::mirrors::{Phase, Stop};
 use drave_partition::import::leader::ImportError;
 use drave_partition::irreversible::Trim;

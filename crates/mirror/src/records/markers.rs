@@ -6,8 +6,8 @@
 
 use std::ops::Range;
 
+use drave_api::mirror::Problem;
 use drave_client::Connection;
-use drave_metadata::mirror_api::Problem;
 use drave_partition::Partition;
 use drave_partition::import::state::Fingerprint;
 use drave_partition::limits::APPEND_ENTRY_BYTES_MAX;

@@ -16,8 +16,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use drave_api::mirror::{Problem, ProblemKind};
 use drave_client::Cluster;
-use drave_metadata::mirror_api::{Problem, ProblemKind};
 use drave_metadata::state::mirrors::Stop;
 use drave_partition::Partition;
 use drave_primitives::CollectTree;

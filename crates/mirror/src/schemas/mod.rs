@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drave_metadata::mirror_api::Problem;
+use drave_api::mirror::Problem;
 use drave_metadata::state::mirrors::Mirror;
 use drave_registry_client::copy::{self, Mode};
 use drave_registry_client::{Client, Deleted};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use drave_metadata::remote_api::{Affected, Finding, Tiers};
+use drave_api::remote::{Affected, Finding, Tiers};
 use drave_metadata::state::remote::CatalogId;
 
 use super::snapshot::{Fault, retry};

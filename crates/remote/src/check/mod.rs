@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use drave_metadata::remote_api::CheckReport;
+use drave_api::remote::CheckReport;
 use drave_metadata::state::command::Refusal;
 use drave_storage::Unpoisoned;
 use kafka_protocol::ResponseError;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
-use drave_metadata::remote_api::CheckReport;
+use drave_api::remote::CheckReport;
 use drave_object_store::StoreError;
 use drave_partition::tiers::chain::{Extent, Node, ObjectId};
 use drave_storage::Unpoisoned;

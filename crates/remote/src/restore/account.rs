@@ -5,8 +5,8 @@
 
 use std::ops::Range;
 
+use drave_api::restore::{Gap, Restored};
 use drave_base::planted_bugs::IGNORE_REWINDS;
-use drave_metadata::restore_api::{Gap, Restored};
 use drave_metadata::state::account::{Account, Cause, Row};
 use drave_metadata::state::remote::Restore;
 use drave_partition::tiers::manifest::ChainKind;

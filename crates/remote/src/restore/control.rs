@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use drave_api::restore::Restored;
 use drave_groups::command::{PartitionCommit, TopicCommit};
 use drave_metadata::controller::planning::{Assignment, NewPartitions, NewTopic};
 use drave_metadata::limits::PARTITIONS_PER_COMMAND_MAX;
-use drave_metadata::restore_api::Restored;
 use drave_metadata::state::account::Account;
 use drave_metadata::state::image::{Image, METADATA_GROUP};
 use drave_metadata::state::remote::{RemoteChange, Restore, Step};

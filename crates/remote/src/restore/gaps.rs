@@ -7,7 +7,7 @@
 use std::mem::discriminant;
 use std::ops::Range;
 
-use drave_metadata::restore_api::{Cause, Gap};
+use drave_api::restore::{Cause, Gap};
 
 use crate::limits::RESTORE_GAPS_MAX;
 

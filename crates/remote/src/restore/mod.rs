@@ -34,8 +34,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use drave_api::restore::{Backup, Choice, Options, Preview, Progress};
 use drave_metadata::SUBMIT_TIMEOUT;
-use drave_metadata::restore_api::{Backup, Choice, Options, Preview, Progress};
 use drave_metadata::state::command::Refusal;
 use drave_metadata::state::image::Image;
 use drave_metadata::state::remote::{RemoteChange, Request, Restore, Step};

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use drave_api::restore::{Backup, BackupTopic, Choice, Options};
 use drave_config::authorization::mode_of;
 use drave_config::{AuthorizerMode, Config};
 use drave_metadata::audit_topic::AUDIT_TOPIC;
 use drave_metadata::protected_topics::{Protected, check_creation};
-use drave_metadata::restore_api::{Backup, BackupTopic, Choice, Options};
 use drave_metadata::schemas_topic::SCHEMAS_TOPIC;
 use drave_metadata::state::account::{Account, Cause, Row};
 use drave_metadata::state::image::Image;

@@ -7,8 +7,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use drave_api::restore::{self, Choice, Count, Discarded, Preview};
 use drave_metadata::audit_topic::AUDIT_TOPIC;
-use drave_metadata::restore_api::{self, Choice, Count, Discarded, Preview};
 use drave_metadata::state::account::{Account, Cause, Row};
 use drave_partition::tiers::manifest::ChainKind;
 use drave_protocol::batches::Batches;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use drave_api::restore::{Gap, PartitionProgress, Progress, Restored};
 use drave_metadata::peer_calls::{self, Service, peer_request};
-use drave_metadata::restore_api::{Gap, PartitionProgress, Progress, Restored};
 use drave_metadata::state::image::{Image, METADATA_GROUP, Topic};
 use drave_metadata::state::remote::Step;
 use drave_primitives::CollectTree;

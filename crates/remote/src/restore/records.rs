@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use drave_api::restore::Gap;
 use drave_config::memory::Memory;
-use drave_metadata::restore_api::Gap;
 use drave_metadata::state::image::Image;
 use drave_metadata::state::remote::{RemoteChange, Restore, Step};
 use drave_partition::Partition;

@@ -1,7 +1,7 @@
 //! Finds the bucket and the catalog that a restore reads.
 
+use drave_api::restore::Choice;
 use drave_config::remote::Location;
-use drave_metadata::restore_api::Choice;
 use drave_metadata::state::image::Image;
 use drave_metadata::state::names::kafka_uuid;
 use drave_metadata::state::remote::{CatalogRef, Source};

@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use drave_metadata::restore_api::{Cause, Gap};
+use drave_api::restore::{Cause, Gap};
 use drave_partition::tiers::chain::{Extent, Node};
 use drave_partition::tiers::manifest::{ChainKind, Manifest};
 use drave_storage::Unpoisoned;

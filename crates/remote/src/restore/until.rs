@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use drave_metadata::restore_api::{Cause, Gap};
+use drave_api::restore::{Cause, Gap};
 use drave_protocol::batches::Batches;
 use drave_protocol::record_batch::BatchHeader;
 use uuid::Uuid;

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use drave_metadata::restore_api::{Cause, Gap};
+use drave_api::restore::{Cause, Gap};
 use drave_partition::tiers::chain::Node;
 use drave_partition::tiers::manifest::Manifest;
 use drave_protocol::batches::Batches;

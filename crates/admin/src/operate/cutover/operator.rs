@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use drave_metadata::mirror_api::{Action, Description, TopicStatus};
+use drave_api::mirror::{Action, Description, TopicStatus};
 use drave_metadata::state::names::summarize;
 use tokio::time::{Instant, sleep};
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
-use drave_metadata::mirror_api::{Action, Description, TopicStatus};
+use drave_api::mirror::{Action, Description, TopicStatus};
 use drave_metadata::state::mirrors::{Phase, Verdict};
 use tokio::time::Instant;
 use uuid::Uuid;

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
-use drave_metadata::mirror_api::{Description, Finding, FindingKind};
+use drave_api::mirror::{Description, Finding, FindingKind};
 use drave_primitives::CollectTree;
 use tokio::time::Instant;
 

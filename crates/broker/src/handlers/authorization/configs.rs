@@ -4,7 +4,6 @@
 //! ListConfigResources, need a permission on the cluster.
 
 use drave_auth::authorizer::Resource;
-use drave_extensions::{MIRROR, REMOTE, ROLE};
 use drave_metadata::state::acls::Operation;
 use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResult;
@@ -17,8 +16,7 @@ use kafka_protocol::messages::{
 
 use super::super::context::Context;
 use super::{Authorize, CLUSTER_DENIED, GROUP_DENIED, TOPIC_DENIED, Verdict, message, take_denied};
-use crate::handlers::configs::resources::{BROKER, GROUP, TOPIC};
-use crate::handlers::configs::{mirrors, remote};
+use crate::handlers::configs::resources::{GROUP, TOPIC};
 
 /// The resource to authorize, and the error code for a denial.
 fn resource(of: i8, name: &str) -> (Resource<'_>, i16) {
@@ -29,36 +27,18 @@ fn resource(of: i8, name: &str) -> (Resource<'_>, i16) {
     }
 }
 
-/// The required operation. Roles and mirrors can grant permissions, so they are treated as ACLs.
-fn operation(of: i8, usual: Operation) -> Operation {
-    match (of, usual) {
-        (ROLE | MIRROR, Operation::AlterConfigs) => Operation::Alter,
-        (ROLE | MIRROR, _) | (REMOTE, Operation::DescribeConfigs) => Operation::Describe,
-        _ => usual,
-    }
-}
-
 fn may_alter(context: &Context, of: i8, name: &str) -> bool {
-    if of == REMOTE {
-        return remote::may_operate(context);
-    }
-    let operation = operation(of, Operation::AlterConfigs);
+    let (resource, _) = resource(of, name);
     context
         .permissions
-        .authorize(operation, resource(of, name).0)
+        .authorize(Operation::AlterConfigs, resource)
 }
 
 impl Authorize for ListConfigResourcesRequest {
     fn guard(&mut self, context: &Context) -> Verdict<ListConfigResourcesResponse> {
-        // A request without types covers all types except roles.
-        let types = &self.resource_types;
-        let roles = types.contains(&ROLE).then_some(ROLE);
-        let others = types.is_empty() || types.iter().any(|it| *it != ROLE);
-        let mut requested = roles.into_iter().chain(others.then_some(BROKER));
-        let is_allowed = requested.all(|of| {
-            let operation = operation(of, Operation::DescribeConfigs);
-            context.permissions.authorize(operation, Resource::Cluster)
-        });
+        let is_allowed = context
+            .permissions
+            .authorize(Operation::DescribeConfigs, Resource::Cluster);
         Verdict::of(is_allowed, || {
             ListConfigResourcesResponse::default().with_error_code(CLUSTER_DENIED)
         })
@@ -69,8 +49,9 @@ impl Authorize for DescribeConfigsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<DescribeConfigsResponse> {
         let denied = take_denied(&mut self.resources, |it| {
             let (resource, _) = resource(it.resource_type, &it.resource_name);
-            let operation = operation(it.resource_type, Operation::DescribeConfigs);
-            context.permissions.authorize(operation, resource)
+            context
+                .permissions
+                .authorize(Operation::DescribeConfigs, resource)
         });
         let denied = denied.into_iter().map(|it| {
             let (_, code) = resource(it.resource_type, &it.resource_name);
@@ -107,8 +88,6 @@ impl Authorize for IncrementalAlterConfigsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<IncrementalAlterConfigsResponse> {
         let denied = take_denied(&mut self.resources, |it| {
             may_alter(context, it.resource_type, &it.resource_name)
-                && (it.resource_type != MIRROR
-                    || mirrors::may_discard(context, &it.unknown_tagged_fields))
         });
         let denied = denied.into_iter().map(|it| {
             let (_, code) = resource(it.resource_type, &it.resource_name);

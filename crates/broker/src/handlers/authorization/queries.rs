@@ -7,6 +7,7 @@ use drave_api::Query;
 use drave_auth::authorizer::{Permissions, Resource};
 use drave_metadata::state::acls::Operation;
 use drave_metadata::state::command::Refusal;
+use kafka_protocol::ResponseError;
 
 use super::{CLUSTER_DENIED, denial};
 
@@ -21,7 +22,63 @@ pub(in crate::handlers) fn authorize(
             let is_allowed = permissions.allows(Operation::Describe, Resource::Cluster);
             require(is_allowed, CLUSTER_DENIED)
         }
+        Query::DescribeMirrors(_) | Query::DescribeRemote(_) | Query::DescribeRoles(_) => {
+            on_cluster(permissions, Operation::Describe)
+        }
+        // Roles and mirrors can grant permissions, so they are authorized as ACLs are.
+        Query::AlterRole(_) => on_cluster(permissions, Operation::Alter),
+        Query::AlterMirror(it) => {
+            on_cluster(permissions, Operation::Alter)?;
+            let mut discarded = it.action.discarded_topics().iter();
+            let may_discard =
+                discarded.all(|it| permissions.authorize(Operation::Delete, Resource::Topic(it)));
+            require(may_discard, CLUSTER_DENIED)
+        }
+        Query::VerifyMirrorRecords(it) => verify_mirror(permissions, &it.topic),
+        Query::VerifyMirrorKeys(it) => verify_mirror(permissions, &it.topic),
+        Query::OperateRemote(_) => operate_remote(permissions),
+        // These queries read a bucket with the broker's credentials.
+        Query::DescribeCheck(_)
+        | Query::DescribeRestore(_)
+        | Query::PreviewRestore(_)
+        | Query::ListBackup(_) => {
+            on_cluster(permissions, Operation::Describe)?;
+            operate_remote(permissions)
+        }
     }
+}
+
+fn on_cluster(permissions: &Permissions, operation: Operation) -> Result<(), Refusal> {
+    require(
+        permissions.authorize(operation, Resource::Cluster),
+        CLUSTER_DENIED,
+    )
+}
+
+fn verify_mirror(permissions: &Permissions, topic: &str) -> Result<(), Refusal> {
+    on_cluster(permissions, Operation::Describe)?;
+    if permissions.authorize(Operation::Read, Resource::Topic(topic)) {
+        return Ok(());
+    }
+    let message = "Verifying a mirror needs Read on the topic.";
+    Err(Refusal::new(
+        ResponseError::TopicAuthorizationFailed,
+        message,
+    ))
+}
+
+/// A restore can write ACLs, users, configs and any topic.
+fn operate_remote(permissions: &Permissions) -> Result<(), Refusal> {
+    if permissions.authorize(Operation::Alter, Resource::Cluster)
+        && permissions.authorize(Operation::AlterConfigs, Resource::Cluster)
+    {
+        return Ok(());
+    }
+    let message = "This request needs Alter and AlterConfigs on the cluster.";
+    Err(Refusal::new(
+        ResponseError::ClusterAuthorizationFailed,
+        message,
+    ))
 }
 
 fn require(is_allowed: bool, code: i16) -> Result<(), Refusal> {

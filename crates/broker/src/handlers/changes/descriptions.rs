@@ -6,7 +6,6 @@
 use drave_auth::audit::event::{acl_text, text};
 use drave_auth::scram::Mechanism;
 use drave_base::log_levels;
-use drave_extensions::{MIRROR, REMOTE, ROLE};
 use drave_metadata::state::acls::{Operation, ResourceType};
 use drave_metadata::state::group_configs;
 use drave_metadata::state::image::{Image, Topic};
@@ -19,14 +18,13 @@ use serde_json::{Map, Value, json};
 use super::{Described, Mutating};
 use crate::handlers::configs::operations::{DELETE, SET};
 use crate::handlers::configs::resources::{BROKER, BROKER_LOGGER, GROUP, TOPIC};
-use crate::handlers::configs::{mirrors, remote};
 use crate::handlers::security::acls::{read_acl, read_filter};
 use crate::handlers::security::client_quotas::read_entity;
 
 /// The maximum number of list entries in an audit event.
 const LISTED_MAX: usize = 100;
 
-const ON_CLUSTER: (Operation, ResourceType) = (Operation::Alter, ResourceType::Cluster);
+pub(super) const ON_CLUSTER: (Operation, ResourceType) = (Operation::Alter, ResourceType::Cluster);
 
 /// Builds a JSON list, and truncates it if it is long.
 fn list<T: Into<Value>>(all: impl Iterator<Item = T>) -> Value {
@@ -40,7 +38,7 @@ fn list<T: Into<Value>>(all: impl Iterator<Item = T>) -> Value {
 }
 
 /// Builds a JSON object from named values, and truncates it if it is long.
-fn named<T: Into<Value>>(all: impl Iterator<Item = (String, T)>) -> Value {
+pub(super) fn named<T: Into<Value>>(all: impl Iterator<Item = (String, T)>) -> Value {
     let mut all = all.map(|(name, value)| (text(&name), value.into()));
     let mut listed: Map<String, Value> = all.by_ref().take(LISTED_MAX).collect();
     let more = all.count();
@@ -55,7 +53,11 @@ fn named<T: Into<Value>>(all: impl Iterator<Item = (String, T)>) -> Value {
 }
 
 /// Describes a change to the resource `name`.
-fn change(kind: &'static str, name: impl ToString, needs: (Operation, ResourceType)) -> Described {
+pub(super) fn change(
+    kind: &'static str,
+    name: impl ToString,
+    needs: (Operation, ResourceType),
+) -> Described {
     Described {
         kind,
         name: name.to_string(),
@@ -70,7 +72,7 @@ impl Described {
         Described { before, ..self }
     }
 
-    fn to(self, after: Value) -> Described {
+    pub(super) fn to(self, after: Value) -> Described {
         Described { after, ..self }
     }
 }
@@ -306,8 +308,6 @@ fn value(kind: i8, name: &str, value: Option<&str>) -> Value {
         BROKER => check_broker_config(name, value).is_ok(),
         GROUP => group_configs::check(name, value).is_ok(),
         BROKER_LOGGER => log_levels::all().contains_key(name),
-        // Role configs contain only user names and numbers.
-        ROLE => true,
         _ => false,
     };
     if is_known {
@@ -328,7 +328,6 @@ fn configured(
         TOPIC => ("TOPIC", ResourceType::Topic),
         GROUP => ("GROUP", ResourceType::Group),
         BROKER_LOGGER => ("BROKER_LOGGER", ResourceType::Cluster),
-        ROLE => ("ROLE", ResourceType::Cluster),
         _ => ("BROKER", ResourceType::Cluster),
     };
     let topic = |topic: &Topic| topic.configs.clone();
@@ -363,14 +362,6 @@ fn replaced(resource: &AlterConfigsResource, image: &Image) -> Described {
 
 fn altered(resource: &incremental::AlterConfigsResource, image: &Image) -> Described {
     let kind = resource.resource_type;
-    if kind == REMOTE {
-        let after = remote::audited(&resource.unknown_tagged_fields);
-        return change("REMOTE_STORAGE", &resource.resource_name, ON_CLUSTER).to(after);
-    }
-    if kind == MIRROR {
-        let after = mirrors::audited(&resource.unknown_tagged_fields);
-        return change("MIRROR", &resource.resource_name, ON_CLUSTER).to(after);
-    }
     let after = resource.configs.iter().map(|it| {
         let given = value(kind, &it.name, it.value.as_deref());
         let after = match it.config_operation {

@@ -3,12 +3,14 @@
 //!
 //! - [`descriptions`]: the changes of each request, with one `impl` per request type.
 //! - [`error_responses`]: the error responses for when changes are temporarily impossible.
+//! - [`operations`]: the changes of mirrors, remote storage and roles.
 //! - [`queries`]: the changes of the queries of drave's own tools.
 //!
 //! Some requests create topics as a side effect; see [`Operator::auto_create_used_topics`].
 
 mod descriptions;
 mod error_responses;
+mod operations;
 pub(super) mod queries;
 
 use std::sync::Arc;

@@ -17,6 +17,18 @@ pub(in crate::handlers) trait MutatingQuery: Sync {
 /// Returns `None` for a query that changes nothing.
 pub(in crate::handlers) fn as_mutating(query: &Query) -> Option<&dyn MutatingQuery> {
     match query {
+        Query::AlterMirror(it) => Some(it),
+        Query::OperateRemote(it) => Some(it),
+        Query::AlterRole(it) => Some(it),
+        Query::DescribeMirrors(_)
+        | Query::VerifyMirrorRecords(_)
+        | Query::VerifyMirrorKeys(_)
+        | Query::DescribeRemote(_)
+        | Query::DescribeCheck(_)
+        | Query::DescribeRestore(_)
+        | Query::PreviewRestore(_)
+        | Query::ListBackup(_)
+        | Query::DescribeRoles(_) => None,
         Query::ExposedDirectories(_) => None,
     }
 }

@@ -1,11 +1,9 @@
-//! AlterConfigs and IncrementalAlterConfigs: changes the configs of topics, brokers, groups and
-//! roles.
+//! AlterConfigs and IncrementalAlterConfigs: changes the configs of topics, brokers and groups.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use drave_extensions::group_pause::ONLY_SHARE_GROUPS;
-use drave_extensions::{MIRROR, REMOTE, ROLE};
 use drave_metadata::limits::CONFIGURED_GROUPS_MAX;
 use drave_metadata::protected_topics;
 use drave_metadata::state::command::{Command, ConfigResource, Refusal};
@@ -23,8 +21,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use super::mirrors::{self, Tags};
-use super::operations::{DELETE, Operation, SET, alter_levels, change, group_change, plain_change};
+use super::operations::{DELETE, Operation, SET, alter_levels, change, group_change};
 use super::resources::{
     BROKER, BROKER_LOGGER, GROUP, TOPIC, check_this_broker, invalid_config, invalid_request,
     without_configs,
@@ -34,7 +31,6 @@ use crate::handlers::context::Context;
 use crate::handlers::duplicates::duplicates;
 use crate::handlers::outcome::{done_or_refusal, nullable_text};
 use crate::handlers::round_trips::{self, ITEMS_MAX};
-use crate::handlers::security::role_configs;
 
 /// The timeout for a missing topic to appear in this broker's image.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -58,7 +54,6 @@ pub(crate) async fn alter_configs(
             kind: resource.resource_type,
             name: &resource.resource_name,
             operations: configs.collect(),
-            tags: &resource.unknown_tagged_fields,
             replaced: Vec::new(),
         }
     });
@@ -89,7 +84,6 @@ pub(crate) async fn incremental_alter_configs(
             kind: resource.resource_type,
             name: &resource.resource_name,
             operations: configs.collect(),
-            tags: &resource.unknown_tagged_fields,
             replaced: Vec::new(),
         }
     });
@@ -106,11 +100,10 @@ pub(crate) async fn incremental_alter_configs(
 
 /// A resource in a request, and the operations on its configs.
 struct RequestedResource<'a> {
-    /// [`TOPIC`], [`BROKER`], [`BROKER_LOGGER`], [`GROUP`], [`ROLE`], [`MIRROR`] or [`REMOTE`].
+    /// [`TOPIC`], [`BROKER`], [`BROKER_LOGGER`] or [`GROUP`].
     kind: i8,
     name: &'a StrBytes,
     operations: Vec<Operation<'a>>,
-    tags: &'a Tags,
     /// The configs that the resource had before AlterConfigs replaced all of them.
     replaced: Vec<String>,
 }
@@ -216,15 +209,6 @@ async fn alter(
 ) -> Result<(), Refusal> {
     requested.check()?;
     let name = requested.name.as_str();
-    if requested.kind == MIRROR && !replace_all && !validate_only {
-        return broker
-            .mirrors
-            .act(name, mirrors::message(requested.tags)?)
-            .await;
-    }
-    if requested.kind == REMOTE && !replace_all && !validate_only {
-        return super::remote::act(broker, requested.tags).await;
-    }
     if requested.kind == BROKER_LOGGER && !replace_all {
         check_this_broker(broker, name)?;
         return alter_levels(&requested.operations, validate_only);
@@ -260,22 +244,16 @@ async fn alter(
             _ => return Err(invalid_request(format!("broker '{name}' does not exist"))),
         },
         GROUP => ConfigResource::Group(check_group(&image, name)?),
-        ROLE => ConfigResource::Role(name.to_owned()),
         other => return Err(without_configs(other)),
     };
     let before = match (topic, &resource) {
         (Some(topic), _) => Some(&topic.configs),
         (None, ConfigResource::Broker(id)) => image.broker_configs.get(id),
         (None, ConfigResource::Group(id)) => image.group_configs.get(id),
-        (None, ConfigResource::Role(name)) => image.roles.configs().get(name),
-        (None, ConfigResource::Topic(_)) => None,
+        (None, ConfigResource::Topic(_) | ConfigResource::Role(_)) => None,
     };
     let mut changes = Vec::with_capacity(requested.operations.len());
     for operation in &requested.operations {
-        if let ConfigResource::Role(_) = resource {
-            changes.push((operation.name.to_owned(), plain_change(operation)?));
-            continue;
-        }
         if let ConfigResource::Group(_) = resource {
             let change = group_change(operation, &broker.config)?;
             changes.push((operation.name.to_owned(), change));
@@ -301,7 +279,6 @@ async fn alter(
         TOPIC => topic_configs::check_together(&configs, &image, &broker.config)?,
         BROKER => tiering::check_defaults(&changes, &image)?,
         GROUP => Bounds::of(&broker.config).check_together(&configs)?,
-        ROLE => role_configs::check(&image, name, &changes)?,
         _ => {}
     }
     if let Some(topic) = topic {
@@ -386,7 +363,6 @@ mod tests {
                 kind: TOPIC,
                 name: &StrBytes::from_static_str(topic),
                 operations: numbers.iter().map(operation).collect(),
-                tags: &Tags::new(),
                 replaced: Vec::new(),
             };
             requested.check().map_err(|refusal| refusal.code)
@@ -416,7 +392,6 @@ mod tests {
                 kind,
                 name: &StrBytes::from_static_str("orders"),
                 operations: vec![operation],
-                tags: &Tags::new(),
                 replaced: Vec::new(),
             };
             let waits = requested.needs_enforcement();

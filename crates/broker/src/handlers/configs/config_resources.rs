@@ -2,13 +2,12 @@
 
 use std::sync::Arc;
 
-use drave_extensions::ROLE;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::list_config_resources_response::ConfigResource;
 use kafka_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use super::resources::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
+use super::resources::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, RETIRED, TOPIC};
 use crate::broker::Broker;
 use crate::handlers::context::Context;
 use crate::handlers::duplicates::distinct_by;
@@ -33,10 +32,13 @@ pub(crate) async fn list_config_resources(
             TOPIC => image.all_topics().map(|topic| topic.name.clone()).collect(),
             BROKER | BROKER_LOGGER => image.brokers.keys().map(u32::to_string).collect(),
             GROUP => image.group_configs.keys().cloned().collect(),
-            // Roles are listed only on request, because Kafka's tools don't support them.
-            ROLE => image.roles.configs().keys().cloned().collect(),
             // drave has no client metrics subscriptions.
             CLIENT_METRICS => Vec::new(),
+            // An outdated command would conclude from UNSUPPORTED_VERSION that there are no roles.
+            _ if RETIRED.contains(&resource_type) => {
+                return ListConfigResourcesResponse::default()
+                    .with_error_code(ResponseError::InvalidRequest.code());
+            }
             _ => {
                 return ListConfigResourcesResponse::default()
                     .with_error_code(ResponseError::UnsupportedVersion.code());

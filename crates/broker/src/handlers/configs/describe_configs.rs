@@ -7,7 +7,6 @@ use drave_base::log_levels;
 use drave_config::dynamic::split;
 use drave_config::limits::FETCH_BYTES_MAX;
 use drave_config::{SETTINGS, ValueType, listeners};
-use drave_extensions::{MIRROR, REMOTE, RESOURCE_MESSAGE, ROLE};
 use drave_kafka_server::CloseConnection;
 use drave_metadata::controller::placement;
 use drave_metadata::state::command::Refusal;
@@ -36,7 +35,6 @@ use crate::handlers::context::Context;
 use crate::handlers::duplicates::distinct_by;
 use crate::handlers::lookup::{missing_topic, not_hosted};
 use crate::handlers::outcome::nullable_text;
-use crate::handlers::security::role_configs;
 
 /// Kafka describes these configs only if they are set. Tools assume that a described throttle is in
 /// effect.
@@ -48,21 +46,12 @@ const OMITTED_BY_DEFAULT: [&str; 3] = [
 
 pub(crate) async fn describe_configs(
     broker: Arc<Broker>,
-    context: Context,
+    _context: Context,
     request: DescribeConfigsRequest,
 ) -> Result<DescribeConfigsResponse, CloseConnection> {
     let resources = distinct_by(request.resources, |resource| {
         (resource.resource_type, resource.resource_name.clone())
     });
-    let mut messages = Vec::with_capacity(resources.len());
-    for resource in &resources {
-        let tags = &resource.unknown_tagged_fields;
-        messages.push(match resource.resource_type {
-            MIRROR => Some(super::mirrors::query(&broker, &context, resource).await),
-            REMOTE => Some(super::remote::query(&broker, &context, tags).await),
-            _ => None,
-        });
-    }
     let partitions = broker.partitions.clone();
     bulk::run(&partitions, resources.len(), move || {
         let describer = Describer {
@@ -71,26 +60,19 @@ pub(crate) async fn describe_configs(
             synonyms: request.include_synonyms,
             documentation: request.include_documentation,
         };
-        let results = resources
-            .into_iter()
-            .zip(messages)
-            .map(|(resource, message)| {
-                let result = DescribeConfigsResult::default().with_error_message(None);
-                let described = match message {
-                    Some(json) => {
-                        json.map(|it| result.with_unknown_tagged_field(RESOURCE_MESSAGE, it))
-                    }
-                    None => (describer.describe(&resource)).map(|it| result.with_configs(it)),
-                };
-                let result = described.unwrap_or_else(|refusal| {
-                    DescribeConfigsResult::default()
-                        .with_error_code(refusal.code)
-                        .with_error_message(nullable_text(refusal.message))
-                });
-                result
-                    .with_resource_type(resource.resource_type)
-                    .with_resource_name(resource.resource_name)
-            });
+        let results = resources.into_iter().map(|resource| {
+            let result = match describer.describe(&resource) {
+                Ok(configs) => DescribeConfigsResult::default()
+                    .with_error_message(None)
+                    .with_configs(configs),
+                Err(refusal) => DescribeConfigsResult::default()
+                    .with_error_code(refusal.code)
+                    .with_error_message(nullable_text(refusal.message)),
+            };
+            result
+                .with_resource_type(resource.resource_type)
+                .with_resource_name(resource.resource_name)
+        });
         DescribeConfigsResponse::default().with_results(results.collect())
     })
     .await
@@ -140,7 +122,6 @@ impl Describer<'_> {
                 return Err(invalid_request("Group name must not be empty"));
             }
             GROUP => self.group(name),
-            ROLE => role_configs::describe(self.image, name),
             other => return Err(without_configs(other)),
         };
         configs.retain(|config| {

@@ -91,7 +91,7 @@ pub(super) fn group_change(
 }
 
 /// Like [`change`], but for a non-list config. Does not validate the value.
-pub(super) fn plain_change(operation: &Operation<'_>) -> Result<Option<String>, Refusal> {
+fn plain_change(operation: &Operation<'_>) -> Result<Option<String>, Refusal> {
     let name = operation.name;
     match (operation.number, operation.value) {
         (DELETE, _) => Ok(None),

@@ -1,5 +1,7 @@
 //! The resource types that have configs, and the errors that the config handlers share.
 
+use std::ops::RangeInclusive;
+
 use drave_metadata::state::command::Refusal;
 use kafka_protocol::ResponseError;
 
@@ -11,6 +13,8 @@ pub(crate) const BROKER: i8 = 4;
 pub(crate) const BROKER_LOGGER: i8 = 8;
 pub(crate) const CLIENT_METRICS: i8 = 16;
 pub(crate) const GROUP: i8 = 32;
+/// The types under which an outdated `drave` command requests roles, mirrors and remote storage.
+pub(super) const RETIRED: RangeInclusive<i8> = 100..=102;
 
 pub(crate) fn invalid_request(message: impl Into<String>) -> Refusal {
     Refusal::new(ResponseError::InvalidRequest, message)
@@ -20,6 +24,9 @@ pub(crate) fn invalid_request(message: impl Into<String>) -> Refusal {
 pub(crate) fn without_configs(kind: i8) -> Refusal {
     invalid_request(match kind {
         CLIENT_METRICS => "Client metrics are not supported.".to_owned(),
+        _ if RETIRED.contains(&kind) => {
+            "This command is older than the broker: use the `drave` command of the broker's version.".to_owned()
+        }
         other => format!("Resources of type {other} have no configs."),
     })
 }

@@ -4,6 +4,9 @@
 //! audit events in `changes/queries.rs`, and its handler in [`answer`].
 
 mod broker;
+mod mirrors;
+mod remote;
+mod roles;
 
 use std::sync::Arc;
 
@@ -62,6 +65,18 @@ async fn answer(broker: &Arc<Broker>, context: &Context, query: Query) -> Result
         Query::ExposedDirectories(it) => {
             call(broker, context, it, broker::exposed_directories).await
         }
+        Query::DescribeMirrors(it) => call(broker, context, it, mirrors::describe).await,
+        Query::AlterMirror(it) => call(broker, context, it, mirrors::alter).await,
+        Query::VerifyMirrorRecords(it) => call(broker, context, it, mirrors::verify_records).await,
+        Query::VerifyMirrorKeys(it) => call(broker, context, it, mirrors::verify_keys).await,
+        Query::DescribeRemote(it) => call(broker, context, it, remote::describe).await,
+        Query::OperateRemote(it) => call(broker, context, it, remote::operate).await,
+        Query::DescribeCheck(it) => call(broker, context, it, remote::describe_check).await,
+        Query::DescribeRestore(it) => call(broker, context, it, remote::describe_restore).await,
+        Query::PreviewRestore(it) => call(broker, context, it, remote::preview_restore).await,
+        Query::ListBackup(it) => call(broker, context, it, remote::list_backup).await,
+        Query::DescribeRoles(it) => call(broker, context, it, roles::describe).await,
+        Query::AlterRole(it) => call(broker, context, it, roles::alter).await,
     }
 }
 

@@ -1,8 +1,7 @@
-//! Handlers for authentication, ACLs, credentials, roles and quotas.
+//! Handlers for authentication, ACLs, credentials and quotas.
 
 pub(crate) mod acls;
 pub(crate) mod authentication;
 pub(crate) mod client_quotas;
 pub(crate) mod delegation_tokens;
-pub(crate) mod role_configs;
 pub(crate) mod scram_credentials;

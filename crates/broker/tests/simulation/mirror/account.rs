@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::{Result, ensure};
 use drave_admin::operate::cutover::operator::poll;
 use drave_admin::operate::cutover::readiness::is_after;
-use drave_metadata::mirror_api::Description;
+use drave_api::mirror::Description;
 use drave_metadata::state::account::{Account, Cause, Row};
 use tokio::time::Instant;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anyhow::{Result, bail, ensure};
 use drave_admin::operate::cutover::promotion::{Mode, Refused};
-use drave_metadata::mirror_api::{Action, Description, TopicStatus};
+use drave_api::mirror::{Action, Description, TopicStatus};
 use drave_metadata::state::mirrors::{Credentials, Phase, Settings};
 use futures_util::future::{try_join, try_join_all};
 use kafka_protocol::ResponseError;
@@ -63,6 +63,7 @@ pub(super) async fn create(scenario: Arc<Scenario>) -> Result<()> {
         &Action::Create {
             settings,
             credentials: Credentials::default(),
+            url: None,
         },
     )
     .await?;

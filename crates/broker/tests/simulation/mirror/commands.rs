@@ -6,7 +6,7 @@ use anyhow::Result;
 use drave_admin::inspect::mirrors::Lag;
 use drave_admin::operate::cutover::operator::{Operator, Selector, names};
 use drave_admin::operate::cutover::promotion::{self, Mode, Options};
-use drave_metadata::mirror_api::{Action, Description};
+use drave_api::mirror::{Action, Description};
 use tokio::sync::Mutex;
 use tracing::info;
 

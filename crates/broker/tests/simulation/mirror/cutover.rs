@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::Result;
 use drave_admin::operate::cutover::promotion::Mode;
 use drave_admin::operate::cutover::readiness;
-use drave_metadata::mirror_api::{Description, Finding, FindingKind};
+use drave_api::mirror::{Description, Finding, FindingKind};
 use drave_metadata::state::mirrors::Phase;
 use futures_util::future::{Either, select};
 use tokio::time::sleep;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Error, Result, ensure};
 use bytes::Bytes;
+use drave_api::mirror::{Action, Description, FindingKind};
 use drave_client::Dial;
-use drave_metadata::mirror_api::{Action, Description, FindingKind};
 use drave_metadata::peer_calls::Service;
 use drave_metadata::state::mirrors::{Credentials, Phase, Settings};
 use drave_mirror::Mirroring;
@@ -258,6 +258,7 @@ async fn mirror_until_ready(
             ..Settings::default()
         },
         credentials: Credentials::default(),
+        url: None,
     };
     act(&mut client, &create).await?;
     wait_for(&mut client, |mirror| {

@@ -2,26 +2,16 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, bail};
-use drave_extensions::MIRROR;
-use drave_metadata::mirror_api::{Action, Description, Query};
-use kafka_protocol::ResponseError;
+use anyhow::Result;
+use drave_api::mirror::Description;
 use tokio::time::sleep;
 use tracing::debug;
 
-use crate::admin;
+pub(super) use crate::admin::alter_mirror as act;
+use crate::admin::describe_mirror;
 use crate::client::Client;
 
 pub(super) const POLL: Duration = Duration::from_millis(200);
-
-pub(super) async fn act(client: &mut Client, action: &Action) -> Result<()> {
-    let reply = admin::act(client, MIRROR, action).await;
-    match reply.error {
-        None => Ok(()),
-        Some(ResponseError::DuplicateResource) if reply.is_repeated => Ok(()),
-        Some(_) => bail!("{action:?} was refused: {:?}", reply.response.responses[0]),
-    }
-}
 
 /// Describes the mirror until `select` returns a value.
 pub(super) async fn wait_for<T>(
@@ -29,8 +19,7 @@ pub(super) async fn wait_for<T>(
     select: impl Fn(Description) -> Option<T>,
 ) -> Result<T> {
     loop {
-        let mut mirrors: Vec<Description> = admin::query(client, MIRROR, &Query::Describe).await?;
-        if let Some(mirror) = mirrors.pop() {
+        if let Some(mirror) = describe_mirror(client).await? {
             debug!(target: "simulation::mirror", ?mirror, "described");
             if let Some(selected) = select(mirror) {
                 return Ok(selected);

@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use drave_admin::operate::restore::{Command, Event, Terminal};
-use drave_extensions::REMOTE;
-use drave_metadata::remote_api::{Action, Query};
-use drave_metadata::restore_api::{Choice, Options, Progress, Request, Step};
+use drave_api::Question;
+use drave_api::remote::Action;
+use drave_api::restore::{Choice, Options, Progress, Request, Step};
 use drave_metadata::state::account::{Account, Cause};
-use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info};
 
@@ -30,15 +29,12 @@ struct Operator<'a> {
 }
 
 impl Terminal for Operator<'_> {
-    async fn query<T: DeserializeOwned>(&mut self, query: Query) -> Result<T> {
-        admin::query(self.client, REMOTE, &query).await
+    async fn query<Q: Question + Clone>(&mut self, question: Q) -> Result<Q::Answer> {
+        admin::ask(self.client, question).await
     }
 
     async fn act(&mut self, action: Action) -> Result<()> {
-        let reply = admin::act(self.client, REMOTE, &action).await;
-        let message = reply.response.responses[0].error_message.as_deref();
-        ensure!(reply.error.is_none(), "{}", message.unwrap_or_default());
-        Ok(())
+        admin::ask(self.client, action).await
     }
 
     fn show(&mut self, event: Event<'_>) -> Result<()> {

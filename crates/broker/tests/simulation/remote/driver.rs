@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use anyhow::{Context, Error, Result, ensure};
-use drave_metadata::restore_api::Step;
+use drave_api::restore::Step;
 use drave_remote::format::DATA_FOLDER;
 use tracing::info;
 

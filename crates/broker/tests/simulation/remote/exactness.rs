@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use anyhow::{Context, Error, Result, ensure};
 use drave_admin::operate::restore::Command;
-use drave_metadata::restore_api::{PartitionProgress, Progress, Request};
+use drave_api::restore::{PartitionProgress, Progress, Request};
 use drave_metadata::state::account::{Account, Cause, Row};
 use drave_remote::catalog::{Catalog, Transactions};
 use drave_remote::format::Key;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
-use drave_metadata::restore_api::{self, Progress, Request};
+use drave_api::restore::{self, Progress, Request};
 use drave_partition::tiers::manifest::ChainKind;
 use drave_remote::catalog::{Catalog, Transactions};
 use drave_remote::format::{CATALOG_FOLDER, Key, LATEST_KEY, MARKER_KEY};

@@ -1,7 +1,7 @@
 //! The state machine's rules for imports. Pure and deterministic.
 
+use drave_api::mirror::OpenTransaction;
 use drave_base::planted_bugs;
-use drave_metadata::mirror_api::OpenTransaction;
 use drave_protocol::batches::{Batch, Batches};
 use drave_protocol::marker::Marker;
 use drave_protocol::record_batch::with_base_offset;

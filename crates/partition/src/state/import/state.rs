@@ -1,6 +1,6 @@
 //! The import state of a partition. Persisted in its checkpoints.
 
-use drave_metadata::mirror_api::OpenTransaction;
+use drave_api::mirror::OpenTransaction;
 use drave_protocol::batch_layout::CRC;
 use drave_protocol::batches::Batch;
 use serde::{Deserialize, Serialize};

@@ -4,15 +4,12 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
+use drave_api::mirror::{Action, TopicStatus};
+use drave_api::remote;
+use drave_api::restore::{Choice, DescribeRestore, Options, Request, Step};
 use drave_config::Config;
-use drave_extensions::{MIRROR, REMOTE};
-use drave_metadata::mirror_api::{self, Description};
-use drave_metadata::remote_api;
-use drave_metadata::restore_api::{Progress, Request, Step};
 use drave_metadata::state::mirrors::{Credentials, Settings};
 use drave_remote::format::CATALOG_FOLDER;
-use kafka_protocol::ResponseError;
-use serde::Serialize;
 use tokio::time::sleep;
 
 use super::super::clients::read_log;
@@ -20,7 +17,7 @@ use super::super::driver::Driver;
 use super::super::model::Scenario;
 use super::super::operator::POLL;
 use super::super::store::{Fault, Health};
-use crate::admin::{self, query};
+use crate::admin::{alter_mirror, ask, describe_mirror};
 use crate::client::Client;
 use crate::cluster::{LEDGER, STATE, TRIMMED, TopicPartition};
 use crate::history::ReadRecord;
@@ -54,17 +51,18 @@ pub(super) fn drive(driver: &mut Driver<'_>, seed: u64) -> Result<()> {
     scenario.model().logs.clear();
     let feed = Arc::new(Feed::start(scenario.cluster.clone()));
     let place = [(LEDGER, 1), TRIMMED, (STATE, 0)][seed as usize % 3];
-    let create = mirror_api::Action::Create {
+    let create = Action::Create {
         settings: Settings {
             bootstrap: BOOTSTRAP.to_owned(),
             ..Settings::default()
         },
         credentials: Credentials::default(),
+        url: None,
     };
     let mut client = Client::new(&scenario.cluster);
     driver.stage(
         "mirror",
-        async move { act(&mut client, MIRROR, &create).await },
+        async move { alter_mirror(&mut client, &create).await },
     )?;
     let mut observations = Vec::new();
     loop {
@@ -118,12 +116,12 @@ async fn resync(scenario: Arc<Scenario>, feed: Arc<Feed>, place: TopicPartition)
         }
     }
     let end = feed.write(place, 1);
-    let action = mirror_api::Action::Resync {
+    let action = Action::Resync {
         topic: place.0.to_owned(),
         partitions: vec![place.1],
     };
     // The resync is refused while the source is down.
-    while act(client, MIRROR, &action).await.is_err() {
+    while alter_mirror(client, &action).await.is_err() {
         sleep(POLL).await;
     }
     while first_term(client, place).await? <= before {
@@ -132,10 +130,10 @@ async fn resync(scenario: Arc<Scenario>, feed: Arc<Feed>, place: TopicPartition)
     wait_until_copied(client, place, end).await
 }
 
-async fn describe(client: &mut Client, place: TopicPartition) -> Result<mirror_api::TopicStatus> {
+async fn describe(client: &mut Client, place: TopicPartition) -> Result<TopicStatus> {
     loop {
-        let mirrors: Vec<Description> = query(client, MIRROR, &mirror_api::Query::Describe).await?;
-        let mut topics = mirrors.into_iter().flat_map(|it| it.topics);
+        let mirror = describe_mirror(client).await?;
+        let mut topics = mirror.into_iter().flat_map(|it| it.topics);
         match topics.find(|it| it.name == place.0) {
             Some(topic) => return Ok(topic),
             None => sleep(POLL).await,
@@ -203,14 +201,14 @@ async fn check_restore(
         until_ms: Some(at_ms),
         ..Request::default()
     };
-    act(
-        client,
-        REMOTE,
-        &remote_api::Action::Restore(request.clone()),
-    )
-    .await?;
+    let restore = remote::Action::Restore {
+        request: request.clone(),
+        options: Options::default(),
+        choice: Choice::default(),
+    };
+    ask(client, restore).await?;
     let progress = loop {
-        let progress: Option<Progress> = query(client, REMOTE, &remote_api::Query::Restore).await?;
+        let progress = ask(client, DescribeRestore).await?;
         match progress.filter(|it| it.request.new_name == request.new_name && !it.step.is_active())
         {
             Some(progress) => break progress,
@@ -232,11 +230,4 @@ async fn check_restore(
         "the restore of {place:?} at {at_ms} ms has later records"
     );
     Ok(None)
-}
-
-async fn act(client: &mut Client, kind: i8, action: &impl Serialize) -> Result<()> {
-    let reply = admin::act(client, kind, action).await;
-    let was_created = reply.is_repeated && reply.error == Some(ResponseError::DuplicateResource);
-    ensure!(reply.error.is_none() || was_created, "{:?}", reply.response);
-    Ok(())
 }

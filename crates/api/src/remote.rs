@@ -1,17 +1,16 @@
-//! The JSON messages with which clients operate remote storage.
+//! The queries that describe and operate remote storage.
 //!
-//! Remote storage is a config resource of type [`drave_extensions::REMOTE`], and a
-//! message is a tagged field of that resource. IncrementalAlterConfigs carries an [`Action`], and
-//! DescribeConfigs a [`Query`]. Brokers also send [`Problem`] and [`Tiers`] to each other: never
-//! reorder their fields.
+//! Brokers also send [`Problem`] and [`Tiers`] to each other: never reorder their fields.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::restore::{Choice, Options, Request};
+
 /// An operation on remote storage. Needs Alter and AlterConfigs on the cluster. Clients retry, so
 /// each action is idempotent.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Action {
     /// Starts a check on the receiving broker. The check stops if no client polls it.
     Check {
@@ -21,57 +20,35 @@ pub enum Action {
         quick: bool,
     },
     /// Begins a restore, unless the current or last restore was started with the same request.
-    Restore(crate::restore_api::Request),
-    /// Like `Restore`, but with options. A release that does not support them refuses the action.
-    RestoreWith(crate::restore_api::Request, crate::restore_api::Options),
-    /// Like `RestoreWith`, but with the operator's choice of point.
-    RestoreChosen(
-        crate::restore_api::Request,
-        crate::restore_api::Options,
-        crate::restore_api::Choice,
-    ),
+    Restore {
+        /// What to restore.
+        request: Request,
+        /// The accepted losses.
+        options: Options,
+        /// The operator's choice of point.
+        choice: Choice,
+    },
     /// Cancels the restore that is in progress.
     CancelRestore,
 }
 
-/// A query about remote storage. Needs Describe on the cluster; see also [`Query::is_privileged`].
+/// Asks for the [`Status`]. Needs Describe on the cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Query {
-    /// Returns a [`Status`].
-    Status {
-        /// `None` selects all topics.
-        topic: Option<String>,
-        /// Whether to list each partition.
-        partitions: bool,
-    },
-    /// Returns the [`CheckReport`] of a check on the receiving broker.
-    Check {
-        /// The id from [`Action::Check`].
-        id: Uuid,
-    },
-    /// Returns the [`Progress`](crate::restore_api::Progress) of the last restore, or null.
-    Restore,
-    /// Returns the [`Preview`](crate::restore_api::Preview) of a restore of the whole cluster.
-    Preview {
-        /// `None` selects the cluster's own URL.
-        from: Option<String>,
-        /// See [`Choice::before_adoption`](crate::restore_api::Choice::before_adoption).
-        before_adoption: bool,
-    },
-    /// Returns the newest [`Backup`](crate::restore_api::Backup) in a bucket.
-    List {
-        /// `None` selects the cluster's own URL.
-        from: Option<String>,
-    },
+#[serde(deny_unknown_fields)]
+pub struct DescribeRemote {
+    /// `None` selects all topics.
+    pub topic: Option<String>,
+    /// Whether to list each partition.
+    pub partitions: bool,
 }
 
-impl Query {
-    /// Whether the query also needs the permissions of an [`Action`]. This applies to every query
-    /// that reads a bucket with the broker's credentials.
-    pub fn is_privileged(&self) -> bool {
-        !matches!(self, Query::Status { .. })
-    }
+/// Asks for the [`CheckReport`] of a check on the receiving broker. Needs Describe on the cluster,
+/// and the permissions of an [`Action`].
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct DescribeCheck {
+    /// The id from [`Action::Check`].
+    pub id: Uuid,
 }
 
 /// The state of the cluster's remote storage.
@@ -235,13 +212,10 @@ pub struct CheckReport {
     /// The total size of the unreferenced objects.
     pub orphaned_bytes: u64,
     /// The size of the objects in this bucket that are in use; 0 if the check is incomplete.
-    #[serde(default)]
     pub stored_bytes: u64,
     /// The unreferenced bytes within the objects in use.
-    #[serde(default)]
     pub wasted_bytes: u64,
     /// The number of objects with enough unreferenced bytes to be repacked.
-    #[serde(default)]
     pub sparse_objects: usize,
     /// The parts that could not be checked.
     pub warnings: Vec<String>,

@@ -1,28 +1,34 @@
-//! The JSON messages with which clients manage mirrors.
+//! The queries that describe, change and verify mirrors.
 //!
-//! A mirror is a config resource of type [`drave_extensions::MIRROR`], and a message is
-//! a tagged field of that resource. IncrementalAlterConfigs carries an [`Action`], and
-//! DescribeConfigs a [`Query`]. Brokers also send the status types to each other: never reorder
-//! their fields.
+//! Brokers also send the status types to each other: never reorder their fields.
 
+use drave_metadata::state::account::Account;
+use drave_metadata::state::mirrors::{Credentials, Phase, Promotion, Settings, TopicState};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::state::account::{Account, Cause, Row};
-use crate::state::image::Image;
-use crate::state::mirror_account::ComparedTopic;
-use crate::state::mirrors::{Credentials, Mirror, Phase, Promotion, Settings, TopicState};
-
-/// A change to a mirror. Needs Alter on the cluster.
+/// Changes a mirror. Needs Alter on the cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
+#[serde(deny_unknown_fields)]
+pub struct AlterMirror {
+    /// The name of the mirror.
+    pub name: String,
+    /// The change.
+    pub action: Action,
+}
+
+/// A change to a mirror.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Action {
     /// Creates the mirror, without connecting to the source.
     Create {
         /// The source, and the selection of data to copy.
         settings: Settings,
-        /// The source's TLS and SASL settings.
+        /// The security settings of the source and of its registry.
         credentials: Credentials,
+        /// The URL of the source's schema registry; `None` copies no schemas.
+        url: Option<String>,
     },
     /// Replaces the settings. Topics that no longer match remain mirrored.
     Update {
@@ -61,7 +67,8 @@ pub enum Action {
         /// How long the source's log end offsets must stay unchanged; `None` disarms the topics.
         quiet_ms: Option<u32>,
     },
-    /// Discards the records of some partitions, and copies them again.
+    /// Discards the records of some partitions, and copies them again. Also needs Delete on the
+    /// topic.
     Resync {
         /// Topic name.
         topic: String,
@@ -72,16 +79,6 @@ pub enum Action {
     DeleteWithTopics {
         /// The names of all unpromoted topics.
         topics: Vec<String>,
-    },
-    /// Like `Create`, but with a schema registry to copy. This is a separate action because an
-    /// older broker would ignore a new field in `Create`.
-    CreateWithSchemas {
-        /// The source, and the selection of data to copy.
-        settings: Settings,
-        /// The security settings of the source and of its registry.
-        credentials: Credentials,
-        /// The URL of the source's registry.
-        url: String,
     },
     /// Like `Update`, and also begins, resumes or stops the copying of schemas.
     UpdateWithSchemas {
@@ -108,43 +105,60 @@ impl Action {
     /// The client properties that the action carries.
     pub fn credentials(&self) -> Option<&Credentials> {
         match self {
-            Action::Create { credentials, .. } | Action::CreateWithSchemas { credentials, .. } => {
-                Some(credentials)
-            }
+            Action::Create { credentials, .. } => Some(credentials),
             Action::Update { credentials, .. } | Action::UpdateWithSchemas { credentials, .. } => {
                 credentials.as_ref()
             }
             _ => None,
         }
     }
+
+    /// The topics whose records the action discards.
+    pub fn discarded_topics(&self) -> &[String] {
+        match self {
+            Action::DeleteWithTopics { topics } => topics,
+            Action::Resync { topic, .. } => std::slice::from_ref(topic),
+            _ => &[],
+        }
+    }
 }
 
-/// A query about a mirror. Needs Describe on the cluster.
+/// Asks for the [`Description`] of mirrors. Needs Describe on the cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Query {
-    /// Returns a list of [`Description`]: of all mirrors if the resource name is empty.
-    Describe,
-    /// Compares a part of a partition with the source, and returns [`Verified`]. Only the
-    /// partition's leader responds. Also needs Read on the topic.
-    Verify {
-        /// Topic name.
-        topic: String,
-        /// Partition index.
-        partition: i32,
-        /// The first offset to compare.
-        from: i64,
-    },
-    /// Searches a partition for keys that the source has deleted, and returns [`VerifiedKeys`].
-    /// Only the partition's leader responds. Also needs Read on the topic.
-    VerifyKeys {
-        /// Topic name.
-        topic: String,
-        /// Partition index.
-        partition: i32,
-        /// Whether the client waits for a search that it has already started.
-        is_continued: bool,
-    },
+#[serde(deny_unknown_fields)]
+pub struct DescribeMirrors {
+    /// The name of a mirror. The empty name selects all mirrors.
+    pub name: String,
+}
+
+/// Makes a partition's leader compare a part of the partition with the source. Needs Describe on
+/// the cluster, and Read on the topic.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct VerifyRecords {
+    /// The name of the mirror.
+    pub mirror: String,
+    /// Topic name.
+    pub topic: String,
+    /// Partition index.
+    pub partition: i32,
+    /// The first offset to compare.
+    pub from: i64,
+}
+
+/// Makes a partition's leader search for keys that the source has deleted. Needs the permissions of
+/// [`VerifyRecords`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct VerifyKeys {
+    /// The name of the mirror.
+    pub mirror: String,
+    /// Topic name.
+    pub topic: String,
+    /// Partition index.
+    pub partition: i32,
+    /// Whether the client waits for a search that it has already started.
+    pub is_continued: bool,
 }
 
 /// The state of a mirror.
@@ -179,60 +193,6 @@ pub struct Description {
     pub source_id: Option<String>,
     /// What the promotions have cost, and what a promotion of the other topics would cost now.
     pub account: Account,
-}
-
-impl Description {
-    /// Subtracts the ends of the copies from the source's offsets in the mirror's comparison.
-    pub fn count(&self, image: &Image, mirror: &Mirror) -> Account {
-        let comparison = &mirror.comparison;
-        let (mut account, unread) = (Account::default(), ComparedTopic::default());
-        for topic in &self.topics {
-            let copied_end = |index: i32| {
-                let status = topic.partitions.get(index as usize)?.as_ref()?;
-                // A partition that was added after the promotion has no copied records.
-                let is_added = topic.phase == Phase::Promoted && !status.import_ended;
-                Some(if is_added { 0 } else { status.end_offset })
-            };
-            let known = image.mirrors.topics.get(&topic.name);
-            let compared = known.and_then(|it| comparison.topics.get(&it.id));
-            (compared.unwrap_or(&unread)).count(&topic.name, copied_end, &mut account);
-            let has_aborted = (topic.partitions.iter().flatten())
-                .any(|it| it.import_ended && !it.transactions.is_empty());
-            let name = Some(topic.name.as_str());
-            account.extend([
-                Row::new(name, None, Cause::OpenTransaction).unknown(has_aborted),
-                Row::new(name, None, Cause::RecordsNotCopied).unknown(self.paused),
-                Row::new(None, None, Cause::OffsetsNotCopied).unknown(!comparison.has_all_groups),
-            ]);
-        }
-        self.add_positions(image, mirror, &mut account);
-        account
-    }
-
-    /// Partitions are copied independently, so after a failover any compacted topic can have a
-    /// connector's positions for records that another topic lacks.
-    fn add_positions(&self, image: &Image, mirror: &Mirror, account: &mut Account) {
-        let promoted = (self.topics.iter())
-            .filter(|it| !it.phase.follows_source())
-            .filter_map(|it| image.topics.get(&it.name));
-        let forced = promoted
-            .clone()
-            .filter(|it| mirror.accepts_unknown.contains(&it.id));
-        let lacks_records = |name: &str| {
-            account.rows().iter().any(|it| {
-                matches!(it.cause, Cause::RecordsNotCopied | Cause::OpenTransaction)
-                    && it.topic.as_deref().is_none_or(|it| it == name)
-            })
-        };
-        let incomplete = Vec::from_iter(forced.filter(|it| lacks_records(&it.name)));
-        for topic in promoted {
-            let policy = topic.configs.get("cleanup.policy");
-            let is_ahead = policy.is_some_and(|it| it.contains("compact"))
-                && incomplete.iter().any(|it| it.id != topic.id);
-            let row = Row::new(Some(topic.name.as_str()), None, Cause::PositionsAhead);
-            account.add(row.unknown(is_ahead));
-        }
-    }
 }
 
 /// The copying of the source's schema registry.

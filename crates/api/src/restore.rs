@@ -1,15 +1,41 @@
-//! The requests and responses of `drave remote restore` and `drave remote list`.
+//! The queries of `drave remote restore` and `drave remote list`.
+//!
+//! They read a bucket with the broker's credentials. Each therefore needs Describe on the cluster,
+//! and the permissions of an [`Action`](crate::remote::Action).
 
+use drave_metadata::state::account::Account;
+pub use drave_metadata::state::remote::{CatalogId, Request, Step};
+pub use drave_metadata::state::restore_gaps::{Cause, Gap, Options};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::mirror_api::OpenTransaction;
-use crate::state::account::Account;
-pub use crate::state::remote::{CatalogId, Request, Step};
-pub use crate::state::restore_gaps::{Cause, Gap, Options};
+use crate::mirror::OpenTransaction;
+
+/// Asks for the [`Progress`] of the current or last restore, if there is one.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct DescribeRestore;
+
+/// Asks for the [`Preview`] of a restore of the whole cluster.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PreviewRestore {
+    /// `None` selects the cluster's own URL.
+    pub from: Option<String>,
+    /// See [`Choice::before_adoption`].
+    pub before_adoption: bool,
+}
+
+/// Asks for the newest [`Backup`] in a bucket.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ListBackup {
+    /// `None` selects the cluster's own URL.
+    pub from: Option<String>,
+}
 
 /// The operator's choices that only the plan of a restore needs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Choice {
     /// Whether the consistent point is accepted, however old it is.
     pub consistent: bool,
