@@ -485,6 +485,40 @@ fn a_password_in_an_address_is_refused_and_not_audited() {
 }
 
 #[test]
+fn verifying_needs_read_and_discarding_records_needs_delete_on_the_topic() {
+    let source = Broker::start("PLAINTEXT", "");
+    let target = Broker::start("SASL_PLAINTEXT", "");
+    assert_eq!(target.mirror(&source, "orders", ""), COPIES);
+    target.wait_copied("orders");
+    target.add_alice();
+    let alice = target.properties("alice", &login("SCRAM-SHA-512", "alice", SECRET));
+    let denied = fails(&target.run_as(&alice, "mirror describe orders", ""));
+    assert!(denied.contains("CLUSTER_AUTHORIZATION_FAILED"), "{denied}");
+
+    target.run("acl allow alice describe,alter cluster");
+    target.run("acl allow alice describe topic:orders");
+    let verified = target.run_as(&alice, "mirror verify orders --output json", "");
+    assert!(!verified.status.success(), "{verified:?}");
+    assert!(
+        format!("{verified:?}").contains("needs Read on the topic"),
+        "{verified:?}"
+    );
+    target.run("acl allow alice read topic:orders");
+    succeeds(&target.run_as(&alice, "mirror verify orders", ""));
+
+    let resync = "mirror resync orders --topics orders --partitions 0 --yes";
+    let delete = "mirror delete orders --delete-topics --yes";
+    for line in [resync, delete] {
+        let denied = fails(&target.run_as(&alice, line, ""));
+        assert!(denied.contains("CLUSTER_AUTHORIZATION_FAILED"), "{denied}");
+    }
+    target.run("acl allow alice delete topic:orders");
+    for line in [resync, delete] {
+        succeeds(&target.run_as(&alice, line, ""));
+    }
+}
+
+#[test]
 fn creating_a_mirror_needs_alter_on_the_cluster_and_is_audited_without_secrets() {
     let source = Broker::start("SASL_SSL", "");
     let target = Broker::start("SASL_PLAINTEXT", "--http-security-protocol=SASL_PLAINTEXT");

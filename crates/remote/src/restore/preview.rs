@@ -252,7 +252,7 @@ impl Tail {
                 }
                 Err(gap) => {
                     *next = gap.offsets.end.max(*next);
-                    self.is_partial |= gap.cause != restore_api::Cause::Deleted;
+                    self.is_partial |= gap.cause != restore::Cause::Deleted;
                     if !gaps::is_loss(&gap, self.tally.point_end) {
                         self.deleted.push(gap.offsets);
                     }

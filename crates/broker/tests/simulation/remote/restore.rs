@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
-use drave_api::restore::{self, Progress, Request};
+use drave_api::restore::{Progress, Request};
 use drave_partition::tiers::manifest::ChainKind;
 use drave_remote::catalog::{Catalog, Transactions};
 use drave_remote::format::{CATALOG_FOLDER, Key, LATEST_KEY, MARKER_KEY};
@@ -114,7 +114,7 @@ pub(super) fn recover_from_disaster(
     adopt: bool,
     has_stale_listing: bool,
 ) -> Result<()> {
-    use restore_api::Step::{Offsets, Records, Security, Topics, Waiting};
+    use drave_api::restore::Step::{Offsets, Records, Security, Topics, Waiting};
     let scenario = driver.scenario.clone();
     driver.run_for(2_000)?;
     driver.inject(
