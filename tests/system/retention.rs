@@ -9,7 +9,7 @@ use crate::cluster::groups::{commit, committed};
 use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::reassignments::partition_sizes;
 use crate::cluster::{self, Cluster};
-use crate::mirror::operator::wait_for_level;
+use crate::mirror::operator::wait_for_metadata;
 use crate::share_groups::another;
 use crate::steps::{ProduceOk, StartBrokers};
 
@@ -80,7 +80,7 @@ fn delete_records_advances_the_log_start_offset() {
 #[test]
 fn a_new_group_starts_at_the_records_that_are_retained_for_it() {
     let cluster = Cluster::start_with(1, &[]);
-    wait_for_level(&cluster, 14);
+    wait_for_metadata(&cluster);
     let kafka = cluster.kafka();
     // The share group has the name of the topic.
     kafka.create("kept", 1, &[("retention.groups", "listed,kept")]);

@@ -17,7 +17,7 @@ use crate::cluster::reassignments::{
 };
 use crate::cluster::wire::Wire;
 use crate::cluster::{self, Cluster};
-use crate::mirror::operator::wait_for_level;
+use crate::mirror::operator::wait_for_metadata;
 use crate::reassignments::{FILLED, fill};
 use crate::share_groups::{self, Caller};
 use crate::steps::ProduceOk;
@@ -187,7 +187,7 @@ fn a_share_group_does_not_start_at_an_offset_from_a_stale_config() {
 fn a_new_leader_that_has_missed_a_pause_delivers_nothing_to_the_share_group() {
     const NAME: &str = "jobs";
     let mut cluster = Cluster::start();
-    wait_for_level(&cluster, 14);
+    wait_for_metadata(&cluster);
     remove_voter(&cluster, "2");
     remove_voter(&cluster, "3");
     let kafka = Kafka::new(&cluster.address(1));

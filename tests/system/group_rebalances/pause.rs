@@ -12,7 +12,7 @@ use crate::cluster::groups::{GROUP_RESOURCE, configure};
 use crate::cluster::kafka::{code, eventually, text};
 use crate::cluster::wire::Wire;
 use crate::console::ask;
-use crate::mirror::operator::wait_for_level;
+use crate::mirror::operator::wait_for_metadata;
 use crate::share_groups::{ACCEPT, alter, another};
 
 const NON_EMPTY_GROUP: i16 = 68;
@@ -27,7 +27,7 @@ fn start_with_records() -> Cluster {
             "--console-allow=configs",
         ],
     );
-    wait_for_level(&cluster, 15);
+    wait_for_metadata(&cluster);
     let batch = Batch::of(&[("k", "v"); 10]).encode();
     assert_eq!(
         cluster.kafka().produce(TOPIC, 0, batch).error_code,
@@ -87,7 +87,7 @@ fn only_a_share_group_can_be_paused_or_reset_while_it_runs() {
 #[test]
 fn a_broker_without_a_replica_of_the_coordinator_pauses_a_share_group() {
     let cluster = start(4, &[]);
-    wait_for_level(&cluster, 15);
+    wait_for_metadata(&cluster);
     assert_eq!(alter(&cluster.kafka(), "workers", TOPIC, 0), code::NONE);
     for id in 1..=4 {
         let mut wire = Wire::connect(&cluster.address(id)).expect("a connection");
@@ -162,7 +162,7 @@ fn a_paused_share_group_acquires_nothing_and_is_reset_after_its_acknowledgements
 fn a_share_group_that_a_mirror_selects_is_not_reset_while_it_runs() {
     let source = start_with_records();
     let copy = Cluster::start_with(1, &[]);
-    wait_for_level(&copy, 14);
+    wait_for_metadata(&copy);
     expect(
         &copy,
         &format!("mirror create old --from {}", source.bootstrap()),

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use super::operator::{drave, finish, wait_for_mirrors};
+use super::operator::{drave, finish, wait_for_metadata};
 use super::{assert_same, exists, start, write};
 use crate::cluster;
 use crate::cluster::groups::{commit, committed};
@@ -27,7 +27,7 @@ fn the_procedure_in_the_manual_migrates_topics_and_groups() {
         "security.protocol=PLAINTEXT\n",
     )
     .unwrap();
-    wait_for_mirrors(&destination);
+    wait_for_metadata(&destination);
     let mut verbs = Vec::new();
     for arguments in procedure
         .lines()

@@ -4,6 +4,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use drave_api::mirror::{Description, PartitionStatus, ProblemKind};
+use drave_metadata::state::feature_level::BASELINE;
 use drave_metadata::state::mirrors::Phase;
 use kafka_protocol::messages::ApiVersionsRequest;
 
@@ -45,14 +46,10 @@ pub(crate) fn drave(cluster: &Cluster, arguments: &str) -> String {
     finish(spawn(&cluster.bootstrap(), arguments), true)
 }
 
-/// Waits until a new cluster has finalized the feature level of mirrors.
-pub(super) fn wait_for_mirrors(cluster: &Cluster) {
-    wait_for_level(cluster, 11);
-}
-
-/// Waits until a cluster has finalized at least this feature level.
-pub(crate) fn wait_for_level(cluster: &Cluster, level: i16) {
-    eventually(&format!("feature level {level}"), || {
+/// Waits until a starting cluster has its metadata, which has at least the baseline feature level.
+pub(crate) fn wait_for_metadata(cluster: &Cluster) {
+    let level = BASELINE.0 as i16;
+    eventually("the cluster's metadata", || {
         let request = ApiVersionsRequest::default()
             .with_client_software_name("test".into())
             .with_client_software_version("1".into());
@@ -85,7 +82,7 @@ impl Mirror {
     }
 
     fn of(destination: &Cluster) -> Mirror {
-        wait_for_mirrors(destination);
+        wait_for_metadata(destination);
         Mirror {
             bootstrap: destination.bootstrap(),
         }

@@ -1,7 +1,7 @@
 //! A mirrored topic has the offsets, bytes and transaction outcomes of its source.
 
 use super::mock::Mock;
-use super::operator::{Mirror, drave, wait_for_level};
+use super::operator::{Mirror, drave, wait_for_metadata};
 use super::{
     TRANSACTION_TIMEOUT_MS, append, assert_mentions, assert_same, exists, offsets_of,
     produce_error, read_committed, start, wait_log_start, write,
@@ -37,7 +37,7 @@ fn mirrored_records_are_neither_conditional_nor_validated() {
         &source,
         "topic alter unset --delete-config conditional.append.enable",
     );
-    wait_for_level(&destination, 12);
+    wait_for_metadata(&destination);
     let mirror = Mirror::create_failing(&destination, &source.bootstrap(), "--topics events|unset");
     for topic in ["events", "unset"] {
         mirror.wait_copied(topic, 1);

@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use drave_api::mirror::ProblemKind;
 use serde_json::json;
 
-use super::operator::{Mirror, drave, finish, spawn, wait_for_level};
+use super::operator::{Mirror, drave, finish, spawn, wait_for_metadata};
 use super::{FLAGS, assert_mentions, write};
 use crate::cluster::Cluster;
 use crate::cluster::kafka::Kafka;
@@ -17,7 +17,7 @@ const SKIPPED_IDS: i64 = 100_000;
 
 fn start() -> (Cluster, Kafka, Registry) {
     let cluster = Cluster::start_with_registry(1, FLAGS);
-    wait_for_level(&cluster, 12);
+    wait_for_metadata(&cluster);
     let (kafka, registry) = (cluster.kafka(), cluster.registry(1));
     (cluster, kafka, registry)
 }

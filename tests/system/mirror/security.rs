@@ -486,9 +486,9 @@ fn a_password_in_an_address_is_refused_and_not_audited() {
 
 #[test]
 fn verifying_needs_read_and_discarding_records_needs_delete_on_the_topic() {
-    let source = Broker::start("PLAINTEXT", "");
-    let target = Broker::start("SASL_PLAINTEXT", "");
-    assert_eq!(target.mirror(&source, "orders", ""), COPIES);
+    let [source, target] = [(); 2].map(|()| Broker::start("SASL_PLAINTEXT", ""));
+    let credentials = login("SCRAM-SHA-512", "admin", SECRET);
+    assert_eq!(target.mirror(&source, "orders", &credentials), COPIES);
     target.wait_copied("orders");
     target.add_alice();
     let alice = target.properties("alice", &login("SCRAM-SHA-512", "alice", SECRET));

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use drave_config::{Config, SETTINGS};
-use drave_metadata::state::feature_level::KNOWN;
 use drave_metadata::state::group_configs::{GROUP_CONFIGS, GroupDefault};
 use drave_metadata::state::topic_configs::{Kind, TOPIC_CONFIGS};
 
@@ -14,7 +13,7 @@ use super::fixture::{ACLS, Site};
 use super::restore::lose;
 use crate::cluster::groups::{GROUP_RESOURCE, commit, committed, configure};
 use crate::cluster::kafka::code;
-use crate::mirror::operator::{Mirror, wait_for_level};
+use crate::mirror::operator::{Mirror, wait_for_metadata};
 use crate::mirror::overrides;
 use crate::share_groups::{alter, start_offset};
 
@@ -175,7 +174,7 @@ fn all_replicated_state_is_carried_by_a_restore_and_a_mirror_or_named_in_the_man
 
     let [mut source, restored, standby] = [(); 3].map(|()| {
         let site = Site::start(ACLS);
-        wait_for_level(&site.cluster, KNOWN.max as i16);
+        wait_for_metadata(&site.cluster);
         site
     });
     fill(&source);

@@ -10,7 +10,7 @@ use super::bucket::Bucket;
 use super::topic::Topic;
 use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::{Cluster, signal};
-use crate::mirror::operator::{drave, finish, spawn, wait_for_level};
+use crate::mirror::operator::{drave, finish, spawn, wait_for_metadata};
 use crate::topics::configs::alter_brokers;
 
 /// The collector runs throughout each test, so that a wrong deletion fails a later read. Without a
@@ -92,7 +92,7 @@ impl Site {
             .iter_mut()
             .for_each(|it| it.start());
         self.cluster.wait_ready();
-        wait_for_level(&self.cluster, super::levels::REMOTE_STORAGE);
+        wait_for_metadata(&self.cluster);
     }
 
     /// Pauses broker 1 while `change` runs, so that the broker sees the change as atomic.
