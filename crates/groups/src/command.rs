@@ -312,21 +312,10 @@ impl GroupCommand {
 
 impl Command for GroupCommand {
     fn encode(mut self) -> (u8, Bytes) {
-        if let GroupCommand::ChangeMembers(record) = &mut self
-            && record.changes.has_details
-        {
-            return (
-                tag::CHANGE_MEMBERS_WITH_DETAILS,
-                record.encode_with_details(),
-            );
-        }
-        match &self {
+        match &mut self {
             GroupCommand::CommitOffsets(record) => (tag::COMMIT_OFFSETS, encode(record)),
             GroupCommand::StoreGroup(record) => (tag::STORE_GROUP, encode(record)),
             GroupCommand::ReplaceGroup(record) => (tag::REPLACE_GROUP, encode(record)),
-            GroupCommand::CommitWithOptions(record, options) if options.is_late => {
-                (tag::COMMIT_LATE, encode(&(record, options)))
-            }
             GroupCommand::CommitWithOptions(record, options) => {
                 (tag::COMMIT_WITH_OPTIONS, encode(&(record, options)))
             }
@@ -344,13 +333,10 @@ impl Command for GroupCommand {
                 Some(revision) => (tag::END_NAMED_OFFSETS, encode(&(record, revision))),
             },
             GroupCommand::StoreTransaction(record) => (tag::STORE_TRANSACTION, encode(record)),
-            GroupCommand::ChangeMembers(record) if record.changes.kind == Some(Kind::Share) => {
-                (tag::CHANGE_SHARE_MEMBERS, encode(record))
-            }
-            GroupCommand::ChangeMembers(record) => match StreamsPart::of_changes(&record.changes) {
-                Some(streams) => (tag::CHANGE_STREAMS_MEMBERS, encode(&(record, streams))),
-                None => (tag::CHANGE_MEMBERS, encode(record)),
-            },
+            GroupCommand::ChangeMembers(record) => (
+                tag::CHANGE_MEMBERS_WITH_DETAILS,
+                record.encode_with_details(),
+            ),
         }
     }
 

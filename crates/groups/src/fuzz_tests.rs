@@ -17,6 +17,7 @@ use super::command::{
     GroupRecord, MemberRecord, PartitionCommit, StoreGroup, StoreTransaction, TopicCommit,
 };
 use super::machine::{CoordinatorMachine, Outcome};
+use super::machine_tests::GOLDEN;
 use super::stored_group::{decode_part, encode_part};
 use super::streams::client::StreamsClient;
 use super::streams::topology::{InternalTopic, Subtopology, Topology};
@@ -27,18 +28,13 @@ thread_local! {
     pub(crate) static IS_FUZZING: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Decodes and applies a command. Returns `None` if decoding fails.
-fn apply(machine: &mut CoordinatorMachine, tag: u8, payload: &Bytes) -> Option<Outcome> {
-    let entry = Applied {
-        index: 1,
-        term: 1,
-        stamp: 5,
-    };
-    let command = GroupCommand::decode(tag, payload).ok()?;
-    Some(machine.apply(entry, command))
-}
+const ENTRY: Applied = Applied {
+    index: 1,
+    term: 1,
+    stamp: 5,
+};
 
-fn commands() -> Vec<(u8, Bytes)> {
+fn commands() -> Vec<GroupCommand> {
     let commit = CommitOffsets {
         group: "readers".into(),
         generation: 3,
@@ -84,7 +80,7 @@ fn commands() -> Vec<(u8, Bytes)> {
         committed: true,
     });
     let commit = GroupCommand::CommitOffsets(commit);
-    [
+    vec![
         store,
         commit,
         pending,
@@ -93,8 +89,6 @@ fn commands() -> Vec<(u8, Bytes)> {
         changes(),
         streams(),
     ]
-    .map(GroupCommand::encode)
-    .into()
 }
 
 /// A command that adds consumer-protocol members to a separate group.
@@ -153,8 +147,8 @@ fn transaction() -> GroupCommand {
 /// The checkpoint after the first `commands_applied` commands.
 fn checkpoint(commands_applied: usize) -> Vec<u8> {
     let (mut machine, _) = CoordinatorMachine::new();
-    for (tag, payload) in commands().into_iter().take(commands_applied) {
-        assert_eq!(apply(&mut machine, tag, &payload), Some(Outcome::Done));
+    for command in commands().into_iter().take(commands_applied) {
+        assert_eq!(machine.apply(ENTRY, command), Outcome::Done);
     }
     machine.checkpoint().to_vec()
 }
@@ -222,9 +216,10 @@ fn parts(commands_applied: usize) -> Parts {
     machine.take_parts().expect("parts")
 }
 
+/// Decodes and applies a command. Returns `None` if decoding fails.
 fn check_command(tag: u8, payload: &[u8]) -> Option<Outcome> {
-    let payload = Bytes::copy_from_slice(payload);
-    apply(&mut CoordinatorMachine::new().0, tag, &payload)
+    let command = GroupCommand::decode(tag, &Bytes::copy_from_slice(payload)).ok()?;
+    Some(CoordinatorMachine::default().apply(ENTRY, command))
 }
 
 #[test]
@@ -247,7 +242,7 @@ fn unmutated_seed_inputs_are_valid() {
         assert!(check_checkpoint(&checkpoint));
         let (key, value) = part(commands_applied);
         assert!(check_part(&key, &value));
-        assert_eq!((checkpoint[0], value[0]), (version, version));
+        assert_eq!(value[0], version);
     }
     let (key, value) = transaction_part();
     assert!(check_transaction(&key, &value));
@@ -285,12 +280,13 @@ proptest! {
             check_part(&edited(&key, &edits), &edited(&value, &edits));
         }
         check_checkpoint(&edited(&checkpoint(commands().len()), &edits));
+        check_checkpoint(&edited(GOLDEN, &edits));
         for (key, value) in [consumer_part(), streams_part()] {
             check_part(&edited(&key, &edits), &edited(&value, &edits));
         }
         let (key, value) = transaction_part();
         check_transaction(&edited(&key, &edits), &edited(&value, &edits));
-        for (tag, payload) in commands() {
+        for (tag, payload) in commands().into_iter().map(GroupCommand::encode) {
             check_command(tag, &edited(&payload, &edits));
         }
     }

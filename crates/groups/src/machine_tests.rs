@@ -363,7 +363,7 @@ fn the_encoding_of_a_checkpoint_with_a_transaction_is_stable() {
 }
 
 /// A checkpoint of version 1.
-const GOLDEN: &[u8] = b"\x01\x01\x01g\
+pub(crate) const GOLDEN: &[u8] = b"\x01\x01\x01g\
     \x01\x01\x04\x08consumer\x01\x05range\x01\x01a\
     \x01\x01a\x00\x01c\x01h\x14\x28\x01\x05range\x01p\x01x\x0a\
     \x01\x10\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x01\x02\x01t\xfb\x2c\x01\

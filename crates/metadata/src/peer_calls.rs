@@ -17,7 +17,7 @@ use tracing::warn;
 /// Version of requests and responses.
 const VERSION: u8 = 1;
 
-/// Inter-broker services and their wire ids. Never reuse an id; 8 and 26 are retired.
+/// Inter-broker services and their wire ids. Never reuse an id; 8, 15 and 26 are retired.
 #[derive(Clone, Copy, Debug)]
 #[repr(u8)]
 pub enum Service {

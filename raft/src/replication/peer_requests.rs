@@ -74,7 +74,7 @@ impl Receiver {
             Ok(_) => return debug!(%from, "append for another replica refused"),
             Err(reason) => return warn!(%from, group = %group.id, %reason, "append refused"),
         };
-        // Brokers before 0.5.0 may send a commit index from a later term.
+        // A commit index from a later term would make this replica diverge.
         messages::drop_foreign_commit(&mut append);
         if group.accepts_term_check(&append) {
             return reply.send(append_reply(Ok(None)));

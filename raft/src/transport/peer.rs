@@ -95,8 +95,6 @@ pub(crate) struct Peer {
     /// When this node started, by the peer's clock, in µs since 1970; `i64::MIN`: unknown.
     start_by_its_clock: AtomicI64,
     alive: AtomicBool,
-    /// Whether the peer also sends heartbeats on the connection that this node dialed.
-    heartbeats_on_both: AtomicBool,
     /// The processes that the peer reports as reachable.
     reaches: ArcSwap<Arc<[Identity]>>,
     /// The broker's current process, if this node or a live peer reaches it.
@@ -147,7 +145,6 @@ impl Peer {
             sync_age_ms: AtomicU64::new(0),
             start_by_its_clock: AtomicI64::new(i64::MIN),
             alive: AtomicBool::new(false),
-            heartbeats_on_both: AtomicBool::new(false),
             reaches: ArcSwap::default(),
             present: ArcSwapOption::empty(),
         }
@@ -228,7 +225,6 @@ impl Peer {
         self.start_by_its_clock.store(start, Ordering::Relaxed);
         self.sync_age_ms
             .store(heartbeat.sync_age_ms, Ordering::Relaxed);
-        (self.heartbeats_on_both).store(!heartbeat.report.is_empty(), Ordering::Relaxed);
         if **self.reaches.load() != heartbeat.reaches {
             self.reaches.store(Arc::new(heartbeat.reaches));
         }
@@ -344,12 +340,6 @@ impl Peer {
         lock(&self.state).incoming.clone()
     }
 
-    /// Brokers of 0.2.0 send no heartbeats on a connection that they have accepted.
-    fn is_proven(&self, outgoing: Option<&Outgoing>) -> bool {
-        let expects_beats = self.heartbeats_on_both.load(Ordering::Relaxed);
-        outgoing.is_some_and(|link| !expects_beats || link.is_proven.load(Ordering::Acquire))
-    }
-
     /// Records that a connection has ended without having delivered its first heartbeat.
     pub(crate) fn on_probe_lost(&self, now_ms: u64) {
         lock(&self.state).probe_lost_ms = Some(now_ms);
@@ -378,10 +368,13 @@ impl Peer {
         let outgoing = self.outgoing.load();
         let can_send = outgoing.is_some();
         let refused = self.refused.load(Ordering::Acquire) >= 2;
+        let is_proven = outgoing
+            .as_ref()
+            .is_some_and(|link| link.is_proven.load(Ordering::Acquire));
         Some(LivenessState {
             identity: state.identity?,
             received_ms: self.received_ms.load(Ordering::Acquire),
-            is_connected: state.incoming.is_some() && self.is_proven(outgoing.as_deref()),
+            is_connected: state.incoming.is_some() && is_proven,
             has_exited: refused && !can_send && state.incoming.is_none(),
         })
     }
@@ -401,9 +394,8 @@ impl Peer {
     /// again. Returns whether any connection was closed.
     pub(crate) fn close_silent_links(&self, since_ms: u64) -> bool {
         let is_silent = |received_ms: &AtomicU64| received_ms.load(Ordering::Relaxed) < since_ms;
-        let expects_beats = self.heartbeats_on_both.load(Ordering::Relaxed);
         let outgoing = self.outgoing.load_full();
-        let outgoing = outgoing.filter(|link| expects_beats && is_silent(&link.received_ms));
+        let outgoing = outgoing.filter(|link| is_silent(&link.received_ms));
         // This node stops reading while its replies fill half of the outbox.
         let is_read = |link: &Incoming| link.outbox.bytes() < OUTBOX_BYTES_MAX / 2;
         let incoming = self.incoming();

@@ -121,7 +121,7 @@ pub(crate) struct Changes {
     /// type, and a new or fully replaced group (`is_whole`) becomes a consumer group.
     #[serde(skip)]
     pub kind: Option<Kind>,
-    /// The changes are persisted with [details](super::stored_details).
+    /// Whether the changes have [details](super::stored_details). Commands in old logs lack them.
     #[serde(skip)]
     pub has_details: bool,
     /// Ids of the members that keep their stored topic lists. Encoded in the details.

@@ -15,6 +15,12 @@ fn check(command: GroupCommand, tag: u8, golden: &[u8]) {
     assert_eq!(GroupCommand::decode(tag, &payload), Ok(command));
 }
 
+/// Checks a command with a tag that only old logs contain.
+fn check_decoding(command: GroupCommand, tag: u8, golden: &[u8]) {
+    let payload = Bytes::copy_from_slice(golden);
+    assert_eq!(GroupCommand::decode(tag, &payload), Ok(command));
+}
+
 #[test]
 fn the_encoding_of_plain_and_transactional_commits_is_stable() {
     let commit = CommitOffsets {
@@ -51,7 +57,7 @@ fn the_encoding_of_plain_and_transactional_commits_is_stable() {
         is_late: true,
         ..CommitOptions::default()
     };
-    check(
+    check_decoding(
         GroupCommand::CommitWithOptions(commit.clone(), late),
         42,
         &[golden, &[0, 0]].concat(),
@@ -136,7 +142,7 @@ fn the_encoding_of_a_transaction_record_is_stable() {
 }
 
 #[test]
-fn the_encoding_of_member_changes_is_stable() {
+fn member_changes_without_details_are_decoded() {
     let partitions = |partition| [(Uuid::from_u128(0x0102), partition)].into_iter().collect();
     let member = Member {
         instance_id: None,
@@ -180,12 +186,12 @@ fn the_encoding_of_member_changes_is_stable() {
         topic,
         b"\x04\x01\x06\x01\x01x\x01b\0",
     ];
-    check(command.clone(), 25, &golden.concat());
+    check_decoding(command.clone(), 25, &golden.concat());
     let GroupCommand::ChangeMembers(mut change) = command else {
         panic!("another command");
     };
     change.changes.kind = Some(Kind::Share);
-    check(GroupCommand::ChangeMembers(change), 26, &golden.concat());
+    check_decoding(GroupCommand::ChangeMembers(change), 26, &golden.concat());
 }
 
 #[test]
@@ -222,7 +228,7 @@ fn member_changes_encode_each_new_topic_list_once() {
 }
 
 #[test]
-fn the_encoding_of_streams_group_changes_is_stable() {
+fn streams_group_changes_without_details_are_decoded() {
     let changelog = InternalTopic {
         name: "c".into(),
         partitions: 0,
@@ -265,7 +271,7 @@ fn the_encoding_of_streams_group_changes_is_stable() {
         b"\x01\x02\x01\x010\x01\x01t\0\0\x01\x01c\0\x06\x01\x01k\x01v\x01\x01\x01t",
         b"\x01\x01a\x02\x01p\x01\x01h\x09\x01\x01z\x011",
     ];
-    check(command, 27, &golden.concat());
+    check_decoding(command, 27, &golden.concat());
 }
 
 #[test]

@@ -49,13 +49,15 @@ fn plain(channel: Channel) -> TcpStream {
     }
 }
 
-/// Accepts node 1's connection as broker 2.
+/// Accepts node 1's connection as broker 2, and sends a heartbeat to prove the connection.
 async fn accept(listener: &TcpListener, incarnation: u64) -> TcpStream {
     let (stream, _) = listener.accept().await.expect("dialed");
     let mut channel = Channel::Plain(stream);
     let hello = respond(&mut channel, hello(2, incarnation, 0), |_| ready(Ok(None))).await;
     assert_eq!(hello.expect("a good hello").identity.replica, replica(1));
-    plain(channel)
+    let mut stream = plain(channel);
+    beat(&mut stream, incarnation).await;
+    stream
 }
 
 /// Accepts all of node 1's connections as broker 2, until the runtime stops.
@@ -442,8 +444,7 @@ async fn a_new_process_of_a_peer_is_reported_as_a_restart() {
         }
     );
     drop(first);
-    let mut second = accept(&listener, 6).await;
-    beat(&mut second, 6).await;
+    let _second = accept(&listener, 6).await;
     // The node refuses the new process until it has processed the reply on its own connection.
     let _dialed = timeout(SOON, async {
         loop {

@@ -352,9 +352,6 @@ fn error_of(outcome: Option<Outcome>) -> Error {
         Some(Outcome::Records { .. }) => {
             Error::new(code::UNAVAILABLE, "the records are still loading: retry")
         }
-        None => Error::new(
-            code::UNAVAILABLE,
-            "the leader is unreachable, or its version does not support HTTP consume: retry",
-        ),
+        None => Error::new(code::UNAVAILABLE, "the leader is unreachable: retry"),
     }
 }
