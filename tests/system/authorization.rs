@@ -8,8 +8,8 @@ mod acls;
 mod authentication;
 mod cases;
 mod producers;
+mod queries;
 mod rows;
-mod verify;
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Write};

@@ -2,12 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use drave_api::partitions::Readers;
 use drave_bench::network::Network;
-use drave_extensions::readers;
-use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
+use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
-use kafka_protocol::messages::{DescribeLogDirsRequest, FetchRequest};
 
 use crate::cluster::batch::{self, Batch};
 use crate::cluster::kafka::{Kafka, code, eventually, text, topic_name};
@@ -15,6 +14,7 @@ use crate::cluster::reassignments::{partitions, start_reassignment, wait_reassig
 use crate::cluster::transactions::{Producer, Protocol};
 use crate::cluster::wire::Wire;
 use crate::cluster::{Cluster, signal, skipped};
+use crate::queries::ask;
 use crate::topics::configs::alter;
 
 const TOPIC: &str = "near";
@@ -137,15 +137,11 @@ fn only_consumers_in_a_followers_rack_are_redirected_and_the_leader_tracks_them(
         let next = leader.call(12, &next).ok()?;
         redirects(&next.responses.first()?.partitions[0], FOLLOWER).then_some(())
     });
-    let topic = DescribableLogDirTopic::default()
-        .with_topic(topic_name(TOPIC))
-        .with_partitions(vec![0]);
-    let describe = DescribeLogDirsRequest::default().with_topics(Some(vec![topic]));
     eventually("the follower's reader on the leader", || {
         read_from_follower(&cluster, &request(0), |data| count(data) == 1);
-        let described = connect(&cluster, LEADER).call(4, &describe).ok()?;
-        let fields = &described.results[0].topics[0].partitions[0].unknown_tagged_fields;
-        let mut readers = readers::decode(fields.get(&readers::TAG)?)?.into_iter();
+        let topic = TOPIC.to_owned();
+        let answered = ask(&mut connect(&cluster, LEADER), Readers { topic }).ok()?;
+        let mut readers = answered.ok()?.remove(&0)?.into_iter();
         readers.find(|it| it.client_id == format!("client-of-{FOLLOWER}"))
     });
 }

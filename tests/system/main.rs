@@ -65,6 +65,7 @@ mod operations;
 mod packs;
 mod parking;
 mod peer_tls;
+mod queries;
 mod quotas;
 mod reassignments;
 mod recover;

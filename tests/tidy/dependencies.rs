@@ -42,7 +42,6 @@ fn the_lowest_crates_do_not_depend_on_raft_or_storage() {
         "drave-client",
         "drave-config",
         "drave-connector",
-        "drave-extensions",
         "drave-object-store",
         "drave-planted-bugs",
         "drave-primitives",
@@ -69,7 +68,7 @@ fn raft_and_storage_do_not_depend_on_kafka_through_other_crates() {
 fn base_and_config_do_not_depend_on_kafkas_protocol() {
     let reached = reached(&graph(), "drave-config");
     assert!(reached.contains("drave-base"));
-    for name in ["drave-extensions", "drave-protocol", "kafka-protocol"] {
+    for name in ["drave-protocol", "kafka-protocol"] {
         assert!(!reached.contains(name), "drave-config depends on {name}");
     }
 }

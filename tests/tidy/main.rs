@@ -48,9 +48,10 @@ fn assert_absent(folder: &str, only: impl Fn(&Path) -> bool, words: &[&str]) {
 const FOLDERS: [&str; 5] = ["src", "crates", "raft", "storage", "tests"];
 
 /// The source folders of the binary and of the crates between the binary and `raft/`.
-const BROKER: [&str; 17] = [
+const BROKER: [&str; 18] = [
     "src",
     "crates/admin/src",
+    "crates/api/src",
     "crates/auth/src",
     "crates/base/src",
     "crates/broker/src",
@@ -69,12 +70,11 @@ const BROKER: [&str; 17] = [
 ];
 
 /// The source folders of the other crates.
-const LIBRARIES: [&str; 16] = [
+const LIBRARIES: [&str; 15] = [
     "crates/bench-harness/src",
     "crates/bench-report/src",
     "crates/client/src",
     "crates/connector/src",
-    "crates/extensions/src",
     "crates/planted-bugs/src",
     "crates/primitives/src",
     "crates/protocol/src",
@@ -125,8 +125,8 @@ fn crates_respect_their_layers() {
     // The benchmark shares no code with the broker, so that a bug in one cannot hide a bug in the
     // other.
     let broker = [
+        "drave-api",
         "drave-base",
-        "drave-extensions",
         "drave-protocol",
         "drave-raft",
         "drave-storage",
@@ -135,6 +135,7 @@ fn crates_respect_their_layers() {
         ("storage", &["openraft", "kafka-protocol"]),
         ("raft", &["rocksdb", "kafka-protocol"]),
         ("crates/admin", &above_metadata),
+        ("crates/api", &above_metadata),
         ("crates/cli", &above_metadata),
         ("crates/client", &broker),
         ("crates/bench-harness", &broker),

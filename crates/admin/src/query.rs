@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use drave_api::{Query, Question};
 use drave_client::{ClientError, Cluster, Connection, check};
 use drave_metadata::state::feature_level::FEATURE;
@@ -27,7 +28,7 @@ async fn send(
     connection: &Connection,
     query: Query,
     timeout: Duration,
-) -> Result<bytes::Bytes, ClientError> {
+) -> Result<Bytes, ClientError> {
     if connection.version::<DescribeClusterRequest>().is_err() {
         return Err(unsupported(connection));
     }
@@ -79,4 +80,66 @@ pub fn about(mut error: ClientError, subject: impl Into<String>) -> ClientError 
         *about = subject.into();
     }
     error
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use drave_api::holds::Holds;
+    use drave_client::Security;
+    use kafka_protocol::messages::api_versions_response::ApiVersion;
+    use kafka_protocol::messages::{ApiVersionsResponse, DescribeClusterResponse, ResponseHeader};
+    use kafka_protocol::protocol::{
+        Encodable, HeaderVersion, Request, decode_request_header_from_buffer,
+    };
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
+
+    use super::*;
+
+    /// Responds to DescribeCluster as a broker that ignores its tagged fields.
+    async fn serve_without_queries(mut stream: DuplexStream) -> anyhow::Result<()> {
+        loop {
+            let mut request = vec![0; stream.read_u32().await? as usize];
+            stream.read_exact(&mut request).await?;
+            let header = decode_request_header_from_buffer(&mut Bytes::from(request))?;
+            let version = header.request_api_version;
+            let reply = ResponseHeader::default().with_correlation_id(header.correlation_id);
+            let mut response = Vec::new();
+            if header.request_api_key == DescribeClusterRequest::KEY {
+                reply.encode(
+                    &mut response,
+                    DescribeClusterResponse::header_version(version),
+                )?;
+                DescribeClusterResponse::default().encode(&mut response, version)?;
+            } else {
+                let api = ApiVersion::default()
+                    .with_api_key(DescribeClusterRequest::KEY)
+                    .with_max_version(2);
+                let versions = ApiVersionsResponse::default().with_api_keys(vec![api]);
+                reply.encode(&mut response, ApiVersionsResponse::header_version(version))?;
+                versions.encode(&mut response, version)?;
+            }
+            stream.write_u32(u32::try_from(response.len())?).await?;
+            stream.write_all(&response).await?;
+        }
+    }
+
+    #[tokio::test]
+    async fn a_broker_that_ignores_the_query_causes_an_error_that_names_it() {
+        let security = Security::dialed(Arc::new(|_| {
+            let (client, server) = tokio::io::duplex(4_096);
+            tokio::spawn(serve_without_queries(server));
+            Ok(client)
+        }));
+        let timeout = Duration::from_secs(5);
+        let cluster = Cluster::secured("old:9092", "test", timeout, security);
+        let connection = cluster.connection("old:9092").await.unwrap();
+        let answered = ask(&connection, Holds { topics: None }, timeout).await;
+        let error = about(answered.unwrap_err(), "holds");
+        assert!(is_unsupported(&error) && !error.is_retriable());
+        let message = error.to_string();
+        assert!(message.starts_with("broker at old:9092"), "{message}");
+        assert!(message.contains("older version of drave"), "{message}");
+    }
 }

@@ -14,12 +14,21 @@
 //!   has `#[serde(deny_unknown_fields)]`.
 //! - A client ignores the fields of an answer that it does not know. A field that is added to an
 //!   answer needs `#[serde(default)]`.
+//!
+//! The few facts that an upgrade itself needs are in [`upgrade_fields`] instead.
 
 pub mod broker;
+pub mod erasure;
+pub mod holds;
 pub mod mirror;
+pub mod partitions;
 mod query;
+pub mod rebalances;
 pub mod remote;
 pub mod restore;
 pub mod role;
+pub mod share;
+pub mod upgrade_fields;
+pub mod verify;
 
 pub use self::query::{QUERY_BYTES_MAX, Query, Question, TAG};

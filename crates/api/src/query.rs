@@ -1,5 +1,7 @@
 //! The list of all queries, and their encoding.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use drave_metadata::state::command::Refusal;
 use kafka_protocol::ResponseError;
@@ -7,7 +9,7 @@ use kafka_protocol::messages::DescribeClusterRequest;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::{broker, mirror, remote, restore, role};
+use crate::{broker, holds, mirror, partitions, rebalances, remote, restore, role, share, verify};
 
 /// The tag of the query in a DescribeCluster request, and of the answer in the response. It is far
 /// above the tags that Kafka may add.
@@ -45,7 +47,16 @@ macro_rules! queries {
 }
 
 queries! {
+    Status(broker::Status) -> broker::BrokerStatus,
     ExposedDirectories(broker::ExposedDirectories) -> Vec<String>,
+    Registry(broker::Registry) -> Option<broker::RegistryStatus>,
+    Report(broker::Report) -> broker::Files,
+    Compaction(partitions::Compaction) -> BTreeMap<i32, partitions::CleaningStatus>,
+    Readers(partitions::Readers) -> BTreeMap<i32, Vec<partitions::Reader>>,
+    Holds(holds::Holds) -> Vec<holds::Hold>,
+    Verify(verify::Request) -> verify::Response,
+    Rebalances(rebalances::Rebalances) -> Vec<rebalances::Rebalance>,
+    ShareGroup(share::ShareGroup) -> share::ShareGroupStatus,
 
     DescribeMirrors(mirror::DescribeMirrors) -> Vec<mirror::Description>,
     AlterMirror(mirror::AlterMirror) -> (),
@@ -89,5 +100,72 @@ impl Query {
                 Refusal::new(ResponseError::InvalidRequest, "The request is malformed.")
             }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn refusal(field: &[u8]) -> Refusal {
+        Query::decode(field, 3).err().expect("a refusal")
+    }
+
+    #[test]
+    fn the_encoding_is_stable() {
+        let topic = "orders".to_owned();
+        let request = Query::from(partitions::Readers { topic }).to_request();
+        let field = &request.unknown_tagged_fields[&7_400];
+        assert_eq!(field[..], *br#"{"readers":{"topic":"orders"}}"#);
+        let decoded = Query::decode(field, 3);
+        assert!(matches!(decoded, Ok(Query::Readers(it)) if it.topic == "orders"));
+    }
+
+    #[test]
+    fn an_unknown_query_or_field_is_refused_with_the_id_of_the_older_broker() {
+        for field in [
+            r#"{"secret":null}"#,
+            r#"{"readers":{"topic":"orders","secret":1}}"#,
+            r#"{"holds":{"topics":"secret"}}"#,
+        ] {
+            let Refusal { code, message } = refusal(field.as_bytes());
+            assert_eq!(code, ResponseError::UnsupportedVersion.code());
+            assert!(message.starts_with("Broker 3 "), "{message}");
+            assert!(message.contains("older version") && !message.contains("secret"));
+        }
+    }
+
+    #[test]
+    fn malformed_and_oversized_queries_are_refused() {
+        let valid = br#"{"readers":{"topic":"orders"}}"#;
+        let invalid = ResponseError::InvalidRequest.code();
+        for end in 0..valid.len() {
+            assert_eq!(refusal(&valid[..end]).code, invalid, "{end} bytes");
+        }
+        assert_eq!(refusal(b"\xff\xfe").code, invalid);
+        let mut padded = valid.to_vec();
+        padded.resize(QUERY_BYTES_MAX, b' ');
+        assert!(Query::decode(&padded, 3).is_ok());
+        padded.push(b' ');
+        assert_eq!(refusal(&padded).code, invalid);
+    }
+
+    #[test]
+    fn deep_nesting_is_refused_without_a_stack_overflow() {
+        for (start, level) in [
+            ("", "["),
+            (r#"{"holds":{"topics":"#, "["),
+            ("", r#"{"holds":"#),
+        ] {
+            let nested = start.to_owned() + &level.repeat(100_000);
+            assert!(Query::decode(nested.as_bytes(), 3).is_err());
+        }
+    }
+
+    #[test]
+    fn unknown_fields_of_an_answer_are_ignored() {
+        let json = r#"{"0":[{"client_id":"c","host":"::1","fetched_ms_ago":7,"later":[1]}]}"#;
+        let answer: <partitions::Readers as Question>::Answer = serde_json::from_str(json).unwrap();
+        assert_eq!(answer[&0][0].fetched_ms_ago, 7);
     }
 }

@@ -10,11 +10,11 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
+use drave_api::broker::Files;
 use drave_base::limits::REPORT_FILE_BYTES_MAX;
 use drave_base::log_tail;
 use drave_base::version;
 use drave_config::SETTINGS;
-use drave_extensions::report::Files;
 use drave_metadata::peer_calls;
 use drave_metadata::state::stored_image::groups;
 use drave_metadata::state::topic_configs::effective_config;

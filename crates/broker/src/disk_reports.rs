@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use drave_extensions::placement_state::PlacementState;
+use drave_api::upgrade_fields::health::PlacementState;
 use drave_metadata::controller::capacity::{DescribeDisk, DiskReport, Disks, describe_disks};
 use drave_metadata::peer_calls;
 use drave_metadata::placement::Disk;

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drave_extensions::share_counts::ShareCounts;
-use drave_extensions::waiting_records::WaitingRecords;
+use drave_api::share::ShareCounts;
+use drave_api::share::WaitingRecords;
 use drave_metadata::peer_calls::{self, Service, peer_request};
 use drave_partition::Partitions;
 use drave_partition::lag::Unread;

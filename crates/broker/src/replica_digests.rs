@@ -7,9 +7,7 @@ use std::hash::Hasher;
 use std::io::{self, BufRead};
 use std::ops::Range;
 
-use drave_metadata::verify_message::{
-    Content, ReplicaState, Request, Response, Scan, ScanRequest, Span,
-};
+use drave_api::verify::{Content, ReplicaState, Request, Response, Scan, ScanRequest, Span};
 use drave_partition::Partition;
 use drave_partition::isolation::Isolation;
 use drave_partition::log::ReadError;
@@ -84,7 +82,6 @@ fn state_of(replica: &Partition, is_disk_full: bool) -> ReplicaState {
         high_watermark: replica.view.high_watermark(),
         compaction_round: prefix.round,
         compacted_end: prefix.end.base_offset.0,
-        can_add_replicas: true,
         is_disk_full,
     }
 }

@@ -53,7 +53,8 @@ fn problem(broker: &BrokerLine) -> Option<(u8, String)> {
     let id = broker.id;
     let Some(status) = &broker.erasure else {
         let reason = match broker.state {
-            State::Up => "runs a version without erasure",
+            State::Up if broker.is_older => "runs an older version of drave than this command",
+            State::Up => "does not report its deletions",
             State::Down => "is down",
             State::NoAnswer => "does not respond",
         };

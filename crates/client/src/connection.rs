@@ -46,7 +46,6 @@ const VERSIONS_MAX: &[(ApiKey, i16)] = &[
     (ApiKey::ShareFetch, 1),
     (ApiKey::ShareAcknowledge, 1),
     (ApiKey::AddRaftVoter, 0),
-    (ApiKey::DescribeShareGroupOffsets, 0),
 ];
 /// Finalized feature: the version of the transaction protocol (KIP-890).
 const TRANSACTION_VERSION: &str = "transaction.version";

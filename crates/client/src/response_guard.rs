@@ -15,8 +15,7 @@ use kafka_protocol::messages::ResponseHeader;
 use kafka_protocol::protocol::buf::ByteBuf;
 use kafka_protocol::protocol::{Decodable, HeaderVersion};
 
-/// Varints up to this value are always accepted, because they may be tags. drave's highest tags
-/// start at 2^20.
+/// Varints up to this value are always accepted, because they may be tags.
 const TAG_MAX: u64 = (1 << 20) + 1024;
 
 /// Decodes a response with its header. Every array element has an integer or a length, so

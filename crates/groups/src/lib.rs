@@ -53,9 +53,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
+use drave_api::upgrade_fields::group_pause::PauseStatus;
 use drave_config::protocol::ClientListener;
 use drave_config::{Config, ConsumerAssignors, MigrationPolicy};
-use drave_extensions::group_pause::PauseStatus;
 use drave_metadata::broker::freshness::has_caught_up;
 use drave_metadata::state::group_configs::{
     self, Bounds, HEARTBEAT_INTERVAL_MS, PAUSED, SHARE_HEARTBEAT_INTERVAL_MS,

@@ -33,7 +33,6 @@ pub mod protected_topics;
 pub mod schemas_state;
 pub mod schemas_topic;
 pub mod state;
-pub mod verify_message;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

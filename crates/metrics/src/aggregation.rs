@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use drave_extensions::holds;
+use drave_api::holds;
 
 use crate::snapshot::{GroupLag, PartitionMetrics, Snapshot};
 

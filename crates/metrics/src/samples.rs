@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use drave_api::partitions::CleaningStatus;
 use drave_auth::quotas::ThrottledUser;
-use drave_extensions::cleaning_status::CleaningStatus;
 use drave_groups::rebalances::Count;
 use drave_kafka_server::request_metrics::ApiRequestMetrics;
 use drave_protocol::api_versions;

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
+use drave_api::holds::Hold;
+use drave_api::partitions::CleaningStatus;
 use drave_api::remote::Sizes;
+use drave_api::share::WaitingRecords;
 use drave_auth::quotas::ThrottledUser;
 use drave_broker::broker::Broker;
 use drave_broker::collectors::{ListenerMetrics, RestMetrics, ScrubMetrics};
 use drave_broker::lag::Lag;
 use drave_config::memory::Memory;
-use drave_extensions::cleaning_status::CleaningStatus;
-use drave_extensions::holds::Hold;
-use drave_extensions::waiting_records::WaitingRecords;
 use drave_groups::rebalances::Count;
 use drave_kafka_server::refused_clients::RefusedClient;
 use drave_kafka_server::request_metrics::ApiRequestMetrics;

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
-use drave_extensions::placement_state::{self, PlacementState};
+use drave_api::upgrade_fields::health::BrokerHealth;
 use drave_storage::DiskSpace;
 use kafka_protocol::messages::DescribeClusterRequest;
 
@@ -38,7 +38,7 @@ fn the_first_report_of_a_broker_includes_the_reserved_space() {
     let request = DescribeClusterRequest::default().with_include_fenced_brokers(true);
     let first = eventually("the broker's placement state", || {
         let fields = kafka.any(2, &request).ok()?.unknown_tagged_fields;
-        PlacementState::decode(fields.get(&placement_state::TAG)?)
+        BrokerHealth::decode(&fields).expect("a complete report")
     });
-    assert_ne!(first.privileged_bytes, 0);
+    assert_ne!(first.placement.privileged_bytes, 0);
 }

@@ -1,16 +1,13 @@
 //! Queries a topic's partition leaders for their compaction progress.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use drave_client::{Cluster, topic_name};
-use drave_extensions::cleaning_status::{self, CleaningStatus};
+use drave_api::partitions::{CleaningStatus, Compaction};
+use drave_client::Cluster;
 use drave_primitives::CollectTree;
-use futures_util::future::join_all;
-use kafka_protocol::messages::DescribeLogDirsRequest;
-use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use serde::Serialize;
 
-use super::controller::REQUEST_TIMEOUT;
+use super::leaders::ask_leaders;
 
 /// State of a compacted log, as `drave topic describe` shows it.
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -36,28 +33,12 @@ impl From<CleaningStatus> for Cleaning {
 pub(crate) async fn of_topic(
     cluster: &Cluster,
     topic: &str,
-    partitions: &[i32],
-    leaders: &BTreeSet<i32>,
+    leaders: &[i32],
 ) -> BTreeMap<i32, Cleaning> {
-    let described = DescribableLogDirTopic::default()
-        .with_topic(topic_name(topic))
-        .with_partitions(partitions.to_vec());
-    let request = DescribeLogDirsRequest::default().with_topics(Some(vec![described]));
-    let request = &request;
-    let query_leader = |id: i32| async move {
-        let connection = cluster.broker(id).await?;
-        connection.call(request, REQUEST_TIMEOUT).await
-    };
-    let responses = join_all(leaders.iter().map(|id| query_leader(*id))).await;
-    let responses = responses.into_iter().flatten();
-    let topics = responses
-        .flat_map(|response| response.results)
-        .flat_map(|directory| directory.topics);
-    let partitions = topics.flat_map(|topic| topic.partitions);
-    let states = partitions.filter_map(|partition| {
-        let status = partition.unknown_tagged_fields.get(&cleaning_status::TAG)?;
-        let status = CleaningStatus::decode(status)?;
-        Some((partition.partition_index, status.into()))
-    });
-    states.collect_tree()
+    let topic = topic.to_owned();
+    let states = ask_leaders(cluster, leaders, Compaction { topic }).await;
+    states
+        .into_iter()
+        .map(|(index, status)| (index, status.into()))
+        .collect_tree()
 }

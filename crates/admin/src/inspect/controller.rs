@@ -3,9 +3,8 @@
 
 use std::time::Duration;
 
+use drave_api::upgrade_fields::health::{BrokerHealth, InternalGroups};
 use drave_client::{ClientError, Cluster, Connection, check};
-use drave_extensions::internal_groups::{self, InternalGroups};
-use drave_extensions::metadata_state::{self, MetadataState};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
@@ -15,11 +14,18 @@ pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// First version of DescribeCluster whose response includes fenced brokers.
 const DESCRIBES_DEAD_BROKERS: i16 = 2;
 
+/// A broker's description of the cluster.
+pub(super) struct Described {
+    pub(super) cluster: DescribeClusterResponse,
+    /// `None` if the principal may not describe the cluster, or if the broker is not drave.
+    pub(super) health: Option<BrokerHealth>,
+}
+
 /// Sends DescribeCluster, including fenced brokers and the client's permissions. Returns `None` if
 /// the broker does not support the request.
 pub(super) async fn try_describe(
     connection: &Connection,
-) -> Result<Option<DescribeClusterResponse>, ClientError> {
+) -> Result<Option<Described>, ClientError> {
     let version = connection.version::<DescribeClusterRequest>();
     if !version.is_ok_and(|version| version >= DESCRIBES_DEAD_BROKERS) {
         return Ok(None);
@@ -31,21 +37,23 @@ pub(super) async fn try_describe(
     let response = connection.call(&request, REQUEST_TIMEOUT).await?;
     let message = response.error_message.as_deref();
     check(response.error_code, || "the cluster".to_owned(), message)?;
-    Ok(Some(response))
-}
-
-/// Reads the state of the metadata group, which drave adds to DescribeCluster as a tagged field.
-pub(crate) fn state(described: &DescribeClusterResponse) -> Option<MetadataState> {
-    let fields = &described.unknown_tagged_fields;
-    MetadataState::decode(fields.get(&metadata_state::TAG)?)
+    let health = BrokerHealth::decode(&response.unknown_tagged_fields);
+    let health = health.map_err(|error| ClientError::Malformed {
+        address: connection.address().to_owned(),
+        reason: error.to_string(),
+    })?;
+    Ok(Some(Described {
+        cluster: response,
+        health,
+    }))
 }
 
 /// The coordinator groups in the view of one broker. Returns `None` if the broker does not respond,
 /// knows no controller, or does not report them.
 pub async fn coordinators(connection: &Connection) -> Option<InternalGroups> {
     let described = try_describe(connection).await.ok()??;
-    let field = described.unknown_tagged_fields.get(&internal_groups::TAG)?;
-    InternalGroups::decode(field).filter(|_| *described.controller_id >= 0)
+    let has_controller = *described.cluster.controller_id >= 0;
+    has_controller.then_some(described.health?.internal_groups)
 }
 
 /// Returns a message with the duration and the cause of a controller outage.
@@ -72,11 +80,11 @@ pub async fn outage(cluster: &Cluster, within: Duration) -> Option<String> {
         let mut responses: FuturesUnordered<_> = addresses.map(query_broker).collect();
         while let Some(response) = responses.next().await {
             let Some(response) = response else { continue };
-            if *response.controller_id >= 0 {
+            if *response.cluster.controller_id >= 0 {
                 explanation = None;
                 return;
             }
-            let state = state(&response).unwrap_or_default();
+            let state = response.health.unwrap_or_default().metadata;
             // Prefer the explanation of a broker that knows the voters to that of a broker that has
             // not joined the cluster yet.
             if explanation.is_none() || !state.voters.is_empty() {

@@ -11,6 +11,7 @@ pub mod health;
 pub mod holds;
 pub mod json_fields;
 pub mod json_record;
+mod leaders;
 pub mod mirrors;
 pub mod next_steps;
 pub mod overview;

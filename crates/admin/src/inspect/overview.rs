@@ -9,17 +9,11 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use drave_api::Question;
+use drave_api::broker::{BrokerStatus, RefusedClient, Status};
+use drave_api::erasure::ErasureStatus;
+use drave_api::upgrade_fields::health::BrokerHealth;
 use drave_base::utc;
 use drave_client::{ClientError, Cluster, Connection, PinnedId, host_port, metadata_request};
-use drave_extensions::erasure_status::{self, ErasureStatus};
-use drave_extensions::internal_groups::{self, InternalGroups};
-use drave_extensions::machine::{self, Machine};
-use drave_extensions::metadata_state::MetadataState;
-use drave_extensions::placement_state::{self, PlacementState};
-use drave_extensions::refusals;
-use drave_extensions::replica_progress::{self, ReplicaProgress};
-use drave_extensions::stalled_replicas;
-use drave_extensions::{FAULTS, REFUSED_CLIENTS, WARNINGS};
 use drave_metadata::state::internal_topic::OFFSETS_TOPIC;
 use drave_primitives::CollectTree;
 use futures_util::StreamExt;
@@ -27,14 +21,14 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
-use kafka_protocol::messages::{DescribeClusterResponse, DescribeLogDirsRequest, MetadataResponse};
+use kafka_protocol::messages::{DescribeLogDirsRequest, MetadataResponse};
 use kafka_protocol::protocol::Request;
 use serde::Serialize;
 
-use super::controller::{REQUEST_TIMEOUT, sentence, state, try_describe};
+use super::controller::{Described, REQUEST_TIMEOUT, sentence, try_describe};
 use super::plural::count;
 use super::visibility::Hidden;
-use crate::query::ask;
+use crate::query::{ask, is_unsupported};
 
 /// State of the cluster for `drave cluster`.
 #[derive(Default, Serialize)]
@@ -138,9 +132,9 @@ pub struct BrokerLine {
     pub catching_up: Option<u32>,
     /// The reasons why the broker rejects records, one sentence each.
     pub refuses_because: Vec<String>,
-    /// See [`REFUSED_CLIENTS`].
+    /// The clients that have recently sent an unsupported request version to the broker.
     #[serde(skip)]
-    pub refused_clients: Vec<String>,
+    pub refused_clients: Vec<RefusedClient>,
     /// Whether the broker rejects records because its disk is full.
     #[serde(skip)]
     pub is_disk_full: bool,
@@ -165,6 +159,9 @@ pub struct BrokerLine {
     /// Whether the broker receives no metadata changes, as with a hung disk.
     #[serde(skip)]
     pub is_stale: bool,
+    /// Whether the broker runs an older version of drave, which reports only its health.
+    #[serde(skip)]
+    pub is_older: bool,
 }
 
 impl BrokerLine {
@@ -205,6 +202,32 @@ impl BrokerLine {
                 _ => "?".to_owned(),
             },
         ]
+    }
+
+    /// Adds what the broker has reported about itself.
+    fn add_report(&mut self, responses: &BrokerResponses, has_controller: bool) {
+        let health = responses.health();
+        self.is_stale = health.is_none_or(|it| it.metadata.age_ms != Some(0));
+        if let Some(health) = health {
+            self.refuses_because = health.refusals.clone();
+            self.is_disk_full = health.is_disk_full;
+            self.disk_privileged_bytes = health.placement.privileged_bytes;
+            self.disk_max_load = Some(health.placement.disk_load_max);
+            self.emptied = health.placement.is_emptied;
+            let replicas = health.replicas.filter(|_| has_controller);
+            self.groups = replicas.map(|it| it.placed);
+            self.catching_up = replicas.map(|it| it.catching_up);
+        }
+        match &responses.status {
+            Some(Ok(status)) => {
+                self.clock_ahead_ms = Some(status.now_ms - responses.status_at_ms);
+                self.open_files_max = Some(status.open_files_max);
+                self.erasure = Some(status.erasure.clone());
+                self.refused_clients = status.refused_clients.clone();
+            }
+            Some(Err(error)) => self.is_older = is_unsupported(error),
+            None => {}
+        }
     }
 }
 
@@ -260,9 +283,11 @@ struct BrokerResponses {
     /// The address that the requests were sent to.
     address: String,
     metadata: MetadataResponse,
-    described: Option<DescribeClusterResponse>,
-    /// The local time at the midpoint of the DescribeCluster request.
-    described_at_ms: i64,
+    described: Option<Described>,
+    /// Requested only from a broker that has reported its health. The health does not depend on it.
+    status: Option<Result<BrokerStatus, ClientError>>,
+    /// The local time at the midpoint of the request for the status.
+    status_at_ms: i64,
 }
 
 impl BrokerResponses {
@@ -270,46 +295,39 @@ impl BrokerResponses {
         let request = metadata_request()
             .with_topics(None)
             .with_allow_auto_topic_creation(false);
-        let began_ms = utc::now_ms();
         let described = try_describe(connection).await?;
-        let described_at_ms = began_ms.midpoint(utc::now_ms());
         let metadata = connection.call(&request, REQUEST_TIMEOUT).await?;
         if metadata.brokers.is_empty() {
             return Err(ClientError::NotReady(connection.address().to_owned()));
         }
+        let began_ms = utc::now_ms();
+        let status = if described.as_ref().is_some_and(|it| it.health.is_some()) {
+            Some(ask(connection, Status, REQUEST_TIMEOUT).await)
+        } else {
+            None
+        };
         Ok(BrokerResponses {
             address: connection.address().to_owned(),
             metadata,
             described,
-            described_at_ms,
+            status,
+            status_at_ms: began_ms.midpoint(utc::now_ms()),
         })
     }
 
     fn controller(&self) -> Option<i32> {
         let described = self.described.as_ref();
-        let described = described.map(|response| *response.controller_id);
+        let described = described.map(|it| *it.cluster.controller_id);
         let controller = described.unwrap_or(*self.metadata.controller_id);
         Some(controller).filter(|id| *id >= 0)
     }
 
-    fn state(&self) -> MetadataState {
-        let described = self.described.as_ref();
-        described.and_then(state).unwrap_or_default()
+    fn health(&self) -> Option<&BrokerHealth> {
+        self.described.as_ref()?.health.as_ref()
     }
 
     fn hidden(&self) -> Option<Hidden> {
         Hidden::of(self.described.as_ref()?)
-    }
-
-    /// A tagged field of the DescribeCluster response.
-    fn field(&self, tag: i32) -> Option<&[u8]> {
-        let fields = &self.described.as_ref()?.unknown_tagged_fields;
-        fields.get(&tag).map(|field| &field[..])
-    }
-
-    fn sentences(&self, tag: i32) -> Vec<String> {
-        let field = self.field(tag);
-        field.map_or_else(Vec::new, stalled_replicas::decode)
     }
 
     /// All brokers in the responses, including fenced ones.
@@ -325,7 +343,7 @@ impl BrokerResponses {
             };
             brokers.entry(id).or_insert(line);
         };
-        for broker in self.described.iter().flat_map(|response| &response.brokers) {
+        for broker in self.described.iter().flat_map(|it| &it.cluster.brokers) {
             let rack = broker.rack.as_ref().map(ToString::to_string);
             let address = match broker.host.as_str() {
                 "" => String::new(),
@@ -398,7 +416,6 @@ pub async fn visible_overview(cluster: &Cluster) -> anyhow::Result<Overview> {
         .unwrap_or(&first),
     };
     brokers.append(&mut best.brokers());
-    let mut not_enough_capacity = Vec::new();
     for (id, broker) in &mut brokers {
         let response = responses.get(id).map(Arc::as_ref);
         broker.state = match (broker.alive, response) {
@@ -409,35 +426,14 @@ pub async fn visible_overview(cluster: &Cluster) -> anyhow::Result<Overview> {
         if broker.state == State::NoAnswer {
             broker.no_answer_because = failures.remove(id);
         }
-        broker.refuses_because = response.map_or_else(Vec::new, |it| it.sentences(refusals::TAG));
-        broker.refused_clients = response.map_or_else(Vec::new, |it| it.sentences(REFUSED_CLIENTS));
-        let described = response.and_then(|it| it.described.as_ref());
-        let field = |tag: i32| response.and_then(|it| it.field(tag));
-        broker.erasure = field(erasure_status::TAG).and_then(ErasureStatus::decode);
-        broker.is_stale = response.is_some_and(|it| it.state().age_ms != Some(0));
-        broker.is_disk_full =
-            described.is_some_and(|it| refusals::is_disk_full(&it.unknown_tagged_fields));
-        let machine = field(machine::TAG).and_then(Machine::decode);
-        if let Some((response, machine)) = response.zip(machine) {
-            broker.clock_ahead_ms = Some(machine.now_ms - response.described_at_ms);
-            broker.open_files_max = Some(machine.open_files_max);
+        if let Some(response) = response {
+            broker.add_report(response, best.controller().is_some());
         }
-        if let Some(placement) = field(placement_state::TAG).and_then(PlacementState::decode) {
-            broker.disk_privileged_bytes = placement.privileged_bytes;
-            broker.disk_max_load = Some(placement.disk_load_max);
-            broker.emptied = placement.is_emptied;
-            if best.controller() == Some(*id) {
-                not_enough_capacity = placement.shortages;
-            }
-        }
-        let progress = field(replica_progress::TAG).and_then(ReplicaProgress::decode);
-        let progress = progress.filter(|_| best.controller().is_some());
-        broker.groups = progress.map(|progress| progress.placed);
-        broker.catching_up = progress.map(|progress| progress.catching_up);
     }
-    let state = best.state();
-    let ordered = || brokers.keys().filter_map(|id| responses.get(id));
-    let sentences = |tag| Vec::from_iter(ordered().flat_map(|it| it.sentences(tag)));
+    let state = best
+        .health()
+        .map(|it| it.metadata.clone())
+        .unwrap_or_default();
     let mut overview = Overview {
         cluster_id: (best.metadata.cluster_id.as_ref())
             .map_or_else(String::new, |id| id.to_string()),
@@ -448,16 +444,24 @@ pub async fn visible_overview(cluster: &Cluster) -> anyhow::Result<Overview> {
         },
         no_controller_because: Some(state.reason).filter(|reason| !reason.is_empty()),
         voters: state.voters,
-        faults: sentences(FAULTS),
-        warnings: sentences(WARNINGS),
-        stalled_replicas: sentences(stalled_replicas::TAG),
-        not_enough_capacity,
         hidden: (responses.values().chain([best])).find_map(|response| response.hidden()),
         ..Overview::default()
     };
+    for id in brokers.keys() {
+        let Some(health) = responses.get(id).and_then(|it| it.health()) else {
+            continue;
+        };
+        overview.faults.extend_from_slice(&health.faults);
+        overview.warnings.extend_from_slice(&health.warnings);
+        overview
+            .stalled_replicas
+            .extend_from_slice(&health.stalled_replicas);
+        if best.controller() == Some(*id) {
+            overview.not_enough_capacity = health.placement.shortages.clone();
+        }
+    }
     // Without a controller, the state of the internal groups is as stale as that of the partitions.
-    let internal = best.field(internal_groups::TAG);
-    let internal = internal.and_then(InternalGroups::decode);
+    let internal = best.health().map(|it| it.internal_groups.clone());
     if let Some(internal) = internal.filter(|_| best.controller().is_some()) {
         overview.default_replicas = Some(internal.default_replicas);
         overview.coordinator_groups = internal.groups;

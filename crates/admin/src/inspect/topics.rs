@@ -3,7 +3,6 @@
 use anyhow::Context;
 use drave_client::{ClientError, Cluster, EARLIEST, LATEST, available_offsets, check_topic};
 use drave_metadata::state::names::kafka_uuid;
-use drave_primitives::CollectTree;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::metadata_response::{
     MetadataResponsePartition, MetadataResponseTopic,
@@ -121,12 +120,8 @@ pub async fn describe(cluster: &Cluster, name: &str) -> anyhow::Result<TopicDesc
     check_topic(topic.error_code, name, None)?;
     let first = available_offsets(cluster, name, EARLIEST).await?;
     let next = available_offsets(cluster, name, LATEST).await?;
-    let indexes: Vec<i32> = (topic.partitions.iter())
-        .map(|partition| partition.partition_index)
-        .collect();
-    let leaders = (topic.partitions.iter()).map(|partition| *partition.leader_id);
-    let leaders = leaders.filter(|leader| *leader >= 0).collect_tree();
-    let cleaning = compaction::of_topic(cluster, name, &indexes, &leaders).await;
+    let leaders: Vec<i32> = topic.partitions.iter().map(|it| *it.leader_id).collect();
+    let cleaning = compaction::of_topic(cluster, name, &leaders).await;
     let ids = |ids: &[BrokerId]| ids.iter().map(|id| **id).collect();
     let lines = topic.partitions.iter().map(|partition| PartitionLine {
         partition: partition.partition_index,

@@ -4,11 +4,9 @@
 //! on the whole cluster would then see no replicas and no problems, so it must fail instead.
 
 use drave_client::Cluster;
-use drave_extensions::hidden_topics;
 use drave_metadata::state::acls::Operation;
-use kafka_protocol::messages::DescribeClusterResponse;
 
-use super::controller::try_describe;
+use super::controller::{Described, try_describe};
 use super::plural::count;
 
 /// The part of the cluster that a principal may not describe.
@@ -32,12 +30,12 @@ pub enum Hidden {
 impl Hidden {
     /// Detects hidden state from the response to [`try_describe`]. Kafka reports the cluster
     /// permissions, but not the number of hidden topics.
-    pub(super) fn of(described: &DescribeClusterResponse) -> Option<Hidden> {
-        if described.cluster_authorized_operations & (1 << Operation::Describe.number()) == 0 {
+    pub(super) fn of(described: &Described) -> Option<Hidden> {
+        let operations = described.cluster.cluster_authorized_operations;
+        if operations & (1 << Operation::Describe.number()) == 0 {
             return Some(Hidden::Cluster);
         }
-        let field = described.unknown_tagged_fields.get(&hidden_topics::TAG)?;
-        let topics = hidden_topics::decode(field)?;
+        let topics = described.health.as_ref()?.hidden_topics;
         (topics > 0).then_some(Hidden::Topics(topics))
     }
 }

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 
 use anyhow::{Context, bail, ensure};
+use drave_api::upgrade_fields::group_pause::PauseStatus;
 use drave_client::{
     ByTopic, ClientError, Cluster, EARLIEST, LATEST, commit_offsets, list_offsets_of,
 };
-use drave_extensions::group_pause::PauseStatus;
 use drave_primitives::CollectTree;
 use serde::Serialize;
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::ensure;
+use drave_api::upgrade_fields::group_pause::{ONLY_SHARE_GROUPS, PauseStatus};
 use drave_client::{ClientError, Cluster};
-use drave_extensions::group_pause::{ONLY_SHARE_GROUPS, PauseStatus};
 use drave_metadata::state::group_configs::PAUSED;
 use tokio::time::{Instant, sleep};
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, bail};
+use drave_api::upgrade_fields::reassignment_options::{self, ReassignmentOptions};
+pub use drave_api::upgrade_fields::reassignment_options::{Author, ExpectedReplicas};
 use drave_client::{Cluster, check, check_topic, topic_name};
-use drave_extensions::reassignment_options::{self, ReassignmentOptions};
-pub use drave_extensions::reassignment_options::{Author, ExpectedReplicas};
 use drave_metadata::state::expected::OUTDATED_PLAN;
 use drave_primitives::CollectTree;
 use kafka_protocol::ResponseError;

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use drave_api::verify::{Content, ReplicaState, Response, Scan, ScanRequest, Span};
 use drave_client::ClientError;
-use drave_metadata::verify_message::{Content, ReplicaState, Response, Scan, ScanRequest, Span};
 use drave_primitives::CollectTree;
 use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep};

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use drave_client::{ClientError, Cluster, check};
-use drave_metadata::verify_message::{self, Request, Response, ScanRequest};
+use drave_api::verify::{Request, Response, ScanRequest};
+use drave_client::{ClientError, Cluster};
 use drave_primitives::Unpoisoned;
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::DescribeLogDirsRequest;
 
 use crate::operate::reassignments;
+use crate::query::{about, ask, is_unsupported};
 
 /// Interval for polling the progress of a replica or a reassignment.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -34,8 +34,8 @@ pub enum Unavailable {
     /// The broker did not respond within the timeout.
     #[error(transparent)]
     Unreachable(ClientError),
-    /// The broker's version does not support verification.
-    #[error("the broker runs a version without `drave cluster verify`")]
+    /// The broker's version does not know the query.
+    #[error("the broker runs an older version of drave than this command")]
     OlderVersion,
     /// The partition was reassigned away from the broker.
     #[error("the partition is no longer assigned to the broker")]
@@ -81,42 +81,32 @@ impl<'a> Client<'a> {
         if let Some(error) = self.unreachable.lock().unpoisoned().get(&broker) {
             return Ok(Err(Unavailable::Unreachable(error.clone())));
         }
-        let field = verify_message::encode(&Request {
+        let request = Request {
             topic: assignment.topic.clone(),
             partition: assignment.partition,
             scan,
-        });
-        let mut request = DescribeLogDirsRequest::default().with_topics(Some(Vec::new()));
-        request
-            .unknown_tagged_fields
-            .insert(verify_message::TAG, field);
+        };
         let attempt = || async {
             let connection = self.cluster.broker(broker).await;
             if connection.is_err() {
                 // A broker that has restarted is missing from the cached metadata.
                 self.cluster.metadata(Some(&[]), false).await?;
             }
-            connection?.call(&request, self.timeout).await
+            ask(&connection?, request.clone(), self.timeout).await
         };
-        let response = match self.cluster.retry(self.timeout, attempt).await {
-            Ok(response) => response,
+        match self.cluster.retry(self.timeout, attempt).await {
+            Ok(response) => Ok(Ok(response)),
+            Err(error) if is_unsupported(&error) => Ok(Err(Unavailable::OlderVersion)),
             Err(error) if error.is_retriable() => {
-                (self.unreachable.lock().unpoisoned()).insert(broker, error.clone());
-                return Ok(Err(Unavailable::Unreachable(error)));
+                let mut unreachable = self.unreachable.lock().unpoisoned();
+                unreachable.insert(broker, error.clone());
+                Ok(Err(Unavailable::Unreachable(error)))
             }
-            Err(error) => return Err(error),
-        };
-        let about = || format!("verifying topic {}", assignment.topic);
-        check(response.error_code, about, None)
-            .map_err(|error| error.for_topic(Some(&assignment.topic)))?;
-        let Some(field) = response.unknown_tagged_fields.get(&verify_message::TAG) else {
-            return Ok(Err(Unavailable::OlderVersion));
-        };
-        let decoded = verify_message::decode(field).map_err(|error| ClientError::Malformed {
-            address: format!("broker {broker}"),
-            reason: error.to_string(),
-        });
-        decoded.map(Ok)
+            Err(error) => {
+                let topic = &assignment.topic;
+                Err(about(error, format!("verifying topic {topic}")).for_topic(Some(topic)))
+            }
+        }
     }
 
     /// Returns the present assignment of a partition; `None` if its topic was deleted.

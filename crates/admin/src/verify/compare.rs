@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use drave_metadata::verify_message::{Content, Span};
+use drave_api::verify::{Content, Span};
 use drave_primitives::CollectTree;
 use serde::Serialize;
 

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use drave_metadata::verify_message::Response;
+use drave_api::verify::Response;
 use tokio::time::{Instant, sleep};
 
 use super::check::{Checked, check};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use drave_api::broker::RegistryStatus;
 use drave_auth::authorizer::{Permissions, Resource};
-use drave_extensions::registry_status::RegistryStatus;
 use drave_metadata::schemas_topic;
 use drave_metadata::state::acls::Operation;
 use drave_metadata::state::topic_configs::{SubjectStrategy, TopicSettings};

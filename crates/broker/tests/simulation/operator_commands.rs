@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use drave_extensions::reassignment_options::{self, ReassignmentOptions};
+use drave_api::upgrade_fields::reassignment_options::{self, ReassignmentOptions};
 use drave_metadata::state::image::{Image, Placement};
 use kafka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,

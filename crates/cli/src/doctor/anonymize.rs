@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::LazyLock;
 
-use drave_extensions::report::Files;
+use drave_api::broker::Files;
 use regex::{Captures, Regex};
 
 /// Labels and fields that contain names, each with the kind of name.

@@ -6,16 +6,17 @@ use std::io::Write;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use drave_admin::inspect::overview::{BrokerLine, State, load_free_disk_space, visible_overview};
 use drave_admin::inspect::{groups, topics};
+use drave_admin::query::ask;
+use drave_api::broker::{Files, Report};
 use drave_base::utc;
 use drave_client::Cluster;
-use drave_extensions::report::{self, Files};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures_util::future::join_all;
-use kafka_protocol::messages::DescribeClusterRequest;
+use kafka_protocol::ResponseError;
 use serde_json::{Value, json};
 use tar::{Builder, Header};
 
@@ -98,17 +99,13 @@ pub(super) async fn write(
 }
 
 pub(crate) async fn fetch_report(cluster: &Cluster, broker: &BrokerLine) -> anyhow::Result<Files> {
-    let mut request = DescribeClusterRequest::default().with_endpoint_type(1);
-    let fields = &mut request.unknown_tagged_fields;
-    fields.insert(report::TAG, report::request_payload());
     let connection = cluster.connection(&broker.address).await?;
-    let response = connection.call(&request, REPORT_TIMEOUT).await?;
-    let field = response.unknown_tagged_fields.get(&report::TAG);
-    let files = field.and_then(|field| report::decode(field));
-    files.context(
-        "no report returned: a report requires the DescribeConfigs permission on the \
-         cluster and a broker of this release",
-    )
+    match ask(&connection, Report, REPORT_TIMEOUT).await {
+        Err(error) if error.code() == Some(ResponseError::ClusterAuthorizationFailed.code()) => {
+            bail!("a report requires the DescribeConfigs permission on the cluster")
+        }
+        reported => Ok(reported?),
+    }
 }
 
 fn pack(path: &Path, files: &Files) -> std::io::Result<()> {

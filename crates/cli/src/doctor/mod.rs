@@ -432,22 +432,27 @@ async fn examine_health(cluster: &Cluster, found: &mut Examination) -> Vec<Broke
     for warning in &overview.warnings {
         found.warn("brokers", warning.clone());
     }
-    for BrokerLine {
-        id,
-        refused_clients,
-        ..
-    } in &overview.brokers
-    {
-        for [client, finding] in refused_clients.as_chunks().0 {
-            found.warn(
-                client,
-                format!("{finding}, to broker {id}: upgrade the client"),
-            );
-            found
-                .names
-                .clients
-                .extend(client.strip_prefix("client ").map(str::to_owned));
-        }
+    for broker in &overview.brokers {
+        examine_versions(broker, found);
     }
     overview.brokers
+}
+
+/// Reports a broker that is older than this command, and clients that are too old for the broker.
+fn examine_versions(broker: &BrokerLine, found: &mut Examination) {
+    let id = broker.id;
+    if broker.is_older {
+        let finding = "runs an older version of drave than this command, so some checks omit it";
+        found.warn(&format!("broker {id}"), finding.to_owned());
+    }
+    for client in &broker.refused_clients {
+        let finding = format!(
+            "sent the {} from {}, {} min ago, to broker {id}: upgrade the client",
+            client.request,
+            client.host,
+            client.seconds_ago / 60
+        );
+        found.warn(&format!("client {}", client.client_id), finding);
+        found.names.clients.push(client.client_id.clone());
+    }
 }

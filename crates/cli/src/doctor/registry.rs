@@ -1,24 +1,22 @@
 //! The checks of `drave doctor` for the schema registry.
 
 use drave_admin::inspect::controller::REQUEST_TIMEOUT;
-use drave_admin::inspect::overview::{BrokerLine, call_live};
+use drave_admin::inspect::overview::{BrokerLine, ask_live};
+use drave_api::broker::{Registry, RegistryStatus};
 use drave_client::Cluster;
-use drave_extensions::registry_status::{self, RegistryStatus};
 use drave_metadata::schemas_topic::SCHEMAS_TOPIC;
-use kafka_protocol::messages::DescribeClusterRequest;
 
 /// A finding, and the advice if it is a problem.
 type Finding = (String, Option<String>);
 
 /// Returns nothing if the registry is not in use, or if the client may not describe the cluster.
 pub(super) async fn check(cluster: &Cluster, brokers: &[BrokerLine]) -> Vec<Finding> {
-    let request = &DescribeClusterRequest::default()
-        .with_unknown_tagged_field(registry_status::TAG, Vec::new().into());
-    let responses = call_live(cluster, brokers, request).await;
-    let statuses = Vec::from_iter(responses.iter().filter_map(|(id, response)| {
-        let status = response.unknown_tagged_fields.get(&registry_status::TAG)?;
-        Some((*id, RegistryStatus::decode(status)?))
-    }));
+    let mut statuses = Vec::new();
+    for (id, answered) in ask_live(cluster, brokers, Registry).await {
+        if let Ok(Some(status)) = answered {
+            statuses.push((id, status));
+        }
+    }
     if statuses.is_empty() {
         return Vec::new();
     }

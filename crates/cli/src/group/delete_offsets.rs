@@ -33,7 +33,7 @@ pub(super) async fn run(cluster: &Cluster, args: DeleteOffsetsArgs) -> anyhow::R
     let name = &args.name;
     let is_share = members::describe(cluster, name).await?.protocol == share::PROTOCOL;
     let committed = if is_share {
-        share::fetch_progress(cluster, name).await?.offsets
+        share::fetch_offsets(cluster, name).await?
     } else {
         fetch_offsets(cluster, name).await?
     };

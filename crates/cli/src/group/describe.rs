@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use drave_admin::inspect::groups::group_lag::{self, Line};
+use drave_api::rebalances::Rebalance;
 use drave_base::utc;
 use drave_client::Cluster;
-use drave_extensions::rebalances::Rebalance;
 
 use crate::output::{Output, OutputArgs, count, print_json, print_line, table};
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use drave_extensions::rebalances::Rebalance;
+use drave_api::rebalances::Rebalance;
 use kafka_protocol::ResponseError;
 
 use super::Coordinator;

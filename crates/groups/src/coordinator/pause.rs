@@ -7,9 +7,9 @@
 //! deleted share group with the same id. Such a group must not consume unnoticed, so it admits no
 //! members until the config is deleted.
 
+use drave_api::upgrade_fields::group_pause::{ONLY_SHARE_GROUPS, PauseStatus};
 use drave_base::log_message_rate;
 use drave_base::pattern::Pattern;
-use drave_extensions::group_pause::{ONLY_SHARE_GROUPS, PauseStatus};
 use drave_metadata::state::group_configs::{PAUSED, is_on};
 use drave_metadata::state::image::Image;
 use kafka_protocol::ResponseError;

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drave_extensions::rebalances::Rebalance;
+use drave_api::rebalances::Rebalance;
 use drave_storage::RateLimiter;
 use tracing::info;
 

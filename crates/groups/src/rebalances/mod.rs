@@ -4,7 +4,7 @@
 mod counts;
 pub(crate) mod history;
 
-use drave_extensions::rebalances::Rebalance;
+use drave_api::rebalances::Rebalance;
 
 pub use self::counts::{Count, Counts};
 use crate::limits::REBALANCE_TEXT_BYTES_MAX;

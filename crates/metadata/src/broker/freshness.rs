@@ -7,12 +7,12 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use drave_extensions::metadata_state::MetadataState;
 use drave_raft::RaftNode;
 use drave_storage::Unpoisoned;
 use tokio::time::{Instant, timeout};
 
 use crate::Metadata;
+use crate::broker::health::MetadataState;
 use crate::state::image::Image;
 
 /// The last time at which this broker followed a controller; `None` if it has followed none since

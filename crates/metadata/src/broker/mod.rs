@@ -8,6 +8,7 @@ pub mod confirmation;
 pub(crate) mod enforcement;
 pub mod follower_lag;
 pub mod freshness;
+pub mod health;
 pub(crate) mod in_sync;
 pub mod log_end_offsets;
 pub mod lost_topics;

@@ -1,9 +1,9 @@
 //! Counts the replicas placed on this broker, and those that are still catching up.
 
-use drave_extensions::replica_progress::ReplicaProgress;
 use drave_raft::{GroupId, GroupStatus, RaftNode, ReplicaId};
 
 use crate::broker::freshness::has_caught_up;
+use crate::broker::health::ReplicaProgress;
 use crate::state::image::{Image, METADATA_GROUP};
 
 /// Counts this broker's replicas. Returns `None` while the image may predate this process. Takes

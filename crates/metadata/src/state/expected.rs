@@ -6,12 +6,11 @@
 //! controller checks them, just before its proposal.
 
 use drave_base::planted_bugs::IGNORE_PREMISES;
-pub use drave_extensions::reassignment_options::Author;
 use kafka_protocol::ResponseError;
 
 use crate::state::command::Refusal;
 use crate::state::feature_level::PLANNED_MOVES;
-pub use crate::state::image::Expected;
+pub use crate::state::image::{Author, Expected};
 use crate::state::image::{Image, Placement, PlacementChange};
 
 /// The error of a reassignment whose plan is outdated. Clients do not retry it.

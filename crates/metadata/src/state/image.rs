@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use drave_config::protocol::{ClientListener, SecurityProtocol};
-use drave_extensions::reassignment_options::Author;
 use drave_raft::{GroupId, HostPort, ReplicaId};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -429,6 +428,19 @@ pub struct PlacementChange {
     pub place: Place,
     /// The target replicas, preferred leader first; `None` cancels the reassignment.
     pub replicas: Option<Vec<ReplicaId>>,
+}
+
+/// The component that planned a reassignment. Persisted: never reorder the variants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Author {
+    /// A command for partitions that the operator has named. It may use cordoned brokers.
+    Operator,
+    /// A drain, the placement of internal groups, or the cancellation of a stuck reassignment.
+    Controller,
+    /// `drave cluster balance`, which neither replaces nor cancels another kind of reassignment.
+    Rebalance,
+    /// The balancer. Like `Rebalance`, but it also respects a pause and emptied brokers.
+    Balancer,
 }
 
 /// The premises of a planned reassignment or cancellation. Persisted.

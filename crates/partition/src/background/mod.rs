@@ -10,7 +10,7 @@ pub(crate) mod retention;
 pub(crate) mod share_queues;
 pub(crate) mod time_checks;
 
-use drave_extensions::cleaning_status::CleaningStatus;
+use drave_api::partitions::CleaningStatus;
 
 use crate::requests::Partitions;
 

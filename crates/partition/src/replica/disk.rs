@@ -9,7 +9,6 @@ use std::sync::atomic::AtomicUsize;
 use std::task::Wake;
 use std::time::Duration;
 
-use drave_extensions::refusals::DISK_FULL_PREFIX;
 use drave_raft::RaftNode;
 pub(crate) use drave_storage::Reservation;
 use drave_storage::{DiskSpace, Ledger, Priority, SharedStore};
@@ -167,7 +166,7 @@ impl Disk {
         let (broker, free) = (self.broker, mib(self.space().free));
         let (reserve, served_from) = (mib(self.reserve()), mib(self.ledger.served_from()));
         format!(
-            "{DISK_FULL_PREFIX}{broker} has {free} free, and its reserve of {reserve} was \
+            "the disk of broker {broker} has {free} free, and its reserve of {reserve} was \
              reached: writes resume when {served_from} is free; delete topics or records, or add \
              disk space"
         )

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use drave_extensions::readers::Reader;
+use drave_api::partitions::Reader;
 use drave_storage::Unpoisoned;
 
 use crate::limits::PARTITION_READERS_MAX;

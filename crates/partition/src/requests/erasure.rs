@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
 use arc_swap::ArcSwap;
+use drave_api::erasure::{Deletion, ErasureStatus};
 use drave_config::Config;
-use drave_extensions::erasure_status::{Deletion, ErasureStatus};
 use drave_metadata::state::image::PARTITION_GROUP_MIN;
 use drave_metadata::state::mirrors::Phase;
 use drave_metadata::state::topic_configs::default_erasure_lag_ms;

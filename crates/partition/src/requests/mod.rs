@@ -23,9 +23,9 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
+use drave_api::partitions::Reader;
 use drave_base::response_budget::ResponseBudget;
 use drave_config::Config;
-use drave_extensions::readers::Reader;
 use drave_metadata::Metadata;
 use drave_metadata::state::image::Image;
 use drave_metadata::state::names::summarize;

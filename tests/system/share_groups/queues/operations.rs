@@ -1,7 +1,7 @@
 //! Resets of a queue, and the reports of a queue that has stopped or discarded records.
 
 use bytes::Bytes;
-use drave_extensions::FORWARD_RESET;
+use drave_api::upgrade_fields::FORWARD_RESET;
 use kafka_protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
 };

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use drave_extensions::group_pause::{self, PauseStatus};
-use drave_extensions::rebalances::{self, Rebalance};
+use drave_api::upgrade_fields::group_pause::PauseStatus;
 use drave_primitives::CollectTree;
 use serde::Serialize;
 
@@ -13,7 +12,6 @@ pub struct Description {
     pub state: String,
     pub protocol: &'static str,
     pub members: Vec<Member>,
-    pub rebalances: Option<Vec<Rebalance>>,
     pub pause: Option<PauseStatus>,
 }
 
@@ -34,7 +32,7 @@ pub struct Member {
 }
 
 impl Description {
-    /// `fields` are the broker's response to [`tagged_fields`].
+    /// `fields` are the group's tagged fields, which contain the status of its pause.
     pub(crate) fn new(
         state: &str,
         protocol: &'static str,
@@ -45,7 +43,6 @@ impl Description {
             state: state.to_owned(),
             protocol,
             members: members.collect(),
-            rebalances: rebalances::decode(fields),
             pause: PauseStatus::decode(fields),
         }
     }
@@ -64,11 +61,4 @@ impl Description {
 /// Removes the leading slash that brokers add to a host, as in Java's address format.
 pub(crate) fn address(host: &str) -> String {
     host.trim_start_matches('/').to_owned()
-}
-
-/// The tagged fields of a request that describes a group.
-pub(crate) fn tagged_fields() -> BTreeMap<i32, Bytes> {
-    let mut fields = rebalances::request();
-    fields.extend(group_pause::request());
-    fields
 }

@@ -4,22 +4,20 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use drave_client::{Cluster, EARLIEST, LATEST, available_offsets, topic_name};
-use drave_extensions::group_pause::PauseStatus;
-use drave_extensions::readers::{self, Reader};
-use drave_extensions::rebalances::Rebalance;
-use drave_extensions::share_counts::ShareCounts;
+use drave_api::partitions::{Reader, Readers};
+use drave_api::rebalances::{Rebalance, Rebalances};
+use drave_api::share::ShareCounts;
+use drave_api::upgrade_fields::group_pause::PauseStatus;
+use drave_client::{Cluster, EARLIEST, LATEST, available_offsets};
 use drave_primitives::CollectTree;
 use drave_protocol::lag::{expired_offsets, unread_offsets};
 use futures_util::future::join_all;
-use kafka_protocol::messages::DescribeLogDirsRequest;
-use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use serde::Serialize;
 
 use super::share::Progress;
 use super::waiting::{Waiting, fetch_key};
-use super::{Member, fetch_offsets, members, oldest_unread, share};
-use crate::inspect::controller::REQUEST_TIMEOUT;
+use super::{Member, ask_coordinator, fetch_offsets, members, oldest_unread, share};
+use crate::inspect::leaders::ask_leaders;
 
 /// A separate client id, so that this module's fetches are not attributed to a group member.
 const CLIENT_ID: &str = "drave-describe";
@@ -151,6 +149,7 @@ pub async fn add_blocking_keys(
 /// Like [`of_group`] without the fetches: [`Line::lag_seconds`] is only set without lag.
 pub async fn without_ages(cluster: &Cluster, name: &str) -> anyhow::Result<GroupLag> {
     let group = members::describe(cluster, name).await?;
+    let rebalances = fetch_rebalances(cluster, name).await;
     let owners = group.owners();
     let mut committed: BTreeMap<(String, i32), Option<i64>> = owners
         .keys()
@@ -192,10 +191,18 @@ pub async fn without_ages(cluster: &Cluster, name: &str) -> anyhow::Result<Group
         state: group.state.clone(),
         protocol: group.protocol,
         members: group.members.len(),
-        rebalances: group.rebalances.clone(),
+        rebalances,
         pause: group.pause.clone().filter(|it| it.paused),
         dead_letter_fault: progress.dead_letter_fault,
     })
+}
+
+/// Returns `None` if the coordinator does not report the rebalances.
+async fn fetch_rebalances(cluster: &Cluster, name: &str) -> Option<Vec<Rebalance>> {
+    let group = name.to_owned();
+    ask_coordinator(cluster, name, Rebalances { group })
+        .await
+        .ok()?
 }
 
 /// Queries the partition leaders. The result is incomplete for a deleted topic and for leaderless
@@ -208,28 +215,10 @@ async fn query_leaders(cluster: &Cluster, topic: &str) -> Topic {
             .unwrap_or_default()
     };
     let (starts, ends) = tokio::join!(offsets(EARLIEST), offsets(LATEST));
-    let described = DescribableLogDirTopic::default()
-        .with_topic(topic_name(topic))
-        .with_partitions((0..leaders.len() as i32).collect());
-    let request = &DescribeLogDirsRequest::default().with_topics(Some(vec![described]));
-    let brokers: BTreeSet<i32> = leaders.iter().copied().filter(|id| *id >= 0).collect_tree();
-    let responses = join_all(brokers.into_iter().map(async |id| {
-        let connection = cluster.broker(id).await.ok()?;
-        connection.call(request, REQUEST_TIMEOUT).await.ok()
-    }));
-    let directories = responses
-        .await
-        .into_iter()
-        .flatten()
-        .flat_map(|response| response.results);
-    let partitions = directories.flat_map(|directory| directory.topics);
-    let partitions = partitions.flat_map(|topic| topic.partitions);
-    let readers = partitions.filter_map(|partition| {
-        let field = partition.unknown_tagged_fields.get(&readers::TAG)?;
-        Some((partition.partition_index, readers::decode(field)?))
-    });
+    let topic = topic.to_owned();
+    let readers = ask_leaders(cluster, &leaders, Readers { topic }).await;
     Topic {
-        readers: readers.collect_tree(),
+        readers,
         leaders,
         starts,
         ends,

@@ -1,6 +1,7 @@
 //! Queries the members of a group of any protocol, and their assigned partitions.
 
 use bytes::{Buf, Bytes};
+use drave_api::upgrade_fields::group_pause;
 use drave_client::{ClientError, Cluster, check, str_bytes};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{
@@ -8,7 +9,7 @@ use kafka_protocol::messages::{
     DescribeGroupsResponse, GroupId,
 };
 
-use super::description::{Description, Member, address, tagged_fields};
+use super::description::{Description, Member, address};
 use super::{GROUP_ID_NOT_FOUND, NO_SUCH_GROUP, call_coordinator, share, streams};
 
 /// Describes the group.
@@ -49,7 +50,7 @@ async fn describe_once(cluster: &Cluster, name: &str) -> Result<Description, Cli
     }
     let request = DescribeGroupsRequest::default()
         .with_groups(vec![GroupId(str_bytes(name))])
-        .with_unknown_tagged_fields(tagged_fields());
+        .with_unknown_tagged_fields(group_pause::request());
     let check = |response: &DescribeGroupsResponse| {
         let mut groups = response.groups.iter();
         groups.try_for_each(|group| {
@@ -82,7 +83,7 @@ async fn describe_consumer_group(
     let ids = vec![GroupId(str_bytes(name))];
     let request = ConsumerGroupDescribeRequest::default()
         .with_group_ids(ids)
-        .with_unknown_tagged_fields(tagged_fields());
+        .with_unknown_tagged_fields(group_pause::request());
     let check = |response: &ConsumerGroupDescribeResponse| {
         let mut groups = response.groups.iter();
         groups.try_for_each(|group| check(group.error_code, || format!("group {name}"), None))

@@ -9,8 +9,9 @@ pub mod share;
 pub mod streams;
 pub mod waiting;
 
+use drave_api::Question;
+use drave_api::upgrade_fields::group_pause::{self, PauseStatus};
 use drave_client::{ClientError, Cluster, check, str_bytes};
-use drave_extensions::group_pause::{self, PauseStatus};
 use kafka_protocol::messages::{
     GroupId, ListGroupsRequest, ListGroupsResponse, OffsetFetchRequest, OffsetFetchResponse,
     TopicName,
@@ -20,6 +21,7 @@ use serde::Serialize;
 
 pub use self::description::Member;
 use super::all_brokers::{self, Listed};
+use crate::query::{about, ask, is_drave, is_unsupported};
 
 /// Error code for a group that does not exist, or whose protocol does not match the request.
 pub const GROUP_ID_NOT_FOUND: i16 = 69;
@@ -55,6 +57,25 @@ pub async fn call_coordinator<R: Request>(
         check(&response).map(|()| response)
     };
     cluster.retry(retry_timeout, attempt).await
+}
+
+/// Sends a query to the group's coordinator, and retries if the coordinator changes. Returns `None`
+/// if the cluster is not drave. An older version of drave is an error.
+async fn ask_coordinator<Q: Question + Clone>(
+    cluster: &Cluster,
+    name: &str,
+    question: Q,
+) -> Result<Option<Q::Answer>, ClientError> {
+    let retry_timeout = cluster.retry_timeout();
+    let attempt = || async {
+        let coordinator = cluster.coordinator(name).await?;
+        ask(&coordinator, question.clone(), retry_timeout).await
+    };
+    match cluster.retry(retry_timeout, attempt).await {
+        Ok(answer) => Ok(Some(answer)),
+        Err(error) if is_unsupported(&error) && !is_drave(cluster).await? => Ok(None),
+        Err(error) => Err(about(error, format!("group {name}"))),
+    }
 }
 
 /// A topic and the group's committed offset in each of its partitions.

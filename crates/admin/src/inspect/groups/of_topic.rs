@@ -57,11 +57,11 @@ pub async fn select(
         }
     }
     for name in share_groups {
-        let Ok(progress) = timeout_at(deadline, share::fetch_progress(cluster, &name)).await else {
+        let Ok(offsets) = timeout_at(deadline, share::fetch_offsets(cluster, &name)).await else {
             break;
         };
-        if let Ok(progress) = progress {
-            let mut topics = progress.offsets.into_iter();
+        if let Ok(offsets) = offsets {
+            let mut topics = offsets.into_iter();
             let own = topics.find(|(it, _)| it.as_str() == topic);
             found.insert(name, own.map(|(_, offsets)| offsets).unwrap_or_default());
         }

@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use drave_api::share::{ShareCounts, ShareGroup, WaitingRecords};
+use drave_api::upgrade_fields::{FORWARD_RESET, group_pause};
 use drave_client::{ByTopic, ClientError, Cluster, check, str_bytes};
-use drave_extensions::share_counts::ShareCounts;
-use drave_extensions::waiting_records::WaitingRecords;
-use drave_extensions::{DEAD_LETTER_FAULT, EXPIRED_RECORDS, FORWARD_RESET, JOB_QUEUE, SHARE_LAG};
 use drave_primitives::CollectTree;
 use kafka_protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
@@ -20,8 +19,8 @@ use kafka_protocol::messages::{
     ShareGroupDescribeResponse, TopicName,
 };
 
-use super::description::{Description, Member, address, tagged_fields};
-use super::{TopicOffsets, call_coordinator};
+use super::description::{Description, Member, address};
+use super::{TopicOffsets, ask_coordinator, call_coordinator};
 
 /// Name of the protocol in the output.
 pub const PROTOCOL: &str = "share";
@@ -35,7 +34,7 @@ pub(crate) async fn describe_group(
     let ids = vec![GroupId(str_bytes(name))];
     let request = ShareGroupDescribeRequest::default()
         .with_group_ids(ids)
-        .with_unknown_tagged_fields(tagged_fields());
+        .with_unknown_tagged_fields(group_pause::request());
     let check = |response: &ShareGroupDescribeResponse| {
         let mut groups = response.groups.iter();
         groups.try_for_each(|group| check(group.error_code, || format!("group {name}"), None))
@@ -103,8 +102,39 @@ impl Progress {
     }
 }
 
-/// Requests a share group's start offsets and lag from its coordinator.
+/// Requests a share group's start offsets, its lag and all other state from its coordinator.
 pub async fn fetch_progress(cluster: &Cluster, name: &str) -> Result<Progress, ClientError> {
+    let mut progress = fetch_offsets_and_lag(cluster, name).await?;
+    let group = name.to_owned();
+    let Some(status) = ask_coordinator(cluster, name, ShareGroup { group }).await? else {
+        return Ok(progress);
+    };
+    progress.is_queue = status.is_queue;
+    progress.dead_letter_fault = status.dead_letter_fault;
+    for partition in status.partitions {
+        let at = (partition.topic, partition.partition);
+        if partition.expired > 0 {
+            progress.expired.insert(at.clone(), partition.expired);
+        }
+        if let Some(waiting) = partition.waiting {
+            progress.waiting.insert(at.clone(), waiting);
+        }
+        if let Some(counts) = partition.counts {
+            progress.counts.insert(at, counts);
+        }
+    }
+    Ok(progress)
+}
+
+/// Requests only the start offsets of a share group.
+pub async fn fetch_offsets(
+    cluster: &Cluster,
+    name: &str,
+) -> Result<Vec<TopicOffsets>, ClientError> {
+    Ok(fetch_offsets_and_lag(cluster, name).await?.offsets)
+}
+
+async fn fetch_offsets_and_lag(cluster: &Cluster, name: &str) -> Result<Progress, ClientError> {
     let group = DescribeShareGroupOffsetsRequestGroup::default()
         .with_group_id(GroupId(str_bytes(name)))
         .with_topics(None);
@@ -117,23 +147,10 @@ pub async fn fetch_progress(cluster: &Cluster, name: &str) -> Result<Progress, C
     let response = call_coordinator(cluster, name, &request, check).await?;
     let group = response.groups.into_iter().next().unwrap_or_default();
     let mut found = Progress::default();
-    let fault = group.unknown_tagged_fields.get(&DEAD_LETTER_FAULT);
-    found.dead_letter_fault = fault.map(|it| String::from_utf8_lossy(it).into_owned());
-    found.is_queue = group.unknown_tagged_fields.contains_key(&JOB_QUEUE);
     for topic in group.topics {
-        for partition in &topic.partitions {
-            let at = || (topic.topic_name.to_string(), partition.partition_index);
-            let fields = &partition.unknown_tagged_fields;
-            let number =
-                |tag: i32| Some(i64::from_be_bytes(fields.get(&tag)?[..].try_into().ok()?));
-            (found.expired).extend(number(EXPIRED_RECORDS).map(|it| (at(), it)));
-            (found.waiting).extend(WaitingRecords::decode(fields).map(|it| (at(), it)));
-            (found.counts).extend(ShareCounts::decode(fields).map(|it| (at(), it)));
-            (found.lags).extend(
-                number(SHARE_LAG)
-                    .filter(|lag| *lag >= 0)
-                    .map(|lag| (at(), lag)),
-            );
+        for partition in topic.partitions.iter().filter(|it| it.lag >= 0) {
+            let at = (topic.topic_name.to_string(), partition.partition_index);
+            found.lags.insert(at, partition.lag);
         }
         let partitions = topic.partitions.iter();
         let started = partitions.map(|it| (it.partition_index, it.start_offset));

@@ -1,5 +1,6 @@
 //! The streams group requests of `drave group`.
 
+use drave_api::upgrade_fields::group_pause;
 use drave_client::{ClientError, Cluster, check, str_bytes};
 use kafka_protocol::messages::streams_group_describe_response::{
     DescribedGroup, Subtopology, TaskIds,
@@ -9,13 +10,13 @@ use kafka_protocol::messages::{
 };
 
 use super::call_coordinator;
-use super::description::{Description, Member, address, tagged_fields};
+use super::description::{Description, Member, address};
 
 /// Fails with [`GROUP_ID_NOT_FOUND`](super::GROUP_ID_NOT_FOUND) for a group of another protocol.
 async fn describe(cluster: &Cluster, name: &str) -> Result<DescribedGroup, ClientError> {
     let request = StreamsGroupDescribeRequest::default()
         .with_group_ids(vec![GroupId(str_bytes(name))])
-        .with_unknown_tagged_fields(tagged_fields());
+        .with_unknown_tagged_fields(group_pause::request());
     let check = |response: &StreamsGroupDescribeResponse| {
         let mut groups = response.groups.iter();
         groups.try_for_each(|group| check(group.error_code, || format!("group {name}"), None))

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
+use drave_api::share::WaitingRecords;
 use drave_client::Cluster;
-use drave_extensions::waiting_records::WaitingRecords;
 use drave_protocol::batches::Batches;
 use drave_protocol::keys;
 use drave_protocol::lag::Read;

@@ -3,18 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use drave_auth::authorizer::Resource;
-use drave_extensions::{self as extensions, stalled_replicas};
-use drave_extensions::{HOLDS, erasure_status, registry_status};
-use drave_extensions::{
-    cleaning_status, hidden_topics, internal_groups, machine, metadata_state, placement_state,
-    readers, refusals, replica_progress, report,
-};
+use drave_api::upgrade_fields::health::BrokerHealth;
+use drave_auth::authorizer::{Permissions, Resource};
 use drave_kafka_server::CloseConnection;
 use drave_metadata::broker::progress;
 use drave_metadata::state::acls::Operation;
+use drave_metadata::state::image::Image;
 use drave_metadata::state::names::kafka_uuid;
-use drave_metadata::verify_message;
 use drave_primitives::CollectTree;
 use drave_raft::GroupId;
 use kafka_protocol::ResponseError;
@@ -30,8 +25,6 @@ use kafka_protocol::messages::{
     DescribeClusterResponse, DescribeLogDirsRequest, DescribeLogDirsResponse, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
-use rustix::process::Resource::Nofile;
-use rustix::process::getrlimit;
 
 use super::metadata::{check_listener, controller, wait_caught_up};
 use super::topics::CLUSTER_OPERATIONS;
@@ -97,73 +90,11 @@ pub(crate) async fn describe_cluster(
         .with_cluster_id(StrBytes::from_string(kafka_uuid(view.image.cluster_id)))
         .with_controller_id(controller)
         .with_brokers(brokers);
-    // Only `drave cluster` reads these fields, whose cost grows with the number of partitions.
-    if include_fenced && (context.permissions).allows(Operation::Describe, Resource::Cluster) {
-        let fields = &mut response.unknown_tagged_fields;
-        fields.insert(metadata_state::TAG, broker.metadata.state().encode());
-        let Problems {
-            disk_stall,
-            refusals,
-            single_points_of_failure,
-            stalled_replicas,
-            warnings,
-            mut faults,
-        } = Problems::of(&broker);
-        fields.insert(refusals::TAG, refusals::encode(&refusals));
-        let is_disk_full = refusals::encode_disk_full(broker.partitions.disk.refusal().is_some());
-        fields.insert(extensions::DISK_FULL, is_disk_full);
-        let internal = broker.metadata.internal_groups(single_points_of_failure);
-        fields.insert(internal_groups::TAG, internal.encode());
-        fields.insert(
-            stalled_replicas::TAG,
-            stalled_replicas::encode(&stalled_replicas),
-        );
-        faults.extend(disk_stall);
-        fields.insert(extensions::FAULTS, refusals::encode(&faults));
-        fields.insert(extensions::WARNINGS, refusals::encode(&warnings));
-        let refused = broker.request_metrics.refused_clients.all().into_iter();
-        let refused = refused
-            .filter(|it| it.at.elapsed().as_secs() < 86_400)
-            .flat_map(|it| {
-                let (address, minutes) = (it.address, it.at.elapsed().as_secs() / 60);
-                let finding = format!("sent the {} from {address}, {minutes} min ago", it.request);
-                [format!("client {}", it.request.client_id), finding]
-            });
-        fields.insert(
-            extensions::REFUSED_CLIENTS,
-            refusals::encode(&Vec::from_iter(refused)),
-        );
-        if let Some(progress) = progress::of_this_broker(&view.image, &broker.raft) {
-            fields.insert(replica_progress::TAG, progress.encode());
-        }
-        let machine = machine::Machine {
-            now_ms: drave_base::utc::now_ms(),
-            open_files_max: getrlimit(Nofile).current.unwrap_or(u64::MAX),
-        };
-        fields.insert(machine::TAG, machine.encode());
-        let placement = disk_reports::placement_state(&broker);
-        fields.insert(placement_state::TAG, placement.encode());
-        let is_visible =
-            |name: &str| (context.permissions).allows(Operation::Describe, Resource::Topic(name));
-        let erasure = broker.partitions.erasure_status(is_visible);
-        fields.insert(erasure_status::TAG, erasure.encode());
-        let is_hidden = |name: &&String| !is_visible(name.as_str());
-        let hidden = view.image.topics.keys().filter(is_hidden).count();
-        let hidden = u32::try_from(hidden).unwrap_or(u32::MAX);
-        fields.insert(hidden_topics::TAG, hidden_topics::encode(hidden));
-    }
-    if (request.unknown_tagged_fields).contains_key(&registry_status::TAG)
-        && (context.permissions).allows(Operation::Describe, Resource::Cluster)
-        && let Some(status) =
-            crate::schema_registry::status::of(&broker, &context.permissions).await
-    {
-        (response.unknown_tagged_fields).insert(registry_status::TAG, status.encode());
-    }
-    if request.unknown_tagged_fields.contains_key(&report::TAG)
-        && (context.permissions).authorize(Operation::DescribeConfigs, Resource::Cluster)
-    {
-        let files = crate::diagnostics::of(&broker).await;
-        (response.unknown_tagged_fields).insert(report::TAG, report::encode(&files));
+    // Only drave's tools read these fields, whose cost grows with the number of partitions. Their
+    // request has no other mark than `include_fenced_brokers`.
+    let permissions = &context.permissions;
+    if include_fenced && permissions.allows(Operation::Describe, Resource::Cluster) {
+        response.unknown_tagged_fields = health(&broker, &view.image, permissions).encode();
     }
     if request.include_cluster_authorized_operations {
         response.cluster_authorized_operations = CLUSTER_OPERATIONS;
@@ -171,18 +102,39 @@ pub(crate) async fn describe_cluster(
     Ok(response)
 }
 
+fn health(broker: &Broker, image: &Image, permissions: &Permissions) -> BrokerHealth {
+    let Problems {
+        disk_stall,
+        refusals,
+        single_points_of_failure,
+        stalled_replicas,
+        warnings,
+        mut faults,
+    } = Problems::of(broker);
+    faults.extend(disk_stall);
+    let topics = image.topics.keys();
+    let hidden =
+        topics.filter(|name| !permissions.allows(Operation::Describe, Resource::Topic(name)));
+    BrokerHealth {
+        metadata: broker.metadata.state(),
+        internal_groups: broker.metadata.internal_groups(single_points_of_failure),
+        replicas: progress::of_this_broker(image, &broker.raft),
+        placement: disk_reports::placement_state(broker),
+        refusals,
+        is_disk_full: broker.partitions.disk.refusal().is_some(),
+        stalled_replicas,
+        faults,
+        warnings,
+        hidden_topics: u32::try_from(hidden.count()).unwrap_or(u32::MAX),
+    }
+}
+
 /// Describes the broker's only data directory: partition sizes, and free and total disk space.
 pub(crate) async fn describe_log_dirs(
     broker: Arc<Broker>,
-    context: Context,
+    _context: Context,
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
-    if let Some(field) = request.unknown_tagged_fields.get(&verify_message::TAG) {
-        return super::verify::digests(&broker, &context, field).await;
-    }
-    if request.unknown_tagged_fields.contains_key(&HOLDS) {
-        return super::holds::describe(&broker, &context, request).await;
-    }
     let image = broker.metadata.image();
     let requested: Option<BTreeMap<String, BTreeSet<i32>>> = request.topics.map(|topics| {
         topics
@@ -224,20 +176,9 @@ pub(crate) async fn describe_log_dirs(
     };
     let mut topics: BTreeMap<String, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
     for (topic, index, size) in sizes {
-        let mut partition = DescribeLogDirsPartition::default()
+        let partition = DescribeLogDirsPartition::default()
             .with_partition_index(index)
             .with_partition_size(size);
-        // `drave topic describe` uses this field.
-        if let Some(status) = broker.partitions.cleaning_status(&topic, index) {
-            (partition.unknown_tagged_fields).insert(cleaning_status::TAG, status.encode());
-        }
-        // `drave group describe` uses this field.
-        let readers = requested
-            .as_ref()
-            .and_then(|_| broker.partitions.readers(&topic, index));
-        if let Some(readers) = readers {
-            (partition.unknown_tagged_fields).insert(readers::TAG, readers::encode(&readers));
-        }
         topics.entry(topic).or_default().push(partition);
     }
     let topics = (topics.into_iter())

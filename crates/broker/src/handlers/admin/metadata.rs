@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use drave_api::upgrade_fields::STARTING_BROKER;
 use drave_auth::authorizer::Resource;
 use drave_config::protocol::ClientListener;
-use drave_extensions::starting_broker;
 use drave_kafka_server::CloseConnection;
 use drave_metadata::broker::view::{ClusterView, PartitionInfo};
 use drave_metadata::protected_topics::is_protected;
@@ -217,7 +217,7 @@ pub(crate) async fn metadata(
 }
 
 fn is_own_client(request: &MetadataRequest) -> bool {
-    (request.unknown_tagged_fields).contains_key(&starting_broker::TAG)
+    request.unknown_tagged_fields.contains_key(&STARTING_BROKER)
 }
 
 /// Describes the `requested` topics, or all topics. `refused` has the error codes of the topics

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use drave_extensions::reassignment_options::{self, ReassignmentOptions};
+use drave_api::upgrade_fields::reassignment_options::{self, ReassignmentOptions};
 use drave_metadata::controller::planning::{ConditionalMove, RequestedMove};
 use drave_metadata::state::command::{Command, Refusal, Reply};
 use drave_metadata::state::expected::{Expected, outdated_plan};

@@ -220,7 +220,7 @@ impl Authorize for DescribeClusterRequest {
         let permissions = context.permissions.clone();
         Verdict::partly(move |response: &mut DescribeClusterResponse| {
             if !permissions.allows(Operation::Describe, Resource::Cluster) {
-                // These fields are for `drave cluster`, and can contain topic names.
+                // The broker's health can contain topic names.
                 response.unknown_tagged_fields.clear();
             }
             response.cluster_authorized_operations =

@@ -4,12 +4,14 @@
 //! those that the principal may not describe.
 
 use drave_api::Query;
+use drave_api::rebalances::Rebalances;
+use drave_api::share::ShareGroup;
 use drave_auth::authorizer::{Permissions, Resource};
 use drave_metadata::state::acls::Operation;
 use drave_metadata::state::command::Refusal;
 use kafka_protocol::ResponseError;
 
-use super::{CLUSTER_DENIED, denial};
+use super::{CLUSTER_DENIED, GROUP_DENIED, TOPIC_DENIED, denial};
 
 /// Fails unless the principal may run the query.
 pub(in crate::handlers) fn authorize(
@@ -18,9 +20,23 @@ pub(in crate::handlers) fn authorize(
 ) -> Result<(), Refusal> {
     match query {
         // The tools add these facts to their output if they can, so a denial is not audited.
-        Query::ExposedDirectories(_) => {
+        Query::Status(_) | Query::ExposedDirectories(_) | Query::Registry(_) => {
             let is_allowed = permissions.allows(Operation::Describe, Resource::Cluster);
             require(is_allowed, CLUSTER_DENIED)
+        }
+        Query::Report(_) => on_cluster(permissions, Operation::DescribeConfigs),
+        Query::Compaction(_) | Query::Readers(_) | Query::Holds(_) => {
+            on_cluster(permissions, Operation::Describe)
+        }
+        // A digest needs Read on the topic, because it can confirm a guess of a record.
+        Query::Verify(request) => {
+            on_cluster(permissions, Operation::Describe)?;
+            let topic = Resource::Topic(&request.topic);
+            require(permissions.authorize(Operation::Read, topic), TOPIC_DENIED)
+        }
+        Query::Rebalances(Rebalances { group }) | Query::ShareGroup(ShareGroup { group }) => {
+            let is_allowed = permissions.authorize(Operation::Describe, Resource::Group(group));
+            require(is_allowed, GROUP_DENIED)
         }
         Query::DescribeMirrors(_) | Query::DescribeRemote(_) | Query::DescribeRoles(_) => {
             on_cluster(permissions, Operation::Describe)

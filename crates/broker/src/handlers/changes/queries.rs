@@ -29,6 +29,15 @@ pub(in crate::handlers) fn as_mutating(query: &Query) -> Option<&dyn MutatingQue
         | Query::PreviewRestore(_)
         | Query::ListBackup(_)
         | Query::DescribeRoles(_) => None,
-        Query::ExposedDirectories(_) => None,
+        Query::Status(_)
+        | Query::ExposedDirectories(_)
+        | Query::Registry(_)
+        | Query::Report(_)
+        | Query::Compaction(_)
+        | Query::Readers(_)
+        | Query::Holds(_)
+        | Query::Verify(_)
+        | Query::Rebalances(_)
+        | Query::ShareGroup(_) => None,
     }
 }

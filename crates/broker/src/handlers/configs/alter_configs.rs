@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drave_extensions::group_pause::ONLY_SHARE_GROUPS;
+use drave_api::upgrade_fields::group_pause::ONLY_SHARE_GROUPS;
 use drave_metadata::limits::CONFIGURED_GROUPS_MAX;
 use drave_metadata::protected_topics;
 use drave_metadata::state::command::{Command, ConfigResource, Refusal};

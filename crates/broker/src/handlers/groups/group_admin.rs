@@ -6,8 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drave_extensions::group_pause::{self, PauseStatus};
-use drave_extensions::rebalances;
+use drave_api::upgrade_fields::group_pause::{self, PauseStatus};
 use drave_groups::coordinator::Description;
 use drave_groups::group_type::GroupType;
 use drave_groups::{CoordinatorAddress, Groups};
@@ -90,23 +89,19 @@ pub(crate) fn not_described(groups: &Groups, id: &str, requested: GroupType) -> 
     })
 }
 
-/// A group's latest rebalances and the status of its pause, if the request has their tags.
+/// The status of a group's pause, if the request has its tag.
 pub(crate) fn tagged_fields(
     groups: &Groups,
     id: &str,
     requested: &BTreeMap<i32, Bytes>,
 ) -> BTreeMap<i32, Bytes> {
-    let mut fields = BTreeMap::new();
-    let Ok(coordinator) = groups.coordinator(id) else {
-        return fields;
-    };
-    if requested.contains_key(&rebalances::TAG) {
-        fields.extend(rebalances::encode(&coordinator.rebalances(id)));
+    if !requested.contains_key(&group_pause::TAG) {
+        return BTreeMap::new();
     }
-    if requested.contains_key(&group_pause::TAG) {
-        fields.extend(coordinator.pause_status(id).ok().map(|it| it.encode()));
+    match groups.coordinator(id).and_then(|it| it.pause_status(id)) {
+        Ok(status) => BTreeMap::from([status.encode()]),
+        Err(_) => BTreeMap::new(),
     }
-    fields
 }
 
 pub(crate) async fn describe_groups(

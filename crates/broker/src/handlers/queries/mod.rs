@@ -4,7 +4,9 @@
 //! audit events in `changes/queries.rs`, and its handler in [`answer`].
 
 mod broker;
+mod groups;
 mod mirrors;
+mod partitions;
 mod remote;
 mod roles;
 
@@ -62,6 +64,15 @@ async fn run(
 /// Calls the handler of an authorized query.
 async fn answer(broker: &Arc<Broker>, context: &Context, query: Query) -> Result<Bytes, Refusal> {
     match query {
+        Query::Status(it) => call(broker, context, it, broker::status).await,
+        Query::Registry(it) => call(broker, context, it, broker::registry).await,
+        Query::Report(it) => call(broker, context, it, broker::report).await,
+        Query::Compaction(it) => call(broker, context, it, partitions::compaction).await,
+        Query::Readers(it) => call(broker, context, it, partitions::readers).await,
+        Query::Holds(it) => call(broker, context, it, partitions::holds).await,
+        Query::Verify(it) => call(broker, context, it, partitions::verify).await,
+        Query::Rebalances(it) => call(broker, context, it, groups::rebalances).await,
+        Query::ShareGroup(it) => call(broker, context, it, groups::share_group).await,
         Query::ExposedDirectories(it) => {
             call(broker, context, it, broker::exposed_directories).await
         }

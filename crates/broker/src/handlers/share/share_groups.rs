@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use drave_extensions::group_pause;
+use drave_api::upgrade_fields::group_pause;
 use drave_groups::Groups;
 use drave_groups::assigned::partitions::Partitions;
 use drave_groups::assigned::stored::Member;

@@ -5,8 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use drave_extensions::{DEAD_LETTER_FAULT, EXPIRED_RECORDS, FORWARD_RESET, JOB_QUEUE, SHARE_LAG};
+use drave_api::upgrade_fields::FORWARD_RESET;
 use drave_groups::coordinator::JoinPause;
 use drave_groups::group_type::GroupType;
 use drave_metadata::state::image::Image;
@@ -87,21 +86,14 @@ const NOTHING_TO_DELETE: &str = "There is no offset information to delete.";
 
 pub(crate) async fn describe(
     broker: Arc<Broker>,
-    context: Context,
+    _context: Context,
     request: DescribeShareGroupOffsetsRequest,
 ) -> DescribeShareGroupOffsetsResponse {
-    let (broker, version) = (&broker, context.version);
+    let broker = &broker;
     let groups = round_trips::each(request.groups, ITEMS_MAX, |group| async move {
-        let mut response =
+        let response =
             DescribeShareGroupOffsetsResponseGroup::default().with_group_id(group.group_id.clone());
-        let fault = broker.dead_letter_fault(&group.group_id);
-        (response.unknown_tagged_fields).extend(fault.map(|it| (DEAD_LETTER_FAULT, it.into())));
-        if broker.partitions.is_queue(&group.group_id) {
-            response
-                .unknown_tagged_fields
-                .insert(JOB_QUEUE, Bytes::new());
-        }
-        match describe_group(broker, group, version).await {
+        match describe_group(broker, group).await {
             Ok(topics) => response.with_topics(topics),
             Err(error) => response
                 .with_error_code(error.code())
@@ -114,32 +106,20 @@ pub(crate) async fn describe(
 async fn describe_group(
     broker: &Broker,
     requested: DescribeShareGroupOffsetsRequestGroup,
-    version: i16,
 ) -> Result<Vec<DescribeShareGroupOffsetsResponseTopic>, ResponseError> {
     // Only checks that this broker is the coordinator. A missing group has no offsets.
     let coordinator = broker.groups.coordinator(&requested.group_id)?;
     coordinator.describe_assigned(&requested.group_id, GroupType::Share)?;
     let known = broker.partitions.shared_offsets(&requested.group_id).await;
-    let waiting = broker.partitions.waiting_records(&requested.group_id).await;
     let image = broker.metadata.image();
     let describe = |index: i32, at: TopicPartition| {
         let offset = known.by_partition.get(&at);
-        let mut described = DescribeShareGroupOffsetsResponsePartition::default()
-            .with_unknown_tagged_fields(waiting.get(&at).map(|it| it.encode()).unwrap_or_default())
+        DescribeShareGroupOffsetsResponsePartition::default()
             .with_partition_index(index)
             .with_start_offset(offset.map_or(-1, |offset| offset.start_offset))
             .with_leader_epoch(offset.map_or(0, |offset| offset.leader_epoch))
-            .with_error_message(None);
-        if let Some(offset) = offset.filter(|it| it.expired > 0) {
-            let field = offset.expired.to_be_bytes().to_vec();
-            (described.unknown_tagged_fields).insert(EXPIRED_RECORDS, field.into());
-        }
-        (described.unknown_tagged_fields).extend(offset.and_then(|it| Some(it.counts?.encode())));
-        let lag = offset.map_or(-1, |offset| offset.lag);
-        if version == 0 {
-            (described.unknown_tagged_fields).insert(SHARE_LAG, lag.to_be_bytes().to_vec().into());
-        }
-        described.with_lag(lag)
+            .with_lag(offset.map_or(-1, |offset| offset.lag))
+            .with_error_message(None)
     };
     let Some(topics) = requested.topics else {
         let ids: BTreeSet<_> = known

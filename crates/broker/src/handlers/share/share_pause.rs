@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use drave_extensions::group_pause::PauseStatus;
+use drave_api::upgrade_fields::group_pause::PauseStatus;
 use drave_groups::group_type::GroupType;
 use drave_primitives::CollectTree;
 use kafka_protocol::ResponseError;

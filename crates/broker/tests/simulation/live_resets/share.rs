@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use drave_api::upgrade_fields::group_pause::{self, PauseStatus};
 use drave_client::str_bytes;
-use drave_extensions::group_pause::{self, PauseStatus};
 use drave_metadata::state::group_configs::PAUSED;
 use futures_util::future::{join, join3};
 use kafka_protocol::messages::alter_share_group_offsets_request::{

@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
-use drave_extensions::internal_groups::InternalGroups;
 use drave_primitives::CollectTree;
 
 use super::plan::majority_rack;
+use crate::broker::health::InternalGroups;
 use crate::controller::placement::brokers_of;
 use crate::controller::voter_selection::voters_wanted;
 use crate::state::image::{Image, Placement, Topic};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use drave_extensions::cleaning_status::CleaningStatus;
+use drave_api::partitions::CleaningStatus;
 use drave_metadata::state::topic_configs::effective_config;
 use drave_raft::Selection;
 use drave_storage::Unpoisoned;

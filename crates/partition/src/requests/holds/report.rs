@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drave_extensions::holds::{Hold, Holder};
+use drave_api::holds::{Hold, Holder};
 use drave_metadata::state::mirrors::Phase;
 
 use super::offsets::Offsets;

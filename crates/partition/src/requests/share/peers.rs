@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use drave_extensions::share_counts::ShareCounts;
+use drave_api::share::ShareCounts;
 use drave_metadata::peer_calls::{self, PeerRequest, Service};
 use drave_raft::FormatError;
 use futures_util::future::join_all;

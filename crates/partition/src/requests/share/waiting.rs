@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drave_extensions::waiting_records::WaitingRecords;
+use drave_api::share::WaitingRecords;
 use drave_metadata::peer_calls::{self, Service, peer_request};
 use drave_primitives::CollectTree;
 use futures_util::future::join_all;

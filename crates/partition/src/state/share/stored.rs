@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use drave_extensions::share_counts::ShareCounts;
+use drave_api::share::ShareCounts;
 use serde::{Deserialize, Serialize};
 
 use super::ranges::{Ranges, Span};

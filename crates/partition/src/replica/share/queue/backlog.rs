@@ -6,8 +6,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use drave_api::share::WaitingRecords;
 use drave_base::planted_bugs;
-use drave_extensions::waiting_records::WaitingRecords;
 use drave_protocol::record_page::RecordSummary;
 
 use super::rules::QueueRules;

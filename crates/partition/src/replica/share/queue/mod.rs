@@ -21,7 +21,7 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drave_extensions::waiting_records::WaitingRecords;
+use drave_api::share::WaitingRecords;
 use drave_metadata::state::image::Image;
 use drave_protocol::batches::Batch;
 use drave_protocol::record_page::RecordPage;

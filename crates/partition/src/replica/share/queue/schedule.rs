@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drave_extensions::waiting_records::WaitingRecords;
+use drave_api::share::WaitingRecords;
 use drave_protocol::record_page::RecordSummary;
 
 use super::backlog::{Backlog, Now};

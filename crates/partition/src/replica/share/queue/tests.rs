@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use drave_extensions::waiting_records::WaitingRecords;
+use drave_api::share::WaitingRecords;
 use drave_protocol::record_page::RecordSummary;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

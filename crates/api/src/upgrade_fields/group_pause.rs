@@ -7,10 +7,8 @@
 
 use std::collections::BTreeMap;
 
-use bytes::{Buf, Bytes};
+use bytes::{Buf, BufMut, Bytes};
 use serde::Serialize;
-
-use super::readers::{put_text, text};
 
 /// The tag of this field.
 pub const TAG: i32 = super::GROUP_PAUSE;
@@ -47,7 +45,7 @@ impl PauseStatus {
     pub fn encode(&self) -> (i32, Bytes) {
         let mut bytes = vec![FORMAT, u8::from(self.paused)];
         for reason in [&self.cannot_pause, &self.cannot_reset, &self.draining] {
-            put_text(&mut bytes, reason.as_deref().unwrap_or_default());
+            put_reason(&mut bytes, reason.as_deref());
         }
         (TAG, bytes.into())
     }
@@ -55,12 +53,11 @@ impl PauseStatus {
     /// Decodes the tagged fields of a group; `None` without the field, or for an unknown format.
     pub fn decode(fields: &BTreeMap<i32, Bytes>) -> Option<PauseStatus> {
         let mut bytes = fields.get(&TAG)?.strip_prefix(&[FORMAT])?;
-        let optional = |bytes: &mut &[u8]| text(bytes).map(|it| (!it.is_empty()).then_some(it));
         Some(PauseStatus {
             paused: bytes.try_get_u8().ok()? != 0,
-            cannot_pause: optional(&mut bytes)?,
-            cannot_reset: optional(&mut bytes)?,
-            draining: optional(&mut bytes)?,
+            cannot_pause: get_reason(&mut bytes)?,
+            cannot_reset: get_reason(&mut bytes)?,
+            draining: get_reason(&mut bytes)?,
         })
     }
 }
@@ -68,6 +65,20 @@ impl PauseStatus {
 /// The tagged fields of a request for the status.
 pub fn request() -> BTreeMap<i32, Bytes> {
     BTreeMap::from([(TAG, Bytes::from_static(&[FORMAT]))])
+}
+
+fn put_reason(bytes: &mut Vec<u8>, reason: Option<&str>) {
+    let text = reason.unwrap_or_default().as_bytes();
+    let length = u16::try_from(text.len()).unwrap_or(u16::MAX);
+    bytes.put_u16(length);
+    bytes.put_slice(&text[..usize::from(length)]);
+}
+
+/// The outer `None` means that the field is truncated.
+fn get_reason(bytes: &mut &[u8]) -> Option<Option<String>> {
+    let length = usize::from(bytes.try_get_u16().ok()?);
+    let text = bytes.split_off(..length)?;
+    Some((length > 0).then(|| String::from_utf8_lossy(text).into_owned()))
 }
 
 #[cfg(test)]

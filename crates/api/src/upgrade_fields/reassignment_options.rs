@@ -1,45 +1,32 @@
 //! The options of drave's tools in a reassignment request: a broker to drain, or the state that a
 //! plan was made from.
 //!
-//! Sent as a tagged field of AlterPartitionReassignmentsRequest, which other broker implementations
-//! ignore. Integers are big-endian, and the first byte selects the format:
+//! Sent as a tagged field of an AlterPartitionReassignments request. The first byte selects the
+//! format:
 //!
 //! 1. The id of the broker to drain, as u32.
 //! 2. One byte for the [`Author`]. Then for each partition: the topic id as u128, the index as i32,
-//!    the number of replicas as u16, and their broker ids as u32. Brokers before 0.5.0 ignore this
-//!    format, and reassign unconditionally.
+//!    the number of replicas as u16, and their broker ids as u32.
 
 use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes};
-use serde::{Deserialize, Serialize};
+pub use drave_metadata::state::expected::Author;
+
+use super::broker_ids::{get_brokers, put_brokers};
 
 /// The tag of this field.
 pub const TAG: i32 = super::REASSIGNMENT_OPTIONS;
 const DRAIN: u8 = 1;
 const PLANNED: u8 = 2;
 
-/// The component that planned a reassignment. Persisted: never reorder the variants.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Author {
-    /// A command for partitions that the operator has named. It may use cordoned brokers.
-    Operator,
-    /// A drain, the placement of internal groups, or the cancellation of a stuck reassignment.
-    Controller,
-    /// `drave cluster balance`, which neither replaces nor cancels another kind of reassignment.
-    Rebalance,
-    /// The balancer. Like `Rebalance`, but it also respects a pause and emptied brokers.
-    Balancer,
-}
-
-impl Author {
-    const ALL: [Author; 4] = [
-        Author::Operator,
-        Author::Controller,
-        Author::Rebalance,
-        Author::Balancer,
-    ];
-}
+/// The authors in the order of their numbers in the field.
+const AUTHORS: [Author; 4] = [
+    Author::Operator,
+    Author::Controller,
+    Author::Rebalance,
+    Author::Balancer,
+];
 
 /// The replicas that a plan expects, by topic id and partition. For a partition that is being
 /// reassigned, these are the target replicas.
@@ -66,13 +53,9 @@ impl ReassignmentOptions {
             ReassignmentOptions::Planned(author, expected) => {
                 bytes.put_slice(&[PLANNED, *author as u8]);
                 for ((topic, index), brokers) in expected {
-                    let count = u16::try_from(brokers.len()).unwrap_or(u16::MAX);
                     bytes.put_u128(*topic);
                     bytes.put_i32(*index);
-                    bytes.put_u16(count);
-                    for broker in &brokers[..usize::from(count)] {
-                        bytes.put_u32(*broker);
-                    }
+                    put_brokers(&mut bytes, brokers);
                 }
             }
         }
@@ -87,13 +70,11 @@ impl ReassignmentOptions {
                 Some(ReassignmentOptions::Drain(broker))
             }
             PLANNED => {
-                let author = *Author::ALL.get(usize::from(bytes.try_get_u8().ok()?))?;
+                let author = *AUTHORS.get(usize::from(bytes.try_get_u8().ok()?))?;
                 let mut expected = ExpectedReplicas::new();
                 while !bytes.is_empty() {
                     let partition = (bytes.try_get_u128().ok()?, bytes.try_get_i32().ok()?);
-                    let count = bytes.try_get_u16().ok()?;
-                    let brokers = (0..count).map(|_| bytes.try_get_u32().ok());
-                    expected.insert(partition, brokers.collect::<Option<_>>()?);
+                    expected.insert(partition, get_brokers(&mut bytes)?);
                 }
                 Some(ReassignmentOptions::Planned(author, expected))
             }

@@ -1,20 +1,12 @@
-//! The messages between `drave cluster verify` and a broker.
-//!
-//! They are tagged fields of a DescribeLogDirs request and its response. An older broker skips the
-//! field and responds without one. Never reorder fields or variants: add a version instead.
+//! The query of `drave cluster verify`: the state of a replica, and digests of its records.
 
 use std::ops::Range;
 
-use bytes::Bytes;
-use drave_raft::{FormatError, codec};
 use serde::{Deserialize, Serialize};
-
-/// The tag in the request and in the response.
-pub const TAG: i32 = drave_extensions::VERIFY;
-const VERSION: u8 = 1;
 
 /// Requests the state of one replica, and optionally a scan of its records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Request {
     /// Topic name.
     pub topic: String,
@@ -26,6 +18,7 @@ pub struct Request {
 
 /// The records to scan, and the level of detail of the result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ScanRequest {
     /// The broker limits the work of one request, so the scan may end earlier.
     pub offsets: Range<i64>,
@@ -69,8 +62,6 @@ pub struct ReplicaState {
     pub compaction_round: u64,
     /// The offset before which the log is compacted.
     pub compacted_end: i64,
-    /// Whether the cluster's feature level allows adding a replica to a broker.
-    pub can_add_replicas: bool,
     /// Whether the broker refuses producers for lack of disk space.
     pub is_disk_full: bool,
 }
@@ -109,37 +100,4 @@ pub enum Content {
         /// A log entry is corrupt, and the broker has started to repair it from another replica.
         is_being_repaired: bool,
     },
-}
-
-/// Encodes a request or a response, prefixed with the format version.
-pub fn encode(message: &impl Serialize) -> Bytes {
-    codec::encode(VERSION, message)
-}
-
-/// Decodes the output of [`encode`]. Fails on another format version or truncated input.
-pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, FormatError> {
-    codec::decode(VERSION, bytes)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_encoding_is_fixed_and_truncated_input_is_rejected() {
-        let request = Request {
-            topic: "t".to_owned(),
-            partition: 1,
-            scan: Some(ScanRequest {
-                offsets: 2..3,
-                with_spans: true,
-            }),
-        };
-        let bytes = b"\x01\x01t\x02\x01\x04\x06\x01";
-        assert_eq!(encode(&request)[..], *bytes);
-        assert_eq!(decode(bytes), Ok(request));
-        assert!((0..bytes.len()).all(|end| decode::<Request>(&bytes[..end]).is_err()));
-        let response = Response::Unassigned { has_data: true };
-        assert_eq!(encode(&response)[..], [1, 0, 1]);
-    }
 }
