@@ -13,6 +13,7 @@ use drave_auth::peers::PeerTls;
 use drave_auth::tls::Tls;
 use drave_config::{Config, ConfigError, Overrides, listeners};
 use drave_metadata::old_cluster;
+use drave_primitives::text;
 use drave_registry_client::{HttpTransport, basic_authorization};
 use drave_tls::StoreError;
 

@@ -182,7 +182,7 @@ pub fn sets_topic_switch(name: &str, value: &str) -> bool {
 }
 
 /// Whether the config is a tiered storage flag that is set to `true`.
-pub fn sets_tiering_switch(name: &str, value: &str) -> bool {
+fn sets_tiering_switch(name: &str, value: &str) -> bool {
     let switches = [
         REMOTE_STORAGE_ENABLE,
         "remote.log.copy.disable",

@@ -63,10 +63,6 @@ pub(crate) fn unknown_outcome() -> Reply {
 }
 
 impl ReplyCache {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.replies.is_empty()
-    }
-
     /// Returns the cached reply, a refusal if it may have been evicted, or `None` if `request` is
     /// new.
     pub(crate) fn reply(&self, request: RequestId) -> Option<Reply> {

@@ -20,8 +20,8 @@ pub use drave_config::dynamic::{
     TOPIC_CONFIGS, TopicConfig, by_broker_name,
 };
 use drave_config::dynamic::{
-    ERASURE_LAG, KEY_SCHEMA_VALIDATION, KEY_SUBJECT_STRATEGY, RETENTION_GROUPS,
-    VALUE_SCHEMA_VALIDATION, VALUE_SUBJECT_STRATEGY, sets_tiering_switch, sets_topic_switch, split,
+    ERASURE_LAG, KEY_SCHEMA_VALIDATION, KEY_SUBJECT_STRATEGY, VALUE_SCHEMA_VALIDATION,
+    VALUE_SUBJECT_STRATEGY, sets_topic_switch, split,
 };
 use drave_config::{Config, SETTINGS, Setting};
 use drave_protocol::conditional_append;

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use drave_config::dynamic::RETENTION_GROUPS;
 use drave_protocol::compress::Compression;
 use uuid::Uuid;
 
 use super::*;
-use crate::state::group_configs;
+use crate::state::image::Placement;
 
 fn topic(configs: &[(&str, &str)]) -> Topic {
     let configs = configs
@@ -176,18 +177,20 @@ fn config_precedence_is_topic_then_broker_then_cluster_then_file() {
             min_insync_replicas: 1,
         }
     );
-    image.feature_level = ERASURE;
+    // The topic was created at feature level 14.
+    image.first_lag_floor_group = 2;
     for (change, expected) in [
         (("cleanup.policy", "compact"), 12_000),
         (("cleanup.policy", "delete"), 2_419_200_000),
         (("max.compaction.lag.ms", "1"), 10_000),
         (("erasure.lag.ms", "20000"), 20_000),
     ] {
-        let own = topic(&[
+        let mut own = topic(&[
             ("cleanup.policy", "compact"),
             ("max.compaction.lag.ms", "6000"),
             change,
         ]);
+        own.partitions.push(Placement::new(1, Vec::new()));
         assert_eq!(
             TopicSettings::of(&own, &image, &config).erasure_lag_ms,
             expected
