@@ -103,7 +103,7 @@ fn load_console_registry(config: &Config) -> anyhow::Result<()> {
     HttpTransport::new(url, truststore, None).context("console.schema.registry.url")?;
     if let Some(file) = &config.console_schema_registry_user_info_file {
         drave_auth::files::check_private(Path::new(file))?;
-        let user = drave_primitives::text::read_file(Path::new(file)).with_context(|| file.clone())?;
+        let user = text::read_file(Path::new(file)).with_context(|| file.clone())?;
         basic_authorization(&user).with_context(|| file.clone())?;
     }
     Ok(())
