@@ -13,7 +13,7 @@ use super::fixture::{ACLS, Site};
 use super::restore::lose;
 use crate::cluster::groups::{GROUP_RESOURCE, commit, committed, configure};
 use crate::cluster::kafka::code;
-use crate::mirror::operator::{Mirror, wait_for_metadata};
+use crate::mirror::operator::Mirror;
 use crate::mirror::overrides;
 use crate::share_groups::{alter, start_offset};
 
@@ -172,11 +172,7 @@ fn all_replicated_state_is_carried_by_a_restore_and_a_mirror_or_named_in_the_man
     let differing = Vec::from_iter(found.symmetric_difference(&listed));
     assert!(differing.is_empty(), "update KINDS: {differing:?}");
 
-    let [mut source, restored, standby] = [(); 3].map(|()| {
-        let site = Site::start(ACLS);
-        wait_for_metadata(&site.cluster);
-        site
-    });
+    let [mut source, restored, standby] = [(); 3].map(|()| Site::start(ACLS));
     fill(&source);
     let expected = configs(&source);
     assert_eq!(expected.len(), TOPIC_CONFIGS.len() + GROUP_CONFIGS.len());

@@ -9,7 +9,7 @@ use super::fixture::Site;
 use super::restore::assert_contains;
 use crate::cluster::batch::{Batch, now_ms};
 use crate::cluster::kafka::eventually;
-use crate::mirror::operator::{Mirror, wait_for_metadata};
+use crate::mirror::operator::Mirror;
 use crate::mirror::{append, exists};
 
 const HISTORY: &str = "remote.backup.history.ms";
@@ -24,7 +24,6 @@ fn start() -> Site {
         "--remote-backup-history-ms=3600000",
         "--remote-deleted-topic-retention-ms=0",
     ]);
-    wait_for_metadata(&site.cluster);
     site
 }
 

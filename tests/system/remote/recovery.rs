@@ -11,7 +11,6 @@ use crate::cluster::corruption::{flip_payload, noise};
 use crate::cluster::groups::{commit, committed};
 use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::registry::avro_record;
-use crate::mirror::operator::wait_for_metadata;
 use crate::recover::{
     create, destroy, follow_runbook, follow_runbook_with, recover, text, wait_healthy, wait_held,
     write,
@@ -24,7 +23,6 @@ fn start(brokers: u16, flags: &[&str]) -> Site {
     let mut site = Site::prepared(brokers, &[flags, &["--coordinator-groups=1"]].concat());
     site.cluster.node_mut(1).enable_registry();
     site.restart();
-    wait_for_metadata(&site.cluster);
     site
 }
 

@@ -9,7 +9,6 @@ use super::fixture::{NO_BACKUP, Site};
 use super::restore::{assert_contains, lose};
 use crate::cluster::kafka::eventually;
 use crate::cluster::registry::{Registry, avro_record};
-use crate::mirror::operator::wait_for_metadata;
 
 const SCHEMAS: &str = "__schemas";
 
@@ -17,7 +16,6 @@ fn start(flags: &[&str]) -> (Site, Registry) {
     let mut site = Site::prepared(1, flags);
     site.cluster.node_mut(1).enable_registry();
     site.restart();
-    wait_for_metadata(&site.cluster);
     let registry = site.cluster.registry(1);
     (site, registry)
 }

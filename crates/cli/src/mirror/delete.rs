@@ -11,7 +11,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::describe;
-use super::session::{MirrorArgs, Selection, Session};
+use super::session::{MirrorArgs, Selection};
 use crate::confirm::confirm_topics;
 use crate::output::{count, print_done, print_message};
 use crate::unsafe_change::UnsafeChange;

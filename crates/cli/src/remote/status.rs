@@ -2,7 +2,7 @@
 
 use clap::Args;
 use drave_admin::inspect::remote::faults;
-use drave_api::remote::{Backup, INTEGRITY, Query, Sizes, Status, TopicStatus};
+use drave_api::remote::{Backup, DescribeRemote, INTEGRITY, Sizes, Status, TopicStatus};
 use indicatif::HumanBytes;
 
 use super::session::RemoteArgs;
@@ -21,7 +21,7 @@ pub struct StatusArgs {
 pub(super) async fn run(StatusArgs { partitions, remote }: StatusArgs) -> anyhow::Result<()> {
     let session = remote.session();
     let topic = None;
-    let query = Query::Status { topic, partitions };
+    let query = DescribeRemote { topic, partitions };
     let status: Status = session.query(None, query).await?;
     if session.output.output == Output::Json {
         return print_json(&status);

@@ -132,7 +132,7 @@ impl ComparedTopic {
     }
 
     /// Adds the topic's rows. `copied_end` returns the offset after a partition's copied records.
-    pub(crate) fn count(
+    pub fn count(
         &self,
         name: &str,
         copied_end: impl Fn(i32) -> Option<i64>,
