@@ -230,8 +230,8 @@ impl Groups {
         self.image.borrow().clone()
     }
 
-    /// Fails until the cluster has formed and this broker has caught up with the metadata. No member
-    /// may join a group with broker-side assignment before, because topics may be missing.
+    /// Fails until the cluster has formed and this broker has caught up with the metadata. Before
+    /// that, no member may join a group with broker-side assignment, because topics may be missing.
     pub fn check_caught_up(&self) -> Result<(), ResponseError> {
         let image = self.image();
         if image.is_formed() && has_caught_up(&image, &self.raft) {

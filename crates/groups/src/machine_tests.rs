@@ -1,6 +1,7 @@
 //! A coordinator's replies and state after each command.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use drave_raft::{Applied, Parts, StateMachine};

@@ -436,7 +436,7 @@ impl Checked {
             self.replica
                 .append((batch, memory), expected_offset, turn.take(), responder)
         };
-        let ticket = match self.resendable.filter(|_| has_conditions()) {
+        let ticket = match self.resendable {
             Some(batch) => Some(batch.queue(&self.replica, self.expected_offset, push)?),
             None => push(self.expected_offset).map(|()| None)?,
         };

@@ -2,7 +2,6 @@
 //! with a [`Confirmed`] decision: see [`drave_metadata::broker::confirmation`].
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use drave_metadata::broker::confirmation::{Confirmed, Decision, Premise, Unconfirmed};

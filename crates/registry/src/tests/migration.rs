@@ -3,7 +3,6 @@
 use serde_json::{Value, json};
 
 use super::{Node, numbered, record, with};
-use crate::memory_log::MemoryLog;
 
 fn request(kind: &str, text: &str) -> Value {
     json!({"schemaType": kind, "schema": text})

@@ -4,7 +4,6 @@
 //! a command can wait for any time, time out or be lost, the leader changes, and the clock jumps.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
 
 use drave_raft::{Applied, StateMachine};
 use tokio::sync::oneshot;
