@@ -28,7 +28,6 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::warn;
 
-use super::appenders::Appenders;
 use crate::state::command::Command;
 use crate::state::log::PartitionLog;
 use crate::state::machine::PartitionMachine;
@@ -60,7 +59,6 @@ pub(crate) struct MinInsync<T> {
     group: Group<PartitionMachine>,
     log: Arc<PartitionLog>,
     view: Arc<PartitionView>,
-    appenders: Arc<Appenders>,
     /// Newest term in which clients are served.
     served_term: AtomicU64,
     /// The newest term in which this leader began to restore the previous leader's hold.
@@ -77,13 +75,11 @@ impl<T: Send + 'static> MinInsync<T> {
         group: Group<PartitionMachine>,
         log: Arc<PartitionLog>,
         view: Arc<PartitionView>,
-        appenders: Arc<Appenders>,
     ) -> Arc<MinInsync<T>> {
         Arc::new(MinInsync {
             group,
             log,
             view,
-            appenders,
             served_term: AtomicU64::new(0),
             hold_restored_in: AtomicU64::new(0),
             needed: AtomicUsize::new(0),

@@ -88,12 +88,7 @@ impl Partition {
     ) -> Arc<Partition> {
         let log = PartitionLog::new(Arc::clone(&view), Replica::clone(&group));
         let log = Arc::new(log);
-        let min_insync = MinInsync::new(
-            group.clone(),
-            Arc::clone(&log),
-            Arc::clone(&view),
-            Arc::clone(&appenders),
-        );
+        let min_insync = MinInsync::new(group.clone(), Arc::clone(&log), Arc::clone(&view));
         let appender = Appender::new(group.clone(), Arc::clone(&view), min_insync, appenders);
         let shares = Shares::new(group.clone(), Arc::clone(&view));
         let retention = retention::Progress {

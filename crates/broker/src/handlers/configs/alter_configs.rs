@@ -20,6 +20,7 @@ use kafka_protocol::messages::{
     IncrementalAlterConfigsResponse,
 };
 use kafka_protocol::protocol::StrBytes;
+use tokio::time::Instant;
 
 use super::operations::{DELETE, Operation, SET, alter_levels, change, group_change};
 use super::resources::{

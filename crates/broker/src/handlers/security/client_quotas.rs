@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use drave_metadata::limits::CLIENT_ENTITIES_MAX;
-use drave_metadata::state::clients::{self, Entity, IP, ROLE};
+use drave_metadata::state::clients::{self, Entity, IP};
 use drave_metadata::state::command::{Command, ConfigResource, Refusal};
 use drave_metadata::state::image::Image;
 use kafka_protocol::ResponseError;

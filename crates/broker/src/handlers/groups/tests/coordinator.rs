@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use drave_groups::GroupsConfig;
-use drave_metadata::state::image::Image;
 use drave_storage::memory::Sync;
 use drave_storage::{LogStore, MemoryDisk};
 use kafka_protocol::ResponseError;

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use drave_groups::Groups;
-use drave_metadata::state::image::Image;
 use drave_protocol::marker::Marker;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
