@@ -8,7 +8,7 @@ use crate::cluster::kafka::{code, eventually};
 use crate::cluster::reassignments::{partitions, wait_reassigned};
 use crate::cluster::registry::avro_record;
 use crate::cluster::{Cluster, drave};
-use crate::security::{fails, run, succeeds};
+use crate::security::{fails, run};
 use crate::steps::ProduceOk;
 use crate::topics::configs::{alter, alter_brokers};
 use crate::upgrade::unpack;
