@@ -1,8 +1,8 @@
 //! Wires the parts of a broker, starts them and stops them.
 //!
-//! Startup order: the check for older brokers, listeners, data directory, store, Raft node, metadata,
-//! coordinators, partitions, client server. Listeners precede the data directory, so that a port in
-//! use is detected before anything changes.
+//! Startup order: the check for older brokers, listeners, data directory, store, Raft node,
+//! metadata, coordinators, partitions, client server. Listeners precede the data directory, so that
+//! a port in use is detected before anything changes.
 //! On shutdown, the broker finishes the requests of its HTTP APIs. It transfers its leaderships and
 //! is fenced while it still serves Kafka clients. It then stops the components in reverse order.
 //!
@@ -10,7 +10,7 @@
 //! runs per request or per partition is therefore started through non-generic functions that spawn
 //! a task or return a boxed future, so that it is optimized with its own crate.
 
-use std::future::Future;
+use std::future::{Future, ready};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -230,6 +230,16 @@ async fn start(mut config: Config) -> anyhow::Result<Running> {
     if let Err(fence) = raft.first_handshakes().await {
         raft.shutdown().await;
         return Err(fenced(&directory, fence).into());
+    }
+    // A broker that is its own majority would raise the feature level at once.
+    let older = tokio::select! {
+        biased;
+        broker = raft.older_peer() => Some(broker),
+        () = ready(()) => None,
+    };
+    if let Some(broker) = older {
+        raft.shutdown().await;
+        return Err(older_brokers::error(&[broker]));
     }
     let persist_cluster_id = {
         let (directory, config) = (directory.clone(), config.clone());

@@ -3,19 +3,21 @@
 //! The broker asks its peers before it opens the data directory, so that the version that ran on
 //! the directory can run on it again. If an older broker starts later, the transport finds it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::{anyhow, bail};
-use drave_config::Config;
+use drave_config::{Config, HostPort};
 use drave_metadata::name_brokers;
 use drave_metadata::old_cluster::{self, UPGRADE_ADVICE};
 use drave_metadata::state::feature_level::{BASELINE, SUPPORTED};
 use drave_raft::{Guest, Security};
 use drave_storage::DataDirectory;
+use drave_storage::directory::StoredCluster;
 use tokio::task::JoinSet;
 use tracing::warn;
 
-/// Fails if a configured peer runs below the baseline, unless this broker has already reached it.
+/// Fails if a known peer runs below the baseline, unless this broker has already reached it.
 pub(crate) async fn check(
     config: &Config,
     security: Option<Arc<dyn Security>>,
@@ -32,11 +34,9 @@ pub(crate) async fn check(
         security,
     };
     let mut handshakes = JoinSet::new();
-    for peer in config.brokers() {
-        if peer.0 != config.node_id {
-            let guest = guest.clone();
-            handshakes.spawn(async move { guest.is_older(&peer).await.then_some(peer.0) });
-        }
+    for peer in peers(config, &stored) {
+        let guest = guest.clone();
+        handshakes.spawn(async move { guest.is_older(&peer).await.then_some(peer.0) });
     }
     let mut older: Vec<u32> = handshakes.join_all().await.into_iter().flatten().collect();
     if !older.is_empty() {
@@ -47,6 +47,20 @@ pub(crate) async fn check(
         warn!("{warning}");
     }
     Ok(())
+}
+
+/// The other brokers. `peers` may omit those that have joined later. Its addresses take precedence,
+/// because the stored ones of a copied directory lead to the original cluster.
+fn peers(config: &Config, stored: &StoredCluster) -> BTreeMap<u32, HostPort> {
+    let mut peers = BTreeMap::new();
+    for (broker, address) in &stored.peer_addresses {
+        if let Ok(address) = address.parse() {
+            peers.insert(*broker, address);
+        }
+    }
+    peers.extend(config.brokers());
+    peers.remove(&config.node_id);
+    peers
 }
 
 /// The error with which this broker exits because of these brokers.

@@ -58,12 +58,14 @@ pub struct DataDirectory {
 }
 
 /// What a directory has stored about its cluster.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct StoredCluster {
     /// See [`DataDirectory::cluster_id`].
     pub cluster_id: Option<u128>,
     /// See [`DataDirectory::feature_level`].
     pub feature_level: Option<u16>,
+    /// See [`DataDirectory::peer_addresses`].
+    pub peer_addresses: Vec<(u32, String)>,
 }
 
 impl DataDirectory {
@@ -72,6 +74,7 @@ impl DataDirectory {
         let stored = Identity::read(path)?.map(|identity| StoredCluster {
             cluster_id: identity.cluster_id.map(|id| id.as_u128()),
             feature_level: identity.feature_level,
+            peer_addresses: identity.peer_addresses(),
         });
         Ok(stored.unwrap_or_default())
     }
@@ -288,10 +291,7 @@ impl DataDirectory {
 
     /// Last known address of each other broker, with the most recently seen broker last.
     pub fn peer_addresses(&self) -> Vec<(u32, String)> {
-        let identity = self.identity();
-        let met = identity.met.iter();
-        met.filter_map(|met| Some((met.broker_id, met.address.clone()?)))
-            .collect()
+        self.identity().peer_addresses()
     }
 
     /// Forgets the address of a broker that has left the cluster, durably.

@@ -52,11 +52,11 @@ fn row(broker: &BrokerLine) -> Vec<String> {
 fn problem(broker: &BrokerLine) -> Option<(u8, String)> {
     let id = broker.id;
     let Some(status) = &broker.erasure else {
-        let reason = match broker.state {
-            State::Up if broker.is_older => "runs an older version of drave than this command",
-            State::Up => "does not report its deletions",
-            State::Down => "is down",
-            State::NoAnswer => "does not respond",
+        let reason = match (broker.state, &broker.status_error) {
+            (State::Up, Some(error)) => &format!("does not report its deletions ({error})"),
+            (State::Up, None) => "does not report its deletions",
+            (State::Down, _) => "is down",
+            (State::NoAnswer, _) => "does not respond",
         };
         return Some((
             UNKNOWN,

@@ -80,6 +80,10 @@ async fn keep_dialing(shared: Arc<Shared>, peer: Arc<Peer>) {
                 if *lock(&peer.standing) != Standing::Admitted => {}
             Err(_) => *lock(&peer.standing) = Standing::Unknown,
         }
+        // A starting node checks this as soon as it has tried every peer.
+        if matches!(dialed, Err(HandshakeError::OlderPeer)) {
+            shared.older_peer.send_replace(Some(peer.broker));
+        }
         // Compare at once. A peer with another plan exits, and the next dial forgets its standing.
         if !peer.tried.swap(true, Ordering::AcqRel) {
             shared.compare_sides().await;
@@ -138,10 +142,6 @@ async fn note_refusal(
     let (refusal, by_peer) = match error {
         HandshakeError::RefusedByPeer(refusal) => (*refusal, true),
         HandshakeError::RefusedHere(refusal) => (*refusal, false),
-        HandshakeError::OlderPeer => {
-            shared.older_peer.send_replace(Some(peer.broker));
-            return;
-        }
         _ => return,
     };
     // A different broker at the peer's former address is no evidence about this node.

@@ -18,7 +18,7 @@ const FORMAT_VERSION: u32 = 4;
 /// Version of a directory that awaits an operator's decision or has `left_behind` addresses.
 /// Earlier releases support neither, and refuse this version.
 const MARKED_VERSION: u32 = 5;
-/// Version of a directory with a `feature_level`. Releases up to 0.5.0 refuse this version.
+/// Version of a directory with a `feature_level`.
 const NEWEST_VERSION: u32 = 6;
 pub(crate) const IDENTITY: &str = "identity.json";
 
@@ -153,6 +153,13 @@ impl Identity {
         let mut all = self.met.iter();
         all.find(|met| (met.broker_id, met.directory_id) == (broker_id, directory_id))
             .map(|met| met.incarnation)
+    }
+
+    /// Last known address of each other broker, with the most recently seen broker last.
+    pub(crate) fn peer_addresses(&self) -> Vec<(u32, String)> {
+        let met = self.met.iter();
+        met.filter_map(|met| Some((met.broker_id, met.address.clone()?)))
+            .collect()
     }
 
     /// Records a peer as the most recently seen, and evicts the least recently seen peers beyond

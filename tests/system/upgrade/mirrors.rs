@@ -1,5 +1,5 @@
 //! A mirror of the previous release keeps copying during an upgrade, and its topics are promoted
-//! before and after it.
+//! before, during and after it.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -16,13 +16,14 @@ use crate::mirror::append;
 use crate::steps::StartBrokers;
 
 /// In the order of their promotions. Each topic has a group with its name.
-const TOPICS: [&str; 3] = ["before", "upgraded", "finalized"];
+const TOPICS: [&str; 4] = ["before", "mixed", "upgraded", "finalized"];
 
 #[track_caller]
 fn mirror(program: &Path, cluster: &Cluster, arguments: &str) -> Value {
     let output = Command::new(program)
         .args(format!("mirror {arguments} old --output json").split(' '))
-        .env("DRAVE_BOOTSTRAP", cluster.bootstrap())
+        // This broker is upgraded first. It serves only the command of its own version.
+        .env("DRAVE_BOOTSTRAP", cluster.address(1))
         .stdin(Stdio::null())
         .output()
         .unwrap();
@@ -88,18 +89,23 @@ fn a_running_mirror_continues_through_an_upgrade_and_is_promoted() {
     advance(&theirs, &ours, &TOPICS);
     let promoted = promote(&earlier, &cluster, TOPICS[0]);
 
+    let mut following = &TOPICS[1..];
     for id in 1..=3 {
         assert!(cluster.node_mut(id).terminate().success());
         cluster.node_mut(id).set_binary(drave());
         cluster.start_and_wait([id]);
         wait_in_sync(&cluster.addresses(), &TOPICS);
-        advance(&theirs, &ours, &TOPICS[1..]);
+        advance(&theirs, &ours, following);
+        if id == 2 {
+            promote(drave(), &cluster, TOPICS[1]);
+            following = &TOPICS[2..];
+        }
     }
-    promote(drave(), &cluster, TOPICS[1]);
+    promote(drave(), &cluster, TOPICS[2]);
     upgrade(&cluster, "finalize");
-    advance(&theirs, &ours, &TOPICS[2..]);
+    advance(&theirs, &ours, &TOPICS[3..]);
     assert_has_fields(&mirror(drave(), &cluster, "describe --wait"), &described);
-    let last = promote(drave(), &cluster, TOPICS[2]);
+    let last = promote(drave(), &cluster, TOPICS[3]);
     assert_has_fields(&last, &promoted);
     assert_eq!(last["account"], json!([]));
 

@@ -6,11 +6,15 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use drave_api::Query;
+use drave_api::broker::Report;
+
 use super::before_levels::{TRIMMED, assert_all_data, unpacked};
 use super::{TOPIC, earlier, level, roll, unpack, upgrade};
 use crate::cluster::corruption::files;
-use crate::cluster::kafka::{Kafka, eventually};
+use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::ledger::wait_in_sync;
+use crate::cluster::wire::Wire;
 use crate::cluster::{Cluster, Node, drave, skipped};
 use crate::mirror::assert_mentions;
 use crate::steps::StartBrokers;
@@ -61,6 +65,14 @@ fn a_broker_beside_an_unfinalized_cluster_changes_nothing_and_joins_it_after_fin
     node.start();
     assert_mentions(&assert_exits(node), &["brokers 1, 2", "unchanged"]);
     assert_eq!(contents(&node.data()), before);
+
+    // The directory knows the other brokers, even if `peers` does not list them.
+    let peers = node.flag("peers");
+    node.set_flag("peers", &format!("3@{}", node.peer()));
+    node.start();
+    assert_mentions(&assert_exits(node), &["brokers 1, 2", "unchanged"]);
+    assert_eq!(contents(&node.data()), before);
+    node.set_flag("peers", &peers);
 
     // A broker without a directory gets none.
     let aside = node.data().with_extension("aside");
@@ -113,6 +125,10 @@ fn an_old_directory_serves_nothing_without_a_controller() {
         metrics.matches("drave_partition_log_end_offset{").count()
     };
     assert_eq!(open_partitions(&cluster), 0);
+    // The directory could have ACLs, which the broker does not know yet.
+    let mut wire = Wire::connect(&cluster.address(1)).expect("a connection");
+    let report = wire.call(1, &Query::from(Report).to_request());
+    assert!(!report.is_ok_and(|it| it.error_code == code::NONE));
     cluster.start_and_wait([2, 3]);
     assert_all_data(&cluster.kafka());
     eventually("open partitions", || {

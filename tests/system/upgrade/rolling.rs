@@ -67,6 +67,31 @@ fn roll_by_the_manual(cluster: &mut Cluster, program: &Path, commands: [&Path; 2
 }
 
 #[test]
+fn a_command_that_the_other_version_does_not_serve_fails() {
+    let Some(earlier) = earlier() else {
+        return skipped("an upgrade", "TEST_EARLIER is not set: see scripts/earlier");
+    };
+    for (broker, command) in [(&*earlier, drave()), (drave(), &*earlier)] {
+        let cluster = Cluster::start_binary(broker, 1);
+        cluster.kafka().create(TOPIC, 1, &[]);
+        for line in [
+            "topic holds",
+            "mirror list",
+            "tenant list",
+            "cluster verify",
+        ] {
+            succeeds(broker, &cluster, line);
+            let output = run(command, &cluster.bootstrap(), line);
+            assert!(!output.status.success(), "{command:?} {line}: {output:?}");
+        }
+        if command == drave() {
+            let output = run(command, &cluster.bootstrap(), "topic end-hold kept");
+            assert!(!output.status.success(), "{output:?}");
+        }
+    }
+}
+
+#[test]
 fn finalize_names_the_broker_with_an_older_version() {
     let Some(earlier) = earlier() else {
         return skipped("an upgrade", "TEST_EARLIER is not set: see scripts/earlier");

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use kafka_protocol::protocol::Request;
 
 use super::controller::{REQUEST_TIMEOUT, outage};
-use crate::query::ask;
+use crate::query::{ask, is_unsupported};
 
 /// The merged lists of all brokers that responded.
 pub struct Listed<T> {
@@ -86,6 +86,7 @@ where
     for (id, response) in brokers.into_iter().zip(responses) {
         match response {
             Ok(more) => lines.extend(more),
+            Err(error) if is_unsupported(&error) => return Err(error.into()),
             Err(error) => missing.push(format!("{what} of broker {id}: {error}")),
         }
     }

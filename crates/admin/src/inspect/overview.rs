@@ -28,7 +28,7 @@ use serde::Serialize;
 use super::controller::{Described, REQUEST_TIMEOUT, sentence, try_describe};
 use super::plural::count;
 use super::visibility::Hidden;
-use crate::query::{ask, is_unsupported};
+use crate::query::ask;
 
 /// State of the cluster for `drave cluster`.
 #[derive(Default, Serialize)]
@@ -159,9 +159,9 @@ pub struct BrokerLine {
     /// Whether the broker receives no metadata changes, as with a hung disk.
     #[serde(skip)]
     pub is_stale: bool,
-    /// Whether the broker runs an older version of drave, which reports only its health.
+    /// Why the broker has reported only its health.
     #[serde(skip)]
-    pub is_older: bool,
+    pub status_error: Option<String>,
 }
 
 impl BrokerLine {
@@ -225,7 +225,7 @@ impl BrokerLine {
                 self.erasure = Some(status.erasure.clone());
                 self.refused_clients = status.refused_clients.clone();
             }
-            Some(Err(error)) => self.is_older = is_unsupported(error),
+            Some(Err(error)) => self.status_error = Some(error.to_string()),
             None => {}
         }
     }

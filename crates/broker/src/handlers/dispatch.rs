@@ -68,7 +68,7 @@ impl Dispatch for Handlers {
         let context = broker.context(connection, &request);
         // Until a starting broker has caught up, its ACLs, share group delivery limits and disabled
         // protocols may be stale.
-        if ((!context.permissions.is_unrestricted() && broker.authorizer.needs_current_acls())
+        if ((!context.permissions.is_unrestricted() && broker.needs_current_acls())
             || is_of_share_member(&request)
             || disabled_protocols::include(broker, api(&request.header).key))
             && !broker.metadata.has_caught_up()
@@ -123,6 +123,12 @@ impl Dispatch for Handlers {
 }
 
 impl Broker {
+    /// Whether this broker must delay client requests until it has caught up with the metadata.
+    /// Withheld metadata may have ACLs.
+    pub fn needs_current_acls(&self) -> bool {
+        self.authorizer.needs_current_acls() || self.metadata.is_withheld()
+    }
+
     fn context(&self, connection: &Connection, request: &Request) -> Context {
         let permissions = if (self.authorizer).allows_everything(|| self.metadata.has_caught_up()) {
             Permissions::unrestricted()

@@ -438,12 +438,12 @@ async fn examine_health(cluster: &Cluster, found: &mut Examination) -> Vec<Broke
     overview.brokers
 }
 
-/// Reports a broker that is older than this command, and clients that are too old for the broker.
+/// Reports a broker that has not returned its status, and clients that are too old for it.
 fn examine_versions(broker: &BrokerLine, found: &mut Examination) {
     let id = broker.id;
-    if broker.is_older {
-        let finding = "runs an older version of drave than this command, so some checks omit it";
-        found.warn(&format!("broker {id}"), finding.to_owned());
+    if let Some(error) = &broker.status_error {
+        let finding = format!("some checks omit this broker: {error}");
+        found.warn(&format!("broker {id}"), finding);
     }
     for client in &broker.refused_clients {
         let finding = format!(

@@ -28,7 +28,7 @@ pub fn respond<'a>(
     // Boxed, so that the request is compiled in this crate and not in the caller's.
     Box::pin(async move {
         if !caller.permissions.is_unrestricted()
-            && broker.authorizer.needs_current_acls()
+            && broker.needs_current_acls()
             && !broker.metadata.has_caught_up()
         {
             let reason = "the broker has not loaded the cluster's ACLs yet";

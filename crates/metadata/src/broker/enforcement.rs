@@ -38,7 +38,7 @@ pub(crate) fn serve(metadata: &Arc<Metadata>) {
 
 impl Metadata {
     /// Waits until every live broker with a replica of one of `topics` enforces the configs that
-    /// were committed before the call. The error is retriable. Needs feature level 12.
+    /// were committed before the call. The error is retriable.
     pub async fn wait_enforced(&self, topics: &[&str], timeout: Duration) -> Result<(), Refusal> {
         let deadline = Instant::now() + timeout;
         // A change is acknowledged even if this broker's image lacks it.

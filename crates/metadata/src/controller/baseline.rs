@@ -48,6 +48,11 @@ pub(crate) async fn run(metadata: Arc<Metadata>) {
 }
 
 impl Metadata {
+    /// Whether this broker belongs to a cluster whose stored metadata it does not publish yet.
+    pub fn is_withheld(&self) -> bool {
+        !self.has_baseline() && self.raft.cluster_id().is_some()
+    }
+
     /// Whether an image has been published.
     pub(crate) fn has_baseline(&self) -> bool {
         self.image.borrow().feature_level >= BASELINE

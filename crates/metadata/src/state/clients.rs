@@ -18,7 +18,7 @@ pub const USER: &str = "user";
 pub const CLIENT_ID: &str = "client-id";
 /// Kafka's entity type for a client's IP address.
 pub const IP: &str = "ip";
-/// drave's entity type for a role, whose members share its quota. Requires feature level 7.
+/// drave's entity type for a role, whose members share its quota.
 pub const ROLE: &str = "role";
 
 /// All entity types.

@@ -43,6 +43,8 @@ pub(crate) fn lags(registry: &Registry, config: &Config) -> impl Fn(GroupId, Opt
         None if group == Erasures::UNTRACKED => *shortest,
         // The metadata and the coordinators have no records.
         None if group.0 < PARTITION_GROUP_MIN => i64::MAX,
+        // Without any metadata, the topic may still exist.
+        None if registry.image().cluster_id.is_nil() => stored.unwrap_or(default),
         // The topic is deleted, so only the broker's default can still shorten its lag.
         None => stored
             .unwrap_or(default)

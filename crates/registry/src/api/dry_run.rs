@@ -2,7 +2,7 @@
 //!
 //! A request whose path has the prefix `/drave/dry-run` is authorized, decoded and planned as in
 //! IMPORT mode, so it gets every refusal of the real request. Its records are not appended. A
-//! prefix is safer than a parameter, which an older broker would ignore.
+//! prefix is safer than a parameter, which another registry would ignore.
 
 use serde_json::json;
 

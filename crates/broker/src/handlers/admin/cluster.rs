@@ -129,12 +129,23 @@ fn health(broker: &Broker, image: &Image, permissions: &Permissions) -> BrokerHe
     }
 }
 
+/// The previous release's command requests the holds on retention with this tag. It would take a
+/// response that ignores the tag for an empty list.
+const RETIRED_HOLDS_TAG: i32 = 7_291;
+
 /// Describes the broker's only data directory: partition sizes, and free and total disk space.
 pub(crate) async fn describe_log_dirs(
     broker: Arc<Broker>,
     _context: Context,
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
+    if request
+        .unknown_tagged_fields
+        .contains_key(&RETIRED_HOLDS_TAG)
+    {
+        let code = ResponseError::UnsupportedVersion.code();
+        return DescribeLogDirsResponse::default().with_error_code(code);
+    }
     let image = broker.metadata.image();
     let requested: Option<BTreeMap<String, BTreeSet<i32>>> = request.topics.map(|topics| {
         topics

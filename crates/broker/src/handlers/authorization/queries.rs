@@ -13,6 +13,21 @@ use kafka_protocol::ResponseError;
 
 use super::{CLUSTER_DENIED, GROUP_DENIED, TOPIC_DENIED, denial};
 
+/// Only the queries about the cluster can be larger. The others name one group.
+const UNPRIVILEGED_BYTES_MAX: usize = 64 << 10;
+
+/// Fails unless the principal may send a query of this size. A query is decoded before it can be
+/// authorized, and can then take several times its size.
+pub(in crate::handlers) fn authorize_size(
+    bytes: usize,
+    permissions: &Permissions,
+) -> Result<(), Refusal> {
+    if bytes <= UNPRIVILEGED_BYTES_MAX {
+        return Ok(());
+    }
+    on_cluster(permissions, Operation::Describe)
+}
+
 /// Fails unless the principal may run the query.
 pub(in crate::handlers) fn authorize(
     query: &Query,

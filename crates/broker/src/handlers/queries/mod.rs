@@ -18,7 +18,7 @@ use drave_kafka_server::CloseConnection;
 use drave_metadata::state::command::Refusal;
 use kafka_protocol::messages::DescribeClusterResponse;
 
-use super::authorization::queries::authorize;
+use super::authorization::queries::{authorize, authorize_size};
 use super::changes::Operator;
 use super::changes::queries::as_mutating;
 use super::context::Context;
@@ -32,6 +32,9 @@ pub(super) async fn handle(
     context: Context,
     field: Bytes,
 ) -> Result<DescribeClusterResponse, CloseConnection> {
+    if let Err(refusal) = authorize_size(field.len(), &context.permissions) {
+        return Ok(response(Err(refusal)));
+    }
     let query = match Query::decode(&field, broker.config.node_id) {
         Ok(query) => query,
         Err(refusal) => return Ok(response(Err(refusal))),
