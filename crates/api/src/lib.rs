@@ -20,6 +20,7 @@
 pub mod broker;
 pub mod erasure;
 pub mod holds;
+pub mod limits;
 pub mod mirror;
 pub mod partitions;
 mod query;
@@ -31,4 +32,4 @@ pub mod share;
 pub mod upgrade_fields;
 pub mod verify;
 
-pub use self::query::{QUERY_BYTES_MAX, Query, Question, TAG};
+pub use self::query::{Query, Question, TAG};

@@ -9,14 +9,12 @@ use kafka_protocol::messages::DescribeClusterRequest;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::limits::QUERY_BYTES_MAX;
 use crate::{broker, holds, mirror, partitions, rebalances, remote, restore, role, share, verify};
 
 /// The tag of the query in a DescribeCluster request, and of the answer in the response. It is far
 /// above the tags that Kafka may add.
 pub const TAG: i32 = 7_400;
-
-/// The maximum size of an encoded query. The largest query creates a mirror with its certificates.
-pub const QUERY_BYTES_MAX: usize = 1 << 20;
 
 /// The content of one variant of [`Query`], with the type of its answer.
 pub trait Question: Into<Query> {

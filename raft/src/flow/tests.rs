@@ -346,7 +346,7 @@ fn the_report_encoding_is_fixed_and_ignores_trailing_bytes() {
 
 #[test]
 fn extreme_values_in_a_report_are_bounded() {
-    let flow = node_with(&[0xff; 65]);
+    let flow = node_with(&[0xff; 74 + 4 * 255]);
     assert_eq!(flow.latency_of(2), LATENCY_MAX);
     assert!(Report::decode(&flow.report_to(2)).is_some());
 }

@@ -2,6 +2,7 @@
 
 use drave_api::broker::{ExposedDirectories, Registry, Report, Status};
 use drave_api::holds::Holds;
+use drave_api::limits::UNPRIVILEGED_QUERY_BYTES_MAX;
 use drave_api::partitions::{Compaction, Readers};
 use drave_api::rebalances::Rebalances;
 use drave_api::share::ShareGroup;
@@ -120,6 +121,18 @@ fn queries_about_a_broker_and_its_partitions_need_a_permission_on_the_cluster() 
 
     site.allow(DESCRIBE_CONFIGS, THE_CLUSTER);
     site.wait_answer(&Report, |files| files.contains_key("metrics.txt"));
+}
+
+#[test]
+fn a_large_query_is_decoded_only_for_a_principal_that_may_describe_the_cluster() {
+    let mut site = Site::start();
+    let [small, large] = [1, UNPRIVILEGED_QUERY_BYTES_MAX].map(|bytes| Rebalances {
+        group: "g".repeat(bytes),
+    });
+    site.wait_denied(&small, GROUP_DENIED);
+    site.wait_denied(&large, CLUSTER_DENIED);
+    site.allow(DESCRIBE, THE_CLUSTER);
+    site.wait_denied(&large, GROUP_DENIED);
 }
 
 #[test]

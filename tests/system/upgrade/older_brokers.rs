@@ -16,7 +16,6 @@ use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::ledger::wait_in_sync;
 use crate::cluster::wire::Wire;
 use crate::cluster::{Cluster, Node, drave, skipped};
-use crate::mirror::assert_mentions;
 use crate::steps::StartBrokers;
 
 const BOTH_WAYS: [&str; 2] = ["stop all brokers", "rolling upgrade to drave 0.7.0"];
@@ -28,6 +27,13 @@ fn contents(data: &Path) -> BTreeMap<PathBuf, u32> {
         checksums.insert(path, crc_fast::crc32_iscsi(&bytes));
     }
     checksums
+}
+
+#[track_caller]
+fn assert_mentions(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(text.contains(part), "no `{part}` in: {text}");
+    }
 }
 
 /// Returns the last line of the broker's log.

@@ -48,9 +48,12 @@ pub(crate) async fn run(metadata: Arc<Metadata>) {
 }
 
 impl Metadata {
-    /// Whether this broker belongs to a cluster whose stored metadata it does not publish yet.
+    /// Whether this broker has the metadata of an old cluster, and does not publish it yet.
     pub fn is_withheld(&self) -> bool {
-        !self.has_baseline() && self.raft.cluster_id().is_some()
+        !self.has_baseline()
+            && self.raft.directory().is_some_and(|directory| {
+                directory.cluster_id().is_some() && directory.feature_level() < Some(BASELINE.0)
+            })
     }
 
     /// Whether an image has been published.

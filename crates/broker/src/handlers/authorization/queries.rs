@@ -4,6 +4,7 @@
 //! those that the principal may not describe.
 
 use drave_api::Query;
+use drave_api::limits::UNPRIVILEGED_QUERY_BYTES_MAX;
 use drave_api::rebalances::Rebalances;
 use drave_api::share::ShareGroup;
 use drave_auth::authorizer::{Permissions, Resource};
@@ -13,16 +14,13 @@ use kafka_protocol::ResponseError;
 
 use super::{CLUSTER_DENIED, GROUP_DENIED, TOPIC_DENIED, denial};
 
-/// Only the queries about the cluster can be larger. The others name one group.
-const UNPRIVILEGED_BYTES_MAX: usize = 64 << 10;
-
 /// Fails unless the principal may send a query of this size. A query is decoded before it can be
 /// authorized, and can then take several times its size.
 pub(in crate::handlers) fn authorize_size(
     bytes: usize,
     permissions: &Permissions,
 ) -> Result<(), Refusal> {
-    if bytes <= UNPRIVILEGED_BYTES_MAX {
+    if bytes <= UNPRIVILEGED_QUERY_BYTES_MAX {
         return Ok(());
     }
     on_cluster(permissions, Operation::Describe)

@@ -206,9 +206,7 @@ async fn a_former_transaction_coordinator_does_not_end_the_next_transaction() {
         commit_pending(&groups, in_transaction("", -1, 200)).await,
         0
     );
-    let late = coordinator
-        .end_offsets(GROUP, marker(1, true), Some(REVISION + 1))
-        .await;
+    let late = coordinator.end_offsets(GROUP, marker(1, true), None).await;
     assert_eq!(late, Err(ResponseError::TransactionCoordinatorFenced));
     coordinator
         .end_offsets(GROUP, marker(2, false), None)
