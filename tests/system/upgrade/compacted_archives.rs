@@ -72,6 +72,8 @@ fn keep(program: &Path, at_level: i64) {
     let node = cluster.node_mut(1);
     unpack(format!("tests/levels/{at_level}.tar.gz").as_ref(), node);
     fs::remove_dir_all(node.data().join("bucket")).ok();
+    // The time of the new lock file tells the test when the directory was written.
+    fs::remove_file(node.data().join("lock")).expect("a lock file");
     node.set_clock_ahead("+0");
     node.set_binary(program);
     let mut cluster = cluster.start_all();
