@@ -71,6 +71,8 @@ struct Running {
     tasks: Vec<JoinHandle<()>>,
     /// Locks the data directory for as long as the broker runs.
     directory: Arc<DataDirectory>,
+    /// Secures the connections to other brokers.
+    security: Option<Arc<dyn Security>>,
 }
 
 /// Runs a broker until `shutdown` resolves, then stops it cleanly.
@@ -80,10 +82,12 @@ pub(crate) async fn run(config: Config, shutdown: impl Future<Output = ()>) -> a
     let signs_of_life = service_manager::spawn_watchdog();
     let running = start(config).await?;
     service_manager::started();
+    let security = running.security.clone();
+    let older_peer = older_brokers::found(&running.broker, &running.directory, security);
     let end = tokio::select! {
         () = shutdown => End::Shutdown,
         (reason, by) = running.broker.raft.rejected() => End::Rejected(reason, by),
-        broker = running.broker.raft.older_peer() => End::OlderPeer(broker),
+        broker = older_peer => End::OlderPeer(broker),
         () = running.broker.raft.outdated() => End::Outdated(running.directory.mark_outdated()),
         fence = running.broker.raft.fenced() => End::Unusable(fenced(&running.directory, fence)),
         error = stored_level::follow(&running.broker, &running.directory) => End::Unusable(error),
@@ -219,7 +223,7 @@ async fn start(mut config: Config) -> anyhow::Result<Running> {
             peer_dead_after: Duration::from_millis(config.peer_dead_after_ms),
             peers_max: files.peers,
             levels: feature_level::SUPPORTED,
-            security,
+            security: security.clone(),
         },
         store.clone(),
     )
@@ -331,6 +335,7 @@ async fn start(mut config: Config) -> anyhow::Result<Running> {
         apis: registry.into_iter().chain(rest).collect(),
         tasks,
         directory,
+        security,
     })
 }
 

@@ -3,8 +3,8 @@
 use std::io;
 
 use bytes::Bytes;
-use drave_api::broker::Status;
 use drave_api::Question;
+use drave_api::broker::Status;
 use drave_api::limits::QUERY_BYTES_MAX;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::DescribeClusterRequest;

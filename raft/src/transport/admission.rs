@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Acquire;
 
 use drave_storage::generation::Fence;
 
-use super::handshake::{HandshakeError, HandshakeRefusal, Hello};
+use super::handshake::{HandshakeError, HandshakeRefusal, Hello, NO_DIRECTORY};
 use super::peer::Standing;
 use super::{Shared, lock};
 
@@ -57,6 +57,10 @@ impl Shared {
         if hello.side().generation.is_none() && self.fences(hello) {
             return Ok(Some(HandshakeRefusal::Outdated));
         }
+        if hello.levels.max < self.config.levels.min && self.is_below_lowest_level() {
+            // The refusal below would stop a broker that may still belong to a working majority.
+            return Err(self.give_way_to(hello));
+        }
         if !self.can_follow(hello) {
             return Ok(Some(HandshakeRefusal::OldBinary));
         }
@@ -76,6 +80,15 @@ impl Shared {
             _ if is_outdated => Some(HandshakeRefusal::Outdated),
             (_, other) => other.map(|_| HandshakeRefusal::Duplicate),
         })
+    }
+
+    /// Reports an older broker, for which this node exits. A guest is not a running broker.
+    fn give_way_to(&self, hello: &Hello) -> HandshakeError {
+        let peer = hello.identity.replica;
+        if peer.directory != NO_DIRECTORY {
+            self.older_peer.send_replace(Some(peer.broker));
+        }
+        HandshakeError::OlderPeer
     }
 
     /// Handles a peer whose generation names this node. `refusal` is this node's view of the peer.

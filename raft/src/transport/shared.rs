@@ -18,12 +18,17 @@ impl Shared {
         hello.levels.contains(level.max(self.config.levels.min))
     }
 
+    /// Whether this node has yet to see its cluster at the lowest level of its binary.
+    pub(super) fn is_below_lowest_level(&self) -> bool {
+        self.level.load(Ordering::Relaxed) < self.config.levels.min
+    }
+
     /// The levels in this node's hello. A broker refuses a peer that lacks its cluster's level. A
     /// node that has not seen its own lowest level yet uses that to learn of older brokers. Later
     /// it announces the lower levels too, so that a broker that is still replaying them connects.
     fn announced_levels(&self) -> Levels {
         let levels = self.config.levels;
-        if self.level.load(Ordering::Relaxed) < levels.min {
+        if self.is_below_lowest_level() {
             return levels;
         }
         Levels { min: 1, ..levels }

@@ -118,6 +118,26 @@ fn an_unfinalized_broker_that_starts_late_follows_the_upgraded_majority() {
 }
 
 #[test]
+fn a_broker_exits_if_brokers_of_the_previous_release_form_a_cluster_below_its_level() {
+    let Some(earlier) = earlier() else {
+        return skipped("an upgrade", "TEST_EARLIER is not set: see scripts/earlier");
+    };
+    let mut cluster = Cluster::prepared(4, &[]);
+    for id in 1..=3 {
+        cluster.node_mut(id).set_binary(&earlier);
+    }
+    // Broker 4 has no vote. It connects before the others know a level.
+    cluster.start_brokers([4, 1, 2]);
+    let log = cluster.node(4).log();
+    eventually("two connections", || {
+        let log = fs::read_to_string(&log).ok()?;
+        (log.matches("connected to peer").count() >= 2).then_some(())
+    });
+    cluster.start_brokers([3]);
+    assert_exits(cluster.node_mut(4));
+}
+
+#[test]
 fn an_old_directory_serves_nothing_without_a_controller() {
     let mut cluster = unpacked();
     cluster.start_brokers([1]);

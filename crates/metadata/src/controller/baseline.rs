@@ -8,8 +8,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
-use tracing::{info, warn};
+use tokio::time::sleep;
+use tracing::info;
 
 use crate::controller::propose::propose;
 use crate::state::command::Command;
@@ -17,31 +17,15 @@ use crate::state::feature_level::BASELINE;
 use crate::{Metadata, SUBMIT_TIMEOUT};
 
 const POLL: Duration = Duration::from_millis(20);
-/// The time for which another broker may lead below the baseline until a warning is logged.
-const WARN_AFTER: Duration = Duration::from_secs(30);
 
 /// Returns once the image has the baseline level.
 pub(crate) async fn run(metadata: Arc<Metadata>) {
-    let mut warn_at = Instant::now() + WARN_AFTER;
     while !metadata.has_baseline() {
         let led = metadata.group();
         if let Some(group) = led.filter(|group| group.ready_term().is_some()) {
             info!(level = BASELINE.0, "setting the feature level");
             // The loop's condition checks the outcome.
             propose(&group, Command::RaiseFeatureLevel(BASELINE), SUBMIT_TIMEOUT).await;
-        }
-        match metadata.controller() {
-            None => warn_at = Instant::now() + WARN_AFTER,
-            Some(controller) if Instant::now() >= warn_at => {
-                warn!(
-                    controller,
-                    level = BASELINE.0,
-                    "this broker serves nothing until its metadata has this feature level; if the \
-                     controller runs an older version, stop all brokers and upgrade them together"
-                );
-                warn_at = Instant::now() + WARN_AFTER;
-            }
-            Some(_) => {}
         }
         sleep(POLL).await;
     }

@@ -584,6 +584,18 @@ async fn only_a_peer_below_the_lowest_level_counts_as_older() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_below_its_lowest_level_gives_way_to_an_older_binary_that_dials_it() {
+    let (two, peers, _silent) = node_two(ONLY_5, 0).await;
+    let older = Hello {
+        levels: Levels { min: 1, max: 4 },
+        ..hello(1, 5, 2)
+    };
+    let outcome = greet(peers[1].1, &older).await;
+    assert!(matches!(outcome, Err(HandshakeError::Io(_))), "{outcome:?}");
+    assert_eq!(timeout(SOON, two.transport.older_peer()).await, Ok(1));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_at_its_lowest_level_refuses_an_older_binary_and_keeps_running() {
     let (two, peers, listener) = node_two(ONLY_5, 5).await;
     let config = TransportConfig {
