@@ -349,7 +349,7 @@ mod tests {
         let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config.unwrap()));
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let security = security(&parse(&settings).unwrap()).unwrap();
+        let security = security(&parse(settings).unwrap()).unwrap();
         let client = Client::secured(&address, "test", Duration::from_secs(600), security);
         let connecting = tokio::spawn(async move { client.metadata(None, false).await.is_ok() });
         let accepted = acceptor.accept(listener.accept().await.unwrap().0).await;

@@ -22,7 +22,11 @@ impl Config {
         let container = overrides.container.as_ref();
         let mounted = container.and_then(|container| container.properties());
         let entries = match file.or(mounted.as_deref()) {
-            Some(path) if path.extension().is_some_and(|it| it == "properties") => {
+            Some(path)
+                if path
+                    .extension()
+                    .is_some_and(|it| it.eq_ignore_ascii_case("properties")) =>
+            {
                 sources::properties_file(path)
             }
             Some(path) => sources::toml_file(path),

@@ -20,11 +20,10 @@ const COMPACT: [(&str, &str); 2] = [
 
 /// Starts a broker that keeps deleted topics only as a part of the history.
 fn start() -> Site {
-    let site = Site::start(&[
+    Site::start(&[
         "--remote-backup-history-ms=3600000",
         "--remote-deleted-topic-retention-ms=0",
-    ]);
-    site
+    ])
 }
 
 /// Returns a command that restores the topic to a time after all earlier writes and catalogs. The

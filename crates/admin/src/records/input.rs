@@ -235,6 +235,12 @@ impl<'a> RecordReader<'a> {
         } else if self.options.line_bytes == LineBytes::Checked {
             self.check_windows_text()?;
         }
+        let is_kept = self.options.line_bytes == LineBytes::Kept;
+        ensure!(
+            !(self.options.tombstones && self.text.is_empty()) || is_kept,
+            "line {} is empty: remove it, or pass --keep-bytes to delete the empty key",
+            self.line
+        );
         Ok(Some(self.of_text()))
     }
 
@@ -513,6 +519,12 @@ mod tests {
         };
         let tombstone = made(options, "k").unwrap();
         assert_eq!((tombstone.key, tombstone.value), (bytes("k"), None));
+        let options = InputOptions {
+            tombstones: true,
+            ..InputOptions::default()
+        };
+        let error = made(options, "\n").unwrap_err().to_string();
+        assert!(error.contains("line 1 is empty"), "{error}");
         let line = r#"{"partition":1,"timestamp":5,"value":null,"headers":[]}"#;
         let read = made(json(), line).unwrap();
         assert_eq!((read.partition, read.timestamp), (Some(1), Some(5)));
