@@ -33,9 +33,12 @@ impl Shared {
             self.weigh(fence, hello, refusal, direction).await;
         }
         let is_separate = self.fences(hello) || self.fence.borrow().is_some();
-        // A fenced peer knows only the old history, but it can see a second process.
+        // A peer that this node refuses knows another history, so its own refusal proves nothing.
+        // The exception is a peer that a recovery has placed after this node.
+        let is_credible = !is_separate && (refusal.is_none() || fence.is_some());
+        // Any peer can see a second process.
         let is_in_use = hello.subject == HandshakeRefusal::InUse as u32;
-        if direction == Direction::Outgoing && (!is_separate || is_in_use) {
+        if direction == Direction::Outgoing && (is_credible || is_in_use) {
             hello.check_accepted()?;
         }
         let conflict = (is_separate || fence.is_some()).then_some(HandshakeRefusal::Generation);

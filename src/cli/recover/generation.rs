@@ -70,7 +70,12 @@ pub(super) fn scope(now: &Report, reports: &[Report]) -> anyhow::Result<Scope> {
 
 /// Returns the generation of the directory `now` after the plan. Brokers that compute the same
 /// plan from the same reports get the same generation.
-pub(super) fn next(now: &Report, reports: &[Report], plan: &Plan) -> anyhow::Result<Generation> {
+pub(super) fn next(
+    now: &Report,
+    reports: &[Report],
+    scope: Scope,
+    plan: &Plan,
+) -> anyhow::Result<Generation> {
     let mut next = Generation::default();
     for report in reports {
         match &report.generation {
@@ -85,7 +90,7 @@ pub(super) fn next(now: &Report, reports: &[Report], plan: &Plan) -> anyhow::Res
     }
     if !plan.groups.is_empty() || !plan.deferred.is_empty() || plan.loses_internal_topic {
         let number = next.number().saturating_add(1);
-        next.0.insert(recovery(number, reports, plan)?);
+        next.0.insert(recovery(number, reports, scope, plan)?);
     }
     let own = now.generation.clone().unwrap_or_default();
     ensure!(
@@ -97,7 +102,12 @@ pub(super) fn next(now: &Report, reports: &[Report], plan: &Plan) -> anyhow::Res
     Ok(next)
 }
 
-fn recovery(number: u32, reports: &[Report], plan: &Plan) -> anyhow::Result<Recovery> {
+fn recovery(
+    number: u32,
+    reports: &[Report],
+    scope: Scope,
+    plan: &Plan,
+) -> anyhow::Result<Recovery> {
     let groups = plan.groups.iter();
     let groups: Vec<_> = groups
         .map(|it| (it.group, it.keeper, it.floor, &it.forks, &it.new_voters))
@@ -112,12 +122,14 @@ fn recovery(number: u32, reports: &[Report], plan: &Plan) -> anyhow::Result<Reco
             && reports.iter().any(|it| it.requires_generations)
             && reports.iter().all(|it| it.generation.is_some())
     });
+    // A backup does not know the disks and brokers that have joined after it.
+    let fences_unknown = is_only_entrance || scope == Scope::Restore;
     let lost = plan.lost.iter();
     Ok(Recovery {
         number,
         plan: Recovery::digest(&serde_json::to_vec(&(groups, &plan.deferred))?),
         participants: participants.map(|it| side(it).directory).collect(),
         lost: (lost.map(|it| DirectoryKey::new(it.broker, it.directory))).collect(),
-        other_survivors: is_only_entrance.then(|| plan.other_survivors.clone()),
+        other_survivors: fences_unknown.then(|| plan.other_survivors.clone()),
     })
 }

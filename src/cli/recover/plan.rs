@@ -105,7 +105,7 @@ pub(super) struct Plan {
     /// Whether `lost` includes a disk of an internal topic that has no copy. Such a topic can only be
     /// deleted after a recovery, even one that changes no group.
     pub(super) loses_internal_topic: bool,
-    /// The brokers that have no report and are not lost.
+    /// The brokers that have no report and are not lost. In a restore, they must be running.
     pub(super) other_survivors: BTreeSet<u32>,
     /// The ids in [`Input::lost`] that the cluster does not know.
     pub(super) unknown_brokers: Vec<u32>,
@@ -208,7 +208,8 @@ pub(super) fn choose(input: Input<'_>) -> anyhow::Result<Plan> {
         });
         plan.replaced = replaced.map(|it| it.broker).collect();
     }
-    let down = mentioned.iter().filter(|it| planner.is_missing(**it));
+    let is_survivor = |it: &&u32| input.scope == Scope::QuorumLoss && planner.is_missing(**it);
+    let down = mentioned.iter().filter(is_survivor);
     let others = down.chain(input.running.keys()).copied();
     plan.other_survivors = (others.filter(|it| !planner.stopped.contains_key(it))).collect();
     let unknown_brokers = input.lost.iter().filter(|id| !mentioned.contains(id));

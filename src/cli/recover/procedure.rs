@@ -127,7 +127,7 @@ fn run(args: &Request<'_>, broker: &BrokerArgs, yes: bool) -> anyhow::Result<()>
         check_complete(&plan, lost_flag)?;
     }
     apply::check_unchanged(&now, &reports, &plan)?;
-    let next = generation::next(&now, &reports, &plan)?;
+    let next = generation::next(&now, &reports, scope, &plan)?;
     check_leaderless(&plan, args.scope, here, &running)?;
     if !plan.unknown_brokers.is_empty() && (plan.groups.is_empty() || !plan.missing.is_empty()) {
         let unknown_brokers = name_brokers(&plan.unknown_brokers);

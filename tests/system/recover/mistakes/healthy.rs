@@ -2,7 +2,7 @@
 
 use super::prepare;
 use super::routine::Routine;
-use super::script::{Chore, Live};
+use super::script::{Change, Chore, Live};
 
 /// Returns the brokers that were quarantined automatically.
 fn keeps_serving(chores: &[Chore]) -> Vec<i32> {
@@ -56,10 +56,29 @@ fn recover_does_not_fence_the_replacement_disk_of_a_stopped_broker() {
 
 #[test]
 fn a_former_volume_with_another_plan_exits_and_stops_no_restored_broker() {
-    let (tried_on, late) = (Some(1), true);
-    let chores = [
-        Chore::Restore { tried_on, late },
-        Chore::BootFormerVolume(1),
-    ];
-    keeps_serving(&chores);
+    let restore = Chore::Restore {
+        tried_on: Some(1),
+        late: true,
+        change: None,
+    };
+    keeps_serving(&[restore, Chore::BootFormerVolume(1)]);
+}
+
+fn restore_after(change: Change) -> Chore {
+    Chore::Restore {
+        tried_on: None,
+        late: true,
+        change: Some(change),
+    }
+}
+
+#[test]
+fn a_disk_that_the_backups_do_not_know_exits_and_stops_no_restored_broker() {
+    let restore = restore_after(Change::NewDisk(3));
+    keeps_serving(&[restore, Chore::BootFormerVolume(3), Chore::Restart(1)]);
+}
+
+#[test]
+fn a_broker_that_the_backups_do_not_know_exits_and_stops_no_restored_broker() {
+    keeps_serving(&[restore_after(Change::NewBroker), Chore::Restart(1)]);
 }

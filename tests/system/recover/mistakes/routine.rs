@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use super::advice::{self, WayBack, last_line, log};
 use super::oracle::{Oracle, TOPIC};
-use super::script::{Chore, Live};
+use super::script::{Change, Chore, Live};
 use super::{FLAGS, note};
 use crate::cluster::corruption::copy;
 use crate::cluster::kafka::{Kafka, eventually};
@@ -68,7 +68,11 @@ impl Routine {
                 Chore::BootFormerVolume(id) => self.boot_former_volume(id),
                 Chore::Drill { of, live, peers } => self.drill(of, live, peers),
                 Chore::ReplaceDisk { of, first, offline } => self.replace_disk(of, first, offline),
-                Chore::Restore { tried_on, late } => self.restore_backups(tried_on, late),
+                Chore::Restore {
+                    tried_on,
+                    late,
+                    change,
+                } => self.restore_backups(tried_on, late, change),
             }
             self.wait_healthy();
             self.serve();
@@ -348,14 +352,20 @@ impl Routine {
         refused
     }
 
-    fn restore_backups(&mut self, tried_on: Option<i32>, late: bool) {
+    fn restore_backups(&mut self, tried_on: Option<i32>, late: bool, change: Option<Change>) {
         self.cut_power();
         for &id in &self.all {
             copy(&self.cluster.node(id).data(), &self.volume(id, "backup"));
         }
-        if late {
+        let mut added = None;
+        if late || change.is_some() {
             // No client writes, because a restore may lose the records after the backup.
             self.start_all();
+            match change {
+                Some(Change::NewDisk(id)) => self.rebuild_on_a_new_disk(id),
+                Some(Change::NewBroker) => added = Some(self.add_broker()),
+                None => {}
+            }
             self.cut_power();
         }
         if let Some(id) = tried_on {
@@ -368,6 +378,48 @@ impl Routine {
             replace(&self.volume(id, "backup"), &data);
         }
         self.run_with_all_reports(&["restore"]);
+        if let Some(spare) = added {
+            self.boot_added_broker(spare);
+        }
+    }
+
+    fn rebuild_on_a_new_disk(&mut self, id: i32) {
+        self.cluster.node_mut(id).kill();
+        fs::remove_dir_all(self.cluster.node(id).data()).unwrap();
+        self.wait_healthy();
+    }
+
+    fn added_id(&self) -> i32 {
+        self.all.len() as i32 + 1
+    }
+
+    /// Lets the last broker of a spare cluster join this cluster, and then kills it.
+    fn add_broker(&mut self) -> Cluster {
+        let id = self.added_id();
+        let mut spare = Cluster::prepared(id as u16, FLAGS);
+        let node = spare.node_mut(id);
+        let peers = self.cluster.node(1).flag("peers");
+        node.set_flag("peers", &format!("{peers},{id}@{}", node.peer()));
+        node.start();
+        self.until("the added broker to see every broker", |_| {
+            let metadata = Kafka::new(&node.address()).metadata(&[]);
+            metadata.is_ok_and(|it| it.brokers.len() == id as usize)
+        });
+        node.kill();
+        spare
+    }
+
+    fn boot_added_broker(&mut self, mut spare: Cluster) {
+        self.wait_healthy();
+        let node = spare.node_mut(self.added_id());
+        node.start();
+        self.until("the added broker to exit", |_| node.exit_status().is_some());
+        let message = last_line(node);
+        assert_eq!(
+            advice::way_back(&message),
+            Some(WayBack::Quarantine),
+            "{message}"
+        );
     }
 
     fn run_with_all_reports(&mut self, command: &[&str]) {

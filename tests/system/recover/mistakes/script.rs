@@ -49,11 +49,21 @@ pub(super) enum Chore {
         offline: bool,
     },
     /// Restores all brokers from backups, possibly after a recovery on one broker was abandoned.
-    /// With `late`, the brokers have run since the backups.
+    /// With `late` or a `change`, the brokers have run since the backups.
     Restore {
         tried_on: Option<i32>,
         late: bool,
+        change: Option<Change>,
     },
+}
+
+/// A change of the cluster that its backups do not know.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Change {
+    /// The broker gets an empty disk, which becomes its former volume.
+    NewDisk(i32),
+    /// One more broker joins. It boots again after the restore.
+    NewBroker,
 }
 
 /// The state of the live brokers while the command of a drill runs.
@@ -144,6 +154,7 @@ fn chores(random: &mut StdRng, seed: u64, brokers: i32) -> Vec<Chore> {
         kinds.push(random.random_range(0..3));
     }
     let (mut chores, mut with_former_volume) = (Vec::new(), BTreeSet::new());
+    let mut changes = StdRng::seed_from_u64(!seed);
     for kind in kinds {
         let of = random.random_range(1..=brokers);
         let other = (of + random.random_range(0..brokers - 1)) % brokers + 1;
@@ -167,7 +178,13 @@ fn chores(random: &mut StdRng, seed: u64, brokers: i32) -> Vec<Chore> {
             _ => {
                 with_former_volume.extend(1..=brokers);
                 let (tried_on, late) = (often.then_some(of), sometimes);
-                Chore::Restore { tried_on, late }
+                let candidates = [None, Some(Change::NewDisk(of)), Some(Change::NewBroker)];
+                let change = candidates[changes.random_range(0..candidates.len())];
+                Chore::Restore {
+                    tried_on,
+                    late,
+                    change,
+                }
             }
         });
         for (id, probability) in [(of, 0.85), (other, 0.2)] {
