@@ -216,6 +216,13 @@ impl Ledger {
         fits
     }
 
+    /// Counts bytes that a job has written, before it releases their [`Reservation`]. They would
+    /// otherwise seem free until the next measurement.
+    pub fn charge_written(&self, bytes: u64) {
+        self.taken.fetch_add(bytes, Ordering::AcqRel);
+        self.notify_if_outdated();
+    }
+
     /// Reserves space for a job that writes over a longer time.
     pub fn reserve_for_job(
         self: &Arc<Self>,

@@ -129,6 +129,11 @@ impl Disk {
         self.ledger.reserve_for_job(Priority::Cleaning, bytes)
     }
 
+    /// See [`Ledger::charge_written`].
+    pub(crate) fn charge_written(&self, bytes: u64) {
+        self.ledger.charge_written(bytes);
+    }
+
     /// See [`Ledger::has_room_for`].
     pub(crate) fn has_room_for(&self, bytes: u64) -> bool {
         self.ledger.has_room_for(bytes)

@@ -30,6 +30,9 @@ pub(crate) trait Space: Send + Sync {
     /// Reserves `bytes`, which may include space that producers can't use.
     fn try_reserve(&self, bytes: u64) -> Option<Reserved>;
 
+    /// Counts reserved `bytes` as used, before their reservation is released.
+    fn charge(&self, bytes: u64);
+
     /// Whether reserved `bytes` are still free. Another program may have taken them.
     fn is_still_free(&self, bytes: u64) -> bool;
 
@@ -43,6 +46,10 @@ pub(crate) trait Space: Send + Sync {
 impl Space for Arc<Disk> {
     fn try_reserve(&self, bytes: u64) -> Option<Reserved> {
         Some(Box::new(self.reserve_for_cleaning(bytes)?))
+    }
+
+    fn charge(&self, bytes: u64) {
+        self.charge_written(bytes);
     }
 
     fn is_still_free(&self, bytes: u64) -> bool {
@@ -119,13 +126,14 @@ impl<'a> Allowance<'a> {
         })
     }
 
-    /// Accounts for a write before it is submitted. Releases the space of earlier writes, which the
-    /// disk counts as used by now, and reserves more if the prefix is larger than expected. Fails if
-    /// the reserved space is gone, because a write to a full disk would abort the process.
+    /// Accounts for a write before it is submitted. Charges the earlier writes to the disk, and
+    /// reserves more if the prefix is larger than expected. Fails if the reserved space is gone,
+    /// because a write to a full disk would abort the process.
     pub(crate) fn spend(&mut self, batch_bytes: u64) -> Result<(), ReadError> {
         while let Some((size, _)) = self.parts.front()
             && *size <= self.used_bytes
         {
+            self.space.charge(*size);
             self.used_bytes -= size;
             self.parts.pop_front();
         }
@@ -134,19 +142,28 @@ impl<'a> Allowance<'a> {
         if !self.space.is_still_free(bytes) {
             return Err(ReadError::NoSpace { bytes });
         }
-        self.used_bytes += on_disk(batch_bytes);
-        let bytes = self.used_bytes.saturating_sub(held);
+        let used_bytes = self.used_bytes + on_disk(batch_bytes);
+        let bytes = used_bytes.saturating_sub(held);
         if bytes > 0 {
             let more = self.space.try_reserve(bytes);
             (self.parts).push_back((bytes, more.ok_or(ReadError::NoSpace { bytes })?));
         }
+        self.used_bytes = used_bytes;
         Ok(())
+    }
+}
+
+impl Drop for Allowance<'_> {
+    fn drop(&mut self) {
+        self.space.charge(self.used_bytes);
     }
 }
 
 #[cfg(test)]
 pub(crate) mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
+
+    use drave_storage::{DiskSpace, Ledger};
 
     use super::*;
 
@@ -199,6 +216,8 @@ pub(crate) mod tests {
             Some(Box::new(Held(self.clone(), bytes)))
         }
 
+        fn charge(&self, _: u64) {}
+
         fn is_still_free(&self, _: u64) -> bool {
             true
         }
@@ -233,6 +252,25 @@ pub(crate) mod tests {
             allowance.spend(PART).expect("reserved");
             assert_eq!(space.unreserved(), released * PART);
         }
+    }
+
+    #[test]
+    fn written_bytes_are_not_reserved_again_before_the_next_measurement() {
+        let ledger = Ledger::new(Some(0));
+        let total = 8 * PART;
+        let measure = |free| ledger.measure(|| Ok(DiskSpace { total, free })).unwrap();
+        measure(total);
+        let disk = Disk::of(ledger.clone(), 1);
+        let mut allowance = Allowance::reserve(&disk, 4 * PART).expect("enough space");
+        for _ in 0..4 {
+            allowance.spend(PART).expect("reserved");
+            assert_eq!(disk.space().free, 3 * PART);
+        }
+        drop(allowance);
+        assert_eq!(disk.space().free, 3 * PART);
+        assert!(Allowance::reserve(&disk, 4 * PART).is_err());
+        measure(4 * PART);
+        assert_eq!(disk.space().free, 4 * PART);
     }
 
     #[test]
