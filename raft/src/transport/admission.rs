@@ -33,13 +33,17 @@ impl Shared {
             self.weigh(fence, hello, refusal, direction).await;
         }
         let is_separate = self.fences(hello) || self.fence.borrow().is_some();
-        // A peer that this node refuses knows another history, so its own refusal proves nothing.
-        // The exception is a peer that a recovery has placed after this node.
-        let is_credible = !is_separate && (refusal.is_none() || fence.is_some());
-        // Any peer can see a second process.
-        let is_in_use = hello.subject == HandshakeRefusal::InUse as u32;
-        if direction == Direction::Outgoing && (is_credible || is_in_use) {
-            hello.check_accepted()?;
+        if direction == Direction::Outgoing {
+            // A peer that this node refuses knows another history, so its own refusal proves
+            // nothing, unless a recovery of that peer names this node.
+            let is_credible = refusal.is_none() || fence.is_some();
+            // A fenced peer knows only the old history, but it can see a second process.
+            let is_in_use = refusal.is_none() && hello.subject == HandshakeRefusal::InUse as u32;
+            if (is_credible && !is_separate) || is_in_use {
+                hello.check_accepted()?;
+            } else if !is_separate && hello.subject == HandshakeRefusal::Outdated as u32 {
+                self.note_diverged(hello).await;
+            }
         }
         let conflict = (is_separate || fence.is_some()).then_some(HandshakeRefusal::Generation);
         if let Some(refusal) = refusal.or(conflict) {
@@ -85,10 +89,21 @@ impl Shared {
         })
     }
 
-    /// Reports an older broker, for which this node exits. A guest is not a running broker.
+    /// Handles a peer that this node refuses, and that has refused this node as outdated.
+    async fn note_diverged(&self, hello: &Hello) {
+        if let Some(peer) = self.peer(hello.identity.replica.broker) {
+            *lock(&peer.standing) = Standing::Diverged;
+            self.compare_sides().await;
+        }
+    }
+
+    /// Reports an older broker of this cluster, for which this node exits. A guest is not a
+    /// running broker.
     fn give_way_to(&self, hello: &Hello) -> HandshakeError {
         let peer = hello.identity.replica;
-        if peer.directory != NO_DIRECTORY {
+        let is_of_cluster =
+            hello.cluster_id.is_some() && hello.cluster_id == *lock(&self.cluster_id);
+        if is_of_cluster && peer.directory != NO_DIRECTORY {
             self.older_peer.send_replace(Some(peer.broker));
         }
         HandshakeError::OlderPeer
@@ -130,15 +145,18 @@ impl Shared {
     }
 
     /// Fences this node if more brokers follow another plan than its own. A tie stops both sides,
-    /// unless the other side is outdated. Has no effect until each peer has been dialed.
+    /// unless the other side is outdated. This node is outdated if more brokers have diverged from it
+    /// than are on its side. Has no effect until each peer has been dialed.
     pub(super) async fn compare_sides(&self) {
         let peers = self.peers.load_full();
         let (mut own_side, mut others, mut loses_tie) = (1, Vec::new(), false);
+        let mut diverged = 0;
         for peer in peers.values() {
             match *lock(&peer.standing) {
                 _ if !peer.tried.load(Acquire) => return,
                 Standing::Unknown => {}
                 Standing::Admitted => own_side += 1,
+                Standing::Diverged => diverged += 1,
                 Standing::OtherPlan { is_outdated } => {
                     others.push(peer.broker);
                     loses_tie |= !is_outdated;
@@ -147,6 +165,8 @@ impl Shared {
         }
         if others.len() + usize::from(loses_tie) > own_side {
             self.store_fence(Fence::OtherPlan, others[0]).await;
+        } else if diverged > own_side {
+            self.outdated.send_replace(true);
         }
     }
 }

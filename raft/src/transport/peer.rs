@@ -63,12 +63,17 @@ impl PeerStatus {
     }
 }
 
-/// Which plan of `drave recover` a peer follows, according to the last handshake.
+/// Whether a peer shares this node's history, according to the last handshake.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Standing {
     Unknown,
     Admitted,
-    OtherPlan { is_outdated: bool },
+    /// The peer follows another plan of `drave recover`.
+    OtherPlan {
+        is_outdated: bool,
+    },
+    /// Each of the two lacks incarnations that the other has seen.
+    Diverged,
 }
 
 pub(crate) struct Peer {

@@ -9,6 +9,8 @@ use drave_metadata::state::names::summarize;
 
 use super::plan::{GroupPlan, Plan};
 
+const COPY_WARNING: &str = "Is this data directory a copy of a cluster that is still in use? Then do \
+    not continue, because this broker could stop that cluster. Run `drave recover new-cluster` first.";
 const SAME_REPORTS: &str = "Use the same reports and options on every broker.";
 
 pub(super) fn restore(plan: &Plan) -> anyhow::Result<()> {
@@ -35,7 +37,10 @@ pub(super) fn restore(plan: &Plan) -> anyhow::Result<()> {
              another broker.",
         )?;
     }
-    print_fenced(plan)?;
+    print_lost_disks(plan)?;
+    print_line(&format!(
+        "\nEvery data directory without a report will be fenced, unless it is empty.\n{COPY_WARNING}"
+    ))?;
     print_line(&format!("\n{SAME_REPORTS}"))
 }
 
@@ -53,19 +58,21 @@ pub(super) fn quorum_loss(plan: &Plan, has_reports: bool) -> anyhow::Result<()> 
     if has_reports {
         print_line(&format!("\n{SAME_REPORTS}"))?;
     }
-    print_fenced(plan)
+    if !plan.lost.is_empty() {
+        print_lost_disks(plan)?;
+        print_line(COPY_WARNING)?;
+    }
+    Ok(())
 }
 
-fn print_fenced(plan: &Plan) -> anyhow::Result<()> {
+fn print_lost_disks(plan: &Plan) -> anyhow::Result<()> {
     let brokers: BTreeSet<u32> = plan.lost.iter().map(|it| it.broker).collect();
     if brokers.is_empty() {
         return Ok(());
     }
     print_line(&format!(
         "\nThe lost disks of {} will be fenced. A broker that runs on one stops when it reaches \
-         the recovered cluster. Until then, keep clients away from it.\n\
-         Is this data directory a copy of a cluster that is still in use? Then do not continue, \
-         because this broker could stop that cluster. Run `drave recover new-cluster` first.",
+         the recovered cluster. Until then, keep clients away from it.",
         name_brokers(&Vec::from_iter(brokers))
     ))
 }

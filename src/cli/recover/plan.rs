@@ -190,10 +190,9 @@ pub(super) fn choose(input: Input<'_>) -> anyhow::Result<Plan> {
     let registered = planner.metadata.groups.get(&METADATA_GROUP.0);
     let registered = registered.into_iter().flat_map(|it| &it.holders);
     let registered: Vec<ReplicaId> = registered.map(Member::id).collect();
-    if input.scope == Scope::QuorumLoss {
-        let brokers = registered.iter().map(|it| it.broker);
-        (plan.missing).extend(brokers.filter(|broker| planner.is_missing(*broker)));
-    }
+    let brokers = registered.iter().map(|it| it.broker);
+    plan.missing
+        .extend(brokers.filter(|broker| planner.is_missing(*broker)));
     plan.lost = planner.former_disks_of_internal_topics(&plan);
     plan.loses_internal_topic = !plan.lost.is_empty();
     let lost = planner.lost(&plan);

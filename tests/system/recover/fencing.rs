@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 
 use super::{create, destroy, follow_runbook, recover, report, wait_healthy, wait_held, write};
 use crate::cluster::corruption::copy;
-use crate::cluster::kafka::{Kafka, eventually};
+use crate::cluster::kafka::Kafka;
 use crate::cluster::small_disk::{self, FileSystem, MIB};
 use crate::cluster::{Cluster, Node, drave, skipped};
 use crate::security::{fails, succeeds};
@@ -199,7 +199,7 @@ fn a_former_volume_that_is_not_outdated_does_not_stop_a_restored_majority() {
 }
 
 #[test]
-fn a_volume_from_another_history_stops_no_broker() {
+fn a_volume_from_another_history_exits_and_stops_no_majority() {
     let mut cluster = with_a_record(Cluster::start_with(3, FLAGS));
     kill_all(&mut cluster);
     (1..=3).for_each(|id| save_volume(&cluster, id, "fork"));
@@ -212,20 +212,14 @@ fn a_volume_from_another_history_stops_no_broker() {
     // Each side now has incarnations of the other side that it lacks.
     cluster.node_mut(3).kill();
     use_volume(&cluster, 3, "abandoned");
+    cluster.node_mut(3).set_flag("on-corruption", "stop");
     cluster.start_brokers([3]);
-    for id in [1, 2] {
-        eventually("a refused handshake", || {
-            let log = log(cluster.node(id));
-            let mut failures = log
-                .lines()
-                .filter(|it| it.contains("handshake with peer failed"));
-            failures
-                .any(|it| it.contains("is older than"))
-                .then_some(())
-        });
-    }
+    assert_exits(
+        &mut cluster,
+        3,
+        "is older than the state that other brokers have seen",
+    );
     write(&Kafka::new(&cluster.address(1)), TOPIC, 0, "after");
-    assert_eq!(values(&cluster, 2), ["before", "after"]);
     for id in [1, 2] {
         assert!(cluster.node_mut(id).terminate().success());
     }
