@@ -34,7 +34,7 @@ fn succeeds(program: &Path, cluster: &Cluster, line: &str) -> String {
 fn health(program: &Path, bootstrap: &str) -> Value {
     let output = run(program, bootstrap, "cluster health --output json");
     let printed: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
-    printed["status"].clone()
+    printed["health"].clone()
 }
 
 /// Replaces each broker's binary. Each of the `commands` must allow and refuse the same steps.
