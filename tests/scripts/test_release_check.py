@@ -182,7 +182,7 @@ class ReleaseCheck(unittest.TestCase):
 
         gate, minutes = listed()
         self.assertLessEqual(minutes, 100)
-        self.assertLessEqual({"upgrade/69883d6", "scenarios/power-cut-all", "compat/franz-go"}, gate)
+        self.assertLessEqual({"upgrade/0c5dda9", "scenarios/power-cut-all", "compat/franz-go"}, gate)
         nights = set().union(*(listed("--nightly", f"--date=2027-01-0{day}")[0] for day in range(1, 8)))
         self.assertLessEqual({"durability/power-cut-all", "trials/fuzz"}, nights)
         self_hosted = listed("--nightly", "--self-hosted")[0]
