@@ -17,7 +17,7 @@ use drave_raft::Levels;
 use serde::{Deserialize, Serialize};
 
 /// The levels whose data this version reads. A new level requires a new minor version.
-pub const KNOWN: Levels = Levels { min: 1, max: 15 };
+pub const KNOWN: Levels = Levels { min: 1, max: 16 };
 /// The lowest level at which this version runs: that of the previous release.
 pub const BASELINE: FeatureLevel = FeatureLevel(15);
 /// The levels at which this version can share a cluster with other brokers.
@@ -46,6 +46,8 @@ pub(crate) const ACCOUNTS: FeatureLevel = FeatureLevel(14);
 pub(crate) const RETENTION_HOLDS: FeatureLevel = FeatureLevel(14);
 /// From this level on, a new topic's implied erasure lag is at least 1 day.
 pub(crate) const ERASURE_LAG_FLOOR: FeatureLevel = FeatureLevel(15);
+/// From this level on, each replica compacts by itself, in pieces.
+pub const LOCAL_COMPACTION: FeatureLevel = FeatureLevel(16);
 
 /// Name of the level in Kafka's ApiVersions and UpdateFeatures.
 pub const FEATURE: &str = "drave.version";
@@ -66,13 +68,14 @@ mod tests {
 
     /// The major version, minor version and highest feature level of each release. Never change
     /// existing rows.
-    const RELEASES: [(u16, u16, u16); 6] = [
+    const RELEASES: [(u16, u16, u16); 7] = [
         (0, 2, 10),
         (0, 3, 11),
         (0, 4, 12),
         (0, 5, 13),
         (0, 6, 14),
         (0, 7, 15),
+        (0, 8, 16),
     ];
 
     #[test]
