@@ -586,11 +586,6 @@ impl RaftNode {
         assert!(set.is_ok(), "the side data of a node is set twice");
     }
 
-    /// Returns the provider of the groups' side data, if it is set.
-    pub fn side_data(&self) -> Option<&dyn SideData> {
-        self.inner.side_data.get().map(Box::as_ref)
-    }
-
     /// Calls a service on a broker, which may be the local broker.
     pub async fn call(
         &self,

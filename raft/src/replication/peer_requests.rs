@@ -377,9 +377,6 @@ async fn on_snapshot(
     if let Some(instance) = group.raft.instance.wake().await
         && let Ok(response) = (instance.install_full_snapshot(header.vote.into(), snapshot)).await
     {
-        if let Some(side_data) = side_data {
-            side_data.adopt(group.id).await;
-        }
         reply.send(header_only(
             kind::SNAPSHOT,
             &messages::VoteRecord::from(&response.vote),

@@ -8,7 +8,6 @@
 //! - A leader applies only a placement that was [`Confirmed`] in its term.
 //! - A leader completes a reassignment only if a quorum has confirmed its leadership after the
 //!   reassignment began.
-//!
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,11 +15,11 @@ use std::time::Duration;
 
 use drave_raft::{GroupStatus, LeaderTerm, Replica};
 use tokio::time::{Instant, sleep};
-use tracing::{debug, info, warn};
+use tracing::{debug, warn};
 
 use crate::Metadata;
 use crate::broker::confirmation::{Confirmed, Decision, Premise};
-use crate::broker::replacement::{Step, next_step, removes_majority, step_while_waiting};
+use crate::broker::replacement::{Step, next_step};
 use crate::state::command::{Command, Reply};
 use crate::state::image::{Place, Placement};
 
@@ -99,21 +98,7 @@ impl MembershipRun {
             if lag < closest {
                 (turn_ends, closest) = (now + TURN_MAX, lag);
             }
-            let here = group.replica();
-            let (placement, peers) = (target.action(), raft.peers());
-            let mut step = next_step(placement, here, &peers, &status);
-            // The wait precedes the change, so that the old voters serve the partition if a new
-            // replica fails meanwhile.
-            if matches!(step, Step::ChangeVoters(_))
-                && removes_majority(placement, &status)
-                && let Some(moving) = &placement.moving
-                && self.needs_old_replicas(placement, Some(moving.since)).await
-            {
-                match step_while_waiting(placement, &peers, &status) {
-                    Some(replacement) => step = replacement,
-                    None => return RunOutcome::Retry,
-                }
-            }
+            let step = next_step(target.action(), group.replica(), &raft.peers(), &status);
             if !matches!(step, Step::CatchUp) {
                 debug!(group = %group.id(), ?step, "changing a group's members");
             }
@@ -151,28 +136,6 @@ impl MembershipRun {
         }
     }
 
-    /// Whether a reassignment must wait, because only old replicas have the compacted log. Reports
-    /// the wait.
-    async fn needs_old_replicas(&self, placement: &Placement, wait: Option<u64>) -> bool {
-        let (raft, group) = (&self.metadata.raft, self.group.id());
-        let applies = matches!(self.place, Place::Partition { .. });
-        let Some(side_data) = raft.side_data().filter(|_| applies) else {
-            return false;
-        };
-        let remaining = placement.replicas.iter().map(|it| it.broker).collect();
-        let waits = side_data.needs_old_replicas(group, remaining, wait).await;
-        if waits {
-            if !raft.retries().is_failing(TASK, Some(group)) {
-                info!(%group, "the reassignment waits for the compacted log");
-            }
-            let cause = "no remaining replica has the latest compacted log yet; start the old \
-                         replicas' brokers if they are down, and check the free disk space and the \
-                         log cleaner's backlog";
-            raft.retries().failed(TASK, Some(group), &cause);
-        }
-        waits
-    }
-
     /// Completes the reassignment, after which the old replicas delete their data.
     async fn complete(
         &self,
@@ -189,10 +152,6 @@ impl MembershipRun {
         if !matches!(step, Ok(Step::Complete)) {
             return RunOutcome::Retry;
         }
-        if self.needs_old_replicas(placement, None).await {
-            return RunOutcome::Retry;
-        }
-        (self.metadata.raft.retries()).succeeded(TASK, Some(self.group.id()));
         let end = Command::EndMove {
             place: self.place,
             since: moving.since,

@@ -177,28 +177,6 @@ fn present_voters(
     present.iter().map(stays).collect_tree()
 }
 
-/// Whether a reassignment has yet to remove a majority of the voters. Only such a change can remove
-/// every voter that has confirmed a compaction round.
-pub(crate) fn removes_majority(placement: &Placement, status: &GroupStatus) -> bool {
-    let stays = |voter: &ReplicaId| (placement.replicas.iter()).any(|it| it.broker == voter.broker);
-    let voters = status.next_voters.as_ref().unwrap_or(&status.voters);
-    voters.iter().filter(|it| !stays(it)).count() >= majority(voters.len())
-}
-
-/// Returns the change that replaces the voters on replaced disks while a reassignment waits.
-pub(crate) fn step_while_waiting(
-    placement: &Placement,
-    peers: &[PeerStatus],
-    status: &GroupStatus,
-) -> Option<Step> {
-    let is_alive = |replica: &ReplicaId| peers.iter().any(|peer| peer.has_live(*replica));
-    let keeps_up = |replica: &ReplicaId| is_alive(replica) && status.caught_up.contains(replica);
-    let next = present_voters(placement, status, keeps_up);
-    let is_changed =
-        status.next_voters.is_some() || next.iter().any(|it| !status.voters.contains(it));
-    is_changed.then(|| Step::ChangeVoters(next.into_iter().collect()))
-}
-
 /// Whether too many voters have lost their disks for the group to elect a leader.
 pub(crate) fn is_lost(placement: &Placement, status: &GroupStatus, brokers: &Brokers) -> bool {
     let voters = match status.voters.as_slice() {
@@ -329,31 +307,6 @@ pub(crate) mod tests {
         // The previous leader died in the middle of the joint consensus.
         assert_eq!(step(&status(&[OLD, NEW, B, C], &[])), voters);
         assert_eq!(step(&status(&[NEW, B, C], &[])), Step::Complete);
-    }
-
-    #[test]
-    fn a_waiting_reassignment_replaces_only_the_voters_on_replaced_disks() {
-        let target = on(&[4, 5, 6]);
-        let mut placement = Placement::new(1, target.clone());
-        placement.moving = Some(new_move(7, vec![NEW, B, C], None));
-        let members = [&[NEW, B, C], &target[..]].concat();
-        let step = |voters: &[ReplicaId], learners: &[ReplicaId]| {
-            step_while_waiting(&placement, &peers(&members), &status(voters, learners))
-        };
-        let replaced = Step::ChangeVoters(vec![NEW, B, C]);
-        assert_eq!(
-            step(&[OLD, B, C], &[NEW, target[0]]),
-            Some(replaced.clone())
-        );
-        assert_eq!(step(&[NEW, B, C], &target), None);
-        let mut joint = status(&[OLD, NEW, B, C], &target);
-        joint.next_voters = Some(vec![NEW, B, C]);
-        assert!(removes_majority(&placement, &joint));
-        let completed = step_while_waiting(&placement, &peers(&members), &joint);
-        assert_eq!(completed, Some(replaced));
-        let removes = |voters| removes_majority(&placement, &status(&on(voters), &[]));
-        assert!(removes(&[1]) && removes(&[1, 2, 4]));
-        assert!(!removes(&[1, 4]) && !removes(&[1, 4, 5]));
     }
 
     #[test]

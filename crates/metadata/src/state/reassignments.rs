@@ -9,8 +9,6 @@
 //! 4. The leader completes the reassignment with a second command, and the brokers of the old
 //!    replicas delete their data.
 //!
-//! Steps 3 and 4 wait while only old replicas have the latest compacted log.
-//!
 //! The second command contains the log index of the first, so it can't complete a later
 //! reassignment.
 
