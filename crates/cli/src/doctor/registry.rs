@@ -39,8 +39,7 @@ fn findings(statuses: &[(i32, RegistryStatus)], replicas: Option<(usize, usize)>
     if current.is_none() {
         let advice = format!(
             "the schema registry is unavailable: it needs a controller, a leader for \
-             {SCHEMAS_TOPIC}, a finalized upgrade, and no running cluster restore. See `drave \
-             cluster status`"
+             {SCHEMAS_TOPIC}, and no running cluster restore. See `drave cluster status`"
         );
         found.push(("unavailable".to_owned(), Some(advice)));
     }
