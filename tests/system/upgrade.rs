@@ -18,7 +18,7 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use drave_metadata::state::feature_level::BASELINE;
+use drave_metadata::state::feature_level::{BASELINE, KNOWN};
 use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, GroupId};
 use serde_json::{Value, json};
 
@@ -56,7 +56,7 @@ const TRANSACTED: &str = "transacted";
 const SUBSCRIBERS: &str = "subscribers";
 /// Environment variable with the path of a binary of the previous release.
 const EARLIER: &str = "TEST_EARLIER";
-/// Environment variable that makes the test write the directories instead of opening them.
+/// Environment variable that makes the test write the newest level's directory first.
 const UPDATE: &str = "DRAVE_UPDATE_LEVELS";
 
 pub(crate) fn earlier() -> Option<PathBuf> {
@@ -265,6 +265,10 @@ fn pack(data: &Path, archive: &Path) {
 
 /// Extracts an archive as the data directory of a broker that has no data directory yet.
 pub(crate) fn unpack(archive: &Path, node: &mut Node) {
+    assert!(
+        archive.exists(),
+        "{archive:?} is missing: see tests/README.md"
+    );
     let data = node.data();
     fs::create_dir_all(&data).expect("created");
     let [extract, into, all] = ["-xzf", "-C", "."].map(OsStr::new);
@@ -307,16 +311,9 @@ fn keep(program: &Path) {
     pack(&data, Path::new(&archive));
 }
 
-/// The archived data directories, one for each feature level.
-fn archives() -> Vec<PathBuf> {
-    let archives = fs::read_dir("tests/levels").expect("tests/levels");
-    let archives = archives.map(|file| file.expect("a file").path());
-    let is_archive = |path: &PathBuf| path.extension() == Some(OsStr::new("gz"));
-    archives.filter(is_archive).collect()
-}
-
+/// The highest feature level of this version. `tests/levels` has a directory of each level.
 pub(crate) fn newest_level() -> i64 {
-    archives().len() as i64
+    KNOWN.max.into()
 }
 
 /// The log messages at which a broker is killed during its first start on an old directory: before
@@ -352,7 +349,7 @@ fn open_every_level(prepare: fn(&mut Node)) {
     let mut cluster = Cluster::start_with_registry(1, &["--authorizer=off"]);
     // A new cluster is raised to the newest feature level once its brokers have connected.
     let newest = newest_level();
-    eventually("one directory for each level", || {
+    eventually("the newest feature level", || {
         (level(&cluster) == newest).then_some(())
     });
     for written_at in 1..=newest {
@@ -364,7 +361,9 @@ fn open_every_level(prepare: fn(&mut Node)) {
         cluster.start_and_wait([1]);
         assert_eq!(level(&cluster), written_at.max(BASELINE.0.into()));
         assert_intact(&cluster.kafka());
-        upgrade(&cluster, "finalize");
+        let finalized = upgrade(&cluster, "finalize");
+        assert_eq!(finalized["before"], written_at.max(BASELINE.0.into()));
+        assert_eq!(finalized["level"], newest);
         commit_often(&cluster.kafka());
         assert!(cluster.node_mut(1).terminate().success());
         cluster.start_and_wait([1]);

@@ -1,24 +1,26 @@
 //! Data directories with a compacted topic that has tombstones and transactions.
 //!
-//! 0.7.0 has written them, on the directories of `tests/levels` and without finalizing. It keeps to
-//! the formats of a directory's feature level.
+//! They were written on the directories of `tests/levels`, without finalizing. Those up to level 15
+//! are from 0.7.0, which keeps to the formats of a directory's feature level.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use kafka_protocol::records::Compression;
 
-use super::{crash_while_starting, earlier, level, pack, unpack};
-use crate::cluster::Cluster;
+use super::{crash_while_starting, earlier, level, newest_level, pack, unpack, upgrade};
 use crate::cluster::isolation::read_committed;
 use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::keyed::{KeyedBatch, Pair, pair, read};
 use crate::cluster::transactions::{Producer, Protocol};
+use crate::cluster::{Cluster, Node, drave};
 use crate::steps::{ProduceOk, StartBrokers};
 
-/// The levels that added compaction, partial rounds and packs, and the last two released levels.
-const LEVELS: [i64; 4] = [3, 8, 14, 15];
-/// Environment variable that makes the test write the directories first, with `TEST_EARLIER`.
+/// The levels that added compaction, partial rounds and packs, the last two levels with rounds, and
+/// the level that added pieces.
+const LEVELS: [i64; 5] = [3, 8, 14, 15, 16];
+/// Environment variable with a level whose directory the test writes first. It uses `TEST_EARLIER`
+/// if that is set, and otherwise this version.
 const UPDATE: &str = "DRAVE_UPDATE_COMPACTED";
 const TOPIC: &str = "compacted";
 /// The directories of the later levels have ACLs.
@@ -105,25 +107,36 @@ fn keep(program: &Path, at_level: i64) {
     pack(&cluster.node(1).data(), &archive(at_level));
 }
 
+/// Starts a broker on the directory of a level after `prepare`, and checks its records.
+fn open(level: i64, prepare: fn(&mut Node)) -> Cluster {
+    let mut cluster = Cluster::prepared(1, &FLAGS);
+    unpack(&archive(level), cluster.node_mut(1));
+    prepare(cluster.node_mut(1));
+    let cluster = cluster.start_all();
+    let kafka = cluster.kafka();
+    kafka.wait_leaders(TOPIC, 1);
+    let mut expected = compacted();
+    expected.push((9, pair("transacted", "open")));
+    wait_for(&kafka, &expected);
+    cluster
+}
+
+/// A new producer aborts the open transaction, whose marker gets offset 10.
+fn abort_open_transaction(kafka: &Kafka) {
+    Producer::start(kafka, Protocol::One, TOPIC, 60_000);
+    eventually("the marker", || (kafka.end(TOPIC, 0) == 11).then_some(()));
+}
+
 #[test]
 fn compacted_topics_of_old_feature_levels_open_whole_and_are_compacted_again() {
+    if let Ok(level) = std::env::var(UPDATE) {
+        let program = earlier().unwrap_or_else(|| drave().to_owned());
+        keep(&program, level.parse().expect("a feature level"));
+    }
     for level in LEVELS {
-        if std::env::var_os(UPDATE).is_some() {
-            keep(&earlier().expect("TEST_EARLIER"), level);
-        }
-        let mut cluster = Cluster::prepared(1, &FLAGS);
-        unpack(&archive(level), cluster.node_mut(1));
-        crash_while_starting(cluster.node_mut(1));
-        let mut cluster = cluster.start_all();
+        let mut cluster = open(level, crash_while_starting);
         let kafka = cluster.kafka();
-        kafka.wait_leaders(TOPIC, 1);
-        let mut expected = compacted();
-        expected.push((9, pair("transacted", "open")));
-        wait_for(&kafka, &expected);
-
-        // A new producer aborts the open transaction, whose marker gets offset 10.
-        Producer::start(&kafka, Protocol::One, TOPIC, 60_000);
-        eventually("the marker", || (kafka.end(TOPIC, 0) == 11).then_some(()));
+        abort_open_transaction(&kafka);
         write(
             &kafka,
             &[pair("updated", "third"), pair("deleted", "again")],
@@ -139,5 +152,46 @@ fn compacted_topics_of_old_feature_levels_open_whole_and_are_compacted_again() {
         kafka.wait_leaders(TOPIC, 1);
         let values = read_committed(&kafka, TOPIC);
         assert_eq!(values, ["first", "committed", "third", "again"]);
+    }
+}
+
+#[test]
+fn compacted_topics_of_old_feature_levels_keep_their_keys_after_finalizing() {
+    for written_at in LEVELS {
+        let mut cluster = open(written_at, |_| {});
+        upgrade(&cluster, "finalize");
+        assert_eq!(level(&cluster), newest_level());
+        let kafka = cluster.kafka();
+        abort_open_transaction(&kafka);
+        // The first compaction at this level reads the stored prefix, and keeps its tombstone.
+        write(&kafka, &[pair("updated", "third"), pair("new", "first")]);
+        let converted = [
+            (2, pair("kept", "first")),
+            (4, tombstone("deleted")),
+            (5, pair("transacted", "committed")),
+            (11, pair("updated", "third")),
+            (12, pair("new", "first")),
+        ];
+        wait_for(&kafka, &converted);
+        cluster.restart_and_wait(1);
+        kafka.wait_leaders(TOPIC, 1);
+        wait_for(&kafka, &converted);
+
+        write(&kafka, &[tombstone("kept"), tombstone("new")]);
+        write(&kafka, &[pair("deleted", "again")]);
+        let expected = [
+            (5, pair("transacted", "committed")),
+            (11, pair("updated", "third")),
+            (13, tombstone("kept")),
+            (14, tombstone("new")),
+            (15, pair("deleted", "again")),
+        ];
+        wait_for(&kafka, &expected);
+        assert!(cluster.node_mut(1).terminate().success());
+        cluster.start_and_wait([1]);
+        kafka.wait_leaders(TOPIC, 1);
+        wait_for(&kafka, &expected);
+        let values = read_committed(&kafka, TOPIC);
+        assert_eq!(values, ["committed", "third", "again"]);
     }
 }

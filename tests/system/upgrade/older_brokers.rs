@@ -164,7 +164,7 @@ fn an_old_directory_serves_nothing_without_a_controller() {
 
 #[test]
 fn config_check_says_that_the_first_start_on_an_old_directory_ends_rollbacks() {
-    for (level, is_old) in [(1, true), (14, true), (15, false)] {
+    for (level, is_old) in [(1, true), (14, true), (15, false), (16, false)] {
         let mut cluster = Cluster::prepared(1, &[]);
         let archive = PathBuf::from(format!("tests/levels/{level}.tar.gz"));
         unpack(&archive, cluster.node_mut(1));

@@ -203,7 +203,10 @@ fn generated(bench: &Bench, kind: u8, number: u32, brokers: &[u32]) -> Command {
                 .map_or(0, |it| it.since);
             Command::EndMove { place, since }
         }
-        10 => Command::RaiseFeatureLevel(FeatureLevel(KNOWN.max - number as u16)),
+        10 => {
+            let below_newest = number + brokers[0] - 1;
+            Command::RaiseFeatureLevel(FeatureLevel(KNOWN.max - below_newest as u16))
+        }
         11 => mirror(MirrorChange::Reserve(vec![(name, id, Uuid::nil())])),
         12 => {
             let promotion = Promotion {
