@@ -17,7 +17,7 @@ pub struct CleaningStatus {
     pub compacted_offset: i64,
     /// The dirty ratio: the share of bytes that are eligible for compaction, in millionths.
     pub dirty_millionths: u32,
-    /// Milliseconds since the last compaction round began; -1 if there was none.
+    /// Milliseconds since the start of the leader's last completed compaction; -1 without one.
     pub cleaned_ms_ago: i64,
 }
 

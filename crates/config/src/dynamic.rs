@@ -264,7 +264,7 @@ pub const TOPIC_CONFIGS: &[TopicConfig] = {
              for validating values."),
         row("delete.retention.ms", "log.cleaner.delete.retention.ms", Long(0, i64::MAX),
             "86400000", Acts,
-            "How long a compacted log retains tombstones."),
+            "How long tombstones are retained after all replicas have compacted them."),
         row(ERASURE_LAG, "log.erasure.lag.ms", Long(ERASURE_LAG_MS_MIN, i64::MAX), "2419200000",
             Acts,
             "Time within which deleted records are erased from the disks. A compacted topic's \
@@ -317,7 +317,8 @@ pub const TOPIC_CONFIGS: &[TopicConfig] = {
              (LogAppendTime)."),
         row("min.cleanable.dirty.ratio", "log.cleaner.min.cleanable.ratio", Double(0.0, 1.0),
             "0.5", Acts,
-            "Uncompacted fraction of a log (the dirty ratio) that triggers compaction."),
+            "Uncompacted fraction of a log (the dirty ratio) that triggers compaction. A filling \
+             disk triggers it earlier."),
         row("min.compaction.lag.ms", "log.cleaner.min.compaction.lag.ms", Long(0, i64::MAX), "0",
             Acts, "Minimum time that a record remains uncompacted."),
         row("min.insync.replicas", "min.insync.replicas", Int(1, i64::MAX), "1", Acts,

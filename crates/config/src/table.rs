@@ -318,7 +318,7 @@ settings! {
     /// Disk usage (0 to 1) above which replicas are moved off the broker. No automatic
     /// reassignment, drain or rebalance fills a disk beyond it.
     "balancer.disk.max.load" balancer_disk_max_load: f64 = 0.8, min 0, max 1 => alterable;
-    /// Memory for compaction, at 32 bytes per key. A log with more keys takes several rounds.
+    /// Memory for compaction, at 32 bytes per key. More dirty keys take several passes.
     "log.cleaner.dedupe.buffer.size" log_cleaner_dedupe_buffer_size: u64 = 128 << 20, min 1_048_576 => alterable;
     /// Number of logs that are compacted concurrently, sharing the buffer and the I/O limit. Values
     /// above 8 count as 8.

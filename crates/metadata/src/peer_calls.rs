@@ -33,7 +33,7 @@ pub enum Service {
     Redundancy = 5,
     /// Transaction verification and transaction markers.
     Transactions = 6,
-    /// Compares and copies compacted logs between replicas.
+    /// Reports the progress of compaction, and copies compacted logs between replicas.
     Compaction = 7,
     /// Reads and alters a share group's offsets at the partition leaders.
     Share = 9,

@@ -15,9 +15,9 @@ pub type SideDataStep<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// Provides the side data of all groups on a node whose logs are purged by their owners.
 pub trait SideData: Send + Sync + 'static {
-    /// Copies a group's side data from its leader, unless this replica has the data before the
-    /// entry at `index`. Returns `false` if the copy is incomplete; the leader then resends its
-    /// checkpoint.
+    /// Copies a group's side data from another replica, unless this replica has the data before
+    /// the entry at `index`. Returns `false` if the copy is incomplete; the `leader` then resends
+    /// its checkpoint.
     fn copy(&self, group: GroupId, leader: ReplicaId, index: u64) -> SideDataStep<bool>;
 }
 

@@ -47,8 +47,8 @@ pub(super) const SERIES: &[Series] = &[
         name: "partition_cleaned_seconds",
         kind: MetricType::Gauge,
         labels: &["topic", "partition"],
-        help: "Time since the last compaction round began, reported by the leader; absent before \
-         the first round.",
+        help: "Time since the start of the last compaction that the leader has completed; absent \
+         before the first one.",
         samples: |now| {
             per_compacted(now, |status| {
                 let ms = u64::try_from(status.cleaned_ms_ago).ok()?;
@@ -79,7 +79,7 @@ pub(super) const SERIES: &[Series] = &[
         "1 while the log cleaner's backlog is growing.",
         |now| one(Value::Gauge(now.cleaner_backlog.is_growing.into())),
     ),
-    counter("cleaner_rounds", "Completed compaction rounds.", |now| {
+    counter("cleaner_rounds", "Completed compaction passes.", |now| {
         one(Value::Counter(now.cleaned.rounds))
     }),
     counter(
@@ -89,7 +89,7 @@ pub(super) const SERIES: &[Series] = &[
     ),
     counter(
         "cleaner_left_bytes",
-        "Bytes that compaction has retained and rewritten.",
+        "Bytes that compaction has written. Pieces that it leaves unchanged do not count.",
         |now| one(Value::Counter(now.cleaned.left_bytes)),
     ),
     counter(

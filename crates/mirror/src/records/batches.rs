@@ -15,8 +15,7 @@ use crate::problems;
 
 /// The highest offset that is imported. It leaves offsets for producers after a promotion.
 pub(super) const OFFSET_MAX: i64 = i64::MAX / 2;
-/// Minimum size of a record: no key, value or headers. Bounds a batch's record count, from which
-/// compaction sizes its memory.
+/// Minimum size of a record: no key, value or headers. Bounds a batch's record count.
 const RECORD_BYTES_MIN: u64 = 7;
 
 /// Splits a response for `offset` into whole, valid batches, and the error that follows them, if

@@ -18,7 +18,7 @@ const SLOTS: i64 = 8;
 pub struct History {
     /// The last deletion time of records that the history no longer covers, in ms since 1970.
     pub(crate) forgotten_at_ms: i64,
-    /// When the controller last noticed a round of compaction, in ms since 1970.
+    /// When the controller last noticed a compaction, in ms since 1970.
     pub(crate) compacted_at_ms: i64,
     /// The deletions, oldest first. Each ends at the start offset of the next one, or of the log.
     pub(crate) deletions: Vec<Deletion>,

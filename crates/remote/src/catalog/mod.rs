@@ -78,7 +78,7 @@ pub struct Point {
     pub stable_offset: i64,
     /// The first offset that a group had not consumed yet, or `i64::MAX`.
     pub unconsumed_offset: i64,
-    /// The last round of compaction.
+    /// The number of the log's last compaction.
     pub round: u64,
     /// The offsets of consumer groups.
     pub offsets: Vec<GroupOffset>,
@@ -171,7 +171,7 @@ pub struct PartitionBackup {
     pub is_mirrored: bool,
 }
 
-/// The last round of compaction that can have removed records from the stable chain.
+/// The number of the last compaction that can have removed records from the stable chain.
 pub(crate) fn round_of(manifest: &Manifest) -> u64 {
     manifest
         .stable
