@@ -1,12 +1,12 @@
-//! Brokers crash at each step of a compaction round, as with kill -9. Afterwards all replicas must
-//! have the same records: the latest of each key.
+//! Brokers crash at each step of compaction, as with kill -9. Afterwards all replicas must have the
+//! same values: the latest of each key.
 
 use std::collections::BTreeMap;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use drave_storage::{Engine, EngineOptions, LogStore};
+use drave_storage::{Engine, EngineOptions, LogStore, SharedLog};
 
 use crate::cluster::Cluster;
 use crate::cluster::corruption::noise;
@@ -14,25 +14,26 @@ use crate::cluster::kafka::{Kafka, eventually};
 use crate::cluster::keyed::{StoredRecord, decoded, newest};
 use crate::cluster::keyed_writer::{KeyedWriter, live};
 
-/// The steps of a round, in order.
-const STEPS: [&str; 8] = [
-    "end-after-order",
+/// The steps from a permit to its settlement, in order.
+const STEPS: [&str; 7] = [
+    "end-after-permit",
     "end-after-keys",
     "end-after-batches",
-    "end-after-prefix",
-    "end-after-digests",
-    "end-after-confirmation",
     "end-after-replacement",
     "end-after-deletion",
+    "end-after-pass",
+    "end-after-reports",
 ];
 /// Each broker leads one partition.
 const PARTITIONS: i32 = 3;
-/// The next round removes tombstones, so an older value that outlives its tombstone would reappear.
+/// Tombstones expire at once, so an older value that outlives its tombstone would reappear.
 const CONFIGS: [(&str, &str); 3] = [
     ("cleanup.policy", "compact"),
     ("max.compaction.lag.ms", "1"),
     ("delete.retention.ms", "1"),
 ];
+/// A log has one key for each piece of its compacted prefix: this byte, and the piece's run.
+const PIECE_KEY: u8 = b'u';
 
 /// The remaining records of each partition, by its greatest key, which identifies the partition.
 type Partitions = BTreeMap<String, Vec<StoredRecord>>;
@@ -71,22 +72,38 @@ fn end_at(cluster: &mut Cluster, id: i32, step: &str) {
     cluster.wait_ready();
 }
 
-/// Reads each partition's latest compaction output from a stopped broker's data directory.
+/// Reads each partition's compacted prefix from a stopped broker's data directory.
 fn left(data: &Path) -> Partitions {
     let store = Engine::open(&data.join("store"), EngineOptions::default()).expect("the store");
     let mut partitions = Partitions::new();
     for group in store.groups().expect("groups") {
         let log = store.log(group).expect("a log");
-        let Some(run) = log.runs().expect("runs").into_iter().max() else {
-            continue;
-        };
-        let batches = log.read_run(run, 0, usize::MAX).expect("readable");
-        let left: Vec<StoredRecord> = batches.iter().flat_map(|it| decoded(&it.bytes)).collect();
+        let left = read_pieces(&log);
         let names = left.iter().filter_map(|record| record.pair.0.clone());
-        let name = names.max().expect("a key");
-        partitions.insert(name, left);
+        if let Some(name) = names.max() {
+            partitions.insert(name, left);
+        }
     }
     partitions
+}
+
+/// Reads the records of all pieces, in offset order. Other runs are replaced, and await deletion.
+fn read_pieces(log: &SharedLog) -> Vec<StoredRecord> {
+    let pieces = log.scan(&[PIECE_KEY], &[PIECE_KEY + 1], usize::MAX);
+    let mut records = Vec::new();
+    for (key, _) in pieces.expect("keys") {
+        let run = u64::from_be_bytes(key[1..].try_into().expect("a run"));
+        for batch in log.read_run(run, 0, usize::MAX).expect("readable") {
+            records.extend(decoded(&batch.bytes));
+        }
+    }
+    records.sort_by_key(|record| record.offset);
+    records
+}
+
+/// Omits the tombstones, which expire on each replica at another time.
+fn values(records: &[StoredRecord]) -> Vec<&StoredRecord> {
+    records.iter().filter(|it| it.pair.1.is_some()).collect()
 }
 
 #[test]
@@ -98,7 +115,7 @@ fn a_crash_at_any_compaction_step_keeps_the_latest_record_of_each_key() {
         let addresses = cluster.bootstrap();
         let kafka = || Kafka::new(&addresses);
         let mut writers = KeyedWriter::all(step, PARTITIONS, kafka);
-        // These records make the compaction output too large for a single write.
+        // With these records, a piece is too large for one read of the cleaner.
         for number in 0..2 {
             writers[0].write(format!("large{number}"), Some(noise(number, 600_000)));
         }
@@ -126,17 +143,11 @@ fn a_crash_at_any_compaction_step_keeps_the_latest_record_of_each_key() {
     cluster.nodes_mut().iter_mut().for_each(|node| node.kill());
     let replicas = [1, 2, 3].map(|id| left(&cluster.node(id).data()));
     for (name, (live_keys, _)) in &expected {
-        let first = replicas[0]
-            .get(name)
-            .unwrap_or_else(|| panic!("{name}: nothing"));
-        assert_eq!(
-            newest(first).len(),
-            first.len(),
-            "{name}: a key is there twice"
-        );
-        assert!(live(newest(first)) == *live_keys, "{name}: {first:?}");
-        for replica in &replicas[1..] {
-            assert!(replica.get(name) == Some(first), "{name}: replicas differ");
+        let logs = replicas.each_ref().map(|it| it.get(name).expect(name));
+        for log in logs {
+            assert_eq!(newest(log).len(), log.len(), "{name}: a key is there twice");
+            assert!(live(newest(log)) == *live_keys, "{name}: {log:?}");
+            assert!(values(log) == values(logs[0]), "{name}: replicas differ");
         }
     }
 }

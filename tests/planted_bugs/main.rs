@@ -197,12 +197,6 @@ fn dropping_tombstones_early_hides_deletions_from_slow_consumers() {
 }
 
 #[test]
-fn mixing_compaction_rounds_resurrects_deleted_keys() {
-    let found = ["deleted-key-came-back", "replicas-disagree"];
-    assert_found("mix-rounds", "compaction", &[], &found);
-}
-
-#[test]
 fn share_acknowledgements_without_a_quorum_cause_redelivery() {
     // Only records that a member holds when their leader is isolated can be redelivered. An
     // open transaction would block the members, so that they might hold none at that moment.

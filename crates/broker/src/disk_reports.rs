@@ -68,6 +68,10 @@ fn disk_load_max(broker: &Broker) -> f64 {
 /// Measures the space that is reserved for privileged users. A broker must call this before it
 /// serves requests, or it would report that space as used.
 pub async fn measure_privileged_bytes(broker: &Broker) {
+    // A store in memory has no file system.
+    if broker.store.never_blocks() {
+        return;
+    }
     let data = broker.config.data.clone();
     let measured = tokio::task::spawn_blocking(move || DiskSpace::privileged_bytes(&data));
     // Errors are ignored here, because the task that measures the free space logs them.
@@ -129,7 +133,8 @@ pub fn start(broker: Arc<Broker>) -> JoinHandle<()> {
     })
 }
 
-async fn run(broker: Arc<Broker>) {
+/// Polls the disks of live brokers until the task is aborted.
+pub(crate) async fn run(broker: Arc<Broker>) {
     let capacity = &broker.metadata.capacity;
     let mut is_unreadable = BTreeMap::new();
     let mut history = History::default();

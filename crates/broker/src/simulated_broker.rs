@@ -22,7 +22,7 @@ use drave_partition::disk::Disk;
 use drave_partition::isolation::Isolation;
 use drave_partition::log::read::{ReadRange, Records};
 use drave_partition::tiers::manifest::Manifest;
-use drave_raft::{GroupId, NodeConfig, PeerListener, RaftNode, ReplicaId, Security};
+use drave_raft::{GroupId, Levels, NodeConfig, PeerListener, RaftNode, ReplicaId, Security};
 use drave_registry::Internal;
 use drave_remote::Connector;
 use drave_storage::{DiskSpace, Ledger, SharedStore};
@@ -37,6 +37,9 @@ use crate::health::{Readiness, health};
 use crate::startup::assemble;
 use crate::{disk_reports, envelope};
 
+/// The interval between two measurements of a small disk, as on a real disk that is nearly full.
+const MEASURE_INTERVAL: Duration = Duration::from_millis(100);
+
 /// The state of a simulated broker that survives a restart.
 #[derive(Clone)]
 pub struct SimulatedDirectory {
@@ -44,7 +47,7 @@ pub struct SimulatedDirectory {
     pub id: u128,
     /// The id of the directory's cluster, once the broker has joined one.
     pub cluster_id: Arc<OnceLock<u128>>,
-    /// Store in the directory.
+    /// Store in the directory. Without a space ledger, its disk never fills up.
     pub store: SharedStore,
 }
 
@@ -55,7 +58,7 @@ pub struct SimulatedBroker {
     tasks: Vec<JoinHandle<()>>,
 }
 
-/// The state of a replica. Replicas with the same applied entries and compaction rounds are equal.
+/// The state of a replica. Replicas of an uncompacted log with the same applied entries are equal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaState {
     /// Offset of the first record.
@@ -64,14 +67,59 @@ pub struct ReplicaState {
     pub high_watermark: i64,
     /// Offset below which every transaction has ended.
     pub last_stable_offset: i64,
-    /// The replica's last compaction round, and the digest of its result.
-    pub cleaned: (u64, u64),
-    /// Offset up to which that round has compacted the log.
-    pub compacted_offset: i64,
-    /// Whether a compaction round is pending: unconfirmed, or not yet served by this replica.
-    pub has_open_round: bool,
+    /// How far the replica is compacted.
+    pub compaction: CompactionState,
     /// All record batches, as they are served to readers.
     pub batches: Bytes,
+}
+
+/// How far a replica is compacted. Below feature level 16, a round counts as a permit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CompactionState {
+    /// The number of the last permit that the replica has applied.
+    pub last_permit: u64,
+    /// The number of the last permit that all members have completed, as far as the replica knows.
+    pub settled_permit: u64,
+    /// The number of the last permit that the replica has completed.
+    pub completed_permit: u64,
+    /// The time of that permit, in ms since 1970.
+    pub completed_permit_ms: i64,
+    /// No record remains that a record before this offset has replaced.
+    pub clean_offset: i64,
+    /// Batches before this offset may be rewritten or removed.
+    pub prefix_end: i64,
+    /// Records before this offset may have replaced older ones, even if they are not applied yet.
+    pub replacing_end: i64,
+    /// Tombstones and markers before this offset may be removed.
+    pub expired_end: i64,
+}
+
+impl CompactionState {
+    fn of(replica: &Partition) -> CompactionState {
+        let prefix = replica.log.prefix();
+        let shared = replica.view.read();
+        CompactionState {
+            last_permit: shared.compaction_number(),
+            settled_permit: shared.permits.settled(),
+            completed_permit: prefix.status.completed.number,
+            completed_permit_ms: prefix.status.completed.now_ms,
+            clean_offset: prefix.status.clean_offset,
+            prefix_end: prefix.end.base_offset.0,
+            replacing_end: prefix.status.begun.end_offset(),
+            expired_end: prefix.status.expired_offset,
+        }
+    }
+}
+
+/// The members of a partition's Raft group, as one replica knows them.
+#[derive(Clone, Debug)]
+pub struct Membership {
+    /// The id of that replica.
+    pub replica: ReplicaId,
+    /// Its last applied index.
+    pub applied: Option<u64>,
+    /// The voters and the learners.
+    pub members: Vec<ReplicaId>,
 }
 
 /// The two tiers of a replica.
@@ -90,9 +138,11 @@ pub struct TierState {
 }
 
 impl SimulatedBroker {
-    /// Starts a broker that advertises `config.advertise`.
+    /// Starts a broker that advertises `config.advertise`, and supports the feature levels up to
+    /// `level_max`.
     pub async fn start(
         config: Config,
+        level_max: u16,
         directory: SimulatedDirectory,
         listener: PeerListener,
         security: Option<Arc<dyn Security>>,
@@ -114,7 +164,10 @@ impl SimulatedBroker {
             listener,
             peer_dead_after: Duration::from_millis(config.peer_dead_after_ms),
             peers_max: 16,
-            levels: KNOWN,
+            levels: Levels {
+                max: level_max,
+                ..KNOWN
+            },
             security,
         };
         let raft = RaftNode::start(node, store.clone()).await?;
@@ -128,10 +181,10 @@ impl SimulatedBroker {
             );
             Ok(())
         });
-        // The disk is in memory: it never fills up.
-        let ledger = Ledger::new(Some(0));
-        let (total, free) = (1 << 40, 1 << 39);
-        ledger.measure(|| Ok(DiskSpace { total, free }))?;
+        let ledger = match store.ledger() {
+            Some(ledger) => Arc::clone(ledger),
+            None => ledger_of_large_disk()?,
+        };
         let disk = Disk::of(ledger, config.node_id);
         let config = Arc::new(config);
         let started = assemble(
@@ -143,7 +196,12 @@ impl SimulatedBroker {
             persist_cluster_id,
             connector,
         );
-        let (broker, tasks) = started.await?;
+        let (broker, mut tasks) = started.await?;
+        if broker.store.ledger().is_some() {
+            disk_reports::serve(&broker);
+            tasks.push(tokio::spawn(disk_reports::run(broker.clone())));
+            tasks.push(tokio::spawn(measure_space(broker.store.clone())));
+        }
         let handlers = Arc::new(Handlers(broker.clone()));
         Ok(SimulatedBroker {
             server: SimulatedServer::new(
@@ -195,16 +253,30 @@ impl SimulatedBroker {
     /// Reads the replica of a partition.
     pub fn replica(&self, topic: &str, partition: i32) -> anyhow::Result<ReplicaState> {
         let replica = self.open_replica(topic, partition)?;
-        let (offsets, rounds) = (replica.view.offsets(), replica.view.read().rounds);
-        let prefix = replica.log.prefix();
+        let offsets = replica.view.offsets();
         Ok(ReplicaState {
             log_start_offset: offsets.log_start_offset,
             high_watermark: offsets.high_watermark,
             last_stable_offset: offsets.last_stable_offset,
-            cleaned: (prefix.round, prefix.digest),
-            compacted_offset: prefix.end.base_offset.0,
-            has_open_round: rounds.unconfirmed().is_some() || rounds.last() != prefix.round,
+            compaction: CompactionState::of(&replica),
             batches: read(&replica, offsets.log_start_offset, usize::MAX)?,
+        })
+    }
+
+    /// How far a replica is compacted.
+    pub fn compaction(&self, topic: &str, partition: i32) -> Option<CompactionState> {
+        let replica = self.partition(topic, partition)?;
+        Some(CompactionState::of(&replica))
+    }
+
+    /// The members of a partition, as this broker's replica knows them.
+    pub fn membership(&self, topic: &str, partition: i32) -> Option<Membership> {
+        let group = self.broker.raft.group(self.group(topic, partition)?)?;
+        let status = group.status();
+        Some(Membership {
+            replica: group.replica(),
+            applied: status.applied,
+            members: [status.voters, status.learners].concat(),
         })
     }
 
@@ -214,16 +286,17 @@ impl SimulatedBroker {
         read(&replica, offset, 1)
     }
 
-    /// Reads a replica from `offset` to its last stable offset, with the aborted transactions.
+    /// Reads a replica from `offset` towards its last stable offset, with the aborted transactions.
     pub fn read_committed(
         &self,
         topic: &str,
         partition: i32,
         offset: i64,
+        bytes_max: usize,
     ) -> anyhow::Result<Records> {
         let range = ReadRange {
             offset,
-            bytes_max: usize::MAX,
+            bytes_max,
             at_least_one: true,
             isolation: Isolation::ReadCommitted,
         };
@@ -233,6 +306,11 @@ impl SimulatedBroker {
     /// The log start offset of a replica.
     pub fn log_start_offset(&self, topic: &str, partition: i32) -> Option<i64> {
         Some(self.partition(topic, partition)?.view.log_start_offset())
+    }
+
+    /// The last stable offset of a replica.
+    pub fn last_stable_offset(&self, topic: &str, partition: i32) -> Option<i64> {
+        Some(self.partition(topic, partition)?.view.last_stable_offset())
     }
 
     /// The phase of a mirrored topic in this broker's metadata.
@@ -296,6 +374,28 @@ impl SimulatedBroker {
             .sum()
     }
 
+    /// The free bytes of the disk, according to its space ledger.
+    pub fn free_bytes(&self) -> u64 {
+        self.broker.partitions.disk.space().free
+    }
+
+    /// Whether this broker refuses producers for lack of disk space.
+    pub fn refuses_producers(&self) -> bool {
+        self.broker.partitions.disk.refusal().is_some()
+    }
+
+    /// Whether a follower refuses its leader's entries for lack of disk space.
+    pub fn refuses_entries(&self, topic: &str, partition: i32) -> bool {
+        let id = self.group(topic, partition);
+        let group = id.and_then(|id| self.broker.raft.group(id));
+        group.is_some_and(|it| it.refuses_entries())
+    }
+
+    /// The number of passes and copies that this process has postponed for lack of disk space.
+    pub fn compaction_postponements(&self) -> u64 {
+        self.broker.partitions.cleaning.postponements()
+    }
+
     /// The problems that `/health` reports.
     pub fn health_problems(&self) -> Vec<String> {
         let health = health(&self.broker, Readiness::InSync);
@@ -337,15 +437,14 @@ impl SimulatedBroker {
         Some([status.applied, status.last_index])
     }
 
-    /// Makes a replica purge records that its leader has deleted or compacted, as on a full disk.
+    /// Makes a replica purge records that its leader has deleted, as on a full disk.
     pub async fn purge_obsolete(&self, topic: &str, partition: i32) {
         if let Ok(replica) = self.open_replica(topic, partition) {
-            self.broker.partitions.adopt_early(&replica).await;
             self.broker.partitions.find_obsolete(&replica).await;
         }
     }
 
-    /// Keeps the cleaner from running rounds, as a large partition would.
+    /// Occupies a cleaner thread, as a large partition would.
     pub async fn occupy_cleaner(&self, duration: Duration) {
         self.broker.partitions.occupy_cleaner(duration).await;
     }
@@ -365,6 +464,24 @@ impl SimulatedBroker {
             task.abort();
         }
         self.broker.raft.shutdown().await;
+    }
+}
+
+fn ledger_of_large_disk() -> std::io::Result<Arc<Ledger>> {
+    let ledger = Ledger::new(Some(0));
+    let space = DiskSpace {
+        total: 1 << 40,
+        free: 1 << 39,
+    };
+    ledger.measure(|| Ok(space))?;
+    Ok(ledger)
+}
+
+/// Replaces [`Disk::watch`], whose blocking thread would make a run nondeterministic.
+async fn measure_space(store: SharedStore) {
+    loop {
+        tokio::time::sleep(MEASURE_INTERVAL).await;
+        store.measure_space().expect("a simulated disk");
     }
 }
 

@@ -4,19 +4,22 @@
 //! submitted before it began, and takes the disk's latency plus the time to write their bytes.
 
 use std::collections::VecDeque;
+use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use drave_storage::memory::{MemoryDisk, Sync};
 use drave_storage::{
-    Checkpoint, Completion, Entry, GroupId, GroupState, Log, LogStore, RunRecord, SharedLog,
-    StorageError, StoreActivity, Write,
+    Checkpoint, Completion, Entry, GroupId, GroupState, Ledger, Log, LogStore, RunRecord,
+    SharedLog, StorageError, StoreActivity, Write,
 };
 use tokio::sync::Notify;
 use tokio::time::sleep;
 use tracing::debug;
+
+use super::capacity::Capacity;
 
 /// Bytes of one group commit, unless a single write is larger.
 const COMMIT_BYTES_MAX: usize = 32 << 20;
@@ -92,6 +95,12 @@ struct Queue {
     is_uncached: bool,
 }
 
+/// The space accounting of a small disk, for one process.
+struct Space {
+    capacity: Arc<Capacity>,
+    ledger: Arc<Ledger>,
+}
+
 /// One node's disk. Clones share the state. A crash replaces the disk with a new instance.
 #[derive(Clone)]
 pub struct Disk {
@@ -100,6 +109,8 @@ pub struct Disk {
     injected_bug: InjectedBug,
     queue: Arc<Mutex<Queue>>,
     written: Arc<Notify>,
+    /// Unset for a disk that never fills up.
+    space: Arc<OnceLock<Space>>,
 }
 
 impl Disk {
@@ -110,6 +121,27 @@ impl Disk {
             injected_bug,
             queue: Arc::default(),
             written: Arc::default(),
+            space: Arc::default(),
+        }
+    }
+
+    /// Gives the disk a size and a space ledger, until the next crash.
+    pub fn set_capacity(&self, capacity: Arc<Capacity>) {
+        let ledger = Ledger::new(Some(capacity.reserve_bytes));
+        self.space.get_or_init(|| Space { capacity, ledger });
+        self.measure_space().unwrap();
+    }
+
+    /// Panics if a run of `bytes` does not fit, as a real store aborts the process.
+    fn assert_run_fits(&self, bytes: u64) {
+        if let Some(Space { capacity, .. }) = self.space.get() {
+            let used_bytes = capacity.used_bytes(&self.memory);
+            assert!(
+                used_bytes + bytes <= capacity.bytes,
+                "a run of {bytes} bytes overflows the disk of node {}: {used_bytes} of {} are used",
+                self.node,
+                capacity.bytes
+            );
         }
     }
 
@@ -214,6 +246,19 @@ impl LogStore for Disk {
         }
     }
 
+    fn ledger(&self) -> Option<&Arc<Ledger>> {
+        Some(&self.space.get()?.ledger)
+    }
+
+    fn measure_space(&self) -> io::Result<()> {
+        match self.space.get() {
+            Some(space) => space
+                .ledger
+                .measure(|| Ok(space.capacity.space(&self.memory))),
+            None => Ok(()),
+        }
+    }
+
     fn never_blocks(&self) -> bool {
         self.memory.never_blocks()
     }
@@ -234,6 +279,9 @@ struct DiskLog {
 impl DiskLog {
     fn enqueue(&self, write: Write, mut done: Option<Completion>) {
         log_write(self.disk.node, self.group, &write);
+        if matches!(write, Write::Run { .. }) {
+            self.disk.assert_run_fits(content_bytes(&write) as u64);
+        }
         let injected_bug = self.disk.injected_bug;
         let is_lost = injected_bug == InjectedBug::ForgetsVotes && matches!(write, Write::Vote(_));
         let early =

@@ -10,6 +10,7 @@
 // Tasks that a node spawns belong to its process.
 extern crate drave_simulation as tokio;
 
+pub mod capacity;
 pub mod disk;
 pub mod faults;
 pub mod nodes;

@@ -4,6 +4,7 @@
 //! With the feature `simulation`, the broker's crates import this crate under the name `tokio`.
 
 pub mod calls;
+pub mod cleaner_steps;
 mod tasks;
 
 pub use tokio::*;

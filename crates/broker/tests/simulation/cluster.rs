@@ -1,6 +1,6 @@
 //! The simulated cluster: the process of each broker, and the state that outlives it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use drave_broker::simulated_broker::{ReplicaState, SimulatedBroker, SimulatedDirectory};
 use drave_config::{Config, HostPort, Peers};
+use drave_metadata::state::feature_level::{BASELINE, KNOWN};
 use drave_remote::Connector;
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -17,6 +18,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tracing::info;
 use turmoil::net::TcpListener;
 
+use super::capacity::Capacity;
 use super::disk::{Disk, InjectedBug};
 use super::in_sync::{self, CatchingUp};
 use super::links::Links;
@@ -93,6 +95,10 @@ pub(crate) struct Cluster {
     pub(crate) local_clients: OnceLock<LocalClients>,
     /// If set, inter-broker connections use these links.
     pub(crate) links: OnceLock<Arc<Links>>,
+    /// If set, the size of each node's disk. Otherwise the disks never fill up.
+    pub(crate) capacities: OnceLock<Vec<Arc<Capacity>>>,
+    /// The nodes whose next process supports only the feature level of the previous release.
+    old_nodes: Mutex<BTreeSet<usize>>,
     /// The problems that each broker last reported in `/health`.
     pub(crate) health: Mutex<BTreeMap<usize, Vec<String>>>,
     /// The idle time before parking. In half of the runs, replicas are parked between writes.
@@ -132,6 +138,8 @@ impl Cluster {
             remote_storage: OnceLock::new(),
             local_clients: OnceLock::new(),
             links: OnceLock::new(),
+            capacities: OnceLock::new(),
+            old_nodes: Mutex::default(),
             health: Mutex::default(),
             park_after_ms: [20, 30_000][seed as usize % 2].into(),
             retention_check_ms: 500.into(),
@@ -152,6 +160,14 @@ impl Cluster {
 
     pub(crate) fn catching_up(&self) -> MutexGuard<'_, Option<CatchingUp>> {
         self.catching_up.lock().unwrap()
+    }
+
+    pub(crate) fn old_nodes(&self) -> MutexGuard<'_, BTreeSet<usize>> {
+        self.old_nodes.lock().unwrap()
+    }
+
+    pub(crate) fn random_node(&self) -> usize {
+        self.random(0..self.shape.nodes as u64) as usize
     }
 
     pub(crate) fn is_writing(&self) -> bool {
@@ -233,6 +249,9 @@ pub(crate) async fn run_node(
     let former = cluster.brokers.lock().unwrap().remove(&node);
     drop(former);
     let (id, cluster_id) = cluster.directories.lock().unwrap()[node].clone();
+    if let Some(capacities) = cluster.capacities.get() {
+        disk.set_capacity(Arc::clone(&capacities[node]));
+    }
     let directory = SimulatedDirectory {
         id,
         cluster_id,
@@ -249,8 +268,10 @@ pub(crate) async fn run_node(
         None => Arc::new(|url, _| unreachable!("{url} is opened without remote storage")),
     };
     let links = cluster.links.get().map(|links| links.endpoint(node));
-    let broker = SimulatedBroker::start(config, directory, peers, links, connector).await?;
-    let broker = Arc::new(broker);
+    let is_old = cluster.old_nodes().contains(&node);
+    let level_max = if is_old { BASELINE.0 } else { KNOWN.max };
+    let started = SimulatedBroker::start(config, level_max, directory, peers, links, connector);
+    let broker = Arc::new(started.await?);
     cluster.brokers.lock().unwrap().insert(node, broker.clone());
     tokio::spawn(in_sync::check(cluster.clone(), node, broker.clone()));
     tokio::spawn(poll_health(cluster.clone(), node, broker.clone()));

@@ -4,6 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use drave_client::Batch;
+use drave_partition::log::read::Records;
+use kafka_protocol::messages::ProducerId;
+use kafka_protocol::messages::fetch_response::AbortedTransaction;
 
 use super::cluster::TopicPartition;
 
@@ -120,6 +123,19 @@ pub(crate) fn records_of(batch: &Batch) -> Vec<ReadRecord> {
         }
     });
     read.collect()
+}
+
+/// Returns the records that a `read_committed` consumer takes from a replica's read at `offset`.
+pub(crate) fn committed_records(read: &Records, offset: i64) -> anyhow::Result<Vec<ReadRecord>> {
+    let mut batches = drave_client::batches(read.chunks.concat().into())?;
+    let aborted = read.aborted.iter().map(|it| {
+        AbortedTransaction::default()
+            .with_producer_id(ProducerId(it.producer_id))
+            .with_first_offset(it.first_offset)
+    });
+    drave_client::remove_aborted(&mut batches, aborted.collect());
+    let records = batches.iter().flat_map(records_of);
+    Ok(records.filter(|it| it.offset >= offset).collect())
 }
 
 /// Returns the records of a whole log, except those that the markers identify as aborted.

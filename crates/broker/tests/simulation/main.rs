@@ -15,6 +15,7 @@
 //! Those from 15,000,001 on run [`job_queue`].
 //! Seeds from 12,000,001 on run [`live_resets`].
 //! Seeds from 16,000,001 on run [`mirror::limits`], and from 17,000,001 on [`remote::fairness`].
+//! Seeds from 18,000,001 on run [`compaction`].
 
 #![allow(clippy::unwrap_used, reason = "a test program")]
 
@@ -27,6 +28,7 @@ mod cleaners;
 mod client;
 mod client_rules;
 mod cluster;
+mod compaction;
 mod consumer;
 mod copiers;
 mod delayed_rpcs;
@@ -53,8 +55,9 @@ mod share_consumers;
 mod share_session;
 mod transactional_producer;
 mod transactions;
+mod upgrade;
 
-use drave_simulation_harness::{disk, faults, nodes, seeds, trace};
+use drave_simulation_harness::{capacity, disk, faults, nodes, seeds, trace};
 
 use self::seeds::{assert_all_pass, assert_deterministic, run_here};
 
@@ -64,7 +67,7 @@ const SEEDS: u64 = 5;
 /// Runs a seed. Returns its summary and its violation.
 type Scenario = fn(u64) -> (String, Option<String>);
 /// The scenarios other than the main one, in ascending order of their seeds.
-const SCENARIOS: [(u64, Scenario); 13] = [
+const SCENARIOS: [(u64, Scenario); 14] = [
     (mirror::SEED_BASE, mirror::run),
     (remote::SEED_BASE, remote::run),
     (overload::SEED_BASE, overload::run),
@@ -78,6 +81,7 @@ const SCENARIOS: [(u64, Scenario); 13] = [
     (job_queue::SEED_BASE, job_queue::run),
     (mirror::limits::SEED_BASE, mirror::limits::run),
     (remote::fairness::SEED_BASE, remote::fairness::run),
+    (compaction::SEED_BASE, compaction::run),
 ];
 
 #[test]

@@ -17,7 +17,7 @@ use tokio::time::sleep;
 use tracing::info;
 
 use super::client::{Client, To, topic_name};
-use super::cluster::{Cluster, TopicPartition, all_places};
+use super::cluster::{Cluster, TopicPartition};
 
 const TIMEOUT_MS: i32 = 3_000;
 /// One request in N cancels a reassignment.
@@ -25,9 +25,8 @@ const CANCELLED: u64 = 4;
 /// An abandoned request can still take effect for this long.
 const LATE_MS: u64 = 2 * TIMEOUT_MS as u64;
 
-pub(crate) async fn run(cluster: Arc<Cluster>) {
+pub(crate) async fn run(cluster: Arc<Cluster>, places: Vec<TopicPartition>) {
     let mut client = Client::new(&cluster);
-    let places: Vec<TopicPartition> = all_places().collect();
     let all: Vec<BrokerId> = (1..=cluster.shape.nodes as i32).map(BrokerId).collect();
     let mut place = places[0];
     // Faults begin when all replicas are open.

@@ -29,7 +29,7 @@ const VALUE_BYTES_MAX: u64 = 200;
 /// Keys that are overwritten. Every third record has a key of its own.
 const KEYS: u64 = 6;
 /// Time in which a new topic is cleaned, unless a fault intervenes.
-const FIRST_ROUND: Duration = Duration::from_millis(1_000);
+const FIRST_PASS: Duration = Duration::from_millis(1_000);
 const POLL: Duration = Duration::from_millis(20);
 const IDLE_MS_MAX: u64 = 1_200;
 /// Number of groups per topic that commit large offset metadata, so that a coordinator's state
@@ -97,7 +97,7 @@ impl AgeingLog {
         }
     }
 
-    /// Checks a replica after the last write.
+    /// Checks a replica after the last write, once it has completed the last permit.
     pub(crate) fn check(
         &self,
         place: TopicPartition,
@@ -113,7 +113,7 @@ impl AgeingLog {
         let batches = drave_client::batches(replica.batches.clone());
         let batches = batches.map_err(|error| format!("{place:?}: {error}"))?;
         let records: Vec<_> = batches.iter().flat_map(records_of).collect();
-        let checked = self.check_range(&records, (start, end), replica.compacted_offset);
+        let checked = self.check_range(&records, (start, end), replica.compaction.clean_offset);
         checked.map_err(|what| format!("{place:?} with offsets {start}..{end}: {what}"))
     }
 }
@@ -150,11 +150,10 @@ impl Operator {
         let producer = Producer::init(&mut self.client, None).await;
         let mut producer = producer.map_err(|error| format!("no producer id: {error}"))?;
         self.write(&mut producer).await?;
-        // Further compaction rounds would hide bugs in a log that keeps the compacted prefix of an
-        // earlier round.
+        // Further passes would hide bugs in a log that keeps an old compacted prefix.
         let is_compacted_once = self.place == TRIMMED && self.cluster.random(0..3) > 0;
         if is_compacted_once {
-            sleep(FIRST_ROUND).await;
+            sleep(FIRST_PASS).await;
             self.alter_configs(vec![("cleanup.policy", "delete")])
                 .await?;
         }

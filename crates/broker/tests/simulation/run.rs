@@ -13,6 +13,7 @@ use rand::{RngExt, SeedableRng};
 use tracing::info;
 use turmoil::Sim;
 
+use super::cleaners::Cleaners;
 use super::client::Client;
 use super::cluster::{
     AGEING, COPIES, Cluster, EXPIRING, LEDGER, LEDGER_PARTITIONS, PLACES, STATE, TRIMMED,
@@ -22,8 +23,8 @@ use super::faults::Faults;
 use super::in_sync::CatchingUp;
 use super::nodes::{Shape, name, step};
 use super::{
-    admin, call_faults, cleaners, consumer, copiers, history, members, producer, reassignments,
-    replicas, retention, share_consumers, trace, transactions,
+    admin, call_faults, consumer, copiers, history, members, producer, reassignments, replicas,
+    retention, share_consumers, trace, transactions, upgrade,
 };
 
 const FORMED_MS_MAX: u64 = 30_000;
@@ -34,8 +35,8 @@ const FAULTS_MS: u64 = 12_000;
 const PROGRESS_MS_MAX: u64 = 25_000;
 /// Every client must finish within this time after the writes are stopped.
 const FINISH_MS_MAX: u64 = 25_000;
-/// After this time, no transaction may be open and all replicas must be equal. A replica whose
-/// compaction failed waits 10 s before it retries.
+/// After this time, no transaction may be open and all replicas must have the same records. A
+/// replica whose compaction failed waits 10 s before it retries.
 pub(crate) const SETTLED_MS_MAX: u64 = 60_000;
 const SETTLED_POLL_MS: u64 = 100;
 const READ_MS_MAX: u64 = 20_000;
@@ -43,6 +44,8 @@ const READ_MS_MAX: u64 = 20_000;
 const STOP_MS: u64 = 200;
 /// Replicas purge deleted records within this time.
 const PURGE_MS: u64 = 600;
+/// One seed in N begins at the feature level of the previous release.
+const UPGRADED: u64 = 4;
 const PRODUCERS: usize = 2;
 /// One entry per client; two clients share an id.
 const TRANSACTIONAL_IDS: [&str; 3] = ["shared", "shared", "alone"];
@@ -85,7 +88,7 @@ pub(crate) struct Outcome {
     committed: usize,
     copied: usize,
     shared: usize,
-    rounds: u64,
+    permits: u64,
     ended_ms: u64,
 }
 
@@ -93,7 +96,7 @@ impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "seed {} trace {:016x} faults {} acknowledged {} committed {} copied {} shared {} rounds {} ended_ms {}",
+            "seed {} trace {:016x} faults {} acknowledged {} committed {} copied {} shared {} permits {} ended_ms {}",
             self.seed,
             self.trace,
             self.faults,
@@ -101,7 +104,7 @@ impl fmt::Display for Outcome {
             self.committed,
             self.copied,
             self.shared,
-            self.rounds,
+            self.permits,
             self.ended_ms
         )
     }
@@ -113,7 +116,14 @@ pub(crate) fn run(seed: u64) -> Outcome {
     let mut run = Run::new(seed, &mut rng);
     let cluster = run.host_clients(run_clients);
     call_faults::inject(cluster.clone(), 6);
-    cleaners::inject(&cluster);
+    if cluster.random(0..2) == 0 {
+        // Room for 3, 6 and 12 keys.
+        cluster.key_buffer_bytes.store(96, Ordering::Relaxed);
+    }
+    Cleaners::inject(&cluster).occupy_threads();
+    if seed.is_multiple_of(UPGRADED) {
+        upgrade::start_with_old_brokers(&cluster);
+    }
     let failed = run.drive(rng.random()).err();
     let oracle = cluster.oracle();
     Outcome {
@@ -125,7 +135,7 @@ pub(crate) fn run(seed: u64) -> Outcome {
         committed: oracle.committed_count(),
         copied: oracle.copied_count(),
         shared: oracle.shared.accepted_count(),
-        rounds: run.rounds,
+        permits: run.permits,
         ended_ms: trace::now_ms(),
     }
 }
@@ -173,7 +183,11 @@ async fn run_clients(cluster: Arc<Cluster>) -> turmoil::Result {
     }
     // Partitions that are not reassigned are more exposed to the other faults.
     if cluster.random(0..2) == 0 {
-        spawn(Box::pin(reassignments::run(cluster.clone())));
+        let places = all_places().collect();
+        spawn(Box::pin(reassignments::run(cluster.clone(), places)));
+    }
+    if !cluster.old_nodes().is_empty() {
+        spawn(Box::pin(upgrade::finalize(cluster.clone())));
     }
     cluster.is_formed.store(true, Ordering::Relaxed);
     consumer::read_the_rest(cluster, &TRANSACTIONAL_IDS[1..]).await;
@@ -200,7 +214,7 @@ pub(crate) struct Run<'a> {
     pub(crate) sim: Sim<'a>,
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) faults: usize,
-    rounds: u64,
+    permits: u64,
 }
 
 impl Run<'_> {
@@ -224,7 +238,7 @@ impl Run<'_> {
             sim,
             cluster,
             faults: 0,
-            rounds: 0,
+            permits: 0,
         }
     }
 
@@ -287,7 +301,10 @@ impl Run<'_> {
             let is_formed = cluster.is_formed.load(Ordering::Relaxed);
             is_formed && all_places().all(|place| cluster.replicas(place).is_ok())
         })?;
-        let mut faults = self.run_faults(seed, FAULTS_MS, |_, _| {})?;
+        let upgrade_ms = trace::now_ms() + FAULTS_MS / 2;
+        let mut faults = self.run_faults(seed, FAULTS_MS, |sim, faults| {
+            upgrade::restart_old_brokers(&cluster, upgrade_ms, sim, faults);
+        })?;
         self.faults = faults.count();
         info!(target: "simulation", "all faults have ended");
         let ended = trace::now_ms();
@@ -353,8 +370,8 @@ impl Run<'_> {
         self.run_for(SETTLED_POLL_MS)
     }
 
-    /// Runs until the replicas of each group are equal and have recovered `before`, their state
-    /// before a restart. Then checks every offset of every replica. Returns the partitions' states.
+    /// Runs until the replicas of each group agree and have recovered `before`, their state before
+    /// a restart. Then checks every offset of every replica. Returns the partitions' states.
     fn settle(
         &mut self,
         before: &BTreeMap<TopicPartition, ReplicaState>,
@@ -366,7 +383,11 @@ impl Run<'_> {
             let state = self.poll(deadline_ms, || {
                 let state = replicas::settled(&cluster, place)?;
                 let progress = |it: &ReplicaState| {
-                    [it.log_start_offset, it.high_watermark, it.compacted_offset]
+                    [
+                        it.log_start_offset,
+                        it.high_watermark,
+                        it.compaction.clean_offset,
+                    ]
                 };
                 let (now, then) = (progress(&state), before.get(&place).map(progress));
                 if then.is_some_and(|then| then.iter().zip(now).any(|(then, now)| now < *then)) {
@@ -380,8 +401,8 @@ impl Run<'_> {
                 }
                 Ok(state)
             })?;
-            replicas::check_every_offset(&cluster, place, &state)?;
-            self.rounds = self.rounds.max(state.cleaned.0);
+            replicas::check_every_offset(&cluster, place)?;
+            self.permits = self.permits.max(state.compaction.last_permit);
             states.insert(place, state);
         }
         self.poll(deadline_ms, || replicas::check_internal_groups(&cluster))?;

@@ -8,13 +8,11 @@ use drave_broker::simulated_broker::{ReplicaState, SimulatedBroker};
 use drave_metadata::state::mirrors::Phase;
 use drave_protocol::batch_layout::PATCHED_BYTES;
 use drave_protocol::batches::Batches;
-use kafka_protocol::messages::ProducerId;
-use kafka_protocol::messages::fetch_response::AbortedTransaction;
 
 use super::model::{PLACES, Scenario, places};
 use super::source_log::SourceLog;
 use crate::cluster::{EXPIRING, STATE, TopicPartition};
-use crate::history::{ReadRecord, records_of};
+use crate::history::{ReadRecord, committed_records};
 
 /// Checks that the topics of a promotion change their phase together, and become writable only
 /// after all their imports have ended. Returns whether a decided promotion is incomplete.
@@ -108,26 +106,16 @@ pub(super) fn check_replica(
     };
     let is_complete = check_batches(log, place, &state, deleted_to..end)? >= state.high_watermark;
     let from = deleted_to.min(state.last_stable_offset).max(start);
-    let (true, Ok(read)) = (is_complete, broker.read_committed(place.0, place.1, from)) else {
+    let read = broker.read_committed(place.0, place.1, from, usize::MAX);
+    let (true, Ok(read)) = (is_complete, read) else {
         return Ok(None);
     };
-    let mut batches = drave_client::batches(read.chunks.concat().into())?;
-    let aborted = read.aborted.iter().map(|it| {
-        AbortedTransaction::default()
-            .with_producer_id(ProducerId(it.producer_id))
-            .with_first_offset(it.first_offset)
-    });
-    drave_client::remove_aborted(&mut batches, aborted.collect());
-    let records = batches
-        .iter()
-        .flat_map(records_of)
-        .filter(|it| it.offset >= from);
-    let records: Vec<_> = records.collect();
-    // A replica that has restarted, or has copied its leader's compacted prefix, has that prefix
-    // before it applies its Raft log. Until then, the records that supersede the compacted ones can
-    // be above its last stable offset.
+    let records = committed_records(&read, from)?;
+    // A replica that has restarted, or has copied from another replica's compacted prefix, has that
+    // prefix before it applies its Raft log. Until then, the records that supersede the compacted
+    // ones can be above its last stable offset.
     let import_end = model.import_ends.get(&place).copied().unwrap_or(i64::MAX);
-    let hidden = state.last_stable_offset..state.compacted_offset.min(import_end);
+    let hidden = state.last_stable_offset..state.compaction.replacing_end.min(import_end);
     let offsets = from..state.last_stable_offset.min(end);
     check_committed(log, place, &records, offsets, hidden, end).with_context(|| {
         format!(
@@ -166,7 +154,7 @@ fn check_batches(
         }
         // Local compaction rewrites batches, and empty batches fill gaps.
         ensure!(
-            place.0 == STATE && (base < state.compacted_offset || batch.record_count == 0),
+            place.0 == STATE && (base < state.compaction.prefix_end || batch.record_count == 0),
             "the batch at offset {base} differs from the source's"
         );
         for record in drave_client::records(&batch)? {
@@ -230,7 +218,7 @@ pub(super) fn check_committed(
     Ok(())
 }
 
-/// Checks all replicas of a promoted partition, which are equal to `state`.
+/// Checks all replicas of a promoted partition, which have the same records as `state`.
 pub(super) fn check_settled(
     scenario: &Scenario,
     place: TopicPartition,

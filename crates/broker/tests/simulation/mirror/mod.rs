@@ -32,6 +32,7 @@ use tracing::info;
 
 use self::application::ORDERS;
 use self::model::{PLACES, Scenario};
+use crate::cleaners::Cleaners;
 use crate::faults::Faults;
 use crate::replicas;
 use crate::run::{Run, SETTLED_MS_MAX};
@@ -62,6 +63,7 @@ struct Migration<'a> {
 pub(crate) fn run(seed: u64) -> (String, Option<String>) {
     let run = Run::new(seed, &mut StdRng::seed_from_u64(seed));
     let scenario = Scenario::new(run.cluster.clone(), seed - SEED_BASE);
+    Cleaners::inject(&run.cluster);
     Mirroring::simulate_source(source::dial(scenario.clone()));
     let mut migration = Migration {
         run,
@@ -197,20 +199,18 @@ impl Migration<'_> {
         Ok(is_promoting)
     }
 
-    /// Runs until all replicas are equal and complete.
+    /// Runs until all replicas are complete and have the same records.
     fn settle(&mut self) -> Result<(), String> {
         let (scenario, deadline_ms) = (&self.scenario, now_ms() + SETTLED_MS_MAX);
         let cluster = &scenario.cluster;
         for place in PLACES {
-            let state = self.run.poll(deadline_ms, || {
+            self.run.poll(deadline_ms, || {
                 let state = replicas::settled(cluster, place)?;
                 // Equal replicas may all be behind after a restart.
                 let checked = checker::check_settled(scenario, place, &state);
-                checked
-                    .map(|()| state)
-                    .map_err(|error| format!("{place:?}: {error:#}"))
+                checked.map_err(|error| format!("{place:?}: {error:#}"))
             })?;
-            replicas::check_every_offset(cluster, place, &state)?;
+            replicas::check_every_offset(cluster, place)?;
         }
         self.run
             .poll(deadline_ms, || replicas::check_internal_groups(cluster))

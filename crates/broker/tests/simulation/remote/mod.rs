@@ -33,6 +33,7 @@ use self::model::{COLLECTOR_MS, COMPACTED, PLACES, Scenario, TEMPORARY, TOGGLED}
 use self::store::Method::{Delete, List, Put, Verify};
 use self::store::Moment::{AfterResponse, BeforeEffect, BeforeResponse};
 use self::store::{FAULTS, Health, Hold, Step};
+use crate::cleaners::Cleaners;
 use crate::cluster::TopicPartition;
 use crate::run::Run;
 use crate::trace::{self, now_ms};
@@ -106,6 +107,7 @@ fn run_with(
 /// Runs the stages that `seed` selects. Any 4 consecutive seeds cover every stage.
 fn drive(driver: &mut Driver<'_>, seed: u64) -> Result<()> {
     let scenario = driver.scenario.clone();
+    Cleaners::inject(&scenario.cluster);
     scenario.model().has_short_timeouts = matches!(seed % 4, 0 | 3);
     driver.await_first_backup()?;
     driver.stage("topic creation", operator::create_topics(scenario.clone()))?;
