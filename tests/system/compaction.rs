@@ -3,11 +3,13 @@
 
 mod backlog;
 mod faults;
-mod handover;
 mod oracle;
 mod policies;
+mod reassignments;
 mod settings;
 mod shares;
+mod stuck;
+mod tombstones;
 mod transactions;
 
 use std::collections::BTreeMap;
@@ -21,16 +23,20 @@ use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::keyed::{
     CODECS, KeyedBatch, Pair, StoredRecord, newest, pair, read, read_from,
 };
-use crate::cluster::{self, Shared, Target};
+use crate::cluster::{self, Cluster, Shared, Target};
 use crate::names::unique;
+use crate::topics::log_dir_bytes;
 
-/// Makes leaders check for due compaction rounds continuously.
+/// Makes leaders check continuously whether compaction is due.
 const FLAGS: &[&str] = &["--log-cleaner-backoff-ms=50"];
-/// Topic configs that trigger a compaction round as soon as there is a new record.
+/// Topic configs that trigger compaction as soon as there is a new record.
 const COMPACTED: [(&str, &str); 2] = [
     ("cleanup.policy", "compact"),
     ("max.compaction.lag.ms", "1"),
 ];
+
+/// The topic of the tests that have their own cluster.
+const TOPIC: &str = "accounts";
 
 fn shared() -> &'static Target {
     static COMPACTING: Shared = Shared::with(FLAGS);
@@ -47,11 +53,51 @@ fn write(kafka: &Kafka, topic: &str, pairs: &[Pair]) -> i64 {
     appended.base_offset
 }
 
+/// Whether a broker has compacted its replica of a partition up to `offset`.
+pub(crate) fn has_compacted(
+    cluster: &Cluster,
+    id: i32,
+    topic: &str,
+    partition: i32,
+    offset: i64,
+) -> bool {
+    let labels = format!("{{topic=\"{topic}\",partition=\"{partition}\"}}");
+    let line = format!("drave_partition_compacted_offset{labels} {offset}\n");
+    cluster.node(id).metrics().contains(&line)
+}
+
+/// Waits until each of the brokers has compacted partition 0 of [`TOPIC`] up to `offset`.
+fn wait_compacted(cluster: &Cluster, ids: &[i32], offset: i64) {
+    for &id in ids {
+        eventually(&format!("broker {id} to compact up to {offset}"), || {
+            has_compacted(cluster, id, TOPIC, 0, offset).then_some(())
+        });
+    }
+}
+
+/// Waits until a broker's replica of [`TOPIC`] is smaller than `bytes`.
+fn wait_smaller(cluster: &Cluster, id: i32, bytes: i64) {
+    let kafka = Kafka::new(&cluster.address(id));
+    eventually(&format!("broker {id} to purge its log"), || {
+        (log_dir_bytes(&kafka, TOPIC) < bytes).then_some(())
+    });
+}
+
+/// Lifts the rate limit of a broker's cleaner.
+pub(crate) fn release_cleaner(cluster: &Cluster, id: i32) {
+    let limit = "log.cleaner.io.max.bytes.per.second=1000000000";
+    let output = cluster.cli(
+        id,
+        &format!("cluster config --broker {id} --config {limit}"),
+    );
+    assert!(output.status.success(), "{output:?}");
+}
+
 /// Waits until exactly these records remain in partition 0.
 fn wait_remaining(kafka: &Kafka, topic: &str, expected: &[(i64, Pair)]) -> Vec<StoredRecord> {
     let mut last = Vec::new();
     let found = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        eventually("a round of cleaning", || {
+        eventually("compaction", || {
             last = read(kafka, topic, 0);
             let pairs = last.iter().map(|left| (left.offset, left.pair.clone()));
             pairs.eq(expected.iter().cloned()).then_some(())
@@ -127,7 +173,7 @@ fn a_tombstone_is_removed_after_its_retention() {
     write(&kafka, &topic, &[pair("a", "1"), pair("b", "1")]);
     write(&kafka, &topic, &[deleted("a")]);
     // Consumers see the tombstone first. After its retention, the next record triggers another
-    // round.
+    // pass.
     wait_remaining(&kafka, &topic, &[(1, pair("b", "1")), (2, deleted("a"))]);
     eventually("the deletion to go", || {
         write(&kafka, &topic, &[pair("c", "1")]);

@@ -6,9 +6,11 @@
 //! message.
 
 mod cleaner;
+mod compacted_replicas;
 mod deletion;
 mod followers;
 mod reserve;
+mod table;
 
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};

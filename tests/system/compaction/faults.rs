@@ -1,4 +1,4 @@
-//! Compacted topics on brokers that are killed during rounds, lose their disks, or read corrupt
+//! Compacted topics on brokers that are killed during passes, lose their disks, or read corrupt
 //! data.
 
 use std::fs;
@@ -7,7 +7,6 @@ use std::path::Path;
 use drave_storage::{Engine, EngineOptions, LogStore, Write};
 
 use super::*;
-use crate::cluster::Cluster;
 use crate::cluster::corruption::{files, flip_after, flip_payload, noise};
 use crate::cluster::keyed_writer::KeyedWriter;
 use crate::cluster::reassignments::{
@@ -18,10 +17,9 @@ use crate::lost_disk::lose_disk;
 use crate::recover::wait_held;
 use crate::steps::StartBrokers;
 use crate::topics::configs::alter;
-use crate::topics::log_dir_bytes;
 
-const TOPIC: &str = "accounts";
 const PARTITIONS: i32 = 3;
+const COPIED: &str = "copied the compacted log of another replica";
 
 fn writers(cluster: &Cluster) -> Vec<KeyedWriter> {
     KeyedWriter::all(TOPIC, PARTITIONS, || cluster.kafka())
@@ -35,17 +33,18 @@ fn logged(cluster: &Cluster, words: &str) -> bool {
     })
 }
 
+/// Asserts that no compacted log has lost records, and that the replicas have the same keys.
 fn assert_agreed(cluster: &Cluster) {
-    for words in ["differs from the majority", "agrees on the result"] {
-        assert!(!logged(cluster, words), "{words}");
-    }
+    assert!(!logged(cluster, "lacks records"));
+    let verified = cluster.cli(1, &format!("cluster verify {TOPIC}"));
+    assert!(verified.status.success(), "{verified:?}");
 }
 
 #[test]
 fn kills_during_compaction_neither_lose_nor_resurrect_keys() {
     let mut cluster = Cluster::start_with(3, FLAGS);
-    // The next round removes tombstones, so an older value that outlives its tombstone would
-    // reappear.
+    // Tombstones expire whenever all brokers are up, so an older value that outlives its tombstone
+    // would reappear.
     let configs = [&COMPACTED[..], &[("delete.retention.ms", "1")]].concat();
     cluster.kafka().create(TOPIC, PARTITIONS, &configs);
     let mut writers = writers(&cluster);
@@ -78,7 +77,7 @@ fn kills_during_compaction_neither_lose_nor_resurrect_keys() {
     assert_agreed(&cluster);
 }
 
-/// Deletes the first batch of each compacted log of a stopped broker, as a bug could.
+/// Deletes the first batch of each piece of a stopped broker, as a bug could.
 fn forget_first_batches(data: &Path) -> usize {
     let store = Engine::open(&data.join("store"), EngineOptions::default()).expect("the store");
     let mut forgotten = 0;
@@ -95,7 +94,7 @@ fn forget_first_batches(data: &Path) -> usize {
 }
 
 #[test]
-fn a_diverged_replica_is_reported_and_rebuilt() {
+fn a_replica_that_has_lost_a_compacted_batch_copies_the_log_of_another() {
     let mut cluster = Cluster::start_with(3, FLAGS);
     let kafka = cluster.kafka();
     kafka.create(TOPIC, 1, &COMPACTED);
@@ -103,22 +102,17 @@ fn a_diverged_replica_is_reported_and_rebuilt() {
         write(&kafka, TOPIC, &[pair(key, "1")]);
     }
     let leader = kafka.leaders(TOPIC).expect("leaders")[&0];
-    let compacted = "drave_partition_compacted_offset{topic=\"accounts\",partition=\"0\"} 3";
-    eventually("a complete compacted log", || {
-        let metrics = cluster.node(leader).metrics();
-        metrics.contains(compacted).then_some(())
-    });
+    wait_compacted(&cluster, &[1, 2, 3], 3);
     assert!(cluster.node_mut(leader).terminate().success());
-    // The previous compaction round's output may still exist, so there can be two logs.
-    assert!((1..=2).contains(&forget_first_batches(&cluster.node(leader).data())));
+    assert!(forget_first_batches(&cluster.node(leader).data()) > 0);
     cluster.start_and_wait([leader]);
     write(&kafka, TOPIC, &[pair("d", "1")]);
     let line = eventually("the replica to be rebuilt", || {
         let log = fs::read_to_string(cluster.node(leader).log()).expect("a log");
         let mut lines = log.lines().map(str::to_owned);
-        lines.find(|line| line.contains("differs from the majority"))
+        lines.find(|line| line.contains(COPIED))
     });
-    for word in ["ERROR", "group=g", "topic=\"accounts\"", "offset=4"] {
+    for word in ["topic=\"accounts\"", "partition=0"] {
         assert!(line.contains(word), "{word}: {line}");
     }
     eventually("the broker to lead again what it prefers to lead", || {
@@ -126,16 +120,6 @@ fn a_diverged_replica_is_reported_and_rebuilt() {
     });
     let expected = ["a", "b", "c", "d"].map(|key| pair(key, "1"));
     wait_remaining(&kafka, TOPIC, &(0..).zip(expected).collect::<Vec<_>>());
-}
-
-/// Waits until each of the brokers serves a compacted log of partition 0 that ends at `offset`.
-pub(super) fn wait_compacted(cluster: &Cluster, ids: &[i32], offset: i64) {
-    let labels = format!("{{topic=\"{TOPIC}\",partition=\"0\"}}");
-    let line = format!("drave_partition_compacted_offset{labels} {offset}\n");
-    eventually("a compacted log on every broker", || {
-        let mut metrics = ids.iter().map(|id| cluster.node(*id).metrics());
-        metrics.all(|text| text.contains(&line)).then_some(())
-    });
 }
 
 /// Appends more than one checkpoint interval of records.
@@ -147,10 +131,7 @@ fn write_past_a_checkpoint(kafka: &Kafka) {
 
 /// Waits until a broker has purged most of what [`write_past_a_checkpoint`] wrote.
 fn wait_purged(cluster: &Cluster, id: i32) {
-    let kafka = Kafka::new(&cluster.address(id));
-    eventually("the log to be purged", || {
-        (log_dir_bytes(&kafka, TOPIC) < 10_000_000).then_some(())
-    });
+    wait_smaller(cluster, id, 10_000_000);
 }
 
 #[test]
@@ -206,7 +187,7 @@ fn a_corrupt_compacted_log_is_copied_only_after_every_replica_was_tried() {
     cluster.start_and_wait([3]);
     wait_fully_replicated(&cluster, 3);
     let log = fs::read_to_string(cluster.node(3).log()).expect("a log");
-    assert_eq!(log.matches("discarding the copy").count(), 2, "{log}");
+    assert_eq!(log.matches("trying the other replicas").count(), 2, "{log}");
     assert!(
         log.contains("no replica has an intact compacted log"),
         "{log}"
@@ -250,16 +231,13 @@ fn delete_a_lost_entry(holders: &[i32]) {
     cluster.start_and_wait([1, 2, 3]);
     let (error, message) = alter(&kafka, TOPIC, "cleanup.policy", "compact,delete");
     assert_eq!(error, code::NONE, "{message}");
-    eventually("a round that fails on every holder", || {
+    eventually("a pass that fails on every holder", || {
         let log = |id| fs::read_to_string(cluster.node(id).log()).expect("a log");
         let has_failed = |id| log(id).contains("log compaction failed");
         holders.iter().copied().all(has_failed).then_some(())
     });
 
     assert_eq!(kafka.delete_before(TOPIC, 21), (code::NONE, 21));
-    eventually("the round to restart", || {
-        logged(&cluster, "log compaction continues").then_some(())
-    });
     wait_compacted(&cluster, &[1, 2, 3], 41);
     lose_disk(&mut cluster, 3);
     cluster.start_and_wait([3]);
@@ -272,7 +250,7 @@ fn delete_a_lost_entry(holders: &[i32]) {
 }
 
 #[test]
-fn a_new_replica_that_needs_over_a_minute_to_catch_up_copies_the_prefix_once() {
+fn a_throttled_new_replica_catches_up_although_its_leader_compacts_the_entries_that_it_lacks() {
     let cluster = Cluster::start_with(3, FLAGS);
     let kafka = cluster.kafka();
     // The erasure lag makes the leader purge all that it may.
@@ -285,9 +263,7 @@ fn a_new_replica_that_needs_over_a_minute_to_catch_up_copies_the_prefix_once() {
     wait_reassigned(&kafka, TOPIC);
     write_past_a_checkpoint(&kafka);
     wait_compacted(&cluster, &[1], 24);
-    eventually("the log to be purged", || {
-        (log_dir_bytes(&Kafka::new(&cluster.address(1)), TOPIC) < 1_000_000).then_some(())
-    });
+    wait_smaller(&cluster, 1, 1_000_000);
     let set_policy =
         |policy| assert_eq!(alter(&kafka, TOPIC, "cleanup.policy", policy).0, code::NONE);
     set_policy("delete");
@@ -296,13 +272,15 @@ fn a_new_replica_that_needs_over_a_minute_to_catch_up_copies_the_prefix_once() {
     start_reassignment(&kafka, TOPIC, 1, &[1, 2]);
     let copies = || {
         let log = fs::read_to_string(cluster.node(2).log()).expect("a log");
-        log.matches("copied the compacted log").count()
+        log.matches(COPIED).count()
     };
     eventually("a copy", || (copies() > 0).then_some(()));
     set_policy("compact");
     wait_reassigned_within(&kafka, TOPIC, Duration::from_secs(300));
-    assert_eq!(copies(), 1);
+    assert!(copies() <= 2, "at most one copy for each compaction");
+    wait_compacted(&cluster, &[1, 2], 48);
     wait_purged(&cluster, 1);
+    assert_agreed(&cluster);
 }
 
 /// Number of data directories that a broker has quarantined.
@@ -333,15 +311,13 @@ fn a_lost_disk_and_a_flipped_bit_are_repaired_from_other_compacted_logs() {
     let led = kafka.leaders(TOPIC).expect("leaders")[&0];
     // The next leader sends its compacted log only if it has purged the start of its Raft log.
     wait_compacted(&cluster, &[1, 2, 3], kafka.end(TOPIC, 0));
-    for address in cluster.addresses() {
-        eventually("the start of the log to be purged", || {
-            (log_dir_bytes(&Kafka::new(&address), TOPIC) < 48 * 800_000).then_some(())
-        });
+    for id in 1..=3 {
+        wait_smaller(&cluster, id, 48 * 800_000);
     }
     lose_disk(&mut cluster, led);
     cluster.start_and_wait([led]);
     wait_fully_replicated(&cluster, led);
-    assert!(logged(&cluster, "copied the compacted log of the leader"));
+    assert!(logged(&cluster, COPIED));
 
     // Restart twice, because the first restart only moves the journal's entries to tables.
     for _ in 0..2 {
@@ -354,18 +330,18 @@ fn a_lost_disk_and_a_flipped_bit_are_repaired_from_other_compacted_logs() {
     tables.retain(|path| path.extension().is_some_and(|kind| kind == "sst"));
     flip_after(&tables, &noise(47, 60));
     cluster.node_mut(led).start();
-    // The next round reads all of the compacted log.
+    // The next pass reads all of the compacted log.
     writers[0].write("small".to_owned(), Some("2".to_owned()));
     eventually("the corruption to be detected", || {
         (quarantined(&data) == 1).then_some(())
     });
     cluster.wait_ready();
     wait_fully_replicated(&cluster, led);
+    assert_agreed(&cluster);
     // The broker regains its preferred leaderships, and another broker is down.
     let other = (1..=3).find(|id| *id != led).expect("another broker");
     cluster.node_mut(other).kill();
     for writer in &writers {
         writer.check(&Kafka::new(&cluster.bootstrap_without(other)));
     }
-    assert_agreed(&cluster);
 }

@@ -155,7 +155,7 @@ impl History {
 /// Writes a history to both clusters, and waits until exactly the expected records remain in both.
 fn compare(seed: u64, ours: &Kafka, theirs: &Kafka) {
     let topic = unique(&format!("oracle-{seed}"));
-    // Half of the histories keep tombstones; in the others, the next round removes them.
+    // Half of the histories keep tombstones; in the others, they expire at once.
     let keeps_deletions = seed.is_multiple_of(2);
     let retention = if keeps_deletions { "86400000" } else { "0" };
     let configs = [

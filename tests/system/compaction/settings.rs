@@ -7,7 +7,7 @@ use crate::cli;
 use crate::topics::configs::{alter, alter_brokers};
 
 /// Returns the values of a series in `/metrics` across all brokers.
-fn metric(cluster: &cluster::Cluster, series: &str) -> Vec<f64> {
+fn metric(cluster: &Cluster, series: &str) -> Vec<f64> {
     let all = (1..=3).map(|id| cluster.node(id).metrics());
     let lines = all.flat_map(|text| text.lines().map(str::to_owned).collect::<Vec<_>>());
     let values = lines.filter_map(|line| {
@@ -61,8 +61,10 @@ fn compaction_follows_the_topic_configs_and_is_visible_to_operators() {
         }
     }
     wait_remaining(&kafka, &cleaned, &[(2, pair("a", "3"))]);
-    let described = describe(&cleaned);
-    assert_eq!(described["compacted_offset"], 3);
+    // A pass advances the compacted offset just after it has replaced its last piece.
+    let described = eventually("the end of the pass", || {
+        Some(describe(&cleaned)).filter(|it| it["compacted_offset"] == 3)
+    });
     assert_eq!(described["dirty_ratio"], 0.0);
     assert!(described["cleaned_seconds_ago"].as_f64().is_some());
     let of = |series: &str, topic: &str| {
@@ -71,16 +73,13 @@ fn compaction_follows_the_topic_configs_and_is_visible_to_operators() {
     };
     assert_eq!(of("dirty_ratio", &cleaned), [0.0]);
     assert_eq!(of("cleaned_seconds", &cleaned).len(), 1);
-    assert!(
-        metric(brokers, "drave_cleaner_rounds_total")
-            .iter()
-            .sum::<f64>()
-            >= 2.0
-    );
     let total = |series: &str| metric(brokers, series).iter().sum::<f64>();
-    let read = total("drave_cleaner_read_bytes_total");
-    let left = total("drave_cleaner_left_bytes_total");
-    assert!(0.0 < left && left < read, "{left} of {read} bytes");
+    eventually("three passes that write less than they read", || {
+        let passes = total("drave_cleaner_rounds_total");
+        let read = total("drave_cleaner_read_bytes_total");
+        let written = total("drave_cleaner_left_bytes_total");
+        (passes >= 3.0 && 0.0 < written && written < read).then_some(())
+    });
 
     for (topic, dirty) in [(&recent, 0.0), (&clean, 1.0)] {
         assert_eq!(read_offsets(&kafka, topic), [0, 1, 2]);
@@ -131,7 +130,7 @@ fn a_small_topic_with_short_segments_is_compacted_at_once() {
 
 #[test]
 fn the_cleaner_backoff_can_be_altered_at_runtime() {
-    let cluster = cluster::Cluster::start_with(1, &["--log-cleaner-backoff-ms=3600000"]);
+    let cluster = Cluster::start_with(1, &["--log-cleaner-backoff-ms=3600000"]);
     let kafka = cluster.kafka();
     let topic = unique("impatient");
     kafka.create(&topic, 1, &COMPACTED);

@@ -11,12 +11,13 @@ use crate::cluster::filler::{Filler, Shape};
 use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::reassignments::{partitions, start_reassignment, wait_reassigned};
 use crate::cluster::small_disk::{self, FileSystem, MIB, SmallDisk};
-use crate::topics::configs::{alter, alter_brokers};
+use crate::compaction::has_compacted;
+use crate::topics::configs::alter;
 
 const DISK: FileSystem = FileSystem::Tmpfs(128 * MIB);
 const TOPIC: &str = "filled";
 const VALUE_BYTES: usize = 100_000;
-/// Time limit for catching up. It allows for a compaction round, which has a low CPU priority.
+/// Time limit for catching up. It allows for compaction, which has a low CPU priority.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(180);
 
 fn make_broker_1_the_leader(kafka: &Kafka) {
@@ -107,7 +108,7 @@ fn a_full_follower_purges_compacted_records_to_copy_the_compacted_log() {
 }
 
 #[test]
-fn a_full_follower_at_the_leaders_last_checkpoint_receives_the_compacted_log() {
+fn a_full_follower_beyond_the_leaders_last_checkpoint_catches_up_after_compaction() {
     let shape = Shape {
         keys: 100,
         ..Shape::LARGE
@@ -126,54 +127,40 @@ fn a_full_follower_at_the_leaders_last_checkpoint_receives_the_compacted_log() {
 }
 
 #[test]
-fn a_full_follower_trims_its_compacted_prefix_before_the_deletion_reaches_it() {
+fn a_full_follower_frees_its_disk_by_compacting_although_no_other_replica_has() {
+    let shape = Shape {
+        keys: 100,
+        ..Shape::LARGE
+    };
+    check_with_cleaner_rate(Some("1"), shape, write_160_mib, |kafka| {
+        set_policy(kafka, "compact");
+    });
+}
+
+/// Broker 3 compacts 423 records with distinct keys, and later records fill its disk. All records
+/// that are then deleted are in its compacted prefix, so purging the Raft log frees nothing.
+fn check_deletion_in_the_prefix(rate: Option<&str>) {
     let fill = |cluster: &Cluster, filler: &mut Filler| {
         let kafka = cluster.kafka();
-        // The keys are distinct, so the prefix keeps all 423 records.
         filler.write(40 * MIB);
         set_policy(&kafka, "compact");
-        // The series appears when the broker has adopted the round's result as its prefix.
-        let has_prefix = |line: &str| line.starts_with("drave_partition_compacted_offset{");
-        wait_for_compaction(|| cluster.node(3).metrics().lines().any(has_prefix));
+        wait_for_compaction(|| has_compacted(cluster, 3, TOPIC, 0, 423));
         set_policy(&kafka, "delete");
         filler.write(95 * MIB);
     };
-    // All deleted records are in the compacted prefix, so purging the Raft log frees nothing.
-    check_full_follower_catches_up(Shape::LARGE, fill, |kafka| {
+    check_with_cleaner_rate(rate, Shape::LARGE, fill, |kafka| {
         assert_eq!(kafka.delete_before(TOPIC, 420).0, code::NONE);
     });
 }
 
-/// Broker 3 finishes a compaction round. Before any other broker finishes that round, `bytes` more
-/// are produced, which fills the disk of broker 3. Then the round is confirmed, and `free` is
-/// called.
-fn check_follower_that_fills_during_a_round(bytes: u64, free: impl FnOnce(&Kafka)) {
-    let fill = |cluster: &Cluster, filler: &mut Filler| {
-        let kafka = cluster.kafka();
-        // The keys are distinct, so the result keeps all 423 records.
-        filler.write(40 * MIB);
-        set_policy(&kafka, "compact");
-        wait_for_compaction(|| cluster.node(3).metric("drave_cleaner_rounds_total") >= 1.0);
-        set_policy(&kafka, "delete");
-        filler.write(bytes);
-    };
-    check_with_cleaner_rate(Some("1"), Shape::LARGE, fill, |kafka| {
-        let rate = "log.cleaner.io.max.bytes.per.second";
-        assert_eq!(alter_brokers(kafka, rate, "1e12").0, code::NONE);
-        free(kafka);
-    });
+#[test]
+fn a_full_follower_trims_its_compacted_prefix_before_the_deletion_reaches_it() {
+    check_deletion_in_the_prefix(None);
 }
 
 #[test]
-fn a_full_follower_purges_the_input_of_a_compaction_before_its_confirmation_arrives() {
-    check_follower_that_fills_during_a_round(55 * MIB, |_| {});
-}
-
-#[test]
-fn a_full_follower_trims_the_output_of_a_compaction_before_its_confirmation_arrives() {
-    check_follower_that_fills_during_a_round(95 * MIB, |kafka| {
-        assert_eq!(kafka.delete_before(TOPIC, 420).0, code::NONE);
-    });
+fn a_full_follower_trims_a_compacted_prefix_that_its_leader_does_not_have() {
+    check_deletion_in_the_prefix(Some("1"));
 }
 
 #[test]

@@ -41,7 +41,7 @@ const SHARES: &str = "partition/src/state/share/stored.rs";
 const BOOKKEEPING: &str = "metadata.next_group metadata.answered image.topic_names \
     image.applied_index image.offsets_topic image.foreign_brokers image.schema_history \
     coordinator.open_transactions coordinator.snapshot coordinator.bytes partition.clock \
-    partition.rounds partition.withheld partition.import partition.manifest \
+    partition.permits partition.rounds partition.withheld partition.import partition.manifest \
     partition.appended_bytes partition.restores partition.discarded_letters shares.last_revision \
     shares.initial_partitions shares.fences share.revision";
 

@@ -167,7 +167,7 @@ async fn read(
     let mut last = Vec::new();
     loop {
         let reads = read_once(&cluster, testbed.topic, from, only, &expected).await;
-        // During compaction, a reader may get a value before one round and miss its tombstone
+        // During compaction, a reader may get a value before one pass and miss its tombstone
         // after the next.
         if history.compaction.is_none() || reads == last || Instant::now() > deadline {
             return reads;

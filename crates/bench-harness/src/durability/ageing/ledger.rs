@@ -291,8 +291,8 @@ impl Ledger {
         }
         let count = served.len() as u64;
         let mut served = served.into_iter().peekable();
-        // A slower reader may get a value before one compaction round, and miss its tombstone after
-        // a later round.
+        // A slower reader may get a value before one compaction, and miss its tombstone after a
+        // later one.
         let is_quick = read.at_us.saturating_sub(pass.began_us) < DELETE_RETENTION_MS * 1_000 / 2;
         for (batch, offset) in self.records_in(read.offsets.clone()) {
             while let Some(stray) = served.next_if(|record| record.offset < offset) {

@@ -113,7 +113,7 @@ impl<'a> Cursor<'a> {
                 continue;
             };
             let leader = leaders.get(self.partition).copied().unwrap_or(-1);
-            // Leaders change, and replicas are at different compaction rounds.
+            // Leaders change, and each replica compacts by itself.
             let mut pass = Pass::new(self.state.clock.now_us());
             // Errors are expected during faults; the final reads report the permanent errors.
             if let Ok(served) = self.advance(leader, &mut pass).await {

@@ -1,4 +1,4 @@
-//! Tests that a compacted topic is identical on all replicas, including one that has lost its disk.
+//! Tests that a compacted topic keeps its records across a restart and the loss of a disk.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -100,7 +100,8 @@ async fn compaction_keeps_the_latest_record_of_each_key_across_a_restart() {
             .map(|it| it.0)
             .collect::<Vec<_>>()
     };
-    eventually("a round", || left() == [1, 3, 4, 5]).await;
+    eventually("a pass", || replica.log.compacted_offset() == Some(6)).await;
+    assert_eq!(left(), [1, 3, 4, 5]);
     assert_eq!(base_offsets(&broker.fetch_one(TOPIC, 2).await), [3, 5]);
     assert_eq!(broker.offset(TOPIC, 10, -2).await, (0, 0, -1));
     assert_eq!(broker.offset(TOPIC, 10, -1).await, (0, 6, -1));
@@ -180,8 +181,10 @@ async fn a_replica_that_lost_its_disk_recovers_the_compacted_log() {
         first_index(&copy) > 0,
         "the replica starts from a checkpoint"
     );
-    // The replica adopts the copied prefix only after it has installed the checkpoint.
-    eventually("the compacted prefix", || copy.log.prefix().round > 0).await;
+    eventually("the compacted prefix", || {
+        copy.log.compacted_offset().is_some()
+    })
+    .await;
     eventually("the same records", || records(&copy) == records(&led)).await;
     for broker in brokers.iter().chain([&leader, &back]) {
         broker.partitions.stop();
