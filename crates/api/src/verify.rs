@@ -36,7 +36,15 @@ pub enum Response {
     },
     /// The replica can't be read at the moment, for example while it is being opened.
     NotReady,
-    /// `state` was read after the scan, and the compaction round did not change during the scan.
+    /// The replica's cleaner is behind, and the broker does not know yet which records it will
+    /// remove. Each repetition of the request reads more of their keys.
+    Compacting {
+        /// The number of offsets whose keys remain to be read.
+        offsets_left: i64,
+        /// The offsets that keep the broker from reading further keys.
+        unreadable: Vec<Span>,
+    },
+    /// The offsets in `state` were read after the scan.
     Replica {
         /// The replica's offsets and status.
         state: ReplicaState,
@@ -58,10 +66,11 @@ pub struct ReplicaState {
     pub log_end: i64,
     /// The high watermark known to this replica.
     pub high_watermark: i64,
-    /// The compaction round whose result readers get; 0 if there is none.
-    pub compaction_round: u64,
-    /// The offset before which the log is compacted.
-    pub compacted_end: i64,
+    /// The number of the last compaction permit or round when the request arrived, or 0.
+    pub compaction_number: u64,
+    /// The end of that permit. Before this offset, a scan covers only the records that compaction
+    /// must keep, so its result depends on the permit.
+    pub compaction_end: i64,
     /// Whether the broker refuses producers for lack of disk space.
     pub is_disk_full: bool,
 }
@@ -75,7 +84,7 @@ pub struct Scan {
     pub bytes: u64,
     /// The digest of all batches; `None` if some offsets are unreadable.
     pub digest: Option<u64>,
-    /// Ascending and disjoint. Offsets between spans were removed by compaction or retention.
+    /// Ascending and disjoint. Compaction or retention may remove the offsets between spans.
     pub spans: Vec<Span>,
 }
 

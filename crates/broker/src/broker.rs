@@ -15,6 +15,7 @@ use drave_kafka_server::request_metrics::RequestMetrics;
 use drave_metadata::Metadata;
 use drave_mirror::Mirroring;
 use drave_partition::Partitions;
+use drave_partition::compaction::kept_records::KeyMaps;
 use drave_raft::RaftNode;
 use drave_registry::Registry;
 use drave_remote::Remote;
@@ -41,6 +42,8 @@ pub struct Broker {
     pub metadata: Arc<Metadata>,
     /// Partitions with a replica on this broker.
     pub partitions: Arc<Partitions>,
+    /// The keys that `drave cluster verify` needs from replicas whose cleaner is behind.
+    pub(crate) key_maps: Arc<KeyMaps>,
     pub(crate) elections: Elections,
     /// Consumer groups, including those that other brokers coordinate.
     pub groups: Arc<Groups>,

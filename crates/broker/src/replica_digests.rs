@@ -1,21 +1,21 @@
 //! The broker's side of `drave cluster verify`: digests of the batches that a replica would serve.
 //!
 //! A scan uses the read path of Fetch, on leaders and followers alike, so it also finds offsets
-//! whose records are stored but can't be located.
+//! whose records are stored but can't be located. Of the batches that compaction may have changed,
+//! the digests cover only the [`KeptRecords`].
 
 use std::hash::Hasher;
-use std::io::{self, BufRead};
 use std::ops::Range;
+use std::sync::Arc;
 
 use drave_api::verify::{Content, ReplicaState, Request, Response, Scan, ScanRequest, Span};
-use drave_partition::Partition;
+use drave_partition::compaction::kept_records::{Kept, KeptRecords, KeyMaps, Unmapped};
 use drave_partition::isolation::Isolation;
 use drave_partition::log::ReadError;
 use drave_partition::log::read::{ReadRange, Records};
-use drave_primitives::crc32c_append;
-use drave_protocol::batch_layout::{ATTRIBUTES, CHECKED_FROM, HEADER_BYTES};
+use drave_partition::{Partition, Partitions};
+use drave_protocol::batch_layout::{CHECKED_FROM, HEADER_BYTES};
 use drave_protocol::batches::{Batch, Batches};
-use drave_protocol::decompress;
 use drave_raft::{GroupId, StoredLog};
 use drave_storage::StorageError;
 use siphasher::sip::SipHasher24;
@@ -23,31 +23,70 @@ use siphasher::sip::SipHasher24;
 use crate::broker::Broker;
 use crate::limits::{VERIFY_READ_BYTES, VERIFY_SCAN_BYTES_MAX, VERIFY_SPANS_MAX};
 
-/// The bits of a batch's attributes that hold its compression type.
-const COMPRESSION_MASK: i16 = 0b111;
-
 /// Handles a request from an authorized client.
 pub(crate) async fn handle(broker: &Broker, request: Request) -> Response {
-    let partitions = &broker.partitions;
+    let partitions = Arc::clone(&broker.partitions);
     let Some(replica) = partitions.partition(&request.topic, request.partition) else {
         return without_replica(broker, &request).await;
     };
-    if request.scan.is_none() {
-        // The client waits until the followers have applied what the leader has applied.
-        replica.announce_commit().await;
+    // The client waits until the followers have applied what the leader has applied.
+    replica.announce_commit().await;
+    let key_maps = Arc::clone(&broker.key_maps);
+    let work = move || respond(&partitions, &key_maps, &replica, request.scan.as_ref());
+    let responded = broker.partitions.run_blocking(work).await;
+    responded.unwrap_or(Response::NotReady)
+}
+
+/// Blocks.
+fn respond(
+    partitions: &Partitions,
+    key_maps: &Arc<KeyMaps>,
+    replica: &Arc<Partition>,
+    request: Option<&ScanRequest>,
+) -> Result<Response, ReadError> {
+    let Some(mut kept) = KeptRecords::of(replica) else {
+        return Ok(Response::NotReady);
+    };
+    let Some(request) = request else {
+        let state = state_of(partitions, replica, &kept);
+        return Ok(Response::Replica { state, scan: None });
+    };
+    if request.offsets.start < kept.end_offset()
+        && let Err(unmapped) = kept.map_keys(partitions, key_maps)
+    {
+        return still_compacting(replica, &mut kept, unmapped);
     }
-    let is_disk_full = partitions.disk.refusal().is_some();
-    let responded = partitions.run_blocking(move || {
-        let before = state_of(&replica, is_disk_full);
-        let scan = (request.scan.as_ref()).map(|request| scan(&replica, &before, request));
-        let (scan, state) = (scan.transpose()?, state_of(&replica, is_disk_full));
-        Ok(if state.compaction_round == before.compaction_round {
-            Response::Replica { state, scan }
-        } else {
-            Response::NotReady
-        })
-    });
-    responded.await.unwrap_or(Response::NotReady)
+    let scan = scan(replica, &mut kept, request)?;
+    // After a copy of another replica's prefix, the entries that the scan needed may be purged.
+    if scan.digest.is_none() && replica.log.prefix().version != kept.prefix().version {
+        return Ok(Response::NotReady);
+    }
+    Ok(Response::Replica {
+        state: state_of(partitions, replica, &kept),
+        scan: Some(scan),
+    })
+}
+
+/// Unreadable offsets also stop the replica's cleaner, so the operator must learn about them.
+/// Blocks.
+fn still_compacting(
+    replica: &Partition,
+    kept: &mut KeptRecords,
+    unmapped: Unmapped,
+) -> Result<Response, ReadError> {
+    let offsets_left = unmapped.offsets.end - unmapped.offsets.start;
+    let mut unreadable = Vec::new();
+    if unmapped.is_unreadable {
+        let request = ScanRequest {
+            offsets: unmapped.offsets,
+            with_spans: false,
+        };
+        unreadable = scan(replica, kept, &request)?.spans;
+    }
+    Ok(Response::Compacting {
+        offsets_left,
+        unreadable,
+    })
 }
 
 async fn without_replica(broker: &Broker, request: &Request) -> Response {
@@ -71,8 +110,8 @@ async fn without_replica(broker: &Broker, request: &Request) -> Response {
     Response::Unassigned { has_data }
 }
 
-fn state_of(replica: &Partition, is_disk_full: bool) -> ReplicaState {
-    let prefix = replica.log.prefix();
+fn state_of(partitions: &Partitions, replica: &Partition, kept: &KeptRecords) -> ReplicaState {
+    let is_disk_full = partitions.disk.refusal().is_some();
     let shared = replica.view.read();
     ReplicaState {
         group: replica.group().0,
@@ -80,8 +119,8 @@ fn state_of(replica: &Partition, is_disk_full: bool) -> ReplicaState {
         log_start: shared.log.start_offset(),
         log_end: shared.log.next_offset(),
         high_watermark: replica.view.high_watermark(),
-        compaction_round: prefix.round,
-        compacted_end: prefix.end.base_offset.0,
+        compaction_number: kept.number(),
+        compaction_end: kept.end_offset(),
         is_disk_full,
     }
 }
@@ -89,22 +128,26 @@ fn state_of(replica: &Partition, is_disk_full: bool) -> ReplicaState {
 /// Scans the requested offsets up to the limits of one request. Blocks.
 fn scan(
     replica: &Partition,
-    state: &ReplicaState,
+    kept: &mut KeptRecords,
     request: &ScanRequest,
 ) -> Result<Scan, ReadError> {
+    let log_start = replica.view.read().log.start_offset();
     let mut scanner = Scanner {
         replica,
-        compacted_end: state.compacted_end,
-        next: request.offsets.start.max(state.log_start),
-        end: request.offsets.end.min(state.high_watermark),
+        prefix_end: kept.prefix().end.base_offset.0,
+        kept,
+        next: request.offsets.start.max(log_start),
+        end: request.offsets.end.min(replica.view.high_watermark()),
+        batches: 0,
         bytes: 0,
         failures: 0,
         spans: Vec::new(),
+        gaps: Vec::new(),
     };
-    scanner.check_compacted_start()?;
     while !scanner.is_done() {
         scanner.step()?;
     }
+    scanner.add_lost_batches();
     let mut hasher = SipHasher24::new();
     for span in &scanner.spans {
         if let Content::Batch(digest) = span.content {
@@ -113,33 +156,38 @@ fn scan(
     }
     let is_batch = |span: &Span| matches!(span.content, Content::Batch(_));
     let digest = scanner.spans.iter().all(is_batch).then(|| hasher.finish());
-    (scanner.spans).retain(|span| request.with_spans || !is_batch(span));
+    let mut spans = scanner.spans;
+    spans.retain(|span| request.with_spans || !is_batch(span));
     Ok(Scan {
         end: scanner.next.min(request.offsets.end),
         bytes: scanner.bytes as u64,
         digest,
-        spans: scanner.spans,
+        spans,
     })
 }
 
 struct Scanner<'a> {
     replica: &'a Partition,
+    kept: &'a mut KeptRecords,
     /// Gaps between batches before this offset result from compaction.
-    compacted_end: i64,
+    prefix_end: i64,
     next: i64,
     end: i64,
+    batches: usize,
     bytes: usize,
     /// The number of failed reads. Each triggers a search for the next readable offset, and is
     /// charged to the scan's budget as one full read.
     failures: usize,
     spans: Vec<Span>,
+    /// The offsets at which the prefix has no batch, ascending.
+    gaps: Vec<Range<i64>>,
 }
 
 impl Scanner<'_> {
     fn is_done(&self) -> bool {
         self.next >= self.end
             || self.bytes + self.failures * VERIFY_READ_BYTES >= VERIFY_SCAN_BYTES_MAX
-            || self.spans.len() >= VERIFY_SPANS_MAX
+            || self.batches >= VERIFY_SPANS_MAX
     }
 
     /// Adds the offsets from `next` to `end`, unless that range is empty.
@@ -151,20 +199,30 @@ impl Scanner<'_> {
         }
     }
 
+    /// Advances to `end` over offsets that have no batch.
+    fn skip_gap(&mut self, end: i64) {
+        let gap = self.next..end.min(self.prefix_end).min(self.end);
+        if !gap.is_empty() {
+            self.gaps.push(gap);
+        }
+        self.next = self.next.max(end);
+    }
+
     fn read(&self, offset: i64, bytes_max: usize) -> Result<Records, ReadError> {
-        self.replica.log.read(ReadRange {
+        let range = ReadRange {
             offset,
             bytes_max,
             at_least_one: true,
             isolation: Isolation::ReadUncommitted,
-        })
+        };
+        self.replica.log.read_with(self.kept.prefix(), range)
     }
 
     /// Performs one read, and always advances the scan.
     fn step(&mut self) -> Result<(), ReadError> {
         let failure = match self.read(self.next, VERIFY_READ_BYTES) {
             Ok(records) if records.bytes > 0 => {
-                self.add_batches(&records.chunks.concat());
+                self.add_batches(&records.chunks.concat())?;
                 // The repair can finish before the next read, which would then hide the corruption.
                 if !records.ends_at_corruption || self.is_done() {
                     return Ok(());
@@ -176,8 +234,8 @@ impl Scanner<'_> {
                         .map_or_else(|| "an entry was corrupt".to_owned(), |it| it.to_string()),
                 }
             }
-            Ok(_) if self.next < self.compacted_end => {
-                self.next = self.compacted_end;
+            Ok(_) if self.next < self.prefix_end => {
+                self.skip_gap(self.prefix_end);
                 return Ok(());
             }
             Ok(_) => unreadable("a read returns no records"),
@@ -203,7 +261,7 @@ impl Scanner<'_> {
         Ok(())
     }
 
-    fn add_batches(&mut self, records: &[u8]) {
+    fn add_batches(&mut self, records: &[u8]) -> Result<(), ReadError> {
         let before = self.next;
         let import = self
             .replica
@@ -212,49 +270,49 @@ impl Scanner<'_> {
             .import
             .as_ref()
             .map(|it| it.sparse_end);
-        let gaps_end = self.compacted_end.max(import.unwrap_or(0));
+        let gaps_end = self.prefix_end.max(import.unwrap_or(0));
         for batch in Batches::of(records) {
             let base_offset = batch.base_offset();
-            self.next = self.next.max(base_offset.min(gaps_end));
+            self.skip_gap(base_offset.min(gaps_end));
             self.add(base_offset, unreadable("a read skips these offsets"));
             if self.is_done() {
-                return;
+                return Ok(());
             }
+            self.batches += 1;
             self.bytes += batch.bytes.len();
-            let digest = digest_of(&batch, base_offset < self.compacted_end);
-            self.add(base_offset + batch.offset_count(), Content::Batch(digest));
+            let end = base_offset + batch.offset_count();
+            match self.kept.of_batch(&batch)? {
+                Kept::Nothing => self.next = self.next.max(end),
+                Kept::Bytes => self.add(end, Content::Batch(digest_of(&batch))),
+                Kept::Records(digest) => self.add(end, Content::Batch(digest)),
+            }
         }
         if self.next == before {
             self.failures += 1;
             self.add(before + 1, unreadable("a read returns other offsets"));
         }
+        Ok(())
     }
 
-    /// Detects the loss of the last compacted batch that starts at or before the log start offset.
-    /// Retention keeps that batch, so its absence means data loss, although its offsets look like a
-    /// compaction gap. A comparison of replicas would miss the loss if all replicas have lost the
-    /// batch.
-    fn check_compacted_start(&mut self) -> Result<(), ReadError> {
-        let (log, view) = (&self.replica.log, &self.replica.view);
-        let (prefix, log_start) = (log.prefix(), view.local_start_offset());
-        let had_batch = (prefix.points.first()).is_some_and(|it| it.base_offset.0 <= log_start);
-        if !had_batch || self.next >= self.compacted_end {
-            return Ok(());
+    /// Adds the gaps in those sections of the prefix that have lost a batch. A comparison of
+    /// replicas would miss the loss if all replicas have lost that batch.
+    fn add_lost_batches(&mut self) {
+        let (Some(first), Some(last)) = (self.gaps.first(), self.gaps.last()) else {
+            return;
+        };
+        // If a section is unreadable, the scan of its offsets reports the error.
+        let incomplete = self.kept.incomplete_sections(first.start..last.end);
+        for section in incomplete.unwrap_or_default() {
+            for gap in &self.gaps {
+                let offsets = gap.start.max(section.start)..gap.end.min(section.end);
+                if !offsets.is_empty() {
+                    let content =
+                        unreadable("the compacted log has lost batches near these offsets");
+                    self.spans.push(Span { offsets, content });
+                }
+            }
         }
-        let (store, position) = (log.store(), log_start.cast_unsigned());
-        if store.run_position(prefix.round, position)?.is_some() {
-            return Ok(());
-        }
-        let following = store.read_run(prefix.round, position, 1)?;
-        let following = following.first().map(|batch| batch.position.cast_signed());
-        // If the log start offset has changed, a concurrent trim may have removed the batch.
-        if view.local_start_offset() == log_start {
-            self.add(
-                following.unwrap_or(self.compacted_end),
-                unreadable("the compacted batch at the log start offset is lost"),
-            );
-        }
-        Ok(())
+        self.spans.sort_by_key(|span| span.offsets.start);
     }
 }
 
@@ -291,47 +349,19 @@ fn first_readable(offsets: Range<i64>, is_readable: impl Fn(i64) -> bool) -> i64
     readable
 }
 
-/// The digest of a batch's offsets, leader epoch, header and records. Each replica compresses
-/// compacted batches itself, possibly with another version, so their records are decompressed.
-fn digest_of(batch: &Batch<'_>, is_compacted: bool) -> u64 {
+/// The digest of a batch's offsets, leader epoch, header and records.
+fn digest_of(batch: &Batch<'_>) -> u64 {
     let (header, records) = batch.bytes.split_at(HEADER_BYTES);
-    let attributes = ATTRIBUTES.of(header);
-    let compression = attributes & COMPRESSION_MASK;
-    let decompressed = (is_compacted && compression != 0)
-        .then(|| decompressed_checksum(compression, records).ok())
-        .flatten();
-    let checksum = decompressed.unwrap_or_else(|| crc_fast::crc32_iscsi(records));
     let mut hasher = SipHasher24::new();
     hasher.write(&batch.base_offset().to_be_bytes());
     hasher.write(&batch.leader_epoch().to_be_bytes());
-    hasher.write(&(attributes & !COMPRESSION_MASK).to_be_bytes());
-    hasher.write(&header[CHECKED_FROM + size_of_val(&attributes)..]);
-    hasher.write(&checksum.to_be_bytes());
+    hasher.write(&header[CHECKED_FROM..]);
+    hasher.write(&crc_fast::crc32_iscsi(records).to_be_bytes());
     hasher.finish()
-}
-
-fn decompressed_checksum(compression: i16, records: &[u8]) -> io::Result<u32> {
-    let mut records =
-        decompress::records(compression, records, decompress::bytes_max(records.len()))?;
-    let mut checksum = 0;
-    loop {
-        let piece = records.fill_buf()?;
-        if piece.is_empty() {
-            return Ok(checksum);
-        }
-        checksum = crc32c_append(checksum, piece);
-        let length = piece.len();
-        records.consume(length);
-    }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write;
-
-    use flate2::Compression;
-    use flate2::write::GzEncoder;
-
     use super::*;
 
     #[test]
@@ -341,20 +371,5 @@ mod tests {
         }
         assert_eq!(first_readable(5..6, |_| true), 6);
         assert_eq!(first_readable(0..i64::MAX, |_| false), i64::MAX);
-    }
-
-    #[test]
-    fn a_compacted_batch_digest_covers_records_but_not_compression() {
-        let digest = |records: &[u8], level| {
-            let mut header = vec![0; HEADER_BYTES];
-            ATTRIBUTES.put(&mut header, 1);
-            let mut encoder = GzEncoder::new(header, level);
-            encoder.write_all(records).unwrap();
-            let bytes = &encoder.finish().unwrap();
-            digest_of(&Batch { start: 0, bytes }, true)
-        };
-        let best = digest(&[1; 100], Compression::best());
-        assert_eq!(digest(&[1; 100], Compression::none()), best);
-        assert_ne!(digest(&[2; 100], Compression::best()), best);
     }
 }

@@ -182,6 +182,7 @@ pub(crate) async fn assemble(
         is_stopping: Default::default(),
         has_staying_consumers: Default::default(),
         http_stopping: Default::default(),
+        key_maps: Arc::default(),
         quotas: Arc::default(),
         request_metrics: Arc::default(),
         metrics_text: Default::default(),

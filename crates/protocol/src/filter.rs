@@ -185,6 +185,24 @@ impl Selection {
         seal(&mut written);
         Ok(written)
     }
+
+    /// Hashes the retained records of `batch`, uncompressed and with absolute timestamps. The hash
+    /// is therefore the same before and after [`Selection::write`].
+    pub fn hash(&self, batch: &[u8], hasher: &mut dyn Hasher) -> io::Result<()> {
+        let (header, body) = parts(batch)?;
+        let from: Box<dyn BufRead> = match header.compression() {
+            0 => Box::new(body),
+            number => Box::new(decompress::records(number, body, DECOMPRESSED_BYTES_MAX)?),
+        };
+        let mut staying = RetainedRecords::new(self, &header, 0, from);
+        let mut buffer = [0; 1024];
+        loop {
+            match staying.read(&mut buffer)? {
+                0 => return Ok(()),
+                read => hasher.write(&buffer[..read]),
+            }
+        }
+    }
 }
 
 /// The compression of a batch, at Kafka's default level.

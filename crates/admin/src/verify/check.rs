@@ -1,8 +1,9 @@
 //! Compares the replicas of one partition, window by window, while the partition stays in use.
 //!
 //! The comparison covers the records that were committed when it began. Offsets that retention has
-//! deleted on any replica are skipped. Compacted offsets are compared only between replicas that
-//! serve the same compaction round, so the check waits for a replica that is still compacting.
+//! deleted on any replica are skipped. Of compacted offsets, the replicas compare the records that
+//! their last permit keeps, so a window is repeated until they have the same permit. No cleaner has
+//! to complete that permit.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -53,6 +54,29 @@ pub async fn check(client: &Client<'_>, assignment: Assignment) -> anyhow::Resul
 
 /// The responses of the replicas that are still compared, by broker.
 type Responses = BTreeMap<i32, (ReplicaState, Scan)>;
+
+/// What a replica has reported while it was reading the keys that its cleaner has yet to compact.
+#[derive(Default)]
+struct Backlog {
+    /// The lowest number so far.
+    offsets_left: Option<i64>,
+    /// From the last response.
+    unreadable: Vec<Span>,
+    first_corrupt: Option<i64>,
+}
+
+impl Backlog {
+    /// Returns whether the replica is closer to its end than ever before.
+    fn update(&mut self, offsets_left: i64, unreadable: Vec<Span>) -> bool {
+        self.first_corrupt = self.first_corrupt.or(first_corrupt_offset(&unreadable));
+        self.unreadable = unreadable;
+        let is_closer = self.offsets_left.is_none_or(|it| offsets_left < it);
+        if is_closer {
+            self.offsets_left = Some(offsets_left);
+        }
+        is_closer
+    }
+}
 
 struct Checker<'a> {
     client: &'a Client<'a>,
@@ -108,13 +132,15 @@ impl<'a> Checker<'a> {
     }
 
     /// Repeats a request to all replicas until no replica is `lagging` or the timeout expires.
-    /// Replicas that are unavailable or still lagging are excluded from later requests.
+    /// Replicas that are unavailable or still lagging are excluded from later requests. The timeout
+    /// starts again whenever a [`Backlog`] shrinks, which can't continue forever.
     async fn request_all(
         &mut self,
         scan: Option<ScanRequest>,
         lagging: impl Fn(&ReplicaState, &Responses) -> Option<Unavailable>,
     ) -> Result<Responses, ClientError> {
-        let deadline = Instant::now() + self.client.timeout;
+        let mut deadline = Instant::now() + self.client.timeout;
+        let mut backlogs: BTreeMap<i32, Backlog> = BTreeMap::new();
         loop {
             let Checked {
                 assignment,
@@ -137,6 +163,16 @@ impl<'a> Checker<'a> {
                     Ok(Response::Replica { state, scan }) => {
                         responses.insert(broker, (state, scan.unwrap_or_default()));
                     }
+                    Ok(Response::Compacting {
+                        offsets_left,
+                        unreadable,
+                    }) => {
+                        let backlog = backlogs.entry(broker).or_default();
+                        if backlog.update(offsets_left, unreadable) {
+                            deadline = Instant::now() + self.client.timeout;
+                        }
+                        waiting.insert(broker, Unavailable::CompactionBehind);
+                    }
                     Ok(Response::NotReady) => {
                         waiting.insert(broker, Unavailable::NotReady);
                     }
@@ -154,13 +190,26 @@ impl<'a> Checker<'a> {
             if waiting.is_empty() || Instant::now() >= deadline {
                 responses.retain(|broker, _| !waiting.contains_key(broker));
                 unverified.extend(waiting);
+                self.report_backlogs(backlogs, &responses);
                 return Ok(responses);
             }
             sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Scans `offsets` on all replicas. Compacted offsets require the same compaction round.
+    /// Reports the unreadable offsets that brokers have found in their backlogs.
+    fn report_backlogs(&mut self, backlogs: BTreeMap<i32, Backlog>, responses: &Responses) {
+        for (broker, backlog) in backlogs {
+            if !responses.contains_key(&broker) {
+                self.compare(0..i64::MAX, &BTreeMap::from([(broker, backlog.unreadable)]));
+            } else if let Some(offset) = backlog.first_corrupt {
+                let repaired = &mut self.checked.repaired_on_read;
+                repaired.entry(broker).or_insert(offset);
+            }
+        }
+    }
+
+    /// Scans `offsets` on all replicas. Compacted offsets require the same permit.
     async fn scan_all(
         &mut self,
         offsets: &Range<i64>,
@@ -168,14 +217,12 @@ impl<'a> Checker<'a> {
     ) -> Result<Responses, ClientError> {
         let lagging = |state: &ReplicaState, all: &Responses| {
             let is_ahead = |(other, _): &(ReplicaState, Scan)| {
-                other.compaction_round > state.compaction_round
-                    && other.compacted_end > offsets.start
+                other.compaction_number > state.compaction_number
+                    && other.compaction_end > offsets.start
             };
-            if state.high_watermark < offsets.end {
-                // The broker has restarted and is replaying its log.
-                return Some(Unavailable::Behind);
-            }
-            (all.values().any(is_ahead)).then_some(Unavailable::CompactionBehind)
+            // The broker has restarted and is replaying its log.
+            let is_replaying = state.high_watermark < offsets.end;
+            (is_replaying || all.values().any(is_ahead)).then_some(Unavailable::Behind)
         };
         let request = ScanRequest {
             offsets: offsets.clone(),
@@ -275,14 +322,30 @@ impl<'a> Checker<'a> {
 
 /// The first offset in a corrupt log entry, for each broker that has found one.
 fn first_corrupt(responses: &Responses) -> BTreeMap<i32, i64> {
+    let corrupt = responses
+        .iter()
+        .filter_map(|(broker, (_, scan))| Some((*broker, first_corrupt_offset(&scan.spans)?)));
+    corrupt.collect_tree()
+}
+
+fn first_corrupt_offset(spans: &[Span]) -> Option<i64> {
     let is_corrupt = |span: &&Span| match span.content {
         Content::Unreadable {
             is_being_repaired, ..
         } => is_being_repaired,
         Content::Batch(_) => false,
     };
-    let corrupt = responses.iter().filter_map(|(broker, (_, scan))| {
-        Some((*broker, scan.spans.iter().find(is_corrupt)?.offsets.start))
-    });
-    corrupt.collect_tree()
+    spans.iter().find(is_corrupt).map(|span| span.offsets.start)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_backlog_that_is_smaller_than_ever_extends_the_wait() {
+        let mut backlog = Backlog::default();
+        let extends = [90, 60, 60, 95, 70, 50].map(|left| backlog.update(left, Vec::new()));
+        assert_eq!(extends, [true, true, false, false, false, true]);
+    }
 }

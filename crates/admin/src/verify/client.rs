@@ -46,8 +46,8 @@ pub enum Unavailable {
     /// The replica lags behind the other replicas.
     #[error("the replica has not caught up with the others")]
     Behind,
-    /// The replica has not finished the latest compaction round.
-    #[error("the replica has not finished the latest compaction round")]
+    /// The replica's cleaner is behind, and the broker can't read or hold all keys of its backlog.
+    #[error("the replica is still compacting")]
     CompactionBehind,
 }
 

@@ -47,6 +47,14 @@ fn decoded(batch: &[u8]) -> Vec<Record> {
     drave_test_batches::decode(&mut bytes).unwrap().records
 }
 
+/// The hash of the records with an even offset.
+fn hash_of_even(batch: &[u8]) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    let selection = Selection::of(batch, 0, &hasher, |it, _| it.offset_delta % 2 == 0);
+    selection.unwrap().hash(batch, &mut hasher).unwrap();
+    hasher.finish()
+}
+
 fn contents() -> impl Strategy<Value = Vec<Content>> {
     let bytes = || prop::option::of(prop::collection::vec(any::<u8>(), 0..200));
     prop::collection::vec((bytes(), bytes(), -90_000..90_000i64), 1..40)
@@ -111,6 +119,33 @@ proptest! {
             prop_assert_eq!(found.offset, expected.offset);
             prop_assert_eq!(found.timestamp, expected.timestamp);
             prop_assert_eq!((&found.key, &found.value), (&expected.key, &expected.value));
+        }
+    }
+
+    #[test]
+    fn the_hash_depends_only_on_the_retained_records(
+        contents in contents(),
+        compression in compressions(),
+        horizon in prop::option::of(0..i64::MAX),
+    ) {
+        let expected = hash_of_even(&batch(Compression::None, &contents));
+        let original = batch(compression, &contents);
+        prop_assert_eq!(hash_of_even(&original), expected);
+        let stays = |record: &RecordHead, _| record.offset_delta % 4 != 1;
+        let hasher = DefaultHasher::new();
+        let selection = Selection::of(&original, horizon.unwrap_or(5), &hasher, stays);
+        let written = selection.unwrap().write(&original, horizon.is_some()).unwrap();
+        prop_assert_eq!(hash_of_even(&written), expected);
+
+        let changes: [fn(&mut Content); 3] = [
+            |(key, _, _)| key.get_or_insert_default().push(1),
+            |(_, value, _)| value.get_or_insert_default().push(1),
+            |(_, _, time)| *time += 1,
+        ];
+        for change in changes {
+            let mut changed = contents.clone();
+            change(&mut changed[0]);
+            prop_assert_ne!(hash_of_even(&batch(compression, &changed)), expected);
         }
     }
 

@@ -31,7 +31,7 @@ impl<R: RaftLog> PartitionLog<R> {
 
     /// Like [`PartitionLog::position`], but for a caller that holds `prefix`. Using the end of a
     /// newer prefix would make that caller skip records.
-    pub(super) fn position_after(
+    pub(crate) fn position_after(
         &self,
         prefix: &Prefix,
         offset: Offset,

@@ -15,12 +15,17 @@ impl<R: RaftLog> PartitionLog<R> {
     /// Reads from memory only, without waiting. After [`ReadError::NotInMemory`], use
     /// [`PartitionLog::read`].
     pub fn read_cached(&self, range: ReadRange) -> Result<Records, ReadError> {
-        self.collect(range, ReadSource::Memory)
+        self.collect(&self.prefix(), range, ReadSource::Memory)
     }
 
     /// Reads from memory or disk. Blocks.
     pub fn read(&self, range: ReadRange) -> Result<Records, ReadError> {
-        self.collect(range, ReadSource::Disk)
+        self.read_with(&self.prefix(), range)
+    }
+
+    /// Like [`PartitionLog::read`], but from a prefix that may have been replaced meanwhile.
+    pub fn read_with(&self, prefix: &Prefix, range: ReadRange) -> Result<Records, ReadError> {
+        self.collect(prefix, range, ReadSource::Disk)
     }
 
     /// Like [`PartitionLog::read`], but for a reader that continues after the returned records. A
@@ -66,16 +71,20 @@ impl<R: RaftLog> PartitionLog<R> {
         self.check_untrimmed(prefix, offset)
     }
 
-    fn collect(&self, range: ReadRange, reach: ReadSource) -> Result<Records, ReadError> {
-        // Held until the read ends, so that data replaced by a newer prefix is not deleted.
-        let prefix = self.prefix();
+    /// The data that a newer prefix replaces is not deleted while the caller holds `prefix`.
+    fn collect(
+        &self,
+        prefix: &Prefix,
+        range: ReadRange,
+        reach: ReadSource,
+    ) -> Result<Records, ReadError> {
         let mut collector = Collector::new(range, reach);
         let offset = Offset(range.offset);
         let (isolation, bytes_max) = (range.isolation, range.bytes_max);
-        let read = self.scan_from(&prefix, offset, isolation, reach, bytes_max, |batch| {
+        let read = self.scan_from(prefix, offset, isolation, reach, bytes_max, |batch| {
             collector.take(&batch)
         });
-        self.complete(&prefix, collector, read, reach)
+        self.complete(prefix, collector, read, reach)
     }
 
     /// Returns the records of a finished scan, whose result is `read`.
