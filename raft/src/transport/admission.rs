@@ -1,7 +1,9 @@
 //! Decides whether a broker of this cluster may connect. Both directions use the same checks.
 //!
-//! A peer's generation is compared last. A peer that fails an earlier check runs on a copy or on a
-//! former volume, and must not stop a healthy cluster. Decision 17 has the rules.
+//! A single peer can declare this node outdated only if it shares this node's history. Peers from
+//! another history must outnumber this node's side. A recovery that names this node's directory
+//! fences it nevertheless, because the old directories can outnumber the recovered ones. Decision
+//! 17 has the reasons.
 
 use std::sync::atomic::Ordering::Acquire;
 
@@ -19,6 +21,19 @@ pub(super) enum Direction {
     Outgoing,
 }
 
+/// How the history of a peer relates to that of this node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum History {
+    /// This node would admit the peer, and the peer has all of this node's recoveries.
+    Shared,
+    /// A recovery of the peer names this node's directory.
+    Later,
+    /// This node's generation fences the peer, or this node is fenced already.
+    Separate,
+    /// This node refuses the peer, or has a recovery that the peer lacks.
+    Other,
+}
+
 impl Shared {
     /// Fails if either side refuses the other. Otherwise the peer's generation and incarnation are
     /// on disk when this returns. Fences this node if the peer proves that a recovery requires it.
@@ -27,27 +42,31 @@ impl Shared {
         hello: &Hello,
         direction: Direction,
     ) -> Result<(), HandshakeError> {
-        let (local, refusal) = (self.hello(0), self.check_process(hello, direction)?);
+        let local = self.hello(0);
+        let refusal = self.check_process(hello, direction)?;
         let fence = local.side().fenced_by(hello.side());
         if let Some(fence) = fence.filter(|_| local.trusts(hello)) {
             self.weigh(fence, hello, refusal, direction).await;
         }
-        let is_separate = self.fences(hello) || self.fence.borrow().is_some();
+        let history = self.history_of(hello, &local, refusal);
         if direction == Direction::Outgoing {
-            // A peer that this node refuses knows another history, so its own refusal proves
-            // nothing, unless a recovery of that peer names this node.
-            let is_credible = refusal.is_none() || fence.is_some();
+            if hello.subject == HandshakeRefusal::Outdated as u32 {
+                self.weigh_outdated(hello, history).await;
+            }
             // A fenced peer knows only the old history, but it can see a second process.
-            let is_in_use = refusal.is_none() && hello.subject == HandshakeRefusal::InUse as u32;
-            if (is_credible && !is_separate) || is_in_use {
-                hello.check_accepted()?;
-            } else if !is_separate && hello.subject == HandshakeRefusal::Outdated as u32 {
-                self.note_diverged(hello).await;
+            let is_credible = refusal.is_none() || history == History::Later;
+            if is_credible && hello.subject == HandshakeRefusal::InUse as u32 {
+                return Err(HandshakeError::RefusedByPeer(HandshakeRefusal::InUse));
             }
         }
-        let conflict = (is_separate || fence.is_some()).then_some(HandshakeRefusal::Generation);
-        if let Some(refusal) = refusal.or(conflict) {
+        if let Some(refusal) = refusal {
             return Err(HandshakeError::RefusedHere(refusal));
+        }
+        if fence.is_some() || history == History::Separate {
+            return Err(HandshakeError::RefusedHere(HandshakeRefusal::Generation));
+        }
+        if direction == Direction::Outgoing {
+            hello.check_accepted()?;
         }
         self.adopt_generation(hello).await?;
         let is_recorded = self.record_peer(hello).await?;
@@ -89,10 +108,45 @@ impl Shared {
         })
     }
 
-    /// Handles a peer that this node refuses, and that has refused this node as outdated.
-    async fn note_diverged(&self, hello: &Hello) {
+    /// Classifies a peer. `refusal` is the result of [`Shared::check_process`].
+    fn history_of(
+        &self,
+        hello: &Hello,
+        local: &Hello,
+        refusal: Option<HandshakeRefusal>,
+    ) -> History {
+        if self.fences(hello) || self.fence.borrow().is_some() {
+            return History::Separate;
+        }
+        if local.side().fenced_by(hello.side()).is_some() {
+            // A restore from a backup lacks the incarnations that the old directories have seen.
+            let is_compatible = matches!(refusal, None | Some(HandshakeRefusal::Outdated));
+            return if is_compatible && local.trusts(hello) {
+                History::Later
+            } else {
+                History::Other
+            };
+        }
+        if refusal.is_none() && hello.has_recoveries_of(local) {
+            History::Shared
+        } else {
+            History::Other
+        }
+    }
+
+    /// Handles a peer that has refused this node as outdated.
+    async fn weigh_outdated(&self, hello: &Hello, history: History) {
+        let standing = match history {
+            History::Shared => {
+                self.outdated.send_replace(true);
+                return;
+            }
+            History::Separate => return,
+            History::Later => Standing::Restored,
+            History::Other => Standing::Diverged,
+        };
         if let Some(peer) = self.peer(hello.identity.replica.broker) {
-            *lock(&peer.standing) = Standing::Diverged;
+            *lock(&peer.standing) = standing;
             self.compare_sides().await;
         }
     }
@@ -145,18 +199,24 @@ impl Shared {
     }
 
     /// Fences this node if more brokers follow another plan than its own. A tie stops both sides,
-    /// unless the other side is outdated. This node is outdated if more brokers have diverged from it
-    /// than are on its side. Has no effect until each peer has been dialed.
+    /// unless the other side is outdated.
+    ///
+    /// This node is outdated if more brokers from another history report that than are on its side.
+    /// Fewer restored brokers only fence it, because they may come from a test restore.
+    ///
+    /// Has no effect until each peer has been dialed.
     pub(super) async fn compare_sides(&self) {
         let peers = self.peers.load_full();
         let (mut own_side, mut others, mut loses_tie) = (1, Vec::new(), false);
         let mut diverged = 0;
+        let mut restored = Vec::new();
         for peer in peers.values() {
             match *lock(&peer.standing) {
                 _ if !peer.tried.load(Acquire) => return,
                 Standing::Unknown => {}
                 Standing::Admitted => own_side += 1,
                 Standing::Diverged => diverged += 1,
+                Standing::Restored => restored.push(peer.broker),
                 Standing::OtherPlan { is_outdated } => {
                     others.push(peer.broker);
                     loses_tie |= !is_outdated;
@@ -165,8 +225,10 @@ impl Shared {
         }
         if others.len() + usize::from(loses_tie) > own_side {
             self.store_fence(Fence::OtherPlan, others[0]).await;
-        } else if diverged > own_side {
+        } else if diverged + restored.len() > own_side {
             self.outdated.send_replace(true);
+        } else if let Some(&broker) = restored.first() {
+            self.store_fence(Fence::OtherPlan, broker).await;
         }
     }
 }

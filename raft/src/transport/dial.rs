@@ -131,8 +131,8 @@ async fn keep_dialing(shared: Arc<Shared>, peer: Arc<Peer>) {
     }
 }
 
-/// Classifies a handshake refusal: the cluster may reject this node, or know a newer incarnation of
-/// its data directory. `in_use` records when the peer first reported that this node's id is in use.
+/// Classifies a handshake refusal: the cluster may reject this node, or know another process on its
+/// data directory. `in_use` records when the peer first reported that this node's id is in use.
 async fn note_refusal(
     shared: &Shared,
     peer: &Peer,
@@ -162,9 +162,7 @@ async fn note_refusal(
         HandshakeRefusal::Duplicate if is_in_use => Some(Rejected::IdInUse),
         _ => None,
     };
-    if by_peer && refusal == HandshakeRefusal::Outdated {
-        shared.outdated.send_replace(true);
-    } else if refusal == HandshakeRefusal::InUse && is_in_use {
+    if refusal == HandshakeRefusal::InUse && is_in_use {
         shared.store_fence(Fence::Copy, peer.broker).await;
     }
 }

@@ -347,6 +347,15 @@ impl Hello {
         self.cluster_id.is_none() || self.cluster_id == peer.cluster_id
     }
 
+    /// Whether the sender has every recovery that the sender of `other` has.
+    pub(super) fn has_recoveries_of(&self, other: &Hello) -> bool {
+        match (self.side().generation, other.side().generation) {
+            (Some(own), Some(theirs)) => own.0.is_superset(&theirs.0),
+            (None, Some(theirs)) => theirs.0.is_empty(),
+            (_, None) => true,
+        }
+    }
+
     /// Fails if this response refuses the dialer.
     pub(super) fn check_accepted(&self) -> Result<(), HandshakeError> {
         let mut refusals = HandshakeRefusal::ALL.into_iter();

@@ -72,8 +72,10 @@ pub(crate) enum Standing {
     OtherPlan {
         is_outdated: bool,
     },
-    /// Each of the two lacks incarnations that the other has seen.
+    /// The peer is from another history, and has refused this node as outdated.
     Diverged,
+    /// Like `Diverged`, and a recovery of the peer names this node's directory.
+    Restored,
 }
 
 pub(crate) struct Peer {

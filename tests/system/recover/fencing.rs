@@ -16,6 +16,7 @@ use crate::upgrade::earlier;
 const TOPIC: &str = "orders";
 const FLAGS: &[&str] = &["--coordinator-groups=1"];
 const LOST: &str = "has declared this directory lost";
+const OUTDATED: &str = "is older than the state that other brokers have seen";
 
 fn with_a_record(cluster: Cluster) -> Cluster {
     let (kafka, all) = (cluster.kafka(), 1..=cluster.addresses().len() as i32);
@@ -214,11 +215,7 @@ fn a_volume_from_another_history_exits_and_stops_no_majority() {
     use_volume(&cluster, 3, "abandoned");
     cluster.node_mut(3).set_flag("on-corruption", "stop");
     cluster.start_brokers([3]);
-    assert_exits(
-        &mut cluster,
-        3,
-        "is older than the state that other brokers have seen",
-    );
+    assert_exits(&mut cluster, 3, OUTDATED);
     write(&Kafka::new(&cluster.address(1)), TOPIC, 0, "after");
     for id in [1, 2] {
         assert!(cluster.node_mut(id).terminate().success());
@@ -227,6 +224,61 @@ fn a_volume_from_another_history_exits_and_stops_no_majority() {
     cluster.start_all_and_wait();
     wait_healthy(&cluster);
     assert_eq!(values(&cluster, 3), ["before", "after"]);
+}
+
+/// Returns a running cluster that was restored from backups. Each broker has a `former` volume,
+/// which has run since its backup.
+fn restored_from_backups() -> Cluster {
+    let mut cluster = with_a_record(Cluster::start_with(3, FLAGS));
+    kill_all(&mut cluster);
+    (1..=3).for_each(|id| save_volume(&cluster, id, "backup"));
+    cluster.start_all_and_wait();
+    wait_healthy(&cluster);
+    kill_all(&mut cluster);
+    for id in 1..=3 {
+        save_volume(&cluster, id, "former");
+        use_volume(&cluster, id, "backup");
+    }
+    let [a, b, c] = [1, 2, 3].map(|id| save_report(&cluster, id));
+    (1..=3).for_each(|id| subcommand(cluster.node(id), "restore", &[&a, &b, &c]));
+    cluster.start_all_and_wait();
+    wait_healthy(&cluster);
+    cluster
+}
+
+#[test]
+fn a_restored_majority_declares_a_former_volume_outdated() {
+    let mut cluster = restored_from_backups();
+    cluster.node_mut(3).kill();
+    use_volume(&cluster, 3, "former");
+    cluster.node_mut(3).set_flag("on-corruption", "stop");
+    cluster.start_brokers([3]);
+    assert_exits(&mut cluster, 3, OUTDATED);
+    write(&Kafka::new(&cluster.address(1)), TOPIC, 0, "after");
+}
+
+#[test]
+fn one_restored_volume_fences_a_former_majority_without_discarding_its_data() {
+    // The brokers cannot tell whether the restore was real, or a test without `new-cluster`.
+    let mut cluster = restored_from_backups();
+    kill_all(&mut cluster);
+    (2..=3).for_each(|id| use_volume(&cluster, id, "former"));
+    cluster.start_brokers([2, 3]);
+    write(&Kafka::new(&cluster.address(2)), TOPIC, 0, "after");
+    cluster.start_brokers([1]);
+    (2..=3).for_each(|id| assert_exits(&mut cluster, id, "follow different plans"));
+    assert!(cluster.node_mut(1).exit_status().is_none());
+
+    // It was a test, so the operator follows the message with the real volume of broker 1.
+    kill_all(&mut cluster);
+    use_volume(&cluster, 1, "former");
+    let [a, b, c] = [1, 2, 3].map(|id| save_report(&cluster, id));
+    for id in 1..=3 {
+        succeeds(&recover(cluster.node(id), &[&a, &b, &c, "--yes"]));
+    }
+    cluster.start_brokers(1..=3);
+    wait_healthy(&cluster);
+    assert_eq!(values(&cluster, 1), ["before", "after"]);
 }
 
 #[test]

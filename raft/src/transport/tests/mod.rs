@@ -1,6 +1,7 @@
 //! Transport tests with real sockets on loopback. The tests in this file connect two complete
 //! transports.
 
+mod histories;
 mod misbehaving_peers;
 
 use std::net::{Ipv4Addr, SocketAddr};
