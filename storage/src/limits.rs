@@ -40,7 +40,7 @@ pub(crate) const TABLE_BYTES_MAX: u64 = 64 * MIB as u64;
 /// Maximum default size of the reserve.
 pub(crate) const RESERVE_BYTES_MAX: u64 = 1_024 * MIB as u64;
 /// Upper bound on the part of the reserve that small entries from other brokers must leave free.
-pub(crate) const CONTROL_FLOOR_BYTES_MAX: u64 = 4 * MIB as u64;
+pub(crate) const CONTROL_FLOOR_BYTES_MAX: u64 = 24 * MIB as u64;
 /// Maximum size of the ballast file.
 pub(crate) const BALLAST_BYTES_MAX: u64 = 64 * MIB as u64;
 /// Bytes that an entry takes in the journal, and again in the index, beside its payload.
@@ -102,7 +102,7 @@ pub(crate) const BLOB_RECORDS_SEARCHED_MAX: usize = 200_000;
 /// Maximum number of corrupt entries that wait for their owner to start a repair.
 pub(crate) const CORRUPT_ENTRIES_REPORTED_MAX: usize = 256;
 /// Run records that total at least this many bytes are written as a separate table.
-pub(crate) const RUN_TABLE_BYTES_MIN: usize = MIB;
+pub(crate) const RUN_TABLE_BYTES_MIN: usize = 256 * KIB;
 /// Bytes of a run table that are synced at a time.
 pub(crate) const RUN_TABLE_SYNC_BYTES: usize = 256 * KIB;
 /// One scrub step verifies at most this many bytes, plus the rest of the last record.

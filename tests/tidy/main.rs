@@ -446,7 +446,7 @@ fn shipped_builds_contain_no_planted_bugs() {
         "show-pending-offsets",
         "accept-zombies",
         "forget-deletions",
-        "mix-rounds",
+        "mix-sources",
         "unconditional-registration",
         "end-after-",
     ] {

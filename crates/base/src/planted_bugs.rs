@@ -40,15 +40,14 @@ pub const CHECK_COMMITTER_EARLY: PlantedBug = PlantedBug::named("check-committer
 /// A leader delivers records to a paused share group if its metadata is older than the pause.
 pub const IGNORE_PAUSE_FENCE: PlantedBug = PlantedBug::named("ignore-pause-fence");
 
-/// The first compaction round removes a tombstone, before slow consumers have read it.
+/// The first compaction removes a tombstone, before slow consumers have read it.
 pub const FORGET_DELETIONS: PlantedBug = PlantedBug::named("forget-deletions");
 
-/// Broker 1 serves values from the previous compaction round along with the values of the current
-/// round.
-pub const MIX_ROUNDS: PlantedBug = PlantedBug::named("mix-rounds");
+/// The leader lets tombstones expire although other replicas still serve the deleted values.
+pub const SETTLE_ALONE: PlantedBug = PlantedBug::named("settle-alone");
 
-/// A replica purges the input of a compaction round that it has not run.
-pub const PURGE_ROUND_INPUT: PlantedBug = PlantedBug::named("purge-round-input");
+/// A replica keeps its own compacted records, and copies only the later ones from another replica.
+pub const MIX_SOURCES: PlantedBug = PlantedBug::named("mix-sources");
 
 /// Share consumers get a response to their acknowledgements before these are committed.
 pub const ACKNOWLEDGE_SHARES_EARLY: PlantedBug = PlantedBug::named("acknowledge-shares-early");
@@ -115,30 +114,28 @@ pub const IGNORE_SILENT_GROUPS: PlantedBug = PlantedBug::named("ignore-silent-gr
 /// The newest catalog is selected from the bucket listing alone.
 pub const TRUST_LISTING: PlantedBug = PlantedBug::named("trust-listing");
 
-/// Crash points after each step of a compaction round.
+/// Crash points after each step of compaction.
 pub mod last_step {
     use super::PlantedBug;
 
-    /// The leader has ordered the round.
-    pub const ORDERED: PlantedBug = PlantedBug::named("end-after-order");
-    /// The broker has read the keys that the round compacts.
+    /// The leader has committed a permit.
+    pub const PERMITTED: PlantedBug = PlantedBug::named("end-after-permit");
+    /// The broker has read the keys of a pass.
     pub const READ: PlantedBug = PlantedBug::named("end-after-keys");
-    /// The broker has written some of the retained batches.
+    /// The broker has written a piece.
     pub const WRITTEN: PlantedBug = PlantedBug::named("end-after-batches");
-    /// The broker has written all retained batches and marked them complete.
-    pub const COMPLETE: PlantedBug = PlantedBug::named("end-after-prefix");
-    /// The leader knows that a majority has the same result.
-    pub const AGREED: PlantedBug = PlantedBug::named("end-after-digests");
-    /// The broker has seen the round's confirmation in the log.
-    pub const CONFIRMED: PlantedBug = PlantedBug::named("end-after-confirmation");
-    /// The broker serves reads from the round's result.
+    /// The broker serves reads from a new piece.
     pub const REPLACED: PlantedBug = PlantedBug::named("end-after-replacement");
-    /// The broker has deleted the previous round's result.
+    /// The broker has deleted a replaced piece.
     pub const DELETED: PlantedBug = PlantedBug::named("end-after-deletion");
+    /// The broker has stored its new clean point.
+    pub const COMPLETE: PlantedBug = PlantedBug::named("end-after-pass");
+    /// The leader knows that all members have completed a permit.
+    pub const COLLECTED: PlantedBug = PlantedBug::named("end-after-reports");
 
     #[cfg(feature = "planted-bugs")]
-    pub(super) const ALL: [PlantedBug; 8] = [
-        ORDERED, READ, WRITTEN, COMPLETE, AGREED, CONFIRMED, REPLACED, DELETED,
+    pub(super) const ALL: [PlantedBug; 7] = [
+        PERMITTED, READ, WRITTEN, REPLACED, DELETED, COMPLETE, COLLECTED,
     ];
 }
 
@@ -174,8 +171,8 @@ pub fn check(others: &[PlantedBug]) -> anyhow::Result<()> {
         CHECK_COMMITTER_EARLY,
         IGNORE_PAUSE_FENCE,
         FORGET_DELETIONS,
-        MIX_ROUNDS,
-        PURGE_ROUND_INPUT,
+        SETTLE_ALONE,
+        MIX_SOURCES,
         ACKNOWLEDGE_SHARES_EARLY,
         FORGET_LOCKS,
         IGNORE_BACKOFF,

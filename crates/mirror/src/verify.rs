@@ -354,11 +354,8 @@ impl Mirroring {
                 let ours = ours.chunks.concat();
                 let sparse_end = replica.view.read().import.as_ref().map(|it| it.sparse_end);
                 // The source's replicas also compact independently of each other.
-                let here_before = replica
-                    .log
-                    .compacted_offset()
-                    .max(sparse_end.filter(|_| in_source))
-                    .unwrap_or(0);
+                let prefix_end = replica.log.prefix().end.base_offset.0;
+                let here_before = prefix_end.max(sparse_end.filter(|_| in_source).unwrap_or(0));
                 result.next = end.min(end_of(&ours).unwrap_or(offset)).min(copied_end);
                 let compacted = Compacted {
                     in_source,

@@ -39,7 +39,7 @@ use drave_raft::RaftNode;
 use drave_storage::{SharedStore, Unpoisoned};
 use tokio::sync::Semaphore;
 
-use self::background::compaction::copies::PrefixCopies;
+use self::background::compaction::catch_up::PrefixCopies;
 use self::replica::compaction::throttle::Pace;
 use self::replica::disk::Disk;
 use self::replica::share::queue::QueueMemory;
@@ -58,7 +58,9 @@ pub use self::state::{isolation, log, producers, view};
 
 /// Log compaction.
 pub mod compaction {
+    pub use crate::background::compaction::kept_records;
     pub use crate::replica::compaction::throttle;
+    pub use crate::state::compaction::permit::{Expired, Permit};
 }
 
 /// Imported batches: records of another cluster that keep their offsets.
@@ -128,7 +130,7 @@ impl Partitions {
         partitions
             .raft
             .set_side_data(PrefixCopies(Arc::downgrade(&partitions)));
-        background::compaction::peers::serve(&partitions);
+        background::compaction::serve(&partitions);
         requests::share::peers::serve(&partitions);
         requests::share::waiting::serve(&partitions);
         follower_fetch::serve(&partitions);

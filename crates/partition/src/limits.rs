@@ -112,25 +112,38 @@ pub(crate) const SLACK_BYTES_MIN: u64 = scaled!(4 * KIB as u64, 1_500);
 pub(crate) const COMPACTED_SLACK_BYTES_MAX: u64 = scaled!(MIB as u64, 3_000);
 /// Maximum bytes of deleted records that one round replays to rebuild checkpoints before it purges.
 pub(crate) const SLACK_REPLAY_BYTES_MAX: u64 = 256 * MIB as u64;
-/// Uncompacted bytes that suffice for another compaction round, even if `segment.bytes` is larger.
+/// Uncompacted bytes that suffice for another compaction, even if `segment.bytes` is larger.
 pub(crate) const DIRTY_BYTES_ENOUGH: u64 = 16 * MIB as u64;
-/// Size of one read of a compaction round.
+/// On a nearly full disk, a log with this many dirty bytes does not wait for more.
+pub(crate) const DIRTY_BYTES_EARLY: u64 = scaled!(MIB as u64, KIB as u64);
+/// Size of one read of the cleaner.
 pub(crate) const CLEANER_READ_BYTES: usize = scaled!(MIB, 2 * KIB);
-/// Bytes that a compaction round reads and writes between checks of its rate limit.
+/// A shorter scan of the cleaner is not worth a second thread.
+pub(crate) const CLEANER_READ_AHEAD_BYTES_MIN: u64 = 8 * MIB as u64;
+/// Bytes of the Raft log whose keys the cleaner reads before it checks the log start offset again.
+pub(crate) const KEYS_STEP_BYTES: usize = scaled!(256 * MIB, 4 * KIB);
+/// Bytes that the cleaner reads and writes between checks of its rate limit.
 pub(crate) const CLEANER_STEP_BYTES: usize = 128 * KIB;
-/// Offsets for which a compaction round holds the aborted transactions in memory.
+/// Offsets for which the cleaner holds the aborted transactions in memory.
 pub(crate) const CLEANER_ABORTED_OFFSETS: i64 = scaled!(64 * KIB as i64, 8);
-/// Bytes of a compacted log that are written at once, as one file of the store.
-pub(crate) const PREFIX_WRITE_BYTES: usize = scaled!(8 * MIB, KIB);
+/// The size of a piece of a compacted log is the disk's reserve divided by this number. A piece
+/// then fits into the part of the reserve that all other writers leave to the cleaner.
+pub(crate) const PIECE_RESERVE_SHARE: u64 = 24;
+/// The size of a piece on a tiny disk.
+pub(crate) const PIECE_BYTES_MIN: u64 = scaled!(256 * KIB as u64, KIB as u64);
+/// The size of a piece on a large disk. The cleaner holds up to two pieces in memory.
+pub(crate) const PIECE_BYTES_MAX: u64 = scaled!(16 * MIB as u64, KIB as u64);
+/// Maximum number of sections that the cleaner divides a piece into.
+pub(crate) const PIECE_SECTIONS_MAX: u64 = scaled!(32, 3);
+/// Minimum size of a section, except for the last one of a piece.
+pub(crate) const SECTION_BYTES_MIN: u64 = scaled!(16 * KIB as u64, 256);
 /// Maximum number of compacted logs that are copied from other replicas concurrently.
 pub(crate) const PREFIX_COPIES_MAX: usize = 4;
 /// Bytes of a compacted log that a replica fetches from another replica in one request.
 pub(crate) const PREFIX_COPY_BYTES: usize = scaled!(256 * KIB, 512);
-/// Initial distance in bytes between the sparse index entries of a compacted log.
-pub(crate) const PREFIX_POINT_BYTES: u64 = scaled!(16 * KIB as u64, 256);
-/// Maximum number of sparse index entries of a compacted log. At the limit, every second entry is
+/// Maximum number of index points in the result of a round. At the limit, every second point is
 /// dropped.
-pub(crate) const PREFIX_POINTS_MAX: usize = scaled!(4_096, 4);
+pub(crate) const ROUND_POINTS_MAX: usize = scaled!(4_096, 4);
 /// Maximum number of keys of a partition's index that are read or deleted at once.
 pub(crate) const INDEX_KEYS_SCANNED_MAX: usize = scaled!(4_096, 3);
 

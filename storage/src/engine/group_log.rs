@@ -38,8 +38,9 @@ pub(crate) struct Inner {
     pub(crate) submission: u64,
     /// Ticket of the last queued write that was not an append.
     pub(crate) state_ticket: u64,
-    /// Whether the deletions of run records have been flushed to the database's files.
-    pub(crate) runs_settled: bool,
+    /// The first run from which on all deletions have been flushed to the database's files, once
+    /// that is known.
+    pub(crate) settled_runs_start: Option<u64>,
     /// The packer has visited the entries before this index since the group was opened.
     pub(crate) packer_index: u64,
     /// The value of `end` when the packer last reached the end of the log.

@@ -161,7 +161,7 @@ impl Shared {
     ) -> Result<(), StorageError> {
         let table = match &mut write {
             Write::Run { run, records } if RunTable::is_large_enough(records, &self.sizes) => {
-                self.settle_runs(group)?;
+                self.settle_run(group, *run)?;
                 let (id, records) = ((group.id, *run), std::mem::take(records));
                 let written =
                     RunTable::write(self.index.db.path(), &self.runs_options, id, &records);
@@ -174,15 +174,16 @@ impl Shared {
         self.submit_reserved(group, write, table, completion, bytes)
     }
 
-    /// Flushes the deletions of run records to the database's files. An ingested table is durable
+    /// Flushes the deletions in a run to the database's files. An ingested table is durable
     /// immediately, so replaying an earlier deletion at startup would delete the table's records
     /// too.
-    fn settle_runs(&self, group: &GroupLog) -> Result<(), StorageError> {
+    fn settle_run(&self, group: &GroupLog, run: u64) -> Result<(), StorageError> {
         let ticket = {
             let mut inner = group.lock();
-            if std::mem::replace(&mut inner.runs_settled, true) {
+            if inner.settled_runs_start.is_some_and(|start| start <= run) {
                 return Ok(());
             }
+            inner.settled_runs_start = Some(0);
             inner.state_ticket
         };
         self.writer.wait_written(ticket);
@@ -304,8 +305,10 @@ impl Shared {
                 let empty = inner.state.last == inner.state.purged;
                 inner.start = empty.then_some(inner.end);
             }
-            Write::TrimRun { .. } => {
-                inner.runs_settled = false;
+            Write::TrimRun { run, .. } => {
+                if let Some(start) = &mut inner.settled_runs_start {
+                    *start = run.saturating_add(1).max(*start);
+                }
                 // The size of a run is unknown here.
                 garbage.table_bytes = self.sizes.table_bytes / 16;
             }

@@ -40,8 +40,11 @@ pub enum Priority {
     /// reserve.
     Cleaning,
     /// Small entries from another broker, which may be deletions. Leaves 1/16 of the reserve, at
-    /// most 4 MiB.
+    /// most 24 MiB.
     Control,
+    /// One piece of a compacted log, when nothing else has freed space. May use the whole reserve,
+    /// because all other writers together could otherwise keep the log cleaner from ever starting.
+    LastResort,
 }
 
 /// How urgently the store frees space.
@@ -245,6 +248,7 @@ impl Ledger {
                 (self.reserve() / 16).min(CONTROL_FLOOR_BYTES_MAX),
                 self.for_control.load(Ordering::Acquire),
             ),
+            Priority::LastResort => (0, 0),
         };
         let free =
             || (self.measured.load(Ordering::Acquire) + extra).saturating_sub(self.claimed());
@@ -315,6 +319,8 @@ mod tests {
         let reservation = ledger.reserve_for_job(Priority::Cleaning, 200);
         assert!(!ledger.take(Priority::Control, 101));
         assert!(ledger.take(Priority::Control, 100));
+        assert!(!ledger.take(Priority::LastResort, 101));
+        assert!(ledger.take(Priority::LastResort, 100));
         measure(&ledger, 50_000, 10_000);
         assert_eq!(ledger.space().free, 9_800);
         drop(reservation);

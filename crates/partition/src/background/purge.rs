@@ -9,11 +9,8 @@
 //! before their first retained entry. A rebuild reads all of the slack, so it does not run after
 //! every trim.
 //!
-//! The slack of a compacted log is purged once it is large compared with the prefix.
-//!
-//! While a follower's disk is full, the leader purges all slack that is already compacted. That
-//! follower can't store the entries before the compaction round, so it needs a snapshot to replace
-//! its log with the compacted prefix.
+//! The slack of a compacted log is purged once it is large compared with the prefix, or contains
+//! the log's first entry. Tombstones expire only after that: see `compaction/settlement.rs`.
 //!
 //! Slack of any size is purged once a quarter of its topic's erasure lag has passed. The store
 //! keeps that time across restarts: see [`Erasures`].
@@ -42,6 +39,7 @@ use crate::replica::Partition;
 use crate::requests::Partitions;
 use crate::requests::erasure::deletion_mark;
 use crate::state::log::ReadError;
+use crate::state::log::position::Offset;
 use crate::state::log::retained::FirstEntry;
 use crate::state::machine::PartitionMachine;
 
@@ -54,8 +52,8 @@ struct Purged {
     inputs: Inputs,
     first: FirstEntry,
     slack_bytes: u64,
-    /// Whether the slack is due for erasure, contains a lost entry, or is already compacted while a
-    /// follower of this leader has a full disk.
+    /// Whether the slack is due for erasure, contains a lost entry, or contains the first
+    /// entry of a compacted log.
     is_urgent: bool,
     /// Whether the slack is already compacted, and large compared with the prefix.
     is_wasteful: bool,
@@ -117,11 +115,12 @@ impl Purger {
         replica: &Arc<Partition>,
         is_full: bool,
     ) -> Result<(), ReadError> {
-        let (group, inputs) = (replica.group(), Inputs::of(replica));
+        let group = replica.group();
+        let inputs = Inputs::of(partitions, replica);
         if is_full && replica.group.refuses_entries() {
             self.refusing.push(Arc::clone(replica));
         }
-        if (inputs.start, inputs.round, inputs.remaining_end) == (0, 0, None) {
+        if inputs.start == 0 && inputs.prefix_end.index.0 == 0 && inputs.remaining_end.is_none() {
             if is_full
                 && !inputs.is_replaying
                 && let Some(erasures) = erasures_of(partitions, replica)
@@ -147,7 +146,7 @@ impl Purger {
             None => inputs.first_entry(partitions, replica).await?,
         };
         let prefix = replica.log.prefix();
-        if prefix.round != inputs.round {
+        if prefix.end != inputs.prefix_end {
             // `first` may be the end of the new prefix, while the former one still has readers.
             report_slack(partitions, replica, Some(prefix.end.index.0));
             return Ok(());
@@ -176,14 +175,20 @@ impl Purger {
         };
         let is_compacted =
             slack_bytes >= SLACK_BYTES_MIN && inputs.start < prefix.end.base_offset.0;
-        let is_large = slack_bytes >= COMPACTED_SLACK_BYTES_MAX.max(prefix.bytes / 4);
+        let prefix_bytes = prefix.bytes_from(Offset(inputs.start));
+        let is_large = slack_bytes >= COMPACTED_SLACK_BYTES_MAX.max(prefix_bytes / 4);
+        // A pass that is still running would need one rebuild for each piece.
+        let is_final = !replica.has_pending_compaction();
+        let has_first_entry = prefix.is_in_pieces()
+            && prefix.status.completed.number > 0
+            && replica.group.purge_boundary().is_none();
         let purged = Purged {
             replica: weak,
             inputs,
             first,
             slack_bytes,
-            is_wasteful: is_compacted && is_large && !leads_lagging_follower(replica),
-            is_urgent: is_compacted && leads_full_follower(partitions, replica)
+            is_wasteful: is_compacted && is_large && is_final && !leads_lagging_follower(replica),
+            is_urgent: has_first_entry && slack_bytes > 0
                 || is_erasure_due && slack_bytes > 0
                 || inputs.held_from.is_none() && replica.log.has_lost_entry_before(first),
             is_rebuilt: false,
@@ -194,18 +199,20 @@ impl Purger {
         Ok(())
     }
 
-    /// Returns the groups to purge again, which have a new checkpoint or more obsolete records.
-    pub(crate) fn take_due(&mut self) -> Vec<GroupId> {
-        let mut due = Vec::new();
-        for tasks in [&mut self.rebuilding, &mut self.requesting] {
-            match tasks.try_join_next() {
-                Some(Ok(groups)) => due.extend(groups),
-                Some(Err(error)) if error.is_panic() => {
-                    std::panic::resume_unwind(error.into_panic())
-                }
-                _ => {}
-            }
-        }
+    /// Waits for groups to purge again, which have a new checkpoint, more obsolete records or a new
+    /// prefix. Cancelling the wait loses none.
+    pub(crate) async fn wait_for_due(&mut self, partitions: &Partitions) -> Vec<GroupId> {
+        let finished = tokio::select! {
+            biased;
+            Some(finished) = self.rebuilding.join_next() => finished,
+            Some(finished) = self.requesting.join_next() => finished,
+            groups = partitions.cleaning.purges.take() => return Vec::from_iter(groups),
+        };
+        let due = match finished {
+            Ok(groups) => groups,
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            Err(_) => Vec::new(),
+        };
         for group in &due {
             self.purged.remove(group);
         }
@@ -301,13 +308,6 @@ fn erasures_of<'a>(partitions: &'a Partitions, replica: &Partition) -> Option<&'
 fn leads_lagging_follower(replica: &Partition) -> bool {
     let status = replica.group.status();
     status.caught_up.len() < status.matched.len()
-}
-
-fn leads_full_follower(partitions: &Partitions, replica: &Partition) -> bool {
-    let disks = partitions.metadata.capacity.disks.load();
-    let is_full = |broker: u32| disks.get(&broker).is_some_and(|disk| disk.is_full);
-    replica.serving_epoch().is_some()
-        && (replica.group.voters().iter()).any(|voter| is_full(voter.broker))
 }
 
 /// Chooses the replicas whose checkpoints to rebuild. If the total slack exceeds `limit`, returns

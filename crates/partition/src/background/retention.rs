@@ -14,7 +14,7 @@ use drave_metadata::state::topic_configs::{RetentionStep, TopicSettings};
 use drave_raft::Selection;
 use drave_storage::Unpoisoned;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{debug, warn};
 
 use super::purge::Purger;
@@ -31,6 +31,8 @@ const PURGE: &str = "the purge of deleted records";
 const CHECK: &str = "the retention check";
 /// Interval between rounds. Each round purges the active partitions up to their log start offset.
 const ROUND_INTERVAL: Duration = Duration::from_millis(250);
+/// The least interval between the purges that compaction requests.
+const PURGE_INTERVAL_MIN: Duration = Duration::from_millis(10);
 /// Interval, in rounds, at which retention by size checks the partitions that were written to.
 const SIZE_CHECK_ROUNDS: u64 = 4;
 /// How long a leader waits for a quorum to commit the log start offset.
@@ -60,13 +62,12 @@ impl Round {
 pub(crate) async fn run(partitions: Arc<Partitions>) {
     // The running trims, at most one per replica. They are aborted with this task.
     let mut trims = JoinSet::new();
-    let retries = partitions.raft.retries();
     let mut purger = Purger::default();
     let interval = Duration::from_millis(partitions.config.log_retention_check_interval_ms);
     let mut time_checks = TimeChecks::new(interval, Instant::now());
     let mut swept_at = Instant::now();
     for round in 1..=u64::MAX {
-        sleep(ROUND_INTERVAL).await;
+        purge_due_until(&partitions, &mut purger, Instant::now() + ROUND_INTERVAL).await;
         while trims.try_join_next().is_some() {}
         let is_full = swept_at.elapsed() >= partitions.raft.sweep_interval();
         let by_time = time_checks.take(Instant::now(), &partitions.low_disks());
@@ -80,16 +81,10 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
         } else {
             partitions.raft.active_groups()
         };
-        groups.add(purger.take_due());
         groups.add(partitions.erasure.purges.load().iter().copied());
         let registry = partitions.registry();
         for (topic, replica) in registry.replicas_among(&groups) {
-            let (name, partition) = (&replica.topic, replica.index);
-            let purged = purger.purge(&partitions, &replica, round.is_full).await;
-            retries.report(PURGE, Some(replica.group()), &purged);
-            if let Err(error) = purged {
-                warn!(topic = name, partition, %error, "can't purge deleted records");
-            }
+            purge(&partitions, &mut purger, &replica, round.is_full).await;
             match check(&partitions, topic, &replica, round).await {
                 Ok(Some(due)) => {
                     let (topic, image) = (Arc::clone(topic), Arc::clone(registry.image()));
@@ -97,12 +92,44 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
                 }
                 Ok(None) => {}
                 Err(error) => {
-                    warn!(topic = name, partition, %error, "the retention check failed");
+                    warn!(topic = replica.topic, partition = replica.index, %error, "the retention check failed");
                 }
             }
         }
         purger.limit_slack(&partitions);
         purger.request_obsolete(&partitions);
+    }
+}
+
+/// Between two rounds, purges each replica as soon as more of its log can be purged.
+async fn purge_due_until(partitions: &Partitions, purger: &mut Purger, deadline: Instant) {
+    while Instant::now() < deadline
+        && let Ok(due) = timeout_at(deadline, purger.wait_for_due(partitions)).await
+    {
+        let registry = partitions.registry();
+        for group in due {
+            if let Some(replica) = registry.slot_of(group).and_then(|(_, slot)| slot.replica()) {
+                purge(partitions, purger, &replica, false).await;
+            }
+        }
+        purger.limit_slack(partitions);
+        sleep(PURGE_INTERVAL_MIN).await;
+    }
+}
+
+async fn purge(
+    partitions: &Partitions,
+    purger: &mut Purger,
+    replica: &Arc<Partition>,
+    is_full: bool,
+) {
+    let purged = purger.purge(partitions, replica, is_full).await;
+    partitions
+        .raft
+        .retries()
+        .report(PURGE, Some(replica.group()), &purged);
+    if let Err(error) = purged {
+        warn!(topic = replica.topic, partition = replica.index, %error, "can't purge deleted records");
     }
 }
 

@@ -129,6 +129,11 @@ impl Disk {
         self.ledger.reserve_for_job(Priority::Cleaning, bytes)
     }
 
+    /// Reserves `bytes` for the log cleaner from the last part of the disk reserve.
+    pub(crate) fn reserve_last_resort(&self, bytes: u64) -> Option<Reservation> {
+        self.ledger.reserve_for_job(Priority::LastResort, bytes)
+    }
+
     /// See [`Ledger::charge_written`].
     pub(crate) fn charge_written(&self, bytes: u64) {
         self.ledger.charge_written(bytes);

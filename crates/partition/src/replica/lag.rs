@@ -60,7 +60,7 @@ impl Unread {
     }
 }
 
-/// The first unread offset, and the compaction round, which may have removed the found record.
+/// The first unread offset, and the version of the prefix, whose successor may have removed the found record.
 type Key = (i64, u64);
 
 /// The most recently used searches. A stalled group's offset is queried repeatedly.
@@ -154,7 +154,7 @@ impl Partition {
         let offsets = self.view.offsets();
         let log = offsets.log_start_offset..offsets.high_watermark;
         let first = lag::unread_offsets(committed, log).start;
-        let key = (first, self.log.prefix().round);
+        let key = (first, self.log.prefix().version);
         LagSearch {
             key,
             offsets,

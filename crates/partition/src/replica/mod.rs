@@ -40,6 +40,7 @@ use self::readers::Readers;
 use self::share::Shares;
 use self::traffic::Traffic;
 use self::verifications::Confirmations;
+use crate::state::log::position::Offset;
 use crate::state::log::{PartitionLog, ReadError};
 use crate::state::machine::PartitionMachine;
 use crate::state::transactions;
@@ -126,7 +127,8 @@ impl Partition {
 
     /// Returns the leader epoch while this replica is the leader and may serve clients.
     pub fn serving_epoch(&self) -> Option<i32> {
-        if self.closed.load(Ordering::Acquire) {
+        // New records would get offsets that such a prefix already has.
+        if self.closed.load(Ordering::Acquire) || self.log.is_prefix_ahead() {
             return None;
         }
         let served = (self.group.ready_term()).filter(|term| self.appender.serves(*term));
@@ -185,6 +187,15 @@ impl Partition {
         self.min_insync() == 0 && self.view.read().withheld.is_none()
     }
 
+    /// The offset before which this replica knows its local records to be deleted.
+    pub(crate) fn deleted_end(&self) -> Offset {
+        Offset(
+            self.view
+                .local_start_offset()
+                .max(self.obsolete.deleted_end()),
+        )
+    }
+
     /// Index after the last applied entry.
     pub(crate) fn applied_end(&self) -> u64 {
         self.view.read().log.applied_end().0
@@ -234,9 +245,7 @@ impl Partition {
         let log = Arc::clone(&self.log);
         let never_blocks = log.store().never_blocks();
         let opened = blocking::run(never_blocks, move || log.open_prefix());
-        let next = opened.await.map_err(|_| ReadError::Stopping)??;
-        self.compaction.set_next(next.map(Arc::new));
-        Ok(())
+        opened.await.map_err(|_| ReadError::Stopping)?
     }
 
     pub(crate) fn close(&self) {

@@ -14,8 +14,6 @@ pub(crate) struct Progress {
     pub(crate) is_expiring: AtomicBool,
     /// The `deletion_mark` of the replica when the purger last reported its deletions to the store.
     pub(crate) reported_mark: AtomicI64,
-    /// The log start offset at the last purge that compaction did not limit.
-    pub(crate) purged_start: AtomicI64,
     /// The index after the last entry when the replica was opened.
     pub(crate) opened_end: u64,
 }

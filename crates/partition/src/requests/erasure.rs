@@ -55,9 +55,13 @@ pub(crate) fn lags(registry: &Registry, config: &Config) -> impl Fn(GroupId, Opt
 
 /// A number that changes with each trim and each compaction of a replica, and is 0 before them.
 pub(crate) fn deletion_mark(replica: &Partition) -> i64 {
-    // A round deletes its records when it is confirmed, even if this replica has not run it yet.
-    let rounds = replica.view.read().rounds.last_confirmed() + replica.log.prefix().round;
-    (replica.view.log_start_offset()).wrapping_add_unsigned(rounds)
+    // A permit deletes its records, even if this replica has not completed it yet.
+    let compactions =
+        replica.view.read().compaction_number() + replica.log.prefix().status.completed.number;
+    replica
+        .view
+        .log_start_offset()
+        .wrapping_add_unsigned(compactions)
 }
 
 /// Whether a replica has unapplied entries from before its restart, which may include a trim.

@@ -13,6 +13,7 @@ use super::tiers::TierError;
 use crate::replica::Partition;
 use crate::replica::share::ShareError;
 use crate::state::command::Command;
+use crate::state::compaction::permit::Permit;
 use crate::state::compaction::round::Order;
 use crate::state::machine::Reply;
 use crate::state::share::stored::ShareChange;
@@ -85,6 +86,16 @@ impl Partition {
     /// Empties the manifest, unless some records are only in remote storage.
     pub async fn drop_copies(&self, _: Confirmed<DropCopies>) -> Result<(), TierError> {
         self.change_tiers(TierChange::Clear).await
+    }
+
+    /// Allows all replicas to compact.
+    pub(crate) async fn permit_compaction(
+        &self,
+        permit: Confirmed<Permit>,
+        timeout: Duration,
+    ) -> Result<(), ProposeError> {
+        let permit = Command::Permit(permit.into_action());
+        self.group.propose(permit, timeout).await.map(drop)
     }
 
     /// Orders a round of compaction on all replicas.

@@ -8,7 +8,7 @@ use drave_raft::ProposeError;
 use crate::replica::Partition;
 use crate::requests::Partitions;
 use crate::state::command::Command;
-use crate::state::compaction::round::Order;
+use crate::state::compaction::permit::Permit;
 use crate::state::log::ReadError;
 use crate::state::machine::Reply;
 use crate::state::tiers::chain::{Node, ObjectId, Synced};
@@ -32,20 +32,21 @@ pub enum TierError {
 }
 
 impl Manifest {
-    /// Whether a compaction round must wait, because it would force the ongoing upload to restart.
-    pub(crate) fn delays(&self, order: &Order) -> bool {
-        let round = Synced {
-            round: order.round,
-            at_ms: order.now_ms,
+    /// Whether a permit must wait, because it would force the ongoing upload to restart.
+    /// Tombstones before `expired_end` may be gone afterwards.
+    pub(crate) fn delays(&self, permit: &Permit, expired_end: i64) -> bool {
+        let latest = Synced {
+            round: permit.number,
+            at_ms: permit.now_ms,
         };
-        let ms = order.delete_horizon.saturating_sub(order.now_ms);
+        let ms = permit.delete_retention_ms();
         let retention_ms = ms.min(self.tombstone_ms_min.unwrap_or(ms));
         let is_recent =
-            |it: &Node| (order.now_ms / 1_000).abs_diff(it.stamps.1.into()) < COPY_STALL_SECONDS;
+            |it: &Node| (permit.now_ms / 1_000).abs_diff(it.stamps.1.into()) < COPY_STALL_SECONDS;
         self.rebuilt.nodes.last().is_some_and(is_recent)
             && self
                 .rebuilt
-                .may_miss_tombstones(round, order.end.base_offset.0, retention_ms)
+                .may_miss_tombstones(latest, expired_end, retention_ms)
     }
 }
 

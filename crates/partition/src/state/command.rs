@@ -5,6 +5,8 @@ use drave_protocol::batches::{Batches, TERMINATOR};
 use drave_raft::{COMMAND_TAG_MIN, FormatError, codec};
 use drave_storage::Entry;
 
+use super::compaction::permit::Permit;
+use super::compaction::permits::Settlement;
 use super::compaction::round::Order;
 use super::share::stored::ShareUpdate;
 use super::tiers::manifest::TierChange;
@@ -25,6 +27,8 @@ const TIERS_TAG: u8 = 27;
 const APPEND_CONDITIONALLY_TAG: u8 = 28;
 const TRIM_AND_COUNT_TAG: u8 = 29;
 const RESTART_ROUND_TAG: u8 = 30;
+const PERMIT_TAG: u8 = 31;
+const SETTLE_TAG: u8 = 32;
 
 /// Whether the payload of an entry begins with record batches.
 pub(crate) fn has_batches(entry: &Entry) -> bool {
@@ -58,11 +62,15 @@ pub(crate) enum Command {
     TrimAndCount { offset: i64 },
     /// Sets the maximum number of idempotent producers whose state is kept.
     BoundProducers { producers_max: u32 },
+    /// Allows the replicas to compact. Needs feature level 16.
+    Permit(Permit),
+    /// All members have completed a permit. Needs feature level 16.
+    Settle(Settlement),
     /// Begins a compaction round.
     Clean(Order),
     /// Begins the unconfirmed round again, from the current log start offset.
     RestartRound(Order),
-    /// A majority of the replicas has finished a compaction round.
+    /// Ends a compaction round.
     ConfirmRound {
         round: u64,
         /// Digest of the round's output.
@@ -116,6 +124,8 @@ impl drave_raft::Command for Command {
             TRIM_PREFIX_TAG
                 | TRIM_AND_COUNT_TAG
                 | BOUND_PRODUCERS_TAG
+                | PERMIT_TAG
+                | SETTLE_TAG
                 | CLEAN_TAG
                 | CLEAN_PARTIALLY_TAG
                 | RESTART_ROUND_TAG
@@ -145,6 +155,8 @@ impl drave_raft::Command for Command {
             Command::BoundProducers { producers_max } => {
                 (BOUND_PRODUCERS_TAG, number(producers_max.into()))
             }
+            Command::Permit(permit) => (PERMIT_TAG, codec::encode_fixed(VERSION, &permit)),
+            Command::Settle(settlement) => (SETTLE_TAG, codec::encode_fixed(VERSION, &settlement)),
             Command::Clean(order) => match order.keys_end {
                 None => (CLEAN_TAG, codec::encode_fixed(VERSION, &order)),
                 Some(keys_end) => (
@@ -192,6 +204,8 @@ impl drave_raft::Command for Command {
                     FormatError::Malformed("the producer limit is not a u32".to_owned())
                 })?,
             },
+            PERMIT_TAG => Command::Permit(codec::decode_fixed(VERSION, payload)?),
+            SETTLE_TAG => Command::Settle(codec::decode_fixed(VERSION, payload)?),
             CLEAN_TAG => Command::Clean(codec::decode_fixed(VERSION, payload)?),
             CLEAN_PARTIALLY_TAG => {
                 let (order, keys_end) = codec::decode_fixed(VERSION, payload)?;
@@ -223,9 +237,17 @@ mod tests {
     use drave_raft::Command as _;
 
     use super::*;
+    use crate::state::compaction::permit::Expired;
+    use crate::state::compaction::permits::Deadline;
     use crate::state::log::position::Position;
     use crate::state::share::ranges::{Ranges, Span};
     use crate::state::share::stored::{RecordState, ShareChange};
+
+    /// A payload of version 1 with these numbers.
+    fn numbers(numbers: &[i64]) -> Vec<u8> {
+        let bytes = numbers.iter().flat_map(|it| it.to_be_bytes());
+        [1].into_iter().chain(bytes).collect()
+    }
 
     #[test]
     fn command_tags_and_payload_encodings_never_change() {
@@ -237,7 +259,34 @@ mod tests {
         for (start, end, state) in spans {
             records.set(Span { start, end }, state);
         }
-        let golden: [(Command, u8, &[u8]); 14] = [
+        let expired = Expired {
+            end_offset: 5,
+            delete_horizon: 6,
+        };
+        let golden: [(Command, u8, &[u8]); 16] = [
+            (
+                Command::Permit(Permit {
+                    number: 2,
+                    end: Position::default(),
+                    now_ms: 3,
+                    delete_horizon: 4,
+                    expired,
+                }),
+                31,
+                &numbers(&[2, 0, 0, 3, 4, 5, 6]),
+            ),
+            (
+                Command::Settle(Settlement {
+                    term: 2,
+                    number: 3,
+                    deadline: Deadline {
+                        at_ms: 4,
+                        expires: expired,
+                    },
+                }),
+                32,
+                &numbers(&[2, 3, 4, 5, 6]),
+            ),
             (
                 Command::RestartRound(Order {
                     round: 2,

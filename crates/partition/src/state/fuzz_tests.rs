@@ -6,12 +6,15 @@ use std::sync::{Arc, LazyLock};
 use bytes::Bytes;
 use drave_corpus::{config, edited, edits, noise};
 use drave_protocol::marker::Marker;
-use drave_raft::{Applied, StateMachine};
+use drave_raft::{Applied, Command as _, StateMachine};
 use proptest::prelude::*;
 
 use super::command::Command;
-use super::log::tests::replica::{Spec, bytes_of, idempotent};
-use super::machine::PartitionMachine;
+use super::compaction::permits::Settlement;
+use super::compaction::round::Order;
+use super::log::position::{Offset, Position, RaftIndex};
+use super::log::tests::replica::{Replica, Spec, bytes_of, idempotent};
+use super::machine::{PartitionMachine, Reply};
 use super::share::ranges::{Ranges, Span};
 use super::share::stored::{RecordState, ShareChange, ShareUpdate};
 use super::view::PartitionView;
@@ -98,11 +101,57 @@ fn checkpoint_with_shares() -> Vec<u8> {
     machine.checkpoint().to_vec()
 }
 
-static SEEDS: LazyLock<[Vec<u8>; 3]> = LazyLock::new(|| {
+/// Each command of compaction, in an order in which all take effect on a log with 3 records.
+fn compaction_commands() -> [Command; 6] {
+    let [first, partial, last] = [1, 2, 3].map(|number| Order {
+        round: number,
+        end: Position {
+            index: RaftIndex(1),
+            base_offset: Offset(number as i64),
+        },
+        ..Order::default()
+    });
+    [
+        Command::Clean(first),
+        Command::RestartRound(first),
+        Command::ConfirmRound {
+            round: 1,
+            digest: 7,
+        },
+        Command::Clean(Order {
+            keys_end: Some(last.end),
+            ..partial
+        }),
+        Command::Permit(last.permit()),
+        Command::Settle(Settlement {
+            term: 1,
+            number: 3,
+            ..Settlement::default()
+        }),
+    ]
+}
+
+/// A replica that has applied the first `count` of the [`compaction_commands`].
+fn compacting_replica(count: usize) -> Replica {
+    let mut replica = Replica::new();
+    replica.append_one(idempotent(7, 0, 0, 3));
+    for command in compaction_commands().into_iter().take(count) {
+        assert_eq!(replica.push(command.encode()), Some(Reply::Cleaning(true)));
+    }
+    replica
+}
+
+/// A checkpoint with rounds and a settled permit.
+fn checkpoint_with_permits() -> Vec<u8> {
+    compacting_replica(usize::MAX).machine.checkpoint().to_vec()
+}
+
+static SEEDS: LazyLock<[Vec<u8>; 4]> = LazyLock::new(|| {
     [
         checkpoint(),
         checkpoint_with_transactions(),
         checkpoint_with_shares(),
+        checkpoint_with_permits(),
     ]
 });
 
@@ -126,6 +175,8 @@ fn the_seed_checkpoints_are_valid() {
     assert!(newer[0] == 3 && round_trips(&newer));
     let newest = checkpoint_with_shares();
     assert!(newest[0] == 5 && round_trips(&newest));
+    let with_sections = checkpoint_with_permits();
+    assert!(with_sections[0] == 14 && round_trips(&with_sections));
 }
 
 #[test]
@@ -154,6 +205,21 @@ proptest! {
     fn mutated_checkpoints_are_decoded_or_rejected_without_panic(edits in edits()) {
         for good in &*SEEDS {
             round_trips(&edited(good, &edits));
+        }
+    }
+
+    #[test]
+    fn mutated_commands_of_compaction_keep_the_invariants(place in 0..6_usize, edits in edits()) {
+        let mut replica = compacting_replica(place);
+        let commands = compaction_commands();
+        let (tag, payload) = commands[place].clone().encode();
+        let payload = Bytes::from(edited(&payload, &edits));
+        if Command::decode(tag, &payload).is_ok() {
+            replica.push((tag, payload));
+            for later in &commands[place + 1..] {
+                replica.push(later.clone().encode());
+            }
+            prop_assert!(round_trips(&replica.machine.checkpoint()));
         }
     }
 

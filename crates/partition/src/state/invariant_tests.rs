@@ -1,5 +1,5 @@
-//! The check of the invariants passes after any changes of share groups. It fails for a planted
-//! bug, and for a violation of each rule.
+//! The check of the invariants passes after any changes of share groups and any commands of
+//! compaction. It fails for a planted bug, and for a violation of each rule.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -14,9 +14,11 @@ use proptest::prelude::*;
 use uuid::Uuid;
 
 use super::command::Command;
+use super::compaction::permit::Permit;
+use super::compaction::permits::Settlement;
 use super::compaction::round::Order;
 use super::log::keys::Keys;
-use super::log::tests::replica::{Replica, Spec, bytes_of, idempotent};
+use super::log::tests::replica::{PLAIN, Replica, Spec, bytes_of, idempotent};
 use super::share::ranges::{Ranges, Span};
 use super::share::stored::{RecordState, ShareChange, ShareUpdate};
 use super::tiers::chain::{Extent, Node, ObjectId};
@@ -105,7 +107,7 @@ fn the_check_finds_a_planted_bug_in_the_end_of_transactions() {
 #[test]
 fn each_rule_is_checked_after_an_entry() {
     type Corruption = fn(&mut Shared);
-    let cases: [(&str, Corruption); 13] = [
+    let cases: [(&str, Corruption); 14] = [
         ("local start 0 outside", |it| {
             it.manifest = Some(Arc::new(Manifest::starting_at(1)));
         }),
@@ -116,6 +118,14 @@ fn each_rule_is_checked_after_an_entry() {
             };
             order.end.base_offset.0 = 5;
             assert!(it.rounds.order(&order, 5));
+        }),
+        ("compaction to unstable offset 5", |it| {
+            let mut permit = Permit {
+                number: 1,
+                ..Permit::default()
+            };
+            permit.end.base_offset.0 = 5;
+            it.permits.add(permit);
         }),
         ("an index exceeds the log", |it| {
             let aborted = Aborted {
@@ -184,6 +194,35 @@ fn a_restored_checkpoint_is_checked() {
 
 proptest! {
     #![proptest_config(config(100))]
+
+    #[test]
+    fn generated_commands_of_compaction_keep_the_invariants(
+        steps in prop::collection::vec((0..8_u8, 0..3_u64, 0..9_i64), 1..40),
+    ) {
+        let mut replica = partition();
+        for (kind, step, offset) in steps {
+            let before = replica.view.read().compaction_number();
+            let number = before + step;
+            let end = replica.log.end_before(offset).unwrap();
+            let order = Order { round: number, end, ..Order::default() };
+            let command = match kind {
+                0 => Command::Clean(order),
+                1 => Command::RestartRound(order),
+                2 => Command::ConfirmRound { round: number, digest: 7 },
+                3 => Command::Permit(order.permit()),
+                4 => Command::Settle(Settlement { term: 1, number, ..Settlement::default() }),
+                5 => Command::TrimPrefix { offset },
+                6 => Command::Append(marker(8).encode(0)),
+                _ => Command::Append(bytes_of(PLAIN)),
+            };
+            replica.push(command.encode());
+            let state = replica.view.read();
+            prop_assert!((before..=before + 1).contains(&state.compaction_number()));
+            prop_assert!(state.permits.settled() <= state.compaction_number());
+        }
+        let restored = replica.reopened(&replica.checkpoint());
+        prop_assert_eq!(&restored.view.read().permits, &replica.view.read().permits);
+    }
 
     /// The machine checks itself after each entry and each restore.
     #[test]

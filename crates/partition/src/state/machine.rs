@@ -14,6 +14,7 @@ use drave_raft::codec::{FieldsReader, FieldsWriter};
 use drave_raft::{Applied, FormatError, StateMachine};
 
 use super::command::Command;
+use super::compaction::permit::Permit;
 use super::compaction::round::{Order, Round};
 use super::held_entries::HighWatermarkHold;
 use super::import::apply::Origin;
@@ -61,6 +62,8 @@ mod version {
 }
 /// The section with the numbers of records that share groups have discarded.
 const DISCARDED_SECTION: u8 = 1;
+/// The section with the permits of compaction.
+const PERMITS_SECTION: u8 = 2;
 /// Encodes that the log has set no bound on producers.
 const NO_BOUND: i64 = -1;
 
@@ -95,7 +98,7 @@ pub(crate) enum Reply {
     LogStart(i64),
     /// Reply to [`Command::BoundProducers`].
     Bounded,
-    /// Reply to a command of a compaction round: whether the command took effect.
+    /// Reply to a command of compaction: whether the command took effect.
     Cleaning(bool),
     /// Reply to [`Command::Share`]: whether each change was made.
     Shared(Vec<bool>),
@@ -112,7 +115,7 @@ pub(crate) enum StatePart {
     /// The log start offset and the manifest.
     Start,
     Import,
-    Rounds,
+    Compaction,
     ProducerBound,
     Withheld,
     Shares,
@@ -130,7 +133,10 @@ impl StatePart {
             Command::BeginImport { .. } | Command::Import(_) | Command::EndImport(_) => {
                 StatePart::Import
             }
-            Command::Clean(_) | Command::ConfirmRound { .. } => StatePart::Rounds,
+            Command::Permit(_)
+            | Command::Settle(_)
+            | Command::Clean(_)
+            | Command::ConfirmRound { .. } => StatePart::Compaction,
             Command::BoundProducers { .. } => StatePart::ProducerBound,
             Command::Withhold { .. } => StatePart::Withheld,
             Command::Share(_) => StatePart::Shares,
@@ -253,12 +259,12 @@ impl PartitionMachine {
 
     /// Begins a compaction round.
     fn clean(&mut self, shared: &mut Shared, order: Order) -> bool {
-        let offsets = shared.offsets();
-        // A round would remove the tombstones of keys whose values are in remote storage.
-        let is_local = offsets.log_start_offset == shared.log.start_offset();
-        let is_next = is_local && shared.rounds.order(&order, offsets.last_stable_offset);
+        let stable_offset = shared.offsets().last_stable_offset;
+        let is_next = shared.permits.last().is_none()
+            && shared.allows(&order.permit())
+            && shared.rounds.order(&order, stable_offset);
         if is_next {
-            shared.note_round(&order);
+            shared.note_compaction(&order.permit());
             self.store_round(shared, order);
         }
         is_next
@@ -307,12 +313,24 @@ impl PartitionMachine {
     }
 }
 
+/// Applies a [`Command::Permit`]. Returns whether it took effect.
+fn permit_compaction(shared: &mut Shared, permit: Permit) -> bool {
+    let is_next = shared.allows(&permit);
+    if is_next {
+        shared.note_compaction(&permit);
+        shared.permits.add(permit);
+    }
+    is_next
+}
+
 pub(crate) fn encode(shared: &Shared) -> Bytes {
     let (log, producers) = (shared.log.checkpoint(), &shared.producers);
     let (transactions, aborted_end) = (&producers.transactions, log.aborted_end);
     let bound = producers.bound.map_or(NO_BOUND, i64::from);
     let revisions = producers.revisions();
-    let sections = TaggedSections::default().with(DISCARDED_SECTION, &shared.shares.discarded);
+    let sections = TaggedSections::default()
+        .with(DISCARDED_SECTION, &shared.shares.discarded)
+        .with(PERMITS_SECTION, &shared.permits);
     let used = [
         (version::SECTIONS, !sections.is_empty()),
         (version::FENCES, !shared.shares.fences.is_empty()),
@@ -385,6 +403,7 @@ pub(crate) fn decode(index: u64, bytes: &[u8], found: &mut Keys) -> Result<Share
     shares.fences = fields.field(version::FENCES)?.unwrap_or_default();
     let mut sections: TaggedSections = fields.field(version::SECTIONS)?.unwrap_or_default();
     shares.discarded = sections.take(DISCARDED_SECTION)?;
+    let permits = sections.take(PERMITS_SECTION)?;
     sections.finish()?;
     fields.finish()?;
     found.clear();
@@ -393,6 +412,7 @@ pub(crate) fn decode(index: u64, bytes: &[u8], found: &mut Keys) -> Result<Share
         log: LogState::restore(index, log, found),
         producers,
         conditions,
+        permits,
         rounds,
         shares,
         withheld,
@@ -438,6 +458,10 @@ impl StateMachine for PartitionMachine {
             Command::BoundProducers { producers_max } => {
                 shared.producers.set_bound(producers_max);
                 Reply::Bounded
+            }
+            Command::Permit(permit) => Reply::Cleaning(permit_compaction(&mut shared, permit)),
+            Command::Settle(settlement) => {
+                Reply::Cleaning(shared.permits.settle(settlement, entry.term))
             }
             Command::Clean(order) => Reply::Cleaning(self.clean(&mut shared, order)),
             Command::RestartRound(order) => Reply::Cleaning(self.restart_round(&shared, order)),

@@ -13,6 +13,7 @@ use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use drave_raft::Applied;
 use drave_storage::Unpoisoned;
 
+use super::compaction::permits::Permits;
 use super::compaction::rounds::Rounds;
 use super::conditions::Conditions;
 use super::held_entries::{Ends, HeldEntries, HighWatermarkHold};
@@ -35,7 +36,9 @@ pub struct Shared {
     pub producers: Producers,
     /// The remembered refusals of conditional appends.
     pub conditions: Conditions,
-    /// Compaction rounds.
+    /// Compaction from feature level 16 on.
+    pub permits: Permits,
+    /// Compaction below feature level 16.
     pub rounds: Rounds,
     /// Share groups.
     pub shares: SharePartitions,

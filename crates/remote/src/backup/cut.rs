@@ -146,7 +146,7 @@ impl Ends {
                 end_offset: offsets.high_watermark,
                 stable_offset: offsets.last_stable_offset,
                 unconsumed_offset: offsets.log_start_offset.max(*committed.get(&group)?),
-                round: shared.rounds.last(),
+                round: shared.compaction_number(),
                 ..Point::default()
             };
             replica.backup_pin.narrow(point.unconsumed_offset);

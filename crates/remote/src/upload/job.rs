@@ -10,6 +10,8 @@ use drave_config::Config;
 use drave_partition::Partition;
 use drave_partition::isolation::Isolation;
 use drave_partition::log::ReadError;
+use drave_partition::log::export::Exported;
+use drave_partition::log::prefix::Status;
 use drave_partition::registry::TopicHandle;
 use drave_partition::tiers::chain::{Node, Synced};
 use drave_partition::tiers::manifest::ChainKind::{self, Rebuilt, Stable, Unstable};
@@ -53,6 +55,50 @@ pub(crate) struct Rebuild {
     pub kept: Vec<Node>,
 }
 
+/// The state of a log's compaction, as far as the chains depend on it.
+///
+/// Each replica compacts by itself, and a chain can have blocks from several leaders. A chain
+/// therefore assumes that the last permit has removed records, but counts only on the removals that
+/// this replica has completed.
+#[derive(Clone, Copy)]
+struct Compaction {
+    /// The number of the last permit.
+    last: u64,
+    /// Records before this offset may have replaced older ones.
+    end_offset: i64,
+    /// What this replica has removed.
+    status: Status,
+    /// This replica has removed no record from this offset on.
+    prefix_end: i64,
+}
+
+impl Compaction {
+    fn of(replica: &Partition) -> Compaction {
+        let prefix = replica.log.prefix();
+        let shared = replica.view.read();
+        Compaction {
+            last: shared.compaction_number(),
+            end_offset: shared.compaction_end().base_offset.0,
+            status: prefix.status,
+            prefix_end: prefix.end.base_offset.0,
+        }
+    }
+
+    /// Whether compaction has removed no more from a block than this state says. The block begins
+    /// at `from`.
+    fn describes(&self, exported: &Exported, from: i64) -> bool {
+        let status = exported.prefix_status;
+        exported.compaction_number == self.last
+            && status.begun.number == self.status.begun.number
+            && status.expired_offset == self.status.expired_offset
+            && (from < self.prefix_end || from >= exported.prefix_end)
+    }
+
+    fn completed(&self) -> u64 {
+        self.status.completed.number
+    }
+}
+
 pub(super) struct Job {
     pub replica: Arc<Partition>,
     pub topic: Arc<TopicHandle>,
@@ -92,7 +138,7 @@ impl Job {
         let has_work = intact.is_some()
             || manifest.end(Stable) < offsets.last_stable_offset
             || (scope == Scope::All && manifest.end(Unstable) < offsets.high_watermark)
-            || manifest.stable.first_round != replica.log.prefix().round
+            || manifest.stable.first_round < replica.log.prefix().status.completed.number
             || !manifest.rebuilt.nodes.is_empty();
         has_work.then(|| Job {
             replica: replica.clone(),
@@ -152,8 +198,8 @@ impl Job {
         }
         loop {
             self.manifest.trim(self.replica.view.log_start_offset());
-            let round = self.replica.log.prefix().round;
-            let Some((kind, end)) = self.next_range(round)? else {
+            let compaction = Compaction::of(&self.replica);
+            let Some((kind, end)) = self.next_range(compaction)? else {
                 return Ok(Turn::Done);
             };
             if object.is_full() || object.bytes.len() >= position_max {
@@ -161,40 +207,35 @@ impl Job {
             }
             if let Some(intact) = self.intact.take() {
                 // The tombstones of compacted values may exist only in the lost objects.
-                let compacted_end = self.replica.log.prefix().end.base_offset.0;
                 if intact
                     .last()
-                    .is_some_and(|it| it.offsets.end >= compacted_end)
+                    .is_some_and(|it| it.offsets.end >= compaction.end_offset)
                 {
                     self.fork(intact);
                 }
             } else if kind == Rebuilt
-                && self.manifest.end(Stable) < self.consistent_from()
+                && self.is_overtaken(compaction)
                 && self.manifest.rebuilt.nodes.is_empty()
                 && !self.may_miss_tombstones(Stable)
-                && !self.is_superseded(round)?
+                && !self.is_superseded(compaction.completed())?
             {
                 self.fork(self.manifest.stable.nodes.clone());
             }
-            if kind != Unstable
-                && (self.manifest.chain(kind).nodes.is_empty() || self.may_miss_tombstones(kind))
-            {
-                let now = Synced {
-                    round,
-                    at_ms: self.now_ms,
-                };
-                if !(self.edit(Edit::Begin(kind, now)) && self.edit(Edit::copy_begun(now))) {
-                    return Ok(Turn::Outdated);
-                }
+            let begins = kind != Unstable
+                && (self.manifest.chain(kind).nodes.is_empty()
+                    || self.may_miss_tombstones(kind)
+                    || kind == Rebuilt && self.lags_behind_rebuild(compaction));
+            if begins && !self.begin(kind, compaction) {
+                return Ok(Turn::Outdated);
             }
             let mark = object.mark();
-            let added = self.add_block(object, kind, end, round);
+            let added = self.add_block(object, kind, end, compaction);
             if !matches!(added, Ok(true)) {
                 object.rewind(mark);
                 return added.map(|_| Turn::Outdated);
             }
             self.fold(object, kind);
-            if kind == Rebuilt && self.manifest.end(Rebuilt) >= self.consistent_from() {
+            if kind == Rebuilt && self.manifest.end(Rebuilt) >= self.consistent_from(compaction) {
                 // The edit has no effect until the rebuilt chain is long enough.
                 self.edit(Edit::Replace);
             }
@@ -211,11 +252,13 @@ impl Job {
     }
 
     /// Extends a stable chain that compaction has overtaken during a rebuild, so that the backup
-    /// does not wait for the rebuild. The chain must reach the end of the compacted prefix in one
+    /// does not wait for the rebuild. The chain must reach the end of the last permit in one
     /// commit, or the extension is rolled back.
     fn catch_up(&mut self, object: &mut Object) {
-        let (round, end) = (self.replica.log.prefix().round, self.consistent_from());
+        let compaction = Compaction::of(&self.replica);
+        let end = self.consistent_from(compaction);
         if self.manifest.rebuilt.nodes.is_empty()
+            || !self.is_overtaken(compaction)
             || !(self.manifest.end(Rebuilt)..end).contains(&self.manifest.end(Stable))
             || self.may_miss_tombstones(Stable)
         {
@@ -223,7 +266,9 @@ impl Job {
         }
         let (manifest, edits, mark) = (self.manifest.clone(), self.edits.len(), object.mark());
         while self.manifest.end(Stable) < end {
-            if object.is_full() || !matches!(self.add_block(object, Stable, end, round), Ok(true)) {
+            if object.is_full()
+                || !matches!(self.add_block(object, Stable, end, compaction), Ok(true))
+            {
                 self.manifest = manifest;
                 self.edits.truncate(edits);
                 return object.rewind(mark);
@@ -232,11 +277,45 @@ impl Job {
         self.fold(object, Stable);
     }
 
-    /// The end of the compacted prefix. A copy that ends earlier lacks keys that were overwritten
-    /// later, so the prefix is copied into the rebuilt chain, which a restore does not read.
-    fn consistent_from(&self) -> i64 {
-        let compaction = self.topic.settings.compaction;
-        compaction.map_or(0, |_| self.replica.log.prefix().end.base_offset.0)
+    /// The end of the last permit. A copy that ends earlier lacks keys that were overwritten later,
+    /// so that part is copied into the rebuilt chain, which a restore does not read.
+    fn consistent_from(&self, compaction: Compaction) -> i64 {
+        self.topic
+            .settings
+            .compaction
+            .map_or(0, |_| compaction.end_offset)
+    }
+
+    /// Whether this replica may have removed records that the stable chain has not reached.
+    fn is_overtaken(&self, compaction: Compaction) -> bool {
+        self.manifest.end(Stable) < self.consistent_from(compaction).min(compaction.prefix_end)
+    }
+
+    /// Begins a chain anew. Returns `false` if the log has changed during the job.
+    fn begin(&mut self, kind: ChainKind, compaction: Compaction) -> bool {
+        let completed = Synced {
+            round: compaction.completed(),
+            at_ms: self.now_ms,
+        };
+        let begun = Synced {
+            round: compaction.status.begun.number,
+            ..completed
+        };
+        self.edit(Edit::Begin(kind, completed))
+            && (begun == completed || self.edit(Edit::Sync(kind, begun)))
+            && self.edit(Edit::copy_begun(completed))
+    }
+
+    /// Whether an earlier leader began the rebuilt chain without records that this replica still
+    /// has. The chain would count them as erased.
+    fn lags_behind_rebuild(&self, compaction: Compaction) -> bool {
+        let Manifest {
+            stable, rebuilt, ..
+        } = &self.manifest;
+        let continues_stable = rebuilt.first_round == stable.first_round
+            && !stable.nodes.is_empty()
+            && self.manifest.end(Rebuilt) >= self.manifest.end(Stable);
+        rebuilt.first_round > compaction.completed() && !continues_stable
     }
 
     /// Begins the rebuilt chain with nodes of the stable chain.
@@ -256,13 +335,20 @@ impl Job {
     }
 
     /// Returns the chain to extend next, and the offset to extend it to.
-    fn next_range(&self, round: u64) -> Result<Option<(ChainKind, i64)>, ReadError> {
+    fn next_range(&self, compaction: Compaction) -> Result<Option<(ChainKind, i64)>, ReadError> {
         let manifest = &self.manifest;
-        let end = manifest.end(Stable).max(self.consistent_from());
+        if self.topic.settings.compaction.is_none()
+            && manifest.stable.first_round > compaction.completed()
+            && manifest.end(Stable) < compaction.end_offset
+        {
+            // An earlier leader began an exact copy, which this replica can continue after its pass.
+            return Ok(None);
+        }
+        let end = manifest.end(Stable).max(self.consistent_from(compaction));
         let rebuild = Some((Rebuilt, end));
         Ok(
             if self.intact.is_some()
-                || manifest.end(Stable) < end
+                || self.is_overtaken(compaction)
                 || self.may_miss_tombstones(Stable)
             {
                 rebuild
@@ -271,8 +357,8 @@ impl Job {
             } else if self.scope == Scope::All && manifest.end(Unstable) < self.high_watermark {
                 Some((Unstable, self.high_watermark))
             } else if !manifest.rebuilt.nodes.is_empty()
-                || self.is_erasure_due(round)
-                || self.is_superseded(round)?
+                || self.is_erasure_due(compaction.completed())
+                || self.is_superseded(compaction.completed())?
             {
                 rebuild
             } else {
@@ -283,15 +369,15 @@ impl Job {
 
     /// Whether compaction may have removed a tombstone or marker that the chain has not reached.
     fn may_miss_tombstones(&self, kind: ChainKind) -> bool {
-        let (chain, prefix) = (self.manifest.chain(kind), self.replica.log.prefix());
+        let status = self.replica.log.prefix().status;
         let current = self.replica.view.read().current_manifest();
-        let round = Synced {
-            round: prefix.round,
-            at_ms: prefix.ordered_at,
+        let latest = Synced {
+            round: status.begun.number,
+            at_ms: status.begun.now_ms,
         };
-        chain.may_miss_tombstones(
-            round,
-            prefix.end.base_offset.0,
+        self.manifest.chain(kind).may_miss_tombstones(
+            latest,
+            status.expired_offset,
             current.tombstone_ms_min.unwrap_or(0),
         )
     }
@@ -321,10 +407,10 @@ impl Job {
         object: &mut Object,
         kind: ChainKind,
         end: i64,
-        round: u64,
+        compaction: Compaction,
     ) -> Result<bool, ReadError> {
         let (log, position) = (&self.replica.log, object.bytes.len());
-        let compacted_end = log.prefix().end.base_offset.0;
+        let compacted_end = compaction.end_offset;
         let offset_min = compacted_end.max(self.replica.view.local_start_offset());
         let retention_ms = self.topic.settings.retention_ms;
         let time_min = retention_ms.map_or(0, |ms| self.now_ms - ms / MERGE_RETENTION_FRACTION);
@@ -345,7 +431,7 @@ impl Job {
             _ => (next, export(next)?),
         };
         let offsets = from..exported.end_offset;
-        if offsets.is_empty() || exported.round != round {
+        if offsets.is_empty() || !compaction.describes(&exported, from) {
             return Ok(false);
         }
         let block = object.end_block(position, offsets, &exported.aborted, self.now_ms);
@@ -353,10 +439,10 @@ impl Job {
             return Ok(false);
         }
         let synced = Synced {
-            round,
+            round: compaction.last,
             at_ms: self.now_ms,
         };
-        if round > 0
+        if compaction.last > 0
             && kind != Unstable
             && exported.end_offset >= compacted_end
             && self.manifest.chain(kind).synced != synced

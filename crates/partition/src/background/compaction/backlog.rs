@@ -21,7 +21,8 @@ const DELAY_MAX: Duration = Duration::from_secs(600);
 impl Partition {
     /// Whether compaction is due or unfinished. If it is neither, this ends the replica's delay.
     pub(super) fn check_backlog(&self) -> bool {
-        let is_behind = self.has_pending_round() || self.compaction.is_due.load(Ordering::Relaxed);
+        let is_behind =
+            self.has_pending_compaction() || self.compaction.is_due.load(Ordering::Relaxed);
         if !is_behind {
             *self.compaction.behind.lock().unpoisoned() = None;
         }
@@ -40,13 +41,14 @@ pub(super) async fn measure(
     let measured = partitions.run_blocking(move || {
         let mut backlog = Backlog::default();
         for replica in behind {
-            let (round, bytes) = (replica.log.prefix().round, replica.log.dirty_bytes());
-            let left = (round, bytes);
+            let completed = replica.log.prefix().status.completed.number;
+            let bytes = replica.log.dirty_bytes();
+            let left = (completed, bytes);
             let mut stored = replica.compaction.behind.lock().unpoisoned();
             let behind = match *stored {
-                Some(it) if round == it.left.0 => it,
+                Some(it) if completed == it.left.0 => it,
                 Some(it) if bytes > it.left.1 => Behind { left, ..it },
-                // A round that leaves no more dirty bytes than the one before has kept up.
+                // A pass that leaves no more dirty bytes than the one before has kept up.
                 _ => Behind {
                     since: now,
                     first_bytes: bytes,
@@ -61,8 +63,8 @@ pub(super) async fn measure(
             backlog.bytes += bytes;
             backlog.delay_ms = backlog.delay_ms.max((now - since).as_millis() as u64);
             let clean = replica.log.prefix_bytes();
-            // A long round keeps up if it ends before as many bytes have arrived as it compacts.
-            // Rounds that follow each other to meet a maximum lag are near that limit.
+            // A long pass keeps up if it ends before as many bytes have arrived as it compacts.
+            // Passes that follow each other to meet a maximum lag are near that limit.
             backlog.is_growing |= now - since >= delay_max
                 && bytes
                     > clean

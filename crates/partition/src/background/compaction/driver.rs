@@ -1,284 +1,311 @@
-//! Takes the compaction steps of one replica, until the replica has to wait for another one.
+//! Runs the passes of one replica, until it has completed its last permit.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use drave_base::planted_bugs::{crash_after, last_step};
-use drave_storage::{StorageError, Unpoisoned};
-use tokio::sync::MutexGuard;
-use tokio::time::{Instant, sleep};
-use tracing::{debug, error, info, warn};
+use drave_storage::StorageError;
+use tokio::time::Instant;
+use tracing::{debug, error, warn};
 
-use super::background;
-use super::copies::{Purpose, copy_from_others, delete_former, replace};
-use super::early_adoption::adopt_if_confirmed;
-use super::leader::{RETRY, confirm, find_due, order};
-use super::postpone::postpone;
-use super::restart::restart_after;
-use super::run::{Job, trim_offset};
-use super::step::{Step, next_step};
+use super::catch_up::{Outcome, Purpose, copy_from_others};
+use super::mode::is_in_pieces;
+use super::pass::{Next, Pass, Target};
+use super::rewriter::Layout;
 use super::worker::Worker;
-use crate::background::obsolete::{release_deleted, releases_deleted};
+use super::{background, peers, room, rounds};
 use crate::replica::Partition;
-use crate::replica::compaction::progress::Estimate;
+use crate::replica::compaction::throttle::CompactionTotals;
 use crate::requests::Partitions;
-use crate::state::compaction::round::Round;
+use crate::requests::erasure::is_replaying;
+use crate::state::compaction::permit::Permit;
 use crate::state::log::ReadError;
-use crate::state::log::prefix::Prefix;
 
-/// The retry delay after a step that lacked disk space.
+/// The retry delay after a failure.
+const RETRY: Duration = Duration::from_secs(10);
+/// The retry delay after a lack of disk space.
 const RETRY_POSTPONED: Duration = Duration::from_secs(2);
-/// A round's input is stored shortly after the round becomes visible.
-const INPUT_WAITS_MS: [u64; 4] = [2, 20, 200, 0];
-/// The other replicas serve a round's result shortly after its confirmation.
-const SKIP_WAITS_MS: [u64; 3] = [0, 500, 2_000];
 
 impl Partition {
-    /// Whether this replica does not serve the result of the last ordered round yet.
-    pub(crate) fn has_pending_round(&self) -> bool {
-        self.view.read().rounds.last() > self.log.prefix().round
+    /// Whether this replica has yet to complete the last permit or round in its log.
+    pub(crate) fn has_pending_compaction(&self) -> bool {
+        self.view.read().compaction_number() > self.log.prefix().status.completed.number
     }
 
-    /// Returns the replica's next compaction step. See [`next_step`] for `skip_min`.
-    pub(super) fn next_cleaning_step(&self, skip_min: u64) -> Option<Step> {
-        let rounds = self.view.read().rounds;
-        let next = self.compaction.next().map(|next| (next.round, next.digest));
-        let (leads, prefix) = (self.serving_epoch().is_some(), self.log.prefix().round);
-        let is_stuck = next.is_some() && self.group.refuses_entries();
-        let wants_check = self.compaction.wants_check.load(Ordering::Relaxed);
-        let prefers_copy = self.compaction.lag.lock().unpoisoned().prefers_copy(prefix);
-        let skip_min = if prefers_copy { skip_min } else { u64::MAX };
-        next_step(&rounds, prefix, next, leads, skip_min)
-            .or(is_stuck.then_some(Step::AdoptEarly))
-            .or((leads && wants_check && rounds.last() == prefix).then_some(Step::Order))
+    /// Whether the disk is too full for the entries or the snapshot with the next permit.
+    pub(super) fn is_cut_off(&self) -> bool {
+        self.group.refuses_entries() || self.compaction.lacks_space_for_copy.load(Ordering::Relaxed)
+    }
+
+    /// Whether a recovery has made this replica the leader before its log reached the end of a
+    /// prefix that it had copied. It serves no client until the prefix is shortened.
+    pub(super) fn leads_shortened_log(&self) -> bool {
+        self.group.ready_term().is_some() && self.log.is_prefix_ahead()
+    }
+
+    /// Whether the prefix was trimmed beyond the log start offset. The replica may not have applied
+    /// that deletion yet, or a restore of the cluster may have undone it.
+    pub(super) fn is_overtrimmed(&self) -> bool {
+        let prefix = self.log.prefix();
+        self.log
+            .check_untrimmed(&prefix, self.deleted_end())
+            .is_err()
     }
 }
 
-/// Takes steps until one fails or makes no progress. Each step that orders or runs a round holds a
-/// strong reference to `space_users`.
-pub(super) async fn drive(
-    partitions: &Arc<Partitions>,
-    replica: &Arc<Partition>,
-    space_users: Weak<()>,
-) {
-    let mut driver = Driver {
-        partitions,
-        replica,
-        skip_min: 0,
-        worker: None,
+/// Compacts a replica until it is done, is interrupted, or fails.
+pub(super) async fn drive(partitions: &Arc<Partitions>, replica: &Arc<Partition>) {
+    if is_replaying(replica) {
+        return;
+    }
+    let outcome = if is_in_pieces(partitions, replica) {
+        compact(partitions, replica).await
+    } else {
+        rounds::run_pending(partitions, replica).await
     };
-    let mut last = None;
-    while let Some(step) = replica.next_cleaning_step(driver.skip_min)
-        && last.replace(step) != Some(step)
-        && !replica.compaction.is_interrupted()
-    {
-        let _user = matches!(step, Step::Order | Step::Run(_)).then(|| space_users.upgrade());
-        let taken = driver.take(step).await;
-        if matches!(taken, Err(ReadError::Stopping)) {
+    if !matches!(outcome, Err(ReadError::Stopping)) {
+        partitions
+            .raft
+            .retries()
+            .report("log compaction", Some(replica.group()), &outcome);
+    }
+    let delay = match outcome {
+        Ok(()) | Err(ReadError::Stopping) => {
+            replica.check_backlog();
             return;
         }
-        // The step after a skip shows whether compaction has advanced.
-        if step != Step::Skip || taken.is_err() {
-            (partitions.raft.retries()).report("log compaction", Some(replica.group()), &taken);
+        Err(ReadError::NoSpace { bytes }) => {
+            room::postpone(partitions, replica, bytes);
+            RETRY_POSTPONED
         }
-        if let Err(error) = taken {
-            return pause(partitions, replica, &error);
+        Err(error) => {
+            warn!(topic = replica.topic, partition = replica.index, %error, "log compaction failed, retrying");
+            RETRY
         }
-        delete_former(replica);
-        replica.check_backlog();
-    }
-}
-
-struct Driver<'a> {
-    partitions: &'a Arc<Partitions>,
-    replica: &'a Arc<Partition>,
-    /// After a failed skip, the replica runs its rounds until this round is confirmed.
-    skip_min: u64,
-    /// The worker that the previous step has used to order a round.
-    worker: Option<Worker>,
-}
-
-impl<'a> Driver<'a> {
-    async fn take(&mut self, step: Step) -> Result<(), ReadError> {
-        let (partitions, replica) = (self.partitions, self.replica);
-        let worker = (self.worker.take()).filter(|_| matches!(step, Step::Run(_)));
-        // These steps may wait for a turn, which must not delay the copy for a leader's checkpoint.
-        let _busy = match step {
-            Step::Order | Step::Run(_) => None,
-            _ => Some(self.lock(step)?),
-        };
-        match step {
-            Step::Order => self.worker = order(partitions, replica).await?,
-            Step::Run(round) => self.run_or_copy(round, worker).await?,
-            Step::Skip => self.skip().await?,
-            Step::Confirm(round) => confirm(partitions, replica, round).await,
-            Step::Replace => {
-                replace(partitions, replica).await?;
-                // The leader stays in the backlog if the next round is due already.
-                if replica.serving_epoch().is_some() {
-                    find_due(partitions, replica).await?;
-                }
-            }
-            Step::AdoptEarly => adopt_if_confirmed(partitions, replica).await?,
-            Step::Discard => discard(partitions, replica).await?,
-        }
-        Ok(())
-    }
-
-    /// Locks the replica's prefixes. Fails unless `step` is still the next step.
-    fn lock(&self, step: Step) -> Result<MutexGuard<'a, ()>, ReadError> {
-        let busy = self.replica.compaction.busy.try_lock().ok();
-        let is_next = self.replica.next_cleaning_step(self.skip_min) == Some(step);
-        busy.filter(|_| is_next).ok_or(ReadError::Stopping)
-    }
-
-    async fn skip(&mut self) -> Result<(), ReadError> {
-        let (partitions, replica) = (self.partitions, self.replica);
-        let round_min = replica.log.prefix().round + 2;
-        for wait_ms in SKIP_WAITS_MS {
-            sleep(Duration::from_millis(wait_ms)).await;
-            match copy_from_others(partitions, replica, round_min, Purpose::Skip).await {
-                Ok(true) => {
-                    let (topic, partition) = (&replica.topic, replica.index);
-                    info!(
-                        topic,
-                        partition, "the cleaner is behind; copied a newer compacted log"
-                    );
-                    return Ok(());
-                }
-                Ok(false) if !replica.compaction.is_interrupted() => {}
-                Ok(false) | Err(ReadError::NoSpace { .. }) => break,
-                Err(error) => return Err(error),
-            }
-        }
-        self.skip_min = replica.view.read().rounds.last_confirmed() + 1;
-        Ok(())
-    }
-
-    /// Runs the next round. If this replica can't, copies the round's output from another replica.
-    async fn run_or_copy(&self, round: u64, worker: Option<Worker>) -> Result<(), ReadError> {
-        let (partitions, replica) = (self.partitions, self.replica);
-        let ran = self.run(round, worker).await;
-        let is_open = replica.view.read().rounds.unconfirmed() == Some(round);
-        match ran {
-            Ok(false) if !is_open => {}
-            // Peers may have purged the entries that a repair needs, and a peer's prefix may need
-            // less space.
-            Err(
-                ReadError::Storage(StorageError::Corrupt { .. })
-                | ReadError::Missing { .. }
-                | ReadError::OutOfRange { .. }
-                | ReadError::NoSpace { .. },
-            ) => {}
-            ran => return ran.map(drop),
-        }
-        let _busy = self.lock(Step::Run(round))?;
-        // The other replicas may form a majority, and only the leader can confirm the round.
-        if is_open && replica.serving_epoch().is_some() {
-            confirm(partitions, replica, round).await;
-            if let Err(ReadError::Storage(StorageError::Corrupt { index, .. })) = ran
-                && let Some((input, _)) = self.input(round).await?
-            {
-                restart_after(partitions, replica, &input, index).await?;
-            }
-        }
-        let is_copied = copy_from_others(partitions, replica, round, Purpose::Repair).await?;
-        if is_copied { Ok(()) } else { ran.map(drop) }
-    }
-
-    /// Runs a round and stores the next prefix. Returns `false` if the round's input is not stored.
-    async fn run(&self, round: u64, orderer: Option<Worker>) -> Result<bool, ReadError> {
-        let (partitions, replica, skip_min) = (self.partitions, self.replica, self.skip_min);
-        let Some((input, dirty_bytes)) = self.input(round).await? else {
-            return Ok(false);
-        };
-        let is_next =
-            move |it: &Partition| it.next_cleaning_step(skip_min) == Some(Step::Run(round));
-        let mut worker = Worker::new(partitions, replica, is_next);
-        (worker.turn, worker.keys) = orderer.map(|it| (it.turn, it.keys)).unwrap_or_default();
-        worker.keys.take_if(|it| it.range.1 != input.start_offset);
-        if worker.turn.is_none() {
-            worker
-                .wait_for_turn(&replica.compaction, dirty_bytes)
-                .await?;
-        }
-        if skip_min > round + 1 {
-            // A replica that can't skip has to finish its rounds, however far the others advance.
-            worker.is_needed = Worker::new(partitions, replica, |_| true).is_needed;
-        }
-        let (_busy, cleaned) = (self.lock(Step::Run(round))?, Arc::clone(replica));
-        let ran = partitions.run_blocking(move || run_stored(&cleaned, &input, worker));
-        let next = ran.await?;
-        debug!(group = %replica.group(), round, bytes = next.bytes, "compacted a log");
-        replica.compaction.set_next(Some(Arc::new(next)));
-        Ok(true)
-    }
-
-    /// Returns the stored input of a round, and the dirty bytes of the log.
-    async fn input(&self, round: u64) -> Result<Option<(Round, u64)>, ReadError> {
-        for wait_ms in INPUT_WAITS_MS {
-            let log = Arc::clone(&self.replica.log);
-            let read = move || Ok((log.ordered_round(round)?, log.dirty_bytes()));
-            if let (Some(stored), dirty_bytes) = self.partitions.run_blocking(read).await? {
-                return Ok(Some((Round::decode(&stored)?, dirty_bytes)));
-            }
-            sleep(Duration::from_millis(wait_ms)).await;
-        }
-        Ok(None)
-    }
-}
-
-/// Runs a round and stores the next prefix. Blocks.
-fn run_stored(replica: &Partition, input: &Round, worker: Worker) -> Result<Prefix, ReadError> {
-    let (log, prefix) = (&replica.log, replica.log.prefix());
-    let job = Job::new(log, &prefix, input, &worker);
-    let known = (replica.compaction.estimate(input.order.round)).map(|known| known.prefix);
-    let mut estimate = known.filter(|known| known.end.base_offset == input.order.end.base_offset);
-    let start_offset = trim_offset(&replica.view, input);
-    let ran = background::run(|| job.run(start_offset, &mut estimate));
-    // The next replica need not wait for the sync below.
-    drop(worker);
-    if let Some(prefix) = estimate {
-        let stale_at = Instant::now();
-        (replica.compaction).set_estimate(Estimate { prefix, stale_at });
-    }
-    let next = ran?;
-    log.store_next_prefix(&next)?;
-    crash_after(last_step::COMPLETE);
-    Ok(next)
-}
-
-/// Reports a failed step, and delays the next one. The replica is not busy meanwhile, so it can
-/// copy a prefix for its leader's checkpoint.
-fn pause(partitions: &Partitions, replica: &Partition, error: &ReadError) {
-    if releases_deleted(error) {
-        release_deleted(replica);
-    }
-    let delay = if let ReadError::NoSpace { bytes } = error {
-        postpone(partitions, replica, *bytes);
-        RETRY_POSTPONED
-    } else {
-        let (topic, partition) = (&replica.topic, replica.index);
-        warn!(topic, partition, %error, "log compaction failed, retrying");
-        RETRY
     };
     replica.compaction.pause_until(Instant::now() + delay);
 }
 
-/// Replaces the next prefix, which differs from the majority's, with a copy of the majority's.
-async fn discard(partitions: &Arc<Partitions>, replica: &Arc<Partition>) -> Result<(), ReadError> {
-    let differing = replica.compaction.next();
-    copy_from_others(partitions, replica, 0, Purpose::Repair).await?;
-    let copied = replica.compaction.next();
-    if let (Some(differing), Some(copied)) = (differing, copied)
-        && copied.digest != differing.digest
-    {
-        error!(
-            group = %replica.group(), topic = replica.topic, partition = replica.index, round = differing.round,
-            offset = differing.end.base_offset.0,
-            "this replica's compacted log differs from the majority's; replacing it with a copy"
+async fn compact(partitions: &Arc<Partitions>, replica: &Arc<Partition>) -> Result<(), ReadError> {
+    if replica.leads_shortened_log() {
+        let _busy = replica.compaction.try_lock()?;
+        let log = Arc::clone(&replica.log);
+        partitions
+            .run_blocking(move || log.shorten_prefix())
+            .await?;
+        warn!(
+            topic = replica.topic,
+            partition = replica.index,
+            "removed the compacted records after the end of the recovered log"
         );
     }
+    if replica.is_overtrimmed() {
+        repair_start(partitions, replica).await?;
+    }
+    while let Some(target) = next_target(partitions, replica).await? {
+        let worker = Worker::wait(partitions, replica).await?;
+        // Further permits may have arrived during the wait. The replica then keeps its target, so
+        // that it completes a permit even if each one takes several passes.
+        let target = next_target(partitions, replica).await?.unwrap_or(target);
+        run_or_repair(partitions, replica, target, worker).await?;
+        while replica.log.prefix().status.clean_offset < target.end.base_offset.0 {
+            let worker = Worker::wait(partitions, replica).await?;
+            run_or_repair(partitions, replica, target, worker).await?;
+        }
+    }
     Ok(())
+}
+
+/// Restores the records that an undone deletion has removed from the prefix. If no replica has them,
+/// the leader serves the log without them.
+async fn repair_start(
+    partitions: &Arc<Partitions>,
+    replica: &Arc<Partition>,
+) -> Result<(), ReadError> {
+    let outcome = repair(partitions, replica, None).await?;
+    if outcome != Outcome::NoIntactSource || replica.serving_epoch().is_none() {
+        return Ok(());
+    }
+    let log = Arc::clone(&replica.log);
+    let start_offset = replica.deleted_end().0;
+    let untrim = move || log.update_prefix(|prefix| prefix.status.start_offset = start_offset);
+    partitions.run_blocking(untrim).await
+}
+
+/// Returns how far the replica may compact, unless it has come that far.
+async fn next_target(
+    partitions: &Partitions,
+    replica: &Partition,
+) -> Result<Option<Target>, ReadError> {
+    let (status, prefix_end) = {
+        let prefix = replica.log.prefix();
+        (prefix.status, prefix.end)
+    };
+    if replica.log.applied_end().index < prefix_end.index {
+        // The replica has copied its prefix, and is still catching up.
+        return Ok(None);
+    }
+    let permit = last_permit(partitions, replica);
+    if permit.number > status.completed.number {
+        let end = permit.end;
+        return Ok(Some(Target { permit, end }));
+    }
+    let leader = partitions
+        .leadership(replica.group())
+        .filter(|_| replica.is_cut_off());
+    let Some(leadership) = leader else {
+        return Ok(None);
+    };
+    // The leader's permit is committed, and this replica's applied entries precede it in the log.
+    let Some(permit) = peers::permit(partitions, replica, leadership.leader.broker).await else {
+        return Ok(None);
+    };
+    let log = Arc::clone(&replica.log);
+    let limit = permit.end_offset().min(replica.view.last_stable_offset());
+    let end = partitions
+        .run_blocking(move || log.end_before(limit))
+        .await?;
+    Ok((end.base_offset.0 > status.clean_offset).then_some(Target { permit, end }))
+}
+
+/// The last permit in the replica's log. A round from before feature level 16 counts as one.
+fn last_permit(partitions: &Partitions, replica: &Partition) -> Permit {
+    let registry = partitions.registry();
+    let configs = registry
+        .by_name(&replica.topic)
+        .and_then(|it| it.settings.compaction);
+    let now_ms = partitions.now_ms();
+    let shared = replica.view.read();
+    shared.permits.last().unwrap_or(Permit {
+        number: shared.rounds.last(),
+        end: shared.rounds.end(),
+        now_ms,
+        delete_horizon: now_ms.saturating_add(configs.map_or(0, |it| it.delete_retention_ms)),
+        ..Permit::default()
+    })
+}
+
+/// Runs a pass. If this replica lacks its input, copies the prefix of another replica instead.
+async fn run_or_repair(
+    partitions: &Arc<Partitions>,
+    replica: &Arc<Partition>,
+    target: Target,
+    worker: Worker,
+) -> Result<(), ReadError> {
+    let Err(error) = run(partitions, replica, target, worker, false).await else {
+        return Ok(());
+    };
+    let lost_index = match error {
+        // The other replicas may have purged the entry that a repair needs.
+        ReadError::Storage(StorageError::Corrupt { index, .. }) | ReadError::Missing { index } => {
+            Some(index)
+        }
+        ReadError::Incomplete { offset } => {
+            error!(
+                topic = replica.topic,
+                partition = replica.index,
+                offset,
+                "this replica's compacted log lacks records; replacing it with a copy"
+            );
+            None
+        }
+        _ => return Err(error),
+    };
+    match repair(partitions, replica, lost_index).await? {
+        Outcome::Copied => Ok(()),
+        Outcome::NoIntactSource if lost_index.is_none() => {
+            error!(
+                topic = replica.topic, partition = replica.index, %error,
+                "no replica has an intact compacted log; compacting one that lacks records"
+            );
+            let worker = Worker::wait(partitions, replica).await?;
+            run(partitions, replica, target, worker, true).await
+        }
+        _ => Err(error),
+    }
+}
+
+async fn repair(
+    partitions: &Arc<Partitions>,
+    replica: &Arc<Partition>,
+    lost_index: Option<u64>,
+) -> Result<Outcome, ReadError> {
+    let _busy = replica.compaction.try_lock()?;
+    copy_from_others(partitions, replica, Purpose::Repair { lost_index }).await
+}
+
+/// Runs one pass.
+async fn run(
+    partitions: &Partitions,
+    replica: &Arc<Partition>,
+    target: Target,
+    worker: Worker,
+    accepts_losses: bool,
+) -> Result<(), ReadError> {
+    let _busy = replica.compaction.try_lock()?;
+    if replica.log.applied_end().index < replica.log.prefix().end.index {
+        // A copy has overtaken the pass while it waited for its thread.
+        return Err(ReadError::Stopping);
+    }
+    let layout = Layout {
+        piece_bytes: partitions.cleaning.space().piece_bytes(),
+        accepts_losses,
+    };
+    let worker = Arc::new(worker);
+    let log = Arc::clone(&replica.log);
+    let start = replica.deleted_end();
+    let keys_max = worker.keys_max;
+    let begun = partitions.run_blocking(move || Pass::begin(&log, target, start, keys_max, layout));
+    let mut pass = begun.await?;
+    while replica.may_compact() {
+        let next;
+        (pass, next) = advance(partitions, replica, &worker, pass).await?;
+        match next {
+            Next::Advance => {}
+            Next::Install(replacement) => {
+                let left_bytes = replacement.bytes;
+                let mut allowance = room::reserve(partitions, replica, left_bytes).await?;
+                allowance.spend(left_bytes)?;
+                let log = Arc::clone(&replica.log);
+                let installed = move || pass.install(&log, replacement).map(|()| pass);
+                pass = partitions.run_blocking(installed).await?;
+                partitions.cleaning.purges.request(replica.group());
+                partitions.cleaning.count(CompactionTotals {
+                    left_bytes,
+                    ..CompactionTotals::default()
+                });
+            }
+            Next::Finished { input_bytes } => {
+                replica.compaction.forget_sources();
+                debug!(group = %replica.group(), permit = target.permit.number, input_bytes, "compacted a log");
+                partitions.cleaning.purges.request(replica.group());
+                partitions.cleaning.count(CompactionTotals {
+                    read_bytes: input_bytes,
+                    left_bytes: 0,
+                    rounds: 1,
+                });
+                return Ok(());
+            }
+        }
+    }
+    Err(ReadError::Stopping)
+}
+
+/// Takes one step of a pass, on a thread with a low priority.
+async fn advance(
+    partitions: &Partitions,
+    replica: &Arc<Partition>,
+    worker: &Arc<Worker>,
+    mut pass: Pass,
+) -> Result<(Pass, Next), ReadError> {
+    #[cfg(feature = "simulation")]
+    tokio::cleaner_steps::delay(partitions.broker(), tokio::cleaner_steps::Step::Pass).await;
+    let replica = Arc::clone(replica);
+    let worker = Arc::clone(worker);
+    let advanced = partitions.run_blocking(move || {
+        let step = || pass.advance(&replica.log, || replica.deleted_end(), &mut worker.meter());
+        let next = background::run(step)?;
+        Ok((pass, next))
+    });
+    advanced.await
 }

@@ -1,14 +1,13 @@
 //! [`KeyMap`]: the latest offset of each key in the dirty part of a log.
 //!
 //! A key is represented by its 128-bit SipHash-2-4 under a secret key. Without the secret, a client
-//! can't construct a collision that would make one key delete another. Replicas may use different
-//! secrets: their results agree as long as no keys collide.
+//! can't construct a collision that would make one key delete another.
 
 use drave_protocol::filter;
 use siphasher::sip128::{Hash128, Hasher128, SipHasher24};
 
+use super::input::InputBatch;
 use crate::limits::CLEANED_BATCH_KEYS_MAX;
-use crate::state::compaction::round::InputBatch;
 
 /// Maximum load factor. Above it, lookups of missing keys become slow.
 const LOAD_MAX: (usize, usize) = (3, 4);
@@ -16,7 +15,7 @@ const LOAD_MAX: (usize, usize) = (3, 4);
 /// The two halves of a key's hash and the offset after its latest record; all zeros if free.
 type Slot = [u64; 3];
 
-pub(crate) struct KeyMap {
+pub(super) struct KeyMap {
     hasher: SipHasher24,
     slots: Slots,
     /// Keys of the batch that is being read.
@@ -25,13 +24,12 @@ pub(crate) struct KeyMap {
 
 impl KeyMap {
     /// The number of distinct keys that fit into a map of `bytes`.
-    pub(crate) fn keys_max(bytes: usize) -> usize {
+    pub(super) fn keys_max(bytes: usize) -> usize {
         bytes / size_of::<Slot>() / LOAD_MAX.1 * LOAD_MAX.0
     }
 
-    /// An empty map for `keys` distinct keys. It grows if it gets many more, as it does if the
-    /// leader has a larger buffer.
-    pub(crate) fn new(keys: usize, secret: &[u8; 16]) -> KeyMap {
+    /// An empty map for `keys` distinct keys. It grows if it gets many more.
+    pub(super) fn new(keys: usize, secret: &[u8; 16]) -> KeyMap {
         KeyMap {
             hasher: SipHasher24::new_with_key(secret),
             slots: Slots::new(keys / LOAD_MAX.0 * LOAD_MAX.1 + LOAD_MAX.1),
@@ -49,14 +47,14 @@ impl KeyMap {
         &self.hasher
     }
 
-    /// Adds the keys of the next batch in offset order. A batch with unreadable records adds no
-    /// keys.
-    pub(crate) fn add(&mut self, uncleaned: &InputBatch<'_>) {
+    /// Adds the keys of the next batch in offset order. Returns `false` for a batch with unreadable
+    /// records, which adds no keys.
+    pub(super) fn add(&mut self, uncleaned: &InputBatch<'_>) -> bool {
         let InputBatch {
             batch, base_offset, ..
         } = uncleaned;
         if batch.is_control() || uncleaned.is_aborted() {
-            return;
+            return true;
         }
         let KeyMap {
             hasher,
@@ -74,12 +72,13 @@ impl KeyMap {
             }
         });
         if read.is_err() {
-            return;
+            return false;
         }
         if count <= CLEANED_BATCH_KEYS_MAX {
-            return keys
-                .iter()
-                .for_each(|(hash, offset)| slots.put(*hash, *offset));
+            for (hash, offset) in keys {
+                slots.put(*hash, *offset);
+            }
+            return true;
         }
         let reload_all = filter::visit(batch.bytes, hasher, |record, hash| {
             if record.has_key {
@@ -90,6 +89,17 @@ impl KeyMap {
             reload_all.is_ok(),
             "a batch that was decoded once must decode again"
         );
+        true
+    }
+
+    /// The offset of the latest record of each key, in no order.
+    pub(super) fn latest_offsets(&self) -> impl Iterator<Item = i64> {
+        let ends = self
+            .slots
+            .slots
+            .iter()
+            .map(|[.., end_offset]| *end_offset as i64);
+        ends.filter(|end| *end > 0).map(|end| end - 1)
     }
 
     /// Whether a record after `offset` has the same key hash.

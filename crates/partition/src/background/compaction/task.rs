@@ -1,5 +1,5 @@
-//! Checks all replicas of this broker, and starts a [driver](super::driver) for each that has a
-//! compaction step to take.
+//! Checks all replicas of this broker, and starts the [leader's steps](super::leader) and the
+//! [passes](super::driver) that are due.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -8,15 +8,12 @@ use std::time::Duration;
 use drave_api::partitions::CleaningStatus;
 use drave_metadata::state::topic_configs::effective_config;
 use drave_raft::Selection;
-use drave_storage::Unpoisoned;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::backlog;
-use super::copies::delete_former;
 use super::driver::drive;
-use super::peers::expire_loans;
-use super::step::Step;
+use super::leader::lead;
+use super::{backlog, room};
 use crate::limits::CLEANERS_MAX;
 use crate::replica::Partition;
 use crate::requests::Partitions;
@@ -28,20 +25,18 @@ const INTERVAL_MIN: Duration = Duration::from_millis(20);
 /// Checks every replica on this broker until the task is aborted.
 pub(crate) async fn run(partitions: Arc<Partitions>) {
     // These tasks are aborted with this one.
-    let (mut tasks, mut measuring) = (JoinSet::new(), JoinSet::new());
+    let mut tasks = JoinSet::new();
+    let mut measuring = JoinSet::new();
     tasks.spawn(follow_limits(Arc::clone(&partitions)));
     let mut checked_at = Instant::now();
     let mut all_at = Instant::now();
-    let space_users = Arc::new(());
     loop {
         let config = effective_config(&partitions.image(), &partitions.config);
         let backoff = Duration::from_millis(config.log_cleaner_backoff_ms);
         sleep(backoff.clamp(INTERVAL_MIN, INTERVAL)).await;
         while tasks.try_join_next().is_some() || measuring.try_join_next().is_some() {}
-        let (is_low, now) = (partitions.cleaning.space().is_low(), Instant::now());
-        let spare_bytes = (partitions.disk.space().free).saturating_sub(partitions.disk.reserve());
-        // Whether leaders check for due rounds in this iteration.
-        let is_time = checked_at.elapsed() >= backoff || is_low;
+        // Whether this iteration takes the steps that need a read or a request.
+        let is_time = checked_at.elapsed() >= backoff || partitions.cleaning.space().is_low();
         if is_time {
             checked_at = Instant::now();
         }
@@ -52,45 +47,20 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
         } else {
             partitions.raft.active_groups()
         };
-        let mut is_space_used = Arc::strong_count(&space_users) > 1;
-        let (mut due, mut behind) = (Vec::new(), Vec::new());
+        let mut behind = Vec::new();
         for topic in partitions.registry().topics() {
-            let groups = match topic.settings.compaction {
-                Some(_) => &Selection::All,
-                None => &uncompacted,
+            let is_compacted = topic.settings.compaction.is_some();
+            let groups = if is_compacted {
+                &Selection::All
+            } else {
+                &uncompacted
             };
             for replica in topic.replicas_among(groups) {
-                let progress = &replica.compaction;
-                expire_loans(&replica, spare_bytes, is_low);
-                delete_former(&replica);
-                let confirmed = replica.view.read().rounds.last_confirmed();
-                let prefix = replica.log.prefix().round;
-                (progress.lag.lock().unpoisoned()).observe(prefix, confirmed, now);
-                let may_order = topic.settings.compaction.is_some()
-                    && replica.serving_epoch().is_some()
-                    && replica.log.prefix().end.base_offset.0 < replica.view.last_stable_offset();
-                (progress.wants_check).fetch_or(may_order && is_time, Ordering::Relaxed);
-                progress.is_due.fetch_and(may_order, Ordering::Relaxed);
-                behind.extend(replica.check_backlog().then(|| Arc::clone(&replica)));
-                if let Some(step) = replica.next_cleaning_step(0)
-                    && let Ok(driver) = Arc::clone(&progress.driver).try_lock_owned()
-                    && !progress.is_paused(now)
-                {
-                    is_space_used |= matches!(step, Step::Run(_));
-                    due.push((replica, driver));
-                }
+                room::release_replaced(&partitions, &replica);
+                start_leading(&mut tasks, &partitions, &replica, is_compacted, is_time);
+                start_driver(&mut tasks, &partitions, &replica, is_time);
+                behind.extend(replica.check_backlog().then_some(replica));
             }
-        }
-        // Release the reserved space if no round uses it, as after a failed order.
-        if !is_space_used {
-            drop(partitions.cleaning.pending_reservation.take());
-        }
-        for (replica, driver) in due {
-            let (partitions, space_users) = (Arc::clone(&partitions), Arc::downgrade(&space_users));
-            tasks.spawn(async move {
-                drive(&partitions, &replica, space_users).await;
-                drop(driver);
-            });
         }
         if measuring.is_empty()
             && (!behind.is_empty() || partitions.cleaning.backlog().replicas > 0)
@@ -100,7 +70,63 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
     }
 }
 
-/// Applies each change of the threads and the rate immediately, also to the rounds that are waiting.
+/// Starts the leader's steps, if the replica leads and may have one to take.
+fn start_leading(
+    tasks: &mut JoinSet<()>,
+    partitions: &Arc<Partitions>,
+    replica: &Arc<Partition>,
+    is_compacted: bool,
+    is_time: bool,
+) {
+    let leads = replica.serving_epoch().is_some();
+    let (permitted_end, has_open_round) = {
+        let shared = replica.view.read();
+        let has_open_round =
+            shared.rounds.unconfirmed().is_some() && shared.permits.last().is_none();
+        (shared.compaction_end().base_offset.0, has_open_round)
+    };
+    let may_permit = leads && is_compacted && permitted_end < replica.view.last_stable_offset();
+    replica
+        .compaction
+        .is_due
+        .fetch_and(may_permit, Ordering::Relaxed);
+    if is_time
+        && (may_permit || leads && (has_open_round || replica.has_unsettled_permit()))
+        && let Ok(leading) = Arc::clone(&replica.compaction.leading).try_lock_owned()
+    {
+        let partitions = Arc::clone(partitions);
+        let replica = Arc::clone(replica);
+        tasks.spawn(async move {
+            lead(&partitions, &replica).await;
+            drop(leading);
+        });
+    }
+}
+
+/// Starts the replica's driver, if it may have work.
+fn start_driver(
+    tasks: &mut JoinSet<()>,
+    partitions: &Arc<Partitions>,
+    replica: &Arc<Partition>,
+    is_time: bool,
+) {
+    let has_work = replica.has_pending_compaction()
+        || replica.leads_shortened_log()
+        || is_time && (replica.is_cut_off() || replica.is_overtrimmed());
+    if has_work
+        && let Ok(driver) = Arc::clone(&replica.compaction.driver).try_lock_owned()
+        && !replica.compaction.is_paused(Instant::now())
+    {
+        let partitions = Arc::clone(partitions);
+        let replica = Arc::clone(replica);
+        tasks.spawn(async move {
+            drive(&partitions, &replica).await;
+            drop(driver);
+        });
+    }
+}
+
+/// Applies each change of the threads and the rate immediately, also to the passes that are waiting.
 async fn follow_limits(partitions: Arc<Partitions>) {
     let (mut images, pace) = (partitions.metadata.watch(), &partitions.cleaning);
     loop {
@@ -117,18 +143,22 @@ impl Partition {
     /// State of the compacted log, if this replica is the leader.
     pub fn cleaning_status(&self) -> Option<CleaningStatus> {
         self.serving_epoch()?;
-        let prefix = self.log.prefix();
-        let is_clean = prefix.end.base_offset.0 >= self.view.last_stable_offset();
-        let cleaned_ms_ago = match prefix.round {
+        let status = self.log.prefix().status;
+        let is_clean = status.clean_offset >= self.view.last_stable_offset();
+        let cleaned_ms_ago = match status.completed.number {
             0 => -1,
-            _ => self.clock.now_ms().saturating_sub(prefix.ordered_at).max(0),
+            _ => self
+                .clock
+                .now_ms()
+                .saturating_sub(status.completed.now_ms)
+                .max(0),
         };
         Some(CleaningStatus {
-            compacted_offset: prefix.end.base_offset.0,
+            compacted_offset: status.clean_offset,
             dirty_millionths: if is_clean {
                 0
             } else {
-                self.compaction.dirty_stats().millionths()
+                self.compaction.dirty_stats().total_millionths()
             },
             cleaned_ms_ago,
         })

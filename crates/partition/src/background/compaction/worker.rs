@@ -11,7 +11,6 @@ use tokio::time::{Instant, timeout};
 use super::key_map::KeyMap;
 use crate::limits::CLEANERS_MAX;
 use crate::replica::Partition;
-use crate::replica::compaction::progress::Progress;
 use crate::replica::compaction::throttle::{Meter, Pace};
 use crate::replica::compaction::turns::Turn;
 use crate::requests::Partitions;
@@ -20,61 +19,48 @@ use crate::state::log::ReadError;
 /// A replica that waits for a thread checks at this interval whether it still needs one.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The keys of a round's dirty part.
-pub(super) struct DirtyKeys {
-    /// The round, its log start offset, and the offset after the last record that was read.
-    pub range: (u64, i64, i64),
-    pub map: KeyMap,
-}
-
-#[derive(Clone)]
 pub(super) struct Worker {
-    pub pace: Arc<Pace>,
+    pace: Arc<Pace>,
     /// The keys that fit into this thread's share of the deduplication buffer.
     pub keys_max: usize,
-    /// The keys that the leader has read to find the end of the round.
-    pub keys: Option<Arc<DirtyKeys>>,
     /// If this returns `false`, the work fails with [`ReadError::Stopping`].
-    pub is_needed: Arc<dyn Fn() -> bool + Send + Sync>,
-    pub turn: Option<Arc<Turn>>,
+    is_needed: Box<dyn Fn() -> bool + Send + Sync>,
+    _turn: Turn,
+}
+
+/// The number of keys that fit into one cleaner thread's share of the deduplication buffer.
+pub(super) fn keys_max(partitions: &Partitions) -> usize {
+    let config = effective_config(&partitions.image(), &partitions.config);
+    let threads = (config.log_cleaner_threads as usize).min(CLEANERS_MAX);
+    KeyMap::keys_max(config.log_cleaner_dedupe_buffer_size as usize / threads)
 }
 
 impl Worker {
-    /// Creates a worker without a turn.
-    pub(super) fn new(
+    /// Waits for a cleaner thread. A replica whose previous wait was interrupted keeps its place.
+    pub(super) async fn wait(
         partitions: &Partitions,
         replica: &Arc<Partition>,
-        is_needed: impl Fn(&Partition) -> bool + Send + Sync + 'static,
-    ) -> Worker {
-        let config = effective_config(&partitions.image(), &partitions.config);
-        let threads = (config.log_cleaner_threads as usize).min(CLEANERS_MAX);
-        let replica = Arc::clone(replica);
-        Worker {
-            pace: Arc::clone(&partitions.cleaning),
-            keys_max: KeyMap::keys_max(config.log_cleaner_dedupe_buffer_size as usize / threads),
-            keys: None,
-            is_needed: Arc::new(move || {
-                let is_open = !replica.closed.load(Ordering::Acquire);
-                is_open && !replica.compaction.is_interrupted() && is_needed(&replica)
-            }),
-            turn: None,
-        }
-    }
-
-    /// A replica whose previous wait was interrupted, as by a failed skip, keeps its place.
-    pub(super) async fn wait_for_turn(
-        &mut self,
-        progress: &Progress,
-        dirty_bytes: u64,
-    ) -> Result<(), ReadError> {
-        let waiting_since = || progress.waiting_since.lock().unpoisoned();
-        let since = *waiting_since().get_or_insert_with(Instant::now);
-        let mut turn = self.pace.turns.request(dirty_bytes, since);
-        while (self.is_needed)() {
+    ) -> Result<Worker, ReadError> {
+        let log = Arc::clone(&replica.log);
+        let dirty_bytes = partitions
+            .run_blocking(move || Ok(log.dirty_bytes()))
+            .await?;
+        let waiting_since = &replica.compaction.waiting_since;
+        let since = *waiting_since
+            .lock()
+            .unpoisoned()
+            .get_or_insert_with(Instant::now);
+        let mut turn = partitions.cleaning.turns.request(dirty_bytes, since);
+        while replica.may_compact() {
             if let Ok(turn) = timeout(CHECK_INTERVAL, &mut turn).await {
-                self.turn = Some(Arc::new(turn.expect("the queue keeps every open request")));
-                *waiting_since() = None;
-                return Ok(());
+                *waiting_since.lock().unpoisoned() = None;
+                let replica = Arc::clone(replica);
+                return Ok(Worker {
+                    pace: Arc::clone(&partitions.cleaning),
+                    keys_max: keys_max(partitions),
+                    is_needed: Box::new(move || replica.may_compact()),
+                    _turn: turn.expect("the queue keeps every open request"),
+                });
             }
         }
         Err(ReadError::Stopping)
@@ -85,9 +71,16 @@ impl Worker {
     }
 }
 
+impl Partition {
+    /// Whether the replica is open, and no copy has asked its cleaner to give way.
+    pub(super) fn may_compact(&self) -> bool {
+        !self.closed.load(Ordering::Acquire) && !self.compaction.is_interrupted()
+    }
+}
+
 #[cfg(feature = "simulation")]
 impl Partitions {
-    /// Occupies a cleaner thread as a large partition would. Simulated rounds take no time.
+    /// Occupies a cleaner thread as a large partition would.
     pub async fn occupy_cleaner(&self, duration: Duration) {
         let _turn = self.cleaning.turns.request(0, Instant::now()).await;
         tokio::time::sleep(duration).await;

@@ -6,19 +6,21 @@
 
 use drave_metadata::state::topic_configs::Compaction;
 
-use crate::limits::DIRTY_BYTES_ENOUGH;
+use crate::limits::{DIRTY_BYTES_EARLY, DIRTY_BYTES_ENOUGH};
 
 /// A log with few dirty bytes is compacted once its oldest dirty record has this age, even if
 /// `segment.ms` is greater.
 const DIRTY_AGE_MS_MAX: i64 = 10 * 60 * 1000;
-/// On a nearly full disk, a log with this many dirty bytes does not wait for more.
-const DIRTY_BYTES_EARLY: u64 = 1 << 20;
+/// Even on a full disk, a pass is not worth reading the log if less than 1/N of it is dirty.
+const EARLY_FRACTION: u64 = 100;
 
-/// Measurements of a log before a round.
+/// Measurements of a log by its leader.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct DirtyStats {
     pub compacted_bytes: u64,
-    /// Bytes that are eligible for compaction and have never been compacted.
+    /// Bytes that a permit covers, and the leader has yet to compact.
+    pub permitted_bytes: u64,
+    /// Bytes that are eligible for the next permit.
     pub uncompacted_bytes: u64,
     /// Age of the oldest uncompacted record.
     pub age_ms: i64,
@@ -26,23 +28,29 @@ pub(crate) struct DirtyStats {
 
 impl DirtyStats {
     /// The dirty ratio of the log, in millionths.
-    pub(crate) fn millionths(&self) -> u32 {
-        let all = u128::from(self.compacted_bytes) + u128::from(self.uncompacted_bytes);
-        (u128::from(self.uncompacted_bytes) * 1_000_000 / all.max(1)) as u32
+    pub(crate) fn total_millionths(&self) -> u32 {
+        self.millionths_of(self.permitted_bytes + self.uncompacted_bytes)
+    }
+
+    fn millionths_of(&self, dirty_bytes: u64) -> u32 {
+        let all = u128::from(self.compacted_bytes) + u128::from(dirty_bytes);
+        (u128::from(dirty_bytes) * 1_000_000 / all.max(1)) as u32
     }
 
     pub(crate) fn is_due(&self, configs: &Compaction) -> bool {
         let is_enough = self.uncompacted_bytes >= configs.segment_bytes.min(DIRTY_BYTES_ENOUGH)
             || self.age_ms >= configs.segment_ms.min(DIRTY_AGE_MS_MAX);
+        // The permitted bytes do not count, because the other replicas may have compacted them.
+        let millionths = self.millionths_of(self.uncompacted_bytes);
         self.age_ms > configs.lag_ms_max
-            || (is_enough && u64::from(self.millionths()) > configs.dirty_millionths_min)
+            || (is_enough && u64::from(millionths) > configs.dirty_millionths_min)
     }
 
-    /// Whether a round is due if the disk is nearly full: producers may be refused, so the log may
-    /// never reach the usual size.
-    pub(crate) fn is_due_early(&self, configs: &Compaction) -> bool {
-        self.uncompacted_bytes >= DIRTY_BYTES_EARLY
-            && u64::from(self.millionths()) > configs.dirty_millionths_min
+    /// Whether the dirty bytes have outgrown the `spare_bytes` of a disk. The disk could then fill
+    /// before the log reaches its dirty ratio.
+    pub(crate) fn is_due_early(&self, spare_bytes: u64) -> bool {
+        let worthwhile = DIRTY_BYTES_EARLY.max(self.compacted_bytes / EARLY_FRACTION);
+        self.uncompacted_bytes >= spare_bytes.max(worthwhile)
     }
 }
 
@@ -60,12 +68,13 @@ mod tests {
     };
 
     #[test]
-    fn a_round_is_due_at_the_dirty_ratio_or_the_maximum_compaction_lag() {
+    fn compaction_is_due_at_the_dirty_ratio_or_the_maximum_compaction_lag() {
         let is_due = |compacted_mib: u64, uncompacted_mib: u64, age_ms, configs| {
             let dirty_stats = DirtyStats {
                 compacted_bytes: compacted_mib << 20,
                 uncompacted_bytes: uncompacted_mib << 20,
                 age_ms,
+                ..DirtyStats::default()
             };
             dirty_stats.is_due(&configs)
         };
@@ -82,16 +91,19 @@ mod tests {
     }
 
     #[test]
-    fn a_nearly_full_disk_makes_a_round_due_for_a_small_recent_log() {
-        let dirty_stats = |compacted_bytes, uncompacted_bytes| DirtyStats {
-            compacted_bytes,
-            uncompacted_bytes,
-            age_ms: 0,
+    fn compaction_is_due_early_once_the_dirty_bytes_exceed_the_spare_space() {
+        let is_due_early = |compacted, dirty, spare| {
+            let dirty_stats = DirtyStats {
+                compacted_bytes: compacted * DIRTY_BYTES_EARLY,
+                uncompacted_bytes: dirty * DIRTY_BYTES_EARLY,
+                ..DirtyStats::default()
+            };
+            assert!(!dirty_stats.is_due(&CONFIGS));
+            dirty_stats.is_due_early(spare * DIRTY_BYTES_EARLY)
         };
-        let small = dirty_stats(0, DIRTY_BYTES_EARLY);
-        assert!(!small.is_due(&CONFIGS) && small.is_due_early(&CONFIGS));
-        assert!(!dirty_stats(0, DIRTY_BYTES_EARLY - 1).is_due_early(&CONFIGS));
-        assert!(!dirty_stats(DIRTY_BYTES_EARLY, DIRTY_BYTES_EARLY).is_due_early(&CONFIGS));
+        assert!(is_due_early(100, 10, 10) && !is_due_early(100, 10, 11));
+        assert!(is_due_early(0, 1, 0) && !is_due_early(0, 0, 0));
+        assert!(is_due_early(500, 5, 0) && !is_due_early(500, 4, 0));
     }
 
     #[test]
@@ -101,6 +113,7 @@ mod tests {
                 compacted_bytes: 1,
                 uncompacted_bytes,
                 age_ms,
+                ..DirtyStats::default()
             };
             dirty_stats.is_due(&configs)
         };

@@ -1,19 +1,12 @@
-//! Disk space for new prefixes.
+//! Disk space for new pieces.
 //!
-//! A new prefix is written beside the data that it replaces, so compaction needs space before it
-//! frees any. A round or a copy reserves all of that space before its first write, as an
-//! [`Allowance`], and is postponed if the reservation fails.
-//!
-//! A round that the leader has ordered cannot be replaced with a smaller one. A
-//! [`PendingReservation`] therefore keeps producers from using the round's space until a round
-//! starts.
+//! A piece is written beside the data that it replaces, so compaction needs space before it frees
+//! any. It reserves that space before the write, as an [`Allowance`].
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
-use drave_storage::Unpoisoned;
-
-use crate::limits::PREFIX_WRITE_BYTES;
+use crate::limits::{PIECE_BYTES_MAX, PIECE_BYTES_MIN, PIECE_RESERVE_SHARE};
 use crate::replica::disk::Disk;
 use crate::state::log::ReadError;
 
@@ -30,6 +23,11 @@ pub(crate) trait Space: Send + Sync {
     /// Reserves `bytes`, which may include space that producers can't use.
     fn try_reserve(&self, bytes: u64) -> Option<Reserved>;
 
+    /// Like [`Space::try_reserve`], but may also use the space that no other writer can.
+    fn try_reserve_last_resort(&self, bytes: u64) -> Option<Reserved> {
+        self.try_reserve(bytes)
+    }
+
     /// Counts reserved `bytes` as used, before their reservation is released.
     fn charge(&self, bytes: u64);
 
@@ -41,11 +39,18 @@ pub(crate) trait Space: Send + Sync {
 
     /// Whether freeing space is urgent.
     fn is_low(&self) -> bool;
+
+    /// The size of a full piece on this disk.
+    fn piece_bytes(&self) -> u64;
 }
 
 impl Space for Arc<Disk> {
     fn try_reserve(&self, bytes: u64) -> Option<Reserved> {
         Some(Box::new(self.reserve_for_cleaning(bytes)?))
+    }
+
+    fn try_reserve_last_resort(&self, bytes: u64) -> Option<Reserved> {
+        Some(Box::new(self.reserve_last_resort(bytes)?))
     }
 
     fn charge(&self, bytes: u64) {
@@ -63,6 +68,10 @@ impl Space for Arc<Disk> {
     fn is_low(&self) -> bool {
         self.is_under_pressure()
     }
+
+    fn piece_bytes(&self) -> u64 {
+        (self.reserve() / PIECE_RESERVE_SHARE).clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX)
+    }
 }
 
 /// Returns the disk space that `batch_bytes` of a prefix occupy.
@@ -70,34 +79,7 @@ pub(crate) fn on_disk(batch_bytes: u64) -> u64 {
     batch_bytes.saturating_add(batch_bytes / OVERHEAD_FRACTION)
 }
 
-/// Space for the largest round that this broker has ordered since a round last started.
-#[derive(Default)]
-pub(crate) struct PendingReservation(Mutex<ReservedSpace>);
-
-/// Reserved disk space, which is released on drop.
-#[derive(Default)]
-pub(crate) struct ReservedSpace {
-    pub(crate) bytes: u64,
-    parts: Vec<Reserved>,
-}
-
-impl PendingReservation {
-    /// Raises the reservation to `bytes`, if the disk has that much space.
-    pub(crate) fn raise(&self, space: &dyn Space, bytes: u64) {
-        let mut kept = self.0.lock().unpoisoned();
-        let missing = bytes.checked_sub(kept.bytes).filter(|missing| *missing > 0);
-        if let Some(part) = missing.and_then(|missing| space.try_reserve(missing)) {
-            kept.parts.push(part);
-            kept.bytes = bytes;
-        }
-    }
-
-    pub(crate) fn take(&self) -> ReservedSpace {
-        std::mem::take(&mut self.0.lock().unpoisoned())
-    }
-}
-
-/// Space reserved for the unwritten part of one prefix.
+/// Space reserved for the unwritten part of a piece or a copy.
 pub(crate) struct Allowance<'a> {
     space: &'a dyn Space,
     /// Reservations and their sizes, in the order of use.
@@ -113,7 +95,7 @@ impl<'a> Allowance<'a> {
         batch_bytes: u64,
     ) -> Result<Allowance<'a>, ReadError> {
         let bytes = on_disk(batch_bytes);
-        let part_bytes = bytes.div_ceil(PARTS_MAX).max(PREFIX_WRITE_BYTES as u64);
+        let part_bytes = bytes.div_ceil(PARTS_MAX).max(space.piece_bytes());
         let parts = (0..bytes.div_ceil(part_bytes)).map(|part| {
             let size = part_bytes.min(bytes - part * part_bytes);
             Some((size, space.try_reserve(size)?))
@@ -122,6 +104,22 @@ impl<'a> Allowance<'a> {
         Ok(Allowance {
             space,
             parts: parts.ok_or(ReadError::NoSpace { bytes })?,
+            used_bytes: 0,
+        })
+    }
+
+    /// Reserves the space for one piece of `batch_bytes` that [`Allowance::reserve`] has refused.
+    pub(crate) fn last_resort(
+        space: &'a dyn Space,
+        batch_bytes: u64,
+    ) -> Result<Allowance<'a>, ReadError> {
+        let bytes = on_disk(batch_bytes);
+        let reserved = space
+            .try_reserve_last_resort(bytes)
+            .ok_or(ReadError::NoSpace { bytes })?;
+        Ok(Allowance {
+            space,
+            parts: [(bytes, reserved)].into(),
             used_bytes: 0,
         })
     }
@@ -167,7 +165,7 @@ pub(crate) mod tests {
 
     use super::*;
 
-    const PART: u64 = PREFIX_WRITE_BYTES as u64;
+    const PART: u64 = PIECE_BYTES_MIN;
 
     /// A disk on which only reservations take space.
     #[derive(Clone)]
@@ -228,6 +226,10 @@ pub(crate) mod tests {
 
         fn is_low(&self) -> bool {
             self.refuses_producers
+        }
+
+        fn piece_bytes(&self) -> u64 {
+            PART
         }
     }
 

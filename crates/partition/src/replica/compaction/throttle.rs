@@ -1,4 +1,4 @@
-//! [`Pace`]: the I/O rate limit and the statistics of all compaction rounds on this broker.
+//! [`Pace`]: the I/O rate limit and the statistics of all passes on this broker.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Condvar, Mutex};
@@ -7,12 +7,13 @@ use std::time::{Duration, Instant};
 use drave_storage::{RateLimiter, Unpoisoned};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::space::{PendingReservation, Space, on_disk};
+use super::purges::PurgeRequests;
+use super::space::Space;
 use super::turns::Turns;
 use crate::limits::{CLEANER_STEP_BYTES, PREFIX_COPIES_MAX};
 use crate::state::log::ReadError;
 
-/// A throttled round checks at this interval whether it is still needed.
+/// A throttled pass checks at this interval whether it is still needed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// All instants come from the compaction threads, because simulated clocks differ by thread.
@@ -22,16 +23,16 @@ struct Limit {
     stopped: bool,
 }
 
-/// The rate limit of all compaction rounds on this broker.
+/// The rate limit of all passes on this broker.
 pub struct Pace {
     space: Box<dyn Space>,
-    pub(crate) pending_reservation: PendingReservation,
+    pub(crate) purges: PurgeRequests,
     limit: Mutex<Limit>,
     /// Signalled when the rate changes or compaction stops.
     changed: Condvar,
     totals: [AtomicU64; 3],
     postponements: AtomicU64,
-    /// The bytes of finished rounds that were too few to charge.
+    /// The bytes of finished steps that were too few to charge.
     unspent: AtomicUsize,
     copies: Semaphore,
     pub(crate) turns: Turns,
@@ -56,9 +57,9 @@ pub struct Backlog {
 pub struct CompactionTotals {
     /// Bytes of the input batches.
     pub read_bytes: u64,
-    /// Bytes of the retained batches.
+    /// Bytes of the batches that were written.
     pub left_bytes: u64,
-    /// Number of finished rounds.
+    /// Number of finished passes.
     pub rounds: u64,
 }
 
@@ -70,7 +71,7 @@ impl Pace {
         };
         Pace {
             space: Box::new(space),
-            pending_reservation: PendingReservation::default(),
+            purges: PurgeRequests::default(),
             limit: Mutex::new(limit),
             changed: Condvar::new(),
             totals: Default::default(),
@@ -106,7 +107,7 @@ impl Pace {
         }
     }
 
-    /// Makes all rounds fail at their next batch.
+    /// Makes all passes fail at their next batch.
     pub fn stop(&self) {
         self.limit.lock().unpoisoned().stopped = true;
         self.changed.notify_all();
@@ -116,17 +117,11 @@ impl Pace {
         &*self.space
     }
 
-    /// Reserves space for a round that is about to be ordered and retains at most `batch_bytes`.
-    pub(crate) fn keep_space(&self, batch_bytes: u64) {
-        self.pending_reservation
-            .raise(self.space(), on_disk(batch_bytes));
-    }
-
     pub(crate) fn count_postponement(&self) {
         self.postponements.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Number of rounds and copies that were postponed for lack of disk space.
+    /// Number of passes and copies that were postponed for lack of disk space.
     pub fn postponements(&self) -> u64 {
         self.postponements.load(Ordering::Relaxed)
     }
@@ -147,7 +142,7 @@ impl Pace {
         Err(ReadError::Stopping)
     }
 
-    pub(crate) fn finished(&self, cleaned: CompactionTotals) {
+    pub(crate) fn count(&self, cleaned: CompactionTotals) {
         let added = [cleaned.read_bytes, cleaned.left_bytes, cleaned.rounds];
         for (total, added) in self.totals.iter().zip(added) {
             total.fetch_add(added, Ordering::Relaxed);
@@ -166,7 +161,7 @@ impl Pace {
     }
 }
 
-/// Charges the I/O of one round to the rate limit.
+/// Charges the I/O of one pass to the rate limit.
 pub(crate) struct Meter<'a> {
     pace: &'a Pace,
     is_needed: &'a dyn Fn() -> bool,
@@ -184,7 +179,7 @@ impl<'a> Meter<'a> {
     }
 
     /// Counts bytes read or written. Blocks to enforce the rate limit. Fails at shutdown, and if
-    /// the round is no longer needed.
+    /// the pass is no longer needed.
     pub(crate) fn add(&mut self, bytes: usize) -> Result<(), ReadError> {
         self.unspent += bytes;
         if self.unspent < CLEANER_STEP_BYTES {
@@ -207,26 +202,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_throttled_round_fails_when_the_broker_stops() {
+    fn a_throttled_pass_fails_when_the_broker_stops() {
         let pace = Pace::new(1.0, TestSpace::unlimited());
         std::thread::scope(|scope| {
-            let round = scope.spawn(|| Meter::new(&pace, &|| true).add(CLEANER_STEP_BYTES));
+            let pass = scope.spawn(|| Meter::new(&pace, &|| true).add(CLEANER_STEP_BYTES));
             pace.stop();
-            let stopped = round.join().expect("no panic");
+            let stopped = pass.join().expect("no panic");
             assert!(matches!(stopped, Err(ReadError::Stopping)));
         });
     }
 
     #[test]
-    fn a_throttled_round_resumes_when_the_rate_is_raised() {
+    fn a_throttled_pass_resumes_when_the_rate_is_raised() {
         let pace = Pace::new(1.0, TestSpace::unlimited());
         std::thread::scope(|scope| {
-            let round = scope.spawn(|| Meter::new(&pace, &|| true).add(CLEANER_STEP_BYTES));
+            let pass = scope.spawn(|| Meter::new(&pace, &|| true).add(CLEANER_STEP_BYTES));
             while pace.limit.lock().unpoisoned().rate.paid_at().is_none() {
                 std::thread::yield_now();
             }
             pace.set_bytes_per_second(f64::MAX);
-            assert!(round.join().expect("no panic").is_ok());
+            assert!(pass.join().expect("no panic").is_ok());
         });
     }
 }

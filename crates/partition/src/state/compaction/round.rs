@@ -1,10 +1,10 @@
-//! The input of a compaction round.
+//! The input of a compaction round, with which a cluster compacts below feature level 16.
 
 use bytes::Bytes;
-use drave_protocol::batches::Batch;
 use drave_raft::{FormatError, codec};
 use serde::{Deserialize, Serialize};
 
+use super::permit::{Expired, Permit};
 use crate::state::list::List;
 use crate::state::log::position::Position;
 
@@ -31,6 +31,19 @@ pub(crate) struct Order {
     pub keys_end: Option<Position>,
 }
 
+impl Order {
+    /// The permit with the end and the times of this round, under which no tombstone expires.
+    pub(crate) fn permit(&self) -> Permit {
+        Permit {
+            number: self.round,
+            end: self.end,
+            now_ms: self.now_ms,
+            delete_horizon: self.delete_horizon,
+            expired: Expired::default(),
+        }
+    }
+}
+
 /// The inputs, besides the batches, that determine which records are retained. Identical on all
 /// replicas, and stored until the replica has run the round.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,27 +57,6 @@ pub(crate) struct Round {
 }
 
 impl Round {
-    /// The input of a round that is not ordered yet, without the batches of producers.
-    pub(crate) fn planned(order: Order, start_offset: i64) -> Round {
-        Round {
-            order,
-            start_offset,
-            producer_offsets: Vec::new(),
-        }
-    }
-
-    /// Offset after the last batch.
-    pub(crate) fn end_offset(&self) -> i64 {
-        self.order.end.base_offset.0
-    }
-
-    /// Whether a batch that ends at `end_offset` is retained even without records.
-    pub(crate) fn keeps_empty(&self, end_offset: i64) -> bool {
-        // The last batch marks the end of the round.
-        end_offset == self.end_offset()
-            || (self.producer_offsets.binary_search(&(end_offset - 1))).is_ok()
-    }
-
     pub(crate) fn encode(&self) -> Bytes {
         match self.order.keys_end {
             None => codec::encode_fixed(VERSION, self),
@@ -79,45 +71,6 @@ impl Round {
         let (mut round, keys_end): (Round, Position) = codec::decode_fixed(VERSION_PARTIAL, bytes)?;
         round.order.keys_end = Some(keys_end);
         Ok(round)
-    }
-}
-
-/// The source from which a round reads a batch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Source {
-    /// The prefix that the previous round wrote.
-    Compacted,
-    /// The dirty part of the Raft log.
-    Log {
-        /// Whether the batch's transaction was aborted.
-        aborted: bool,
-    },
-}
-
-/// An input batch of a round.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct InputBatch<'a> {
-    pub base_offset: i64,
-    /// Epoch of the leader that appended the batch.
-    pub leader_epoch: i32,
-    pub batch: Batch<'a>,
-    pub source: Source,
-}
-
-impl InputBatch<'_> {
-    pub(crate) fn end_offset(&self) -> i64 {
-        self.base_offset + self.batch.offset_count()
-    }
-
-    pub(crate) fn is_aborted(&self) -> bool {
-        self.source == Source::Log { aborted: true }
-    }
-
-    /// The earliest time at which the batch's tombstones or marker may be removed. Producers can't
-    /// set this time.
-    pub(crate) fn delete_horizon(&self) -> Option<i64> {
-        let horizon = self.batch.delete_horizon();
-        horizon.filter(|_| self.source == Source::Compacted)
     }
 }
 

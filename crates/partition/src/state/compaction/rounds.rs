@@ -1,9 +1,7 @@
-//! [`Rounds`]: the state of compaction rounds in a partition's state machine.
+//! [`Rounds`]: the state of compaction below feature level 16.
 //!
-//! The leader starts a round with a command in the log. Every replica then compacts its own log in
-//! the background. When a majority has finished with the same digest, the leader confirms the
-//! round. The next round can't start before that. A majority therefore always has all records of a
-//! confirmed round, and the Raft entries that contained them can be purged.
+//! The leader starts a round with a command in the log, and confirms it with the digest of its
+//! result. The next round can't start before that.
 
 use serde::{Deserialize, Serialize};
 
@@ -17,11 +15,8 @@ pub struct Rounds {
     last: u64,
     /// The end of the last round.
     end: Position,
-    /// The digest of the last round, once a majority has finished it.
+    /// The digest of the last round, once it is confirmed.
     confirmed: Option<u64>,
-    /// The digest of the round before the last, unless the state is from a checkpoint.
-    #[serde(skip)]
-    previous: Option<u64>,
 }
 
 impl Rounds {
@@ -35,28 +30,14 @@ impl Rounds {
         self.last
     }
 
-    /// The last round, if a majority has not finished it yet.
+    /// The last round, if it is not confirmed yet.
     pub fn unconfirmed(&self) -> Option<u64> {
         (self.last > 0 && self.confirmed.is_none()).then_some(self.last)
-    }
-
-    /// Returns the number of the last confirmed round, or 0.
-    pub(crate) fn last_confirmed(&self) -> u64 {
-        self.last - u64::from(self.unconfirmed().is_some())
     }
 
     /// The end of the last round.
     pub(crate) fn end(&self) -> Position {
         self.end
-    }
-
-    /// Returns the confirmed digest of a round, if it is known.
-    pub(crate) fn digest(&self, round: u64) -> Option<u64> {
-        match self.last.checked_sub(round)? {
-            0 => self.confirmed,
-            1 => self.previous,
-            _ => None,
-        }
     }
 
     /// Begins the next round, unless the order is outdated or goes beyond `stable_offset`.
@@ -71,12 +52,11 @@ impl Rounds {
             last: order.round,
             end: order.end,
             confirmed: None,
-            previous: self.confirmed,
         };
         true
     }
 
-    /// Records that a majority has finished the last round. Returns `false` for any other round.
+    /// Confirms the last round. Returns `false` for any other round.
     pub fn confirm(&mut self, round: u64, digest: u64) -> bool {
         let is_open = self.unconfirmed() == Some(round);
         if is_open {

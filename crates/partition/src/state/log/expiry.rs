@@ -53,8 +53,8 @@ enum Age {
 #[derive(Clone, Copy, Debug)]
 struct Search {
     age: Age,
-    /// Round of the compacted prefix that was searched.
-    round: u64,
+    /// The version of the compacted prefix that was searched.
+    prefix_version: u64,
     /// Batches with an earlier time are expired.
     cutoff: i64,
     /// Offset after the expired batches.
@@ -84,19 +84,19 @@ impl Search {
         self.count(logged)
     }
 
-    /// Visits a batch of a prefix that was ordered at `ordered_at`.
+    /// Visits a batch of a prefix whose last permit has the time `permitted_at`.
     ///
-    /// A prefix has no append times, and `ordered_at` advances with every round, so a batch without
+    /// A prefix has no append times, and that time advances with every permit, so a batch without
     /// timestamps could block retention permanently. It therefore also expires with the next batch
     /// that has timestamps, as in a Kafka segment.
-    fn visit_compacted(&mut self, logged: &LogBatch<'_>, ordered_at: i64) -> ControlFlow<()> {
-        if logged.batch.timestamp_max() < 0 && ordered_at >= self.cutoff {
-            self.next_time = Some(ordered_at);
+    fn visit_compacted(&mut self, logged: &LogBatch<'_>, permitted_at: i64) -> ControlFlow<()> {
+        if logged.batch.timestamp_max() < 0 && permitted_at >= self.cutoff {
+            self.next_time = Some(permitted_at);
             // Not counted against the byte limit: the search can't resume here, and would never
             // advance.
             return ControlFlow::Continue(());
         }
-        self.visit(logged, ordered_at)
+        self.visit(logged, permitted_at)
     }
 
     fn count(&mut self, logged: &LogBatch<'_>) -> ControlFlow<()> {
@@ -177,7 +177,7 @@ impl<R: RaftLog> PartitionLog<R> {
         let prefix = self.prefix();
         let mut search = Search {
             age,
-            round: prefix.round,
+            prefix_version: prefix.version,
             cutoff,
             end: start,
             next_time: None,
@@ -185,7 +185,7 @@ impl<R: RaftLog> PartitionLog<R> {
         };
         let earlier = *last.lock().unpoisoned();
         if let Some(earlier) = earlier
-            && earlier.round == prefix.round
+            && earlier.prefix_version == prefix.version
             && earlier.cutoff <= cutoff
             && earlier.end >= start
         {
@@ -216,11 +216,12 @@ impl<R: RaftLog> PartitionLog<R> {
         if !prefix.covers(search.end) {
             return Ok(ControlFlow::Continue(()));
         }
-        if prefix.ordered_at < search.cutoff {
-            search.end = search.end.max(prefix.offset_by_time(search.cutoff));
+        let permitted_at = prefix.status.begun.now_ms;
+        if permitted_at < search.cutoff {
+            search.end = prefix.offset_by_time(search.end, search.cutoff);
         }
         let scanned = self.scan_prefix(prefix, search.end, LOG_READ_BYTES_MIN, |batch| {
-            search.visit_compacted(&batch, prefix.ordered_at)
+            search.visit_compacted(&batch, permitted_at)
         })?;
         if scanned.is_break() || search.next_time.is_some() {
             return Ok(ControlFlow::Break(()));

@@ -6,6 +6,7 @@ use drave_protocol::batch_layout::PATCHED_BYTES;
 use serde::{Deserialize, Serialize};
 
 use super::position::Offset;
+use super::prefix::Status;
 use super::raft_log::RaftLog;
 use super::scan::ReadSource;
 use super::{PartitionLog, ReadError};
@@ -29,8 +30,12 @@ pub struct Exported {
     pub end_offset: i64,
     /// Empty unless the export was `read_committed`.
     pub aborted: Vec<AbortedRange>,
-    /// The log's compaction round at the time of the export.
-    pub round: u64,
+    /// The number of the last permit or round of compaction after the export.
+    pub compaction_number: u64,
+    /// The end of the compacted prefix that was read.
+    pub prefix_end: i64,
+    /// The status of that prefix.
+    pub prefix_status: Status,
 }
 
 impl<R: RaftLog> PartitionLog<R> {
@@ -79,7 +84,9 @@ impl<R: RaftLog> PartitionLog<R> {
         Ok(Exported {
             end_offset: end.0,
             aborted: aborted.collect(),
-            round: prefix.round,
+            compaction_number: self.view.read().compaction_number(),
+            prefix_end: prefix.end.base_offset.0,
+            prefix_status: prefix.status,
         })
     }
 }

@@ -1,7 +1,7 @@
 //! The persisted layout of a partition's index in the key-value pairs of its Raft group.
 //!
 //! The pairs hold index points by offset and by timestamp, spans and dead batches by entry, aborted
-//! transactions by marker offset, compaction rounds by number, and the compacted prefixes.
+//! transactions by marker offset, compaction rounds by number, and the compacted prefix.
 
 use bytes::Bytes;
 use drave_raft::{FormatError, codec};
@@ -22,20 +22,21 @@ const DEAD: &[u8] = b"d";
 /// Prefix of the aborted transactions.
 const ABORTED: &[u8] = b"a";
 
+/// Key of the status of the compacted prefix.
+pub(super) const PREFIX_STATUS: &[u8] = b"s";
+/// Prefix of the descriptions of the pieces, by run.
+const PIECE: &[u8] = b"u";
+
 /// Prefix of the compaction rounds that the replica has not run yet.
 const ROUND: &[u8] = b"c";
-
-/// Key of the compacted prefix that the replica serves.
-pub(super) const PREFIX: &[u8] = b"p";
-/// Key of the offset before which the served prefix is trimmed.
-pub(super) const PREFIX_START: &[u8] = b"ps";
-/// Key of the next compacted prefix, which will replace the current prefix.
+/// Key of the compacted prefix that a round has written.
+pub(super) const ROUND_PREFIX: &[u8] = b"p";
+/// Key of the offset before which that prefix is trimmed.
+pub(super) const ROUND_PREFIX_START: &[u8] = b"ps";
+/// Key of a complete prefix that version 0.7 or earlier did not serve yet.
 pub(super) const NEXT_PREFIX: &[u8] = b"q";
-/// Key of the round and digest of the last prefix known to be served by another replica.
-pub(super) const CONFIRMED_PREFIX: &[u8] = b"qc";
-
-/// Key of the compacted prefix that is being copied from another replica.
-pub(super) const COPIED_PREFIX: &[u8] = b"r";
+/// Keys with which version 0.7 or earlier has tracked the copy of a prefix.
+pub(super) const COPY_KEYS: [&[u8]; 2] = [b"qc", b"r"];
 
 /// Changes to the key-value pairs of the group.
 pub(crate) type Keys = Vec<(Bytes, Option<Bytes>)>;
@@ -106,6 +107,10 @@ pub(super) fn dead_key(index: RaftIndex) -> Bytes {
 
 pub(super) fn aborted_key(marker_offset: i64) -> Bytes {
     [ABORTED, &sorted(marker_offset)].concat().into()
+}
+
+pub(super) fn piece_key(run: u64) -> Bytes {
+    [PIECE, &run.to_be_bytes()].concat().into()
 }
 
 pub(crate) fn round_key(round: u64) -> Bytes {

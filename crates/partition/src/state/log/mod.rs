@@ -19,18 +19,19 @@ mod in_place;
 mod index;
 pub(crate) mod keys;
 mod locate;
+pub(crate) mod piece;
 pub(crate) mod position;
-pub(crate) mod prefix;
-mod prefix_store;
-pub(crate) mod prefix_writer;
+pub mod prefix;
+mod prefix_reader;
+pub(crate) mod prefix_store;
 pub(crate) mod raft_log;
 pub mod read;
 mod records;
 mod remnant;
 pub mod retained;
+pub(crate) mod round_prefix;
 pub(crate) mod salvage;
 pub(crate) mod scan;
-mod sections;
 mod spans;
 pub(crate) mod state;
 pub mod stored;
@@ -64,10 +65,12 @@ pub struct PartitionLog<R = Replica> {
     first: ArcSwapOption<Position>,
     /// Readers keep the prefix they started with. A replaced one is deleted after its last reader.
     prefix: ArcSwap<Prefix>,
-    /// Batches of the prefix before this offset may have been removed by a committed deletion.
-    prefix_start: AtomicI64,
+    /// Held while the prefix is replaced.
+    prefix_writer: Mutex<()>,
+    formers: prefix_store::Formers,
+    /// The run of the next piece.
+    next_run: AtomicU64,
     searches: expiry::Searches,
-    sections: Mutex<sections::Sections>,
     cursors: cursors::Cursors,
 }
 
@@ -88,9 +91,10 @@ impl<R> PartitionLog<R> {
             dead_start: AtomicU64::new(0),
             first: ArcSwapOption::empty(),
             prefix: ArcSwap::default(),
-            prefix_start: AtomicI64::new(0),
+            prefix_writer: Mutex::default(),
+            formers: prefix_store::Formers::default(),
+            next_run: AtomicU64::new(prefix_store::FIRST_RUN),
             searches: expiry::Searches::default(),
-            sections: Mutex::default(),
             cursors: cursors::Cursors::default(),
         }
     }
@@ -129,13 +133,19 @@ pub enum ReadError {
         /// Raft index of the missing records.
         index: u64,
     },
-    /// The disk space for a new compacted prefix can't be reserved.
+    /// The compacted prefix lacks batches that were written to it.
+    #[error("the compacted log lacks records from offset {offset} on")]
+    Incomplete {
+        /// The first offset of the section that lacks batches.
+        offset: i64,
+    },
+    /// The disk space for a piece of the compacted prefix can't be reserved.
     #[error("compaction needs {bytes} bytes of free disk space")]
     NoSpace {
         /// Disk space that is needed.
         bytes: u64,
     },
-    /// The broker is stopping, or a compaction round is no longer needed.
+    /// The broker is stopping, or the compaction of the replica is interrupted.
     #[error("the broker is stopping")]
     Stopping,
 }

@@ -1,275 +1,341 @@
-//! Persists which compacted prefixes this replica has.
+//! Stores and changes the compacted prefix.
 //!
-//! A compaction round writes the *next* prefix. It becomes the *current* prefix once a majority of
-//! the replicas has an identical one. A replica that lacks a prefix copies it from another replica,
-//! as its next prefix.
+//! A change first writes its piece to a new run. One atomic write of keys then installs it. The
+//! runs that it has replaced are deleted when the last reader of an earlier prefix has finished, or
+//! at the next startup.
 
-use std::sync::Arc;
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::ops::Range;
 use std::sync::atomic::Ordering;
+use std::sync::mpsc::sync_channel;
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use drave_protocol::batches::Batches;
-use drave_raft::{FormatError, codec};
-use drave_storage::{RunRecord, Write};
+use drave_base::planted_bugs::{crash_after, last_step};
+use drave_raft::codec;
+use drave_storage::{RunRecord, SharedLog, StorageError, Unpoisoned, Write};
 
 use super::keys::{self, Keys};
+use super::piece::{Piece, Section};
 use super::position::{Offset, Position};
-use super::prefix::Prefix;
-use super::prefix_writer::{
-    PrefixBuilder, PrefixWriter, delete_leftovers, delete_run, write_durably,
-};
+use super::prefix::{Prefix, Status};
 use super::raft_log::RaftLog;
 use super::{PartitionLog, ReadError};
 
-const CONFIRMED_VERSION: u8 = 1;
-const START_VERSION: u8 = 1;
+const VERSION: u8 = 1;
+/// Lower runs are numbered by the round that wrote them.
+pub(super) const FIRST_RUN: u64 = 1 << 48;
+/// A trim to this position deletes a run.
+const WHOLE_RUN: u64 = u64::MAX;
 
-/// Value of [`keys::CONFIRMED_PREFIX`] for a prefix.
-fn confirmation(prefix: &Prefix) -> Bytes {
-    codec::encode_fixed(CONFIRMED_VERSION, &(prefix.round, prefix.digest))
-}
+/// The replaced prefixes that may still have readers, the oldest first.
+#[derive(Default)]
+pub(super) struct Formers(Mutex<VecDeque<Former>>);
 
-/// The key-value update that stores or deletes a prefix's description.
-fn pair(key: &'static [u8], prefix: Option<&Prefix>) -> (Bytes, Option<Bytes>) {
-    (Bytes::from_static(key), prefix.map(Prefix::encode))
+struct Former {
+    prefix: Arc<Prefix>,
+    /// Deletes the batches that its successor no longer has.
+    trims: Vec<Write>,
 }
 
 impl<R: RaftLog> PartitionLog<R> {
-    /// Loads the stored prefixes after a restart. Returns the next prefix if complete. Blocks.
-    pub(crate) fn open_prefix(&self) -> Result<Option<Prefix>, ReadError> {
-        let prefix = self.stored_prefix(keys::PREFIX)?.unwrap_or_default();
-        let mut next = self.stored_prefix(keys::NEXT_PREFIX)?;
-        let copied = self.stored_prefix(keys::COPIED_PREFIX)?;
-        if let Some(stored) = self.raft.store().get(keys::PREFIX_START)? {
-            let start: i64 = codec::decode_fixed(START_VERSION, &stored)?;
-            self.prefix_start.store(start, Ordering::SeqCst);
-        }
-        self.prefix.store(Arc::new(prefix));
-        if let Some(complete) = &next
-            && self.has_to_adopt(complete)?
-        {
-            self.replace_prefix(Arc::new(complete.clone()))?;
-            next = None;
-        }
-        let prefix = self.prefix();
-        let used = [Some(&*prefix), next.as_ref(), copied.as_ref()];
-        let used = used.map(|used| used.map(|used| used.round));
-        let store = self.raft.store();
+    /// Loads the prefix after a restart, and deletes the batches that it does not use. Blocks.
+    pub(crate) fn open_prefix(&self) -> Result<(), ReadError> {
+        let store = self.store();
+        let prefix = match store.get(keys::PREFIX_STATUS)? {
+            Some(stored) => self.load_pieces(&stored)?,
+            None => self.open_round_prefix()?,
+        };
+        let starts = starts_by_run(&prefix);
         for run in store.runs()? {
-            if !used.contains(&Some(run)) {
-                delete_run(store, run);
+            self.next_run.fetch_max(run + 1, Ordering::Relaxed);
+            let before = starts.get(&run).copied().unwrap_or(WHOLE_RUN);
+            if before > 0 && store.run_position(run, before - 1)?.is_some() {
+                store.submit(Write::TrimRun { run, before }, None);
             }
         }
-        Ok(next)
+        if let Some((last, _)) = starts.last_key_value() {
+            self.next_run.fetch_max(last + 1, Ordering::Relaxed);
+        }
+        self.prefix.store(Arc::new(prefix));
+        Ok(())
     }
 
-    fn stored_prefix(&self, key: &[u8]) -> Result<Option<Prefix>, ReadError> {
-        let stored = self.raft.store().get(key)?;
-        Ok(stored.map(|bytes| Prefix::decode(&bytes)).transpose()?)
+    fn load_pieces(&self, status: &[u8]) -> Result<Prefix, ReadError> {
+        let (end, status, origin) = codec::decode_fixed(VERSION, status)?;
+        let stored = self
+            .raft
+            .keys(&keys::piece_key(0), &keys::piece_key(u64::MAX), usize::MAX)?;
+        let mut pieces: Vec<Arc<Piece>> = Vec::with_capacity(stored.len());
+        for (_, piece) in stored {
+            pieces.push(Arc::new(codec::decode_fixed(VERSION, &piece)?));
+        }
+        pieces.sort_by_key(|it| it.start);
+        Ok(Prefix {
+            end,
+            status,
+            origin,
+            pieces,
+            ..Prefix::default()
+        })
     }
 
-    /// Whether `next` must replace the prefix without waiting for the log to confirm it: an
-    /// installed checkpoint has left a gap before the Raft log, and `next` fills it. Retention
-    /// leaves such a gap too, so `next` must be known to be confirmed. Blocks.
-    pub(crate) fn has_to_adopt(&self, next: &Prefix) -> Result<bool, ReadError> {
-        let store = self.raft.store();
-        let first = store.state().first_index();
-        let fills_gap = self.prefix.load().end.index.0 < first && next.end.index.0 >= first;
-        Ok(fills_gap && store.get(keys::CONFIRMED_PREFIX)? == Some(confirmation(next)))
-    }
-
-    /// Returns the partial or complete copy of another replica's prefix, if there is one. Blocks.
-    pub(crate) fn stored_copy(&self) -> Result<Option<Prefix>, ReadError> {
-        let confirmed = self.raft.store().get(keys::CONFIRMED_PREFIX)?;
-        let next = self.stored_prefix(keys::NEXT_PREFIX)?;
-        let complete = next.filter(|next| confirmed == Some(confirmation(next)));
-        Ok(complete.or(self.stored_prefix(keys::COPIED_PREFIX)?))
-    }
-
-    /// Records that another replica serves `prefix`, so a majority has confirmed it. Blocks.
-    pub(crate) fn store_confirmed(&self, prefix: &Prefix) -> Result<(), ReadError> {
-        let key = Bytes::from_static(keys::CONFIRMED_PREFIX);
-        let pairs = vec![(key, Some(confirmation(prefix)))];
-        write_durably(self.raft.store(), Write::Keys(pairs))
-    }
-
-    /// Whether the prefix covers all entries up to and including `index`.
-    pub(crate) fn has_prefix_to(&self, index: u64) -> bool {
-        self.prefix.load().end.index.0 > index
-    }
-
-    /// Begins to write the prefix of a round, which ends before `end` and is trimmed to `start`.
-    /// Discards an unfinished copy, which may be of the same round. Blocks.
-    pub(crate) fn begin_prefix(
+    /// Replaces the batches in `offsets` with `records`, and calls `update` with the resulting
+    /// prefix before it is stored. No piece may begin before the range and end within it. Blocks.
+    pub(crate) fn replace_batches(
         &self,
-        round: u64,
-        end: Position,
-        start: Offset,
-    ) -> Result<PrefixWriter<'_>, ReadError> {
-        self.discard_copy()?;
-        PrefixWriter::new(self.raft.store(), PrefixBuilder::new(round, end), start)
-    }
-
-    /// Deletes an incomplete or corrupt copy, if there is one. Blocks.
-    pub(crate) fn discard_copy(&self) -> Result<(), ReadError> {
-        let store = self.raft.store();
-        if let Some(copied) = self.stored_prefix(keys::COPIED_PREFIX)? {
-            let pairs = vec![pair(keys::COPIED_PREFIX, None)];
-            write_durably(store, Write::Keys(pairs))?;
-            delete_run(store, copied.round);
+        offsets: Range<Offset>,
+        records: Vec<RunRecord>,
+        update: impl FnOnce(&mut Prefix),
+    ) -> Result<(), ReadError> {
+        let run = self.next_run.fetch_add(1, Ordering::Relaxed);
+        let piece = Piece::describe(run, &records)?;
+        if piece.is_some() {
+            write_durably(self.store(), Write::Run { run, records })?;
+            crash_after(last_step::WRITTEN);
         }
-        Ok(())
+        // After an error the keys may be stored, so only the next startup may delete the run.
+        self.change_prefix(|prefix| {
+            let place = self.remove_batches(prefix, offsets)?;
+            prefix.pieces.splice(place..place, piece.map(Arc::new));
+            prefix.round = None;
+            update(prefix);
+            Ok(())
+        })
     }
 
-    /// Stores that the next prefix is complete. Blocks.
-    pub(crate) fn store_next_prefix(&self, next: &Prefix) -> Result<(), ReadError> {
-        let pairs = vec![
-            pair(keys::NEXT_PREFIX, Some(next)),
-            pair(keys::COPIED_PREFIX, None),
-        ];
-        write_durably(self.raft.store(), Write::Keys(pairs))
+    /// Changes the description of the prefix, but none of its batches. Blocks.
+    pub(crate) fn update_prefix(&self, update: impl FnOnce(&mut Prefix)) -> Result<(), ReadError> {
+        self.replace_batches(Offset(0)..Offset(0), Vec::new(), update)
     }
 
-    /// Returns the position at which an interrupted copy of `theirs` resumes. Deletes a partial
-    /// copy of any other prefix, whose space the new copy may need to reserve. Blocks.
-    pub(crate) fn interrupted_copy(&self, theirs: &Prefix) -> Result<Option<u64>, ReadError> {
-        // Equal digests are not enough: another version may compress the batches differently.
-        if self.stored_prefix(keys::COPIED_PREFIX)?.as_ref() != Some(theirs) {
-            self.discard_copy()?;
-            return Ok(None);
-        }
-        let last = (self.raft.store()).run_position(theirs.round, i64::MAX as u64)?;
-        Ok(Some(last.map_or(0, |last| last + 1)))
-    }
-
-    /// Begins to copy another replica's prefix. Deletes the next prefix and any other copy. Blocks.
-    pub(crate) fn begin_copy(&self, theirs: &Prefix) -> Result<(), ReadError> {
-        let store = self.raft.store();
-        self.discard_copy()?;
-        // Delete the key first: a crash must not leave a next prefix without its batches.
-        if let Some(next) = self.stored_prefix(keys::NEXT_PREFIX)? {
-            write_durably(store, Write::Keys(vec![pair(keys::NEXT_PREFIX, None)]))?;
-            delete_run(store, next.round);
-        }
-        delete_leftovers(store, theirs.round)?;
-        let pairs = vec![pair(keys::COPIED_PREFIX, Some(theirs))];
-        write_durably(store, Write::Keys(pairs))
-    }
-
-    /// Validates batches and appends them to a copy. Blocks.
-    pub(crate) fn add_to_copy(&self, run: u64, records: Vec<RunRecord>) -> Result<(), ReadError> {
-        let sound = records.iter().all(|record| {
-            let mut batches = Batches::of(&record.bytes);
-            let batch = batches.next().filter(|batch| {
-                batch.bytes.len() == record.bytes.len()
-                    && batch.base_offset() == record.position as i64
-            });
-            batch.is_some_and(|batch| batch.has_valid_checksum())
-        });
-        let ascend = records.is_sorted_by(|a, b| a.position < b.position);
-        if !sound || !ascend {
-            let reason = "corrupt or unordered batches in a copy of a compacted log";
-            return Err(FormatError::Malformed(reason.to_owned()).into());
-        }
-        write_durably(self.raft.store(), Write::Run { run, records })
-    }
-
-    /// Replaces the prefix, and removes the rounds up to the new prefix. The caller deletes the old
-    /// prefix with [`PartitionLog::delete_prefix`] once it has no readers. Blocks.
-    pub(crate) fn replace_prefix(&self, next: Arc<Prefix>) -> Result<(), ReadError> {
-        let (from, to) = (keys::round_key(0), keys::round_key(next.round + 1));
-        let rounds = self.raft.keys(&from, &to, usize::MAX)?;
-        let mut pairs: Keys = rounds.into_iter().map(|(key, _)| (key, None)).collect();
-        pairs.push(pair(keys::PREFIX, Some(&next)));
-        pairs.push(pair(keys::NEXT_PREFIX, None));
-        // A restore from backups can undo a deletion, so the log start offset may never reach the
-        // offset to which the former prefix was trimmed.
-        let clears_start = self.prefix_start() > 0 && !self.is_trimmed(&next)?;
-        if clears_start {
-            pairs.push((Bytes::from_static(keys::PREFIX_START), None));
-        }
-        write_durably(self.raft.store(), Write::Keys(pairs))?;
-        if clears_start {
-            self.prefix_start.store(0, Ordering::SeqCst);
-        }
-        self.prefix.store(next);
-        Ok(())
-    }
-
-    /// Whether the store lacks the first batch of `prefix`. Blocks.
-    fn is_trimmed(&self, prefix: &Prefix) -> Result<bool, ReadError> {
-        let Some(first) = prefix.points.first() else {
-            return Ok(false);
-        };
-        let (store, position) = (self.raft.store(), first.base_offset.0 as u64);
-        Ok(store.run_position(prefix.round, position)?.is_none())
-    }
-
-    /// Adds the values of the current prefix to the next one: see
-    /// [`drave_base::planted_bugs::MIX_ROUNDS`]. Blocks.
-    pub(crate) fn mix_rounds(&self, next: &Prefix) -> Result<(), ReadError> {
-        let store = self.raft.store();
-        let mut records = store.read_run(self.prefix.load().round, 0, usize::MAX)?;
-        // Batches with tombstones have a delete horizon.
-        records.retain(|record| {
-            let mut batches = Batches::of(&record.bytes);
-            batches.all(|batch| batch.delete_horizon().is_none())
-        });
-        let run = next.round;
-        write_durably(store, Write::Run { run, records })
+    /// Ends the prefix where the applied entries end, because the later ones are lost. Blocks.
+    pub(crate) fn shorten_prefix(&self) -> Result<(), ReadError> {
+        let end = self.applied_end();
+        let end_offset = end.base_offset;
+        self.change_prefix(|prefix| {
+            prefix.pieces.retain(|it| it.start < end_offset);
+            if let Some(last) = prefix.pieces.pop_if(|it| it.end > end_offset) {
+                let mut sections = last.sections.clone();
+                sections.retain(|it| it.start < end_offset);
+                if let Some(section) = sections.last_mut() {
+                    section.bytes = self.measure(&last, section.start..end_offset)?.1;
+                }
+                prefix
+                    .pieces
+                    .extend(Piece::of_sections(last.run, sections, end_offset).map(Arc::new));
+            }
+            prefix.end = end;
+            prefix.origin = None;
+            prefix.round = None;
+            // The permits that the copy's source has used may be lost too.
+            prefix.status = Status {
+                expired_offset: prefix.status.expired_offset.min(end_offset.0),
+                ..Status::default()
+            };
+            Ok(())
+        })
     }
 
     /// Deletes the batches of the prefix that are before a committed log start offset. This replica
     /// may not have applied that offset yet. Blocks.
     pub(crate) fn trim_prefix(&self, start_offset: i64) -> Result<(), ReadError> {
-        let (store, prefix) = (self.raft.store(), self.prefix());
-        let run = prefix.round;
-        // The check of a copy needs the last batch that begins at or before the log start offset.
-        let before = match start_offset {
-            _ if !prefix.covers(Offset(start_offset)) => u64::MAX,
-            ..=0 => 0,
-            _ => store.run_position(run, start_offset as u64)?.unwrap_or(0),
+        if self
+            .trim_end(&self.prefix(), Offset(start_offset))?
+            .is_none()
+        {
+            return Ok(());
+        }
+        self.change_prefix(|prefix| {
+            if let Some(end) = self.trim_end(prefix, Offset(start_offset))? {
+                self.remove_batches(prefix, Offset(0)..end)?;
+                prefix.status.start_offset = prefix.status.start_offset.max(start_offset);
+            }
+            Ok(())
+        })
+    }
+
+    /// Returns the offset before which a trim to `start` removes batches, if it removes any. A
+    /// piece keeps its last batch that begins at or before `start`. Blocks.
+    pub(super) fn trim_end(
+        &self,
+        prefix: &Prefix,
+        start: Offset,
+    ) -> Result<Option<Offset>, ReadError> {
+        let end = match prefix.pieces.iter().find(|it| it.end > start) {
+            Some(piece) => self.batch_at(piece, start)?.unwrap_or(piece.start),
+            None => start,
         };
-        if run > 0 && before > 0 && store.run_position(run, before - 1)?.is_some() {
-            // Record the trim first, so that the gap is never mistaken for compacted records.
-            self.prefix_start.fetch_max(start_offset, Ordering::SeqCst);
-            let key = Bytes::from_static(keys::PREFIX_START);
-            let value = codec::encode_fixed(START_VERSION, &self.prefix_start());
-            store.submit(Write::Keys(vec![(key, Some(value))]), None);
-            store.submit(Write::TrimRun { run, before }, None);
+        Ok(prefix
+            .pieces
+            .first()
+            .filter(|it| it.start < end)
+            .map(|_| end))
+    }
+
+    /// Removes the batches in `offsets` from the description. Returns the place of the next piece.
+    pub(super) fn remove_batches(
+        &self,
+        prefix: &mut Prefix,
+        offsets: Range<Offset>,
+    ) -> Result<usize, ReadError> {
+        let first = prefix.pieces.partition_point(|it| it.start < offsets.start);
+        let after = prefix.pieces.partition_point(|it| it.start < offsets.end);
+        let rest = match prefix.pieces[first..after].last() {
+            Some(last) if last.end > offsets.end => self.cut(prefix, last, offsets.end)?,
+            _ => None,
+        };
+        prefix.pieces.splice(first..after, rest.map(Arc::new));
+        Ok(first)
+    }
+
+    /// Describes the batches of a piece from `offset` on, if there are any. Blocks.
+    fn cut(
+        &self,
+        prefix: &Prefix,
+        piece: &Piece,
+        offset: Offset,
+    ) -> Result<Option<Piece>, ReadError> {
+        let place = piece.section_at(offset);
+        let mut sections = piece.sections[place..].to_vec();
+        if sections[0].start < offset {
+            let section = sections[0];
+            let (first, mut bytes) = self.measure(piece, offset..piece.section_end(place))?;
+            // A lost batch must stay visible. Only a round omits batches on purpose.
+            if prefix.round.is_none() {
+                let (_, cut_bytes) = self.measure(piece, section.start..offset)?;
+                bytes = section.bytes.saturating_sub(cut_bytes);
+            }
+            if bytes == 0 {
+                sections.remove(0);
+            } else {
+                let start = first.unwrap_or(offset);
+                sections[0] = Section {
+                    start,
+                    bytes,
+                    ..section
+                };
+            }
         }
+        Ok(Piece::of_sections(piece.run, sections, piece.end))
+    }
+
+    /// Stores the prefix that `change` makes of the current one, and switches readers to it. Blocks.
+    pub(super) fn change_prefix(
+        &self,
+        change: impl FnOnce(&mut Prefix) -> Result<(), ReadError>,
+    ) -> Result<(), ReadError> {
+        let writer = self.prefix_writer.lock().unpoisoned();
+        let former = self.prefix();
+        let mut next = Prefix::clone(&former);
+        change(&mut next)?;
+        next.version += 1;
+        let mut pairs = self.round_prefix_pairs(&former, &next)?;
+        if next.round.is_none() {
+            pairs.extend(piece_pairs(&former, &next));
+        }
+        write_durably(self.store(), Write::Keys(pairs))?;
+        // Registered first, so that no purge removes entries that its readers need.
+        self.formers.0.lock().unpoisoned().push_back(Former {
+            trims: trims_between(&former, &next),
+            prefix: former,
+        });
+        self.prefix.store(Arc::new(next));
+        drop(writer);
+        crash_after(last_step::REPLACED);
+        self.release_formers();
         Ok(())
     }
 
-    /// The offset before which the prefix is trimmed.
-    pub(crate) fn prefix_start(&self) -> i64 {
-        self.prefix_start.load(Ordering::SeqCst)
-    }
-
-    /// Fails if a trim has deleted batches of `prefix` from `offset` on. Call it after the read.
-    pub(crate) fn check_untrimmed(&self, prefix: &Prefix, offset: Offset) -> Result<(), ReadError> {
-        if prefix.covers(offset) && offset.0 < self.prefix_start() {
-            let index = prefix.end.index.0;
-            return Err(ReadError::Missing { index });
+    /// Deletes the replaced batches that no reader needs. Returns whether a prefix was released.
+    pub(crate) fn release_formers(&self) -> bool {
+        let mut is_released = false;
+        while let Some(former) = self.take_unread() {
+            for trim in former.trims {
+                self.store().submit(trim, None);
+                crash_after(last_step::DELETED);
+            }
+            is_released = true;
         }
-        Ok(())
+        is_released
     }
 
-    pub(crate) fn delete_prefix(&self, former: &Prefix) {
-        if former.round > 0 {
-            delete_run(self.raft.store(), former.round);
+    fn take_unread(&self) -> Option<Former> {
+        let mut formers = self.formers.0.lock().unpoisoned();
+        formers.pop_front_if(|it| Arc::strong_count(&it.prefix) == 1)
+    }
+
+    /// The position from which the readers of former prefixes need the Raft log.
+    pub(crate) fn held_from(&self) -> Option<Position> {
+        let formers = self.formers.0.lock().unpoisoned();
+        formers.iter().map(|it| it.prefix.end).min()
+    }
+}
+
+fn starts_by_run(prefix: &Prefix) -> BTreeMap<u64, u64> {
+    BTreeMap::from_iter(prefix.pieces.iter().map(|it| (it.run, it.start.0 as u64)))
+}
+
+/// Returns the pieces of `one` that `other` lacks, or has with other offsets.
+fn pieces_only_in<'a>(one: &'a Prefix, other: &'a Prefix) -> impl Iterator<Item = &'a Arc<Piece>> {
+    let mut others = other.pieces.iter().peekable();
+    one.pieces.iter().filter(move |piece| {
+        while others.next_if(|it| it.start < piece.start).is_some() {}
+        others
+            .next_if(|it| (it.run, it.start, it.end) == (piece.run, piece.start, piece.end))
+            .is_none()
+    })
+}
+
+/// The writes that delete the batches which `former` has and `next` lacks.
+fn trims_between(former: &Prefix, next: &Prefix) -> Vec<Write> {
+    let added: Vec<&Arc<Piece>> = pieces_only_in(next, former).collect();
+    let trims = pieces_only_in(former, next).map(|removed| {
+        let rest = added.iter().find(|it| it.run == removed.run);
+        Write::TrimRun {
+            run: removed.run,
+            before: rest.map_or(WHOLE_RUN, |it| it.start.0 as u64),
         }
-    }
+    });
+    trims.collect()
+}
 
-    /// Deletes the partial output of an interrupted round.
-    pub(crate) fn delete_next_run(&self, round: u64) {
-        delete_run(self.raft.store(), round);
+/// The pairs that store `next` in place of `former`.
+fn piece_pairs(former: &Prefix, next: &Prefix) -> Keys {
+    let none = Prefix::default();
+    let stored = if former.round.is_none() {
+        former
+    } else {
+        &none
+    };
+    let mut pairs = BTreeMap::new();
+    for removed in pieces_only_in(stored, next) {
+        pairs.insert(keys::piece_key(removed.run), None);
     }
+    for added in pieces_only_in(next, stored) {
+        let description = codec::encode_fixed(VERSION, &**added);
+        pairs.insert(keys::piece_key(added.run), Some(description));
+    }
+    let status = codec::encode_fixed(VERSION, &(next.end, next.status, next.origin));
+    pairs.insert(Bytes::from_static(keys::PREFIX_STATUS), Some(status));
+    pairs.into_iter().collect()
+}
 
-    /// Returns the stored input of a round. Blocks.
-    pub(crate) fn ordered_round(&self, round: u64) -> Result<Option<Bytes>, ReadError> {
-        let (from, to) = (keys::round_key(round), keys::round_key(round + 1));
-        let found = self.raft.keys(&from, &to, 1)?;
-        Ok(found.into_iter().next().map(|(_, value)| value))
-    }
+pub(crate) fn delete_run(store: &SharedLog, run: u64) {
+    let before = WHOLE_RUN;
+    store.submit(Write::TrimRun { run, before }, None);
+}
+
+/// Submits a write, and waits until it is durable.
+pub(crate) fn write_durably(store: &SharedLog, write: Write) -> Result<(), ReadError> {
+    let (sender, receiver) = sync_channel(1);
+    let done = Box::new(move |result: io::Result<()>| drop(sender.send(result)));
+    store.submit(write, Some(done));
+    let closed = || Err(io::Error::other("the store is closed"));
+    let written = receiver.recv().unwrap_or_else(|_| closed());
+    written.map_err(|source| {
+        let operation = "writing a compacted log";
+        ReadError::Storage(StorageError::Io { operation, source })
+    })
 }

@@ -1,12 +1,14 @@
 //! Finds a *remnant*: deleted records in the first entry or compacted batch that a trim keeps.
 //!
-//! A replica cannot remove a remnant, because all replicas must have identical entries and batches.
+//! A trim cannot remove a remnant, because it deletes only whole entries and batches.
 
 use std::ops::ControlFlow;
 
-use drave_protocol::batches::{Batch, Batches};
+use drave_protocol::batches::Batch;
 
+use super::piece::batch_of;
 use super::position::Offset;
+use super::prefix::Prefix;
 use super::raft_log::RaftLog;
 use super::retained::FirstEntry;
 use super::scan::ReadSource;
@@ -24,19 +26,9 @@ impl<R: RaftLog> PartitionLog<R> {
         first: FirstEntry,
         start: i64,
     ) -> Result<Option<i64>, ReadError> {
-        let (store, prefix) = (self.raft.store(), self.prefix());
+        let prefix = self.prefix();
         if prefix.covers(Offset(start)) {
-            let position = store.run_position(prefix.round, start as u64)?;
-            let Some(position) = position.filter(|it| *it < start as u64) else {
-                return Ok(None);
-            };
-            let kept = store.read_run(prefix.round, position, 1)?;
-            let next = store.read_run(prefix.round, position + 1, 1)?;
-            let end = next
-                .first()
-                .map_or(prefix.end.base_offset.0, |it| it.position as i64);
-            let batch = kept.first().and_then(|it| Batches::of(&it.bytes).next());
-            return Ok(batch.filter(has_records).map(|_| end));
+            return self.compacted_remnant_end(&prefix, Offset(start));
         }
         let (from, mut end, mut has_deleted) = (first.0, start, false);
         if from.base_offset.0 < start && start < self.view.log_end() {
@@ -47,5 +39,24 @@ impl<R: RaftLog> PartitionLog<R> {
             })?;
         }
         Ok(has_deleted.then_some(end))
+    }
+
+    fn compacted_remnant_end(
+        &self,
+        prefix: &Prefix,
+        start: Offset,
+    ) -> Result<Option<i64>, ReadError> {
+        let Some(piece) = prefix.pieces_from(start).first() else {
+            return Ok(None);
+        };
+        let Some(kept) = self.batch_at(piece, start)?.filter(|it| *it < start) else {
+            return Ok(None);
+        };
+        let store = self.store();
+        let records = store.read_run(piece.run, kept.0 as u64, 1)?;
+        let batch = records.first().map(batch_of).transpose()?;
+        let next = store.read_run(piece.run, kept.0 as u64 + 1, 1)?;
+        let end = next.first().map_or(piece.end.0, |it| it.position as i64);
+        Ok(batch.filter(has_records).map(|_| end))
     }
 }

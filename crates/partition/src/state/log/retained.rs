@@ -28,12 +28,7 @@ impl<R: RaftLog> PartitionLog<R> {
     pub fn bytes_from(&self, offset: i64) -> Result<u64, ReadError> {
         let (prefix, offset) = (self.prefix(), Offset(offset));
         let position = self.position_after(&prefix, offset)?;
-        let compacted = if prefix.covers(offset) {
-            prefix.bytes_from(offset)
-        } else {
-            0
-        };
-        Ok(compacted + self.raft.bytes_from(position.index)?)
+        Ok(prefix.bytes_from(offset) + self.raft.bytes_from(position.index)?)
     }
 
     /// Like [`PartitionLog::bytes_from`], but from the exact entry that contains `offset`. Blocks.
@@ -188,7 +183,8 @@ impl<R: RaftLog> PartitionLog<R> {
             Err(ReadError::Missing { .. }) => return Ok(None),
             first => first?,
         };
-        if first.index < self.raft.first_index() {
+        // A copied prefix can end after the applied entries.
+        if first.index < self.raft.first_index() || first.index > self.applied_end().index {
             return Ok(None);
         }
         self.advance_first(first);

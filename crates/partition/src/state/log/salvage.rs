@@ -56,13 +56,6 @@ impl PartitionLog {
                 let live = log.view.read();
                 (live.log.applied_end().0 - 1, encode(&live))
             });
-            // A new replica may compute another input for that round. Once the round is confirmed,
-            // such a replica copies the majority's result.
-            if log.view.read().rounds.unconfirmed().is_some() {
-                return Err(io::Error::other(
-                    "a round of compaction is not confirmed yet",
-                ));
-            }
             let is_deleted = log.view.log_start_offset() >= first.0.base_offset.0;
             match log.salvage(first.0, replayed, index, &reference) {
                 Ok(Salvage::Verified(state)) => Ok(state),
@@ -139,7 +132,10 @@ impl<R: RaftLog> PartitionLog<R> {
                         state.manifest.clone_from(&replayed.manifest);
                     }
                     Some(StatePart::Import) => state.import.clone_from(&replayed.import),
-                    Some(StatePart::Rounds) => state.rounds = replayed.rounds,
+                    Some(StatePart::Compaction) => {
+                        state.permits.clone_from(&replayed.permits);
+                        state.rounds = replayed.rounds;
+                    }
                     Some(StatePart::ProducerBound) => {
                         state.producers.bound = replayed.producers.bound
                     }

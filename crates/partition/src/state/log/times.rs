@@ -1,5 +1,7 @@
 //! Searches records by timestamp.
 
+use std::cell::Cell;
+use std::cmp::Reverse;
 use std::ops::ControlFlow;
 
 use drave_protocol::record_times;
@@ -50,9 +52,12 @@ impl<R: RaftLog> PartitionLog<R> {
             }
         };
         let prefix = self.prefix();
-        if prefix.covers(start_offset) && prefix.timestamp_max >= timestamp {
-            let from = start_offset.max(prefix.offset_by_time(timestamp));
-            if (self.scan_sections(&prefix, from, |it| it < timestamp, &mut visitor)?).is_break() {
+        for (offsets, section) in prefix.sections_from(start_offset) {
+            if section.timestamp_max >= timestamp
+                && self
+                    .scan_section(&prefix, offsets, &mut visitor)?
+                    .is_break()
+            {
                 return Ok(found);
             }
         }
@@ -79,24 +84,25 @@ impl<R: RaftLog> PartitionLog<R> {
     fn latest_retained(&self) -> Result<Option<TimestampAndOffset>, ReadError> {
         let prefix = self.prefix();
         let start_offset = Offset(self.view.local_start_offset());
-        let is_whole = prefix.covers(start_offset) && start_offset <= prefix.offset_by_time(0);
-        let mut timestamp_max = if is_whole { prefix.timestamp_max } else { -1 };
-        let mut visitor = |batch: LogBatch<'_>| {
+        let timestamp_max = Cell::new(-1);
+        let visitor = |batch: LogBatch<'_>| {
             if batch.end_offset() > start_offset && batch.batch.record_count() > 0 {
                 let retained =
                     record_times::max_from(batch.batch.bytes, start_offset - batch.base_offset);
-                timestamp_max = timestamp_max.max(retained);
+                timestamp_max.update(|it| it.max(retained));
             }
             ControlFlow::Continue(())
         };
-        let mut skipped_max = -1;
-        if prefix.covers(start_offset) && !is_whole {
-            let skips = |greatest| {
-                skipped_max = i64::max(skipped_max, greatest);
-                true
-            };
-            (self.scan_sections(&prefix, start_offset, skips, &mut visitor)).map(drop)?;
+        // A section's timestamp is only an upper bound, so read them until none can be greater.
+        let mut sections: Vec<_> = prefix.sections_from(start_offset).collect();
+        sections.sort_by_key(|(_, section)| Reverse(section.timestamp_max));
+        for (offsets, section) in sections {
+            if section.timestamp_max <= timestamp_max.get() {
+                break;
+            }
+            self.scan_section(&prefix, offsets, visitor).map(drop)?;
         }
+        let mut skipped_max = -1;
         let end = self.view.read().log.end();
         let from = self.position_after(&prefix, start_offset)?;
         let skips = |span: &Span| {
@@ -105,7 +111,7 @@ impl<R: RaftLog> PartitionLog<R> {
             is_retained
         };
         self.scan_spans(from..end, skips, visitor)?;
-        match timestamp_max.max(skipped_max) {
+        match timestamp_max.get().max(skipped_max) {
             ..0 => Ok(None),
             greatest => self.find_by_timestamp(greatest),
         }

@@ -9,15 +9,17 @@ use super::{PartitionLog, ReadError};
 use crate::state::command::has_batches;
 
 impl<R: RaftLog> PartitionLog<R> {
-    /// Returns the offset after the compacted prefix, if the log was ever compacted.
+    /// Returns the offset up to which this replica has compacted its log, if it ever has.
     pub fn compacted_offset(&self) -> Option<i64> {
-        let prefix = self.prefix.load();
-        (prefix.round > 0).then_some(prefix.end.base_offset.0)
+        let clean_offset = self.prefix.load().status.clean_offset;
+        (clean_offset > 0).then_some(clean_offset)
     }
 
-    /// Returns the start of the dirty part of the log. May block.
+    /// Returns the start of the records that no permit covers yet. May block.
     pub(crate) fn uncompacted_start(&self) -> Result<Position, ReadError> {
-        self.position(Offset(self.view.local_start_offset()))
+        let permitted = self.view.read().compaction_end();
+        let start = self.position(Offset(self.view.local_start_offset()))?;
+        Ok(start.max(permitted))
     }
 
     /// Returns the last position that is preceded only by records before `limit`. May block.
@@ -41,6 +43,26 @@ impl<R: RaftLog> PartitionLog<R> {
     pub(crate) fn dirty_bytes(&self) -> u64 {
         let start = self.prefix().end.index.max(self.raft.first_index());
         self.raft.bytes_from(start).unwrap_or(0)
+    }
+
+    /// Bytes of the Raft log that a permit covers, and this replica has yet to compact. Blocks.
+    pub(crate) fn permitted_bytes(&self) -> Result<u64, ReadError> {
+        let start = self.prefix().end.index.max(self.raft.first_index());
+        let end = self.view.read().compaction_end().index.max(start);
+        Ok(self
+            .raft
+            .bytes_from(start)?
+            .saturating_sub(self.raft.bytes_from(end)?))
+    }
+
+    /// The last offset of each producer's last batch, if that is before `end`. Ascending.
+    pub(crate) fn last_offsets_of_producers(&self, end: Offset) -> Vec<i64> {
+        self.view.read().producers.last_offsets(end.0)
+    }
+
+    /// The position after the last applied entry.
+    pub(crate) fn applied_end(&self) -> Position {
+        self.view.read().log.end()
     }
 
     /// Bytes of the Raft log between two positions. Blocks.

@@ -15,7 +15,7 @@ impl PartitionMachine {
         let (at, local_start) = (state.offsets(), state.log.start_offset());
         let is_ordered = [0, at.log_start_offset, local_start, at.last_stable_offset].is_sorted();
         assert!(is_ordered, "local start {local_start} outside {at:?}");
-        let end = state.rounds.end().base_offset.0;
+        let end = state.compaction_end().base_offset.0;
         let is_stable = end <= at.last_stable_offset;
         assert!(is_stable, "compaction to unstable offset {end}");
         state.log.check_invariants();
@@ -33,7 +33,15 @@ pub(super) fn check_round_trip(state: &Shared) {
 
 fn stored(it: &Shared) -> impl std::fmt::Debug + PartialEq {
     let sources = (&it.producers, &it.conditions, &it.import);
-    (it.offsets(), sources, &it.shares, &it.manifest, it.withheld)
+    let compaction = (&it.permits, it.rounds);
+    (
+        it.offsets(),
+        sources,
+        compaction,
+        &it.shares,
+        &it.manifest,
+        it.withheld,
+    )
 }
 
 fn check_producers(state: &Shared, end: i64) {

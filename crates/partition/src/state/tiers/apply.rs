@@ -6,7 +6,7 @@ use drave_base::planted_bugs;
 
 use super::chain::{Chain, Node};
 use super::manifest::{ChainKind, Edit, Manifest, PREPARED_MAX, TierChange, Upload};
-use crate::state::compaction::round::Order;
+use crate::state::compaction::permit::Permit;
 use crate::state::log::keys::Keys;
 use crate::state::view::Shared;
 
@@ -18,7 +18,7 @@ impl Shared {
     }
 
     /// The offset up to which local records can be evicted. Nothing is evictable while the stable
-    /// chain predates a compaction round, because it contains records that the round removed.
+    /// chain predates a compaction, because it contains records that the compaction removed.
     pub fn evictable_end(&self) -> i64 {
         match &self.manifest {
             Some(it)
@@ -26,7 +26,9 @@ impl Shared {
             {
                 self.offsets().last_stable_offset
             }
-            Some(it) if it.stable.first_round == self.rounds.last() => it.end(ChainKind::Stable),
+            Some(it) if it.stable.first_round == self.compaction_number() => {
+                it.end(ChainKind::Stable)
+            }
             _ => self.log.start_offset(),
         }
     }
@@ -42,14 +44,14 @@ impl Shared {
         start_offset
     }
 
-    /// Called when a round of compaction begins.
-    pub(crate) fn note_round(&mut self, order: &Order) {
+    /// Called for each permit and each round of compaction.
+    pub(crate) fn note_compaction(&mut self, permit: &Permit) {
         if let Some(manifest) = self.manifest.as_mut().map(Arc::make_mut) {
-            let is_behind = manifest.stable.synced.round + 1 < order.round
+            let is_behind = manifest.stable.synced.round + 1 < permit.number
                 || !manifest.rebuilt.nodes.is_empty()
                 || !manifest.prepared.is_empty();
             let earlier = manifest.tombstone_ms_min.filter(|_| is_behind);
-            let ms = order.delete_horizon.saturating_sub(order.now_ms);
+            let ms = permit.delete_retention_ms();
             manifest.tombstone_ms_min = Some(ms.min(earlier.unwrap_or(ms)));
         }
     }

@@ -71,16 +71,16 @@ pub struct Node {
 pub struct Chain {
     /// The root nodes, ascending by offset.
     pub nodes: Vec<Node>,
-    /// The log's compaction round when the chain was started.
+    /// The last compaction that was complete when the chain was started.
     pub first_round: u64,
     /// When the chain was begun, or last reached the uncompacted part of the log.
     pub synced: Synced,
 }
 
-/// A compaction round and a time, from which the earliest removal of a tombstone can be computed.
+/// A compaction and a time, from which the earliest removal of a tombstone can be computed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Synced {
-    /// The round of compaction.
+    /// The number of a permit or a round of compaction.
     pub round: u64,
     /// The time in ms since 1970.
     pub at_ms: i64,
@@ -103,14 +103,16 @@ impl Chain {
         self.nodes.iter().map(share).sum()
     }
 
-    /// Whether compaction up to `round`, which ends at offset `end`, may remove a tombstone or
-    /// marker that is not uploaded to this chain yet. A removal takes two rounds and
-    /// `retention_ms`. This check uses half of `retention_ms`, as a safety margin.
-    pub fn may_miss_tombstones(&self, round: Synced, end: i64, retention_ms: i64) -> bool {
-        self.nodes.last().is_some_and(|it| it.offsets.end < end)
-            && round.round >= self.synced.round + 2
+    /// Whether the compaction `latest`, which removes tombstones and markers before `expired_end`,
+    /// may remove one that this chain needs and does not have yet. That takes `retention_ms` from
+    /// the chain's last sync. This check uses half of `retention_ms`, as a safety margin.
+    pub fn may_miss_tombstones(&self, latest: Synced, expired_end: i64, retention_ms: i64) -> bool {
+        self.nodes
+            .last()
+            .is_some_and(|it| it.offsets.end < expired_end)
+            && latest.round > self.synced.round
             && (retention_ms == 0
-                || round.at_ms >= self.synced.at_ms.saturating_add(retention_ms / 2))
+                || latest.at_ms >= self.synced.at_ms.saturating_add(retention_ms / 2))
     }
 
     /// Adds a node, replacing the nodes that it covers. Returns `false` if the chain would not be

@@ -20,7 +20,7 @@ pub struct Manifest {
     pub unstable: Chain,
     /// A new upload of a compacted log. This chain replaces the stable chain once it has caught up.
     pub rebuilt: Chain,
-    /// The least `delete.retention.ms` of the compaction rounds that a chain still lags behind.
+    /// The least `delete.retention.ms` of the compactions that a chain still lags behind.
     pub tombstone_ms_min: Option<i64>,
     /// The objects that may be committed in this term.
     pub prepared: Vec<ObjectId>,
@@ -103,7 +103,7 @@ impl Manifest {
         }
     }
 
-    /// The compaction round and the time at which the last upload from the log start began. Stored
+    /// The compaction and the time at which the last upload from the log start began. Stored
     /// in the unstable chain's [`Chain::synced`], which is otherwise unused because that chain
     /// never covers the compacted part of the log.
     pub fn copy_begun(&self) -> Synced {

@@ -10,7 +10,7 @@ use drave_storage::Unpoisoned;
 
 use crate::limits::{SHARE_BACKLOG_RECORD_BYTES, SHARE_BACKLOG_RECORDS_MIN, SHARE_READ_BYTES_MAX};
 
-/// The id of an [`Account`], and the compaction round of its partition.
+/// The id of an [`Account`], and the version of its partition's compacted prefix.
 pub(super) type Source = (u64, u64);
 
 /// Evicts the oldest page first, because a queue moves through its log.
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cache_is_bounded_and_separates_queues_and_compaction_rounds() {
+    fn the_cache_is_bounded_and_separates_queues_and_compactions() {
         let record = NewRecord {
             key: None,
             value: Some(&[0; 10_000]),

@@ -50,7 +50,7 @@ pub(super) struct Queue {
     schedule: Schedule,
     account: Account,
     revision: u64,
-    compaction_round: u64,
+    prefix_version: u64,
     fetched_at: Instant,
     /// The origin of the monotonic time.
     zero: Instant,
@@ -156,7 +156,7 @@ impl<'a> QueueFetch<'a> {
         memory: &'a Arc<QueueMemory>,
         rules: QueueRules,
     ) -> Result<QueueFetch<'a>, ShareError> {
-        let (shares, compaction_round) = (&replica.shares, replica.log.prefix().round);
+        let (shares, prefix_version) = (&replica.shares, replica.log.prefix().version);
         shares.commits.with_tickets(|it| it.revoke(&sharing.group));
         let id = shares.with(sharing, |_, stored| {
             let mut queue = sharing.queue.lock().unpoisoned();
@@ -166,12 +166,12 @@ impl<'a> QueueFetch<'a> {
                 schedule: Schedule::new(rules, stored),
                 account: Account::open(memory),
                 revision: stored.revision,
-                compaction_round,
+                prefix_version,
                 fetched_at: shares.zero,
                 zero: shares.zero,
             });
-            if queue.compaction_round != compaction_round {
-                queue.compaction_round = compaction_round;
+            if queue.prefix_version != prefix_version {
+                queue.prefix_version = prefix_version;
                 queue.schedule.compacted();
             }
             queue.fetched_at = Instant::now();
@@ -181,7 +181,7 @@ impl<'a> QueueFetch<'a> {
             replica,
             sharing,
             memory,
-            source: (id, compaction_round),
+            source: (id, prefix_version),
         })
     }
 

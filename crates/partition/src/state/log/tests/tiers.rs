@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use super::replica::{Replica, idempotent};
 use crate::state::command::Command;
-use crate::state::compaction::round::Order;
+use crate::state::compaction::permit::Permit;
 use crate::state::machine::Reply;
 use crate::state::tiers::chain::{Extent, Node, ObjectId, Synced};
 use crate::state::tiers::manifest::ChainKind::{Rebuilt, Stable};
@@ -207,22 +207,42 @@ fn an_eviction_discards_an_unfinished_copy() {
 }
 
 #[test]
+fn no_permit_is_applied_while_retained_records_are_only_remote() {
+    for (evicted_end, start) in [(0, 0), (4, 0), (4, 3), (4, 4)] {
+        let mut replica = uploaded();
+        assert!(apply(
+            &mut replica,
+            TierChange::Evict {
+                offset: evicted_end
+            }
+        ));
+        replica.trim(start);
+        let permit = Permit {
+            number: 1,
+            end: replica.end_position(),
+            ..Permit::default()
+        };
+        let reply = replica.push(Command::Permit(permit).encode());
+        assert_eq!(reply, Some(Reply::Cleaning(start == evicted_end)));
+    }
+}
+
+#[test]
 fn compaction_waits_only_for_a_progressing_copy_that_would_miss_a_tombstone() {
     let mut manifest = Manifest::default();
-    let delays = |manifest: &Manifest, round, end, now_ms| {
-        let mut order = Order {
-            round,
+    let delays = |manifest: &Manifest, number, end, now_ms| {
+        let permit = Permit {
+            number,
             now_ms,
             delete_horizon: now_ms + 2_000,
-            ..Order::default()
+            ..Permit::default()
         };
-        order.end.base_offset.0 = end;
-        manifest.delays(&order)
+        manifest.delays(&permit, end)
     };
     assert!(!delays(&manifest, 2, 5, 1_000));
     assert!(manifest.edit(&Edit::Put(Rebuilt, node(0..4))));
-    assert!(delays(&manifest, 2, 5, 1_000) && delays(&manifest, 9, 5, 3_600_999));
-    for (round, end, now_ms) in [(1, 5, 1_000), (2, 4, 1_000), (2, 5, 999), (2, 5, 3_601_000)] {
-        assert!(!delays(&manifest, round, end, now_ms));
+    assert!(delays(&manifest, 1, 5, 1_000) && delays(&manifest, 9, 5, 3_600_999));
+    for (number, end, now_ms) in [(0, 5, 1_000), (2, 4, 1_000), (2, 5, 999), (2, 5, 3_601_000)] {
+        assert!(!delays(&manifest, number, end, now_ms));
     }
 }

@@ -10,7 +10,7 @@ use drave_storage::RunRecord;
 
 use super::digest::Digest;
 use crate::state::log::position::Offset;
-use crate::state::log::prefix::Prefix;
+use crate::state::log::round_prefix::RoundPrefix;
 
 pub(super) struct CopyCheck {
     digest: Digest,
@@ -31,7 +31,7 @@ impl CopyCheck {
     }
 
     /// Adds the next batches of `copy`.
-    pub(super) fn add(&mut self, copy: &Prefix, records: &[RunRecord]) {
+    pub(super) fn add(&mut self, copy: &RoundPrefix, records: &[RunRecord]) {
         for batch in records.iter().flat_map(|it| Batches::of(&it.bytes)) {
             let offset = Offset(batch.base_offset());
             while (copy.points.get(self.reached.len())).is_some_and(|it| it.base_offset <= offset) {
@@ -43,12 +43,12 @@ impl CopyCheck {
         }
     }
 
-    pub(super) fn matches_digest(&self, copy: &Prefix) -> bool {
+    pub(super) fn matches_digest(&self, copy: &RoundPrefix) -> bool {
         self.digest.value() == copy.digest
     }
 
     /// Whether a copy with another digest lacks only batches before the sender's log start offset.
-    pub(super) fn is_only_trimmed(&self, copy: &Prefix, start_offset: i64) -> bool {
+    pub(super) fn is_only_trimmed(&self, copy: &RoundPrefix, start_offset: i64) -> bool {
         let start = Offset(start_offset);
         if start >= copy.end.base_offset {
             return true;

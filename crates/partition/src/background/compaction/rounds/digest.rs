@@ -12,33 +12,33 @@ use siphasher::sip128::SipHasher24;
 
 /// Digest of the batches that were added so far. Persisted and compared between brokers.
 #[derive(Clone, Debug)]
-pub(crate) struct Digest(SipHasher24);
+pub(super) struct Digest(SipHasher24);
 
 impl Digest {
-    pub(crate) fn new() -> Digest {
+    pub(super) fn new() -> Digest {
         Digest(SipHasher24::new_with_key(b"drave compaction"))
     }
 
     /// Adds a record of the next batch.
-    pub(super) fn record(&mut self, offset: i64) {
+    fn record(&mut self, offset: i64) {
         self.0.write(&offset.to_be_bytes());
     }
 
     /// Adds a batch, after its records.
-    pub(super) fn batch(&mut self, base_offset: i64, end_offset: i64, delete_horizon: Option<i64>) {
+    fn batch(&mut self, base_offset: i64, end_offset: i64, delete_horizon: Option<i64>) {
         let horizon = delete_horizon.unwrap_or(-1);
         for number in [base_offset, end_offset, horizon] {
             self.0.write(&number.to_be_bytes());
         }
     }
 
-    /// Adds a batch of a prefix with its records, as the cleaner did when it wrote the batch.
+    /// Adds a batch of a prefix with its records.
     pub(super) fn stored_batch(&mut self, batch: &Batch<'_>) {
         let (base_offset, mut with_records) = (batch.base_offset(), self.clone());
         let read = filter::visit(batch.bytes, &SipHasher24::new(), |record, _| {
             with_records.record(base_offset + record.offset_delta);
         });
-        // The cleaner keeps an unreadable batch whole, and adds none of its records.
+        // An unreadable batch adds none of its records.
         if read.is_ok() {
             *self = with_records;
         }
@@ -46,7 +46,7 @@ impl Digest {
         self.batch(base_offset, end_offset, batch.delete_horizon());
     }
 
-    pub(crate) fn value(&self) -> u64 {
+    pub(super) fn value(&self) -> u64 {
         self.0.finish()
     }
 }
