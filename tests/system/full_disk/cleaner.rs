@@ -143,12 +143,14 @@ fn a_pass_is_postponed_while_another_program_fills_the_disk() {
     wait_for_cleaner(&mut cluster, |cluster| {
         cluster.node(1).metric("drave_cleaner_backlog_seconds") > 0.5
     });
-    disk.fill_completely();
+    // The other program also takes the spare files that the broker deletes.
     wait_for_cleaner(&mut cluster, |cluster| {
+        disk.fill_completely();
         cluster.node(1).metric("drave_disk_free_bytes") == 0.0
     });
     configure(&cluster, &format!("{limit}=1000000000"));
     wait_for_cleaner(&mut cluster, |cluster| {
+        disk.fill_completely();
         let log = std::fs::read_to_string(cluster.node(1).log()).expect("the broker's log");
         log.contains("compaction is postponed for lack of disk space")
     });
