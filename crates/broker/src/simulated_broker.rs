@@ -86,6 +86,8 @@ pub struct CompactionState {
     pub completed_permit_ms: i64,
     /// No record remains that a record before this offset has replaced.
     pub clean_offset: i64,
+    /// Each key has at most one record before this offset, which is at least `clean_offset`.
+    pub unique_end: i64,
     /// Batches before this offset may be rewritten or removed.
     pub prefix_end: i64,
     /// Records before this offset may have replaced older ones, even if they are not applied yet.
@@ -103,7 +105,8 @@ impl CompactionState {
             settled_permit: shared.permits.settled(),
             completed_permit: prefix.status.completed.number,
             completed_permit_ms: prefix.status.completed.now_ms,
-            clean_offset: prefix.status.clean_offset,
+            clean_offset: prefix.status.completed.end_offset(),
+            unique_end: prefix.status.clean_offset,
             prefix_end: prefix.end.base_offset.0,
             replacing_end: prefix.status.begun.end_offset(),
             expired_end: prefix.status.expired_offset,

@@ -94,7 +94,10 @@ impl Log<'_> {
                     successor >= compaction.clean_offset,
                     "the replica keeps {record:?}, which offset {successor} has replaced"
                 );
-                served_keys.insert(&record.key);
+                ensure!(
+                    served_keys.insert(&record.key) || offset >= compaction.unique_end,
+                    "the replica keeps an older record beside {record:?}"
+                );
             } else if successor >= compaction.replacing_end {
                 ensure!(
                     record.is_tombstone && offset < compaction.expired_end,

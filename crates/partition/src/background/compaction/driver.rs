@@ -146,7 +146,10 @@ async fn next_target(
         return Ok(None);
     }
     let permit = last_permit(partitions, replica);
-    if permit.number > status.completed.number {
+    // After a copy, the replica can complete only the permit of its source, or a later one.
+    let is_useful =
+        permit.number >= status.begun.number || status.clean_offset < permit.end_offset();
+    if permit.number > status.completed.number && is_useful {
         let end = permit.end;
         return Ok(Some(Target { permit, end }));
     }

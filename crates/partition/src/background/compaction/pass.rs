@@ -168,7 +168,10 @@ impl Pass {
             self.note_removals(prefix);
             let status = &mut prefix.status;
             status.clean_offset = status.clean_offset.max(end.0);
-            if status.clean_offset >= self.permit.end_offset() {
+            // A copy's source may have removed a record under a later permit, although the copy still
+            // has the record that it replaces. Only a pass under that permit finds the latter.
+            let is_latest = status.begun.number == self.permit.number;
+            if is_latest && status.clean_offset >= self.permit.end_offset() {
                 status.completed = status.completed.later(self.permit);
             }
         })?;

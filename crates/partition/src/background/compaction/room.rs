@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
+use super::mode::is_in_pieces;
 use crate::replica::Partition;
 use crate::replica::compaction::space::{Allowance, on_disk};
 use crate::requests::Partitions;
@@ -57,13 +58,17 @@ pub(super) fn release_replaced(partitions: &Partitions, replica: &Partition) {
 pub(super) fn postpone(partitions: &Partitions, replica: &Partition, needed_bytes: u64) {
     partitions.cleaning.count_postponement();
     if replica.compaction.should_log_postponement(Instant::now()) {
+        let remedy = if is_in_pieces(partitions, replica) {
+            "delete records or topics, or enlarge the disk"
+        } else {
+            "run `drave cluster upgrade finalize`, after which it needs far less, or enlarge the disk"
+        };
         warn!(
             topic = replica.topic,
             partition = replica.index,
             needed_bytes,
             free_bytes = partitions.disk.space().free,
-            "compaction is postponed for lack of disk space; delete records or topics, or enlarge \
-             the disk"
+            "compaction is postponed for lack of disk space; {remedy}"
         );
     }
 }

@@ -58,7 +58,7 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
             for replica in topic.replicas_among(groups) {
                 room::release_replaced(&partitions, &replica);
                 start_leading(&mut tasks, &partitions, &replica, is_compacted, is_time);
-                start_driver(&mut tasks, &partitions, &replica, is_time);
+                start_driver(&mut tasks, &partitions, &replica, is_compacted, is_time);
                 behind.extend(replica.check_backlog().then_some(replica));
             }
         }
@@ -108,11 +108,12 @@ fn start_driver(
     tasks: &mut JoinSet<()>,
     partitions: &Arc<Partitions>,
     replica: &Arc<Partition>,
+    is_compacted: bool,
     is_time: bool,
 ) {
     let has_work = replica.has_pending_compaction()
         || replica.leads_shortened_log()
-        || is_time && (replica.is_cut_off() || replica.is_overtrimmed());
+        || is_time && (is_compacted && replica.is_cut_off() || replica.is_overtrimmed());
     if has_work
         && let Ok(driver) = Arc::clone(&replica.compaction.driver).try_lock_owned()
         && !replica.compaction.is_paused(Instant::now())

@@ -39,9 +39,9 @@ pub struct Prefix {
 pub struct Status {
     /// Records before this offset may have been removed by a committed deletion.
     pub start_offset: i64,
-    /// The *clean point*: no record remains that a record before this offset has replaced.
+    /// The *clean point*: each key has at most one record before this offset.
     pub clean_offset: i64,
-    /// The last permit whose end the clean point has reached.
+    /// The last permit for which no record remains that a record before its end has replaced.
     pub completed: Permit,
     /// The last permit under which records may have been removed.
     pub begun: Permit,

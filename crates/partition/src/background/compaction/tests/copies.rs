@@ -4,7 +4,10 @@ use bytes::Bytes;
 use drave_raft::ReplicaId;
 
 use super::store::{check_pieces, check_store, runs, stored, stored_offsets};
-use super::{COMPACTIONS, append_keys, compact, distinct_keys, read_offsets, restarted};
+use super::{
+    COMPACTIONS, KEYS_MAX, LAYOUT, append_keys, begin, compact, complete, distinct_keys, finish,
+    permit, read_offsets, restarted,
+};
 use crate::background::compaction::copy::{checked_record, continues};
 use crate::background::compaction::peers::Summary;
 use crate::state::log::position::{Offset, Position};
@@ -111,6 +114,36 @@ fn a_pass_discards_an_unfinished_copy() {
     assert_eq!(replica.log.prefix().origin, None);
     assert_eq!(stored_offsets(&replica), [0, 1, 2, 3, 6, 7]);
     check_store(&replica);
+}
+
+#[test]
+fn a_permit_before_that_of_the_source_is_not_completed_after_a_copy() {
+    let mut replica = distinct_keys(1);
+    compact(&mut replica);
+    let completed = replica.log.prefix().status.completed;
+    append_keys(&mut replica, 10, [0]);
+    let earlier = permit(&mut replica);
+    append_keys(&mut replica, 10, [0]);
+    let later = permit(&mut replica);
+    // The source has removed offset 1 under the later permit, after offset 0 was copied.
+    let mut source = distinct_keys(1);
+    append_keys(&mut source, 10, [0]);
+    append_keys(&mut source, 10, [0]);
+    compact(&mut source);
+    let copied = stored(&source, runs(&source)[0]);
+    let installed = replica
+        .log
+        .replace_batches(Offset(1)..Offset(3), copied, |prefix| {
+            prefix.end = later.end;
+            prefix.status.begun = later;
+        });
+    installed.expect("stored");
+
+    finish(&replica, begin(&replica, earlier, KEYS_MAX, LAYOUT)).expect("a pass");
+    assert_eq!(read_offsets(&replica, 0), [0, 2]);
+    assert_eq!(replica.log.prefix().status.completed, completed);
+    complete(&mut replica, later, LAYOUT);
+    assert_eq!(read_offsets(&replica, 0), [2]);
 }
 
 #[test]
