@@ -31,6 +31,7 @@ mod cluster;
 mod compaction;
 mod consumer;
 mod copiers;
+mod coverage;
 mod delayed_rpcs;
 mod group_history;
 mod history;

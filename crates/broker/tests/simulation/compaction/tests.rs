@@ -1,7 +1,8 @@
 //! The tests that run seeds of the compaction scenario.
 
 use super::{Disks, SEED_SPAN};
-use crate::seeds::{assert_deterministic, assert_range_passes, number};
+use crate::coverage::assert_events_pass;
+use crate::seeds::assert_deterministic;
 
 /// The events that the seeds with small disks must together cover.
 const FULL_DISK_EVENTS: [&str; 4] = [
@@ -11,17 +12,8 @@ const FULL_DISK_EVENTS: [&str; 4] = [
     "copy",
 ];
 
-/// Runs `count` seeds. Unless other seeds are selected, they must together cover the `events`.
 fn assert_seeds_pass(disks: Disks, count: u64, events: &[&str]) {
-    let outcomes = assert_range_passes(disks.seed_base(), SEED_SPAN, count);
-    if number("SIM_SEEDS").or(number("SIM_FIRST")).is_none() {
-        for event in events {
-            assert!(
-                outcomes.contains(event),
-                "no seed reaches {event}: {outcomes}"
-            );
-        }
-    }
+    assert_events_pass(disks.seed_base(), SEED_SPAN, count, events);
 }
 
 #[test]

@@ -2,7 +2,8 @@
 
 use super::store::FAULTS;
 use super::{SEED_BASE, SEED_SPAN};
-use crate::seeds::{assert_deterministic, assert_range_passes, number};
+use crate::coverage::assert_events_pass;
+use crate::seeds::{assert_deterministic, assert_range_passes};
 
 const SEEDS: u64 = 4;
 /// The seeds that CI runs must together cover all of these events.
@@ -22,16 +23,9 @@ const EVENTS: [&str; 11] = [
 
 #[test]
 fn tiered_storage_and_backups_lose_no_records() {
-    let outcomes = assert_range_passes(SEED_BASE, SEED_SPAN, SEEDS);
-    if number("SIM_SEEDS").or(number("SIM_FIRST")).is_none() {
-        let faults = FAULTS.map(|it| format!("{it:?}"));
-        for event in EVENTS.map(|it| format!("{it:?}")).iter().chain(&faults) {
-            assert!(
-                outcomes.contains(event),
-                "no seed reaches {event}: {outcomes}"
-            );
-        }
-    }
+    let mut events = EVENTS.map(|it| format!("{it:?}")).to_vec();
+    events.extend(FAULTS.map(|it| format!("{it:?}")));
+    assert_events_pass(SEED_BASE, SEED_SPAN, SEEDS, &events);
 }
 
 /// With this seed, a former leader records gaps after its successor has imported the offsets.
@@ -54,15 +48,8 @@ fn a_slightly_smaller_copy_of_a_page_requires_no_repack() {
 
 #[test]
 fn an_application_is_exact_after_a_restore() {
-    let outcomes = assert_range_passes(SEED_BASE + SEED_SPAN, SEED_SPAN, 11);
-    if number("SIM_SEEDS").or(number("SIM_FIRST")).is_none() {
-        for event in ["fresh-point", "exact-after-old-point", "counted-repeats"] {
-            assert!(
-                outcomes.contains(event),
-                "no seed reaches {event}: {outcomes}"
-            );
-        }
-    }
+    let events = ["fresh-point", "exact-after-old-point", "counted-repeats"];
+    assert_events_pass(SEED_BASE + SEED_SPAN, SEED_SPAN, 11, &events);
 }
 
 /// With this seed, a worker commits its receipts after the point, and after retention has deleted
