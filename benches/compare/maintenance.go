@@ -107,6 +107,10 @@ func compaction(s *side) (round, error) {
 			return nil, err
 		}
 		defer p.client.Close()
+		checkPasses, err := s.expectPasses()
+		if err != nil {
+			return nil, err
+		}
 		s.waitUntilIdle(s.ctx, time.Second)
 		m := s.meter()
 		responses, err := s.admin.AlterTopicConfigs(s.ctx, []kadm.AlterConfig{{Name: "cleanup.policy", Value: new("compact")}}, p.name)
@@ -123,13 +127,33 @@ func compaction(s *side) (round, error) {
 					err = fmt.Errorf("the replicas are not compacted, and have these sizes: %v", sizes)
 				}
 			}
-			return err
+			if err != nil {
+				return err
+			}
+			return checkPasses()
 		})
 		if err != nil {
 			return nil, err
 		}
 		return m.perByte(p.storedBytes()), p.checkCompacted(keys)
 	}, s.hurryCleaners()
+}
+
+// expectPasses returns a check that each drave broker has finished one more compaction. Its replicas
+// shrink earlier, because they delete replaced records before they rewrite the remaining ones.
+func (s *side) expectPasses() (func() error, error) {
+	if s.system == kafka {
+		return func() error { return nil }, nil
+	}
+	const series = "drave_cleaner_rounds_total"
+	before, err := s.counter(s.ctx, series)
+	return func() error {
+		now, err := s.counter(s.ctx, series)
+		if err == nil && now < before+brokers {
+			err = fmt.Errorf("only %v brokers have finished their compaction", now-before)
+		}
+		return err
+	}, err
 }
 
 // writeKeys cycles through the keys in a new partition. Kafka does not compact its active segment,

@@ -357,7 +357,7 @@ var rows = []row{
 	{
 		name: "compaction", activity: compacting, title: "Compact 300 MB with 10 records per key",
 		method: "Each round writes 1 KiB records to a new partition, and then sets `cleanup.policy=compact` (`log.cleaner.backoff.ms` of 50). " +
-			"No cache is evicted. The time runs until all three replicas have shrunk. A consumer must then read only the newest record of each key.",
+			"No cache is evicted. The time runs until all three replicas have shrunk, and their cleaners have finished. A consumer must then read only the newest record of each key.",
 		systems: []string{drave, kafka}, prepare: compaction, extraWarmUps: 2,
 		metrics: []metric{rate, cpuPerGB, machineCPU},
 	},

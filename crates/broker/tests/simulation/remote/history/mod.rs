@@ -6,7 +6,8 @@ mod resyncs;
 mod slow_parts;
 
 use super::run_with;
-use crate::seeds::{assert_deterministic, assert_range_passes, number};
+use crate::coverage::assert_events_pass;
+use crate::seeds::{assert_deterministic, assert_range_passes};
 
 /// Seeds above this value run [`resyncs`].
 pub(crate) const SEED_BASE: u64 = 8_000_000;
@@ -29,15 +30,8 @@ pub(crate) fn run(seed: u64) -> (String, Option<String>) {
 
 #[test]
 fn a_point_in_time_restore_across_resyncs_is_complete_or_fails() {
-    let outcomes = assert_range_passes(SEED_BASE, SPAN, 3);
-    if number("SIM_SEEDS").or(number("SIM_FIRST")).is_none() {
-        for event in ["replaced-log-restored", "restore-refused"] {
-            assert!(
-                outcomes.contains(event),
-                "no seed reaches {event}: {outcomes}"
-            );
-        }
-    }
+    let events = ["replaced-log-restored", "restore-refused"];
+    assert_events_pass(SEED_BASE, SPAN, 3, &events);
 }
 
 #[test]
