@@ -12,7 +12,7 @@ use proptest::prelude::*;
 use super::command::Command;
 use super::compaction::permits::Settlement;
 use super::compaction::round::Order;
-use super::log::position::{Offset, Position, RaftIndex};
+use super::log::position::{Offset, Position};
 use super::log::tests::replica::{Replica, Spec, bytes_of, idempotent};
 use super::machine::{PartitionMachine, Reply};
 use super::share::ranges::{Ranges, Span};
@@ -105,10 +105,7 @@ fn checkpoint_with_shares() -> Vec<u8> {
 fn compaction_commands() -> [Command; 6] {
     let [first, partial, last] = [1, 2, 3].map(|number| Order {
         round: number,
-        end: Position {
-            index: RaftIndex(1),
-            base_offset: Offset(number as i64),
-        },
+        end: Position::new(1, Offset(number as i64)),
         ..Order::default()
     });
     [

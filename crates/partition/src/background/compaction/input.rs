@@ -10,7 +10,7 @@ use drave_storage::Entry;
 use crate::limits::{CLEANER_ABORTED_OFFSETS, CLEANER_READ_AHEAD_BYTES_MIN, CLEANER_READ_BYTES};
 use crate::state::log::batch::LogBatch;
 use crate::state::log::piece::Piece;
-use crate::state::log::position::{Offset, Position, RaftIndex};
+use crate::state::log::position::{Offset, Position};
 use crate::state::log::raft_log::RaftLog;
 use crate::state::log::scan::ReadSource;
 use crate::state::log::{PartitionLog, ReadError};
@@ -101,10 +101,7 @@ pub(super) fn visit_log<R: RaftLog + Sync>(
     let mut aborted = AbortedWindow::default();
     let each = |entry: &Entry, logged: LogBatch<'_>| {
         let is_first = last_entry.replace(entry.index) != Some(entry.index);
-        let position = is_first.then_some(Position {
-            index: RaftIndex(entry.index),
-            base_offset: logged.base_offset,
-        });
+        let position = is_first.then_some(Position::new(entry.index, logged.base_offset));
         next = logged.end_offset();
         let read = aborted.read(log, logged.base_offset.0, end.base_offset.0);
         let source = Source::Log {

@@ -6,8 +6,6 @@
 use serde::{Deserialize, Serialize};
 
 use super::permit::{Expired, Permit};
-use crate::state::log::position::Position;
-use crate::state::view::Shared;
 
 /// The most deadlines that a partition keeps. Part of the format: all replicas must agree on it.
 const DEADLINES_MAX: usize = 16;
@@ -57,7 +55,7 @@ impl Permits {
         passed.fold(self.last.expired, |all, it| all.union(it.expires))
     }
 
-    /// Stores a permit that [`Shared::allows`].
+    /// Stores the next permit.
     pub(crate) fn add(&mut self, permit: Permit) {
         self.deadlines
             .retain(|it| it.expires.union(permit.expired) != permit.expired);
@@ -86,29 +84,6 @@ impl Permits {
         if let Some((_, place)) = gaps.zip(1..).min() {
             self.deadlines.remove(place);
         }
-    }
-}
-
-impl Shared {
-    /// The number of the last permit or round, or 0. No replica has used a later one.
-    pub fn compaction_number(&self) -> u64 {
-        self.permits.last.number.max(self.rounds.last())
-    }
-
-    /// The end of the last permit or round. No replica has compacted later records.
-    pub fn compaction_end(&self) -> Position {
-        self.permits.last.end.max(self.rounds.end())
-    }
-
-    /// Whether `permit` is the next one, and covers only stable and local records.
-    pub(crate) fn allows(&self, permit: &Permit) -> bool {
-        let offsets = self.offsets();
-        // Compaction would remove the tombstones of keys whose values are in remote storage.
-        let is_local = offsets.log_start_offset == self.log.start_offset();
-        is_local
-            && permit.number == self.compaction_number() + 1
-            && permit.end.base_offset > self.compaction_end().base_offset
-            && permit.end_offset() <= offsets.last_stable_offset
     }
 }
 

@@ -30,6 +30,7 @@ mod records;
 mod remnant;
 pub mod retained;
 pub(crate) mod round_prefix;
+mod round_store;
 pub(crate) mod salvage;
 pub(crate) mod scan;
 mod spans;

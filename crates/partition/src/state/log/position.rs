@@ -58,3 +58,12 @@ pub struct Position {
     /// Offset of the entry's first live batch.
     pub base_offset: Offset,
 }
+
+impl Position {
+    pub(crate) fn new(index: u64, base_offset: Offset) -> Position {
+        Position {
+            index: RaftIndex(index),
+            base_offset,
+        }
+    }
+}

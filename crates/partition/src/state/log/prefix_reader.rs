@@ -22,11 +22,15 @@ impl<R: RaftLog> PartitionLog<R> {
         self.prefix.load().end.index.0 > index
     }
 
-    /// Whether the prefix ends after the applied records, as it can after a copy or a restart.
+    /// Whether the prefix ends after the applied entries, as it can after a copy or a restart.
     pub(crate) fn is_prefix_ahead(&self) -> bool {
-        let end_offset = self.prefix.load().end.base_offset.0;
+        let end = self.prefix.load().end;
         // The high watermark needs no lock.
-        end_offset > self.view.high_watermark() && end_offset > self.view.log_end()
+        if end.base_offset.0 < self.view.high_watermark() || end.index.0 == 0 {
+            return false;
+        }
+        let applied = self.applied_end();
+        end.index > applied.index || end.base_offset > applied.base_offset
     }
 
     /// Fails if a trim has deleted batches of `prefix` from `offset` on.
@@ -66,6 +70,8 @@ impl<R: RaftLog> PartitionLog<R> {
         bytes: usize,
         mut visitor: impl FnMut(LogBatch<'_>) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, ReadError> {
+        // The run of a shortened piece has further batches.
+        let offsets = offsets.start..offsets.end.min(piece.end);
         let mut next = self.batch_at(piece, offsets.start)?.unwrap_or(piece.start);
         let mut scanned = 0;
         while next < offsets.end {

@@ -130,10 +130,7 @@ impl<R: RaftLog> PartitionLog<R> {
             prefix.origin = None;
             prefix.round = None;
             // The permits that the copy's source has used may be lost too.
-            prefix.status = Status {
-                expired_offset: prefix.status.expired_offset.min(end_offset.0),
-                ..Status::default()
-            };
+            prefix.status = Status::default();
             Ok(())
         })
     }

@@ -1,5 +1,7 @@
 //! Tests of the parts of a copy that need no second broker.
 
+use std::ops::ControlFlow;
+
 use bytes::Bytes;
 use drave_raft::ReplicaId;
 
@@ -147,6 +149,23 @@ fn a_permit_before_that_of_the_source_is_not_completed_after_a_copy() {
 }
 
 #[test]
+fn a_prefix_is_ahead_of_a_log_that_lacks_only_entries_without_records() {
+    let mut replica = distinct_keys(4);
+    compact(&mut replica);
+    assert!(!replica.log.is_prefix_ahead());
+    let mut end = replica.log.applied_end();
+    end.index.0 += 2;
+    replica
+        .log
+        .update_prefix(|prefix| prefix.end = end)
+        .expect("stored");
+    assert!(replica.log.is_prefix_ahead());
+    replica.log.shorten_prefix().expect("stored");
+    assert!(!replica.log.is_prefix_ahead());
+    assert_eq!(read_offsets(&replica, 0), [0, 1, 2, 3]);
+}
+
+#[test]
 fn a_prefix_beyond_the_remaining_entries_is_shortened_to_them() {
     for compact in COMPACTIONS {
         let mut replica = distinct_keys(400);
@@ -160,6 +179,15 @@ fn a_prefix_beyond_the_remaining_entries_is_shortened_to_them() {
             assert_eq!(prefix.end, checkpoint.0);
             assert_eq!(prefix.status.clean_offset, 0);
             assert_eq!(read_offsets(&replica, 0), Vec::from_iter(0..400));
+            let last = prefix.pieces.last().expect("a piece");
+            let lost = Offset(400)..Offset(600);
+            let scanned = replica
+                .log
+                .scan_piece(last, lost, 0, |_| ControlFlow::Break(()));
+            assert!(
+                scanned.expect("readable").is_continue(),
+                "a lost batch is read"
+            );
             check_pieces(&replica);
         }
     }

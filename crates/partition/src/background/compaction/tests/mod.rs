@@ -40,7 +40,7 @@ pub(super) const DELETE_RETENTION_MS: i64 = 1_000;
 const KEYS_MAX: usize = 10_000;
 const LAYOUT: Layout = pieces_of(1 << 20);
 /// A larger read from the disk ends earlier than one from memory, which [`Replica::read`] rejects.
-const FETCH_BYTES_MAX: usize = 500_000;
+const FETCH_BYTES: usize = 500_000;
 /// The two formats of a prefix, for the tests that apply to both.
 const COMPACTIONS: [fn(&mut Replica); 2] = [compact, compact_in_round];
 
@@ -166,7 +166,7 @@ pub(super) fn restarted(replica: &Replica) -> Replica {
 fn read_bytes(replica: &Replica, mut offset: i64) -> Vec<u8> {
     let mut all = Vec::new();
     while offset < replica.view.high_watermark() {
-        let (bytes, _) = replica.read(Replica::range(offset, FETCH_BYTES_MAX));
+        let (bytes, _) = replica.read(Replica::range(offset, FETCH_BYTES));
         let last = Batches::of(&bytes).last().expect("a batch before the end");
         offset = last.base_offset() + last.offset_count();
         all.extend_from_slice(&bytes);

@@ -16,7 +16,7 @@ use super::batches::{First, Pair, marker};
 use super::history::History;
 use super::store::{check_batches_of, check_pieces, check_store};
 use super::{
-    DELETE_RETENTION_MS, FETCH_BYTES_MAX, KEYS_MAX, LAYOUT, NOW_MS, advance, append, begin, finish,
+    DELETE_RETENTION_MS, FETCH_BYTES, KEYS_MAX, LAYOUT, NOW_MS, advance, append, begin, finish,
     log_start, pieces_of, read_records, restarted,
 };
 use crate::background::compaction::pass::{Next, Pass, Target};
@@ -273,7 +273,7 @@ impl Simulation<'_> {
     }
 
     fn check(&mut self, place: usize) {
-        let fetch_bytes = self.pick(&[1, 60_000, FETCH_BYTES_MAX]);
+        let fetch_bytes = self.pick(&[1, 60_000, FETCH_BYTES]);
         let Member {
             replica, reader, ..
         } = &self.members[place];

@@ -13,7 +13,7 @@ use crate::replica::compaction::space::tests::TestSpace;
 use crate::state::command::Command;
 use crate::state::compaction::round::Order;
 use crate::state::log::ReadError;
-use crate::state::log::position::{Offset, RaftIndex};
+use crate::state::log::position::Offset;
 use crate::state::log::tests::replica::Replica;
 
 const SEEDS: u64 = 40;
@@ -29,7 +29,7 @@ fn a_restarted_round_omits_exactly_the_deleted_records() {
         append_keys(&mut replica, 10, 0..100);
         if start > 0 {
             let deleted = entry_at(&replica, start - 1);
-            replica.corrupt(deleted.0);
+            replica.corrupt(deleted);
         }
         replica.trim(start);
         propose(&mut replica, Command::RestartRound(order));
@@ -39,12 +39,13 @@ fn a_restarted_round_omits_exactly_the_deleted_records() {
     }
 }
 
-fn entry_at(replica: &Replica, offset: i64) -> RaftIndex {
+fn entry_at(replica: &Replica, offset: i64) -> u64 {
     replica
         .log
         .entry_at(Offset(offset))
         .expect("readable")
         .index
+        .0
 }
 
 struct Simulation {
@@ -79,7 +80,7 @@ impl Simulation {
         let corrupt = entry_at(&self.replica, offset);
         let next = (offset..).find(|it| entry_at(&self.replica, *it) > corrupt);
         let next = next.expect("a later entry");
-        self.replica.corrupt(corrupt.0);
+        self.replica.corrupt(corrupt);
         let checkpoint = self.replica.checkpoint();
         while start < next {
             let blocked = run_round(&self.replica, order.round);
