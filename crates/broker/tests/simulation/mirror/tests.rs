@@ -33,7 +33,11 @@ fn the_checker_finds_each_planted_bug() {
 
     for (bug, violation) in PLANTED_BUGS {
         let test = "migrations_preserve_all_offsets";
-        let is_found = crate::seeds::finds_bug(test, bug, violation, &[("SIM_SEEDS", "1")]);
+        // A run ends at its first violation, which may be another one, so each seed runs alone.
+        let is_found = ["1", "2", "3", "4"].into_iter().any(|seed| {
+            let variables = [("SIM_FIRST", seed), ("SIM_SEEDS", "1")];
+            crate::seeds::finds_bug(test, bug, violation, &variables)
+        });
         assert!(is_found, "{bug} was not found");
     }
 }
