@@ -1,20 +1,19 @@
 //! Fuzz tests: the decoders of this crate never panic on input from a peer or from disk.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use drave_corpus as corpus;
 use drave_storage::Entry;
-use openraft::Membership;
-use openraft::entry::RaftEntry;
-use openraft::impls::EmptyNode;
 use proptest::prelude::*;
 
 use crate::codec;
 use crate::limits::FRAME_BYTES_MAX;
-use crate::log::entry::{LogEntry, TAG_MEMBERSHIP, decode_membership, encode_membership, entry_id};
 use crate::machine::checkpoint;
+use crate::openraft::RaftEntry;
+use crate::openraft::entry::{
+    LogEntry, TAG_MEMBERSHIP, decode_membership, entry_id, membership_entry,
+};
 use crate::replication::messages::{self, Append, RaftVote, kind};
 use crate::transport::frames::{Frame, FrameType, Heartbeat, check_length};
 use crate::transport::handshake::{Hello, Identity, PROTOCOL_VERSION};
@@ -93,9 +92,8 @@ fn framed(frame_type: FrameType, message: Message) -> Vec<u8> {
 }
 
 fn membership() -> Bytes {
-    let nodes = BTreeMap::from([(REPLICA, EmptyNode::new())]);
-    let membership = Membership::new(vec![[REPLICA].into()], nodes);
-    encode_membership(&membership.expect("one voter"))
+    let entry = membership_entry(0, 0, [REPLICA].into());
+    entry.expect("one voter").payload
 }
 
 fn append() -> Message {

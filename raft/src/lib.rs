@@ -1,8 +1,8 @@
 //! Multi-Raft: runs many Raft groups on one node, behind the [`StateMachine`] trait.
 //!
-//! This crate is the only user of openraft. It deals with groups, commands and nodes, and is
-//! independent of Kafka. Start reading at [`RaftNode`], which owns all tasks, and then at
-//! [`Group`], which is one replica of one log.
+//! This crate deals with groups, commands and nodes, and is independent of Kafka. Its module
+//! `openraft` is drave's only user of that library. Start reading at [`RaftNode`], which owns all
+//! tasks, and then at [`Group`], which is one replica of one log.
 
 // The simulation can pause the tasks of a node.
 #[cfg(feature = "simulation")]
@@ -10,7 +10,6 @@ extern crate drave_simulation as tokio;
 
 pub mod blocking;
 pub mod codec;
-mod config;
 mod flow;
 #[cfg(test)]
 mod fuzz_tests;
@@ -19,17 +18,18 @@ mod limits;
 mod log;
 mod machine;
 mod node;
+mod openraft;
 pub mod planted_bugs;
 mod recovery;
 mod replica;
 mod replication;
 mod retries;
-mod runtime;
 pub mod transport;
 pub mod types;
 
 pub use recovery::{quorum_loss, restoration, rewrite};
 
+pub use crate::openraft::network::notices::COMMIT_NOTICE_WAIT;
 pub use codec::FormatError;
 pub use drave_primitives::HostPort;
 pub use drave_storage::GroupId;
@@ -57,7 +57,6 @@ pub use replica::proposal::{PendingProposal, Proposed};
 pub use replica::synced::Synced;
 pub use replica::voter_shortage::VoterShortage;
 pub use replication::divergence::{Divergence, HistoryComparison};
-pub use replication::notices::COMMIT_NOTICE_WAIT;
 pub use retries::{Retries, StuckTask};
 pub use transport::secured::{Duplex, PeerIdentity, Secured, Security, hang_up};
 pub use transport::sockets::{TcpListener as PeerListener, TcpStream as PeerStream};

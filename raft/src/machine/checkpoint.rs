@@ -8,15 +8,14 @@
 
 use bytes::Bytes;
 use drave_storage::{Checkpoint, GroupState, SharedLog};
-use openraft::storage::SnapshotMeta;
-use openraft::type_config::alias::{SnapshotOf, StoredMembershipOf};
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::codec::{self, FormatError};
-use crate::config::Types;
-use crate::log::entry::{decode_membership, encode_membership, entry_id};
 use crate::log::error::LogError;
 use crate::machine::state_machine::{AnyMachine, Parts};
+use crate::openraft::config::Types;
+use crate::openraft::entry::{decode_membership, encode_membership, entry_id};
+use crate::openraft::{SnapshotMeta, SnapshotOf, StoredMembershipOf};
 use crate::replication::messages;
 
 /// openraft's type of a membership and its log id.

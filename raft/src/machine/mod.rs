@@ -1,6 +1,5 @@
 //! The state machine that a log is applied to, and its checkpoints.
 
-pub(crate) mod apply;
 pub(crate) mod checkpoint;
 pub(crate) mod checkpoints;
 pub(crate) mod rebuild;

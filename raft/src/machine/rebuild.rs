@@ -8,14 +8,14 @@
 use std::io;
 
 use drave_storage::{Checkpoint, Entry, SharedLog, StorageError, Write};
-use openraft::entry::RaftEntry;
 use tokio::sync::oneshot;
 
 use crate::blocking;
-use crate::log::entry::LogEntry;
 use crate::machine::checkpoint::{self, StoredMembership};
 use crate::machine::checkpoints::Checkpoints;
 use crate::machine::state_machine::AnyMachine;
+use crate::openraft::RaftEntry;
+use crate::openraft::entry::LogEntry;
 
 /// Returns the checkpoint after the entry at `index`. Restores the empty `machine` from the
 /// checkpoint at `base`, if any, and applies the following entries up to `index`. `read` returns

@@ -4,7 +4,7 @@
 //! A new leadership is announced immediately to every live peer. A peer that may have missed
 //! announcements receives all leaderships again. This applies to a peer with a new connection, and
 //! to a peer that cannot reach a leader that this node reaches. Shortly afterwards, the commit
-//! index is also sent to that peer's replicas again (`crate::node::commit_resends`).
+//! index is also sent to that peer's replicas again (`crate::openraft::commit_resends`).
 
 use std::sync::Arc;
 use std::time::Duration;

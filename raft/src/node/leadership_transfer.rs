@@ -17,9 +17,9 @@ use tracing::{debug, info, warn};
 
 use crate::limits::{BACKGROUND_WAKES_MAX, PREFERRED_TRANSFERS_PER_ROUND_MAX};
 use crate::log::activity::Selection;
-use crate::log::entry::entry_id;
 use crate::node::disk_states::DiskState;
 use crate::node::state::{NodeInner, WakeTurns};
+use crate::openraft::entry::entry_id;
 use crate::replica::inner::ReplicaInner;
 use crate::replica::leadership::{Action, Event};
 use crate::types::ReplicaId;

@@ -3,11 +3,9 @@
 
 pub(crate) mod announcements;
 pub(crate) mod clock;
-pub(crate) mod commit_resends;
 pub(crate) mod disk_states;
 pub(crate) mod election_schedule;
 pub(crate) mod errors;
-pub(crate) mod lagging_followers;
 pub(crate) mod leaders;
 pub(crate) mod leadership_transfer;
 pub(crate) mod lifecycle;

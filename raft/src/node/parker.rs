@@ -1,4 +1,4 @@
-//! The task that parks idle replicas (`crate::replica::instance`), and wakes the parked leaders
+//! The task that parks idle replicas (`crate::openraft::instance`), and wakes the parked leaders
 //! that a follower needs. It visits only running replicas.
 //!
 //! A restart, a failover or a returning broker affects every replica of a node. In these cases only
@@ -9,14 +9,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drave_storage::GroupId;
-use openraft::ServerState;
 use tokio::time::{Instant, sleep};
 
 use crate::limits::{BACKGROUND_WAKES_MAX, INSTANCE_BYTES};
 use crate::node::parking::ParkingPolicy;
 use crate::node::state::NodeInner;
+use crate::openraft::ServerState;
+use crate::openraft::instance::Metrics;
 use crate::replica::inner::ReplicaInner;
-use crate::replica::instance::Metrics;
 
 /// Time between two rounds, unless replicas are parked sooner than that.
 const ROUND: Duration = Duration::from_millis(250);

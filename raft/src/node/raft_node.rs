@@ -29,7 +29,6 @@ use crate::node::announcements::{run_announcements, run_resyncs};
 use crate::node::clock::Clock;
 use crate::node::disk_states::{DiskState, DiskStates};
 use crate::node::errors::{OpenError, StartError};
-use crate::node::lagging_followers::run_nudges;
 use crate::node::leadership_transfer::{
     is_avoided, run_balance, stepped_down, successor, transfer_all, transfer_leadership,
 };
@@ -40,12 +39,13 @@ use crate::node::state::{NodeInner, Service, run_elections, run_purges};
 use crate::node::unfit_leaders::run_unfit_leaders;
 use crate::node::wanted_groups::WantedLeaders;
 use crate::node::wanted_leaders::{self, WANTED_LEADERS_SERVICE, run_wanted_leaders};
+use crate::openraft::lagging_followers::run_nudges;
+use crate::openraft::network::peer_requests::Receiver;
 use crate::replica::group::Group;
 use crate::replica::handle::Replica;
 use crate::replication::divergence::{Divergence, HistoryComparison};
 use crate::replication::history_requests::{self, HISTORY_SERVICE};
 use crate::replication::messages::{self, kind};
-use crate::replication::peer_requests::Receiver;
 use crate::transport::secured::Security;
 use crate::transport::sockets::TcpListener;
 use crate::transport::{

@@ -18,7 +18,6 @@ use crate::limits::BACKGROUND_WAKES_MAX;
 use crate::log::activity::{Activity, Selection, sweep_interval};
 use crate::log::commit_index::CommitIndexWriter;
 use crate::log::repairs::Repairs;
-use crate::machine::apply::PurgeDue;
 use crate::machine::side_data::SideDataSlot;
 use crate::node::disk_states::DiskStates;
 use crate::node::election_schedule::Elections;
@@ -26,6 +25,7 @@ use crate::node::leaders::Leaders;
 use crate::node::parking::Parking;
 use crate::node::resyncs::Resyncs;
 use crate::node::wanted_groups::WantedLeaders;
+use crate::openraft::apply::PurgeDue;
 use crate::replica::inner::ReplicaInner;
 use crate::replica::leadership::{Action, Event};
 use crate::replication::divergence::NodeHistories;
@@ -49,7 +49,7 @@ pub(crate) struct NodeInner {
     pub(crate) disk_states: DiskStates,
     pub(crate) flow: Arc<Flow>,
     pub(crate) groups: RwLock<HashMap<GroupId, Arc<ReplicaInner>>>,
-    /// Counts the open groups; see [`crate::machine::apply::CheckpointPolicy`].
+    /// Counts the open groups; see [`crate::openraft::apply::CheckpointPolicy`].
     pub(crate) open_groups_held: Arc<()>,
     /// Locks that serialise the opening and closing of a group. All groups share 64 locks.
     pub(crate) opening: Vec<tokio::sync::Mutex<()>>,

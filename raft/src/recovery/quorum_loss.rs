@@ -11,12 +11,12 @@ use drave_storage::{
 };
 
 use crate::limits::OFFLINE_READ_BYTES_MAX;
-use crate::log::entry::{
-    GroupMembership, LogEntry, TAG_MEMBERSHIP, decode_membership, membership_entry,
-};
 use crate::log::error::LogError;
 use crate::machine::checkpoint;
 use crate::machine::state_machine::{AnyMachine, COMMAND_TAG_MIN, Erased, StateMachine};
+use crate::openraft::entry::{
+    GroupMembership, LogEntry, TAG_MEMBERSHIP, decode_membership, membership_entry,
+};
 use crate::replication::messages::{self, RaftVote};
 use crate::types::ReplicaId;
 

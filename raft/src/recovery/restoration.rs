@@ -12,9 +12,9 @@ use drave_storage::{GroupId, SharedLog, SharedStore, Write};
 
 use crate::codec;
 use crate::log::commit_index;
-use crate::log::entry::{EntryId, entry_id};
 use crate::log::error::LogError;
 use crate::log::term_history::TermHistory;
+use crate::openraft::entry::{EntryId, entry_id};
 use crate::recovery::quorum_loss;
 use crate::types::ReplicaId;
 

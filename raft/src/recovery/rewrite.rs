@@ -6,11 +6,11 @@
 use drave_storage::{Checkpoint, GroupId, SharedStore, Write};
 
 use crate::log::commit_index;
-use crate::log::entry::{LogEntry, TAG_MEMBERSHIP, decode_membership, entry_id};
 use crate::log::error::LogError;
 use crate::log::term_history::TermHistory;
 use crate::machine::checkpoint::{self, StoredMembership};
 use crate::machine::state_machine::{AnyMachine, Erased, StateMachine};
+use crate::openraft::entry::{LogEntry, TAG_MEMBERSHIP, decode_membership, entry_id};
 use crate::recovery::quorum_loss::read_after;
 
 /// Applies the group's known committed entries to `machine`, and further entries until it

@@ -8,11 +8,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
-use crate::config::Responder;
 use crate::flow::window::Credit;
 use crate::limits::{COMMAND_BYTES_MAX, CONTROL_COMMAND_BYTES_MAX};
-use crate::log::entry::CommittedLeaderId;
 use crate::machine::state_machine::{COMMAND_TAG_MIN, Command, StateMachine};
+use crate::openraft::config::Responder;
+use crate::openraft::entry::CommittedLeaderId;
 use crate::replica::handle::Replica;
 use crate::replica::leadership::{Action, Event};
 use crate::replica::proposal::{PendingProposal, Proposed};

@@ -14,20 +14,20 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::debug;
 
-use crate::log::entry::{EntryId, entry_id};
 use crate::log::repairs::{Lifecycle, Repairs};
-use crate::machine::apply::Progress;
 use crate::node::clock::Clock;
 use crate::node::election_schedule::{Distance, Elections, Urgency};
 use crate::node::leaders::Leaders;
+use crate::openraft::apply::Progress;
+use crate::openraft::entry::{EntryId, entry_id};
+use crate::openraft::group::OpenraftGroup;
+use crate::openraft::network::Network;
+use crate::openraft::runtime::Tasks;
 use crate::planted_bugs;
 use crate::replica::leadership::{Action, Event, GroupView, LEASE};
 use crate::replica::leadership_cell::LeadershipCell;
-use crate::replica::openraft_group::OpenraftGroup;
 use crate::replication::divergence::ReplicaHistory;
 use crate::replication::messages::TermCheck;
-use crate::replication::network::Network;
-use crate::runtime::Tasks;
 use crate::transport::Transport;
 use crate::types::{Leadership, ProposeError, ReplicaId};
 

@@ -9,13 +9,10 @@ use std::time::Duration;
 
 use drave_primitives::CollectTree;
 use futures_util::future::BoxFuture;
-use openraft::ChangeMembers;
-use openraft::errors::{ClientWriteError, ForwardReason};
-use openraft::impls::EmptyNode;
-use openraft::raft::Precondition;
 use tracing::debug;
 
-use crate::log::entry::CommittedLeaderId;
+use crate::openraft::entry::CommittedLeaderId;
+use crate::openraft::{ChangeMembers, ClientWriteError, EmptyNode, ForwardReason, Precondition};
 use crate::replica::handle::{GroupStatus, Replica};
 use crate::types::{ProposeError, ReplicaId};
 

@@ -5,14 +5,13 @@ use std::marker::PhantomData;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use openraft::errors::ClientWriteError;
-use openraft::raft::ClientWriteResult;
 use tokio::sync::futures::OwnedNotified;
 use tokio::sync::oneshot;
 
-use crate::config::Types;
+use crate::openraft::config::Types;
+use crate::openraft::instance::Instance;
+use crate::openraft::{ClientWriteError, ClientWriteResult};
 use crate::replica::inner::ReplicaInner;
-use crate::replica::instance::Instance;
 use crate::types::ProposeError;
 
 /// A committed and applied command.

@@ -11,9 +11,9 @@ use drave_storage::{Entry, StorageError};
 
 use crate::blocking;
 use crate::limits::APPLY_READ_BYTES_MAX;
-use crate::log::entry::{LogEntry, TAG_MEMBERSHIP, entry_id};
 use crate::machine::state_machine::{Erased, StateMachine};
 use crate::machine::{checkpoint, rebuild};
+use crate::openraft::entry::{LogEntry, TAG_MEMBERSHIP, entry_id};
 use crate::replica::handle::Replica;
 
 impl Replica {

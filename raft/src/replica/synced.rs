@@ -1,9 +1,8 @@
 //! [`Synced`]: the leader's view of how far each voter has synced the group's log.
 
-use openraft::ServerState;
-
+use crate::openraft::ServerState;
+use crate::openraft::instance::{Changes, Metrics};
 use crate::replica::handle::Replica;
-use crate::replica::instance::{Changes, Metrics};
 use crate::replica::votes::common_end;
 use crate::types::ReplicaId;
 

@@ -10,8 +10,8 @@ use tokio::time::Instant;
 use tracing::debug;
 
 use crate::limits::{BULK_APPEND_BYTES_MIN, RECORDS_APPEND_BYTES_MIN, SMALL_ENTRIES_EXTRA_BYTES};
-use crate::log::entry::LogEntry;
 use crate::node::state::NodeInner;
+use crate::openraft::entry::LogEntry;
 use crate::replica::inner::ReplicaInner;
 use crate::replication::history_requests::is_shared;
 use crate::replication::messages::Append;
@@ -22,7 +22,7 @@ const AWAITED_AFTER: Duration = Duration::from_secs(3);
 
 /// Returns whether an append with entries may be stored. A refused append gets no response, and the
 /// leader sends it again.
-pub(super) fn admits(
+pub(crate) fn admits(
     node: &NodeInner,
     group: &Arc<ReplicaInner>,
     from: ReplicaId,

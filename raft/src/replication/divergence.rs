@@ -26,9 +26,9 @@ use tokio::sync::watch;
 
 use crate::limits::OFFLINE_READ_BYTES_MAX;
 use crate::log::error::LogError;
-use crate::log::storage::LogStorage;
 use crate::log::term_history::TermHistory;
 use crate::machine::state_machine::COMMAND_TAG_MIN;
+use crate::openraft::storage::LogStorage;
 use crate::recovery::restoration;
 use crate::types::ReplicaId;
 

@@ -10,8 +10,9 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::codec::{self, FormatError, decode_message, encode_message};
-use crate::config::Types;
-use crate::log::entry::{EntryId, LogEntry, TAG_MEMBERSHIP, decode_membership, entry_id};
+use crate::openraft::config::Types;
+use crate::openraft::entry::{EntryId, LogEntry, TAG_MEMBERSHIP, decode_membership, entry_id};
+use crate::openraft::{AppendEntriesRequest, VoteOf};
 use crate::transport::{Message, TransportError};
 use crate::types::ReplicaId;
 
@@ -61,7 +62,7 @@ pub(crate) struct VoteRecord {
 }
 
 /// openraft's vote.
-pub(crate) type RaftVote = openraft::type_config::alias::VoteOf<Types>;
+pub(crate) type RaftVote = VoteOf<Types>;
 
 impl From<&RaftVote> for VoteRecord {
     fn from(vote: &RaftVote) -> Self {
@@ -221,7 +222,7 @@ fn join_entries(
 }
 
 /// openraft's append request.
-pub(crate) type Append = openraft::raft::AppendEntriesRequest<Types>;
+pub(crate) type Append = AppendEntriesRequest<Types>;
 
 /// Removes the commit index if it is from a later term than the append. The follower would
 /// otherwise apply entries of the old term that the leader has since replaced.
@@ -352,7 +353,7 @@ pub(crate) enum AppendReply {
     HigherVote(VoteRecord),
 }
 
-/// The result of a leader's term check; see `crate::replication::term_checks`.
+/// The result of a leader's term check; see `crate::openraft::network::term_checks`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TermCheck {
     Confirmed,

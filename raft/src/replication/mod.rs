@@ -1,21 +1,8 @@
-//! Replication: the messages between the replicas of a group, and their handling.
+//! Replication: the messages between the replicas of a group, and the checks that precede their
+//! use. `crate::openraft::network` sends and receives them.
 
-mod admission;
-mod appends;
-#[cfg(test)]
-mod appends_tests;
+pub(crate) mod admission;
 pub(crate) mod divergence;
 pub(crate) mod history_requests;
 pub(crate) mod messages;
-pub(crate) mod network;
-pub(crate) mod notices;
-#[cfg(test)]
-mod parking_tests;
-pub(crate) mod peer_requests;
-#[cfg(test)]
-mod peer_requests_tests;
-pub(crate) mod replay;
-mod search;
 pub(crate) mod snapshot_pieces;
-pub(crate) mod streams;
-pub(crate) mod term_checks;

@@ -24,7 +24,7 @@ use super::reader::FrameReader;
 use super::secured::Channel;
 use super::{Message, Shared, TransportError};
 use crate::limits::OUTBOX_BYTES_MAX;
-use crate::runtime::scheduler::Kind;
+use crate::openraft::runtime::scheduler::Kind;
 use crate::types::ReplicaId;
 
 /// Resolves when a connection in its handshake is evicted by a newer connection.

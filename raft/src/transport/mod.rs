@@ -59,7 +59,7 @@ use self::secured::Security;
 use self::sockets::TcpListener;
 use crate::flow::window::Credit;
 use crate::node::clock::Clock;
-use crate::runtime::scheduler::Scheduler;
+use crate::openraft::runtime::scheduler::Scheduler;
 use crate::types::{Levels, ReplicaId};
 
 pub use self::connection::ReplySender;

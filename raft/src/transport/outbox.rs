@@ -279,12 +279,11 @@ mod tests {
     use std::sync::Arc;
     use std::task::Context;
 
-    use openraft_rt::MpscReceiver;
     use tokio::sync::watch;
 
     use super::*;
-    use crate::runtime::scheduler::{Kind, Scheduler};
-    use crate::runtime::{Tasks, mpsc};
+    use crate::openraft::runtime::scheduler::{Kind, Scheduler};
+    use crate::openraft::runtime::{Tasks, mpsc};
     use crate::transport::Message;
     use crate::transport::frames::FrameType;
 
@@ -335,7 +334,8 @@ mod tests {
         }
         drop(waiting.subscribe().wait_for(|it| *it == replicas).await);
         start.notify_waiters();
-        writes.recv().await.unwrap() / frame().wire_bytes()
+        let first = std::future::poll_fn(|context| writes.poll_recv(context));
+        first.await.unwrap() / frame().wire_bytes()
     }
 
     #[tokio::test]

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
 use super::*;
-use crate::runtime::scheduler::Kind;
+use crate::openraft::runtime::scheduler::Kind;
 
 const KIND_ECHO: u8 = 20;
 const KIND_SHUFFLE: u8 = 21;

@@ -1,8 +1,21 @@
-//! Implements openraft's network interface on the node's transport.
-//! `crate::replication::peer_requests` is the receiving side.
+//! Implements openraft's network interface on the node's transport. [`peer_requests`] is the
+//! receiving side.
 //!
-//! There is one client per group, target replica and [`Purpose`]. `crate::replication::appends`
-//! sends the entries.
+//! There is one client per group, target replica and [`Purpose`]. [`appends`] sends the entries.
+
+mod appends;
+#[cfg(test)]
+mod appends_tests;
+pub(crate) mod notices;
+#[cfg(test)]
+mod parking_tests;
+pub(crate) mod peer_requests;
+#[cfg(test)]
+mod peer_requests_tests;
+pub(crate) mod replay;
+mod search;
+pub(crate) mod streams;
+mod term_checks;
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -24,24 +37,24 @@ use openraft::type_config::alias::SnapshotOf;
 use openraft::{OptionalSend, RaftNetworkFactory};
 
 use crate::codec;
-use crate::config::Types;
 use crate::flow::Flow;
 use crate::flow::gate::{Route, Voters};
 use crate::flow::pace::Pacers;
 use crate::limits::{
     SNAPSHOT_INSTALL_BYTES_PER_SECOND_MIN, SNAPSHOT_PIECE_BYTES, SNAPSHOT_PIECES_IN_FLIGHT_MAX,
 };
-use crate::log::entry::{EntryId, encode_membership};
 use crate::log::repairs::Lifecycle;
-use crate::log::storage::LogStorage;
 use crate::node::election_schedule::Elections;
 use crate::node::resyncs::Resyncs;
+use crate::openraft::config::Types;
+use crate::openraft::entry::{EntryId, encode_membership};
+use crate::openraft::network::notices::ServingFollowers;
+use crate::openraft::network::replay::Replay;
+use crate::openraft::network::streams::Streams;
+use crate::openraft::storage::LogStorage;
 use crate::replica::votes::Votes;
 use crate::replication::messages::{self, RaftVote, kind};
-use crate::replication::notices::ServingFollowers;
-use crate::replication::replay::Replay;
 use crate::replication::snapshot_pieces;
-use crate::replication::streams::Streams;
 use crate::transport::{Message, Transport, TransportError};
 use crate::types::ReplicaId;
 
@@ -113,7 +126,7 @@ impl RaftNetworkFactory<Types> for Arc<Network> {
 
 /// The purpose for which openraft uses a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Purpose {
+enum Purpose {
     /// The entries of one term, a vote request or a leadership transfer.
     Log,
     Heartbeats,
@@ -121,21 +134,21 @@ pub(super) enum Purpose {
 }
 
 /// The state that a client tracks for its follower.
-pub(super) struct Follower {
+struct Follower {
     /// The index after the last matching entry, as found by the search.
-    pub(super) end: Option<u64>,
+    end: Option<u64>,
     /// The response to the first stream of a woken leader; see [`Replay`].
-    pub(super) replay: Option<EntryId>,
+    replay: Option<EntryId>,
     /// Consecutive streams that have failed.
-    pub(super) failures: u32,
+    failures: u32,
 }
 
 /// Sends to one replica of a group.
 pub(crate) struct Client {
-    pub(super) network: Arc<Network>,
-    pub(super) route: Arc<Route>,
-    pub(super) purpose: Purpose,
-    pub(super) follower: Mutex<Follower>,
+    network: Arc<Network>,
+    route: Arc<Route>,
+    purpose: Purpose,
+    follower: Mutex<Follower>,
 }
 
 impl Client {
@@ -268,16 +281,16 @@ impl Client {
     }
 }
 
-pub(super) fn unreachable(error: TransportError) -> RPCError<Types> {
+fn unreachable(error: TransportError) -> RPCError<Types> {
     RPCError::Unreachable(Unreachable::from_string(error))
 }
 
-pub(super) fn malformed(reason: impl ToString) -> RPCError<Types> {
+fn malformed(reason: impl ToString) -> RPCError<Types> {
     RPCError::Network(NetworkError::from_string(reason))
 }
 
 /// Returns the backoff after `failures` consecutive failures.
-pub(super) fn backoff_after(failures: u32) -> Duration {
+fn backoff_after(failures: u32) -> Duration {
     Duration::from_millis(25 << failures.min(6)).min(Duration::from_secs(1))
 }
 

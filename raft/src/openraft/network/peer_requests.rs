@@ -1,4 +1,4 @@
-//! Requests of peers to this node's groups: the receiving half of `crate::replication::network`.
+//! Requests of peers to this node's groups: the receiving half of `crate::openraft::network`.
 //!
 //! Called by the transport's reader tasks: nothing here may block. Appends of one group from one
 //! peer stay in order: each such stream has a feed, a task that lives while appends arrive.
@@ -21,21 +21,21 @@ use tokio::time::{Instant, Sleep, sleep, timeout};
 use tracing::{debug, warn};
 
 use crate::codec;
-use crate::config::Types;
 use crate::limits::{APPENDS_IN_RAFT_MAX, APPENDS_QUEUED_MAX, REQUESTED_GROUPS_MAX};
-use crate::log::entry::decode_membership;
 use crate::node::leadership_transfer::ATTEMPT;
 use crate::node::state::NodeInner;
+use crate::openraft::config::Types;
+use crate::openraft::entry::decode_membership;
+use crate::openraft::group::has_not_written_since_start;
+use crate::openraft::instance::Instance;
+use crate::openraft::network::VOTE_TIMEOUT;
+use crate::openraft::runtime::mpsc;
 use crate::replica::inner::ReplicaInner;
-use crate::replica::instance::Instance;
 use crate::replica::leadership::{Action, Event};
-use crate::replica::openraft_group::has_not_written_since_start;
 use crate::replication::admission;
 use crate::replication::history_requests::is_shared;
 use crate::replication::messages::{self, Append, AppendReply, kind};
-use crate::replication::network::VOTE_TIMEOUT;
 use crate::replication::snapshot_pieces::Transfers;
-use crate::runtime::mpsc;
 use crate::transport::{Inbound, Message, PeerEvent, ReplySender};
 use crate::types::ReplicaId;
 

@@ -3,6 +3,8 @@
 //! `append` only submits the write. The entries are readable from the tail cache when it returns,
 //! and the store's committer thread notifies openraft when they are durable.
 
+mod commit_times;
+mod head;
 mod reader;
 
 use std::io;
@@ -17,15 +19,15 @@ use tokio::time::Instant;
 use tracing::error;
 
 use crate::blocking;
-use crate::config::Types;
 use crate::flow::Flow;
 use crate::log::activity::{Activity, ActivityReporter};
 use crate::log::commit_index::{self, CommitIndexWriter, PendingCommitIndex};
-use crate::log::entry::{EntryId, LogEntry, TAG_MEMBERSHIP, entry_id};
 use crate::log::error::LogError;
-use crate::log::head::{Head, LeaderOutline};
 use crate::log::repairs::{Lifecycle, Repairs};
 use crate::log::term_history::TermHistory;
+use crate::openraft::config::Types;
+use crate::openraft::entry::{EntryId, LogEntry, TAG_MEMBERSHIP, entry_id};
+use crate::openraft::storage::head::{Head, LeaderOutline};
 use crate::planted_bugs;
 use crate::replication::messages::{self, RaftVote};
 use crate::types::{Leadership, ReplicaId};

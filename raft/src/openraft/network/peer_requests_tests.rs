@@ -13,11 +13,11 @@ use tokio::net::TcpListener;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::codec::{self, FormatError};
-use crate::log::entry::{LogEntry, encode_membership, entry_id};
 use crate::machine::checkpoint::{self, StoredMembership};
 use crate::machine::state_machine::{Applied, COMMAND_TAG_MIN, Command, StateMachine};
 use crate::node::lifecycle::GroupSpec;
 use crate::node::raft_node::{NodeConfig, RaftNode};
+use crate::openraft::entry::{LogEntry, encode_membership, entry_id};
 use crate::replication::messages::{self, Append, AppendReply, RaftVote, kind};
 use crate::transport::{Inbound, Message, PeerEvent, ReplySender, Transport, TransportConfig};
 use crate::types::{Levels, ReplicaId};
@@ -324,7 +324,7 @@ async fn an_incomplete_snapshot_does_not_keep_the_store_of_a_stopped_node_open()
     let (leader, follower) = syncing(&disk, start(store.clone())).await;
     let header = codec::decode_message(&snapshot(TERM, 9).header).expect("a header");
     let state = Bytes::from(vec![0; crate::limits::SNAPSHOT_PIECE_BYTES + 1]);
-    let first = super::snapshot_pieces::split(GROUP, &header, &state).swap_remove(0);
+    let first = crate::replication::snapshot_pieces::split(GROUP, &header, &state).swap_remove(0);
     leader.request(2, first, SOON).await.expect("acknowledged");
     leader.shutdown().await;
     syncing(&disk, follower.shutdown()).await;

@@ -13,9 +13,9 @@ use openraft::raft::linearizable_read::LinearizerOption;
 use openraft::raft::{TransferLeaderRequest, VoteRequest, VoteResponse};
 use tracing::debug;
 
-use crate::config::Types;
-use crate::log::entry::EntryId;
-use crate::replica::instance::{Instance, InstanceCell};
+use crate::openraft::config::Types;
+use crate::openraft::entry::EntryId;
+use crate::openraft::instance::{Instance, InstanceCell};
 use crate::replica::leadership::RaftView;
 use crate::replication::messages::RaftVote;
 use crate::types::ReplicaId;

@@ -2,7 +2,7 @@
 //!
 //! Appends are pipelined, with up to [`APPENDS_IN_FLIGHT_MAX`] in flight. A replication stream
 //! first waits until the follower is reachable, then finds the end of the follower's log
-//! (`crate::replication::search`), and reads each append only with credit (`crate::flow`).
+//! (`crate::openraft::network::search`), and reads each append only with credit (`crate::flow`).
 
 use std::collections::VecDeque;
 use std::future::{Future, ready};
@@ -21,16 +21,16 @@ use openraft::raft::{AppendError, AppendResult};
 use tokio::time::{sleep, timeout};
 
 use crate::codec;
-use crate::config::Types;
 use crate::flow::gate::Gate;
 use crate::flow::window::Credit;
 use crate::limits::APPENDS_IN_FLIGHT_MAX;
-use crate::log::entry::EntryId;
+use crate::openraft::config::Types;
+use crate::openraft::entry::EntryId;
+use crate::openraft::network::notices;
+use crate::openraft::network::search::Search;
+use crate::openraft::network::term_checks::term_check;
+use crate::openraft::network::{Client, Purpose, backoff_after, malformed, unreachable};
 use crate::replication::messages::{self, Append, AppendReply};
-use crate::replication::network::{Client, Purpose, backoff_after, malformed, unreachable};
-use crate::replication::notices;
-use crate::replication::search::Search;
-use crate::replication::term_checks::term_check;
 use crate::transport::{Message, TransportError};
 
 /// An append is sent again if it has no response after this time. A lost connection fails it at

@@ -11,7 +11,7 @@ use std::sync::Mutex;
 
 use drave_storage::Unpoisoned;
 
-use crate::log::entry::EntryId;
+use crate::openraft::entry::EntryId;
 use crate::types::ReplicaId;
 
 /// Followers and the last entries that they have acknowledged. Empty unless the leader is waking.

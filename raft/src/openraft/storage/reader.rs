@@ -10,10 +10,10 @@ use futures_util::Stream;
 use openraft::{OptionalSend, RaftLogReader};
 
 use super::LogStorage;
-use crate::config::Types;
 use crate::flow::gate::{Gate, Read};
 use crate::limits::{APPEND_BYTES_MAX, APPLY_READ_BYTES_MAX};
-use crate::log::entry::{EntryId, LogEntry, entry_id};
+use crate::openraft::config::Types;
+use crate::openraft::entry::{EntryId, LogEntry, entry_id};
 use crate::replication::messages::RaftVote;
 
 impl LogStorage {

@@ -5,9 +5,9 @@ use std::ops::RangeInclusive;
 use drave_storage::Entry;
 use tokio::time::Instant;
 
-use crate::log::commit_times::CommitTimes;
-use crate::log::entry::{EntryId, LogEntry, entry_id};
 use crate::log::term_history::TermHistory;
+use crate::openraft::entry::{EntryId, LogEntry, entry_id};
+use crate::openraft::storage::commit_times::CommitTimes;
 use crate::replication::messages::RaftVote;
 use crate::types::ReplicaId;
 
@@ -101,7 +101,7 @@ mod tests {
     use openraft::entry::RaftEntry;
 
     use super::*;
-    use crate::log::entry::membership_entry;
+    use crate::openraft::entry::membership_entry;
 
     #[test]
     fn only_a_snapshot_may_replace_committed_entries() {

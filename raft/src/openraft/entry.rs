@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::{self, FormatError};
 use crate::flow::window::Credit;
-pub(crate) use crate::log::membership::GroupMembership;
 use crate::machine::state_machine::{Applied, COMMAND_TAG_MIN};
+pub(crate) use crate::openraft::membership::GroupMembership;
 use crate::types::{RawCommand, ReplicaId};
 
 /// The leader id in a vote: term and replica.

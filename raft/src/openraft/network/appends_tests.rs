@@ -12,7 +12,7 @@ use openraft::storage::RaftLogStorage;
 use tokio::time::{Duration, sleep, timeout};
 
 use super::peer_requests_tests::{GROUP, Nothing, PROMPT, Payload, SOON, replica, start_pair};
-use crate::log::entry::entry_id;
+use crate::openraft::entry::entry_id;
 use crate::replication::messages::{self, AppendReply, VoteHeader, VoteReply, kind};
 use crate::transport::{Inbound, Message, PeerEvent, ReplySender, Transport};
 use crate::{Group, RaftNode, ReplicaId, codec};

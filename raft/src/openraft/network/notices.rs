@@ -20,8 +20,8 @@ use futures_util::{Stream, StreamExt, stream};
 use openraft::LogIdOptionExt;
 use tokio::time::{Instant, sleep_until};
 
-use crate::log::entry::LogEntry;
 use crate::machine::state_machine::COMMAND_TAG_MIN;
+use crate::openraft::entry::LogEntry;
 use crate::replication::messages::Append;
 
 /// [`crate::GroupSpec::commit_notice_wait`] of groups that only their leader serves: a commit notice
@@ -145,7 +145,7 @@ mod tests {
     use tokio::sync::mpsc;
 
     use super::*;
-    use crate::log::entry::{LogEntry, entry_id};
+    use crate::openraft::entry::{LogEntry, entry_id};
     use crate::replication::messages::RaftVote;
     use crate::types::ReplicaId;
     use crate::{COMMAND_TAG_MIN, COMMIT_NOTICE_WAIT};
@@ -178,7 +178,8 @@ mod tests {
 
     /// Summarises an append as its previous index, entry count and commit index.
     fn shape(append: &Append) -> (u64, usize, u64) {
-        let index = |id: &Option<crate::log::entry::EntryId>| id.as_ref().map_or(0, |id| id.index);
+        let index =
+            |id: &Option<crate::openraft::entry::EntryId>| id.as_ref().map_or(0, |id| id.index);
         (
             index(&append.prev_log_id),
             append.entries.len(),

@@ -8,8 +8,8 @@ use openraft::metrics::RaftServerMetrics;
 use openraft::type_config::TypeConfigExt;
 use openraft::type_config::alias::WatchReceiverOf;
 
-use crate::config::Types;
-use crate::runtime::Tasks;
+use crate::openraft::config::Types;
+use crate::openraft::runtime::Tasks;
 
 /// The leader, the term, the members, and the time of the last append.
 pub(crate) type ServerMetrics = RaftServerMetrics<Types>;

@@ -27,13 +27,13 @@ use tracing::{debug, error};
 
 use crate::blocking;
 use crate::codec::FormatError;
-use crate::config::Types;
 use crate::log::commit_index;
-use crate::log::entry::{EntryId, entry_id};
 use crate::log::error::LogError;
 use crate::machine::checkpoint::{self, GroupSnapshot, StoredMembership, snapshot_of};
 use crate::machine::checkpoints::Checkpoints;
 use crate::machine::state_machine::{AnyMachine, Parts};
+use crate::openraft::config::Types;
+use crate::openraft::entry::{EntryId, entry_id};
 
 /// Progress of a state machine, readable without its task.
 #[derive(Debug, Default)]
@@ -387,7 +387,7 @@ impl RaftStateMachine<Types> for OwnedMutexGuard<Driver> {
                 replies.push((responder, reply));
             }
             // The Raft core may run in the same task, and must keep responding to its peers.
-            crate::runtime::budget::consume().await;
+            crate::openraft::runtime::budget::consume().await;
         }
         let mut keys = self.machine.take_keys();
         if !keys.is_empty() {

@@ -31,16 +31,16 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{debug, warn};
 
-use crate::config::{Types, raft_config};
-use crate::log::entry::{EntryId, entry_id};
-use crate::machine::apply::{Driver, Progress};
 use crate::node::leaders::Leaders;
 use crate::node::parking::Parking;
+use crate::openraft::apply::{Driver, Progress};
+use crate::openraft::config::{Types, raft_config};
+use crate::openraft::entry::{EntryId, entry_id};
+use crate::openraft::network::Network;
+use crate::openraft::runtime::Tasks;
+use crate::openraft::server_changes::{self, ServerMetrics};
 use crate::planted_bugs;
-use crate::replica::server_changes::{self, ServerMetrics};
 use crate::replication::messages::{Append, RaftVote};
-use crate::replication::network::Network;
-use crate::runtime::Tasks;
 use crate::types::{Leadership, ReplicaId};
 
 /// Polling interval while the appends of a closed instance are being synced.

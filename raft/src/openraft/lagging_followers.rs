@@ -1,5 +1,5 @@
 //! Watches lagging followers: restarts their stalled replication, and keeps them from blocking a
-//! purge (`crate::replication::streams`).
+//! purge (`crate::openraft::network::streams`).
 //!
 //! After a replica has installed a snapshot, openraft's leader sometimes sends it nothing more
 //! until the next write or heartbeat. openraft's heartbeats are disabled (see
@@ -18,8 +18,8 @@ use tracing::{debug, info};
 
 use crate::limits::NUDGES_PER_ROUND_MAX;
 use crate::log::activity::Selection;
-use crate::node::commit_resends::resend_commits;
 use crate::node::state::NodeInner;
+use crate::openraft::commit_resends::resend_commits;
 use crate::planted_bugs;
 use crate::replica::inner::ReplicaInner;
 use crate::types::ReplicaId;

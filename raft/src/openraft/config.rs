@@ -9,9 +9,9 @@ use openraft_rt::OptionalSend;
 use tokio::sync::oneshot;
 
 use crate::limits::{APPEND_ENTRIES_MAX, RAFT_APPLIES_QUEUED_MAX, RAFT_CALLS_QUEUED_MAX};
-use crate::log::entry::{GroupMembership, LeaderId, LogEntry};
 use crate::machine::state_machine::AnyReply;
-use crate::runtime::Runtime;
+use crate::openraft::entry::{GroupMembership, LeaderId, LogEntry};
+use crate::openraft::runtime::Runtime;
 use crate::types::{RawCommand, ReplicaId};
 
 /// openraft's leader lease never expires. With a finite lease, a leader rejects writes after a
