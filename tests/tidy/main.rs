@@ -4,6 +4,7 @@ mod binary;
 mod cycles;
 mod dashboard;
 mod dependencies;
+mod openraft;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -148,25 +149,6 @@ fn crates_respect_their_layers() {
         let manifest = manifest(folder);
         for name in names {
             assert!(!manifest.contains(&format!("\n{name}")), "{folder}: {name}");
-        }
-    }
-}
-
-/// An upgrade of openraft must be reviewable in one folder. Other code takes the library's types
-/// from that module, as `crate::openraft::…`.
-#[test]
-fn only_the_openraft_module_names_the_openraft_crates() {
-    let module = Path::new(env!("CARGO_MANIFEST_DIR")).join("raft/src/openraft");
-    for (path, text) in sources("raft/src") {
-        if path.starts_with(&module) {
-            continue;
-        }
-        for (number, line) in (1..).zip(text.lines()) {
-            let code = line.split("//").next().unwrap_or_default();
-            let code = code.replace("crate::openraft::", "");
-            for word in ["openraft::", "openraft_rt", "openraft as "] {
-                assert!(!code.contains(word), "{}:{number}: {word}", path.display());
-            }
         }
     }
 }

@@ -1,11 +1,10 @@
 //! Watches lagging followers: restarts their stalled replication, and keeps them from blocking a
 //! purge (`crate::openraft::network::streams`).
 //!
-//! After a replica has installed a snapshot, openraft's leader sometimes sends it nothing more
-//! until the next write or heartbeat. openraft's heartbeats are disabled (see
-//! `crate::node::election_schedule`). One task per node therefore looks for live replicas that lag
-//! and make no progress. Their leader writes a blank entry, which restarts replication to every
-//! replica.
+//! openraft's heartbeats are disabled (see `crate::node::election_schedule`), so a stream that has
+//! lost an append stalls until the next write or the append's timeout. One task per node therefore
+//! looks for live replicas that lag and make no progress. Their leader writes a blank entry, which
+//! restarts replication to every replica.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
