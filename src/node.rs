@@ -389,7 +389,11 @@ fn log_shares(config: &Config, shares: &DescriptorBudget) {
 
 impl Running {
     async fn stop(self, end: &End) {
-        let is_stalled = self.broker.raft.is_disk_stalled(self.broker.config.node_id);
+        let is_stalled = self
+            .broker
+            .raft
+            .disk_health(self.broker.config.node_id)
+            .is_stalled();
         let is_planned = matches!(end, End::Shutdown) && !is_stalled;
         let allowed = |time| if is_planned { time } else { Duration::ZERO };
         self.broker.http_stopping.send_replace(true);

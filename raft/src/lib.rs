@@ -33,6 +33,7 @@ pub use crate::openraft::network::notices::COMMIT_NOTICE_WAIT;
 pub use codec::FormatError;
 pub use drave_primitives::HostPort;
 pub use drave_storage::GroupId;
+pub use flow::health::DiskHealth;
 pub use flow::throttle::Throttle;
 pub use flow::window::Credit;
 pub use guest::{Guest, GuestError};

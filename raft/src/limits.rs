@@ -87,6 +87,8 @@ pub(crate) const LIVE_ALLOWANCE_BYTES_MAX: usize = 32 * APPEND_BYTES_MAX;
 pub(crate) const CAUGHT_UP_LAG: Duration = Duration::from_secs(1);
 /// Smaller commands, such as transaction markers and deletions, are proposed without credit.
 pub(crate) const CONTROL_COMMAND_BYTES_MAX: usize = APPEND_BYTES_MAX / 64;
+/// Writes up to this size continue while larger ones pause for a follower that is catching up.
+pub(crate) const SMALL_WRITE_BYTES_MAX: usize = APPEND_BYTES_MAX / 64;
 /// A write is a sample of the unloaded latency if at most this many bytes were queued with it.
 pub(crate) const UNLOADED_BYTES_MAX: u64 = APPEND_BYTES_MAX as u64 / 16;
 /// Maximum concurrent disk reads by the groups of a node, to replicate or to apply entries.

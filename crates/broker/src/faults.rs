@@ -4,7 +4,7 @@
 use std::sync::atomic::Ordering;
 
 use drave_metadata::state::image::Image;
-use drave_raft::{GroupId, LinkFault, StuckTask};
+use drave_raft::{DiskHealth, GroupId, LinkFault, StuckTask};
 use drave_storage::Unpoisoned;
 
 use crate::broker::Broker;
@@ -77,8 +77,9 @@ fn persistent(broker: &Broker) -> Vec<String> {
     let (id, image) = (broker.config.node_id, broker.metadata.image());
     let table = broker.unreadable_table.lock().unpoisoned().clone();
     let stuck = broker.raft.retries().stuck().into_iter();
-    let slow_disk = broker.raft.slow_disk_rate().map(|rate| {
-        let (data, mb) = (broker.config.data.display(), rate as f64 / 1e6);
+    let slow_disk = (broker.raft.disk_health(id) == DiskHealth::LowRate).then(|| {
+        let data = broker.config.data.display();
+        let mb = broker.raft.disk_bytes_per_second() as f64 / 1e6;
         format!("the disk of {data} writes {mb:.1} MB/s, far less than those of the other brokers")
     });
     let recovery = match broker.unreconciled_partitions.load(Ordering::Relaxed) {

@@ -43,6 +43,8 @@ pub(crate) struct Snapshot {
     pub unhealthy: UnhealthyPartitions,
     /// Elections that this broker has won, over all Raft groups.
     pub leaderships_won: u64,
+    /// The time for which producers were paused, so that followers could catch up.
+    pub catch_up_pause_seconds: f64,
     /// Time without a known controller: 0 while one is known, `None` if none was ever known.
     pub metadata_age_ms: Option<u64>,
     /// Client connections.
@@ -212,7 +214,7 @@ impl Snapshot {
             certificates: collected.certificates,
             scrub: collected.scrub,
             data_directory: broker.config.data.display().to_string(),
-            is_disk_stalled: broker.raft.is_disk_stalled(broker.config.node_id),
+            is_disk_stalled: broker.raft.disk_health(broker.config.node_id).is_stalled(),
             erasure_oldest_ms: erasure.oldest.map_or(0, |it| since(it.deleted_at_ms)),
             erasure_overdue_ms: erasure.most_urgent.map_or(0, |it| since(it.deadline_ms)),
             budgets: drave_broker::budgets::usage(broker),
@@ -235,6 +237,7 @@ impl Snapshot {
             peers: broker.raft.queued_bytes(),
             plaintext_peers: broker.raft.plaintext_connections(),
             leaderships_won: broker.raft.leaderships_won(),
+            catch_up_pause_seconds: broker.raft.catch_up_pause_time().as_secs_f64(),
             metadata_age_ms: broker.metadata.age_ms(),
             errors: broker.request_metrics.errors.by_api_and_code(),
             refused_clients: broker.request_metrics.refused_clients.all(),

@@ -12,17 +12,12 @@ use drave_storage::{Entry, GroupId, SharedLog, Unpoisoned};
 use tokio::sync::Notify;
 
 use super::Flow;
-use super::pace::Pacers;
 use super::peer::{Class, PeerFlow};
 use super::throttle::Tokens;
-use super::window::Credit;
-use crate::limits::{APPEND_BYTES_MAX, CAUGHT_UP_LAG, LIVE_ALLOWANCE_BYTES_MAX};
+use super::window::{Contents, Credit};
+use crate::limits::{APPEND_BYTES_MAX, LIVE_ALLOWANCE_BYTES_MAX};
 use crate::machine::state_machine::COMMAND_TAG_MIN;
 use crate::types::ReplicaId;
-
-/// A backlog that stops its group's commits gets this many shares of a window. With one share, the
-/// group would wait for an append of every other group before each of its entries.
-const BLOCKING_WEIGHT: u64 = 4;
 
 tokio::task_local! {
     static CURRENT: Arc<Gate>;
@@ -55,7 +50,6 @@ pub(crate) struct Route {
     pub(crate) group: GroupId,
     pub(crate) target: ReplicaId,
     pub(crate) voters: Arc<Voters>,
-    pub(crate) pacers: Arc<Pacers>,
     /// Whether the log holds records. If not, all its appends use the control class.
     pub(crate) has_records: bool,
 }
@@ -117,14 +111,14 @@ pub(crate) struct Admitted {
 struct State {
     /// [`Read::appended_bytes`] of the last read.
     appended_bytes: Option<u64>,
+    /// The bytes that producers have appended since the last [`Gate::charge`].
+    unreported_bytes: usize,
     /// Committed bytes that may be sent as live traffic. The stream earns 1.5 times what producers
     /// append, so a replica catches up even while the lower classes get only their minimum share.
     allowance_bytes: usize,
     /// The credit of the entries that were read and not sent yet.
     credit: Option<Credit>,
     has_skipped: bool,
-    /// Whether the follower's broker paces the group's producers.
-    paces: bool,
 }
 
 pub(crate) struct Gate {
@@ -134,36 +128,13 @@ pub(crate) struct Gate {
     state: Mutex<State>,
 }
 
-impl Drop for Gate {
-    fn drop(&mut self) {
-        if self.lock().paces {
-            let route = &self.route;
-            (route.pacers).remove(route.target.broker, !route.is_learner());
-        }
-    }
-}
-
 impl Gate {
     pub(crate) fn new(route: Arc<Route>, skips_before: u64) -> Arc<Gate> {
-        let voters = route.voters.load();
-        let is_voter = |broker| voters.iter().any(|it| it.broker == broker);
-        (route.pacers).prune(|broker| broker != route.target.broker && is_voter(broker));
-        let gate = Arc::new(Gate {
+        Arc::new(Gate {
             route,
             skips_before,
             state: Mutex::default(),
-        });
-        gate.set_paces(&mut gate.lock(), !gate.route.is_learner());
-        gate
-    }
-
-    fn set_paces(&self, state: &mut State, paces: bool) {
-        let (route, broker) = (&self.route, self.route.target.broker);
-        match (std::mem::replace(&mut state.paces, paces), paces) {
-            (false, true) => route.pacers.add(broker, route.peer.pacer.clone()),
-            (true, false) => route.pacers.remove(broker, false),
-            _ => {}
-        }
+        })
     }
 
     /// Runs `poll` with this gate as the current gate.
@@ -225,13 +196,8 @@ impl Gate {
                     (class, bytes_max) = (Class::Control, bytes);
                 }
                 let bytes = cached.map(|(bytes, _)| bytes);
-                let is_blocking = read.is_committed && route.backlog_class() == Class::Live;
-                let weight = if is_blocking { BLOCKING_WEIGHT } else { 1 };
-                route
-                    .peer
-                    .window(class)
-                    .acquire_weighted(bytes, weight)
-                    .await
+                let contents = self.contents_of(read);
+                route.peer.window(class).acquire_for(bytes, contents).await
             }
         };
         Admitted {
@@ -239,6 +205,16 @@ impl Gate {
             class,
             credit,
             tokens,
+        }
+    }
+
+    fn contents_of(&self, read: &Read<'_>) -> Contents {
+        if !read.is_committed {
+            Contents::New
+        } else if self.route.backlog_class() == Class::Live {
+            Contents::BlockingBacklog
+        } else {
+            Contents::Backlog
         }
     }
 
@@ -250,6 +226,7 @@ impl Gate {
             let mut state = self.lock();
             let before = state.appended_bytes.replace(read.appended_bytes);
             let appended = before.map_or(0, |before| read.appended_bytes - before) as usize;
+            state.unreported_bytes += appended;
             state.allowance_bytes =
                 LIVE_ALLOWANCE_BYTES_MAX.min(state.allowance_bytes + appended + appended / 2);
             state.allowance_bytes
@@ -269,23 +246,18 @@ impl Gate {
     /// first entry was committed `lag` ago.
     pub(crate) async fn charge(&self, mut admitted: Admitted, bytes: usize, lag: Duration) {
         admitted.credit.resize(bytes);
-        // A throttled learner cannot repay the bytes of its producers.
-        let paces = admitted.tokens.as_ref().is_none_or(|it| !it.is_throttled);
         if let Some(tokens) = admitted.tokens {
             tokens.settle(bytes);
         }
-        if admitted.class.is_paced() {
-            Box::pin(admitted.credit.pace()).await;
-        }
-        if lag > CAUGHT_UP_LAG && admitted.class != Class::Control && !self.route.is_learner() {
-            self.route.peer.set_catching_up();
+        if admitted.class.is_spaced() {
+            Box::pin(admitted.credit.wait_for_spacing()).await;
         }
         let mut state = self.lock();
-        self.set_paces(&mut state, paces);
+        let appended_bytes = std::mem::take(&mut state.unreported_bytes);
+        if admitted.class != Class::Control && !self.route.is_learner() {
+            self.route.peer.record_append(bytes, appended_bytes, lag);
+        }
         if admitted.class == Class::Live {
-            if paces {
-                self.route.peer.pacer.sent(lag, bytes);
-            }
             state.allowance_bytes = state.allowance_bytes.saturating_sub(bytes);
         }
         state.credit = (bytes > 0).then_some(admitted.credit);

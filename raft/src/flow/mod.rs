@@ -8,10 +8,14 @@
 //! Heartbeats carry each node's measurements ([`report`]). They set the targets of the windows and
 //! the deadlines of elections, and they reveal a stalled disk ([`stall`]). The liveness task calls
 //! [`Flow::tick`], which is the only place that configures windows.
+//!
+//! No proposal waits for a follower's window, so producers get the rate of the fastest majority.
+//! [`headroom`] describes the one bounded exception.
 
 pub(crate) mod disk;
 pub(crate) mod gate;
-pub(crate) mod pace;
+mod headroom;
+pub(crate) mod health;
 pub(crate) mod peer;
 pub(crate) mod report;
 mod stall;
@@ -20,7 +24,7 @@ mod tests;
 pub(crate) mod throttle;
 pub(crate) mod window;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
@@ -31,6 +35,8 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 
 use self::disk::{DiskMeter, DiskTimes};
+use self::headroom::{Headroom, Sample};
+use self::health::DiskHealth;
 use self::peer::{Class, PeerFlow};
 use self::report::Report;
 use self::stall::{Load, StallDetector};
@@ -51,9 +57,12 @@ const PRODUCERS_ACTIVE: Duration = Duration::from_secs(1);
 /// Upper bound for the latency that deadlines assume.
 const LATENCY_MAX: Duration = Duration::from_secs(15);
 
+type Peers = BTreeMap<u32, Arc<PeerFlow>>;
+
 #[derive(Default)]
 struct State {
     detector: StallDetector,
+    headroom: Headroom,
     proposed_at: Option<Instant>,
     /// The moving average of the proposed bytes per second.
     produce_rate: f64,
@@ -81,12 +90,14 @@ pub(crate) struct Flow {
     /// The bytes that were proposed since the last tick.
     proposed_bytes: AtomicUsize,
     proposals: Arc<Window>,
-    peers: RwLock<BTreeMap<u32, Arc<PeerFlow>>>,
+    peers: RwLock<Peers>,
     state: Mutex<State>,
-    /// The live brokers whose disks are stalled or hung, including this broker.
-    stalled: watch::Sender<BTreeSet<u32>>,
+    /// The live brokers whose disks are stalled, including this broker.
+    stalled: watch::Sender<BTreeMap<u32, DiskHealth>>,
     /// Notified when [`Flow::is_healthy`] may have changed.
     health_changed: Notify,
+    /// Notified at each tick of a pause for [`headroom`].
+    pub(crate) pausing: Notify,
     pub(crate) disk: Arc<DiskMeter>,
     pub(crate) throttles: Throttles,
     /// Bounds the threads and buffers with which groups read their logs from disk.
@@ -113,6 +124,7 @@ impl Flow {
             state: Mutex::default(),
             stalled: watch::Sender::default(),
             health_changed: Notify::new(),
+            pausing: Notify::new(),
             disk: DiskMeter::new(),
             throttles: Throttles::default(),
             reads: Semaphore::new(LOG_READS_MAX),
@@ -186,17 +198,18 @@ impl Flow {
         let stalled_peers = self
             .stalled
             .borrow()
-            .iter()
+            .keys()
             .copied()
             .filter(is_peer)
             .collect();
+        let health = self.disk_health(self.broker);
         let report = Report {
             sent: now,
             echo: self.peer(broker).echo(now),
             window_bytes: self.window_bytes.load(Ordering::Relaxed),
             disk: self.disk.times(),
-            is_stalled: self.is_stalled(self.broker),
-            has_only_low_rate: self.has_low_rate() && !self.has_slow_syncs(self.broker),
+            is_stalled: health.is_stalled(),
+            has_only_low_rate: health == DiskHealth::LowRate,
             has_producers: self.has_own_producers(),
             is_stopping: self.is_stopping.load(Ordering::Relaxed),
             produce_rate,
@@ -222,98 +235,136 @@ impl Flow {
     /// Applies the newest measurements. `step` is the scheduled time since the last call.
     pub(crate) fn tick(&self, step: Duration) {
         let peers = self.peers.read().unpoisoned().clone();
-        let own = self.disk.times();
-        let (mut disks, mut stalled, mut has_backlog) = (Vec::new(), BTreeSet::new(), false);
-        for (broker, peer) in peers.iter().filter(|(_, peer)| peer.is_alive()) {
-            let report = peer.report();
-            disks.push(report.as_ref().map(|it| it.disk));
-            if report.is_some_and(|it| it.is_stalled) {
-                stalled.insert(*broker);
-            } else {
-                has_backlog |= peer.window(Class::Live).has_waiters();
-            }
-        }
+        let proposed_bytes = self.proposed_bytes.swap(0, Ordering::Relaxed);
         let mut state = self.state.lock().unpoisoned();
-        state.record_proposals(self.proposed_bytes.swap(0, Ordering::Relaxed), step);
-        let produce_rate = state.produce_rate as u64;
+        state.record_proposals(proposed_bytes, step);
+        self.judge_disks(&mut state.detector, step, &peers);
+        self.configure_windows(&state, &peers);
+        if !step.is_zero() {
+            self.leave_headroom(&mut state.headroom, step, &peers);
+        }
+    }
+
+    /// Updates the health of this broker's disk and of the peers' disks.
+    fn judge_disks(&self, detector: &mut StallDetector, step: Duration, peers: &Peers) {
+        let now = self.started.elapsed();
+        let mut disks = Vec::new();
+        let mut stalled = BTreeMap::new();
+        for (broker, peer) in peers.iter().filter(|(_, peer)| peer.is_alive()) {
+            disks.push(peer.report().map(|it| it.disk));
+            stalled.insert(*broker, peer.disk_health(now));
+        }
         if !planted_bugs::IGNORE_STALLED_DISKS.is_planted() {
+            let own = self.disk.times();
             let load = Load {
                 producers_wait: self.proposals.has_waiters(),
                 is_saturated: self.disk.is_saturated(),
                 queued_time: self.disk.queued_time(),
             };
-            state.detector.step(step, &own, &disks, load);
-            stalled.extend((state.detector.is_stalled() || own.is_hung()).then_some(self.broker));
+            detector.step(step, &own, &disks, load);
+            stalled.insert(self.broker, detector.health(&own));
         }
-        let mode = if state.detector.is_outlier() {
-            // The followers can commit without this slow disk, so it must not limit proposals.
-            Mode::Open
-        } else if has_backlog {
-            Mode::Target(2 * own.unloaded + QUEUEING_WITH_BACKLOG)
-        } else {
-            Mode::Target(2 * own.unloaded + QUEUEING)
-        };
-        drop(state);
-        let windows = Class::LIMITED * (disks.len() + 1);
-        let window_bytes = self.budget_bytes.load(Ordering::Relaxed) / windows;
-        self.window_bytes.store(window_bytes, Ordering::Relaxed);
-        self.proposals.configure(mode, 2 * window_bytes);
-        for (broker, peer) in &peers {
-            peer.configure(window_bytes, produce_rate);
-            let is_healthy = peer.is_alive() && !stalled.contains(broker);
-            let disks = [own, peer.report().unwrap_or_default().disk];
-            let live = peer.window(Class::Live);
-            (peer.pacer).tick(step, live, disks, is_healthy, peers.len() as u32);
-        }
-        if *self.stalled.borrow() != stalled {
-            self.stalled.send_replace(stalled);
+        stalled.retain(|_, health| health.is_stalled());
+        // Waiting tasks depend only on which disks are stalled.
+        let has_changed = self.stalled.send_if_modified(|known| {
+            let has_changed = !known.keys().eq(stalled.keys());
+            *known = stalled;
+            has_changed
+        });
+        if has_changed {
             self.health_changed.notify_waiters();
         }
     }
 
-    /// Watches the set of brokers whose disks are stalled or hung.
-    pub(crate) fn watch_stalled(&self) -> watch::Receiver<BTreeSet<u32>> {
+    fn configure_windows(&self, state: &State, peers: &Peers) {
+        let has_backlog = peers.iter().any(|(broker, peer)| {
+            self.is_healthy(*broker) && peer.window(Class::Live).has_waiters()
+        });
+        let unloaded = self.disk.times().unloaded;
+        let mode = if state.detector.is_outlier() {
+            // The followers can commit without this slow disk, so it must not limit proposals.
+            Mode::Open
+        } else if has_backlog {
+            Mode::Target(2 * unloaded + QUEUEING_WITH_BACKLOG)
+        } else {
+            Mode::Target(2 * unloaded + QUEUEING)
+        };
+        let live_peers = peers.values().filter(|peer| peer.is_alive()).count();
+        let windows = Class::LIMITED * (live_peers + 1);
+        let window_bytes = self.budget_bytes.load(Ordering::Relaxed) / windows;
+        self.window_bytes.store(window_bytes, Ordering::Relaxed);
+        self.proposals.configure(mode, 2 * window_bytes);
+        for peer in peers.values() {
+            peer.configure(window_bytes, state.produce_rate as u64);
+        }
+    }
+
+    /// Pauses or resumes the windows for new records.
+    fn leave_headroom(&self, headroom: &mut Headroom, step: Duration, peers: &Peers) {
+        let mut samples = vec![Sample {
+            broker: self.broker,
+            is_full: self.proposals.has_waiters(),
+            traffic: Default::default(),
+        }];
+        for (broker, peer) in peers {
+            let traffic = peer.take_traffic();
+            if self.is_healthy(*broker) {
+                samples.push(Sample {
+                    broker: *broker,
+                    is_full: peer.window(Class::Live).has_waiters(),
+                    traffic,
+                });
+            }
+        }
+        // A pause would delay the leadership transfers of a stopping node.
+        if self.is_stopping.load(Ordering::Relaxed) || planted_bugs::LEAVE_NO_HEADROOM.is_planted()
+        {
+            samples.clear();
+        }
+        headroom.step(step, self.shared_clock(peers), &samples);
+        self.proposals.set_paused(headroom.pauses(self.broker));
+        for (broker, peer) in peers {
+            peer.window(Class::Live)
+                .set_paused(headroom.pauses(*broker));
+        }
+        if headroom.is_pause() {
+            self.pausing.notify_waiters();
+        }
+    }
+
+    /// A clock on which all connected brokers agree: the uptime of the one with the lowest id.
+    fn shared_clock(&self, peers: &Peers) -> Duration {
+        let now = self.started.elapsed();
+        let lowest = peers.range(..self.broker).find(|(_, peer)| peer.is_alive());
+        lowest.map_or(now, |(_, peer)| peer.echo(now))
+    }
+
+    /// The total time for which this node has paused producers for followers that were catching up.
+    pub(crate) fn paused_time(&self) -> Duration {
+        self.state.lock().unpoisoned().headroom.paused_time()
+    }
+
+    /// Watches the brokers whose disks are stalled. Only a change of their set is notified.
+    pub(crate) fn watch_stalled(&self) -> watch::Receiver<BTreeMap<u32, DiskHealth>> {
         self.stalled.subscribe()
     }
 
-    /// Whether a live broker's disk is stalled or hung.
-    pub(crate) fn is_stalled(&self, broker: u32) -> bool {
-        self.stalled.borrow().contains(&broker)
+    /// The health of a broker's disk, as of the last tick.
+    pub(crate) fn disk_health(&self, broker: u32) -> DiskHealth {
+        let stalled = self.stalled.borrow();
+        stalled.get(&broker).copied().unwrap_or_default()
     }
 
-    /// Whether the disk of `broker` is stalled according to this broker, or to the broker `witness`.
-    pub(crate) fn is_stalled_for(&self, broker: u32, witness: u32) -> bool {
+    /// Whether the peer `witness` reports a stalled disk of `broker`, which this node may not reach.
+    pub(crate) fn has_witnessed_stall(&self, witness: u32, broker: u32) -> bool {
         let is_reported = |it: Report| it.stalled_peers.contains(&broker);
-        self.is_stalled(broker)
-            || witness != self.broker && self.peer(witness).report().is_some_and(is_reported)
-    }
-
-    /// Whether a live broker's disk is stalled because it is hung, or because of its sync latency.
-    pub(crate) fn has_slow_syncs(&self, broker: u32) -> bool {
-        if !self.is_stalled(broker) {
-            return false;
-        }
-        if broker != self.broker {
-            return !(self.peer(broker).report()).is_some_and(|it| it.has_only_low_rate);
-        }
-        self.state.lock().unpoisoned().detector.has_slow_syncs() || self.disk.times().is_hung()
-    }
-
-    /// Whether the slow syncs of a stalled disk continue. The verdict of a stall outlasts them, so
-    /// that leadership does not flap, but a recovered disk can store entries at once.
-    pub(crate) fn is_blocked(&self, broker: u32) -> bool {
-        self.has_slow_syncs(broker)
-            && (broker == self.broker || self.peer(broker).had_slow_sync(self.started.elapsed()))
-    }
-
-    /// Whether this broker's disk is stalled because of its transfer rate.
-    pub(crate) fn has_low_rate(&self) -> bool {
-        self.state.lock().unpoisoned().detector.has_low_rate()
+        witness != self.broker && self.peer(witness).report().is_some_and(is_reported)
     }
 
     /// Whether a broker is alive, and its disk is not stalled.
     pub(crate) fn is_healthy(&self, broker: u32) -> bool {
-        (broker == self.broker || self.peer(broker).is_alive()) && !self.is_stalled(broker)
+        let is_alive = broker == self.broker || self.peer(broker).is_alive();
+        is_alive && self.disk_health(broker) == DiskHealth::Healthy
     }
 
     /// How long a peer has been running, according to its last report.
@@ -332,7 +383,7 @@ impl Flow {
     /// Whether `broker` is healthy, and has a much faster disk than `slow`.
     pub(crate) fn is_much_faster(&self, broker: u32, slow: u32) -> bool {
         // The rate of a disk without load says little.
-        let has_load = self.is_stalled(slow);
+        let has_load = self.disk_health(slow).is_stalled();
         let is_faster = |slow: DiskTimes| match self.disk_of(broker) {
             Some(disk) => {
                 disk.is_much_faster_than(&slow) || has_load && disk.has_much_higher_rate_than(&slow)

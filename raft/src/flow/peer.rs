@@ -7,7 +7,8 @@ use std::time::Duration;
 use drave_storage::Unpoisoned;
 use tokio::time::Instant;
 
-use super::pace::Pacer;
+use super::headroom::Traffic;
+use super::health::DiskHealth;
 use super::report::Report;
 use super::stall::GAP_MAX;
 use super::window::{Mode, Shape, Window};
@@ -44,7 +45,7 @@ impl Class {
     pub(crate) const LIMITED: usize = Class::ALL.len() - 1;
 
     /// Whether appends are small and evenly spaced, to reduce their impact on producer latency.
-    pub(crate) fn is_paced(self) -> bool {
+    pub(crate) fn is_spaced(self) -> bool {
         self == Class::Reassignment
     }
 
@@ -59,7 +60,7 @@ impl Class {
             bytes_min,
             bytes_initial,
             credits_min: 2,
-            appends: if self.is_paced() { 12 } else { 4 },
+            appends: if self.is_spaced() { 12 } else { 4 },
             favors_small: false,
         }
     }
@@ -103,6 +104,7 @@ struct State {
     slow_sync_at: Option<Duration>,
     /// When a voter on the peer was last sent entries that it needs to catch up.
     catching_up_at: Option<Instant>,
+    traffic: Traffic,
 }
 
 impl State {
@@ -114,7 +116,6 @@ impl State {
 /// The flow of appends to one broker.
 pub(crate) struct PeerFlow {
     windows: [Arc<Window>; Class::ALL.len()],
-    pub(super) pacer: Arc<Pacer>,
     state: Mutex<State>,
 }
 
@@ -122,7 +123,6 @@ impl Default for PeerFlow {
     fn default() -> PeerFlow {
         PeerFlow {
             windows: Class::ALL.map(|class| Window::new(class.shape())),
-            pacer: Arc::default(),
             state: Mutex::default(),
         }
     }
@@ -142,8 +142,21 @@ impl PeerFlow {
         self.windows.iter().any(|window| window.has_waiters())
     }
 
-    pub(super) fn set_catching_up(&self) {
-        self.lock().catching_up_at = Some(Instant::now());
+    /// Records an append to a voter, whose first entry was committed `lag` ago. Producers have added
+    /// `appended_bytes` to that log since its previous append.
+    pub(super) fn record_append(&self, bytes: usize, appended_bytes: usize, lag: Duration) {
+        let mut state = self.lock();
+        state.traffic.sent_bytes += bytes;
+        state.traffic.appended_bytes += appended_bytes;
+        state.traffic.lag = state.traffic.lag.max(lag);
+        if lag > CAUGHT_UP_LAG {
+            state.catching_up_at = Some(Instant::now());
+        }
+    }
+
+    /// Returns the appends to the peer's voters since the last call.
+    pub(super) fn take_traffic(&self) -> Traffic {
+        std::mem::take(&mut self.lock().traffic)
     }
 
     /// Whether any voter on the peer is receiving its backlog from this node.
@@ -170,11 +183,21 @@ impl PeerFlow {
         received.map(|it| it.report.clone())
     }
 
-    /// Whether the peer's disk was in a slow sync at most [`GAP_MAX`] ago.
-    pub(super) fn had_slow_sync(&self, now: Duration) -> bool {
-        self.lock()
-            .slow_sync_at
-            .is_some_and(|at| now <= at + GAP_MAX)
+    /// The health of the peer's disk, by its newest report. `now` is this node's clock.
+    pub(super) fn disk_health(&self, now: Duration) -> DiskHealth {
+        let Some(report) = self.report().filter(|it| it.is_stalled) else {
+            return DiskHealth::Healthy;
+        };
+        let slow_sync_at = self.lock().slow_sync_at;
+        if report.has_only_low_rate {
+            DiskHealth::LowRate
+        } else if report.disk.is_hung() {
+            DiskHealth::Hung
+        } else if slow_sync_at.is_some_and(|at| now <= at + GAP_MAX) {
+            DiskHealth::SlowSyncs
+        } else {
+            DiskHealth::Recovering
+        }
     }
 
     /// The round-trip time of the unloaded link.
@@ -182,7 +205,7 @@ impl PeerFlow {
         self.lock().round_trip()
     }
 
-    /// [`Report::echo`] for this peer.
+    /// The peer's clock by its newest report, or zero without a report; see [`Report::echo`].
     pub(super) fn echo(&self, now: Duration) -> Duration {
         self.lock().received.as_ref().map_or(Duration::ZERO, |it| {
             it.report.sent + now.saturating_sub(it.at)

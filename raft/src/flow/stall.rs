@@ -11,6 +11,7 @@
 use std::time::Duration;
 
 use super::disk::{BACKLOG_LATENCY, DiskTimes};
+use super::health::DiskHealth;
 use crate::planted_bugs;
 
 /// A shorter sync is never an outlier.
@@ -29,11 +30,11 @@ const RATE_RECOVERED_AFTER: Duration = Duration::from_secs(60);
 const HUNG_AFTER: Duration = Duration::from_secs(8);
 
 impl DiskTimes {
-    pub(crate) fn is_hung(&self) -> bool {
+    pub(super) fn is_hung(&self) -> bool {
         self.waiting >= HUNG_AFTER
     }
 
-    pub(crate) fn is_in_slow_sync(&self) -> bool {
+    pub(super) fn is_in_slow_sync(&self) -> bool {
         self.waiting >= SLOW_SYNC
     }
 
@@ -118,7 +119,8 @@ impl StallDetector {
         self.excused_for = self.excused_for.saturating_sub(step);
         // The rate includes a sync only when that sync has ended.
         if self.slow_sync.is_some_and(|before| own.waiting < before) && own.is_busiest(peers) {
-            (self.excused_for, self.syncs.slow_for) = (STALLED_AFTER, None);
+            self.excused_for = STALLED_AFTER;
+            self.syncs.slow_for = None;
         }
         let is_slow = own.is_in_slow_sync() && most_peers(&DiskTimes::is_much_faster_than);
         self.slow_sync = is_slow.then_some(own.waiting);
@@ -145,20 +147,22 @@ impl StallDetector {
         self.rate.step(step, is_slow, RATE_RECOVERED_AFTER);
     }
 
-    /// Whether the disk currently syncs far more slowly than most other disks.
-    pub(crate) fn is_outlier(&self) -> bool {
+    /// Whether the disk currently syncs far more slowly than most other disks. This precedes the
+    /// verdict of [`StallDetector::health`] by several seconds.
+    pub(super) fn is_outlier(&self) -> bool {
         self.syncs.slow_for.is_some()
     }
 
-    pub(crate) fn has_slow_syncs(&self) -> bool {
-        self.syncs.is_stalled
-    }
-
-    pub(crate) fn has_low_rate(&self) -> bool {
-        self.rate.is_stalled
-    }
-
-    pub(crate) fn is_stalled(&self) -> bool {
-        self.has_slow_syncs() || self.has_low_rate()
+    /// The verdict on this broker's disk, whose current measurements are `own`.
+    pub(super) fn health(&self, own: &DiskTimes) -> DiskHealth {
+        if own.is_hung() {
+            DiskHealth::Hung
+        } else if self.syncs.is_stalled {
+            DiskHealth::SlowSyncs
+        } else if self.rate.is_stalled {
+            DiskHealth::LowRate
+        } else {
+            DiskHealth::Healthy
+        }
     }
 }

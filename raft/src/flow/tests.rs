@@ -98,6 +98,26 @@ async fn a_small_write_overtakes_large_writes_that_have_waited_together() {
     assert!(small.now_or_never().is_some());
 }
 
+#[tokio::test]
+async fn a_paused_window_holds_back_only_large_writes_of_new_entries_until_it_resumes() {
+    let window = window(ms(100));
+    let full = window.try_acquire(Some(MIB));
+    let mut large = Box::pin(window.acquire(Some(MIB / 2)));
+    let mut small = Box::pin(window.acquire(Some(100)));
+    assert!((&mut large).now_or_never().is_none());
+    assert!((&mut small).now_or_never().is_none());
+    window.set_paused(true);
+    drop(full);
+    assert!(small.now_or_never().is_some());
+    assert!(window.try_acquire(Some(100)).is_some());
+    assert!(window.try_acquire(None).is_none());
+    let backlog = window.acquire_for(None, window::Contents::Backlog);
+    assert!(backlog.now_or_never().is_some());
+    assert!((&mut large).now_or_never().is_none());
+    window.set_paused(false);
+    assert!(large.now_or_never().is_some());
+}
+
 /// The state of a disk after `at_ms` of continuous writes with this sync time.
 fn disk(sync_ms: u64, at_ms: u64) -> DiskTimes {
     DiskTimes {
@@ -107,13 +127,17 @@ fn disk(sync_ms: u64, at_ms: u64) -> DiskTimes {
     }
 }
 
+fn is_disk_stalled(detector: &StallDetector) -> bool {
+    detector.health(&DiskTimes::default()).is_stalled()
+}
+
 /// Returns whether the first of three disks is stalled after `for_ms`.
 fn run(detector: &mut StallDetector, syncs_ms: [u64; 3], for_ms: u64) -> bool {
     for at_ms in (100..=for_ms).step_by(100) {
         let [own, peers @ ..] = syncs_ms.map(|sync_ms| disk(sync_ms, at_ms));
         detector.step(TICK, &own, &peers.map(Some), Load::default());
     }
-    detector.is_stalled()
+    is_disk_stalled(detector)
 }
 
 #[test]
@@ -153,7 +177,7 @@ fn a_low_rate_stalls_a_disk_only_if_producers_wait_for_it_and_most_disks_are_muc
             for _ in 0..for_ms / 100 {
                 detector.step(TICK, &own, &peers.map(Some), load);
             }
-            detector.is_stalled()
+            is_disk_stalled(detector)
         };
     let detector = &mut StallDetector::default();
     assert!(!run(detector, [400, 6_000, 6_000], 100, false, 30_000));
@@ -182,7 +206,7 @@ fn a_low_rate_without_a_backlog_stalls_only_a_disk_with_a_much_higher_latency() 
         };
         let mut detector = StallDetector::default();
         (0..55).for_each(|_| detector.step(TICK, &own, &[Some(peer); 2], load));
-        assert_eq!(detector.is_stalled(), is_stalled);
+        assert_eq!(is_disk_stalled(&detector), is_stalled);
     }
 }
 
@@ -209,7 +233,7 @@ fn long_syncs_stall_a_disk_unless_its_load_explains_them() {
                 Load::default(),
             );
         }
-        assert_eq!(detector.is_stalled(), is_stalled, "{case}");
+        assert_eq!(is_disk_stalled(&detector), is_stalled, "{case}");
     }
 }
 
@@ -232,7 +256,7 @@ fn a_long_sync_of_many_bytes_is_no_outlier_until_it_is_overdue() {
         for at_ms in (100..=5_500).step_by(100) {
             detector.step(TICK, &disk(700, 2_100 + at_ms), &peers, load);
         }
-        assert!(detector.is_stalled(), "{mib} MiB");
+        assert!(is_disk_stalled(&detector), "{mib} MiB");
     }
 }
 
@@ -250,34 +274,7 @@ fn queued_bytes_do_not_excuse_a_disk_whose_small_writes_are_slow_too() {
         };
         detector.step(TICK, &own, &[Some(disk(20, at_ms)); 2], load);
     }
-    assert!(detector.is_stalled());
-}
-
-#[test]
-fn a_leader_with_late_appends_gets_a_share_of_a_disk_that_other_leaders_saturate() {
-    for (case, lag_ms, latency_ms, is_healthy, peers, appends) in [
-        ("in time", 0, 450, true, 2, 4),
-        ("late", 300, 450, true, 2, 24),
-        ("a longer queue", 300, 5_000, true, 2, 32),
-        ("many leaders", 300, 5_000, true, 15, 8),
-        ("a slow link", 300, 20, true, 2, 4),
-        ("a stalled disk", 300, 450, false, 2, 4),
-    ] {
-        let peer = PeerFlow::default();
-        let live = peer.window(Class::Live);
-        live.configure(Mode::Target(TICK), 64 * MIB);
-        (0..10).for_each(|_| live.try_acquire(Some(MIB)).unwrap().complete(ms(450)));
-        peer.pacer.sent(ms(lag_ms), MIB / 16);
-        let follower = DiskTimes {
-            latency: ms(latency_ms),
-            bytes_per_second: 10 * MIB as u64,
-            ..DiskTimes::default()
-        };
-        let disks = [DiskTimes::default(), follower];
-        peer.pacer.tick(TICK, live, disks, is_healthy, peers);
-        let credits = std::iter::from_fn(|| live.try_acquire(Some(MIB / 16)));
-        assert_eq!(Vec::from_iter(credits).len(), appends, "{case}");
-    }
+    assert!(is_disk_stalled(&detector));
 }
 
 /// Returns a node that has received `report` from peer 2.
@@ -309,6 +306,28 @@ fn a_peer_gets_its_granted_window_and_no_credit_while_down_or_hung() {
     report.disk = disk(60_000, 9_000);
     assert_eq!(credits(&node_with(&report.encode()), Class::Control), 0);
     assert_eq!(credits(&node_with(&[]), Class::Live), 32, "no reports");
+}
+
+#[test]
+fn the_health_of_a_peers_disk_follows_its_report() {
+    for (is_stalled, has_only_low_rate, waiting_ms, expected) in [
+        (false, false, 1_000, DiskHealth::Healthy),
+        (true, true, 1_000, DiskHealth::LowRate),
+        (true, false, 0, DiskHealth::Recovering),
+        (true, false, 1_000, DiskHealth::SlowSyncs),
+        (true, false, 9_000, DiskHealth::Hung),
+    ] {
+        let report = Report {
+            is_stalled,
+            has_only_low_rate,
+            disk: disk(60_000, waiting_ms),
+            ..Report::default()
+        };
+        let flow = node_with(&report.encode());
+        assert_eq!(flow.disk_health(2), expected);
+        flow.on_peer(2, None);
+        assert_eq!(flow.disk_health(2), DiskHealth::Healthy);
+    }
 }
 
 #[test]
@@ -403,7 +422,6 @@ async fn a_learner_that_becomes_a_voter_stops_waiting_for_the_throttle() {
         directory: 1,
     });
     let route = Arc::new(Route {
-        pacers: Arc::default(),
         flow: flow.clone(),
         peer: flow.peer(2),
         group: REPLICA.0,
@@ -425,78 +443,6 @@ async fn a_learner_that_becomes_a_voter_stops_waiting_for_the_throttle() {
     assert!(flow.throttles.has_waiters(REPLICA));
     route.voters.set(&[leader, target]);
     assert!(waiting.now_or_never().is_some());
-}
-
-#[tokio::test]
-async fn a_learner_paces_producers_unless_it_waits_for_its_throttle() {
-    for (rate, paces) in [(MIB as u64, false), (1 << 40, true)] {
-        let flow = node_with(&[]);
-        flow.throttles.set(throttle(Some(rate), None));
-        flow.throttles.admit(REPLICA, MIB).await.settle(MIB);
-        if paces {
-            tokio::time::sleep(ms(1)).await;
-        }
-        let route = Arc::new(Route {
-            pacers: Arc::default(),
-            flow: flow.clone(),
-            peer: flow.peer(2),
-            group: REPLICA.0,
-            target: ReplicaId {
-                broker: 2,
-                directory: 1,
-            },
-            voters: Arc::default(),
-            has_records: true,
-        });
-        let gate = Gate::new(route.clone(), 0);
-        let read = Read {
-            log: &MemoryDisk::new(Sync::Always).log(REPLICA.0).unwrap(),
-            from: 0,
-            to: 1,
-            is_committed: false,
-            appended_bytes: 0,
-        };
-        gate.charge(gate.admit(read).await, 100, ms(5_000)).await;
-        // The follower's window is saturated.
-        let live = window(TICK);
-        let first = live.acquire(Some(MIB)).await;
-        let mut waiting = [(); 4].map(|()| Box::pin(live.acquire(Some(MIB))));
-        assert!(waiting.iter_mut().all(|it| it.now_or_never().is_none()));
-        first.complete(TICK);
-        assert!(live.has_waiters());
-        let disks = Default::default();
-        route.peer.pacer.tick(ms(60_000), &live, disks, true, 2);
-        route.pacers.count_proposal(MIB);
-        route.peer.pacer.tick(ms(60_000), &live, disks, true, 2);
-        let mut large = Box::pin(route.pacers.wait(MIB));
-        assert_eq!((&mut large).now_or_never().is_none(), paces);
-        // Small proposals pass the waiting one, until they have used their share.
-        let passed = (0..100).map_while(|_| route.pacers.wait(MIB / 64).now_or_never());
-        let sizes = Vec::from_iter(passed.map(|it| it.bytes_max));
-        let unpaced = vec![usize::MAX; 100];
-        assert_eq!(sizes, if paces { vec![MIB / 64; 57] } else { unpaced });
-        drop(large);
-        // Producers do not wait while the window has free capacity.
-        drop(waiting);
-        route.peer.pacer.tick(ms(60_000), &live, disks, true, 2);
-        assert!(route.pacers.wait(MIB).now_or_never().is_some());
-        // A parked group has no streams. A voter then keeps its pace, until it is removed.
-        let entry_bytes = || {
-            let _waiting = [(); 4].map(|()| live.try_acquire(Some(MIB)));
-            let mut waiter = Box::pin(live.acquire(Some(MIB)));
-            assert!((&mut waiter).now_or_never().is_none());
-            route.peer.pacer.tick(ms(60_000), &live, disks, true, 2);
-            route.pacers.entry_bytes_max()
-        };
-        drop(gate);
-        assert_eq!(entry_bytes(), usize::MAX);
-        route.voters.set(&[route.target]);
-        drop(Gate::new(route.clone(), 0));
-        assert!(entry_bytes() < usize::MAX);
-        route.voters.set(&[]);
-        drop(Gate::new(route.clone(), 0));
-        assert_eq!(entry_bytes(), usize::MAX);
-    }
 }
 
 #[test]

@@ -136,14 +136,11 @@ impl Throttles {
 pub(crate) struct Tokens {
     buckets: Vec<Arc<Bucket>>,
     pub(crate) bytes: usize,
-    /// Whether the append had to wait for a rate.
-    pub(crate) is_throttled: bool,
 }
 
 impl Tokens {
     async fn take(buckets: Vec<Arc<Bucket>>, bytes_max: usize) -> Tokens {
         let (mut turns, mut bytes) = (Vec::new(), bytes_max as u64);
-        let is_throttled = buckets.iter().any(|it| it.paid_at().is_some());
         for bucket in &buckets {
             turns.push(bucket.ready().await);
             bytes = bytes.min(bucket.rate.div_ceil(APPENDS_PER_SECOND));
@@ -155,7 +152,6 @@ impl Tokens {
         Tokens {
             buckets,
             bytes: bytes as usize,
-            is_throttled,
         }
     }
 

@@ -7,6 +7,8 @@
 //!
 //! Waiting writes are admitted by self-clocked fair queueing. Groups of equal weight get equal
 //! shares of the bytes, so a small write overtakes the large writes of other groups.
+//!
+//! A *paused* window holds back the large writes of new entries (`super::headroom`).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -16,13 +18,13 @@ use drave_storage::Unpoisoned;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
-use crate::limits::{APPEND_BYTES_MAX, APPEND_BYTES_MIN};
+use crate::limits::{APPEND_BYTES_MAX, APPEND_BYTES_MIN, SMALL_WRITE_BYTES_MAX};
 use crate::planted_bugs;
 
-/// Pacing spreads a window over this fraction of a round trip, so that it never limits throughput.
-const PACE_SHARE: f64 = 0.85;
+/// Spacing spreads a window over this fraction of a round trip, so that it never limits throughput.
+const SPACING_SHARE: f64 = 0.85;
 /// The timer's resolution.
-const PAUSE_MIN: Duration = Duration::from_millis(1);
+const SLEEP_MIN: Duration = Duration::from_millis(1);
 /// Each round trip grows the limit by `bytes_min` divided by this, so competing windows converge.
 const GROWTH_DIVISOR: f64 = 8.0;
 
@@ -54,6 +56,35 @@ pub(crate) enum Mode {
     Closed,
 }
 
+/// What a write contains.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Contents {
+    /// Entries that are not committed yet.
+    New,
+    /// Committed entries that a follower lacks.
+    Backlog,
+    /// A backlog that stops its group's commits.
+    BlockingBacklog,
+}
+
+impl Contents {
+    /// The write's shares of a window. With one share, a blocked group would wait for an append of
+    /// every other group before each of its entries.
+    fn weight(self) -> u64 {
+        match self {
+            Contents::New | Contents::Backlog => 1,
+            Contents::BlockingBacklog => 4,
+        }
+    }
+}
+
+#[derive(Debug)]
+struct WaitingWrite {
+    bytes: usize,
+    contents: Contents,
+    admit: oneshot::Sender<Credit>,
+}
+
 /// The virtual finish time of a waiting write, and a number that makes the key unique.
 type Turn = (u64, u64);
 
@@ -62,8 +93,7 @@ struct State {
     shape: Shape,
     mode: Mode,
     limit: f64,
-    /// A minimum of the limit that changes with the load, unlike [`Shape::bytes_min`].
-    share_bytes: usize,
+    is_paused: bool,
     bytes_max: usize,
     bytes: usize,
     credits: usize,
@@ -73,20 +103,20 @@ struct State {
     oversize_bytes: usize,
     /// The smoothed write latency, capped at the target.
     latency: Duration,
-    /// When the next paced write is due.
-    paced_until: Instant,
+    /// When the next spaced write is due.
+    spaced_until: Instant,
     /// When a write last completed while other writes waited.
     advanced_at: Option<Instant>,
     /// The virtual time, which is at most the finish time of the last admitted waiter.
     clock: u64,
     turns: u64,
-    waiters: BTreeMap<Turn, (usize, oneshot::Sender<Credit>)>,
+    waiters: BTreeMap<Turn, WaitingWrite>,
 }
 
 impl State {
     fn limit(&self) -> usize {
         match self.mode {
-            Mode::Target(_) => (self.bytes_max).min(self.share_bytes.max(self.limit as usize)),
+            Mode::Target(_) => self.bytes_max.min(self.limit as usize),
             Mode::Open | Mode::Closed => self.bytes_max,
         }
     }
@@ -96,6 +126,27 @@ impl State {
             && (self.bytes < self.limit()
                 || self.credits < self.shape.credits_min
                 || planted_bugs::UNBOUNDED_QUEUES.is_planted())
+    }
+
+    /// Whether a write must wait for the end of a pause.
+    fn holds_back(&self, bytes: usize, contents: Contents) -> bool {
+        self.is_paused && contents == Contents::New && bytes > SMALL_WRITE_BYTES_MAX
+    }
+
+    /// Whether a write is admitted at once. This is fair, because other writes wait only while the
+    /// window is full or holds them back.
+    fn admits(&self, bytes: usize, contents: Contents) -> bool {
+        self.has_capacity() && !self.holds_back(bytes, contents)
+    }
+
+    /// Removes the first waiting write that may be admitted now.
+    fn pop_waiter(&mut self) -> Option<(Turn, WaitingWrite)> {
+        if !self.has_capacity() {
+            return None;
+        }
+        let mut waiters = self.waiters.iter();
+        let (&turn, _) = waiters.find(|(_, it)| !self.holds_back(it.bytes, it.contents))?;
+        self.waiters.remove_entry(&turn)
     }
 
     fn append_bytes(&self) -> usize {
@@ -114,7 +165,7 @@ impl State {
         };
         let (bytes_min, bytes) = (self.shape.bytes_min as f64, self.limit.min(bytes as f64));
         self.latency = (self.latency * 7 + latency.min(target)) / 8;
-        let may_grow = !self.waiters.is_empty()
+        let may_grow = (!self.waiters.is_empty() && !self.is_paused)
             || self.limit < self.shape.bytes_initial.max(2 * self.bytes) as f64;
         let growth = bytes_min / GROWTH_DIVISOR / self.limit;
         let change = match latency.div_duration_f64(target) {
@@ -138,14 +189,14 @@ impl Window {
             shape,
             mode: Mode::Open,
             limit: shape.bytes_initial as f64,
-            share_bytes: 0,
+            is_paused: false,
             bytes_max: shape.bytes_initial,
             bytes: 0,
             credits: 0,
             append_bytes_min: APPEND_BYTES_MIN,
             oversize_bytes: 0,
             latency: Duration::ZERO,
-            paced_until: Instant::now(),
+            spaced_until: Instant::now(),
             advanced_at: None,
             clock: 0,
             turns: 0,
@@ -169,18 +220,15 @@ impl Window {
         self.lock().append_bytes_min = bytes.clamp(APPEND_BYTES_MIN, APPEND_BYTES_MAX);
     }
 
-    pub(super) fn set_share_bytes(&self, bytes: usize) {
-        self.lock().share_bytes = bytes;
+    pub(super) fn set_paused(self: &Arc<Self>, is_paused: bool) {
+        let mut state = self.lock();
+        state.is_paused = is_paused;
+        self.admit_waiters(state);
     }
 
     /// The suggested size of an append.
     pub(crate) fn append_bytes(&self) -> usize {
         self.lock().append_bytes()
-    }
-
-    pub(crate) fn free_bytes(&self) -> usize {
-        let state = self.lock();
-        state.limit().saturating_sub(state.bytes)
     }
 
     pub(crate) fn has_waiters(&self) -> bool {
@@ -202,31 +250,37 @@ impl Window {
     pub(crate) fn try_acquire(self: &Arc<Self>, bytes: Option<usize>) -> Option<Credit> {
         let mut state = self.lock();
         let bytes = bytes.unwrap_or_else(|| state.expected_bytes());
-        // The window is always full while writes are waiting.
-        state.has_capacity().then(|| self.issue(&mut state, bytes))
+        state
+            .admits(bytes, Contents::New)
+            .then(|| self.issue(&mut state, bytes))
+    }
+
+    /// Waits for a credit for new entries.
+    pub(crate) async fn acquire(self: &Arc<Self>, bytes: Option<usize>) -> Credit {
+        self.acquire_for(bytes, Contents::New).await
     }
 
     /// Waits for a credit.
-    pub(crate) async fn acquire(self: &Arc<Self>, bytes: Option<usize>) -> Credit {
-        self.acquire_weighted(bytes, 1).await
-    }
-
-    /// Waits for a credit, with `weight` times the share of other groups.
-    pub(crate) async fn acquire_weighted(
+    pub(crate) async fn acquire_for(
         self: &Arc<Self>,
         bytes: Option<usize>,
-        weight: u64,
+        contents: Contents,
     ) -> Credit {
         let (_waiter, admitted) = {
             let mut state = self.lock();
             let bytes = bytes.unwrap_or_else(|| state.expected_bytes());
-            if state.has_capacity() {
+            if state.admits(bytes, contents) {
                 return self.issue(&mut state, bytes);
             }
             state.turns += 1;
-            let turn = (state.clock + bytes as u64 / weight, state.turns);
-            let (sender, admitted) = oneshot::channel();
-            state.waiters.insert(turn, (bytes, sender));
+            let turn = (state.clock + bytes as u64 / contents.weight(), state.turns);
+            let (admit, admitted) = oneshot::channel();
+            let write = WaitingWrite {
+                bytes,
+                contents,
+                admit,
+            };
+            state.waiters.insert(turn, write);
             (Waiter(self, turn), admitted)
         };
         admitted.await.expect("only an admission removes a waiter")
@@ -245,13 +299,11 @@ impl Window {
 
     fn admit_waiters(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
         let mut admitted = Vec::new();
-        while state.has_capacity()
-            && let Some(((finish, _), (bytes, waiter))) = state.waiters.pop_first()
-        {
+        while let Some(((finish, _), write)) = state.pop_waiter() {
             // If the waiters share the admitted bytes, the clock stays before their finish times.
             let others = state.waiters.len() as u64 * u64::from(state.shape.favors_small);
-            state.clock += (finish - state.clock).div_ceil(others + 1);
-            admitted.push((waiter, self.issue(&mut state, bytes)));
+            state.clock += finish.saturating_sub(state.clock).div_ceil(others + 1);
+            admitted.push((write.admit, self.issue(&mut state, write.bytes)));
         }
         // Unlock first, because dropping the credit of a cancelled waiter takes the lock.
         drop(state);
@@ -285,10 +337,6 @@ impl Credit {
         self.append_bytes
     }
 
-    pub(crate) fn limit_append_bytes(&mut self, bytes_max: usize) {
-        self.append_bytes = self.append_bytes.min(bytes_max);
-    }
-
     /// Replaces the estimated size with the actual size.
     pub(crate) fn resize(&mut self, bytes: usize) {
         if bytes == self.bytes {
@@ -303,17 +351,17 @@ impl Credit {
 
     /// Spreads the window's writes over a round trip. One sync acknowledges many writes, so they
     /// would otherwise travel as a burst that alternately floods and starves the disk.
-    pub(crate) async fn pace(&self) {
+    pub(crate) async fn wait_for_spacing(&self) {
         let now = Instant::now();
         let due = {
             let mut state = self.window.lock();
             let share = self.bytes as f64 / state.limit().max(state.bytes).max(1) as f64;
-            let due = state.paced_until.max(now);
-            state.paced_until = due + state.latency.mul_f64(share * PACE_SHARE);
+            let due = state.spaced_until.max(now);
+            state.spaced_until = due + state.latency.mul_f64(share * SPACING_SHARE);
             due
         };
-        if due > now + PAUSE_MIN {
-            sleep_until(due - PAUSE_MIN).await;
+        if due > now + SLEEP_MIN {
+            sleep_until(due - SLEEP_MIN).await;
         }
     }
 

@@ -95,7 +95,7 @@ impl NodeInner {
         self.leaders.learn(leader, &leaderships.groups);
         // openraft reports no change while it is parked, cannot store the new term, or does not
         // reach the new leader.
-        let is_stalled = self.flow.is_stalled(self.replica.broker);
+        let is_stalled = self.flow.disk_health(self.replica.broker).is_stalled();
         for (id, term) in &leaderships.groups {
             let Some(group) = self.group(GroupId(*id)) else {
                 continue;

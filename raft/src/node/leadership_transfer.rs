@@ -167,7 +167,7 @@ pub(crate) async fn stepped_down(group: &ReplicaInner) {
 pub(crate) fn is_avoided(node: &NodeInner, group: &ReplicaInner, broker: u32) -> bool {
     let voters = group.network.voters.load();
     let mut on_broker = voters.iter().filter(|it| it.broker == broker);
-    node.flow.is_stalled(broker)
+    node.flow.disk_health(broker).is_stalled()
         || (group.purged_by_owner && node.disk_states.lacks_space(broker))
         || on_broker.any(|voter| group.is_cut_off(*voter, &voters))
 }
@@ -189,7 +189,7 @@ fn successor_if(
     let with_space = group.successor(has_space);
     with_space
         .filter(|it| is_ready(*it))
-        .or_else(|| group.successor(|it| is_alive(it) && !node.flow.is_stalled(it.broker)))
+        .or_else(|| group.successor(|it| is_alive(it) && node.flow.is_healthy(it.broker)))
         .or_else(|| group.successor(is_alive))
 }
 

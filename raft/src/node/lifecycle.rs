@@ -186,7 +186,6 @@ async fn open(
         streams: Streams::default(),
         replay: Replay::default(),
         voters: Arc::default(),
-        pacers: Arc::default(),
         votes: Votes::default(),
         lifecycle: lifecycle.clone(),
         resyncs: inner.resyncs.clone(),

@@ -18,6 +18,7 @@ use tracing::warn;
 
 use crate::blocking;
 use crate::flow::Flow;
+use crate::flow::health::DiskHealth;
 use crate::flow::throttle::Throttle;
 use crate::limits::PURGES_QUEUED_MAX;
 use crate::log::activity::Selection;
@@ -519,7 +520,9 @@ impl RaftNode {
     pub fn avoids_leadership_on(&self, group: GroupId, broker: u32) -> bool {
         match self.inner.group(group) {
             Some(group) => is_avoided(&self.inner, &group, broker),
-            None => self.inner.disk_states.lacks_space(broker) || self.is_disk_stalled(broker),
+            None => {
+                self.inner.disk_states.lacks_space(broker) || self.disk_health(broker).is_stalled()
+            }
         }
     }
 
@@ -549,24 +552,28 @@ impl RaftNode {
         self.inner.parking.bytes()
     }
 
-    /// The duration of the current or last sync, while this node's disk is hung or syncs far more
-    /// slowly than the disks of most peers.
+    /// The health of this node's disk, or of a live peer's disk.
+    pub fn disk_health(&self, broker: u32) -> DiskHealth {
+        self.inner.flow.disk_health(broker)
+    }
+
+    /// The duration of the current or last sync, while this node's disk
+    /// [delays writes](DiskHealth::delays_writes).
     pub fn disk_stall(&self) -> Option<Duration> {
-        let flow = &self.inner.flow;
-        flow.has_slow_syncs(self.inner.replica.broker)
-            .then(|| flow.disk.times().sync)
+        let health = self.disk_health(self.inner.replica.broker);
+        health
+            .delays_writes()
+            .then(|| self.inner.flow.disk.times().sync)
     }
 
-    /// The bytes per second that this node's disk writes, while that is too little for its
-    /// producers and far less than the disks of most peers write.
-    pub fn slow_disk_rate(&self) -> Option<u64> {
-        let flow = &self.inner.flow;
-        (flow.has_low_rate()).then(|| flow.disk.times().bytes_per_second)
+    /// The bytes that this node's disk has recently written per second of its busy time.
+    pub fn disk_bytes_per_second(&self) -> u64 {
+        self.inner.flow.disk.times().bytes_per_second
     }
 
-    /// Whether a live broker reports that its disk is stalled.
-    pub fn is_disk_stalled(&self, broker: u32) -> bool {
-        self.inner.flow.is_stalled(broker)
+    /// The total time for which this node has paused producers, so that followers could catch up.
+    pub fn catch_up_pause_time(&self) -> Duration {
+        self.inner.flow.paused_time()
     }
 
     /// Registers the handler of a service for [`RaftNode::call`].

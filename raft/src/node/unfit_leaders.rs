@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use drave_primitives::CollectTree;
 use tracing::{error, info, warn};
 
 use crate::node::leadership_transfer::{successor, transfer_leadership};
@@ -26,7 +27,7 @@ pub(crate) async fn run_unfit_leaders(node: Arc<NodeInner>, store: PathBuf) {
     let mut changes = node.flow.watch_stalled();
     let mut before = BTreeSet::new();
     loop {
-        let stalled = changes.borrow_and_update().clone();
+        let stalled: BTreeSet<u32> = changes.borrow_and_update().keys().copied().collect_tree();
         for &broker in stalled.symmetric_difference(&before) {
             match (broker == here, stalled.contains(&broker)) {
                 (true, true) => error!(
@@ -59,7 +60,8 @@ async fn relieve(node: &Arc<NodeInner>, overdue: &BTreeSet<u32>) {
         let announced = node.leaders.get(group.id).map(|it| it.leader.replica);
         let mut leaders = raft.leader.iter().chain(&announced);
         let is_cut_off = |it: &ReplicaId| group.is_cut_off(*it, &raft.voters);
-        if raft.leads && (node.flow.is_stalled(node.replica.broker) || is_cut_off(&group.replica)) {
+        let is_stalled = node.flow.disk_health(node.replica.broker).is_stalled();
+        if raft.leads && (is_stalled || is_cut_off(&group.replica)) {
             group.step(Event::Changed);
             // Skip a parked leader, which could not be parked again. The other voters elect a
             // successor.

@@ -13,6 +13,7 @@ use drave_storage::GroupId;
 use futures_util::{StreamExt, stream};
 use rand::seq::SliceRandom;
 
+use crate::flow::health::DiskHealth;
 use crate::limits::BACKGROUND_WAKES_MAX;
 use crate::node::state::NodeInner;
 use crate::replication::messages::AppendReply;
@@ -39,13 +40,13 @@ pub(crate) async fn resend_commits(node: &Arc<NodeInner>) {
         else {
             continue;
         };
-        if node.flow.is_blocked(broker) {
+        if node.flow.disk_health(broker).delays_writes() {
             node.resyncs.unacknowledged().insert((id, broker));
         } else if group.raft.instance.is_parked() {
             parked.entry(broker).or_default().push((id, follower));
         } else if group.raft.view().voters.contains(&follower) {
             node.resyncs.unacknowledged().insert((id, broker));
-            if !node.flow.disk.times().is_hung() {
+            if node.flow.disk_health(node.replica.broker) != DiskHealth::Hung {
                 group.raft.resend_commit().await;
             }
         }

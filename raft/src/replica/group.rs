@@ -77,8 +77,8 @@ impl<M: StateMachine> Group<M> {
         network.flow.queue_advanced_at(&network.voters.load())
     }
 
-    /// Waits for the followers' pace, and for credit to write about `bytes` of records to this
-    /// node's disk. Fails if the leadership changes meanwhile.
+    /// Waits for credit to write about `bytes` of records to this node's disk. Fails if the
+    /// leadership changes meanwhile.
     pub async fn admit(&self, bytes: usize) -> Result<Credit, ProposeError> {
         let inner = &self.replica.inner;
         let term = self.ready_term();
@@ -91,16 +91,9 @@ impl<M: StateMachine> Group<M> {
                 }
             }
         };
-        let admitted = async {
-            let network = &inner.network;
-            let turns = network.pacers.wait(bytes).await;
-            let mut credit = network.flow.admit_proposal(bytes).await;
-            credit.limit_append_bytes(network.pacers.entry_bytes_max().min(turns.bytes_max));
-            credit
-        };
         tokio::select! {
             biased;
-            credit = admitted => {
+            credit = inner.network.flow.admit_proposal(bytes) => {
                 let is_same = term.is_none() || self.ready_term() == term;
                 is_same.then_some(credit).ok_or_else(|| inner.not_leader())
             }
@@ -155,7 +148,6 @@ impl<M: StateMachine> Group<M> {
         }
         if credit.is_some() {
             inner.network.flow.count_proposal(payload.len());
-            inner.network.pacers.count_proposal(payload.len());
         }
         // Registered before the quorum is checked, so that no loss in between is missed.
         let lost_quorum = Box::pin(inner.leadership.lost_quorum());

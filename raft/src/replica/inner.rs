@@ -151,7 +151,7 @@ impl ReplicaInner {
             flow.is_much_faster(voter.broker, replica.broker)
                 && self.transport.is_replica_alive(**voter)
         });
-        flow.is_stalled(replica.broker) && faster.count() > voters.len() / 2
+        flow.disk_health(replica.broker).is_stalled() && faster.count() > voters.len() / 2
             || self.is_cut_off(replica, voters)
     }
 
@@ -161,7 +161,9 @@ impl ReplicaInner {
         let (transport, flow) = (&self.transport, &self.network.flow);
         let can_commit = |leader: ReplicaId| {
             let stores = |it: &&ReplicaId| {
-                transport.reaches(leader, **it) && !flow.is_stalled_for(it.broker, leader.broker)
+                transport.reaches(leader, **it)
+                    && !flow.disk_health(it.broker).is_stalled()
+                    && !flow.has_witnessed_stall(leader.broker, it.broker)
             };
             voters.iter().filter(stores).count() > voters.len() / 2
         };
@@ -266,7 +268,8 @@ impl ReplicaInner {
     /// Whether the replica's broker is alive, and its disk completes syncs in time.
     pub(crate) fn can_store(&self, replica: ReplicaId) -> bool {
         let flow = &self.network.flow;
-        self.transport.is_replica_alive(replica) && !flow.is_blocked(replica.broker)
+        self.transport.is_replica_alive(replica)
+            && !flow.disk_health(replica.broker).delays_writes()
     }
 
     /// Sets the order in which the replicas stand for election, the preferred leader first.

@@ -50,6 +50,8 @@ pub(crate) struct Links {
 struct State {
     /// The links by sender and receiver.
     links: BTreeMap<(usize, usize), Link>,
+    /// The senders whose links all share one network interface.
+    interfaces: BTreeMap<usize, Link>,
     /// All connections opened so far, indexed by connection id.
     connections: Vec<Connection>,
     loss_percent: u64,
@@ -85,6 +87,12 @@ impl Links {
         for ends in (0..self.nodes.shape.nodes).flat_map(|it| [(node, it), (it, node)]) {
             links.entry(ends).or_default().bytes_per_second = Some(bytes_per_second);
         }
+    }
+
+    /// Limits what a node sends to all other nodes together.
+    pub(crate) fn limit_interface(&self, node: usize, bytes_per_second: u64) {
+        let interfaces = &mut self.state().interfaces;
+        interfaces.entry(node).or_default().bytes_per_second = Some(bytes_per_second);
     }
 
     pub(crate) fn set_loss_percent(&self, percent: u64) {
@@ -132,7 +140,11 @@ impl Links {
     fn reserve(&self, ends: (usize, usize), bytes: usize) -> Duration {
         let mut state = self.state();
         let is_lost = state.loss_percent > 0 && self.nodes.random(0..100) < state.loss_percent;
-        let link = state.links.entry(ends).or_default();
+        let state = &mut *state;
+        let link = match state.interfaces.get_mut(&ends.0) {
+            Some(interface) => interface,
+            None => state.links.entry(ends).or_default(),
+        };
         let rate = link.bytes_per_second.unwrap_or(BYTES_PER_SECOND);
         let start_us = link.busy_until_us.max(now_ms() * 1_000);
         link.busy_until_us = start_us + bytes as u64 * 1_000_000 / rate;

@@ -74,7 +74,7 @@ impl Metadata {
         self.controller().is_some_and(|controller| {
             // If the controller's disk is stalled too, no broker has newer metadata.
             let is_stalled =
-                self.raft.disk_stall().is_some() && !self.raft.is_disk_stalled(controller);
+                self.raft.disk_stall().is_some() && !self.raft.disk_health(controller).is_stalled();
             self.raft.is_alive(controller) && !is_stalled
         })
     }

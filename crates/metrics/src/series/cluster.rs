@@ -33,6 +33,11 @@ pub(super) const SERIES: &[Series] = &[
         "Times that this broker became the leader of a Raft group.",
         |now| one(Value::Counter(now.leaderships_won)),
     ),
+    counter(
+        "catch_up_pause_seconds",
+        "Time for which this broker paused saturating producers, so that a follower could catch up.",
+        |now| one(Value::Seconds(now.catch_up_pause_seconds)),
+    ),
     gauge(
         "metadata_age_seconds",
         "Time since this broker last received a controller's changes; 0 while it does, absent \

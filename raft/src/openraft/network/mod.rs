@@ -39,7 +39,6 @@ use openraft::{OptionalSend, RaftNetworkFactory};
 use crate::codec;
 use crate::flow::Flow;
 use crate::flow::gate::{Route, Voters};
-use crate::flow::pace::Pacers;
 use crate::limits::{
     SNAPSHOT_INSTALL_BYTES_PER_SECOND_MIN, SNAPSHOT_PIECE_BYTES, SNAPSHOT_PIECES_IN_FLIGHT_MAX,
 };
@@ -78,7 +77,6 @@ pub(crate) struct Network {
     pub(crate) streams: Streams,
     pub(crate) replay: Replay,
     pub(crate) voters: Arc<Voters>,
-    pub(crate) pacers: Arc<Pacers>,
     pub(crate) votes: Votes,
     pub(crate) lifecycle: Lifecycle,
     pub(crate) resyncs: Arc<Resyncs>,
@@ -95,7 +93,6 @@ impl Network {
                 group: self.group,
                 target,
                 voters: self.voters.clone(),
-                pacers: self.pacers.clone(),
                 has_records: self.has_records,
             }),
             purpose,

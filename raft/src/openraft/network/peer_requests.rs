@@ -21,6 +21,7 @@ use tokio::time::{Instant, Sleep, sleep, timeout};
 use tracing::{debug, warn};
 
 use crate::codec;
+use crate::flow::health::DiskHealth;
 use crate::limits::{APPENDS_IN_RAFT_MAX, APPENDS_QUEUED_MAX, REQUESTED_GROUPS_MAX};
 use crate::node::leadership_transfer::ATTEMPT;
 use crate::node::state::NodeInner;
@@ -251,7 +252,9 @@ async fn on_vote(group: Arc<ReplicaInner>, message: Message, reply: ReplySender)
     if header.to != group.replica.directory {
         return;
     }
-    if message.kind == kind::PRE_VOTE && group.network.flow.disk.times().is_hung() {
+    if message.kind == kind::PRE_VOTE
+        && group.network.flow.disk_health(group.replica.broker) == DiskHealth::Hung
+    {
         // Ignore the pre-vote, because the hung disk could not store the vote that follows.
         return;
     }
@@ -423,7 +426,9 @@ impl Inbound for Receiver {
             }
             return;
         };
-        if group.raft.instance.is_parked() && node.flow.disk.times().is_hung() {
+        if group.raft.instance.is_parked()
+            && node.flow.disk_health(node.replica.broker) == DiskHealth::Hung
+        {
             // A woken replica could store nothing, and could not be parked again.
             return;
         }

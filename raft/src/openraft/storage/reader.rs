@@ -56,6 +56,17 @@ impl LogStorage {
         }
     }
 
+    /// Waits until the entry at `index` is committed while new entries are paused. The entry is
+    /// then part of the backlog, for which the pause makes room.
+    async fn committed_during_pause(&self, index: u64) {
+        loop {
+            self.flow.pausing.notified().await;
+            if index < self.head().committed_end {
+                return;
+            }
+        }
+    }
+
     /// Like [`LogStorage::read`], but first waits at `gate` for the follower's flow control credit.
     async fn read_through(&self, gate: &Gate, from: u64, to: u64) -> io::Result<Vec<LogEntry>> {
         loop {
@@ -69,7 +80,12 @@ impl LogStorage {
                     appended_bytes: head.appended_bytes,
                 }
             };
-            let admitted = gate.admit(read).await;
+            let is_new = !read.is_committed;
+            let admitted = tokio::select! {
+                biased;
+                admitted = gate.admit(read) => admitted,
+                () = self.committed_during_pause(from), if is_new => continue,
+            };
             let read = self.try_read(from, to, admitted.bytes_max).await?;
             let bytes = read.iter().flatten().map(LogEntry::weight).sum();
             gate.charge(admitted, bytes, self.lag(from)).await;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Error, Result, bail, ensure};
+use anyhow::{Context, Error, Result, bail, ensure};
 use drave_storage::LogStore;
 use futures_util::future::BoxFuture;
 use kafka_protocol::messages::BrokerId;
@@ -17,7 +17,7 @@ use tracing::{debug, info};
 
 use super::load::{self, BULK, Load, Profile, Topic};
 use crate::admin::{self, BROKER_RESOURCE};
-use crate::client::Client;
+use crate::client::{Client, metadata_request};
 use crate::cluster::{Cluster, TopicPartition};
 use crate::disk::Traffic;
 use crate::faults::Faults;
@@ -52,6 +52,16 @@ pub(super) const SETUP_MS_MAX: u64 = 60_000;
 const STEP_MS: u64 = 10;
 /// The task queue's capacity, which exceeds the connections that a scenario starts at once.
 const TASKS_QUEUED_MAX: usize = 1024;
+
+/// What limits the rate of a node.
+#[derive(Clone, Copy)]
+pub(super) enum Bottleneck {
+    Disk,
+    /// Each link from and to the node has the rate.
+    Link,
+    /// The links from the node share the rate.
+    Interface,
+}
 
 pub(super) struct Lab {
     run: Run<'static>,
@@ -365,6 +375,16 @@ impl Lab {
         }
     }
 
+    pub(super) fn limit(&self, bottleneck: Bottleneck, nodes: &[usize], bytes_per_second: u64) {
+        for &node in nodes {
+            match bottleneck {
+                Bottleneck::Disk => self.limit_disks(&[node], bytes_per_second),
+                Bottleneck::Link => self.links.limit(node, bytes_per_second),
+                Bottleneck::Interface => self.links.limit_interface(node, bytes_per_second),
+            }
+        }
+    }
+
     pub(super) fn set_sync_ms(&self, nodes: &[usize], from: u64, to: u64) {
         info!(target: "simulation", ?nodes, from, to, "sync latency");
         for node in nodes {
@@ -395,6 +415,22 @@ impl Lab {
 
     pub(super) fn leader_epoch(&self, place: TopicPartition) -> Option<i32> {
         self.leaders[&place].last().map(|(epoch, _)| *epoch)
+    }
+
+    /// Whether Kafka's tools would allow a restart.
+    pub(super) fn is_isr_full(&mut self, topic: Topic) -> Result<bool> {
+        let [response] = self.call(0, 12, metadata_request(topic.name))?;
+        let partitions = &response.context("no response")?.topics[0].partitions;
+        Ok(partitions
+            .iter()
+            .all(|it| it.isr_nodes.len() == it.replica_nodes.len()))
+    }
+
+    /// Runs for `ms`. Returns the acknowledged bytes per second.
+    pub(super) fn measure_rate(&mut self, load: &Load, ms: u64) -> Result<u64> {
+        let before = load.acknowledged_bytes();
+        self.run_for(ms)?;
+        Ok((load.acknowledged_bytes() - before) as u64 * 1_000 / ms)
     }
 
     /// The node that most brokers know as the controller.

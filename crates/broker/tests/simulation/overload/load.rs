@@ -55,6 +55,23 @@ pub(super) const BULK: Profile = Profile {
     pause_ms: 0,
 };
 
+/// Producers that saturate any disk or link, with batches of 256 kB in production.
+pub(super) const SATURATING: Profile = Profile {
+    record_bytes: 4_000,
+    ..BULK
+};
+
+impl Profile {
+    /// One connection that sends at most this rate.
+    pub(super) fn limited_to(bytes_per_second: u64) -> Profile {
+        Profile {
+            connections: 1,
+            pause_ms: SATURATING.record_bytes as u64 * 1_000 / bytes_per_second,
+            ..SATURATING
+        }
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Responses {
     /// The time of each partition's last acknowledgement.

@@ -9,6 +9,7 @@ mod distance;
 mod expiry;
 mod failover;
 mod lab;
+mod lagging;
 mod load;
 mod planned;
 mod recovery;
@@ -17,8 +18,7 @@ mod staleness;
 mod timers;
 
 use self::connectivity::Direction::{Inbound, Outbound};
-use self::lab::{EVERY_ORDER, Lab, NODES};
-use self::recovery::Bottleneck;
+use self::lab::{Bottleneck, EVERY_ORDER, Lab, NODES};
 use self::staleness::Cause;
 use crate::disk::InjectedBug;
 use crate::links::LinkFault::{NoDials, NoLargePackets};
@@ -81,13 +81,24 @@ scenarios! {
     30 records_with_expired_timestamps_stay_until_the_next_retention_check: timers::backfill();
     31 many_partitions_fail_over_within_3_s_at_2_ms_rtt: distance::failover(300, 2, 3_000);
     32 many_partitions_fail_over_within_10_s_at_300_ms_rtt: distance::failover(1_000, 300, 10_000);
-    33 a_rolling_restart_with_uneven_disks_pauses_one_partition_for_2_s: planned::rolling_restart(&[&NODES], 1);
-    34 a_rolling_restart_with_uneven_disks_pauses_12_partitions_for_2_s: planned::rolling_restart(&[&NODES], 12);
+    33 a_rolling_restart_with_uneven_disks_pauses_one_partition_for_2_s: planned::uneven_restart(&[&NODES], 1);
+    34 a_rolling_restart_with_uneven_disks_pauses_12_partitions_for_2_s: planned::uneven_restart(&[&NODES], 12);
     35 a_full_isr_survives_a_crash_beside_a_much_slower_disk: planned::crash_with_full_isr();
     36 the_log_start_offset_moves_in_steps: timers::retention_steps();
-    37 a_rolling_restart_with_uneven_disks_pauses_spread_leaders_for_2_s: planned::rolling_restart(EVERY_ORDER, 2);
+    37 a_rolling_restart_with_uneven_disks_pauses_spread_leaders_for_2_s: planned::uneven_restart(EVERY_ORDER, 2);
     38 retries_leave_80_percent_of_the_disks_for_new_records: failover::retried_burst();
     39 a_mass_expiry_of_transactional_ids_delays_no_abort: expiry::abort_during_expiry();
+    40 producers_get_the_majoritys_rate_beside_a_slow_disk: lagging::saturating_load(Bottleneck::Disk);
+    41 producers_get_the_majoritys_rate_beside_a_slow_link: lagging::saturating_load(Bottleneck::Link);
+    42 a_slow_link_does_not_limit_a_rising_load: lagging::rising_load();
+    43 a_reassignment_to_a_slow_link_does_not_slow_producers: lagging::new_replica(Bottleneck::Link);
+    44 a_reassignment_to_a_slow_disk_does_not_slow_producers: lagging::new_replica(Bottleneck::Disk);
+    45 a_restarted_broker_catches_up_with_one_leader_on_equal_disks: planned::equal_restart(Bottleneck::Disk, &[&NODES], 1);
+    46 a_restarted_broker_catches_up_with_spread_leaders_on_equal_disks: planned::equal_restart(Bottleneck::Disk, EVERY_ORDER, 2);
+    47 a_restarted_broker_catches_up_with_one_leader_on_equal_links: planned::equal_restart(Bottleneck::Link, &[&NODES], 12);
+    48 a_restarted_broker_catches_up_with_spread_leaders_on_equal_links: planned::equal_restart(Bottleneck::Link, EVERY_ORDER, 2);
+    49 a_restarted_broker_catches_up_on_equal_network_interfaces: planned::equal_restart(Bottleneck::Interface, EVERY_ORDER, 2);
+    50 catching_up_costs_saturating_producers_at_most_a_quarter: planned::cost_of_headroom();
     100 a_leader_that_reaches_no_majority_is_replaced: connectivity::leader_without_quorum();
     101 a_connected_majority_commits_whatever_the_other_links_do: connectivity::arbitrary();
     102 a_client_hastens_an_election_through_any_broker: staleness::wanted_election();
@@ -156,8 +167,7 @@ fn the_scenarios_find_each_planted_bug() {
             "reaches_no_majority",
             "committed nothing",
         ),
-        ("outrun-followers", "pauses_one_partition", "left the ISR"),
-        ("outrun-followers", "a_long_move", "did not finish"),
+        ("leave-no-headroom", "at_most_a_quarter", "did not finish"),
         ("expire-a-step-early", "moves_in_steps", "too early"),
         ("ignore-slow-disks", "a_throttled_disk", "other leaders"),
         (

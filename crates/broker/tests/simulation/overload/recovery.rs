@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 
-use super::lab::{Lab, NODES, QUEUED_BYTES_MAX, SETUP_MS_MAX, SLOW_BYTES_PER_SECOND};
+use super::lab::{Bottleneck, Lab, NODES, QUEUED_BYTES_MAX, SETUP_MS_MAX, SLOW_BYTES_PER_SECOND};
 use super::load::{BULK, LIGHT, Profile, Topic};
 
 const LEADER: usize = 0;
@@ -68,12 +68,6 @@ pub(super) fn catch_up(lab: &mut Lab) -> Result<()> {
     Ok(())
 }
 
-#[derive(Clone, Copy)]
-pub(super) enum Bottleneck {
-    Disk,
-    Link,
-}
-
 /// Adds a replica to a broker that also hosts a replica of a partition being produced to.
 pub(super) fn reassignment(
     lab: &mut Lab,
@@ -93,10 +87,7 @@ pub(super) fn reassignment(
     let moved = lab.create("moved", &[&[LEADER], &[LEADER]], &[])?;
     lab.fill(moved, 4 * BYTES_PER_SECOND as usize, 2_000)?;
     lab.set_round_trip_ms(round_trip_ms);
-    match bottleneck {
-        Bottleneck::Disk => lab.limit_disks(&[LAGGING], BYTES_PER_SECOND),
-        Bottleneck::Link => lab.links.limit(LAGGING, BYTES_PER_SECOND),
-    }
+    lab.limit(bottleneck, &[LAGGING], BYTES_PER_SECOND);
     let trickle = lab.produce(
         trickle,
         Profile {
@@ -122,7 +113,7 @@ pub(super) fn reassignment(
     let bytes = match bottleneck {
         // The replica also writes checkpoints, which are frequent in a simulation.
         Bottleneck::Disk => (lab.traffic(LAGGING).synced_bytes - synced_before) as u64,
-        Bottleneck::Link => total * 3 / 4,
+        Bottleneck::Link | Bottleneck::Interface => total * 3 / 4,
     };
     let percent = bytes * 1_000 / ms.max(1) * 100 / BYTES_PER_SECOND;
     let p99_ms = trickle.take_latency_ms(99);

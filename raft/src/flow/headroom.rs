@@ -1,0 +1,215 @@
+//! [`Headroom`]: lets a follower catch up although producers saturate brokers of its own speed.
+//!
+//! A follower that is exactly as fast as the majority never shortens its backlog while producers
+//! use all of that speed. Its leader therefore pauses the large writes of new entries to
+//! saturated disks and links, for a fixed share of the time. That share bounds the cost for
+//! producers, whatever the follower does.
+//!
+//! There is no pause unless it lets the follower catch up: a slower follower stays behind, and a
+//! faster one needs no help. Producers that leave capacity wait for no window, so they notice
+//! nothing.
+//!
+//! Leaders share disks and links, so they all pause at the same time. Otherwise each would use the
+//! capacity that another one leaves.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use tracing::debug;
+
+use crate::limits::CAUGHT_UP_LAG;
+
+/// Each period begins with a decision, and then with the pause.
+const PERIOD: Duration = Duration::from_secs(2);
+/// A pause is several times as long as the queues that are written at its start.
+const PAUSE: Duration = Duration::from_millis(500);
+/// The share of their rate that producers keep with the pauses.
+const PAUSED_RATE: f64 = 0.8;
+/// The pauses help a follower whose rate is in this range, relative to the paused producers.
+const HELPED_RATES: Range<f64> = 1.0..1.5;
+
+/// The appends to the voters of one broker.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Traffic {
+    pub(super) sent_bytes: usize,
+    /// The bytes that producers have added to the same logs.
+    pub(super) appended_bytes: usize,
+    /// The longest time since the commit of a sent entry.
+    pub(super) lag: Duration,
+}
+
+/// One step of the window for new records to a healthy broker. This node is such a broker too.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sample {
+    pub(super) broker: u32,
+    /// Whether writes wait for the window.
+    pub(super) is_full: bool,
+    pub(super) traffic: Traffic,
+}
+
+/// The recent samples of one broker. Each period weighs half as much as the next one.
+#[derive(Debug, Default)]
+struct History {
+    full_steps: f64,
+    steps: f64,
+    sent_bytes: f64,
+    /// The bytes that producers have appended, or would have appended with the pauses.
+    paused_appended_bytes: f64,
+    /// The longest lag in the current period.
+    lag: Duration,
+}
+
+impl History {
+    fn add(&mut self, sample: &Sample, has_pause: bool) {
+        let share = if has_pause { 1.0 } else { PAUSED_RATE };
+        self.steps += 1.0;
+        self.full_steps += f64::from(sample.is_full);
+        self.sent_bytes += sample.traffic.sent_bytes as f64;
+        self.paused_appended_bytes += sample.traffic.appended_bytes as f64 * share;
+        self.lag = self.lag.max(sample.traffic.lag);
+    }
+
+    fn end_period(&mut self) {
+        self.full_steps /= 2.0;
+        self.steps /= 2.0;
+        self.sent_bytes /= 2.0;
+        self.paused_appended_bytes /= 2.0;
+        self.lag = Duration::ZERO;
+    }
+
+    fn is_saturated(&self) -> bool {
+        2.0 * self.full_steps > self.steps
+    }
+
+    /// Help begins before the follower has to leave the ISR.
+    fn needs_headroom(&self) -> bool {
+        let rate = self.sent_bytes / self.paused_appended_bytes;
+        self.lag > CAUGHT_UP_LAG / 2 && HELPED_RATES.contains(&rate)
+    }
+}
+
+/// Decides which windows for new records are paused. Time advances in explicit steps.
+#[derive(Debug, Default)]
+pub(super) struct Headroom {
+    histories: BTreeMap<u32, History>,
+    /// The number of the current period, on the shared clock.
+    period: u128,
+    /// The brokers whose windows have a pause in the current period.
+    yielding: Vec<u32>,
+    is_pause: bool,
+    paused_time: Duration,
+}
+
+impl Headroom {
+    /// `clock` is the same on all brokers. A broker without a sample is forgotten.
+    pub(super) fn step(&mut self, step: Duration, clock: Duration, samples: &[Sample]) {
+        self.histories
+            .retain(|broker, _| samples.iter().any(|it| it.broker == *broker));
+        for sample in samples {
+            let history = self.histories.entry(sample.broker).or_default();
+            history.add(sample, !self.yielding.is_empty());
+        }
+        if self.is_pause {
+            self.paused_time += step;
+        }
+        let period = clock.as_millis() / PERIOD.as_millis();
+        if period != self.period {
+            self.period = period;
+            self.yielding = self.choose_yielding();
+            self.histories.values_mut().for_each(History::end_period);
+        }
+        let is_due = clock.as_millis() % PERIOD.as_millis() < PAUSE.as_millis();
+        // A pause lasts for whole steps, so long steps would exceed its share of the time.
+        self.is_pause = is_due && step <= PAUSE && !samples.is_empty() && !self.yielding.is_empty();
+    }
+
+    /// A follower's own saturation is no reason for a pause, because producers do not wait for it.
+    fn choose_yielding(&self) -> Vec<u32> {
+        let saturated = self.histories.iter().filter(|(_, it)| it.is_saturated());
+        let saturated = Vec::from_iter(saturated.map(|(broker, _)| *broker));
+        let is_helpful = self.histories.iter().any(|(broker, history)| {
+            history.needs_headroom() && saturated.iter().any(|other| other != broker)
+        });
+        debug!(is_helpful, histories = ?self.histories, "considered a pause for lagging followers");
+        if is_helpful { saturated } else { Vec::new() }
+    }
+
+    /// Whether any window is paused.
+    pub(super) fn is_pause(&self) -> bool {
+        self.is_pause
+    }
+
+    /// Whether the window for new records to this broker is paused.
+    pub(super) fn pauses(&self, broker: u32) -> bool {
+        self.is_pause && self.yielding.contains(&broker)
+    }
+
+    /// The total time in which any window was paused.
+    pub(super) fn paused_time(&self) -> Duration {
+        self.paused_time
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const STEP: Duration = Duration::from_millis(100);
+    const LEADER: u32 = 1;
+    const LAGGING: u32 = 3;
+
+    /// Runs a minute in which the follower is far behind. Producers offer `load`, the majority can
+    /// write 100, and the follower `follower_rate`. Returns the paused seconds.
+    fn paused_seconds(load: usize, follower_rate: usize, step: Duration) -> u64 {
+        let mut headroom = Headroom::default();
+        let mut paused_for = Duration::ZERO;
+        for number in 0..Duration::from_secs(60).div_duration_f64(step) as u32 {
+            // The first step of a pause writes the queue.
+            let appended_bytes = if paused_for > STEP { 0 } else { load.min(100) };
+            let leader = Sample {
+                broker: LEADER,
+                is_full: load >= 100,
+                traffic: Traffic::default(),
+            };
+            let lagging = Sample {
+                broker: LAGGING,
+                is_full: true,
+                traffic: Traffic {
+                    sent_bytes: follower_rate,
+                    appended_bytes,
+                    lag: Duration::MAX,
+                },
+            };
+            headroom.step(step, step * number, &[leader, lagging]);
+            paused_for = (paused_for + step) * u32::from(headroom.pauses(LEADER));
+        }
+        headroom.paused_time().as_secs()
+    }
+
+    #[test]
+    fn saturating_producers_pause_a_quarter_of_the_time_for_a_follower_of_the_same_speed() {
+        for follower_rate in [90, 100, 110] {
+            assert_eq!(paused_seconds(200, follower_rate, STEP), 14);
+        }
+    }
+
+    #[test]
+    fn nothing_pauses_for_a_follower_that_is_too_slow_or_needs_no_help() {
+        for follower_rate in [0, 10, 75, 130, 1_000] {
+            assert_eq!(paused_seconds(200, follower_rate, STEP), 0);
+        }
+    }
+
+    #[test]
+    fn producers_that_leave_capacity_never_pause() {
+        for follower_rate in [40, 50, 60] {
+            assert_eq!(paused_seconds(50, follower_rate, STEP), 0);
+        }
+    }
+
+    #[test]
+    fn steps_that_are_longer_than_a_pause_cause_no_pause() {
+        assert_eq!(paused_seconds(200, 100, PERIOD), 0);
+    }
+}
