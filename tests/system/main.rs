@@ -50,6 +50,7 @@ mod interfaces;
 mod java_members;
 mod kafka_streams;
 mod lag;
+mod lagging_broker;
 mod listeners;
 mod listings;
 mod local_cluster;

@@ -16,6 +16,7 @@ pub(crate) struct Problems {
     /// Why producers are refused.
     pub(crate) refusals: Vec<String>,
     pub(crate) single_points_of_failure: Vec<String>,
+    /// Replicas that do not catch up unaided: stalled followers, or this broker's own replicas.
     pub(crate) stalled_replicas: Vec<String>,
     /// Problems that leave the cluster healthy, so that they block no rolling restart.
     pub(crate) warnings: Vec<String>,
@@ -25,12 +26,23 @@ pub(crate) struct Problems {
 
 impl Problems {
     pub(crate) fn of(broker: &Broker) -> Problems {
+        let mut stalled_replicas = broker.metadata.stalled_replicas();
+        let mut catching_up = Vec::new();
+        if let Some(estimate) = broker.metadata.catch_up_estimate() {
+            let line = estimate.describe(broker.config.node_id, &broker.metadata.image());
+            if estimate.cannot_keep_up() {
+                stalled_replicas.push(line);
+            } else {
+                catching_up.push(line);
+            }
+        }
         Problems {
             disk_stall: disk_stall(broker),
             refusals: broker.partitions.refusal_reasons(),
             single_points_of_failure: broker.metadata.single_points_of_failure(),
-            stalled_replicas: broker.metadata.stalled_replicas(),
+            stalled_replicas,
             warnings: [
+                catching_up,
                 warnings(broker),
                 broker.mirrors.warnings(),
                 Vec::from_iter(broker.metadata.unreplicated_after_growth()),

@@ -24,13 +24,13 @@ pub struct Health {
     pub brokers_alive: Vec<u32>,
     /// Brokers that this broker considers dead.
     pub brokers_dead: Vec<u32>,
-    /// Single points of failure, and stalled replicas in the groups that this broker leads. Neither
-    /// affects `ready`.
+    /// Single points of failure, stalled replicas in the groups that this broker leads, and why
+    /// this broker cannot keep up. None of them affects `ready`.
     pub degraded: Vec<String>,
     /// Reasons why producers are refused, such as a full disk. They do not affect `ready`.
     pub refuses_records: Vec<String>,
-    /// Nearly full state budgets, a growing cleaner backlog and stopped mirrors. They do not affect
-    /// `ready`.
+    /// The time until this broker has caught up, nearly full state budgets, a growing cleaner
+    /// backlog and stopped mirrors. They do not affect `ready`.
     pub warnings: Vec<String>,
     /// Why the broker is not ready.
     pub reasons: Vec<String>,

@@ -15,7 +15,7 @@ use drave_groups::{Groups, GroupsConfig, offset_expiry};
 use drave_kafka_server::Options;
 use drave_kafka_server::listener::{Access, Server};
 use drave_metadata::audit_topic;
-use drave_metadata::broker::follower_lag;
+use drave_metadata::broker::{catch_up, follower_lag};
 use drave_metadata::state::image::Endpoint;
 use drave_metadata::{Metadata, PersistClusterId};
 use drave_mirror::Mirroring;
@@ -157,6 +157,7 @@ pub(crate) async fn assemble(
         tokio::spawn(registry.follow()),
         tokio::spawn(offset_expiry::run(groups.clone(), metadata.clone())),
         tokio::spawn(follower_lag::run(metadata.clone(), lag_ms_max)),
+        tokio::spawn(catch_up::sampler::run(metadata.clone())),
     ];
     if let Some(provider) = &token_provider {
         tasks.push(tokio::spawn(provider.watch(raft.retries().clone())));

@@ -142,6 +142,7 @@ pub struct Metadata {
     catch_ups: broker::confirmation::CatchUps,
     in_sync: broker::in_sync::InSync,
     stalls: broker::stalls::Stalls,
+    backlog: broker::catch_up::OwnBacklog,
     stopping: broker::stopping::Stopping,
     tasks: Mutex<Vec<JoinHandle<()>>>,
 }
@@ -181,6 +182,7 @@ impl Metadata {
             catch_ups: broker::confirmation::CatchUps::default(),
             in_sync: broker::in_sync::InSync::default(),
             stalls: broker::stalls::Stalls::default(),
+            backlog: broker::catch_up::OwnBacklog::default(),
             stopping: broker::stopping::Stopping::default(),
             tasks: Mutex::default(),
         });
@@ -191,6 +193,7 @@ impl Metadata {
         broker::broker_discovery::serve(&metadata);
         broker::redundancy::serve(&metadata);
         broker::in_sync::serve(&metadata);
+        broker::catch_up::serve(&metadata);
         broker::lost_topics::serve(&metadata, &store);
         broker::recovered_groups::serve(&metadata);
         let never_blocks = store.never_blocks();

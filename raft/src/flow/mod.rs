@@ -12,6 +12,7 @@
 //! No proposal waits for a follower's window, so producers get the rate of the fastest majority.
 //! [`headroom`] describes the one bounded exception.
 
+pub(crate) mod bottleneck;
 pub(crate) mod disk;
 pub(crate) mod gate;
 mod headroom;

@@ -235,6 +235,12 @@ impl Window {
         !self.lock().waiters.is_empty()
     }
 
+    /// The smoothed write latency, if any write is in flight.
+    pub(super) fn latency_in_flight(&self) -> Option<Duration> {
+        let state = self.lock();
+        (state.credits > 0).then_some(state.latency)
+    }
+
     /// When a write last completed while other writes waited.
     pub(crate) fn advanced_at(&self) -> Option<Instant> {
         self.lock().advanced_at

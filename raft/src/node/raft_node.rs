@@ -18,6 +18,7 @@ use tracing::warn;
 
 use crate::blocking;
 use crate::flow::Flow;
+use crate::flow::bottleneck::Bottleneck;
 use crate::flow::health::DiskHealth;
 use crate::flow::throttle::Throttle;
 use crate::limits::PURGES_QUEUED_MAX;
@@ -529,6 +530,16 @@ impl RaftNode {
     /// Sets the replication throttle for catching-up replicas of the groups that this node leads.
     pub fn set_throttle(&self, throttle: Throttle) {
         self.inner.flow.throttles.set(throttle);
+    }
+
+    /// Whether appends wait for a throttle that applies to the group's replica on `broker`.
+    pub fn is_throttled(&self, group: GroupId, broker: u32) -> bool {
+        self.inner.flow.throttles.has_waiters((group, broker))
+    }
+
+    /// What currently limits the replicas on `broker` that are behind and not throttled.
+    pub fn bottleneck(&self, broker: u32) -> Bottleneck {
+        self.inner.flow.bottleneck(broker)
     }
 
     /// Waits until the replication throttle allows `bytes` of side data for a group's learner.

@@ -1,5 +1,6 @@
 //! One replica of one group: its leadership state and its public operations.
 
+pub(crate) mod backlog;
 mod caught_up;
 pub(crate) mod group;
 pub(crate) mod handle;

@@ -87,6 +87,9 @@ pub fn health_of(overview: &Overview) -> (Health, Vec<String>) {
             }
         });
     }
+    // The cause precedes its effect, because the doctor's advice is the first reason.
+    let stalled = overview.stalled_replicas.iter().cloned();
+    found.extend(stalled.map(|reason| (Health::Degraded, reason)));
     if overview.under_replicated > 0 {
         let partitions = count(overview.partitions, "partition");
         let reason = format!(
@@ -102,12 +105,8 @@ pub fn health_of(overview: &Overview) -> (Health, Vec<String>) {
         );
         found.push((Health::Degraded, reason));
     }
-    let stalled = overview
-        .stalled_replicas
-        .iter()
-        .chain(&overview.faults)
-        .cloned();
-    found.extend(stalled.map(|reason| (Health::Degraded, reason)));
+    let faults = overview.faults.iter().cloned();
+    found.extend(faults.map(|reason| (Health::Degraded, reason)));
     if overview.catching_up() > 0 {
         let replicas = count(overview.catching_up(), "replica");
         found.push((Health::Degraded, format!("{replicas} catching up")));

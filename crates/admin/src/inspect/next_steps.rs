@@ -34,16 +34,19 @@ pub fn of(overview: &Overview) -> Vec<String> {
         )),
         None if lacks_majority => steps.push(
             "Leaders are being elected. If this takes more than a few seconds, run `drave doctor` \
-             to find unreachable brokers.".to_owned(),
+             to find unreachable brokers."
+                .to_owned(),
         ),
         None if !overview.stalled_replicas.is_empty() => steps.push(
-            "Replicas are stalled. Check the disk, the network and the log of their broker. Do not \
-             stop another broker in the meantime."
+            "Replicas are stalled or cannot keep up. Apply the remedy that `drave cluster health` \
+             names, or check the disk, the network and the log of their broker. Do not stop \
+             another broker in the meantime."
                 .to_owned(),
         ),
         None if is_behind => steps.push(
             "Replicas are catching up automatically. Do not stop a broker until they are in \
-             sync.".to_owned(),
+             sync."
+                .to_owned(),
         ),
         None => {}
     }

@@ -75,11 +75,12 @@ pub struct Overview {
     /// Single points of failure, each with its remedy; `None` if unknown.
     pub weak_points: Option<Vec<String>>,
     /// Replicas that make no progress, as their leaders report them: one sentence for each pair of
-    /// leader and follower brokers.
+    /// leader and follower brokers. Also one sentence for each broker that cannot keep up.
     pub stalled_replicas: Vec<String>,
     /// Disk faults and background tasks that keep failing, one sentence each.
     pub faults: Vec<String>,
-    /// Nearly full state budgets, growing cleaner backlogs and stopped mirrors, one sentence each.
+    /// Brokers that are catching up, nearly full state budgets, growing cleaner backlogs and
+    /// stopped mirrors, one sentence each.
     pub warnings: Vec<String>,
     /// Balancer goals that are unmet for lack of disk space or brokers, one sentence each.
     pub not_enough_capacity: Vec<String>,

@@ -26,7 +26,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::Metadata;
 use crate::broker::in_sync::{Findings, IsrPublisher};
-use crate::broker::stalls::{self, Follower, StallDetector};
+use crate::broker::stalls::{Follower, StallDetector};
 use crate::state::image::{Image, METADATA_GROUP};
 
 /// Checks per `replica.lag.time.max.ms`, so that lag is detected at most 10% late.
@@ -177,7 +177,6 @@ pub async fn run(metadata: Arc<Metadata>, lag_max: Duration) {
         groups.add(won);
         let checked = followers.check(&metadata, &image, nodes, groups, lag_max);
         stalls.check(&metadata, checked.incomplete);
-        stalls::set_overtaken(&metadata, checked.overtaken);
         let nodes = &followers.nodes;
         let is_catching_up = |(_, replica): &(u64, ReplicaId)| process_of(nodes, replica).is_some();
         next = Instant::now()
@@ -226,8 +225,6 @@ struct Checked {
     out_of_sync: BTreeSet<(u64, ReplicaId)>,
     /// Live followers that lack entries, with the ends of their logs.
     incomplete: Vec<(Follower, u64)>,
-    /// Live followers that needed purged entries, and have not caught up since.
-    overtaken: Vec<Follower>,
 }
 
 /// Followers of the groups that this broker leads, as of the last check.
@@ -276,8 +273,6 @@ impl Followers {
             checked.lagging.extend(new_voters.map(|it| (id.0, *it)));
             let unproven = group.followers_behind_election().into_iter();
             checked.out_of_sync.extend(unproven.map(|it| (id.0, it)));
-            let overtaken = group.overtaken_followers().into_iter();
-            checked.overtaken.extend(overtaken.map(|it| (id, it)));
             let end = |last: Option<u64>| last.map_or(0, |index| index + 1);
             let followers = (status.matched.iter()).filter(|(it, _)| *it != group.replica());
             for (replica, stored) in followers {

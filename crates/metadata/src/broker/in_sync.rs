@@ -37,9 +37,12 @@ pub(crate) struct Findings {
 }
 
 impl Findings {
-    fn has_in_sync(&self, group: GroupId, replica: ReplicaId) -> bool {
+    fn is_live(&self, replica: ReplicaId) -> bool {
         self.nodes.iter().any(|node| replica.is_on(*node))
-            && !self.out_of_sync.contains(&(group.0, replica))
+    }
+
+    fn has_in_sync(&self, group: GroupId, replica: ReplicaId) -> bool {
+        self.is_live(replica) && !self.out_of_sync.contains(&(group.0, replica))
     }
 }
 
@@ -96,6 +99,15 @@ impl InSync {
     /// not responded to its new leader yet is out of sync, but does not lag.
     pub(crate) fn lags(&self, group: GroupId, replica: ReplicaId) -> bool {
         self.lagging.load().contains(&(group.0, replica))
+    }
+
+    /// The out-of-sync replicas on live brokers, in the groups that this broker leads.
+    pub(super) fn live_out_of_sync(&self) -> BTreeSet<(GroupId, ReplicaId)> {
+        let findings = self.here.load();
+        let all = findings.out_of_sync.iter();
+        let live = all.filter(|(_, replica)| findings.is_live(*replica));
+        live.map(|(group, replica)| (GroupId(*group), *replica))
+            .collect_tree()
     }
 
     pub(super) fn set_lagging(&self, lagging: BTreeSet<(u64, ReplicaId)>) {

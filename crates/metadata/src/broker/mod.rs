@@ -3,6 +3,7 @@
 
 pub(crate) mod bootstrap;
 pub(crate) mod broker_discovery;
+pub mod catch_up;
 pub(crate) mod client;
 pub mod confirmation;
 pub(crate) mod enforcement;

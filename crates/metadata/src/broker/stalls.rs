@@ -2,8 +2,8 @@
 //! 1 minute, or for twice `replica.lag.time.max.ms` if that is shorter.
 //!
 //! A stalled replica is not expected to recover unaided, so the leader's broker reports it in its
-//! log, in `/health` and in `drave cluster status`. The same applies to a replica that makes
-//! progress, but so slowly that retention has overtaken it.
+//! log, in `/health` and in `drave cluster status`. [`crate::broker::catch_up`] reports the
+//! replicas that make progress, but too slowly.
 //!
 //! The task in [`crate::broker::follower_lag`] owns the [`StallDetector`]. It passes in
 //! the followers of every group that this broker leads: partitions, coordinators and the metadata
@@ -25,7 +25,7 @@ use crate::state::image::Image;
 /// `replica.lag.time.max.ms` if that is shorter.
 const STALLED_AFTER: Duration = Duration::from_secs(60);
 /// Maximum number of groups listed in one report.
-const NAMES_MAX: usize = 5;
+pub(super) const NAMES_MAX: usize = 5;
 
 /// A group and one of its followers.
 pub(super) type Follower = (GroupId, ReplicaId);
@@ -45,8 +45,6 @@ type ByBroker = BTreeMap<u32, Stalled>;
 #[derive(Default)]
 pub(crate) struct Stalls {
     stalled: ArcSwap<ByBroker>,
-    /// The sorted groups of the overtaken replicas, by broker id.
-    overtaken: ArcSwap<BTreeMap<u32, Vec<GroupId>>>,
 }
 
 /// Tracks when each lagging follower last stored an entry.
@@ -97,7 +95,7 @@ impl StallDetector {
                 warn!(
                     broker,
                     replicas = now.groups.len(),
-                    groups = names(&metadata.image(), &now.groups),
+                    groups = names(&metadata.image(), &now.groups, now.groups.len()),
                     seconds = now.since.elapsed().as_secs(),
                     "replicas are stalled: check the disk, the network and the log of that broker"
                 );
@@ -113,55 +111,29 @@ impl StallDetector {
     }
 }
 
-/// Publishes the followers that retention has overtaken, and logs each newly affected broker.
-pub(super) fn set_overtaken(metadata: &Metadata, mut followers: Vec<Follower>) {
-    followers.sort();
-    let mut overtaken = BTreeMap::<u32, Vec<GroupId>>::new();
-    for (group, replica) in followers {
-        overtaken.entry(replica.broker).or_default().push(group);
-    }
-    let before = metadata.stalls.overtaken.load_full();
-    for (broker, groups) in overtaken.iter().filter(|(it, _)| !before.contains_key(it)) {
-        warn!(
-            broker,
-            groups = names(&metadata.image(), groups),
-            "replicas cannot keep up with retention: check the replication throttle, and the disk \
-             and the network of that broker"
-        );
-    }
-    metadata.stalls.overtaken.store(Arc::new(overtaken));
-}
-
-fn names(image: &Image, groups: &[GroupId]) -> String {
+/// Names the first few of `total` groups. `groups` may omit the others.
+pub(super) fn names(image: &Image, groups: &[GroupId], total: usize) -> String {
     let named = groups.iter().take(NAMES_MAX);
     let mut names: Vec<String> = named.map(|group| image.describe(*group)).collect();
-    if groups.len() > NAMES_MAX {
-        names.push(format!("and {} more", groups.len() - NAMES_MAX));
+    if total > names.len() {
+        names.push(format!("and {} more", total - names.len()));
     }
     names.join(", ")
 }
 
 impl Metadata {
-    /// Returns messages, by broker, about followers that are stalled or have fallen behind
-    /// retention. Covers only the groups that this broker leads.
+    /// Returns messages, by broker, about followers that are stalled. Covers only the groups that
+    /// this broker leads.
     pub fn stalled_replicas(&self) -> Vec<String> {
         let (image, stalls) = (self.image(), self.stalls.stalled.load());
         let sentence = |(broker, stalled): (&u32, &Stalled)| {
             format!(
                 "replicas on broker {broker} have made no progress for {} s: {}",
                 stalled.since.elapsed().as_secs(),
-                names(&image, &stalled.groups)
+                names(&image, &stalled.groups, stalled.groups.len())
             )
         };
-        let overtaken = self.stalls.overtaken.load();
-        let overtaken = overtaken.iter().map(|(broker, groups)| {
-            format!(
-                "replicas on broker {broker} cannot keep up, so retention deletes records before \
-                 they are copied: {}",
-                names(&image, groups)
-            )
-        });
-        stalls.iter().map(sentence).chain(overtaken).collect()
+        stalls.iter().map(sentence).collect()
     }
 }
 
