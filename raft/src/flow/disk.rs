@@ -39,6 +39,12 @@ pub(crate) struct DiskTimes {
     pub(crate) bytes_per_second: u64,
 }
 
+impl DiskTimes {
+    pub(super) fn has_backlog(&self) -> bool {
+        self.latency >= 2 * self.unloaded + BACKLOG_LATENCY
+    }
+}
+
 /// Moving sums of the written bytes and of the time that they took.
 struct Rate {
     bytes: f64,

@@ -111,8 +111,6 @@ pub(crate) struct Admitted {
 struct State {
     /// [`Read::appended_bytes`] of the last read.
     appended_bytes: Option<u64>,
-    /// The bytes that producers have appended since the last [`Gate::charge`].
-    unreported_bytes: usize,
     /// Committed bytes that may be sent as live traffic. The stream earns 1.5 times what producers
     /// append, so a replica catches up even while the lower classes get only their minimum share.
     allowance_bytes: usize,
@@ -226,7 +224,6 @@ impl Gate {
             let mut state = self.lock();
             let before = state.appended_bytes.replace(read.appended_bytes);
             let appended = before.map_or(0, |before| read.appended_bytes - before) as usize;
-            state.unreported_bytes += appended;
             state.allowance_bytes =
                 LIVE_ALLOWANCE_BYTES_MAX.min(state.allowance_bytes + appended + appended / 2);
             state.allowance_bytes
@@ -252,11 +249,10 @@ impl Gate {
         if admitted.class.is_spaced() {
             Box::pin(admitted.credit.wait_for_spacing()).await;
         }
-        let mut state = self.lock();
-        let appended_bytes = std::mem::take(&mut state.unreported_bytes);
         if admitted.class != Class::Control && !self.route.is_learner() {
-            self.route.peer.record_append(bytes, appended_bytes, lag);
+            self.route.peer.record_append(bytes, lag);
         }
+        let mut state = self.lock();
         if admitted.class == Class::Live {
             state.allowance_bytes = state.allowance_bytes.saturating_sub(bytes);
         }

@@ -9,8 +9,8 @@
 //! faster one needs no help. Producers that leave capacity wait for no window, so they notice
 //! nothing.
 //!
-//! Leaders share disks and links, so they all pause at the same time. Otherwise each would use the
-//! capacity that another one leaves.
+//! Leaders share disks and links, so all leaders of the follower pause, and at the same time.
+//! Otherwise each would use the capacity that another one leaves.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -24,19 +24,22 @@ use crate::limits::CAUGHT_UP_LAG;
 const PERIOD: Duration = Duration::from_secs(2);
 /// A pause is several times as long as the queues that are written at its start.
 const PAUSE: Duration = Duration::from_millis(500);
-/// The share of their rate that producers keep with the pauses.
-const PAUSED_RATE: f64 = 0.8;
-/// The pauses help a follower whose rate is in this range, relative to the paused producers.
-const HELPED_RATES: Range<f64> = 1.0..1.5;
+/// Producers keep at most this share of their rate with the pauses.
+const PAUSED_RATE: f64 = 0.85;
+/// The pauses help a follower whose rate is in this range, relative to the paused producers. The
+/// range includes 1, the rate of a follower that is behind only for other leaders.
+const HELPED_RATES: Range<f64> = 0.95..1.5;
+/// Help begins at this lag, before the follower has to leave the ISR.
+pub(super) const HEADROOM_LAG: Duration = CAUGHT_UP_LAG.checked_div(2).expect("a divisor");
 
 /// The appends to the voters of one broker.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Traffic {
     pub(super) sent_bytes: usize,
     /// The bytes that producers have added to the same logs.
-    pub(super) appended_bytes: usize,
-    /// The longest time since the commit of a sent entry.
-    pub(super) lag: Duration,
+    pub(super) proposed_bytes: usize,
+    /// Whether an append exceeded [`HEADROOM_LAG`], or the broker is catching up with any leader.
+    pub(super) is_behind: bool,
 }
 
 /// One step of the window for new records to a healthy broker. This node is such a broker too.
@@ -54,10 +57,10 @@ struct History {
     full_steps: f64,
     steps: f64,
     sent_bytes: f64,
-    /// The bytes that producers have appended, or would have appended with the pauses.
-    paused_appended_bytes: f64,
-    /// The longest lag in the current period.
-    lag: Duration,
+    /// The bytes that producers have added, or would have added with the pauses.
+    paused_proposed_bytes: f64,
+    /// Whether the broker was behind in the current period.
+    is_behind: bool,
 }
 
 impl History {
@@ -66,26 +69,25 @@ impl History {
         self.steps += 1.0;
         self.full_steps += f64::from(sample.is_full);
         self.sent_bytes += sample.traffic.sent_bytes as f64;
-        self.paused_appended_bytes += sample.traffic.appended_bytes as f64 * share;
-        self.lag = self.lag.max(sample.traffic.lag);
+        self.paused_proposed_bytes += sample.traffic.proposed_bytes as f64 * share;
+        self.is_behind |= sample.traffic.is_behind;
     }
 
     fn end_period(&mut self) {
         self.full_steps /= 2.0;
         self.steps /= 2.0;
         self.sent_bytes /= 2.0;
-        self.paused_appended_bytes /= 2.0;
-        self.lag = Duration::ZERO;
+        self.paused_proposed_bytes /= 2.0;
+        self.is_behind = false;
     }
 
     fn is_saturated(&self) -> bool {
         2.0 * self.full_steps > self.steps
     }
 
-    /// Help begins before the follower has to leave the ISR.
     fn needs_headroom(&self) -> bool {
-        let rate = self.sent_bytes / self.paused_appended_bytes;
-        self.lag > CAUGHT_UP_LAG / 2 && HELPED_RATES.contains(&rate)
+        let rate = self.sent_bytes / self.paused_proposed_bytes;
+        self.is_behind && HELPED_RATES.contains(&rate)
     }
 }
 
@@ -166,7 +168,7 @@ mod tests {
         let mut paused_for = Duration::ZERO;
         for number in 0..Duration::from_secs(60).div_duration_f64(step) as u32 {
             // The first step of a pause writes the queue.
-            let appended_bytes = if paused_for > STEP { 0 } else { load.min(100) };
+            let proposed_bytes = if paused_for > STEP { 0 } else { load.min(100) };
             let leader = Sample {
                 broker: LEADER,
                 is_full: load >= 100,
@@ -177,8 +179,8 @@ mod tests {
                 is_full: true,
                 traffic: Traffic {
                     sent_bytes: follower_rate,
-                    appended_bytes,
-                    lag: Duration::MAX,
+                    proposed_bytes,
+                    is_behind: true,
                 },
             };
             headroom.step(step, step * number, &[leader, lagging]);
@@ -196,7 +198,7 @@ mod tests {
 
     #[test]
     fn nothing_pauses_for_a_follower_that_is_too_slow_or_needs_no_help() {
-        for follower_rate in [0, 10, 75, 130, 1_000] {
+        for follower_rate in [0, 10, 75, 140, 1_000] {
             assert_eq!(paused_seconds(200, follower_rate, STEP), 0);
         }
     }

@@ -165,9 +165,13 @@ impl Flow {
         healthy.filter_map(advanced_at).max()
     }
 
-    /// Counts a proposal with records toward the produce rate.
-    pub(crate) fn count_proposal(&self, bytes: usize) {
+    /// Counts a proposal with records toward the produce rate, and toward the load of `voters`.
+    pub(crate) fn count_proposal(&self, bytes: usize, voters: &[ReplicaId]) {
         self.proposed_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let peers = self.peers.read().unpoisoned();
+        for peer in voters.iter().filter_map(|it| peers.get(&it.broker)) {
+            peer.record_proposal(bytes);
+        }
     }
 
     /// Runs a blocking log read, subject to the node's limit on concurrent reads.
@@ -189,6 +193,13 @@ impl Flow {
     fn has_own_producers(&self) -> bool {
         let proposed_at = self.state.lock().unpoisoned().proposed_at;
         proposed_at.is_some_and(|at| at.elapsed() < PRODUCERS_ACTIVE)
+    }
+
+    /// Whether any leader reports that it is sending a backlog to this broker.
+    fn is_catching_up(&self) -> bool {
+        let peers = self.peers.read().unpoisoned();
+        let mut reports = peers.values().filter_map(|peer| peer.report());
+        reports.any(|it| it.sends_backlog)
     }
 
     /// The payload of a heartbeat to `broker`.
@@ -213,6 +224,8 @@ impl Flow {
             has_only_low_rate: health == DiskHealth::LowRate,
             has_producers: self.has_own_producers(),
             is_stopping: self.is_stopping.load(Ordering::Relaxed),
+            sends_backlog: self.peer(broker).is_catching_up(),
+            is_catching_up: self.is_catching_up(),
             produce_rate,
             stalled_peers,
         };
@@ -296,7 +309,7 @@ impl Flow {
         self.window_bytes.store(window_bytes, Ordering::Relaxed);
         self.proposals.configure(mode, 2 * window_bytes);
         for peer in peers.values() {
-            peer.configure(window_bytes, state.produce_rate as u64);
+            peer.configure(window_bytes, state.produce_rate as u64, peers.len() as u32);
         }
     }
 

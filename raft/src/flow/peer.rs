@@ -7,7 +7,7 @@ use std::time::Duration;
 use drave_storage::Unpoisoned;
 use tokio::time::Instant;
 
-use super::headroom::Traffic;
+use super::headroom::{HEADROOM_LAG, Traffic};
 use super::health::DiskHealth;
 use super::report::Report;
 use super::stall::GAP_MAX;
@@ -20,6 +20,13 @@ const ROUND_TRIP_SAMPLES: usize = 5;
 const UNREPORTED_LATENCY: Duration = Duration::from_millis(200);
 /// The target queueing time of live traffic.
 const LIVE_QUEUEING: Duration = Duration::from_millis(100);
+
+/// An append is late if its first entry was committed this long ago.
+const LATE_AFTER: Duration = Duration::from_millis(250);
+/// A leader keeps its share of the peer's disk for this long after a late append.
+const SHARE_HOLD: Duration = Duration::from_secs(2);
+/// The shares of all leaders together add at most this time to the queue of a disk.
+const SHARES_MAX: Duration = Duration::from_millis(750);
 
 /// The traffic class of an append, in descending order of priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,6 +111,8 @@ struct State {
     slow_sync_at: Option<Duration>,
     /// When a voter on the peer was last sent entries that it needs to catch up.
     catching_up_at: Option<Instant>,
+    /// When a voter on the peer was last sent a late append.
+    late_at: Option<Instant>,
     traffic: Traffic,
 }
 
@@ -142,21 +151,29 @@ impl PeerFlow {
         self.windows.iter().any(|window| window.has_waiters())
     }
 
-    /// Records an append to a voter, whose first entry was committed `lag` ago. Producers have added
-    /// `appended_bytes` to that log since its previous append.
-    pub(super) fn record_append(&self, bytes: usize, appended_bytes: usize, lag: Duration) {
+    /// Records a proposal to a group that has a voter on the peer.
+    pub(super) fn record_proposal(&self, bytes: usize) {
+        self.lock().traffic.proposed_bytes += bytes;
+    }
+
+    /// Records an append to a voter, whose first entry was committed `lag` ago.
+    pub(super) fn record_append(&self, bytes: usize, lag: Duration) {
         let mut state = self.lock();
         state.traffic.sent_bytes += bytes;
-        state.traffic.appended_bytes += appended_bytes;
-        state.traffic.lag = state.traffic.lag.max(lag);
+        state.traffic.is_behind |= lag > HEADROOM_LAG;
+        if lag >= LATE_AFTER {
+            state.late_at = Some(Instant::now());
+        }
         if lag > CAUGHT_UP_LAG {
             state.catching_up_at = Some(Instant::now());
         }
     }
 
-    /// Returns the appends to the peer's voters since the last call.
+    /// Returns the traffic to the peer's voters since the last call.
     pub(super) fn take_traffic(&self) -> Traffic {
-        std::mem::take(&mut self.lock().traffic)
+        let mut traffic = std::mem::take(&mut self.lock().traffic);
+        traffic.is_behind |= self.report().is_some_and(|it| it.is_catching_up);
+        traffic
     }
 
     /// Whether any voter on the peer is receiving its backlog from this node.
@@ -240,15 +257,34 @@ impl PeerFlow {
         }
     }
 
+    /// The minimum of the live window. A window admits two appends of any size, so leaders with large
+    /// batches can starve a leader with small ones. A leader with late appends may therefore fill a
+    /// third of the queue of the peer's disk. `leaders` is the number of brokers that may do so.
+    fn share_bytes(&self, report: &Report, leaders: u32) -> usize {
+        let is_late = self
+            .lock()
+            .late_at
+            .is_some_and(|at| at.elapsed() < SHARE_HOLD);
+        if !is_late || report.is_stalled || !report.disk.has_backlog() {
+            return 0;
+        }
+        let time = (report.disk.latency / 3).min(SHARES_MAX / leaders);
+        let bytes = time.as_secs_f64() * report.disk.bytes_per_second as f64;
+        (bytes as usize).min(2 * APPEND_BYTES_MAX)
+    }
+
     /// Updates the windows. A peer that is down or has a hung disk gets no credit.
-    /// `produce_rate` is the bytes per second that this node proposes.
-    pub(super) fn configure(&self, bytes_max: usize, produce_rate: u64) {
+    /// `produce_rate` is the bytes per second that this node proposes, and `peers` is the number of
+    /// its peers.
+    pub(super) fn configure(&self, bytes_max: usize, produce_rate: u64, peers: u32) {
         let report = self.report();
         let report = report.as_ref();
         // The producers of a reassigned partition move from this node to the peer.
         let produce_rate = produce_rate.saturating_add(report.map_or(0, |it| it.produce_rate));
         let append_bytes = reassignment_append_bytes(produce_rate);
         (self.window(Class::Reassignment)).set_append_bytes_min(append_bytes);
+        let share_bytes = report.map_or(0, |it| self.share_bytes(it, peers));
+        self.window(Class::Live).set_share_bytes(share_bytes);
         let is_closed = !self.is_alive() || report.is_some_and(|it| it.disk.is_hung());
         let granted = report.map_or(bytes_max, |it| it.window_bytes.min(bytes_max));
         // A write waits for the sync that is running, and then for its own.

@@ -277,6 +277,38 @@ fn queued_bytes_do_not_excuse_a_disk_whose_small_writes_are_slow_too() {
     assert!(is_disk_stalled(&detector));
 }
 
+#[test]
+fn a_leader_with_late_appends_gets_a_share_of_a_disk_that_other_leaders_saturate() {
+    for (case, lag_ms, latency_ms, is_stalled, peers, appends) in [
+        ("in time", 0, 450, false, 2, 4),
+        ("late", 300, 450, false, 2, 24),
+        ("a longer queue", 300, 5_000, false, 2, 32),
+        ("many leaders", 300, 5_000, false, 15, 8),
+        ("a slow link", 300, 20, false, 2, 4),
+        ("a stalled disk", 300, 450, true, 2, 4),
+    ] {
+        let report = Report {
+            window_bytes: 64 * MIB,
+            is_stalled,
+            disk: DiskTimes {
+                latency: ms(latency_ms),
+                bytes_per_second: 10 * MIB as u64,
+                ..DiskTimes::default()
+            },
+            ..Report::default()
+        };
+        let flow = node_with(&report.encode());
+        let peer = flow.peer(2);
+        for _ in 0..10 {
+            let credit = peer.window(Class::Live).try_acquire(Some(MIB));
+            credit.unwrap().complete(ms(450));
+        }
+        peer.record_append(MIB / 16, ms(lag_ms));
+        peer.configure(64 * MIB, 0, peers);
+        assert_eq!(credits(&flow, Class::Live), appends, "{case}");
+    }
+}
+
 /// Returns a node that has received `report` from peer 2.
 fn node_with(report: &[u8]) -> Arc<Flow> {
     let flow = Flow::new(1);
@@ -347,11 +379,13 @@ fn the_report_encoding_is_fixed_and_ignores_trailing_bytes() {
         is_stalled: true,
         has_only_low_rate: true,
         is_stopping: true,
+        sends_backlog: true,
+        is_catching_up: true,
         has_producers: true,
         produce_rate: 8,
         stalled_peers: [10].into(),
     };
-    let required = (1..=7).flat_map(u64::to_be_bytes).chain([15]);
+    let required = (1..=7).flat_map(u64::to_be_bytes).chain([63]);
     let bytes: Vec<u8> = required
         .chain((8..=9).flat_map(u64::to_be_bytes))
         .chain([1, 0, 0, 0, 10, 99])
@@ -465,15 +499,28 @@ fn a_peer_without_reports_counts_as_faster_only_than_a_hung_disk() {
 fn a_flow_control_report_shows_whether_the_peer_has_active_producers() {
     let peer = Flow::new(2);
     assert!(!node_with(&peer.report_to(1)).has_producers());
-    peer.count_proposal(100);
+    peer.count_proposal(100, &[]);
     peer.tick(TICK);
     assert!(node_with(&peer.report_to(1)).has_producers());
+}
+
+#[test]
+fn a_broker_that_is_catching_up_with_one_leader_is_behind_for_every_leader() {
+    for (lag_ms, is_behind) in [(100, false), (2_000, true)] {
+        let leader = Flow::new(3);
+        leader.peer(2).record_append(MIB, ms(lag_ms));
+        let follower = Flow::new(2);
+        follower.on_report(3, 7, &leader.report_to(2));
+        follower.on_peer(3, Some(7));
+        let other_leader = node_with(&follower.report_to(1));
+        assert_eq!(other_leader.peer(2).take_traffic().is_behind, is_behind);
+    }
 }
 
 /// Proposes `rate` bytes per second for 10 s.
 fn produce(flow: &Flow, rate: usize) {
     for _ in 0..100 {
-        flow.count_proposal(rate / 10);
+        flow.count_proposal(rate / 10, &[]);
         flow.tick(TICK);
     }
 }

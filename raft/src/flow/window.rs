@@ -93,6 +93,8 @@ struct State {
     shape: Shape,
     mode: Mode,
     limit: f64,
+    /// A minimum of the limit that changes with the load, unlike [`Shape::bytes_min`].
+    share_bytes: usize,
     is_paused: bool,
     bytes_max: usize,
     bytes: usize,
@@ -116,7 +118,10 @@ struct State {
 impl State {
     fn limit(&self) -> usize {
         match self.mode {
-            Mode::Target(_) => self.bytes_max.min(self.limit as usize),
+            Mode::Target(_) => self
+                .share_bytes
+                .max(self.limit as usize)
+                .min(self.bytes_max),
             Mode::Open | Mode::Closed => self.bytes_max,
         }
     }
@@ -189,6 +194,7 @@ impl Window {
             shape,
             mode: Mode::Open,
             limit: shape.bytes_initial as f64,
+            share_bytes: 0,
             is_paused: false,
             bytes_max: shape.bytes_initial,
             bytes: 0,
@@ -218,6 +224,10 @@ impl Window {
     /// admitted whatever the limit, so this size also sets the window's minimum share.
     pub(crate) fn set_append_bytes_min(&self, bytes: usize) {
         self.lock().append_bytes_min = bytes.clamp(APPEND_BYTES_MIN, APPEND_BYTES_MAX);
+    }
+
+    pub(super) fn set_share_bytes(&self, bytes: usize) {
+        self.lock().share_bytes = bytes;
     }
 
     pub(super) fn set_paused(self: &Arc<Self>, is_paused: bool) {

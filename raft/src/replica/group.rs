@@ -147,7 +147,8 @@ impl<M: StateMachine> Group<M> {
             return Err(ProposeError::Closed);
         }
         if credit.is_some() {
-            inner.network.flow.count_proposal(payload.len());
+            let voters = inner.network.voters.load();
+            inner.network.flow.count_proposal(payload.len(), &voters);
         }
         // Registered before the quorum is checked, so that no loss in between is missed.
         let lost_quorum = Box::pin(inner.leadership.lost_quorum());

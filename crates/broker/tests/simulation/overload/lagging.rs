@@ -70,34 +70,29 @@ pub(super) fn rising_load(lab: &mut Lab) -> Result<()> {
 
 /// A reassignment adds a replica that has between 40% and 130% of the producers' rate.
 pub(super) fn new_replica(lab: &mut Lab, bottleneck: Bottleneck) -> Result<()> {
-    let topic = lab.create("orders", &[&[0, 1], &[1, 0]], &[])?;
+    let topic = lab.create("orders", &[&[0, 1], &[0, 1]], &[])?;
     lab.fill(topic, 2_000_000, SATURATING.record_bytes)?;
     let load = lab.produce(topic, Profile::limited_to(SLOW_BYTES_PER_SECOND));
     let control = lab.measure_rate(&load, 5_000)?;
     let control_ms = load.take_latency_ms(90);
     let slow_percent = lab.cluster.random(40..130);
-    // Each of the two leaders has its own link to the target.
-    let limit = match bottleneck {
-        Bottleneck::Disk => control * slow_percent / 100,
-        Bottleneck::Link | Bottleneck::Interface => control * slow_percent / 200,
-    };
-    lab.limit(bottleneck, &[SLOW], limit);
+    lab.limit(bottleneck, &[SLOW], control * slow_percent / 100);
     lab.reassign(topic, &NODES)?;
     let percent = lab.measure_rate(&load, 20_000)? * 100 / control;
     let ms = load.take_latency_ms(90);
-    let copied = lab.log_bytes(SLOW, topic);
+    let copied_percent = lab.log_bytes(SLOW, topic) * 100 / (20 * control);
     lab.record("rate_percent", percent);
     lab.record("latency_ms", ms);
     lab.record("slow_percent", slow_percent);
-    lab.record("copied_percent", copied * 100 / (20 * control));
+    lab.record("copied_percent", copied_percent);
     ensure!(percent >= 95, "producers get {percent}% of their rate");
     ensure!(
         ms <= 2 * control_ms,
         "the p90 rose from {control_ms} to {ms} ms"
     );
     ensure!(
-        copied >= control * slow_percent / 100 * 10,
-        "the new replica has only {copied} bytes"
+        copied_percent >= slow_percent * 7 / 10,
+        "the new replica gets {copied_percent}% of the producers' rate, but could store {slow_percent}%"
     );
     Ok(())
 }

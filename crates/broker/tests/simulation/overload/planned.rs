@@ -52,8 +52,8 @@ fn wait_for_gate(lab: &mut Lab, load: &Load) -> Result<()> {
     Ok(())
 }
 
-/// Restarts each broker in turn, and waits until the leaderships have returned.
-fn restart_each(lab: &mut Lab, load: &Load, replicas: &[&[usize]]) -> Result<()> {
+/// Restarts each broker in turn, as soon as the ISR is full.
+fn restart_each(lab: &mut Lab, load: &Load) -> Result<()> {
     for node in [1, SLOW, 0] {
         lab.cluster.node(node).stop.notify_waiters();
         lab.check_commits(load, 4_000, PAUSE_MS_MAX)?;
@@ -62,6 +62,10 @@ fn restart_each(lab: &mut Lab, load: &Load, replicas: &[&[usize]]) -> Result<()>
         lab.check_commits(load, 3_000, PAUSE_MS_MAX)?;
         wait_for_gate(lab, load)?;
     }
+    Ok(())
+}
+
+fn wait_for_preferred_leaders(lab: &mut Lab, load: &Load, replicas: &[&[usize]]) -> Result<()> {
     let ms = commit_until(lab, load, SETUP_MS_MAX, |lab| {
         let mut partitions = load.topic.places().zip(replicas);
         Ok(partitions.all(|(place, nodes)| lab.leader(place) == Some(nodes[0])))
@@ -85,11 +89,12 @@ pub(super) fn uneven_restart(lab: &mut Lab, orders: &[&[usize]], copies: usize) 
     let load = lab.produce(topic, Profile::limited_to(quota / replicas.len() as u64));
     lab.check_commits(&load, 3_000, PAUSE_MS_MAX)?;
     wait_for_gate(lab, &load)?;
-    restart_each(lab, &load, &replicas)
+    restart_each(lab, &load)?;
+    wait_for_preferred_leaders(lab, &load, &replicas)
 }
 
 /// On equal, saturated brokers the ISR stays full, and each restarted broker catches up. Producers
-/// keep most of their rate meanwhile, and small writes do not pause.
+/// then have their former rate.
 pub(super) fn equal_restart(
     lab: &mut Lab,
     bottleneck: Bottleneck,
@@ -114,7 +119,11 @@ pub(super) fn equal_restart(
         full_samples == SAMPLES,
         "the ISR was full in {full_samples} of {SAMPLES} samples"
     );
-    restart_each(lab, &load, &replicas)?;
+    restart_each(lab, &load)?;
+    // Entries queue for saturated links in the leader's log, so a transfer would be a long pause.
+    if let Bottleneck::Disk = bottleneck {
+        wait_for_preferred_leaders(lab, &load, &replicas)?;
+    }
     let percent = lab.measure_rate(&load, 10_000)? * 100 / rate;
     lab.record("rate_percent", percent);
     ensure!(
