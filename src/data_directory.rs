@@ -15,15 +15,17 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{env, io};
 
 use anyhow::{bail, ensure};
+use drave_broker::broker::Broker;
 use drave_broker::restart::restart_process;
 use drave_config::memory::Memory;
 use drave_config::{CORRUPTION_FOUND, Config, OnCorruption};
 use drave_metadata::broker::redundancy;
 use drave_metadata::state::feature_level;
-use drave_raft::{Guest, Security};
+use drave_raft::{Guest, Security, blocking};
+use drave_storage::unusable_directory::quarantined_as_outdated;
 use drave_storage::{
     DataDirectory, DiskSpace, Engine, EngineOptions, PinnedDirectory, SharedStore, StorageError,
-    UnusableDirectory,
+    Unpoisoned, UnusableDirectory,
 };
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
@@ -82,6 +84,23 @@ pub(crate) async fn replaced() -> StorageError {
         {
             return replaced.into();
         }
+    }
+}
+
+/// Lists the quarantined directories that were outdated for health, until all are deleted.
+pub(crate) async fn report_outdated(broker: Arc<Broker>) {
+    loop {
+        let config = broker.config.clone();
+        let search = blocking::run(false, move || quarantined_as_outdated(&config.data));
+        // The erasure task runs the same search, and reports its failures.
+        if let Ok(Ok(found)) = search.await {
+            let is_empty = found.is_empty();
+            *broker.outdated_directories.lock().unpoisoned() = found;
+            if is_empty {
+                return;
+            }
+        }
+        sleep(PATH_CHECK_INTERVAL).await;
     }
 }
 

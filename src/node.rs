@@ -140,7 +140,7 @@ enum End {
     Rejected(Rejected, Vec<u32>),
     /// That broker runs below the lowest feature level of this version.
     OlderPeer(u32),
-    /// The other brokers have seen a later incarnation of this broker's data directory.
+    /// The other brokers have seen a later state of this broker's data directory.
     Outdated(StorageError),
     /// The other brokers have lost entries that were committed on this broker.
     Undecided(StorageError),
@@ -263,6 +263,9 @@ async fn start(mut config: Config) -> anyhow::Result<Running> {
     .await?;
     tasks.push(disk.watch(broker.raft.clone(), broker.store.clone()));
     tasks.push(tokio::spawn(start_packing(broker.clone())));
+    tasks.push(tokio::spawn(data_directory::report_outdated(
+        broker.clone(),
+    )));
     tasks.push(recovery::start(&broker, directory.clone()).await?);
     drave_metrics::scrape::add_to_bundles(&broker);
     recover::running::serve(&broker);

@@ -17,6 +17,13 @@ pub async fn run<T: Send + 'static>(
     done.map_err(io::Error::other)
 }
 
+/// Like [`run`], for `work` on the small files of the data directory.
+pub async fn on_directory<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<T> {
+    run(cfg!(feature = "simulation"), work).await
+}
+
 /// Submits a write. If the store's queue is full, the wait runs on a blocking thread, because the
 /// async threads must keep sending heartbeats.
 pub(crate) async fn submit(

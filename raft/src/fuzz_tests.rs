@@ -290,6 +290,7 @@ fn hello() -> Vec<u8> {
         subject: 2,
         address: "kafka-2.example:9093".parse().ok(),
         predecessors: vec![3],
+        step_counts: vec![4],
         levels: Levels { min: 1, max: 2 },
         generation: crate::transport::handshake::HelloGeneration::Known(Default::default()),
     };

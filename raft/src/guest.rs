@@ -145,6 +145,7 @@ impl Guest {
             subject: *broker,
             address: None,
             predecessors: Vec::new(),
+            step_counts: Vec::new(),
             levels: self.levels,
             generation: HelloGeneration::Absent,
         };

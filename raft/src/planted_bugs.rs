@@ -35,3 +35,12 @@ pub const POSTPONE_PURGES: PlantedBug = PlantedBug::named("postpone-purges");
 
 /// A leader resumes its term after a crash, as it does after it was parked.
 pub const RESUME_TERM_AFTER_CRASH: PlantedBug = PlantedBug::named("resume-term-after-crash");
+
+/// A leader ignores that a follower has lost acknowledged entries.
+pub const IGNORE_LOST_ENTRIES: PlantedBug = PlantedBug::named("ignore-lost-entries");
+
+/// An incarnation changes only with a restart.
+pub const TAKE_NO_STEPS: PlantedBug = PlantedBug::named("take-no-steps");
+
+/// A step of the incarnation is announced before it is durable.
+pub const ANNOUNCE_UNSYNCED_STEPS: PlantedBug = PlantedBug::named("announce-unsynced-steps");

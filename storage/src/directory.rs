@@ -6,15 +6,17 @@
 //!
 //! A directory that was restored from a backup has the same id, but lacks the writes that it
 //! acknowledged after the backup. The other brokers detect this, because each broker stores the
-//! last incarnation that it has seen of every other directory ([`crate::directory::incarnations`]).
-//! Each broker also stores the addresses of its peers, so that the brokers find each other after a
-//! full cluster restart.
+//! last [incarnation](incarnations) that it has seen of every other directory, and its last
+//! [step](steps). Each broker also stores the addresses of its peers, so that the brokers find each
+//! other after a full cluster restart.
 
+mod checked;
 pub mod generation;
 pub mod generation_file;
 pub(crate) mod identity;
 pub mod incarnations;
 pub(crate) mod layout;
+pub mod steps;
 pub mod unusable_directory;
 
 use std::fs::{self, File};
@@ -32,18 +34,19 @@ use crate::directory::incarnations::{Incarnations, start_number};
 use crate::directory::layout::{
     RECOVERED, RECOVERED_PARTITIONS, STORE, inaccessible, is_kept, lock, pin,
 };
+use crate::directory::steps::Steps;
 use crate::engine;
 use crate::error::StorageError;
 use crate::files::{replace_file, sync_directory};
 use crate::journal::is_out_of_space;
 use crate::pinned::PinnedDirectory;
 
-/// The error message for a directory whose newer incarnations are known to other brokers.
+/// The error message for a directory whose later state is known to other brokers.
 const OUTDATED: &str = "\
-    is older than the state that other brokers have seen: it was restored from a backup or \
-    snapshot, or predates a restore of the cluster (`drave recover report` shows its contents), \
-    or a copy of it has run elsewhere (to clone a whole cluster, see `drave recover \
-    new-cluster`)";
+    is older than the state that other brokers have seen: its disk lost synced writes, or it was \
+    restored from a backup or snapshot, or predates a restore of the cluster (`drave recover \
+    report` shows its contents), or a copy of it has run elsewhere (to clone a whole cluster, see \
+    `drave recover new-cluster`); read docs/DURABILITY.md#stale-disks first";
 
 /// An opened data directory, locked until this is dropped.
 #[derive(Debug)]
@@ -54,6 +57,7 @@ pub struct DataDirectory {
     identity: Mutex<Identity>,
     generation: Mutex<GenerationState>,
     writing: Mutex<()>,
+    steps: Steps,
     _lock: File,
 }
 
@@ -127,6 +131,7 @@ impl DataDirectory {
             identity: Mutex::new(identity),
             generation: Mutex::new(GenerationState::read(path)?),
             writing: Mutex::default(),
+            steps: Steps::read(path)?,
             pinned,
             store: OnceLock::new(),
             _lock: lock,
@@ -316,6 +321,7 @@ impl DataDirectory {
     /// Durably records the operator's decision to keep this directory. It supersedes any copy with
     /// the incarnations that are `known` to other brokers.
     pub fn decide(&self, known: &[u64]) -> Result<(), StorageError> {
+        self.supersede_steps(known)?;
         self.change(|identity| {
             let own = std::mem::take(&mut identity.incarnations);
             identity.incarnations = known.iter().fold(own, |all, known| all.with(*known));

@@ -38,7 +38,7 @@ mod store;
 pub use block::{Block, BlockEntry};
 pub use directory::incarnations::Incarnations;
 pub use directory::unusable_directory::UnusableDirectory;
-pub use directory::{DataDirectory, generation, incarnations, unusable_directory};
+pub use directory::{DataDirectory, generation, incarnations, steps, unusable_directory};
 pub use drave_primitives::{FailureTracker, RateLimiter, Unpoisoned, abort};
 pub use durations::{DurationCounts, DurationHistogram};
 pub use engine::{Engine, EngineOptions};

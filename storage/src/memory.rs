@@ -183,6 +183,15 @@ impl MemoryDisk {
         for (group, write) in unsynced.into_iter().take(kept).filter_map(|it| it.write) {
             durable.apply(group, write);
         }
+        self.with_contents(durable)
+    }
+
+    /// Returns another disk with the writes that are durable now.
+    pub fn snapshot(&self) -> MemoryDisk {
+        self.with_contents(self.lock().durable.clone())
+    }
+
+    fn with_contents(&self, durable: View) -> MemoryDisk {
         MemoryDisk {
             sync: self.sync,
             inner: Arc::new(Mutex::new(Inner {

@@ -107,7 +107,10 @@ fn a_broker_repairs_a_corrupt_file_or_exits_with_a_remedy() {
     let (mut served, mut refused) = (Vec::new(), Vec::new());
     for (number, kind) in kinds.iter().enumerate() {
         let of_kind = |path: &PathBuf| {
-            kind_of(path) == *kind && path.metadata().is_ok_and(|found| found.len() > 0)
+            // The peers treat corrupt steps like lost ones, and the identity is of the same kind.
+            kind_of(path) == *kind
+                && !path.ends_with("steps.json")
+                && path.metadata().is_ok_and(|found| found.len() > 0)
         };
         let Some(path) = files(&data).into_iter().rfind(of_kind) else {
             continue;
@@ -145,8 +148,10 @@ fn a_broker_repairs_a_corrupt_file_or_exits_with_a_remedy() {
                 // The broker has served nothing, so the backup may replace its directory. The
                 // backup needs the latest incarnations, because peers may have seen them.
                 if kind != ".json" {
-                    let identity = data.join("identity.json");
-                    fs::copy(identity, kept.path().join("identity.json")).expect("a copy");
+                    let names = ["identity.json", "steps.json"];
+                    for name in names.into_iter().filter(|it| data.join(it).exists()) {
+                        fs::copy(data.join(name), kept.path().join(name)).expect("a copy");
+                    }
                 }
                 fs::remove_dir_all(&data).expect("the corrupt directory is removed");
                 copy(kept.path(), &data);

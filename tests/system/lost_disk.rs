@@ -6,6 +6,7 @@ mod cloned_cluster;
 mod in_sync;
 mod restored;
 mod snapshots;
+mod synced_writes;
 
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,6 @@
 //! The parts of a running broker, for request handlers and metrics.
 
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex, OnceLock};
 
@@ -77,6 +78,8 @@ pub struct Broker {
     pub metrics_text: OnceLock<MetricsText>,
     /// Describes a table that the device has repeatedly failed to read.
     pub unreadable_table: Mutex<Option<String>>,
+    /// This broker's former data directories that were quarantined as outdated, and still exist.
+    pub outdated_directories: Mutex<Vec<PathBuf>>,
     /// Whether the scrubber has found a table with a wrong checksum.
     pub has_corrupt_table: AtomicBool,
     /// Whether a controlled shutdown has begun.

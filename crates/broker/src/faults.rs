@@ -44,12 +44,18 @@ impl Problems {
             warnings: [
                 catching_up,
                 warnings(broker),
+                outdated_directories(broker),
                 broker.mirrors.warnings(),
                 Vec::from_iter(broker.metadata.unreplicated_after_growth()),
                 broker.groups.warnings(),
             ]
             .concat(),
-            faults: [broker.metadata.shared_addresses(), persistent(broker)].concat(),
+            faults: [
+                broker.metadata.shared_addresses(),
+                outdated_peers(broker),
+                persistent(broker),
+            ]
+            .concat(),
         }
     }
 }
@@ -72,6 +78,32 @@ fn warnings(broker: &Broker) -> Vec<String> {
     full.chain(backlog.is_growing.then_some(cleaner))
         .chain(open_port.map(|warning| format!("broker {id}: {warning}")))
         .collect()
+}
+
+/// Describes the brokers that this broker refuses because their data directories are outdated.
+fn outdated_peers(broker: &Broker) -> Vec<String> {
+    let describe = |id| {
+        format!(
+            "broker {id} is refused, because its disk lost synced writes or was restored from a \
+             snapshot; see its log and docs/DURABILITY.md#stale-disks"
+        )
+    };
+    let peers = broker.raft.outdated_peers();
+    peers.into_iter().map(describe).collect()
+}
+
+/// Describes why this broker was rebuilt, until the operator deletes the former data directory.
+fn outdated_directories(broker: &Broker) -> Vec<String> {
+    let id = broker.config.node_id;
+    let paths = broker.outdated_directories.lock().unpoisoned();
+    let warnings = paths.iter().map(|path| {
+        format!(
+            "broker {id}: its disk lost synced writes or was restored from a snapshot, so its data \
+             directory was replaced; check that the disk honours syncs, and then delete {}",
+            path.display()
+        )
+    });
+    warnings.collect()
 }
 
 /// Describes this broker's disk if it is stalled.

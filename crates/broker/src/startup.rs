@@ -189,6 +189,7 @@ pub(crate) async fn assemble(
         metrics_text: Default::default(),
         collectors: Default::default(),
         unreadable_table: Default::default(),
+        outdated_directories: Default::default(),
         has_corrupt_table: Default::default(),
         unreconciled_partitions: Default::default(),
     });

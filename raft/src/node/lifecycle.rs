@@ -24,6 +24,7 @@ use crate::openraft::entry::membership_entry;
 use crate::openraft::group::OpenraftGroup;
 use crate::openraft::instance::{InstanceCell, Parts};
 use crate::openraft::network::Network;
+use crate::openraft::network::acknowledgements::Acknowledgements;
 use crate::openraft::network::notices::ServingFollowers;
 use crate::openraft::network::replay::Replay;
 use crate::openraft::network::streams::Streams;
@@ -185,6 +186,7 @@ async fn open(
         serving_followers: ServingFollowers::default(),
         streams: Streams::default(),
         replay: Replay::default(),
+        acknowledgements: Acknowledgements::default(),
         voters: Arc::default(),
         votes: Votes::default(),
         lifecycle: lifecycle.clone(),

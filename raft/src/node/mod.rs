@@ -6,6 +6,7 @@ pub(crate) mod clock;
 pub(crate) mod disk_states;
 pub(crate) mod election_schedule;
 pub(crate) mod errors;
+pub(crate) mod incarnation_steps;
 pub(crate) mod leaders;
 pub(crate) mod leadership_transfer;
 pub(crate) mod lifecycle;

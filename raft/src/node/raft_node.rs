@@ -31,6 +31,7 @@ use crate::node::announcements::{run_announcements, run_resyncs};
 use crate::node::clock::Clock;
 use crate::node::disk_states::{DiskState, DiskStates};
 use crate::node::errors::{OpenError, StartError};
+use crate::node::incarnation_steps::{self, STEPS_SERVICE, run_steps};
 use crate::node::leadership_transfer::{
     is_avoided, run_balance, stepped_down, successor, transfer_all, transfer_leadership,
 };
@@ -59,7 +60,7 @@ use crate::types::{Leadership, Levels, ReplicaId};
 pub struct NodeConfig {
     /// Identity of this node.
     pub replica: ReplicaId,
-    /// The store's data directory, on which the node starts a new incarnation; `None` in
+    /// The store's data directory, on which the node starts a new incarnation; `None` in most
     /// simulations.
     pub directory: Option<Arc<DataDirectory>>,
     /// Cluster that the data directory belongs to; `None` before it has joined one.
@@ -121,7 +122,7 @@ impl RaftNode {
         let (purge_due, purges) = mpsc::channel(PURGES_QUEUED_MAX);
         let incarnation = match config.directory.clone() {
             Some(directory) => {
-                let begun = blocking::run(false, move || directory.start_incarnation());
+                let begun = blocking::on_directory(move || directory.start_incarnation());
                 begun.await??.current()
             }
             None => rand::random(),
@@ -176,6 +177,7 @@ impl RaftNode {
         inner.services.write().unpoisoned().extend([
             (HISTORY_SERVICE, history_requests::service(node())),
             (WANTED_LEADERS_SERVICE, wanted_leaders::service(node())),
+            (STEPS_SERVICE, incarnation_steps::service(node())),
         ]);
         inner.transport.start(config.listener)?;
         let mut tasks = JoinSet::new();
@@ -191,6 +193,9 @@ impl RaftNode {
             inner.clone(),
             store_path.unwrap_or_default(),
         ));
+        if let Some(directory) = inner.transport.directory() {
+            tasks.spawn(run_steps(inner.clone(), directory));
+        }
         tasks.spawn(inner.commit_index_writer.clone().run());
         tasks.spawn(inner.activity.clone().run());
         Ok(Arc::new(RaftNode {
@@ -400,7 +405,7 @@ impl RaftNode {
         self.inner.transport.watch_peers()
     }
 
-    /// This node's data directory; `None` in simulations.
+    /// This node's data directory; `None` in most simulations.
     pub fn directory(&self) -> Option<Arc<DataDirectory>> {
         self.inner.transport.directory()
     }
@@ -470,8 +475,14 @@ impl RaftNode {
         self.inner.transport.older_peer().await
     }
 
-    /// Waits until a peer reports an incarnation of this data directory that is unknown locally.
-    /// This means that the directory was restored from a backup, or that a copy of it has run.
+    /// The brokers that are down because this node has found their data directories outdated.
+    pub fn outdated_peers(&self) -> Vec<u32> {
+        self.inner.transport.outdated_peers()
+    }
+
+    /// Waits until a peer has seen a later state of this data directory. The disk has then lost
+    /// synced writes or was restored, or a copy of it has run. The node refuses all peers from then
+    /// on.
     pub async fn outdated(&self) {
         let mut outdated = self.inner.transport.watch_outdated();
         if outdated.wait_for(|outdated| *outdated).await.is_err() {

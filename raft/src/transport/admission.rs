@@ -68,6 +68,9 @@ impl Shared {
         if direction == Direction::Outgoing {
             hello.check_accepted()?;
         }
+        if *self.outdated.borrow() {
+            return Err(HandshakeError::OutdatedHere);
+        }
         self.adopt_generation(hello).await?;
         let is_recorded = self.record_peer(hello).await?;
         (is_recorded.then_some(())).ok_or(HandshakeError::RefusedHere(HandshakeRefusal::Outdated))
@@ -103,7 +106,10 @@ impl Shared {
                 *lock(&peer.second_process) = Some(hello.identity);
                 Some(HandshakeRefusal::InUse)
             }
-            _ if is_outdated => Some(HandshakeRefusal::Outdated),
+            _ if is_outdated => {
+                self.note_outdated(hello.identity.replica);
+                Some(HandshakeRefusal::Outdated)
+            }
             (_, other) => other.map(|_| HandshakeRefusal::Duplicate),
         })
     }
@@ -138,7 +144,7 @@ impl Shared {
     async fn weigh_outdated(&self, hello: &Hello, history: History) {
         let standing = match history {
             History::Shared => {
-                self.outdated.send_replace(true);
+                self.declare_outdated();
                 return;
             }
             History::Separate => return,
@@ -226,7 +232,7 @@ impl Shared {
         if others.len() + usize::from(loses_tie) > own_side {
             self.store_fence(Fence::OtherPlan, others[0]).await;
         } else if diverged + restored.len() > own_side {
-            self.outdated.send_replace(true);
+            self.declare_outdated();
         } else if let Some(&broker) = restored.first() {
             self.store_fence(Fence::OtherPlan, broker).await;
         }

@@ -12,12 +12,12 @@ use std::time::Duration;
 
 use drave_storage::generation::Fence;
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 use tracing::{error, info};
 
 use super::handshake::{HANDSHAKE_TIMEOUT_MAX, HandshakeError, HandshakeRefusal, Hello};
 use super::{Shared, Transport};
+use crate::blocking;
 
 const POLL: Duration = Duration::from_millis(5);
 
@@ -65,7 +65,7 @@ impl Shared {
             }
             changes.send_replace(Some(fence));
         };
-        spawn_blocking(store).await.ok();
+        blocking::on_directory(store).await.ok();
     }
 
     /// Durably adopts the recoveries of an accepted peer.
@@ -90,7 +90,7 @@ impl Shared {
             }
             adopted
         };
-        let adopted = spawn_blocking(adopt).await.map_err(io::Error::other)?;
+        let adopted = blocking::on_directory(adopt).await?;
         let refused = HandshakeError::RefusedHere(HandshakeRefusal::Generation);
         (adopted.map_err(io::Error::other)?.then_some(())).ok_or(refused)
     }

@@ -25,6 +25,7 @@ use std::time::Duration;
 use bytes::{Buf, BufMut};
 use drave_primitives::HostPort;
 use drave_storage::generation::{DirectoryKey, Generation, Side};
+use drave_storage::steps::Step;
 use drave_storage::{GENERATION_BYTES_MAX, Incarnations};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 
@@ -54,6 +55,8 @@ mod field {
     pub(super) const LEVELS: u8 = 3;
     /// One byte: 1 if the sender's generation has any recovery, and otherwise 0.
     pub(super) const GENERATION: u8 = 4;
+    /// The number of steps of each predecessor, u64 each. Earlier releases take no steps.
+    pub(super) const STEP_COUNTS: u8 = 5;
 }
 /// Timeout for the response to a guest; see [`crate::guest`].
 pub(crate) const GUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -81,6 +84,8 @@ pub(crate) struct Hello {
     pub(crate) address: Option<HostPort>,
     /// Earlier incarnations of the node's data directory, oldest first.
     pub(crate) predecessors: Vec<u64>,
+    /// The number of steps of each predecessor; empty if the sender takes no steps.
+    pub(crate) step_counts: Vec<u64>,
     /// Feature levels at which the sender can be in the cluster.
     pub(crate) levels: Levels,
     pub(crate) generation: HelloGeneration,
@@ -183,6 +188,8 @@ pub(crate) enum HandshakeError {
     TimedOut,
     #[error("the peer runs at a feature level that this version does not support")]
     OlderPeer,
+    #[error("the data directory of this broker is outdated")]
+    OutdatedHere,
     #[error("too many handshakes are in progress")]
     Evicted,
 }
@@ -202,11 +209,7 @@ impl Hello {
         if let Some(address) = &self.address {
             put_field(&mut fields, field::ADDRESS, address.to_string().as_bytes());
         }
-        if !self.predecessors.is_empty() {
-            let each = self.predecessors.iter();
-            let value: Vec<u8> = each.flat_map(|before| before.to_be_bytes()).collect();
-            put_field(&mut fields, field::PREDECESSORS, &value);
-        }
+        put_numbers(&mut fields, field::PREDECESSORS, &self.predecessors);
         if self.levels != Levels::default() {
             let [min, max] = [self.levels.min, self.levels.max].map(u16::to_be_bytes);
             put_field(&mut fields, field::LEVELS, &[min, max].concat());
@@ -215,6 +218,7 @@ impl Hello {
             let is_recovered = !generation.0.is_empty();
             put_field(&mut fields, field::GENERATION, &[is_recovered.into()]);
         }
+        put_numbers(&mut fields, field::STEP_COUNTS, &self.step_counts);
         assert!(
             fields.len() <= HELLO_FIELDS_BYTES_MAX,
             "a hello has too many fields"
@@ -274,6 +278,7 @@ impl Hello {
             },
             subject: bytes.get_u32(),
             predecessors: Vec::new(),
+            step_counts: Vec::new(),
             address: None,
             levels: Levels::default(),
             generation: HelloGeneration::Absent,
@@ -291,11 +296,10 @@ impl Hello {
                 self.address = Some(address.ok_or(HandshakeError::Malformed)?);
             }
             if tag == field::PREDECESSORS {
-                let (each, rest) = value.as_chunks();
-                if !rest.is_empty() {
-                    return Err(HandshakeError::Malformed);
-                }
-                self.predecessors = each.iter().map(|each| u64::from_be_bytes(*each)).collect();
+                self.predecessors = numbers(value)?;
+            }
+            if tag == field::STEP_COUNTS {
+                self.step_counts = numbers(value)?;
             }
             if tag == field::GENERATION {
                 self.generation = match value {
@@ -320,6 +324,12 @@ impl Hello {
         let now = [self.identity.incarnation];
         let all = Incarnations::new([&self.predecessors[..], &now].concat());
         all.ok_or(HandshakeError::Malformed)
+    }
+
+    /// The last step of each predecessor.
+    pub(super) fn last_steps(&self) -> impl Iterator<Item = Step> {
+        let pairs = self.predecessors.iter().zip(&self.step_counts);
+        pairs.map(|(&incarnation, &count)| Step { incarnation, count })
     }
 
     /// Whether the peer is authenticated for the identity that it claims. A peer without a cluster
@@ -382,6 +392,21 @@ fn put_field(fields: &mut Vec<u8>, tag: u8, value: &[u8]) {
     fields.put_u8(tag);
     fields.put_u16(value.len() as u16);
     fields.put_slice(value);
+}
+
+/// Adds a field with a list, unless the list is empty.
+fn put_numbers(fields: &mut Vec<u8>, tag: u8, numbers: &[u64]) {
+    if !numbers.is_empty() {
+        let value: Vec<u8> = numbers.iter().flat_map(|it| it.to_be_bytes()).collect();
+        put_field(fields, tag, &value);
+    }
+}
+
+fn numbers(value: &[u8]) -> Result<Vec<u64>, HandshakeError> {
+    let (each, []) = value.as_chunks() else {
+        return Err(HandshakeError::Malformed);
+    };
+    Ok(each.iter().map(|it| u64::from_be_bytes(*it)).collect())
 }
 
 fn next_field<'a>(fields: &mut &'a [u8]) -> Option<(u8, &'a [u8])> {
@@ -535,6 +560,7 @@ mod tests {
             },
             subject: 5,
             predecessors: vec![6, 7],
+            step_counts: vec![8, 9],
             address: Some("a:6".parse().expect("an address")),
             levels: Levels { min: 1, max: 258 },
             generation: HelloGeneration::Absent,
@@ -545,9 +571,10 @@ mod tests {
             golden.extend(std::iter::repeat_n(0, bytes - 1));
             golden.push(value);
         }
-        golden.extend(b"\0\x20\x01\0\x03a:6");
+        golden.extend(b"\0\x33\x01\0\x03a:6");
         golden.extend(b"\x02\0\x10\0\0\0\0\0\0\0\x06\0\0\0\0\0\0\0\x07");
         golden.extend(b"\x03\0\x04\0\x01\x01\x02");
+        golden.extend(b"\x05\0\x10\0\0\0\0\0\0\0\x08\0\0\0\0\0\0\0\x09");
         assert_eq!(hello.encode(), golden);
         assert_eq!(
             HandshakeRefusal::ALL.map(|refusal| refusal as u32),
@@ -579,6 +606,7 @@ mod tests {
             subject: 5,
             address: None,
             predecessors: Vec::new(),
+            step_counts: Vec::new(),
             levels: Levels::default(),
             generation: HelloGeneration::Absent,
         };
@@ -591,6 +619,7 @@ mod tests {
         let whole = Hello {
             address: Some("[::1]:9093".parse().expect("an address")),
             predecessors: vec![3, u64::MAX],
+            step_counts: vec![0, u64::MAX],
             levels: Levels { min: 2, max: 3 },
             generation: HelloGeneration::Known(Generation::default()),
             ..bare.clone()

@@ -6,21 +6,28 @@
 use std::io;
 
 use drave_primitives::HostPort;
-use drave_storage::{DataDirectory, StorageError};
+use drave_storage::StorageError;
 use tokio::task::spawn_blocking;
 use tracing::warn;
 
 use super::Shared;
 use super::handshake::{HandshakeError, Hello, NO_DIRECTORY};
+use crate::blocking;
 use crate::types::ReplicaId;
 
 impl Shared {
     /// Returns whether a peer's data directory is at least as new as when it was last seen.
     pub(super) fn recognises(&self, hello: &Hello) -> Result<bool, HandshakeError> {
         let (peer, now) = (hello.identity.replica, hello.incarnations()?);
-        let directory = self.config.directory.as_ref();
-        Ok(directory
-            .is_none_or(|directory| directory.check_peer(peer.broker, peer.directory, &now)))
+        if self.is_expelled(peer) {
+            return Ok(false);
+        }
+        let Some(directory) = &self.config.directory else {
+            return Ok(true);
+        };
+        let mut steps = hello.last_steps();
+        Ok(directory.check_peer(peer.broker, peer.directory, &now)
+            && steps.all(|last| directory.check_peer_step(peer.directory, last)))
     }
 
     /// Whether a peer's data directory has connected or registered before.
@@ -34,18 +41,17 @@ impl Shared {
         directory != NO_DIRECTORY && seen.any(|it| (it.0, it.1) == (broker, directory))
     }
 
-    /// Like [`Shared::recognises`]. The peer's current incarnation is on disk when this returns.
+    /// Stores the peer's current incarnation. Returns `false` if a later one is stored by now.
     pub(super) async fn record_peer(&self, hello: &Hello) -> Result<bool, HandshakeError> {
         let (peer, now) = (hello.identity.replica, hello.incarnations()?);
         let Some(directory) = self.config.directory.clone() else {
             return Ok(true);
         };
         let address = hello.address.as_ref().map(HostPort::to_string);
-        let met = spawn_blocking(move || {
+        let met = blocking::on_directory(move || {
             directory.record_peer(peer.broker, peer.directory, &now, address)
         });
-        let met = met.await.map_err(io::Error::other)?;
-        Ok(met.map_err(io::Error::other)?)
+        Ok(met.await?.map_err(io::Error::other)?)
     }
 
     /// Stores the incarnations and addresses that the nodes have registered.
@@ -61,9 +67,9 @@ impl Shared {
             .iter()
             .any(|(_, known, _)| !incarnations.may_include(*known))
         {
-            self.outdated.send_replace(true);
+            self.declare_outdated();
         }
-        let noted = spawn_blocking(move || {
+        let noted = blocking::on_directory(move || {
             others.into_iter().try_for_each(|(node, known, address)| {
                 directory.record_registration(
                     node.broker,
@@ -114,14 +120,15 @@ impl Shared {
         }
     }
 
-    /// Earlier incarnations of this node's data directory.
-    pub(super) fn predecessors(&self) -> Vec<u64> {
-        let directory = self.config.directory.as_deref();
-        let all = directory.map(DataDirectory::incarnations);
-        match all.as_ref().and_then(|all| all.as_slice().split_last()) {
-            Some((_, before)) => before.to_vec(),
-            None => Vec::new(),
-        }
+    /// Earlier incarnations of this node's data directory, and the number of steps of each.
+    pub(super) fn predecessors(&self) -> (Vec<u64>, Vec<u64>) {
+        let Some(directory) = &self.config.directory else {
+            return Default::default();
+        };
+        let mut earlier = directory.incarnations().as_slice().to_vec();
+        earlier.pop();
+        let counts = earlier.iter().map(|it| directory.step_count(*it)).collect();
+        (earlier, counts)
     }
 }
 

@@ -24,6 +24,7 @@ mod link;
 mod link_faults;
 mod liveness;
 mod outbox;
+mod outdated;
 mod peer;
 mod pending;
 pub(crate) mod reader;
@@ -104,7 +105,7 @@ pub struct TransportConfig {
     pub local: ReplicaId,
     /// Incarnation of this process, which changes with every start.
     pub incarnation: u64,
-    /// Keeps the incarnations and addresses of peers; `None` in simulations.
+    /// Keeps the incarnations and addresses of peers; `None` in most simulations.
     pub directory: Option<Arc<DataDirectory>>,
     /// Id of the cluster, once known.
     pub cluster_id: Option<u128>,
@@ -211,11 +212,11 @@ struct Shared {
     /// Notified when a peer has no dialer yet.
     new_peer: Notify,
     statuses: watch::Sender<Vec<PeerStatus>>,
-    /// Becomes `true` when peers have seen newer incarnations of this node's directory.
+    /// Becomes `true` when peers have seen a later state of this node's directory.
     outdated: watch::Sender<bool>,
     /// A broker that was found running below this binary's lowest feature level.
     older_peer: watch::Sender<Option<u32>>,
-    /// Why this node's directory is fenced. Also notified when its generation changes.
+    /// Why this node's directory is fenced. Also notified to close all connections.
     fence: watch::Sender<Option<Fence>>,
     /// Locked for reading by each incoming handshake that may fence the directory.
     responding: RwLock<()>,
@@ -392,7 +393,7 @@ impl Transport {
             || self.shared.peer(broker).is_some_and(|peer| peer.is_alive())
     }
 
-    /// Watches a flag that becomes `true` when peers have seen newer incarnations of this node's
+    /// Watches a flag that becomes `true` when peers have seen a later state of this node's
     /// directory.
     pub fn watch_outdated(&self) -> watch::Receiver<bool> {
         self.shared.outdated.subscribe()
@@ -482,7 +483,7 @@ impl Transport {
         faults
     }
 
-    /// This node's data directory; `None` in simulations.
+    /// This node's data directory; `None` in most simulations.
     pub(crate) fn directory(&self) -> Option<Arc<DataDirectory>> {
         self.shared.config.directory.clone()
     }

@@ -95,6 +95,10 @@ pub(crate) struct Peer {
     /// The last process that ran while another one was connected from the same directory.
     pub(crate) second_process: Mutex<Option<Identity>>,
     pub(crate) standing: Mutex<Standing>,
+    /// The last replica of the broker that has lost acknowledged entries.
+    pub(crate) expelled: Mutex<Option<ReplicaId>>,
+    /// Whether the broker was refused as outdated since it was last connected.
+    pub(crate) is_outdated: AtomicBool,
     state: Mutex<State>,
     epoch: AtomicU64,
     received_ms: AtomicU64,
@@ -146,6 +150,8 @@ impl Peer {
             rejected: Mutex::default(),
             second_process: Mutex::default(),
             standing: Mutex::new(Standing::Unknown),
+            expelled: Mutex::default(),
+            is_outdated: AtomicBool::new(false),
             state: Mutex::default(),
             epoch: AtomicU64::new(1),
             received_ms: AtomicU64::new(0),
@@ -316,6 +322,7 @@ impl Peer {
             state.identity = Some(identity);
         }
         self.refused.store(0, Ordering::Release);
+        self.is_outdated.store(false, Ordering::Release);
         self.received_ms.store(now_ms, Ordering::Release);
     }
 
@@ -409,6 +416,11 @@ impl Peer {
         let incoming = incoming.filter(|link| is_silent(&link.received_ms) && is_read(link));
         let has_outgoing = outgoing.inspect(|link| link.close()).is_some();
         incoming.inspect(|link| link.outbox.close()).is_some() || has_outgoing
+    }
+
+    /// Closes both connections. Each side then dials the other again.
+    pub(crate) fn disconnect(&self) {
+        self.close_links(&mut lock(&self.state));
     }
 
     fn close_links(&self, state: &mut State) {

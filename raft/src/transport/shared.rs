@@ -88,6 +88,7 @@ impl Shared {
     pub(super) fn hello(&self, subject: u32) -> Hello {
         let mut peers = self.config.peers.iter();
         let here = peers.find(|(broker, _)| *broker == self.config.local.broker);
+        let (predecessors, step_counts) = self.predecessors();
         Hello {
             version: PROTOCOL_VERSION,
             cluster_id: *lock(&self.cluster_id),
@@ -97,7 +98,8 @@ impl Shared {
             },
             subject,
             address: here.map(|(_, address)| address.clone()),
-            predecessors: self.predecessors(),
+            predecessors,
+            step_counts,
             generation: match &self.config.directory {
                 Some(directory) => HelloGeneration::Known(directory.generation().generation),
                 None => HelloGeneration::Absent,

@@ -10,6 +10,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+use crate::directory::checked;
 use crate::directory::generation::{Fence, Generation};
 use crate::directory::identity::{lost, refused};
 use crate::error::StorageError;
@@ -27,13 +28,6 @@ pub struct GenerationState {
     pub fence: Option<Fence>,
 }
 
-#[derive(Serialize, Deserialize)]
-struct Checked<T> {
-    state: T,
-    /// CRC-32C of the state's JSON.
-    checksum: u32,
-}
-
 impl GenerationState {
     pub(super) fn read(path: &Path) -> Result<GenerationState, StorageError> {
         let bytes = match fs::read(path.join(GENERATION)) {
@@ -42,10 +36,7 @@ impl GenerationState {
                 read.map_err(|it| refused(path, format!("{GENERATION} can't be read: {it}")))?
             }
         };
-        match serde_json::from_slice::<Checked<GenerationState>>(&bytes) {
-            Ok(Checked { state, checksum }) if state.checksum() == checksum => Ok(state),
-            _ => Err(lost(path, format!("has a corrupt {GENERATION}"))),
-        }
+        checked::decode(&bytes).ok_or_else(|| lost(path, format!("has a corrupt {GENERATION}")))
     }
 
     pub(super) fn write(&self, path: &Path) -> Result<(), StorageError> {
@@ -53,17 +44,11 @@ impl GenerationState {
             operation: "writing the generation of the data directory",
             source,
         };
-        let (state, checksum) = (self, self.checksum());
-        let bytes = serde_json::to_vec(&Checked { state, checksum }).map_err(|it| io(it.into()))?;
+        let bytes = checked::encode(self);
         if bytes.len() > GENERATION_BYTES_MAX {
             return Err(io(io::ErrorKind::FileTooLarge.into()));
         }
         replace_file(&path.join(GENERATION), &bytes).map_err(io)
-    }
-
-    fn checksum(&self) -> u32 {
-        // Serialising these types to JSON never fails.
-        crc_fast::crc32_iscsi(&serde_json::to_vec(self).unwrap_or_default())
     }
 }
 

@@ -11,7 +11,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::directory::identity::{IDENTITY, cluster_of, refused};
+use crate::directory::identity::{IDENTITY, Identity, cluster_of, refused};
 use crate::directory::layout::{QUARANTINE_PREFIX, STORE, is_kept, lock, pin};
 use crate::error::StorageError;
 use crate::files::sync_directory;
@@ -119,6 +119,13 @@ pub fn quarantined(directory: &Path) -> io::Result<Vec<(PathBuf, u64)>> {
         }
     }
     Ok(found)
+}
+
+/// The part of [`quarantined`] that was outdated, as opposed to corrupt. Blocks.
+pub fn quarantined_as_outdated(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let paths = quarantined(directory)?.into_iter().map(|(path, _)| path);
+    let outdated = paths.filter(|it| matches!(Identity::read(it), Ok(Some(it)) if it.outdated));
+    Ok(outdated.collect())
 }
 
 /// Bytes that the store of a data directory occupies on disk. Blocks.

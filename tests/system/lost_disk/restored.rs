@@ -83,7 +83,7 @@ fn stopped_and_copied() -> (Cluster, Kafka, PathBuf, PathBuf) {
     (cluster, kafka, data, kept)
 }
 
-fn restore_dir(kept: &Path, data: &Path) {
+pub(super) fn restore_dir(kept: &Path, data: &Path) {
     fs::remove_dir_all(data).expect("removed");
     copy(kept, data);
 }

@@ -3,7 +3,7 @@
 //! volumes.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::Duration;
 
@@ -22,6 +22,8 @@ const PARTITIONS: i32 = 4;
 const EACH: usize = 30;
 /// Time for a follower to get the commit notice (2 s) and to persist its commit index (1 s).
 const COMMIT_INDEX_PERSISTED: Duration = Duration::from_secs(6);
+/// A broker that has run for this long after a snapshot recognizes it.
+pub(super) const OUTLIVED: Duration = Duration::from_secs(10);
 /// Large enough for the logs to reach periodic checkpoints.
 const PADDING: usize = 20_000;
 
@@ -76,7 +78,7 @@ impl Records {
 }
 
 /// Takes a point-in-time copy of a running broker's directory.
-fn snapshot(cluster: &Cluster, id: i32) -> PathBuf {
+pub(super) fn snapshot(cluster: &Cluster, id: i32) -> PathBuf {
     let (node, kept) = (
         cluster.node(id),
         cluster.dir().join(format!("snapshot-{id}")),
@@ -86,6 +88,14 @@ fn snapshot(cluster: &Cluster, id: i32) -> PathBuf {
     copy(&node.data(), &kept);
     signal("CONT", node.pid());
     kept
+}
+
+/// Gives a snapshot the steps of its stopped broker, as if the snapshot were only a moment old.
+pub(super) fn keep_steps(data: &Path, snapshot: &Path) {
+    let steps = data.join("steps.json");
+    if steps.exists() {
+        fs::copy(steps, snapshot.join("steps.json")).expect("copied");
+    }
 }
 
 fn restore_dirs(cluster: &mut Cluster, snapshots: &[PathBuf]) {
@@ -144,6 +154,11 @@ fn diverged_cluster() -> (Cluster, Kafka, Records) {
         records.wait_replicated(&cluster, id);
         std::thread::sleep(COMMIT_INDEX_PERSISTED);
         snapshots.push(snapshot(&cluster, id));
+    }
+    // The brokers would otherwise recognize each other's snapshots.
+    cluster.nodes_mut().iter_mut().for_each(Node::kill);
+    for (id, snapshot) in (1..).zip(&snapshots) {
+        keep_steps(&cluster.node(id).data(), snapshot);
     }
     restore_dirs(&mut cluster, &snapshots);
     cluster.start_brokers([1, 2]);
@@ -211,6 +226,33 @@ fn records_that_exist_in_only_one_snapshot_can_be_restored() {
         cluster.start_and_wait([id]);
         wait_fully_replicated(&cluster, id);
     }
+}
+
+#[test]
+fn a_majority_of_outdated_snapshots_keeps_its_data_until_the_cluster_is_restored() {
+    let mut cluster = Cluster::start();
+    let kafka = cluster.kafka();
+    let mut records = Records::new(&kafka);
+    records.write(&kafka);
+    let [first, second] = [1, 2].map(|id| snapshot(&cluster, id));
+    records.write(&kafka);
+    records.wait_replicated(&cluster, 3);
+    std::thread::sleep(OUTLIVED);
+    let third = snapshot(&cluster, 3);
+    restore_dirs(&mut cluster, &[first, second, third]);
+    let ids = |cluster: &Cluster| [1, 2].map(|id| directory_id(&cluster.node(id).data()));
+    let before = ids(&cluster);
+    cluster.start_brokers([3, 2, 1]);
+    for id in [1, 2] {
+        let line = refusal(&mut cluster, id);
+        assert!(line.contains("its disk lost synced writes"), "{line}");
+    }
+    assert_eq!(ids(&cluster), before);
+
+    cluster.node_mut(3).kill();
+    restore(&mut cluster);
+    assert_eq!(records.check(&kafka), [0; PARTITIONS as usize]);
+    assert_eq!(ids(&cluster), before);
 }
 
 #[test]

@@ -6,6 +6,7 @@
 //! [history](crate::schemas_state::history) id, and then clears the flag. A crash before the last
 //! step repeats the others, which is harmless.
 
+use drave_raft::blocking;
 use tracing::info;
 use uuid::Uuid;
 
@@ -37,7 +38,7 @@ pub(crate) async fn report(metadata: &Metadata) -> anyhow::Result<()> {
         return Ok(());
     };
     let marked = directory.clone();
-    if !tokio::task::spawn_blocking(move || marked.is_recovered()).await?? {
+    if !blocking::on_directory(move || marked.is_recovered()).await?? {
         return Ok(());
     }
     let now_ms = metadata.raft.clock().now_ms();
@@ -50,6 +51,6 @@ pub(crate) async fn report(metadata: &Metadata) -> anyhow::Result<()> {
     let history = Command::SetSchemaHistory(Uuid::new_v4());
     done_or_refusal(metadata.submit(history).await)?;
     info!("the schema registry will skip the ids that the recovery may have lost");
-    tokio::task::spawn_blocking(move || directory.clear_recovered()).await??;
+    blocking::on_directory(move || directory.clear_recovered()).await??;
     Ok(())
 }

@@ -19,6 +19,7 @@ use openraft::errors::{RPCError, Unreachable};
 use openraft::network::{NetStreamAppend, RPCOption};
 use openraft::raft::{AppendError, AppendResult};
 use tokio::time::{sleep, timeout};
+use tracing::error;
 
 use crate::codec;
 use crate::flow::gate::Gate;
@@ -26,10 +27,12 @@ use crate::flow::window::Credit;
 use crate::limits::APPENDS_IN_FLIGHT_MAX;
 use crate::openraft::config::Types;
 use crate::openraft::entry::EntryId;
+use crate::openraft::network::acknowledgements::Sent;
 use crate::openraft::network::notices;
 use crate::openraft::network::search::Search;
 use crate::openraft::network::term_checks::term_check;
 use crate::openraft::network::{Client, Purpose, backoff_after, malformed, unreachable};
+use crate::planted_bugs;
 use crate::replication::messages::{self, Append, AppendReply};
 use crate::transport::{Message, TransportError};
 
@@ -93,6 +96,8 @@ impl Client {
     ) -> impl Future<Output = Reply> + Send + Unpin + '_ {
         let (network, target) = (&self.network, self.route.target);
         let is_notice = append.entries.is_empty() && append.leader_commit.is_some();
+        let term = append.vote.leader_id.term;
+        let sent = network.acknowledgements.begin_append(term, target);
         let message = messages::encode_append(network.group.0, target, append);
         let queued =
             (network.transport).request_bulk(target.broker, message, credit, APPEND_TIMEOUT);
@@ -100,8 +105,31 @@ impl Client {
             if is_notice && reply.is_ok() {
                 (network.resyncs.unacknowledged()).remove(&(network.group, target.broker));
             }
-            decode_reply(reply)
+            self.check_response(sent, decode_reply(reply)?)
         })
+    }
+
+    /// Records an acknowledgement, or expels a follower that has lost acknowledged entries. Sending
+    /// the entries again would not suffice, because its disk may have lost votes too.
+    fn check_response(&self, sent: Sent, response: AppendResult<Types>) -> Reply {
+        let network = &self.network;
+        match &response {
+            Ok(last) => network.acknowledgements.record(sent, *last),
+            Err(AppendError::Conflict { log_id, .. })
+                if network.acknowledgements.is_lost(sent, *log_id)
+                    && !planted_bugs::IGNORE_LOST_ENTRIES.is_planted() =>
+            {
+                let follower = self.route.target;
+                error!(
+                    group = %network.group, %follower, index = log_id.index(),
+                    "a follower lacks an entry that it has acknowledged: its disk lost synced writes"
+                );
+                network.transport.expel(follower);
+                return Err(stopped("the follower's disk lost synced writes"));
+            }
+            Err(_) => {}
+        }
+        Ok(response)
     }
 
     async fn send_heartbeat(&self, heartbeat: Append) -> Reply {

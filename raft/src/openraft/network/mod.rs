@@ -3,6 +3,7 @@
 //!
 //! There is one client per group, target replica and [`Purpose`]. [`appends`] sends the entries.
 
+pub(crate) mod acknowledgements;
 mod appends;
 #[cfg(test)]
 mod appends_tests;
@@ -47,6 +48,7 @@ use crate::node::election_schedule::Elections;
 use crate::node::resyncs::Resyncs;
 use crate::openraft::config::Types;
 use crate::openraft::entry::{EntryId, encode_membership};
+use crate::openraft::network::acknowledgements::Acknowledgements;
 use crate::openraft::network::notices::ServingFollowers;
 use crate::openraft::network::replay::Replay;
 use crate::openraft::network::streams::Streams;
@@ -76,6 +78,7 @@ pub(crate) struct Network {
     pub(crate) serving_followers: ServingFollowers,
     pub(crate) streams: Streams,
     pub(crate) replay: Replay,
+    pub(crate) acknowledgements: Acknowledgements,
     pub(crate) voters: Arc<Voters>,
     pub(crate) votes: Votes,
     pub(crate) lifecycle: Lifecycle,
@@ -340,15 +343,22 @@ impl NetSnapshot<Types> for Client {
             membership_at: membership.log_id().as_ref().map(messages::id_record),
             membership: encode_membership(membership.membership()).to_vec(),
         };
+        let acknowledgements = &self.network.acknowledgements;
+        let last = snapshot.meta.last_log_id;
+        let sent = acknowledgements.begin_snapshot(vote.leader_id.term, self.route.target, last);
         let reply = tokio::select! {
             reply = self.send_snapshot(header, snapshot.snapshot) => reply,
             closed = cancel => return Err(StreamingError::Closed(closed)),
         };
         let reply =
             reply.map_err(|error| StreamingError::Unreachable(Unreachable::from_string(error)))?;
-        let vote: messages::VoteRecord = codec::decode_message(&reply.header)
+        let theirs: messages::VoteRecord = codec::decode_message(&reply.header)
             .map_err(|reason| StreamingError::Network(NetworkError::from_string(reason)))?;
-        Ok(SnapshotResponse { vote: vote.into() })
+        let theirs = RaftVote::from(theirs);
+        if theirs == vote {
+            acknowledgements.record(sent, last);
+        }
+        Ok(SnapshotResponse { vote: theirs })
     }
 }
 

@@ -42,6 +42,7 @@ fn accepts(broker: u32, generation: &Generation) -> Response {
         },
         subject: 0,
         predecessors: Vec::new(),
+        step_counts: Vec::new(),
         levels: LEVELS,
         address: None,
         generation: HelloGeneration::Known(generation.clone()),

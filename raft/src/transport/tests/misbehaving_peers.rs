@@ -26,6 +26,7 @@ fn hello(broker: u32, incarnation: u64, subject: u32) -> Hello {
         },
         subject,
         predecessors: Vec::new(),
+        step_counts: Vec::new(),
         levels: Levels::default(),
         address: None,
         generation: Default::default(),
