@@ -27,8 +27,8 @@ pub const KEEP_CUT_OFF_LEADERS: PlantedBug = PlantedBug::named("keep-cut-off-lea
 /// A broker whose disk has a low transfer rate keeps its leaderships.
 pub const IGNORE_SLOW_DISKS: PlantedBug = PlantedBug::named("ignore-slow-disks");
 
-/// Saturating producers leave no headroom for a follower that is catching up.
-pub const LEAVE_NO_HEADROOM: PlantedBug = PlantedBug::named("leave-no-headroom");
+/// Saturating producers never pause for a follower that is as fast as the majority.
+pub const OUTRUN_FOLLOWERS: PlantedBug = PlantedBug::named("outrun-followers");
 
 /// A purge waits for a live follower, however slow that follower is.
 pub const POSTPONE_PURGES: PlantedBug = PlantedBug::named("postpone-purges");

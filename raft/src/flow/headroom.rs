@@ -100,7 +100,6 @@ pub(super) struct Headroom {
     /// The brokers whose windows have a pause in the current period.
     yielding: Vec<u32>,
     is_pause: bool,
-    paused_time: Duration,
 }
 
 impl Headroom {
@@ -111,9 +110,6 @@ impl Headroom {
         for sample in samples {
             let history = self.histories.entry(sample.broker).or_default();
             history.add(sample, !self.yielding.is_empty());
-        }
-        if self.is_pause {
-            self.paused_time += step;
         }
         let period = clock.as_millis() / PERIOD.as_millis();
         if period != self.period {
@@ -146,11 +142,6 @@ impl Headroom {
     pub(super) fn pauses(&self, broker: u32) -> bool {
         self.is_pause && self.yielding.contains(&broker)
     }
-
-    /// The total time in which any window was paused.
-    pub(super) fn paused_time(&self) -> Duration {
-        self.paused_time
-    }
 }
 
 #[cfg(test)]
@@ -166,6 +157,7 @@ mod tests {
     fn paused_seconds(load: usize, follower_rate: usize, step: Duration) -> u64 {
         let mut headroom = Headroom::default();
         let mut paused_for = Duration::ZERO;
+        let mut total = Duration::ZERO;
         for number in 0..Duration::from_secs(60).div_duration_f64(step) as u32 {
             // The first step of a pause writes the queue.
             let proposed_bytes = if paused_for > STEP { 0 } else { load.min(100) };
@@ -185,8 +177,9 @@ mod tests {
             };
             headroom.step(step, step * number, &[leader, lagging]);
             paused_for = (paused_for + step) * u32::from(headroom.pauses(LEADER));
+            total += step * u32::from(headroom.pauses(LEADER));
         }
-        headroom.paused_time().as_secs()
+        total.as_secs()
     }
 
     #[test]

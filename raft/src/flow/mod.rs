@@ -9,16 +9,18 @@
 //! the deadlines of elections, and they reveal a stalled disk ([`stall`]). The liveness task calls
 //! [`Flow::tick`], which is the only place that configures windows.
 //!
-//! No proposal waits for a follower's window, so producers get the rate of the fastest majority.
-//! [`headroom`] describes the one bounded exception.
+//! Producers get the rate of the fastest majority, and a slower follower falls behind. They wait for
+//! a follower outside that majority only if it is as fast, and all are saturated ([`pauses`]).
 
 pub(crate) mod bottleneck;
 pub(crate) mod disk;
 pub(crate) mod gate;
 mod headroom;
 pub(crate) mod health;
+mod pauses;
 pub(crate) mod peer;
 pub(crate) mod report;
+mod shared_disks;
 mod stall;
 #[cfg(test)]
 mod tests;
@@ -36,8 +38,8 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 
 use self::disk::{DiskMeter, DiskTimes};
-use self::headroom::{Headroom, Sample};
 use self::health::DiskHealth;
+use self::pauses::Pauses;
 use self::peer::{Class, PeerFlow};
 use self::report::Report;
 use self::stall::{Load, StallDetector};
@@ -63,7 +65,7 @@ type Peers = BTreeMap<u32, Arc<PeerFlow>>;
 #[derive(Default)]
 struct State {
     detector: StallDetector,
-    headroom: Headroom,
+    pauses: Pauses,
     proposed_at: Option<Instant>,
     /// The moving average of the proposed bytes per second.
     produce_rate: f64,
@@ -255,7 +257,7 @@ impl Flow {
         self.judge_disks(&mut state.detector, step, &peers);
         self.configure_windows(&state, &peers);
         if !step.is_zero() {
-            self.leave_headroom(&mut state.headroom, step, &peers);
+            state.pauses.step(self, step, &peers);
         }
     }
 
@@ -313,49 +315,9 @@ impl Flow {
         }
     }
 
-    /// Pauses or resumes the windows for new records.
-    fn leave_headroom(&self, headroom: &mut Headroom, step: Duration, peers: &Peers) {
-        let mut samples = vec![Sample {
-            broker: self.broker,
-            is_full: self.proposals.has_waiters(),
-            traffic: Default::default(),
-        }];
-        for (broker, peer) in peers {
-            let traffic = peer.take_traffic();
-            if self.is_healthy(*broker) {
-                samples.push(Sample {
-                    broker: *broker,
-                    is_full: peer.window(Class::Live).has_waiters(),
-                    traffic,
-                });
-            }
-        }
-        // A pause would delay the leadership transfers of a stopping node.
-        if self.is_stopping.load(Ordering::Relaxed) || planted_bugs::LEAVE_NO_HEADROOM.is_planted()
-        {
-            samples.clear();
-        }
-        headroom.step(step, self.shared_clock(peers), &samples);
-        self.proposals.set_paused(headroom.pauses(self.broker));
-        for (broker, peer) in peers {
-            peer.window(Class::Live)
-                .set_paused(headroom.pauses(*broker));
-        }
-        if headroom.is_pause() {
-            self.pausing.notify_waiters();
-        }
-    }
-
-    /// A clock on which all connected brokers agree: the uptime of the one with the lowest id.
-    fn shared_clock(&self, peers: &Peers) -> Duration {
-        let now = self.started.elapsed();
-        let lowest = peers.range(..self.broker).find(|(_, peer)| peer.is_alive());
-        lowest.map_or(now, |(_, peer)| peer.echo(now))
-    }
-
-    /// The total time for which this node has paused producers for followers that were catching up.
+    /// The total time for which this node has paused producers for followers.
     pub(crate) fn paused_time(&self) -> Duration {
-        self.state.lock().unpoisoned().headroom.paused_time()
+        self.state.lock().unpoisoned().pauses.total_time()
     }
 
     /// Watches the brokers whose disks are stalled. Only a change of their set is notified.

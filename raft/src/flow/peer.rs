@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::headroom::{HEADROOM_LAG, Traffic};
 use super::health::DiskHealth;
 use super::report::Report;
+use super::shared_disks::SaturatedDisk;
 use super::stall::GAP_MAX;
 use super::window::{Mode, Shape, Window};
 use crate::limits::{APPEND_BYTES_MAX, CAUGHT_UP_LAG};
@@ -25,6 +26,10 @@ const LIVE_QUEUEING: Duration = Duration::from_millis(100);
 const LATE_AFTER: Duration = Duration::from_millis(250);
 /// A leader keeps its share of the peer's disk for this long after a late append.
 const SHARE_HOLD: Duration = Duration::from_secs(2);
+/// A peer counts as late for this long after a late append.
+const LATE_HOLD: Duration = Duration::from_millis(500);
+/// A peer counts as in sync if it has not needed to catch up for this long.
+const IN_SYNC_AFTER: Duration = Duration::from_secs(5);
 /// The shares of all leaders together add at most this time to the queue of a disk.
 const SHARES_MAX: Duration = Duration::from_millis(750);
 
@@ -92,6 +97,11 @@ impl Class {
 fn reassignment_append_bytes(produce_rate: u64) -> usize {
     let bytes = (produce_rate as f64 * LIVE_QUEUEING.as_secs_f64()) as usize;
     bytes.min(Class::Recovery.shape().bytes_min) / Class::Reassignment.shape().credits_min
+}
+
+/// Whether an event has happened during the last `period`.
+fn is_within(event: Option<Instant>, period: Duration) -> bool {
+    event.is_some_and(|at| at.elapsed() < period)
 }
 
 /// A peer's newest report.
@@ -176,9 +186,26 @@ impl PeerFlow {
         traffic
     }
 
+    /// Describes the peer's disk if it is saturated, live appends wait for it, and it is in sync.
+    pub(super) fn saturated_disk(&self) -> Option<SaturatedDisk> {
+        let disk = self.report()?.disk;
+        if !disk.has_backlog() || !self.window(Class::Live).has_waiters() {
+            return None;
+        }
+        let state = self.lock();
+        let bytes_per_second = disk.bytes_per_second;
+        if is_within(state.catching_up_at, IN_SYNC_AFTER) {
+            None
+        } else if is_within(state.late_at, LATE_HOLD) {
+            Some(SaturatedDisk::Late { bytes_per_second })
+        } else {
+            Some(SaturatedDisk::Majority { bytes_per_second })
+        }
+    }
+
     /// Whether any voter on the peer is receiving its backlog from this node.
     pub(crate) fn is_catching_up(&self) -> bool {
-        (self.lock().catching_up_at).is_some_and(|at| at.elapsed() < CAUGHT_UP_LAG)
+        is_within(self.lock().catching_up_at, CAUGHT_UP_LAG)
     }
 
     /// Records which process of the broker is alive, if any.
@@ -261,10 +288,7 @@ impl PeerFlow {
     /// batches can starve a leader with small ones. A leader with late appends may therefore fill a
     /// third of the queue of the peer's disk. `leaders` is the number of brokers that may do so.
     fn share_bytes(&self, report: &Report, leaders: u32) -> usize {
-        let is_late = self
-            .lock()
-            .late_at
-            .is_some_and(|at| at.elapsed() < SHARE_HOLD);
+        let is_late = is_within(self.lock().late_at, SHARE_HOLD);
         if !is_late || report.is_stalled || !report.disk.has_backlog() {
             return 0;
         }

@@ -27,8 +27,8 @@ fn check_isr(lab: &mut Lab, topic: Topic, loads: &[Load]) -> Result<()> {
     Ok(())
 }
 
-/// Producers keep their rate when one follower slows down. With more than 80% of that rate, the
-/// follower would be given headroom.
+/// Producers keep their rate when one follower slows down. With more than 80% of that rate, it
+/// would count as equally fast.
 pub(super) fn saturating_load(lab: &mut Lab, bottleneck: Bottleneck) -> Result<()> {
     let copies = lab.cluster.random(1..7) as usize;
     let topic = lab.create("orders", &ORDERS.repeat(copies), &[])?;
@@ -46,6 +46,13 @@ pub(super) fn saturating_load(lab: &mut Lab, bottleneck: Bottleneck) -> Result<(
     lab.record("slow_percent", slow_percent);
     lab.record("rate_percent", percent);
     ensure!(percent >= 90, "producers get {percent}% of their rate");
+    let report = match bottleneck {
+        Bottleneck::Disk => "never catch up at this load: the limit is its disk",
+        Bottleneck::Link | Bottleneck::Interface => {
+            "never catch up at this load: the limit is its link"
+        }
+    };
+    lab.wait_for(report, 15_000, |lab| lab.health_mentions(SLOW, report))?;
     check_isr(lab, topic, &[load])
 }
 

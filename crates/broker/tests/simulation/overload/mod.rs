@@ -167,7 +167,8 @@ fn the_scenarios_find_each_planted_bug() {
             "reaches_no_majority",
             "committed nothing",
         ),
-        ("leave-no-headroom", "at_most_a_quarter", "did not finish"),
+        ("outrun-followers", "at_most_a_quarter", "did not finish"),
+        ("outrun-followers", "followers_keep_up", "out-of-sync"),
         ("expire-a-step-early", "moves_in_steps", "too early"),
         ("ignore-slow-disks", "a_throttled_disk", "other leaders"),
         (
