@@ -12,8 +12,9 @@ use tracing::info;
 use crate::broker::Broker;
 
 /// How long a former coordinator responds with NOT_COORDINATOR before it is fenced. librdkafka's
-/// `send_offsets_to_transaction` hangs if the metadata omits the coordinator that it has cached.
-/// kafkajs repeats all the records that it processes before it notices the change.
+/// `send_offsets_to_transaction` stalls if the metadata omits the coordinator that it has cached,
+/// until its transaction coordinator wakes it. kafkajs repeats all the records that it processes
+/// before it notices the change.
 const REDIRECT_TIME: Duration = Duration::from_secs(3);
 
 /// Transfers the broker's leaderships, and removes the broker from Metadata responses.

@@ -28,7 +28,7 @@ use drave_storage::Unpoisoned;
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::StrBytes;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
-use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
+use tokio::sync::{OwnedSemaphorePermit, SetOnce, mpsc, watch};
 use tracing::{debug, warn};
 
 use super::budget::{Budget, Charges};
@@ -79,6 +79,8 @@ pub struct Connection {
     pending_requests: AtomicUsize,
     /// The charge of the Produce request that is being dispatched.
     offered_charge: Mutex<Option<Charges>>,
+    /// The reason of [`Connection::close`].
+    close_reason: SetOnce<&'static str>,
 }
 
 impl Connection {
@@ -98,7 +100,15 @@ impl Connection {
             claimed: OnceLock::new(),
             pending_requests: AtomicUsize::new(0),
             offered_charge: Mutex::new(None),
+            close_reason: SetOnce::new(),
         }
+    }
+
+    /// Closes the connection, after the responses to the requests that were already read. Logs
+    /// `reason`, unless the connection has ended before.
+    pub fn close(&self, reason: &'static str) {
+        // Fails if the connection is already closing.
+        self.close_reason.set(reason).ok();
     }
 
     /// Takes the charge of the Produce request that is being dispatched. The caller must keep the
@@ -184,6 +194,7 @@ pub(crate) async fn serve<R, W>(
             tokio::select! {
                 end = read(frames, &connection, queue, options.idle) => report_read_end(&connection, &*dispatch, &end),
                 () = login_overdue(&connection, login_permit) => log_close(&connection, "login", &"the client did not authenticate in time"),
+                reason = connection.close_reason.wait() => log_close(&connection, reason, reason),
                 _ = stop.wait_for(|stop| *stop) => {}
             }
             connection.is_closing.store(true, Ordering::Relaxed);

@@ -205,18 +205,22 @@ impl<'a> Producer<'a> {
 
     /// Commits a group's offset of partition 0 in the transaction. Returns the error code.
     pub fn commit_offset(&self, group: &str, topic: &str, offset: i64) -> i16 {
-        let group_id = GroupId(text(group));
         if self.protocol == Protocol::One {
             let request = AddOffsetsToTxnRequest::default()
                 .with_transactional_id(self.id.clone())
                 .with_producer_id(self.producer_id.into())
                 .with_producer_epoch(self.epoch)
-                .with_group_id(group_id.clone());
+                .with_group_id(GroupId(text(group)));
             let added = self.call_coordinator(3, &request, |response| response.error_code);
             if added.error_code != code::NONE {
                 return added.error_code;
             }
         }
+        self.send_offset(group, topic, offset)
+    }
+
+    /// Like [`Producer::commit_offset`], but does not add the group to the transaction first.
+    pub fn send_offset(&self, group: &str, topic: &str, offset: i64) -> i16 {
         let partition = TxnOffsetCommitRequestPartition::default()
             .with_committed_offset(offset)
             .with_committed_metadata(Some(text("")));
@@ -225,7 +229,7 @@ impl<'a> Producer<'a> {
             .with_partitions(vec![partition]);
         let request = TxnOffsetCommitRequest::default()
             .with_transactional_id(self.id.clone())
-            .with_group_id(group_id)
+            .with_group_id(GroupId(text(group)))
             .with_producer_id(self.producer_id.into())
             .with_producer_epoch(self.epoch)
             .with_generation_id_or_member_epoch(-1)

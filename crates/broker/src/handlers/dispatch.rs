@@ -220,7 +220,11 @@ fn dispatch(
         ApiKey::TxnOffsetCommit => call.on(broker, offset_commit::txn_offset_commit),
 
         ApiKey::AddPartitionsToTxn => call.on(broker, producer_requests::add_partitions),
-        ApiKey::AddOffsetsToTxn => call.on(&broker.transactions, producer_requests::add_offsets),
+        ApiKey::AddOffsetsToTxn => {
+            call.on(&broker.transactions, |transactions, context, request| {
+                producer_requests::add_offsets(transactions, connection.clone(), context, request)
+            })
+        }
         ApiKey::EndTxn => call.on(&broker.transactions, producer_requests::end),
         ApiKey::WriteTxnMarkers => {
             call.change(operator(), broker, transaction_admin::write_markers)

@@ -10,6 +10,7 @@
 //! - [`markers`]: writes a transaction's markers to all participants.
 //! - [`routing`]: keeps markers from going to a deleted topic of the same name.
 //! - [`peers`]: the RPCs between the participating brokers.
+//! - [`awaited_offsets`]: wakes a producer that hangs before it sends its offsets.
 //! - [`maintenance`]: the task that ends transactions after a coordinator failover or a timeout.
 //! - [`hanging`]: the task that finds transactions which no coordinator will end.
 //!
@@ -25,6 +26,7 @@
 //! A record replaces only the revision from which it was derived, so two brokers that both act as
 //! the coordinator can't make conflicting decisions.
 
+mod awaited_offsets;
 mod hanging;
 mod id_locks;
 mod locked_id;
@@ -50,6 +52,7 @@ use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 
+use self::awaited_offsets::AwaitedOffsets;
 use self::id_locks::IdLocks;
 use self::routing::Routing;
 
@@ -90,6 +93,7 @@ pub struct Transactions {
     bytes_max: usize,
     locks: Arc<IdLocks>,
     routing: Routing,
+    pub(crate) awaited_offsets: AwaitedOffsets,
     /// `transaction.max.timeout.ms`
     timeout_max: Duration,
     findings: hanging::Findings,
@@ -115,6 +119,7 @@ impl Transactions {
             bytes_max: config.transaction_coordinator_state_max_bytes as usize,
             locks: Arc::default(),
             routing: Routing::default(),
+            awaited_offsets: AwaitedOffsets::default(),
             timeout_max: Duration::from_millis(config.transaction_max_timeout_ms.into()),
             findings: hanging::Findings::default(),
         });

@@ -94,6 +94,9 @@ async fn handle_request(
     let (producer, participants) = (&verification.producer, &verification.participants);
     let image = transactions.metadata.image();
     (transactions.routing).compare(&image, participants, group_ids);
+    if !participants.groups.is_empty() {
+        transactions.awaited_offsets.cancel(producer.producer_id);
+    }
     let verified = if verification.adds {
         transactions.add(producer, participants).await
     } else {

@@ -90,6 +90,7 @@ impl Transactions {
         id: &str,
         request: EndTransaction,
     ) -> Result<Producer, ResponseError> {
+        self.awaited_offsets.cancel(request.producer.id);
         let mut turn = self.turn(id, |_| false).await?;
         let step = |stored: Option<&_>, new_producer_id, now| {
             transactions::end(stored, request, new_producer_id, now)

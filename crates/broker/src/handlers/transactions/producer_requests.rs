@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use drave_groups::transactions::{EndTransaction, Participants, Producer};
+use drave_kafka_server::Connection;
 use drave_metadata::protected_topics::is_protected;
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
@@ -126,6 +127,7 @@ async fn add_topics(
 /// Adds the offsets of a consumer group.
 pub(crate) async fn add_offsets(
     transactions: Arc<Transactions>,
+    connection: Arc<Connection>,
     context: Context,
     request: AddOffsetsToTxnRequest,
 ) -> AddOffsetsToTxnResponse {
@@ -136,6 +138,11 @@ pub(crate) async fn add_offsets(
     );
     let group = Participants::of_group(&request.group_id);
     let added = transactions.add(&producer, &group).await;
+    if added.is_ok() {
+        transactions
+            .awaited_offsets
+            .watch(producer.producer_id, connection);
+    }
     let error_code = fenced_code(added, context.version >= PRODUCER_FENCED_SINCE);
     AddOffsetsToTxnResponse::default().with_error_code(error_code)
 }
