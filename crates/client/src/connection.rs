@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use super::error::ClientError;
 use super::response_guard::decode;
 use super::security::{Security, handshake_failed};
-use super::socket::{InFlight, Outgoing, lost, serve};
+use super::socket::{InFlight, Outgoing, Socket, lost, serve};
 use super::waits::{Wait, Waits};
 
 /// How long a caller waits for the TCP connection, and for each step of the handshake.
@@ -100,31 +100,27 @@ impl<R: Decodable + HeaderVersion> PendingResponse<R> {
 }
 
 impl Connection {
-    /// Connects to `HOST:PORT` and requests the versions that the broker supports. Names each step
-    /// of the handshake in `step`; the caller limits their time.
-    pub(super) async fn connect(
+    /// Secures the socket to `HOST:PORT` and requests the versions that the broker supports. Names
+    /// each step of the handshake in `step`; the caller limits their time.
+    pub(super) async fn open(
         address: &str,
+        socket: Socket,
         client_id: &str,
         security: &Security,
         waits: Arc<Waits>,
         step: watch::Sender<&'static str>,
     ) -> Result<Connection, ClientError> {
         let (outgoing, queue) = mpsc::channel(REQUESTS_QUEUED_MAX);
-        if let Some(restrictions) = &security.restrictions {
-            (restrictions.check_address)(address).map_err(|error| unreachable(address, error))?;
-        }
         let waiting = Arc::new(InFlight::new(security.restrictions.clone()));
-        if let Some(dial) = &security.dial {
-            let stream = dial(address).map_err(|error| unreachable(address, error))?;
-            serve(tokio::io::split(stream), queue, &waiting, address);
-        } else {
-            let socket = drave_connector::connect(address, STEP_TIMEOUT).await;
-            let socket = socket.map_err(|error| unreachable(address, error))?;
-            step.send_replace("TLS handshake");
-            let secured = security.secure(address, socket).await;
-            match secured.map_err(|error| handshake_failed(address, &error))? {
-                Err(plain) => serve(plain.into_split(), queue, &waiting, address),
-                Ok(tls) => serve(tokio::io::split(tls), queue, &waiting, address),
+        match socket {
+            Socket::Dialed(stream) => serve(tokio::io::split(stream), queue, &waiting, address),
+            Socket::Tcp(socket) => {
+                step.send_replace("TLS handshake");
+                let secured = security.secure(address, socket).await;
+                match secured.map_err(|error| handshake_failed(address, &error))? {
+                    Err(plain) => serve(plain.into_split(), queue, &waiting, address),
+                    Ok(tls) => serve(tokio::io::split(tls), queue, &waiting, address),
+                }
             }
         }
         let mut inner = Inner {

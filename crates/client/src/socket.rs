@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use drave_primitives::Unpoisoned;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream};
+use tokio::net::TcpStream;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::error::ClientError;
@@ -24,6 +25,13 @@ const LINGER: Duration = Duration::from_millis(if cfg!(test) { 10 } else { 10_00
 const KEPT_BYTES_MIN: usize = 256 << 10;
 /// Maximum number of buffers kept. A consumer processes one response while the next ones arrive.
 const KEPT_MAX: usize = 4;
+
+/// A socket before its handshake.
+pub(super) enum Socket {
+    Tcp(TcpStream),
+    /// A stream within the process.
+    Dialed(DuplexStream),
+}
 
 /// A request on its way to the socket.
 pub(super) struct Outgoing {
@@ -288,12 +296,11 @@ mod tests {
     async fn a_peer_that_never_responds_leaks_no_task_or_socket() {
         for buffer in [1, 4096] {
             let (own, mut peer) = tokio::io::duplex(buffer);
-            let own = Mutex::new(Some(own));
-            let security = Security::dialed(Arc::new(move |_| {
-                Ok(own.lock().unpoisoned().take().unwrap())
-            }));
+            let socket = Socket::Dialed(own);
+            let security = Security::default();
             let step = tokio::sync::watch::Sender::new("");
-            let connected = Connection::connect("a:1", "test", &security, Arc::default(), step);
+            let connected =
+                Connection::open("a:1", socket, "test", &security, Arc::default(), step);
             assert!(tokio::time::timeout(LINGER, connected).await.is_err());
             all_tasks_exit().await;
             assert!(peer.write_all(b"x").await.is_err());

@@ -7,6 +7,7 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{io, thread};
@@ -34,8 +35,11 @@ pub(crate) struct Resolver {
 
 #[derive(Default)]
 struct Name {
-    /// The result of the last successful lookup.
+    /// The result of the last successful lookup. The order changes only with the addresses, so that
+    /// the name server's rotation cannot cancel that of `turn`.
     addresses: Vec<SocketAddr>,
+    /// How often the addresses were returned.
+    turn: AtomicUsize,
     /// The error of the last lookup.
     error: Option<String>,
     /// The start of the latest lookup.
@@ -53,8 +57,9 @@ impl Resolver {
         })
     }
 
-    /// Returns at least one address. The order is that of the name server, whose rotation leads
-    /// away from a server that accepts connections but hangs.
+    /// Returns at least one address. The order rotates with each call, which leads a retry away from
+    /// a server that accepts connections but hangs. The name server's rotation cannot do that,
+    /// because glibc sorts the addresses. The family that the system prefers stays first.
     pub(crate) async fn resolve(self: &Arc<Self>, host: &str) -> io::Result<Vec<SocketAddr>> {
         let (mut name, deadline) = self.start_lookup(host)?;
         drop(timeout_at(deadline, name.changed()).await);
@@ -63,7 +68,15 @@ impl Resolver {
             let error = name.error.clone().map(io::Error::other);
             return Err(error.unwrap_or_else(|| io::ErrorKind::TimedOut.into()));
         }
-        Ok(name.addresses.clone())
+        let prefers_ipv4 = name.addresses[0].is_ipv4();
+        let (mut addresses, others): (Vec<SocketAddr>, Vec<SocketAddr>) = name
+            .addresses
+            .iter()
+            .partition(|it| it.is_ipv4() == prefers_ipv4);
+        let first = name.turn.fetch_add(1, Ordering::Relaxed) % addresses.len();
+        addresses.rotate_left(first);
+        addresses.extend(others);
+        Ok(addresses)
     }
 
     /// Starts a lookup unless one is in progress. Returns a receiver that changes at the end of the
@@ -107,8 +120,20 @@ fn finish(name: &watch::Sender<Name>, host: &str, found: io::Result<Vec<SocketAd
     name.send_modify(|name| {
         name.is_pending = false;
         match found {
-            Ok(addresses) => (name.addresses, name.error) = (addresses, None),
+            Ok(addresses) => {
+                if !are_equivalent(&name.addresses, &addresses) {
+                    name.addresses = addresses;
+                }
+                name.error = None;
+            }
             Err(error) => name.error = Some(error.to_string()),
         }
     });
+}
+
+/// Whether two lookups have found the same addresses, and prefer the same family.
+fn are_equivalent(old: &[SocketAddr], new: &[SocketAddr]) -> bool {
+    old.first().map(SocketAddr::is_ipv4) == new.first().map(SocketAddr::is_ipv4)
+        && old.iter().all(|it| new.contains(it))
+        && new.iter().all(|it| old.contains(it))
 }

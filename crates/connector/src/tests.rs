@@ -47,7 +47,7 @@ impl Dns {
     async fn connect(&self, port: u16) -> Result<SocketAddr, ConnectError> {
         let address = format!("broker.test:{port}");
         let connected = timeout(SOON, connect_with(&self.resolver, &address, LIMIT)).await;
-        Ok(connected.unwrap()?.peer_addr().unwrap())
+        Ok(connected.unwrap()?.0.peer_addr().unwrap())
     }
 }
 
@@ -116,6 +116,29 @@ async fn a_working_address_wins_the_race_against_filtered_and_refusing_ones() {
     let (_filtered, _refusing) = (filter(2, port).await, bind(3, port));
     dns.respond(&[2, 3, 1]);
     assert_eq!(dns.connect(port).await.unwrap(), loopback(1, port));
+}
+
+#[tokio::test]
+async fn each_address_comes_first_in_turn_whatever_the_order_of_the_name_server() {
+    let sorted = [[1, 2, 3], [1, 2, 3], [1, 2, 3]];
+    let rotated = [[1, 2, 3], [3, 1, 2], [2, 3, 1]];
+    for responses in [sorted, rotated] {
+        let dns = Dns::new();
+        for (first, hosts) in (1..).zip(responses) {
+            dns.respond(&hosts);
+            let addresses = dns.resolver.resolve("broker.test").await.unwrap();
+            assert_eq!(addresses[0], loopback(first, 0), "{responses:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_preferred_family_stays_first() {
+    let ipv6 = SocketAddr::from((std::net::Ipv6Addr::LOCALHOST, 0));
+    let resolver = Resolver::new(move |_| Ok(vec![ipv6, loopback(1, 0)]));
+    for _ in 0..2 {
+        assert_eq!(resolver.resolve("broker.test").await.unwrap()[0], ipv6);
+    }
 }
 
 #[tokio::test]

@@ -65,6 +65,16 @@ pub(super) fn on_port(place: Address<'_>, port: &Port, speaks_tls: bool) -> Opti
             "is unreachable from this machine ({why}; check for a firewall)"
         )),
         Port::Http => place.replace("is an HTTP listener, not a Kafka listener"),
+        Port::Silent => match place {
+            Address::Bootstrap(_) => format!(
+                "{address} accepts connections but does not respond, so its broker may be frozen \
+                 or overloaded: list the other brokers in --bootstrap"
+            ),
+            Address::Advertised(id, _) => format!(
+                "broker {id} at {address} accepts connections but does not respond: check whether \
+                 it is frozen or overloaded"
+            ),
+        },
         Port::Other => place
             .replace("is not a Kafka listener, and may be the inter-broker listener (peer_listen)"),
     })
@@ -154,6 +164,7 @@ mod tests {
             (Port::Tls(vec![]), false, "SASL_SSL"),
             (Port::Refused, false, "start a broker"),
             (Port::Http, false, "HTTP listener"),
+            (Port::Silent, false, "does not respond"),
             (Port::Other, true, "peer_listen"),
             (
                 Port::NoName("x".into()),

@@ -269,6 +269,7 @@ fn words(port: &Port) -> String {
         Port::Kafka => "a broker".to_owned(),
         Port::Tls(names) => format!("a broker behind TLS, for {}", names.join(", ")),
         Port::Http => "an HTTP server".to_owned(),
+        Port::Silent => "no response".to_owned(),
         Port::Other => "not a Kafka listener".to_owned(),
     }
 }

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drave_connector::{ConnectError, connect};
+use drave_connector::{ConnectError, connect_with_alternatives};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -37,13 +37,16 @@ pub(super) enum Port {
     /// A TLS server whose certificate has these names.
     Tls(Vec<String>),
     Http,
-    /// A service that responds to neither Kafka's protocol nor TLS.
+    /// Connections are accepted, but get no response and stay open, as with a frozen process.
+    Silent,
+    /// A service that rejects Kafka's protocol or TLS, and responds to neither.
     Other,
 }
 
+/// Like a client, skips the silent servers behind a name.
 pub(super) async fn probe(address: &str) -> Port {
-    let mut socket = match connect(address, STEP).await {
-        Ok(socket) => socket,
+    let (socket, mut alternatives) = match connect_with_alternatives(address, STEP).await {
+        Ok(connected) => connected,
         Err(ConnectError::Lookup(error)) => return Port::NoName(error.to_string()),
         Err(ConnectError::Tcp(error)) => {
             return match error.kind() {
@@ -53,12 +56,26 @@ pub(super) async fn probe(address: &str) -> Port {
             };
         }
     };
+    let mut port = identify(socket).await;
+    while port == Port::Silent
+        && let Some(socket) = alternatives.connect(STEP).await
+    {
+        port = identify(socket).await;
+    }
+    port
+}
+
+async fn identify(mut socket: TcpStream) -> Port {
+    let Ok(server) = socket.peer_addr() else {
+        return Port::Other;
+    };
     let mut response = [0; NUMBER.end];
     let exchange = async {
         socket.write_all(&HELLO).await?;
         socket.read_exact(&mut response).await
     };
-    if let Ok(Ok(_)) = timeout(STEP, exchange).await {
+    let exchanged = timeout(STEP, exchange).await;
+    if let Ok(Ok(_)) = exchanged {
         if response[NUMBER] == HELLO[8..12] {
             return Port::Kafka;
         }
@@ -66,8 +83,13 @@ pub(super) async fn probe(address: &str) -> Port {
             return Port::Http;
         }
     }
-    match connect(address, STEP).await {
-        Ok(socket) => names_by_tls(socket).await.map_or(Port::Other, Port::Tls),
+    let handshake = async {
+        let socket = TcpStream::connect(server).await.ok()?;
+        names_by_tls(socket).await
+    };
+    match timeout(STEP, handshake).await {
+        Ok(Some(names)) => Port::Tls(names),
+        Err(_) if exchanged.is_err() => Port::Silent,
         _ => Port::Other,
     }
 }
@@ -83,7 +105,7 @@ async fn names_by_tls(socket: TcpStream) -> Option<Vec<String>> {
         .with_no_client_auth();
     let name = ServerName::try_from("unknown").ok()?;
     let connecting = TlsConnector::from(Arc::new(config)).connect(name, socket);
-    let stream = timeout(STEP, connecting).await.ok()?.ok()?;
+    let stream = connecting.await.ok()?;
     let (_, connection) = stream.get_ref();
     let shown = connection.peer_certificates()?.first()?;
     Some(names_in(shown))

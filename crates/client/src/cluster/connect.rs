@@ -3,10 +3,13 @@
 //! A caller waits only briefly for a handshake, because the broker may hang and another one may
 //! serve the request. One such handshake per address continues in the background. If the broker was
 //! only slow, a retry finds the connection open.
+//!
+//! A bootstrap name can stand for several brokers. If a handshake fails, the next one is tried.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use drave_connector::connect_with_alternatives;
 use drave_primitives::Unpoisoned;
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
@@ -16,6 +19,7 @@ use super::{Cluster, Inner, metadata_request};
 use crate::connection::{Connection, STEP_TIMEOUT, unreachable};
 use crate::error::ClientError;
 use crate::sasl::authenticate;
+use crate::socket::Socket;
 
 /// The limit for a handshake in the background.
 const LATE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -29,14 +33,38 @@ impl Cluster {
     pub(super) fn connect<'a>(&'a self, address: &'a str) -> Connecting<'a> {
         Box::pin(async move {
             let _wait = self.0.waits.begin(format!("connecting to {address}"));
-            let connected = self.handshake(address).await;
+            let connected = self.open(address).await;
             (self.0.is_unreachable).store(connected.is_err(), Ordering::Relaxed);
             self.admit(connected?).await
         })
     }
 
-    async fn handshake(&self, address: &str) -> Result<Connection, ClientError> {
-        let (sender, mut steps) = watch::channel("");
+    /// Returns the first connection whose handshake succeeds, or else the first error.
+    async fn open(&self, address: &str) -> Result<Connection, ClientError> {
+        let security = &self.0.security;
+        if let Some(restrictions) = &security.restrictions {
+            (restrictions.check_address)(address).map_err(|error| unreachable(address, error))?;
+        }
+        if let Some(dial) = &security.dial {
+            let stream = dial(address).map_err(|error| unreachable(address, error))?;
+            return self.handshake(address, Socket::Dialed(stream)).await;
+        }
+        let connected = connect_with_alternatives(address, STEP_TIMEOUT).await;
+        let (socket, mut alternatives) = connected.map_err(|error| unreachable(address, error))?;
+        let error = match self.handshake(address, Socket::Tcp(socket)).await {
+            Ok(connection) => return Ok(connection),
+            Err(error) => error,
+        };
+        while let Some(socket) = alternatives.connect(STEP_TIMEOUT).await {
+            if let Ok(connection) = self.handshake(address, Socket::Tcp(socket)).await {
+                return Ok(connection);
+            }
+        }
+        Err(error)
+    }
+
+    async fn handshake(&self, address: &str, socket: Socket) -> Result<Connection, ClientError> {
+        let (sender, mut steps) = watch::channel("handshake");
         let (cluster, owned) = (self.clone(), address.to_owned());
         let mut connecting: Connecting<'static> = Box::pin(async move {
             let Inner {
@@ -45,16 +73,15 @@ impl Cluster {
                 waits,
                 ..
             } = &*cluster.0;
-            Connection::connect(&owned, client_id, security, waits.clone(), sender).await
+            Connection::open(&owned, socket, client_id, security, waits.clone(), sender).await
         });
         loop {
-            // The connector limits the steps before the handshake.
             let step = *steps.borrow_and_update();
             tokio::select! {
                 biased;
                 connected = &mut connecting => return connected,
                 Ok(()) = steps.changed() => {}
-                () = sleep(STEP_TIMEOUT), if !step.is_empty() => {
+                () = sleep(STEP_TIMEOUT) => {
                     self.continue_late(address.to_owned(), connecting);
                     return Err(unreachable(address, format!("{step}: timed out")));
                 }
