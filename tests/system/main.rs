@@ -58,6 +58,7 @@ mod lost_disk;
 mod memory;
 mod min_insync;
 mod mirror;
+mod missing_broker;
 mod mounts;
 mod names;
 mod notations;

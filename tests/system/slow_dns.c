@@ -1,5 +1,6 @@
 // Resolves broker.test to 127.0.0.1 after 5 s, as glibc does if its first name server is silent.
-// The lookup fails while the file $DNS_DOWN exists.
+// The lookup fails while the file $DNS_DOWN exists. Resolves two.test to 127.0.0.2 and 127.0.0.1,
+// always in that order.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <netdb.h>
@@ -17,5 +18,9 @@ int getaddrinfo(const char *host, const char *service, const struct addrinfo *hi
         host = "127.0.0.1";
     }
     __typeof__(getaddrinfo) *real = dlsym(RTLD_NEXT, "getaddrinfo");
+    if (host && strcmp(host, "two.test") == 0) {
+        int error = real("127.0.0.2", service, hints, found);
+        return error ? error : real("127.0.0.1", service, hints, &(*found)->ai_next);
+    }
     return real(host, service, hints, found);
 }

@@ -11,7 +11,7 @@ use crate::cluster::{Cluster, drave, signal};
 use crate::security::{fails, run, succeeds};
 
 /// Returns a program that runs drave with `slow_dns.c`, and the file that makes its lookups fail.
-fn with_slow_dns(dir: &Path) -> (PathBuf, PathBuf) {
+pub(crate) fn with_slow_dns(dir: &Path) -> (PathBuf, PathBuf) {
     let [library, program, down] = ["dns.so", "slow-dns", "dns-down"].map(|it| dir.join(it));
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/system/slow_dns.c");
     let mut compiler = Command::new("cc");

@@ -5,6 +5,7 @@ mod connect;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::future::Future;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -41,6 +42,29 @@ const SUPPORTS_STARTING_BROKERS_TAG: i32 = 7_287;
 pub fn metadata_request() -> MetadataRequest {
     MetadataRequest::default()
         .with_unknown_tagged_field(SUPPORTS_STARTING_BROKERS_TAG, Bytes::new())
+}
+
+/// The partitions of a topic that must have a leader.
+#[derive(Clone, Debug)]
+pub enum Needed {
+    /// Every partition.
+    All,
+    /// At least one partition.
+    Any,
+    /// The partitions with these indexes.
+    Only(Range<usize>),
+}
+
+impl Needed {
+    /// Returns a partition whose leader is needed, but missing.
+    fn missing(&self, leaders: &[i32]) -> Option<usize> {
+        let mut needed = match self {
+            Needed::Any if leaders.iter().any(|leader| *leader >= 0) => return None,
+            Needed::All | Needed::Any => 0..leaders.len().max(1),
+            Needed::Only(partitions) => partitions.clone(),
+        };
+        needed.find(|index| leaders.get(*index).is_none_or(|leader| *leader < 0))
+    }
 }
 
 /// A client for one cluster, bootstrapped from any broker. Clones share connections.
@@ -344,11 +368,21 @@ impl Cluster {
 
     /// Waits until every partition of a topic has a leader, and returns the leaders.
     pub async fn all_leaders(&self, topic: &str, create: bool) -> Result<Vec<i32>, ClientError> {
+        self.wait_for_leaders(topic, create, Needed::All).await
+    }
+
+    /// Waits until the `needed` partitions have leaders. Returns the same as [`Cluster::leaders`].
+    pub async fn wait_for_leaders(
+        &self,
+        topic: &str,
+        create: bool,
+        needed: Needed,
+    ) -> Result<Vec<i32>, ClientError> {
         let attempt = || async {
             let leaders = self.leaders(topic, create).await?;
-            match leaders.iter().position(|leader| *leader < 0) {
-                None if !leaders.is_empty() => Ok(leaders),
-                missing => Err(self.no_leader(topic, missing.unwrap_or(0) as i32)),
+            match needed.missing(&leaders) {
+                None => Ok(leaders),
+                Some(partition) => Err(self.no_leader(topic, partition as i32)),
             }
         };
         self.retry(self.0.retry_timeout, attempt).await

@@ -20,7 +20,7 @@ use super::aborted::remove_aborted;
 use super::batch::{Batch, batches};
 use super::cluster::{Cluster, topic_name};
 use super::error::{ClientError, check};
-use super::offsets::{EARLIEST, list_offsets};
+use super::offsets::{EARLIEST, list_offsets_of};
 use super::waits::Wait;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -445,7 +445,7 @@ impl Shared {
         if reported >= 0 {
             return Ok(reported);
         }
-        let found = list_offsets(&self.cluster, &self.topic, EARLIEST).await?;
+        let found = list_offsets_of(&self.cluster, &self.topic, &[partition], EARLIEST).await?;
         found.get(&partition).copied().ok_or(error)
     }
 

@@ -45,7 +45,7 @@ pub use acknowledgements::{AcknowledgeType, Acknowledgements};
 pub use batch::{
     Batch, BatchBuilder, Compression, Decompressed, Record, RecordRef, batches, records,
 };
-pub use cluster::{Cluster, host_port, metadata_request, str_bytes, topic_name};
+pub use cluster::{Cluster, Needed, host_port, metadata_request, str_bytes, topic_name};
 pub use connection::{Connection, PendingResponse};
 pub use consumer::{Consumer, ConsumerConfig, Fetched};
 pub use error::{ClientError, check, check_topic, error_name};

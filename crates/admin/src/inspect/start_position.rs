@@ -1,6 +1,8 @@
 //! Start positions for `drave consume --from` and `drave group reset-offsets`.
 
-use drave_client::{ClientError, Cluster, EARLIEST, LATEST, available_offsets, list_offsets};
+use drave_client::{
+    ClientError, Cluster, EARLIEST, LATEST, available_offsets, list_offsets, list_offsets_of,
+};
 use drave_primitives::CollectTree;
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -63,14 +65,21 @@ impl StartPosition {
         }
     }
 
-    /// Resolves the position to an offset in each partition.
+    /// Resolves the position to an offset in each partition, or `only` in some. The other
+    /// partitions then need no leader.
     pub async fn offsets(
         self,
         cluster: &Cluster,
         topic: &str,
+        only: Option<&[i32]>,
     ) -> Result<BTreeMap<i32, i64>, ClientError> {
-        self.resolve(|timestamp| list_offsets(cluster, topic, timestamp))
-            .await
+        self.resolve(|timestamp| async move {
+            match only {
+                Some(partitions) => list_offsets_of(cluster, topic, partitions, timestamp).await,
+                None => list_offsets(cluster, topic, timestamp).await,
+            }
+        })
+        .await
     }
 
     /// Like [`Self::offsets`], but omits partitions whose leaders do not respond.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use bytes::Bytes;
-use drave_client::{BatchReport, Cluster, NewRecord, Producer, ProducerConfig};
+use drave_client::{BatchReport, Cluster, Needed, NewRecord, Producer, ProducerConfig};
 use drave_primitives::Unpoisoned;
 
 use crate::inspect::json_fields::JsonFields;
@@ -45,19 +45,22 @@ pub async fn write(
         ..ProducerConfig::default()
     };
     // Fails if the topic does not exist. The producer would auto-create it.
-    cluster.all_leaders(topic, false).await?;
+    cluster.wait_for_leaders(topic, false, Needed::Any).await?;
     let producer = Producer::new(cluster.clone(), topic, config, report).await?;
     let partitions = producer.partitions();
     let (key, value) = (record.key.map(Bytes::from), record.value.map(Bytes::from));
     let partition = match (record.partition, &key) {
         (Some(partition), _) => usize::try_from(partition).unwrap_or(usize::MAX),
         (None, Some(key)) => producer.partition_of(key),
-        (None, None) => rand::random_range(0..partitions),
+        (None, None) => producer.available_partition(rand::random_range(0..partitions)),
     };
     if partition >= partitions {
         let topic = topic.to_owned();
         return Err(NoPartition { topic, partition }.into());
     }
+    // Unlike a delivery timeout, this error shows that the record was not written.
+    let target = Needed::Only(partition..partition + 1);
+    cluster.wait_for_leaders(topic, false, target).await?;
     let record = NewRecord {
         key: key.as_deref(),
         value: value.as_deref(),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::Context;
-use drave_client::{ClientError, Cluster, check_topic, str_bytes, topic_name};
+use drave_client::{ClientError, Cluster, Needed, check_topic, str_bytes, topic_name};
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
@@ -55,8 +55,13 @@ pub async fn wait_for_leaders(cluster: &Cluster, topic: &str) -> anyhow::Result<
 
 /// Increases the partition count to `partitions`, and waits for the new leaders.
 pub async fn add_partitions(cluster: &Cluster, name: &str, partitions: i32) -> anyhow::Result<()> {
+    let before = cluster.leaders_with_retry(name).await?.len();
     create_partitions(cluster, name, partitions, false).await?;
-    wait_for_leaders(cluster, name).await?;
+    let added = Needed::Only(before..partitions as usize);
+    let elected = cluster.wait_for_leaders(name, false, added).await;
+    elected.with_context(|| {
+        format!("the new partitions of {name} exist, but are not available yet")
+    })?;
     Ok(())
 }
 

@@ -33,7 +33,7 @@ pub fn copy_records<'a>(
         let mut input = RecordReader::open(options).await?;
         let (start, partitions) = (Instant::now(), producer.partitions());
         // Start at a random partition, or many short invocations would all write to partition 0.
-        let first = rand::random_range(0..partitions);
+        let mut keyless = rand::random_range(0..partitions);
         let mut number: u64 = 0;
         let separator = options.key_separator.as_ref();
         let separator = separator.filter(|_| options.format != InputFormat::Json);
@@ -49,10 +49,13 @@ pub fn copy_records<'a>(
             if let Some(first_offset) = options.expected_offset {
                 record.replace_header(EXPECTED_OFFSET_HEADER, (first_offset + number).to_string());
             }
+            if number.is_multiple_of(RECORDS_PER_TURN) {
+                keyless = producer.available_partition(keyless + 1);
+            }
             let partition = match (record.partition, &record.key) {
                 (Some(partition), _) => partition,
                 (None, Some(key)) => producer.partition_of(key),
-                (None, None) => (first + (number / RECORDS_PER_TURN) as usize) % partitions,
+                (None, None) => keyless,
             };
             ensure!(
                 partition < partitions,

@@ -120,6 +120,13 @@ pub struct ConsumeArgs {
     output: OutputArgs,
 }
 
+impl ConsumeArgs {
+    /// The partitions to read, or `None` for all.
+    fn only_partitions(&self) -> Option<&[i32]> {
+        self.partition.as_ref().map(std::slice::from_ref)
+    }
+}
+
 /// Values of `--decode`.
 #[derive(Clone, Copy, ValueEnum)]
 enum Decode {

@@ -74,14 +74,15 @@ impl TopicReader {
     /// Resolves the range to read in all partitions of the topics, or only in `--partition`.
     pub(super) async fn find_range(&mut self, args: &ConsumeArgs) -> anyhow::Result<()> {
         for topic in &args.topics {
-            self.refuse_seconds(topic).await?;
-            let mut offsets = self.start.offsets(&self.cluster, topic).await?;
-            if let Some(partition) = args.partition {
-                let last = offsets.len().saturating_sub(1);
-                let only = offsets
-                    .remove(&partition)
-                    .with_context(|| format!("topic {topic} has partitions 0 to {last}"))?;
-                offsets = BTreeMap::from([(partition, only)]);
+            let only = args.only_partitions();
+            self.refuse_seconds(topic, only).await?;
+            let offsets = self.start.offsets(&self.cluster, topic, only).await?;
+            if only.is_some() && offsets.is_empty() {
+                let partitions = self.cluster.leaders_with_retry(topic).await?.len();
+                bail!(
+                    "topic {topic} has partitions 0 to {}",
+                    partitions.saturating_sub(1)
+                );
             }
             self.starts.insert(topic.clone(), offsets);
         }
@@ -162,11 +163,13 @@ impl TopicReader {
     }
 
     /// A time in seconds since 1970 would be read as an offset, and clamped to the log end.
-    async fn refuse_seconds(&self, topic: &str) -> anyhow::Result<()> {
+    async fn refuse_seconds(&self, topic: &str, only: Option<&[i32]>) -> anyhow::Result<()> {
         if let StartPosition::Offset(number @ 1_000_000_000..10_000_000_000) = self.start {
-            let ends = list_offsets(&self.cluster, topic, LATEST).await?;
+            let ends = StartPosition::End
+                .offsets(&self.cluster, topic, only)
+                .await?;
             ensure!(
-                ends.values().any(|end| *end >= number / 2),
+                ends.is_empty() || ends.values().any(|end| *end >= number / 2),
                 "offset {number} is far beyond the end of topic {topic}: for a time, use \
                  milliseconds, as in --from {number}000"
             );
@@ -216,7 +219,7 @@ impl TopicReader {
             let mut committed = stable_offsets(&self.cluster, group, topic, &others).await?;
             until::reset_offsets_beyond_log(&self.cluster, topic, &mut committed).await?;
             next.extend(committed);
-            let firsts = list_offsets(&self.cluster, topic, EARLIEST).await?;
+            let firsts = list_offsets_of(&self.cluster, topic, &others, EARLIEST).await?;
             let mut behind = BTreeMap::from_iter(others.iter().filter_map(|it| {
                 let next = next.get(it).max(firsts.get(it)).copied().unwrap_or(0);
                 (next < ends[it]).then_some((*it, next))
@@ -276,7 +279,7 @@ impl TopicReader {
         for topic in &args.topics {
             let found = cluster.retry(cluster.retry_timeout(), || cluster.leaders(topic, false));
             found.await?;
-            self.refuse_seconds(topic).await?;
+            self.refuse_seconds(topic, None).await?;
             let log_starts = if args.until.is_some() {
                 list_offsets(cluster, topic, EARLIEST).await?
             } else {
@@ -284,7 +287,7 @@ impl TopicReader {
             };
             self.log_starts.insert(topic.clone(), log_starts);
             if args.until.is_some() || matches!(self.start, StartPosition::Last(1..)) {
-                let start = self.start.offsets(cluster, topic).await?;
+                let start = self.start.offsets(cluster, topic, None).await?;
                 self.starts.insert(topic.clone(), start);
             }
         }
@@ -307,15 +310,21 @@ impl TopicReader {
             if self.ends.offsets.contains_key(&topic) {
                 until::reset_offsets_beyond_log(&self.cluster, &topic, &mut offsets).await?;
             }
-            if offsets.len() < partitions.len() {
+            let mut missing = partitions;
+            missing.retain(|it| !offsets.contains_key(it));
+            if !missing.is_empty() {
                 let start = match self.starts.get(&topic) {
                     Some(start) => start.clone(),
-                    None => self.start.offsets(&self.cluster, &topic).await?,
+                    None => {
+                        self.start
+                            .offsets(&self.cluster, &topic, Some(&missing))
+                            .await?
+                    }
                 };
-                for partition in partitions {
+                for partition in missing {
                     // A partition without a start was added after the start of the command.
                     let start = start.get(&partition).copied().unwrap_or(0);
-                    offsets.entry(partition).or_insert(start);
+                    offsets.insert(partition, start);
                 }
             }
             self.offsets.insert(topic, offsets);

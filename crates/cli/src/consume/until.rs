@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use anyhow::bail;
 use drave_admin::inspect::times;
 use drave_client::{
-    ByTopic, Cluster, Consumer, ConsumerConfig, Fetched, LATEST, list_readable_offsets,
+    ByTopic, Cluster, Consumer, ConsumerConfig, EARLIEST, Fetched, LATEST, list_offsets_of,
+    list_readable_offsets,
 };
 
 use super::ConsumeArgs;
@@ -44,8 +45,8 @@ impl Ends {
             found.time = Some(time);
         }
         for topic in &args.topics {
-            let mut ends = StartPosition::End.offsets(cluster, topic).await?;
-            ends.retain(|partition, _| args.partition.is_none_or(|it| it == *partition));
+            let only = args.only_partitions();
+            let ends = StartPosition::End.offsets(cluster, topic, only).await?;
             found.offsets.insert(topic.clone(), ends);
             if found.time.is_some() && !args.uncommitted {
                 found.exclude_later_transactions(cluster, topic).await?;
@@ -136,8 +137,9 @@ pub(super) async fn reset_offsets_beyond_log(
     topic: &str,
     offsets: &mut BTreeMap<i32, i64>,
 ) -> anyhow::Result<()> {
-    let ends = StartPosition::End.offsets(cluster, topic).await?;
-    for (partition, first) in StartPosition::Beginning.offsets(cluster, topic).await? {
+    let partitions = Vec::from_iter(offsets.keys().copied());
+    let ends = list_offsets_of(cluster, topic, &partitions, LATEST).await?;
+    for (partition, first) in list_offsets_of(cluster, topic, &partitions, EARLIEST).await? {
         if let Some(offset) = offsets.get_mut(&partition)
             && ends.get(&partition).is_some_and(|end| *offset > *end)
         {

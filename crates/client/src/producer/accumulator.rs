@@ -165,6 +165,14 @@ impl Accumulator {
         self.last_sent.push_back(order);
     }
 
+    /// Whether the partition has no records that are unsent or unacknowledged.
+    pub(super) fn is_empty(&self) -> bool {
+        self.open.is_none()
+            && self.full.is_empty()
+            && self.retry.is_empty()
+            && self.in_flight.is_empty()
+    }
+
     /// Whether records have waited for a leader since before `deadline`.
     pub(super) fn waits_since(&self, deadline: Instant) -> bool {
         let repeated = self.retry.values().next().map(|batch| &batch.appended_at);

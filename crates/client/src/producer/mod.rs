@@ -33,7 +33,7 @@ use self::accumulator::Accumulator;
 pub use self::partitioner::partition_of;
 use self::sender::{Numbering, Sender};
 use super::batch::{BatchBuilder, Compression};
-use super::cluster::Cluster;
+use super::cluster::{Cluster, Needed};
 use super::error::{ClientError, check};
 use super::transactions::{ProducerEpoch, ProducerIdentity};
 
@@ -145,14 +145,15 @@ struct State {
 
 impl Producer {
     /// Looks up the topic's partitions, creating the topic if brokers do so automatically, and
-    /// requests a producer id if the producer is idempotent.
+    /// requests a producer id if the producer is idempotent. A partition without a leader delays
+    /// only its own records.
     pub async fn new(
         cluster: Cluster,
         topic: &str,
         config: ProducerConfig,
         report: impl Fn(BatchReport) + Send + Sync + 'static,
     ) -> Result<Producer, ClientError> {
-        let leaders = cluster.all_leaders(topic, true).await?;
+        let leaders = cluster.wait_for_leaders(topic, true, Needed::Any).await?;
         let identity = if config.idempotent && config.transactional.is_none() {
             producer_id(&cluster).await?
         } else {
@@ -205,6 +206,15 @@ impl Producer {
     /// Chooses the partition for a key as Kafka's default partitioner does.
     pub fn partition_of(&self, key: &[u8]) -> usize {
         partition_of(key, self.partitions)
+    }
+
+    /// Chooses the partition for records without a key: the first one with a known leader, from
+    /// `first` on and wrapping around.
+    pub fn available_partition(&self, first: usize) -> usize {
+        let state = self.shared.state.lock().unpoisoned();
+        let mut candidates = (first..first + self.partitions).map(|it| it % self.partitions);
+        let available = candidates.find(|it| state.partitions[*it].leader >= 0);
+        available.unwrap_or(first % self.partitions)
     }
 
     /// Sends a record with the current time and without headers; waits while the buffer is

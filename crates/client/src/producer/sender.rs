@@ -251,11 +251,10 @@ impl Sender {
                 self.refreshing = false;
                 if let Ok(leaders) = outcome {
                     let mut state = self.shared.state.lock().unpoisoned();
-                    let buffered = state.buffered > 0;
                     let partitions = state.partitions.iter_mut().zip(leaders);
                     for (partition, (accumulator, leader)) in partitions.enumerate() {
                         accumulator.leader = leader;
-                        if leader < 0 && buffered {
+                        if leader < 0 && !accumulator.is_empty() {
                             let error = self.cluster.no_leader(&self.topic, partition as i32);
                             show_stalled(&mut self.stalled, &self.cluster, partition, &error);
                         }
