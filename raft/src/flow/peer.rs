@@ -28,7 +28,9 @@ const LATE_AFTER: Duration = Duration::from_millis(250);
 const SHARE_HOLD: Duration = Duration::from_secs(2);
 /// A peer counts as late for this long after a late append.
 const LATE_HOLD: Duration = Duration::from_millis(500);
-/// A peer counts as in sync if it has not needed to catch up for this long.
+/// A peer with this lag is out of sync. Proposals would have to wait too long for its backlog.
+const OUT_OF_SYNC_LAG: Duration = CAUGHT_UP_LAG.saturating_mul(2);
+/// A peer that has restarted or was out of sync is in sync after it has kept up for this long.
 const IN_SYNC_AFTER: Duration = Duration::from_secs(5);
 /// The shares of all leaders together add at most this time to the queue of a disk.
 const SHARES_MAX: Duration = Duration::from_millis(750);
@@ -115,6 +117,8 @@ struct Received {
 #[derive(Default)]
 struct State {
     is_alive: bool,
+    /// Whether this node has sent records to a voter on the peer.
+    has_replicated: bool,
     received: Option<Received>,
     round_trips: VecDeque<Duration>,
     /// This node's clock when a report last showed a slow sync.
@@ -123,10 +127,16 @@ struct State {
     catching_up_at: Option<Instant>,
     /// When a voter on the peer was last sent a late append.
     late_at: Option<Instant>,
+    /// When the peer has last restarted, or was last seen out of sync.
+    out_of_sync_at: Option<Instant>,
     traffic: Traffic,
 }
 
 impl State {
+    fn is_in_sync(&self) -> bool {
+        !is_within(self.out_of_sync_at, IN_SYNC_AFTER)
+    }
+
     fn round_trip(&self) -> Duration {
         self.round_trips.iter().min().copied().unwrap_or_default()
     }
@@ -169,10 +179,19 @@ impl PeerFlow {
     /// Records an append to a voter, whose first entry was committed `lag` ago.
     pub(super) fn record_append(&self, bytes: usize, lag: Duration) {
         let mut state = self.lock();
+        state.has_replicated = true;
         state.traffic.sent_bytes += bytes;
         state.traffic.is_behind |= lag > HEADROOM_LAG;
         if lag >= LATE_AFTER {
             state.late_at = Some(Instant::now());
+        }
+        let lag_max = if state.is_in_sync() {
+            OUT_OF_SYNC_LAG
+        } else {
+            HEADROOM_LAG
+        };
+        if lag > lag_max {
+            state.out_of_sync_at = Some(Instant::now());
         }
         if lag > CAUGHT_UP_LAG {
             state.catching_up_at = Some(Instant::now());
@@ -194,7 +213,7 @@ impl PeerFlow {
         }
         let state = self.lock();
         let bytes_per_second = disk.bytes_per_second;
-        if is_within(state.catching_up_at, IN_SYNC_AFTER) {
+        if !state.is_in_sync() {
             None
         } else if is_within(state.late_at, LATE_HOLD) {
             Some(SaturatedDisk::Late { bytes_per_second })
@@ -211,6 +230,10 @@ impl PeerFlow {
     /// Records which process of the broker is alive, if any.
     pub(super) fn set_process(&self, incarnation: Option<u64>) {
         let mut state = self.lock();
+        // A peer that this node has not replicated to yet has no backlog here.
+        if state.has_replicated {
+            state.out_of_sync_at = Some(Instant::now());
+        }
         state.is_alive = incarnation.is_some();
         (state.received).take_if(|it| Some(it.incarnation) != incarnation);
     }
