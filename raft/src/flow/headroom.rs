@@ -6,8 +6,7 @@
 //! producers, whatever the follower does.
 //!
 //! There is no pause unless it lets the follower catch up: a slower follower stays behind, and a
-//! faster one needs no help. Producers that leave capacity wait for no window, so they notice
-//! nothing.
+//! faster one needs no help. Nothing pauses while producers leave capacity.
 //!
 //! Leaders share disks and links, so all leaders of the follower pause, and at the same time.
 //! Otherwise each would use the capacity that another one leaves.
@@ -38,8 +37,10 @@ pub(super) struct Traffic {
     pub(super) sent_bytes: usize,
     /// The bytes that producers have added to the same logs.
     pub(super) proposed_bytes: usize,
-    /// Whether an append exceeded [`HEADROOM_LAG`], or the broker is catching up with any leader.
+    /// Whether an append exceeded [`HEADROOM_LAG`].
     pub(super) is_behind: bool,
+    /// Whether the broker reports that a leader leaves headroom for it.
+    pub(super) gets_headroom: bool,
 }
 
 /// One step of the window for new records to a healthy broker. This node is such a broker too.
@@ -61,6 +62,7 @@ struct History {
     paused_proposed_bytes: f64,
     /// Whether the broker was behind in the current period.
     is_behind: bool,
+    gets_headroom: bool,
 }
 
 impl History {
@@ -71,6 +73,7 @@ impl History {
         self.sent_bytes += sample.traffic.sent_bytes as f64;
         self.paused_proposed_bytes += sample.traffic.proposed_bytes as f64 * share;
         self.is_behind |= sample.traffic.is_behind;
+        self.gets_headroom = sample.traffic.gets_headroom;
     }
 
     fn end_period(&mut self) {
@@ -87,7 +90,7 @@ impl History {
 
     fn needs_headroom(&self) -> bool {
         let rate = self.sent_bytes / self.paused_proposed_bytes;
-        self.is_behind && HELPED_RATES.contains(&rate)
+        (self.is_behind || self.gets_headroom) && HELPED_RATES.contains(&rate)
     }
 }
 
@@ -99,6 +102,8 @@ pub(super) struct Headroom {
     period: u128,
     /// The brokers whose windows have a pause in the current period.
     yielding: Vec<u32>,
+    /// The brokers that are behind this node, and for which it pauses in the current period.
+    helped: Vec<u32>,
     is_pause: bool,
 }
 
@@ -114,7 +119,7 @@ impl Headroom {
         let period = clock.as_millis() / PERIOD.as_millis();
         if period != self.period {
             self.period = period;
-            self.yielding = self.choose_yielding();
+            self.decide();
             self.histories.values_mut().for_each(History::end_period);
         }
         let is_due = clock.as_millis() % PERIOD.as_millis() < PAUSE.as_millis();
@@ -122,15 +127,26 @@ impl Headroom {
         self.is_pause = is_due && step <= PAUSE && !samples.is_empty() && !self.yielding.is_empty();
     }
 
-    /// A follower's own saturation is no reason for a pause, because producers do not wait for it.
-    fn choose_yielding(&self) -> Vec<u32> {
+    /// Chooses the pauses of the next period.
+    fn decide(&mut self) {
         let saturated = self.histories.iter().filter(|(_, it)| it.is_saturated());
         let saturated = Vec::from_iter(saturated.map(|(broker, _)| *broker));
-        let is_helpful = self.histories.iter().any(|(broker, history)| {
-            history.needs_headroom() && saturated.iter().any(|other| other != broker)
-        });
-        debug!(is_helpful, histories = ?self.histories, "considered a pause for lagging followers");
-        if is_helpful { saturated } else { Vec::new() }
+        self.helped.clear();
+        self.yielding.clear();
+        for (broker, history) in &self.histories {
+            // A follower's own saturation is no reason, because producers do not wait for it.
+            if history.needs_headroom() && saturated.iter().any(|other| other != broker) {
+                self.yielding.clone_from(&saturated);
+                // A leader that only joins must not keep the other leaders' pauses going.
+                self.helped.extend(history.is_behind.then_some(*broker));
+            }
+        }
+        debug!(yielding = ?self.yielding, histories = ?self.histories, "chose the next pauses");
+    }
+
+    /// Whether the broker is behind this node, and the current period has a pause for it.
+    pub(super) fn helps(&self, broker: u32) -> bool {
+        self.helped.contains(&broker)
     }
 
     /// Whether any window is paused.
@@ -173,6 +189,7 @@ mod tests {
                     sent_bytes: follower_rate,
                     proposed_bytes,
                     is_behind: true,
+                    gets_headroom: false,
                 },
             };
             headroom.step(step, step * number, &[leader, lagging]);
@@ -200,6 +217,31 @@ mod tests {
     fn producers_that_leave_capacity_never_pause() {
         for follower_rate in [40, 50, 60] {
             assert_eq!(paused_seconds(50, follower_rate, STEP), 0);
+        }
+    }
+
+    #[test]
+    fn a_leader_whose_follower_is_in_time_only_joins_the_pauses_of_other_leaders() {
+        for gets_headroom in [false, true] {
+            let leader = Sample {
+                broker: LEADER,
+                is_full: true,
+                traffic: Traffic::default(),
+            };
+            let follower = Sample {
+                broker: LAGGING,
+                is_full: false,
+                traffic: Traffic {
+                    sent_bytes: 100,
+                    proposed_bytes: 100,
+                    is_behind: false,
+                    gets_headroom,
+                },
+            };
+            let mut headroom = Headroom::default();
+            headroom.step(STEP, PERIOD, &[leader, follower]);
+            assert_eq!(headroom.pauses(LEADER), gets_headroom);
+            assert!(!headroom.helps(LAGGING));
         }
     }
 

@@ -197,17 +197,20 @@ impl Flow {
         proposed_at.is_some_and(|at| at.elapsed() < PRODUCERS_ACTIVE)
     }
 
-    /// Whether any leader reports that it is sending a backlog to this broker.
-    fn is_catching_up(&self) -> bool {
+    /// Whether any leader reports that it leaves headroom for this broker.
+    fn gets_headroom(&self) -> bool {
         let peers = self.peers.read().unpoisoned();
         let mut reports = peers.values().filter_map(|peer| peer.report());
-        reports.any(|it| it.sends_backlog)
+        reports.any(|it| it.leaves_headroom)
     }
 
     /// The payload of a heartbeat to `broker`.
     pub(crate) fn report_to(&self, broker: u32) -> Bytes {
         let now = self.started.elapsed();
-        let produce_rate = self.state.lock().unpoisoned().produce_rate as u64;
+        let state = self.state.lock().unpoisoned();
+        let produce_rate = state.produce_rate as u64;
+        let leaves_headroom = state.pauses.leaves_headroom_for(broker);
+        drop(state);
         let is_peer = |it: &u32| *it != self.broker;
         let stalled_peers = self
             .stalled
@@ -226,8 +229,8 @@ impl Flow {
             has_only_low_rate: health == DiskHealth::LowRate,
             has_producers: self.has_own_producers(),
             is_stopping: self.is_stopping.load(Ordering::Relaxed),
-            sends_backlog: self.peer(broker).is_catching_up(),
-            is_catching_up: self.is_catching_up(),
+            leaves_headroom,
+            gets_headroom: self.gets_headroom(),
             produce_rate,
             stalled_peers,
         };

@@ -7,6 +7,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use super::bottleneck::Bottleneck;
 use super::headroom::{Headroom, Sample, Traffic};
 use super::peer::Class;
 use super::shared_disks::{SaturatedDisk, SharedDisks};
@@ -47,6 +48,11 @@ impl Pauses {
         }
     }
 
+    /// Whether this node leaves headroom because its own partitions are behind on `broker`.
+    pub(super) fn leaves_headroom_for(&self, broker: u32) -> bool {
+        self.headroom.helps(broker)
+    }
+
     /// The time in which any window was paused.
     pub(super) fn total_time(&self) -> Duration {
         self.total_time
@@ -73,11 +79,22 @@ fn window_samples(flow: &Flow, peers: &Peers) -> Vec<Sample> {
 }
 
 fn saturated_disks(flow: &Flow, peers: &Peers) -> Vec<SaturatedDisk> {
-    let healthy = peers.iter().filter(|(broker, _)| flow.is_healthy(**broker));
-    let mut disks = Vec::from_iter(healthy.filter_map(|(_, peer)| peer.saturated_disk()));
+    let mut disks = Vec::new();
+    for (&broker, peer) in peers {
+        // Appends can also wait for a slow link to a disk that other leaders saturate.
+        if let Some(disk) = peer.saturated_disk(broker)
+            && flow.is_healthy(broker)
+            && flow.bottleneck(broker) == Bottleneck::Disk
+        {
+            disks.push(disk);
+        }
+    }
     if flow.disk.is_saturated() && flow.proposals.has_waiters() {
-        let bytes_per_second = flow.disk.times().bytes_per_second;
-        disks.push(SaturatedDisk::Majority { bytes_per_second });
+        disks.push(SaturatedDisk {
+            broker: flow.broker,
+            bytes_per_second: flow.disk.times().bytes_per_second,
+            is_late: false,
+        });
     }
     disks
 }

@@ -201,25 +201,23 @@ impl PeerFlow {
     /// Returns the traffic to the peer's voters since the last call.
     pub(super) fn take_traffic(&self) -> Traffic {
         let mut traffic = std::mem::take(&mut self.lock().traffic);
-        traffic.is_behind |= self.report().is_some_and(|it| it.is_catching_up);
+        traffic.gets_headroom = self.report().is_some_and(|it| it.gets_headroom);
         traffic
     }
 
-    /// Describes the peer's disk if it is saturated, live appends wait for it, and it is in sync.
-    pub(super) fn saturated_disk(&self) -> Option<SaturatedDisk> {
+    /// Describes the disk of this peer, whose id is `broker`, if the disk is saturated, live appends
+    /// wait, and the peer is in sync.
+    pub(super) fn saturated_disk(&self, broker: u32) -> Option<SaturatedDisk> {
         let disk = self.report()?.disk;
         if !disk.has_backlog() || !self.window(Class::Live).has_waiters() {
             return None;
         }
         let state = self.lock();
-        let bytes_per_second = disk.bytes_per_second;
-        if !state.is_in_sync() {
-            None
-        } else if is_within(state.late_at, LATE_HOLD) {
-            Some(SaturatedDisk::Late { bytes_per_second })
-        } else {
-            Some(SaturatedDisk::Majority { bytes_per_second })
-        }
+        state.is_in_sync().then(|| SaturatedDisk {
+            broker,
+            bytes_per_second: disk.bytes_per_second,
+            is_late: is_within(state.late_at, LATE_HOLD),
+        })
     }
 
     /// Whether any voter on the peer is receiving its backlog from this node.

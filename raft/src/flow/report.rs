@@ -3,7 +3,7 @@
 //! ```text
 //! sent u64 | echo u64 | window bytes u64 | waiting u64 | sync u64 | latency u64 | unloaded u64
 //! flags u8 (1: the disk is stalled; 2: producers are writing; 4: only the disk's rate is low;
-//!           8: the broker is stopping; 16: it sends the receiver a backlog; 32: it is catching up)
+//!           8: the broker is stopping; 16: it leaves the receiver headroom; 32: it gets some)
 //! produce rate u64 | disk rate u64 | count u8 | that many ids u32 of other brokers with stalled disks
 //! ```
 //!
@@ -22,8 +22,8 @@ const FLAG_STALLED: u8 = 1;
 const FLAG_PRODUCERS: u8 = 2;
 const FLAG_ONLY_LOW_RATE: u8 = 4;
 const FLAG_STOPPING: u8 = 8;
-const FLAG_SENDS_BACKLOG: u8 = 16;
-const FLAG_CATCHING_UP: u8 = 32;
+const FLAG_LEAVES_HEADROOM: u8 = 16;
+const FLAG_GETS_HEADROOM: u8 = 32;
 
 /// The report that one broker sends to another broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -42,10 +42,10 @@ pub(crate) struct Report {
     pub(crate) has_producers: bool,
     /// Whether the sender has begun to transfer its leaderships before it exits.
     pub(crate) is_stopping: bool,
-    /// Whether a voter on the receiver is catching up with the sender.
-    pub(crate) sends_backlog: bool,
-    /// Whether any leader has reported `sends_backlog` to the sender.
-    pub(crate) is_catching_up: bool,
+    /// Whether the sender pauses its producers, so that the receiver catches up with it.
+    pub(crate) leaves_headroom: bool,
+    /// Whether any leader has reported `leaves_headroom` to the sender.
+    pub(crate) gets_headroom: bool,
     /// The bytes per second that the sender has recently proposed.
     pub(crate) produce_rate: u64,
     /// The sender's live peers whose disks are stalled. The receiver may not reach them.
@@ -67,8 +67,8 @@ impl Report {
         out.put_u8(
             flag(self.is_stalled, FLAG_STALLED)
                 | flag(self.is_stopping, FLAG_STOPPING)
-                | flag(self.sends_backlog, FLAG_SENDS_BACKLOG)
-                | flag(self.is_catching_up, FLAG_CATCHING_UP)
+                | flag(self.leaves_headroom, FLAG_LEAVES_HEADROOM)
+                | flag(self.gets_headroom, FLAG_GETS_HEADROOM)
                 | flag(self.has_producers, FLAG_PRODUCERS)
                 | flag(self.has_only_low_rate, FLAG_ONLY_LOW_RATE),
         );
@@ -112,8 +112,8 @@ impl Report {
             has_only_low_rate: flags & FLAG_ONLY_LOW_RATE != 0,
             has_producers: flags & FLAG_PRODUCERS != 0,
             is_stopping: flags & FLAG_STOPPING != 0,
-            sends_backlog: flags & FLAG_SENDS_BACKLOG != 0,
-            is_catching_up: flags & FLAG_CATCHING_UP != 0,
+            leaves_headroom: flags & FLAG_LEAVES_HEADROOM != 0,
+            gets_headroom: flags & FLAG_GETS_HEADROOM != 0,
             produce_rate,
             stalled_peers,
         })

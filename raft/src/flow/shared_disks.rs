@@ -8,6 +8,7 @@
 //! Only a saturated disk shows its capacity. Proposals therefore never wait for a follower unless
 //! the majority's disks are saturated too, and never for a slower disk or for a link.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// A disk with this share of another disk's capacity is as fast.
@@ -15,44 +16,52 @@ const EQUAL_SHARE: f64 = 0.8;
 /// The waits can end the majority's saturation, so its capacity is remembered for this long.
 const CAPACITY_HOLD: Duration = Duration::from_secs(2);
 
-/// A saturated disk for which this node's writes wait.
+/// A saturated disk for which this node's writes wait. Its broker is in sync.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum SaturatedDisk {
-    /// This node's disk, or that of a follower that is in time.
-    Majority { bytes_per_second: u64 },
-    /// The disk of a follower that is in sync, but has begun to fall behind.
-    Late { bytes_per_second: u64 },
+pub(super) struct SaturatedDisk {
+    pub(super) broker: u32,
+    pub(super) bytes_per_second: u64,
+    /// Whether the broker is a follower that has begun to fall behind.
+    pub(super) is_late: bool,
+}
+
+#[derive(Debug)]
+struct Capacity {
+    bytes_per_second: u64,
+    age: Duration,
 }
 
 /// Decides whether proposals wait for a follower's disk. Time advances in explicit steps.
 #[derive(Debug, Default)]
 pub(super) struct SharedDisks {
-    /// The rate of the fastest saturated disk of the majority.
-    capacity: u64,
-    /// The time for which `capacity` remains valid.
-    valid_for: Duration,
+    /// The recently saturated disks of brokers that are not late.
+    majority: BTreeMap<u32, Capacity>,
 }
 
 impl SharedDisks {
     /// Returns whether large proposals wait during the next step.
     pub(super) fn step(&mut self, step: Duration, disks: &[SaturatedDisk]) -> bool {
-        let mut majority = None;
-        let mut late = None;
+        self.majority.retain(|_, capacity| {
+            capacity.age += step;
+            capacity.age < CAPACITY_HOLD
+        });
         for disk in disks {
-            match *disk {
-                SaturatedDisk::Majority { bytes_per_second } => {
-                    majority = majority.max(Some(bytes_per_second));
-                }
-                SaturatedDisk::Late { bytes_per_second } => late = late.max(Some(bytes_per_second)),
+            if disk.is_late {
+                // Otherwise a slow disk would be compared with its own earlier sample.
+                self.majority.remove(&disk.broker);
+            } else {
+                let capacity = Capacity {
+                    bytes_per_second: disk.bytes_per_second,
+                    age: Duration::ZERO,
+                };
+                self.majority.insert(disk.broker, capacity);
             }
         }
-        self.valid_for = self.valid_for.saturating_sub(step);
-        if let Some(capacity) = majority {
-            self.capacity = capacity;
-            self.valid_for = CAPACITY_HOLD;
-        }
-        let is_equal = |rate: u64| rate as f64 >= EQUAL_SHARE * self.capacity as f64;
-        !self.valid_for.is_zero() && late.is_some_and(is_equal)
+        let Some(capacity) = self.majority.values().map(|it| it.bytes_per_second).max() else {
+            return false;
+        };
+        let mut late = disks.iter().filter(|disk| disk.is_late);
+        late.any(|disk| disk.bytes_per_second as f64 >= EQUAL_SHARE * capacity as f64)
     }
 }
 
@@ -61,28 +70,45 @@ mod tests {
     use super::*;
 
     const STEP: Duration = Duration::from_millis(100);
-    const MAJORITY: SaturatedDisk = SaturatedDisk::Majority {
+    const LEADER: SaturatedDisk = SaturatedDisk {
+        broker: 1,
         bytes_per_second: 100,
+        is_late: false,
     };
 
     fn late(bytes_per_second: u64) -> SaturatedDisk {
-        SaturatedDisk::Late { bytes_per_second }
+        SaturatedDisk {
+            broker: 3,
+            bytes_per_second,
+            is_late: true,
+        }
     }
 
     #[test]
     fn proposals_wait_only_for_a_late_disk_that_is_as_fast_as_the_majority() {
         let mut disks = SharedDisks::default();
-        assert!(!disks.step(STEP, &[MAJORITY]));
-        assert!(!disks.step(STEP, &[MAJORITY, late(70)]));
-        assert!(disks.step(STEP, &[MAJORITY, late(90)]));
+        assert!(!disks.step(STEP, &[LEADER]));
+        assert!(!disks.step(STEP, &[LEADER, late(70)]));
+        assert!(disks.step(STEP, &[LEADER, late(90)]));
     }
 
     #[test]
     fn the_waits_end_unless_the_majority_is_saturated_again() {
         let mut disks = SharedDisks::default();
         assert!(!disks.step(STEP, &[late(100)]));
-        assert!(disks.step(STEP, &[MAJORITY, late(100)]));
+        assert!(disks.step(STEP, &[LEADER, late(100)]));
         assert!(disks.step(STEP, &[late(100)]));
         assert!(!disks.step(CAPACITY_HOLD, &[late(100)]));
+    }
+
+    #[test]
+    fn a_slow_disk_is_not_compared_with_itself() {
+        let mut disks = SharedDisks::default();
+        let in_time = SaturatedDisk {
+            is_late: false,
+            ..late(10)
+        };
+        assert!(!disks.step(STEP, &[in_time]));
+        assert!(!disks.step(STEP, &[late(10)]));
     }
 }

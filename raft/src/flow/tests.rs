@@ -379,8 +379,8 @@ fn the_report_encoding_is_fixed_and_ignores_trailing_bytes() {
         is_stalled: true,
         has_only_low_rate: true,
         is_stopping: true,
-        sends_backlog: true,
-        is_catching_up: true,
+        leaves_headroom: true,
+        gets_headroom: true,
         has_producers: true,
         produce_rate: 8,
         stalled_peers: [10].into(),
@@ -505,16 +505,38 @@ fn a_flow_control_report_shows_whether_the_peer_has_active_producers() {
 }
 
 #[test]
-fn a_broker_that_is_catching_up_with_one_leader_is_behind_for_every_leader() {
-    for (lag_ms, is_behind) in [(100, false), (2_000, true)] {
-        let leader = Flow::new(3);
-        leader.peer(2).record_append(MIB, ms(lag_ms));
+fn a_broker_reports_the_headroom_of_one_leader_to_every_leader() {
+    for leaves_headroom in [false, true] {
+        let report = Report {
+            leaves_headroom,
+            ..Report::default()
+        };
         let follower = Flow::new(2);
-        follower.on_report(3, 7, &leader.report_to(2));
+        follower.on_report(3, 7, &report.encode());
         follower.on_peer(3, Some(7));
-        let other_leader = node_with(&follower.report_to(1));
-        assert_eq!(other_leader.peer(2).take_traffic().is_behind, is_behind);
+        let traffic = node_with(&follower.report_to(1)).peer(2).take_traffic();
+        assert_eq!(traffic.gets_headroom, leaves_headroom);
     }
+}
+
+#[test]
+fn a_slow_link_is_the_bottleneck_although_the_disk_exceeds_the_latency_target() {
+    let report = Report {
+        window_bytes: MIB,
+        disk: DiskTimes {
+            waiting: ms(10),
+            latency: ms(120),
+            ..DiskTimes::default()
+        },
+        ..Report::default()
+    };
+    let flow = node_with(&report.encode());
+    let window = flow.peer(2).window(Class::Live).clone();
+    for _ in 0..20 {
+        window.try_acquire(None).unwrap().complete(ms(2_000));
+    }
+    let _in_flight = window.try_acquire(None);
+    assert_eq!(flow.bottleneck(2), bottleneck::Bottleneck::Link);
 }
 
 /// Proposes `rate` bytes per second for 10 s.

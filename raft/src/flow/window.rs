@@ -103,8 +103,10 @@ struct State {
     append_bytes_min: usize,
     /// Size of the last append if one entry exceeded the suggested size, else 0.
     oversize_bytes: usize,
-    /// The smoothed write latency, capped at the target.
+    /// The smoothed write latency.
     latency: Duration,
+    /// Like `latency`, but each sample is capped at the target.
+    capped_latency: Duration,
     /// When the next spaced write is due.
     spaced_until: Instant,
     /// When a write last completed while other writes waited.
@@ -169,7 +171,8 @@ impl State {
             return;
         };
         let (bytes_min, bytes) = (self.shape.bytes_min as f64, self.limit.min(bytes as f64));
-        self.latency = (self.latency * 7 + latency.min(target)) / 8;
+        self.latency = (self.latency * 7 + latency) / 8;
+        self.capped_latency = (self.capped_latency * 7 + latency.min(target)) / 8;
         let may_grow = (!self.waiters.is_empty() && !self.is_paused)
             || self.limit < self.shape.bytes_initial.max(2 * self.bytes) as f64;
         let growth = bytes_min / GROWTH_DIVISOR / self.limit;
@@ -202,6 +205,7 @@ impl Window {
             append_bytes_min: APPEND_BYTES_MIN,
             oversize_bytes: 0,
             latency: Duration::ZERO,
+            capped_latency: Duration::ZERO,
             spaced_until: Instant::now(),
             advanced_at: None,
             clock: 0,
@@ -373,7 +377,7 @@ impl Credit {
             let mut state = self.window.lock();
             let share = self.bytes as f64 / state.limit().max(state.bytes).max(1) as f64;
             let due = state.spaced_until.max(now);
-            state.spaced_until = due + state.latency.mul_f64(share * SPACING_SHARE);
+            state.spaced_until = due + state.capped_latency.mul_f64(share * SPACING_SHARE);
             due
         };
         if due > now + SLEEP_MIN {

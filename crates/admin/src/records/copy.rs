@@ -50,12 +50,15 @@ pub fn copy_records<'a>(
                 record.replace_header(EXPECTED_OFFSET_HEADER, (first_offset + number).to_string());
             }
             if number.is_multiple_of(RECORDS_PER_TURN) {
-                keyless = producer.available_partition(keyless + 1);
+                keyless += 1;
             }
             let partition = match (record.partition, &record.key) {
                 (Some(partition), _) => partition,
                 (None, Some(key)) => producer.partition_of(key),
-                (None, None) => keyless,
+                (None, None) => {
+                    keyless = producer.available_partition(keyless);
+                    keyless
+                }
             };
             ensure!(
                 partition < partitions,

@@ -56,14 +56,14 @@ pub(super) fn saturating_load(lab: &mut Lab, bottleneck: Bottleneck) -> Result<(
     check_isr(lab, topic, &[load])
 }
 
-/// The load rises in small steps to eight times the rate of one follower's link.
-pub(super) fn rising_load(lab: &mut Lab) -> Result<()> {
-    const LINK_BYTES_PER_SECOND: u64 = SLOW_BYTES_PER_SECOND / 8;
+/// The load rises in small steps to eight times the rate of one follower.
+pub(super) fn rising_load(lab: &mut Lab, bottleneck: Bottleneck) -> Result<()> {
+    const FOLLOWER_BYTES_PER_SECOND: u64 = SLOW_BYTES_PER_SECOND / 8;
     let topic = lab.create("orders", &ORDERS[..1], &[])?;
-    lab.links.limit(SLOW, LINK_BYTES_PER_SECOND);
+    lab.limit(bottleneck, &[SLOW], FOLLOWER_BYTES_PER_SECOND);
     let mut loads = Vec::new();
     for _ in 0..32 {
-        loads.push(lab.produce(topic, Profile::limited_to(LINK_BYTES_PER_SECOND / 4)));
+        loads.push(lab.produce(topic, Profile::limited_to(FOLLOWER_BYTES_PER_SECOND / 4)));
         lab.run_for(lab.cluster.random(300..700))?;
     }
     lab.run_for(2_000)?;

@@ -90,7 +90,7 @@ scenarios! {
     39 a_mass_expiry_of_transactional_ids_delays_no_abort: expiry::abort_during_expiry();
     40 producers_get_the_majoritys_rate_beside_a_slow_disk: lagging::saturating_load(Bottleneck::Disk);
     41 producers_get_the_majoritys_rate_beside_a_slow_link: lagging::saturating_load(Bottleneck::Link);
-    42 a_slow_link_does_not_limit_a_rising_load: lagging::rising_load();
+    42 a_slow_link_does_not_limit_a_rising_load: lagging::rising_load(Bottleneck::Link);
     43 a_reassignment_to_a_slow_link_does_not_slow_producers: lagging::new_replica(Bottleneck::Link);
     44 a_reassignment_to_a_slow_disk_does_not_slow_producers: lagging::new_replica(Bottleneck::Disk);
     45 a_restarted_broker_catches_up_with_one_leader_on_equal_disks: planned::equal_restart(Bottleneck::Disk, &[&NODES], 1);
@@ -99,6 +99,7 @@ scenarios! {
     48 a_restarted_broker_catches_up_with_spread_leaders_on_equal_links: planned::equal_restart(Bottleneck::Link, EVERY_ORDER, 2);
     49 a_restarted_broker_catches_up_on_equal_network_interfaces: planned::equal_restart(Bottleneck::Interface, EVERY_ORDER, 2);
     50 catching_up_costs_saturating_producers_at_most_a_quarter: planned::cost_of_headroom();
+    51 a_slow_disk_does_not_limit_a_rising_load: lagging::rising_load(Bottleneck::Disk);
     100 a_leader_that_reaches_no_majority_is_replaced: connectivity::leader_without_quorum();
     101 a_connected_majority_commits_whatever_the_other_links_do: connectivity::arbitrary();
     102 a_client_hastens_an_election_through_any_broker: staleness::wanted_election();

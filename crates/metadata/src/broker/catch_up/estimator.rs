@@ -20,6 +20,8 @@ const LASTING: Duration = Duration::from_secs(10);
 /// A sample stays valid for this long after the next one is due. The history outlasts the last
 /// sample by as much, which covers a leader change.
 const GRACE: Duration = Duration::from_secs(5);
+/// Bounds the interval that a peer reports.
+const INTERVAL_MAX: Duration = Duration::from_secs(3_600);
 /// A broker starts to gain when it copies this many times what producers write, and stops at the
 /// lower factor. The verdict therefore does not flap at a load near the broker's capacity.
 const STARTS_GAINING: f64 = 1.05;
@@ -78,7 +80,7 @@ impl Estimator {
             return;
         }
         self.is_lasting |= sample.behind_for >= LASTING || sample.is_overtaken;
-        let expires_at = now + sample.interval + GRACE;
+        let expires_at = now + sample.interval.min(INTERVAL_MAX) + GRACE;
         self.leaders.insert(leader, Received { sample, expires_at });
         if was_behind {
             self.record_step(elapsed, now);
@@ -153,7 +155,8 @@ impl Estimator {
     }
 
     pub(super) fn backlog_bytes(&self, now: Instant) -> u64 {
-        self.samples(now).map(|it| it.backlog_bytes).sum()
+        let backlogs = self.samples(now).map(|it| it.backlog_bytes);
+        backlogs.fold(0, u64::saturating_add)
     }
 
     pub(super) fn estimate(&self, now: Instant) -> Option<Estimate> {
