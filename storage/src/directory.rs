@@ -94,7 +94,7 @@ impl DataDirectory {
             return Err(lost(path, OUTDATED.to_owned()));
         }
         match identity.undecided {
-            None => Ok(directory),
+            None => directory.check_steps(path).map(|()| directory),
             Some(reason) => Err(refused(path, reason)),
         }
     }

@@ -107,7 +107,7 @@ fn a_broker_repairs_a_corrupt_file_or_exits_with_a_remedy() {
     let (mut served, mut refused) = (Vec::new(), Vec::new());
     for (number, kind) in kinds.iter().enumerate() {
         let of_kind = |path: &PathBuf| {
-            // The peers treat corrupt steps like lost ones, and the identity is of the same kind.
+            // Only one file of each kind is corrupted, and among JSON files that is the identity.
             kind_of(path) == *kind
                 && !path.ends_with("steps.json")
                 && path.metadata().is_ok_and(|found| found.len() > 0)

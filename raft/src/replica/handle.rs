@@ -182,6 +182,12 @@ impl Replica {
         confirmed.unwrap_or(Err(ProposeError::Unknown))
     }
 
+    /// Whether `replica` confirms now that it has this leader's log up to `index`. Unlike
+    /// [`GroupStatus::matched`], this excludes a follower that has lost acknowledged entries.
+    pub async fn is_stored_on(&self, replica: ReplicaId, index: u64, timeout: Duration) -> bool {
+        replica == self.inner.replica || self.inner.check_log(replica, index, timeout).await
+    }
+
     /// Returns the live followers that fell behind this leader's purge and have not caught up yet.
     pub fn overtaken_followers(&self) -> Vec<ReplicaId> {
         self.inner.overtaken.lock().unpoisoned().clone()

@@ -10,7 +10,8 @@
 //! advance while its handshake is on the way.
 //!
 //! The file is replaced atomically. Earlier releases ignore it, so it does not prevent a rollback. A
-//! missing or corrupt file has no steps, which the peers detect like any other loss.
+//! missing file has no steps, which the peers detect like any other loss. A corrupt file makes the
+//! directory corrupt, unless the broker has no peers.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -23,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use tracing::warn;
 use uuid::Uuid;
 
-use super::identity::refused;
+use super::identity::{lost, refused};
 use super::{DataDirectory, checked};
 use crate::error::StorageError;
 use crate::files::replace_file;
@@ -64,23 +65,20 @@ pub(super) struct Steps {
     table: Mutex<Table>,
     /// The identity has another lock, so that a hung write of this file blocks no handshake.
     writing: Mutex<()>,
+    /// Whether the file was corrupt when the directory was opened.
+    was_corrupt: bool,
 }
 
 impl Steps {
     pub(super) fn read(path: &Path) -> Result<Steps, StorageError> {
         let table = match fs::read(path.join(STEPS)) {
-            Ok(bytes) => checked::decode(&bytes).unwrap_or_else(|| {
-                warn!(
-                    file = STEPS,
-                    "ignoring a corrupt file in the data directory"
-                );
-                Table::default()
-            }),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Table::default(),
+            Ok(bytes) => checked::decode::<Table>(&bytes),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Some(Table::default()),
             Err(error) => return Err(refused(path, format!("{STEPS} can't be read: {error}"))),
         };
         Ok(Steps {
-            table: Mutex::new(table),
+            was_corrupt: table.is_none(),
+            table: Mutex::new(table.unwrap_or_default()),
             writing: Mutex::default(),
         })
     }
@@ -91,6 +89,21 @@ impl Steps {
 }
 
 impl DataDirectory {
+    /// Rejects a corrupt file if the broker has peers, which would blame the disk's syncs.
+    pub(super) fn check_steps(&self, path: &Path) -> Result<(), StorageError> {
+        if !self.steps.was_corrupt {
+            return Ok(());
+        }
+        if !self.peer_addresses().is_empty() {
+            return Err(lost(path, format!("has a corrupt {STEPS}")));
+        }
+        warn!(
+            file = STEPS,
+            "ignoring a corrupt file in the data directory"
+        );
+        Ok(())
+    }
+
     /// Durably advances the current incarnation, and stores the steps of the peers. Returns the new
     /// step. Fails on a full disk, because a step is not worth the ballast. Blocks.
     pub fn advance_incarnation(&self) -> Result<Step, StorageError> {
@@ -137,9 +150,9 @@ impl DataDirectory {
         !(is_behind && self.is_last_seen(directory_id, last))
     }
 
-    /// Durably gives these incarnations every step that a peer can know.
+    /// Durably gives these incarnations every step that a peer can know. Replaces a corrupt file.
     pub(super) fn supersede_steps(&self, incarnations: &[u64]) -> Result<(), StorageError> {
-        if incarnations.is_empty() {
+        if incarnations.is_empty() && !self.steps.was_corrupt {
             return Ok(());
         }
         let _one_at_a_time = self.steps.writing.lock().unpoisoned();
@@ -153,7 +166,8 @@ impl DataDirectory {
     }
 
     /// Whether a step belongs to the last known incarnation of a peer's directory. Once a later
-    /// incarnation is accepted, for example by an earlier release, the step proves nothing.
+    /// incarnation is accepted, for example by an earlier release, the step proves nothing. That
+    /// includes a registration, because a restore supersedes only the last known incarnations.
     fn is_last_seen(&self, directory_id: Uuid, step: Step) -> bool {
         let identity = self.identity();
         let mut met = identity.met.iter();
@@ -227,6 +241,25 @@ mod tests {
         assert_eq!(directory.advance_incarnation().unwrap().count, 1);
         drop(directory);
         assert_eq!(open(&folder).step_count(known), u64::MAX);
+    }
+
+    #[test]
+    fn a_corrupt_file_stops_only_a_broker_with_peers_and_only_until_a_recovery() {
+        let folder = tempdir().unwrap();
+        drop(open(&folder));
+        fs::write(folder.path().join(STEPS), b"{").unwrap();
+        let alone = open(&folder);
+        let peer = Incarnations::default().with_next();
+        let address = Some("b:9093".to_owned());
+        assert!(alone.record_peer(2, PEER, &peer, address).unwrap());
+        drop(alone);
+        let error = DataDirectory::open_or_format(folder.path(), 1).unwrap_err();
+        let damage = error.unrecoverable_corruption().unwrap();
+        assert!(damage.contains("has a corrupt steps.json"), "{damage}");
+        let stopped = DataDirectory::open_stopped(folder.path(), 1).unwrap();
+        stopped.decide(&[]).unwrap();
+        drop(stopped);
+        assert!(!open(&folder).steps.was_corrupt);
     }
 
     #[test]

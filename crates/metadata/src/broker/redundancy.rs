@@ -174,13 +174,20 @@ async fn is_redundant(raft: &RaftNode, group: &Replica, broker: u32) -> bool {
     if group.read_barrier(VOTERS_TIMEOUT).await.is_err() {
         return false;
     }
-    let last_index = group.status().last_index;
+    let Some(last) = group.status().last_index else {
+        return false;
+    };
     loop {
         let status = group.status();
         if !status.ready {
             return false;
         }
-        if has_majority_without(broker, last_index, &raft.peers(), &status) {
+        let holders = holders_without(broker, last, &raft.peers(), &status);
+        let confirm = |voter: ReplicaId| {
+            let group = group.clone();
+            async move { group.is_stored_on(voter, last, VOTERS_TIMEOUT).await }
+        };
+        if majority_confirms(holders, status.voters.len(), confirm).await {
             return true;
         }
         if Instant::now() >= give_up_at {
@@ -190,22 +197,48 @@ async fn is_redundant(raft: &RaftNode, group: &Replica, broker: u32) -> bool {
     }
 }
 
-/// Whether a live majority of the voters, without `broker`, has stored the log up to `last`.
+/// The live voters, without `broker`, that have acknowledged the log up to `last`.
 /// `peers` and `status` must come from the group's leader.
-fn has_majority_without(
+fn holders_without(
     broker: u32,
-    last: Option<u64>,
+    last: u64,
     peers: &[PeerStatus],
     status: &GroupStatus,
-) -> bool {
+) -> Vec<ReplicaId> {
     let holds = |voter: &&ReplicaId| {
         let mut peers = peers.iter();
         let mut matched = status.matched.iter();
         voter.broker != broker
             && peers.any(|peer| peer.has_live(**voter))
-            && matched.any(|(replica, stored)| replica == *voter && *stored >= last)
+            && matched.any(|(replica, stored)| replica == *voter && *stored >= Some(last))
     };
-    status.voters.iter().filter(holds).count() * 2 > status.voters.len()
+    status.voters.iter().filter(holds).copied().collect()
+}
+
+/// Whether enough `holders` for a majority of the voters confirm their acknowledgement. An
+/// acknowledgement alone does not suffice, because the disk may have lost synced writes since.
+async fn majority_confirms<F>(
+    holders: Vec<ReplicaId>,
+    voter_count: usize,
+    confirm: impl Fn(ReplicaId) -> F,
+) -> bool
+where
+    F: Future<Output = bool> + Send + 'static,
+{
+    let mut missing = voter_count / 2 + 1;
+    if holders.len() < missing {
+        return false;
+    }
+    let mut responses = JoinSet::new();
+    for holder in holders {
+        responses.spawn(confirm(holder));
+    }
+    while missing > 0
+        && let Some(response) = responses.join_next().await
+    {
+        missing -= usize::from(matches!(response, Ok(true)));
+    }
+    missing == 0
 }
 
 /// No broker has consented to discarding the data; holds the reason.
@@ -273,7 +306,7 @@ mod tests {
     #[test]
     fn data_can_be_discarded_if_a_live_majority_of_other_voters_has_every_entry() {
         let can_discard = |there: &[ReplicaId], stored: &[(ReplicaId, u64)]| {
-            has_majority_without(1, Some(9), &peers(there), &status(stored))
+            holders_without(1, 9, &peers(there), &status(stored)).len() * 2 > stored.len()
         };
         let all = [(A, 9), (B, 9), (C, 9)];
         assert!(can_discard(&[B, C], &all));
@@ -284,5 +317,16 @@ mod tests {
         assert!(!can_discard(&[B, C], &[(A, 9), (B, 8), (C, 9)]));
         assert!(!can_discard(&[B], &[(A, 9), (B, 9)]), "one of two voters");
         assert!(!can_discard(&[], &[(A, 9)]), "the only voter");
+    }
+
+    #[tokio::test]
+    async fn a_voter_that_has_lost_acknowledged_entries_does_not_count() {
+        let sound = |_: ReplicaId| std::future::ready(true);
+        let b_is_stale = |voter: ReplicaId| std::future::ready(voter != B);
+        assert!(majority_confirms(vec![B, C], 3, sound).await);
+        assert!(!majority_confirms(vec![B], 2, sound).await);
+        assert!(!majority_confirms(vec![B, C], 3, b_is_stale).await);
+        let four = vec![B, C, replica(4, 1), replica(5, 1)];
+        assert!(majority_confirms(four, 5, b_is_stale).await);
     }
 }

@@ -46,6 +46,31 @@ impl ReplicaInner {
         codec::decode_message(&response.await.ok()?.header).ok()
     }
 
+    /// Asks a follower whether it has this leader's log up to `index`. Neither replica is woken if
+    /// the follower is parked at that index.
+    pub(crate) async fn check_log(
+        &self,
+        follower: ReplicaId,
+        index: u64,
+        timeout: Duration,
+    ) -> bool {
+        let Some(outline) = self.network.log.leader_outline(self.replica) else {
+            return false;
+        };
+        // A busy leader may have purged the entry. A later entry implies it.
+        let Some(id) = outline.id_at(index.max(*outline.indexes.start())) else {
+            return false;
+        };
+        let append = Append {
+            vote: outline.vote,
+            prev_log_id: Some(id),
+            entries: Vec::new(),
+            leader_commit: None,
+        };
+        let reply = self.notify(follower, append, timeout).await;
+        matches!(reply, Some(AppendReply::Stored(_)))
+    }
+
     /// Asks a majority whether it accepts this replica as the leader of `term`.
     pub(crate) async fn check_term(&self, term: u64, timeout: Duration) -> TermCheck {
         let (sets, began) = (self.raft.voter_sets(), Instant::now());
