@@ -25,7 +25,7 @@ use drave_partition::tiers::manifest::Manifest;
 use drave_raft::{GroupId, Levels, NodeConfig, PeerListener, RaftNode, ReplicaId, Security};
 use drave_registry::Internal;
 use drave_remote::Connector;
-use drave_storage::{DiskSpace, Ledger, SharedStore};
+use drave_storage::{DataDirectory, DiskSpace, Ledger, SharedStore};
 use http::Request;
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -49,6 +49,8 @@ pub struct SimulatedDirectory {
     pub cluster_id: Arc<OnceLock<u128>>,
     /// Store in the directory. Without a space ledger, its disk never fills up.
     pub store: SharedStore,
+    /// Real files for the incarnations. Without them, only a leader detects a stale directory.
+    pub files: Option<Arc<DataDirectory>>,
 }
 
 /// A running broker.
@@ -155,13 +157,14 @@ impl SimulatedBroker {
             id,
             cluster_id,
             store,
+            files,
         } = directory;
         let node = NodeConfig {
             replica: ReplicaId {
                 broker: config.node_id,
                 directory: id,
             },
-            directory: None,
+            directory: files,
             cluster_id: cluster_id.get().copied(),
             peers: config.brokers(),
             listener,
@@ -455,6 +458,11 @@ impl SimulatedBroker {
     /// Whether `/health?in-sync` returns 200.
     pub fn reports_in_sync(&self) -> bool {
         health(&self.broker, Readiness::InSync).ready
+    }
+
+    /// Waits until a peer has seen a later state of this broker's data directory.
+    pub async fn outdated(&self) {
+        self.broker.raft.outdated().await;
     }
 
     /// Shuts the broker down gracefully.

@@ -210,6 +210,14 @@ impl Disk {
         self.memory.unsynced_count()
     }
 
+    /// Returns another disk with the writes that are synced now.
+    pub fn snapshot(&self) -> Disk {
+        Disk {
+            memory: self.memory.snapshot(),
+            ..Disk::new(self.node, self.injected_bug)
+        }
+    }
+
     /// Returns the state of the disk after a crash; see [`MemoryDisk::power_cut`].
     pub fn after_crash(&self, kept: usize) -> Disk {
         Disk {

@@ -266,7 +266,8 @@ impl Faults {
         *disk = Arc::new(left);
     }
 
-    fn power_cut(&mut self, sim: &mut Sim<'_>, nodes: &[usize], now_ms: u64, end: u64) {
+    /// Cuts the power of these nodes until about `end`.
+    pub fn power_cut(&mut self, sim: &mut Sim<'_>, nodes: &[usize], now_ms: u64, end: u64) {
         for &node in nodes {
             // Messages in flight are lost, and no connection is closed.
             for other in (0..self.nodes.shape.nodes).filter(|other| *other != node) {

@@ -19,6 +19,7 @@ use tracing::info;
 use turmoil::net::TcpListener;
 
 use super::capacity::Capacity;
+use super::data_directories::{self, DataDirectories};
 use super::disk::{Disk, InjectedBug};
 use super::in_sync::{self, CatchingUp};
 use super::links::Links;
@@ -110,6 +111,7 @@ pub(crate) struct Cluster {
     brokers: Mutex<BTreeMap<usize, Arc<SimulatedBroker>>>,
     /// The id of each node's data directory, and the cluster that it has joined.
     directories: Mutex<Vec<(u128, Arc<OnceLock<u128>>)>>,
+    data_directories: Mutex<DataDirectories>,
     oracle: Mutex<Oracle>,
 }
 
@@ -146,12 +148,17 @@ impl Cluster {
             key_buffer_bytes: (128 << 20).into(),
             brokers: Mutex::default(),
             directories: Mutex::new(directories.collect()),
+            data_directories: Mutex::default(),
             oracle: Mutex::default(),
         })
     }
 
     pub(crate) fn oracle(&self) -> MutexGuard<'_, Oracle> {
         self.oracle.lock().unwrap()
+    }
+
+    pub(crate) fn data_directories(&self) -> MutexGuard<'_, DataDirectories> {
+        self.data_directories.lock().unwrap()
     }
 
     pub(crate) fn outage(&self) -> MutexGuard<'_, Option<usize>> {
@@ -212,7 +219,7 @@ impl Cluster {
         *directory = (directory.0 + 100, Arc::default());
     }
 
-    fn config(&self, node: usize) -> Config {
+    pub(crate) fn config(&self, node: usize) -> Config {
         let addresses = self.addresses.get().expect("every node has a name");
         let at = |node: usize, port| HostPort {
             host: addresses[node].to_string(),
@@ -252,10 +259,12 @@ pub(crate) async fn run_node(
     if let Some(capacities) = cluster.capacities.get() {
         disk.set_capacity(Arc::clone(&capacities[node]));
     }
+    let files = data_directories::open(&cluster, node).await;
     let directory = SimulatedDirectory {
         id,
         cluster_id,
         store: disk,
+        files: files.clone(),
     };
     let peers = TcpListener::bind((Ipv4Addr::UNSPECIFIED, PEER_PORT)).await?;
     let clients = TcpListener::bind((Ipv4Addr::UNSPECIFIED, CLIENT_PORT)).await?;
@@ -274,6 +283,12 @@ pub(crate) async fn run_node(
     let broker = Arc::new(started.await?);
     cluster.brokers.lock().unwrap().insert(node, broker.clone());
     tokio::spawn(in_sync::check(cluster.clone(), node, broker.clone()));
+    tokio::spawn(data_directories::watch(
+        cluster.clone(),
+        node,
+        broker.clone(),
+        files,
+    ));
     tokio::spawn(poll_health(cluster.clone(), node, broker.clone()));
     if cluster.random(0..2) == 0 {
         tokio::spawn(purge_obsolete(cluster.clone(), broker.clone()));

@@ -15,7 +15,7 @@
 //! Those from 15,000,001 on run [`job_queue`].
 //! Seeds from 12,000,001 on run [`live_resets`].
 //! Seeds from 16,000,001 on run [`mirror::limits`], and from 17,000,001 on [`remote::fairness`].
-//! Seeds from 18,000,001 on run [`compaction`].
+//! Seeds from 18,000,001 on run [`compaction`], and from 19,000,001 on [`stale_disks`].
 
 #![allow(clippy::unwrap_used, reason = "a test program")]
 
@@ -32,6 +32,7 @@ mod compaction;
 mod consumer;
 mod copiers;
 mod coverage;
+mod data_directories;
 mod delayed_rpcs;
 mod group_history;
 mod history;
@@ -54,6 +55,7 @@ mod retention;
 mod run;
 mod share_consumers;
 mod share_session;
+mod stale_disks;
 mod transactional_producer;
 mod transactions;
 mod upgrade;
@@ -68,7 +70,7 @@ const SEEDS: u64 = 5;
 /// Runs a seed. Returns its summary and its violation.
 type Scenario = fn(u64) -> (String, Option<String>);
 /// The scenarios other than the main one, in ascending order of their seeds.
-const SCENARIOS: [(u64, Scenario); 14] = [
+const SCENARIOS: [(u64, Scenario); 15] = [
     (mirror::SEED_BASE, mirror::run),
     (remote::SEED_BASE, remote::run),
     (overload::SEED_BASE, overload::run),
@@ -83,6 +85,7 @@ const SCENARIOS: [(u64, Scenario); 14] = [
     (mirror::limits::SEED_BASE, mirror::limits::run),
     (remote::fairness::SEED_BASE, remote::fairness::run),
     (compaction::SEED_BASE, compaction::run),
+    (stale_disks::SEED_BASE, stale_disks::run),
 ];
 
 #[test]
