@@ -69,8 +69,11 @@ pub(crate) async fn open(
              quarantined directory when it is no longer needed"
         ),
         Err(why) => bail!(
-            "{damage}; {} (automatic replacement failed: {why})",
-            StorageError::RECOVERY_ADVICE
+            "{damage}; automatic replacement failed: {why}; this directory may have the only copy \
+             of some records, so do not delete it: start the brokers that are down and then this \
+             broker, or see `drave recover` if a partition has no other majority (`drave recover \
+             restore` keeps the data of stale disks); rename the data directory and restart the \
+             broker only if the other brokers have every partition"
         ),
     }
     open_store(config.clone(), open_files_max, restart_process).await

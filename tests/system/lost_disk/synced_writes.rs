@@ -107,6 +107,8 @@ fn a_follower_that_lost_entries_keeps_its_data_if_it_has_the_only_copy_of_a_part
     cluster.node_mut(follower).start();
     let line = refusal(&mut cluster, follower);
     assert!(line.contains(CAUSE) && line.contains("single"), "{line}");
+    assert!(line.contains("drave recover restore"), "{line}");
+    assert!(!line.contains("delete the old directory"), "{line}");
     assert_eq!(directory_id(&data), before);
     let (text, _) = health(&cluster, leader);
     let reason = format!("broker {follower} is refused, because {CAUSE}");
