@@ -168,6 +168,9 @@ fn only_commands_that_need_a_leaderless_partition_fail() {
     let unknown = fails(&command(&cluster, "consume orders --partition 3 -e", ""));
     assert!(unknown.contains("has partitions 0 to 2"), "{unknown}");
     succeeds(&command(&cluster, "topic alter orders --partitions 4", ""));
+    let line = "topic create orders --if-not-exists";
+    let exists = succeeds(&command(&cluster, line, ""));
+    assert!(exists.contains("already exists"), "{exists}");
 
     for line in [
         "produce orders --partition 0",

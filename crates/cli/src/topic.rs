@@ -198,7 +198,12 @@ async fn create(cluster: &Cluster, name: &str, args: &CreateArgs) -> anyhow::Res
         })?,
     };
     hints::print_caveats(&args.config);
-    let partitions = operate::topics::wait_for_leaders(cluster, name).await?;
+    // An existing topic can have a partition without a leader.
+    let partitions = if exists {
+        cluster.leaders_with_retry(name).await?.len()
+    } else {
+        operate::topics::wait_for_leaders(cluster, name).await?
+    };
     // Read the replication factor from the metadata, because it may be the brokers' default.
     if !exists && let Ok(metadata) = cluster.metadata(Some(&[name]), false).await {
         for line in topics::list(&metadata) {
