@@ -25,8 +25,8 @@ impl RaftNode {
         self.inner.leaders.won()
     }
 
-    /// A counter that increases whenever [`Replica::ready_term`] of any replica stops returning a
-    /// term. Fetch sessions check the counter instead of each of their partitions.
+    /// A counter that increases whenever [`crate::Replica::ready_term`] of any replica stops
+    /// returning a term. Fetch sessions check the counter instead of each of their partitions.
     pub fn leaderships_lost(&self) -> u64 {
         let lost = &self.inner.leaders.lost;
         lost.load(std::sync::atomic::Ordering::Acquire)
