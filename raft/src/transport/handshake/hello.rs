@@ -1,7 +1,4 @@
-//! The handshake that opens every connection, in which both sides identify themselves.
-//!
-//! The handshake runs under a timeout, in the dialer's task or in the task of the accepted
-//! connection. Each side sends one hello, the dialer first. Integers are big-endian:
+//! [`Hello`]: the message of the handshake, and its encoding. Integers are big-endian:
 //!
 //! ```text
 //! magic 8 | version u16 | flags u16 (1: cluster id known) | cluster id u128
@@ -13,24 +10,17 @@
 //! response, the subject is 0 or a refusal code. The magic and the version keep their positions in
 //! every version, so that an unknown version can be rejected with a reason. Fields with an unknown
 //! tag are skipped.
-//!
-//! The generation of a recovered cluster can exceed the size of a hello, so a field only announces
-//! it. It is sent as `length u32 | JSON`, and only to an authenticated broker of the same cluster
-//! that supports generations. The acceptor requests the dialer's generation with an interim
-//! response, and sends its own after the final response.
-
-use std::future::Future;
-use std::time::Duration;
 
 use bytes::{Buf, BufMut};
 use drave_primitives::HostPort;
 use drave_storage::generation::{DirectoryKey, Generation, Side};
 use drave_storage::steps::Step;
 use drave_storage::{GENERATION_BYTES_MAX, Incarnations};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt};
 
-use super::secured::{Channel, MAGIC, hang_up};
+use super::errors::HandshakeError;
 use crate::limits::HELLO_FIELDS_BYTES_MAX;
+use crate::transport::secured::MAGIC;
 use crate::types::{Levels, ReplicaId};
 
 /// Version of the protocol; raised when frames or hellos change.
@@ -40,8 +30,6 @@ const PREFIX_BYTES: usize = 12;
 /// Bytes before the fields.
 const HELLO_BYTES: usize = 60;
 const FLAG_CLUSTER: u16 = 1;
-/// The subject of the interim response.
-const SEND_GENERATION: u32 = u32::MAX;
 /// Replaces the id of the data directory, which a guest does not have.
 pub(crate) const NO_DIRECTORY: u128 = 0;
 
@@ -58,12 +46,6 @@ mod field {
     /// The number of steps of each predecessor, u64 each. Earlier releases take no steps.
     pub(super) const STEP_COUNTS: u8 = 5;
 }
-/// Timeout for the response to a guest; see [`crate::guest`].
-pub(crate) const GUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// The dialer's initial limit for TLS and both hellos. It doubles after each consecutive timeout.
-pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The dialer's longest limit, and the limit of the accepting side.
-pub(crate) const HANDSHAKE_TIMEOUT_MAX: Duration = Duration::from_secs(16);
 
 /// Identifies one process of a replica. Liveness is tracked per process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -104,7 +86,7 @@ pub(crate) enum HelloGeneration {
 
 impl HelloGeneration {
     /// Encodes what the field announces: nothing for an empty generation.
-    fn encode(&self) -> Vec<u8> {
+    pub(super) fn encode(&self) -> Vec<u8> {
         match self {
             HelloGeneration::Known(generation) if !generation.0.is_empty() => {
                 let json = generation.to_json();
@@ -114,7 +96,9 @@ impl HelloGeneration {
         }
     }
 
-    async fn read(stream: &mut (impl AsyncRead + Unpin)) -> Result<Self, HandshakeError> {
+    pub(super) async fn read(
+        stream: &mut (impl AsyncRead + Unpin),
+    ) -> Result<Self, HandshakeError> {
         let length = stream.read_u32().await?;
         if length as usize > GENERATION_BYTES_MAX {
             return Err(HandshakeError::Malformed);
@@ -123,83 +107,6 @@ impl HelloGeneration {
         stream.take(length.into()).read_to_end(&mut json).await?;
         let generation = Generation::from_json(&json).ok_or(HandshakeError::Malformed)?;
         Ok(HelloGeneration::Known(generation))
-    }
-}
-
-/// Why a dialer is refused. The codes are part of the wire format.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
-#[repr(u32)]
-pub(crate) enum HandshakeRefusal {
-    #[error("unsupported peer protocol version")]
-    UnknownVersion = 1,
-    #[error("the peer belongs to another cluster")]
-    OtherCluster = 2,
-    #[error("another broker listens at that address")]
-    WrongBroker = 3,
-    #[error("the peer has the same broker id")]
-    OwnId = 4,
-    #[error("another process with this broker id is already connected")]
-    Duplicate = 5,
-    #[error("the data directory is older than the last one seen for that broker")]
-    Outdated = 6,
-    #[error("another process runs on the same data directory")]
-    InUse = 7,
-    #[error("the drave version does not support the cluster's feature level")]
-    OldBinary = 8,
-    #[error("the certificate is for another broker or cluster")]
-    Certificate = 9,
-    #[error("`drave recover` has fenced the data directory of one of the two brokers")]
-    Generation = 10,
-}
-
-impl HandshakeRefusal {
-    const ALL: [HandshakeRefusal; 10] = [
-        Self::UnknownVersion,
-        Self::OtherCluster,
-        Self::WrongBroker,
-        Self::OwnId,
-        Self::Duplicate,
-        Self::Outdated,
-        Self::InUse,
-        Self::OldBinary,
-        Self::Certificate,
-        Self::Generation,
-    ];
-}
-
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum HandshakeError {
-    #[error("{0}")]
-    Io(std::io::Error),
-    /// One side refuses the other's certificate, or uses plaintext.
-    #[error("TLS handshake failed: {0}")]
-    Insecure(std::io::Error),
-    #[error("not a drave peer: wrong magic")]
-    Magic,
-    #[error("malformed hello")]
-    Malformed,
-    #[error("refused by the peer: {0}")]
-    RefusedByPeer(HandshakeRefusal),
-    #[error("refused by the peer with unknown code {0}")]
-    RefusedWith(u32),
-    #[error("{0}")]
-    RefusedHere(HandshakeRefusal),
-    #[error("the TCP connection is open, but the handshake timed out")]
-    TimedOut,
-    #[error("the peer runs at a feature level that this version does not support")]
-    OlderPeer,
-    #[error("the data directory of this broker is outdated")]
-    OutdatedHere,
-    #[error("too many handshakes are in progress")]
-    Evicted,
-}
-
-impl From<std::io::Error> for HandshakeError {
-    fn from(error: std::io::Error) -> Self {
-        match error.kind() {
-            std::io::ErrorKind::InvalidData => HandshakeError::Insecure(error),
-            _ => HandshakeError::Io(error),
-        }
     }
 }
 
@@ -327,19 +234,13 @@ impl Hello {
     }
 
     /// The last step of each predecessor.
-    pub(super) fn last_steps(&self) -> impl Iterator<Item = Step> {
+    pub(in crate::transport) fn last_steps(&self) -> impl Iterator<Item = Step> {
         let pairs = self.predecessors.iter().zip(&self.step_counts);
         pairs.map(|(&incarnation, &count)| Step { incarnation, count })
     }
 
-    /// Whether the peer is authenticated for the identity that it claims. A peer without a cluster
-    /// id is checked against `here`, the cluster that it will join.
-    fn is_permitted(&self, channel: &Channel, here: Option<u128>) -> bool {
-        channel.permits(self.identity.replica.broker, self.cluster_id.or(here))
-    }
-
     /// The sender's side in a comparison of generations.
-    pub(super) fn side(&self) -> Side<'_> {
+    pub(in crate::transport) fn side(&self) -> Side<'_> {
         let ReplicaId { broker, directory } = self.identity.replica;
         Side {
             directory: DirectoryKey::new(broker, directory),
@@ -353,38 +254,17 @@ impl Hello {
 
     /// Whether the generation of `peer` may change this sender's directory. A peer without a
     /// cluster id may have adopted the generation of another cluster.
-    pub(super) fn trusts(&self, peer: &Hello) -> bool {
+    pub(in crate::transport) fn trusts(&self, peer: &Hello) -> bool {
         self.cluster_id.is_none() || self.cluster_id == peer.cluster_id
     }
 
     /// Whether the sender has every recovery that the sender of `other` has.
-    pub(super) fn has_recoveries_of(&self, other: &Hello) -> bool {
+    pub(in crate::transport) fn has_recoveries_of(&self, other: &Hello) -> bool {
         match (self.side().generation, other.side().generation) {
             (Some(own), Some(theirs)) => own.0.is_superset(&theirs.0),
             (None, Some(theirs)) => theirs.0.is_empty(),
             (_, None) => true,
         }
-    }
-
-    /// Fails if this response refuses the dialer.
-    pub(super) fn check_accepted(&self) -> Result<(), HandshakeError> {
-        let mut refusals = HandshakeRefusal::ALL.into_iter();
-        match refusals.find(|it| *it as u32 == self.subject) {
-            Some(refusal) => Err(HandshakeError::RefusedByPeer(refusal)),
-            None if self.subject == 0 => Ok(()),
-            None => Err(HandshakeError::RefusedWith(self.subject)),
-        }
-    }
-
-    /// Whether this response shows that its sender runs below the `levels` of the dialer: its
-    /// binary lacks them, or it refuses the dialer although it knows no higher level.
-    fn runs_below(&self, levels: Levels) -> bool {
-        let refuses_levels = self.subject == HandshakeRefusal::OldBinary as u32;
-        self.levels.max < levels.min || (refuses_levels && self.levels.max <= levels.max)
-    }
-
-    fn clashes_with(&self, other: &Hello) -> bool {
-        matches!((self.cluster_id, other.cluster_id), (Some(a), Some(b)) if a != b)
     }
 }
 
@@ -417,133 +297,10 @@ fn next_field<'a>(fields: &mut &'a [u8]) -> Option<(u8, &'a [u8])> {
     Some((head[0], value))
 }
 
-/// The dialer's side: sends `local` to the broker `local.subject`, and reads the response.
-pub(crate) async fn initiate(
-    channel: &mut Channel,
-    local: &Hello,
-) -> Result<Hello, HandshakeError> {
-    let response = exchange(channel, local).await?;
-    response.check_accepted()?;
-    Ok(response)
-}
-
-/// Like [`initiate`], but also returns a refusal, if it is from the right broker and cluster.
-pub(super) async fn exchange(
-    channel: &mut Channel,
-    local: &Hello,
-) -> Result<Hello, HandshakeError> {
-    send(channel, &local.encode()).await?;
-    let mut response = read_response(channel, local).await?;
-    if response.subject == SEND_GENERATION {
-        send(channel, &local.generation.encode()).await?;
-        response = read_response(channel, local).await?;
-    }
-    if response.generation == HelloGeneration::Announced {
-        response.generation = HelloGeneration::read(&mut channel.stream()).await?;
-    }
-    Ok(response)
-}
-
-async fn read_response(channel: &mut Channel, local: &Hello) -> Result<Hello, HandshakeError> {
-    let response = Hello::read(&mut channel.stream()).await?;
-    let is_older = response.runs_below(local.levels);
-    let refusal = if response.version < PROTOCOL_VERSION && is_older {
-        return Err(HandshakeError::OlderPeer);
-    } else if response.version != PROTOCOL_VERSION {
-        HandshakeRefusal::UnknownVersion
-    } else if !response.is_permitted(channel, local.cluster_id) {
-        HandshakeRefusal::Certificate
-    } else if response.subject == HandshakeRefusal::Certificate as u32 {
-        return Err(HandshakeError::RefusedByPeer(HandshakeRefusal::Certificate));
-    } else if response.clashes_with(local) {
-        response.check_accepted()?;
-        HandshakeRefusal::OtherCluster
-    } else if response.identity.replica.broker != local.subject {
-        response.check_accepted()?;
-        HandshakeRefusal::WrongBroker
-    } else if is_older {
-        return Err(HandshakeError::OlderPeer);
-    } else {
-        return Ok(response);
-    };
-    Err(HandshakeError::RefusedHere(refusal))
-}
-
-async fn send(channel: &mut Channel, bytes: &[u8]) -> std::io::Result<()> {
-    let stream = channel.stream();
-    stream.write_all(bytes).await?;
-    stream.flush().await
-}
-
-async fn request_generation(
-    channel: &mut Channel,
-    local: &Hello,
-) -> Result<HelloGeneration, HandshakeError> {
-    let interim = Hello {
-        subject: SEND_GENERATION,
-        ..local.clone()
-    };
-    send(channel, &interim.encode()).await?;
-    HelloGeneration::read(&mut channel.stream()).await
-}
-
-/// The acceptor's side: reads the dialer's hello and responds. `find_refusal` checks a dialer of
-/// the same version and cluster.
-#[expect(clippy::result_large_err, reason = "`Ok` also has a `Hello`")]
-pub(crate) async fn respond<F>(
-    channel: &mut Channel,
-    local: Hello,
-    find_refusal: impl FnOnce(Hello) -> F,
-) -> Result<Hello, (Option<Hello>, HandshakeError)>
-where
-    F: Future<Output = Result<Option<HandshakeRefusal>, HandshakeError>>,
-{
-    let read = Hello::read(&mut channel.stream()).await;
-    let mut hello = read.map_err(|error| (None, error))?;
-    let mut generation = HelloGeneration::Absent;
-    let is_permitted = hello.is_permitted(channel, local.cluster_id);
-    let refusal = if hello.version != PROTOCOL_VERSION {
-        Some(HandshakeRefusal::UnknownVersion)
-    } else if !is_permitted {
-        Some(HandshakeRefusal::Certificate)
-    } else if hello.clashes_with(&local) {
-        Some(HandshakeRefusal::OtherCluster)
-    } else if hello.subject != local.identity.replica.broker {
-        Some(HandshakeRefusal::WrongBroker)
-    } else if hello.identity.replica.broker == local.identity.replica.broker {
-        Some(HandshakeRefusal::OwnId)
-    } else {
-        if hello.generation == HelloGeneration::Announced {
-            let received = request_generation(channel, &local).await;
-            hello.generation = received.map_err(|error| (Some(hello.clone()), error))?;
-        }
-        if hello.generation != HelloGeneration::Absent {
-            generation = local.generation.clone();
-        }
-        let judged = find_refusal(hello.clone()).await;
-        judged.map_err(|error| (Some(hello.clone()), error))?
-    };
-    let response = Hello {
-        subject: refusal.map_or(0, |refusal| refusal as u32),
-        generation,
-        ..local
-    };
-    let bytes = [response.encode(), response.generation.encode()].concat();
-    if let Err(error) = send(channel, &bytes).await {
-        return Err((Some(hello), error.into()));
-    }
-    let Some(refusal) = refusal else {
-        return Ok(hello);
-    };
-    match hang_up(channel.stream()).await {
-        Ok(()) => Err((Some(hello), HandshakeError::RefusedHere(refusal))),
-        Err(error) => Err((Some(hello), error.into())),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::transport::handshake::HandshakeRefusal;
 
     #[test]
     fn the_hello_encoding_matches_version_2() {
