@@ -18,6 +18,7 @@
 //! - [`group`] executes the decisions of `crate::replica::leadership`, which replaces the election
 //!   timer and the lease and does not depend on openraft.
 //! - [`commit_resends`] and [`lagging_followers`] replace its heartbeats.
+//! - [`member_changes`] retries the membership changes that it refuses for an expired lease.
 //!
 //! openraft is not modified. Where it has no suitable command, these modules give it a message that
 //! no peer has sent, such as a leadership transfer to a nonexistent replica or a replayed
@@ -34,16 +35,16 @@ pub(crate) mod entry;
 pub(crate) mod group;
 pub(crate) mod instance;
 pub(crate) mod lagging_followers;
+pub(crate) mod member_changes;
 mod membership;
 pub(crate) mod network;
 pub(crate) mod runtime;
 mod server_changes;
 pub(crate) mod storage;
 
+pub(crate) use openraft::ServerState;
 pub(crate) use openraft::entry::RaftEntry;
-pub(crate) use openraft::errors::{ClientWriteError, ForwardReason};
-pub(crate) use openraft::impls::EmptyNode;
-pub(crate) use openraft::raft::{AppendEntriesRequest, ClientWriteResult, Precondition};
+pub(crate) use openraft::errors::ClientWriteError;
+pub(crate) use openraft::raft::{AppendEntriesRequest, ClientWriteResult};
 pub(crate) use openraft::storage::SnapshotMeta;
 pub(crate) use openraft::type_config::alias::{SnapshotOf, StoredMembershipOf, VoteOf};
-pub(crate) use openraft::{ChangeMembers, ServerState};

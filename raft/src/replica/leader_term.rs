@@ -4,19 +4,13 @@
 //! in between, that decision may be stale, even if this replica is the leader again. A change is
 //! therefore rejected in any other term.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use drave_primitives::CollectTree;
-use futures_util::future::BoxFuture;
-use tracing::debug;
 
-use crate::openraft::entry::CommittedLeaderId;
-use crate::openraft::{ChangeMembers, ClientWriteError, EmptyNode, ForwardReason, Precondition};
+use crate::openraft::member_changes::MemberChange;
 use crate::replica::handle::{GroupStatus, Replica};
 use crate::types::{ProposeError, ReplicaId};
-
-type Change = ChangeMembers<ReplicaId, EmptyNode>;
 
 /// The leadership of a replica in one term.
 pub struct LeaderTerm {
@@ -60,7 +54,7 @@ impl LeaderTerm {
         let new = voters.iter().filter(is_new).copied().collect();
         self.add_learners(new, timeout).await?;
         let voters = voters.into_iter().collect_tree();
-        self.change(Change::ReplaceAllVoters(voters), false, timeout)
+        self.change(MemberChange::ReplaceVoters(voters), timeout)
             .await
     }
 
@@ -70,9 +64,7 @@ impl LeaderTerm {
         voter: ReplicaId,
         timeout: Duration,
     ) -> Result<(), ProposeError> {
-        let voters = BTreeSet::from([voter]);
-        self.change(Change::RemoveVoters(voters), true, timeout)
-            .await
+        self.change(MemberChange::DemoteVoter(voter), timeout).await
     }
 
     /// Adds replicas that receive the log and don't vote.
@@ -84,11 +76,9 @@ impl LeaderTerm {
         if learners.is_empty() {
             return Ok(());
         }
-        let nodes: BTreeMap<_, _> = learners
-            .into_iter()
-            .map(|replica| (replica, EmptyNode::new()))
-            .collect_tree();
-        self.change(Change::AddNodes(nodes), false, timeout).await
+        let learners = learners.into_iter().collect_tree();
+        self.change(MemberChange::AddLearners(learners), timeout)
+            .await
     }
 
     /// Removes learners from the group.
@@ -98,55 +88,13 @@ impl LeaderTerm {
         timeout: Duration,
     ) -> Result<(), ProposeError> {
         let learners = learners.into_iter().collect_tree();
-        self.change(Change::RemoveNodes(learners), false, timeout)
+        self.change(MemberChange::RemoveLearners(learners), timeout)
             .await
     }
 
-    async fn change(
-        &self,
-        change: Change,
-        keep_as_learners: bool,
-        timeout: Duration,
-    ) -> Result<(), ProposeError> {
-        let changed = self.change_with_retry(change, keep_as_learners);
+    async fn change(&self, change: MemberChange, timeout: Duration) -> Result<(), ProposeError> {
+        let changed = self.group.inner.change_members(self.term, change);
         let changed = tokio::time::timeout(timeout, changed).await;
         changed.unwrap_or(Err(ProposeError::Unknown))
-    }
-
-    /// Retries a membership change that openraft refused or left incomplete because the new voters
-    /// had not responded yet.
-    fn change_with_retry(
-        &self,
-        change: Change,
-        keep_as_learners: bool,
-    ) -> BoxFuture<'_, Result<(), ProposeError>> {
-        Box::pin(self.try_to_change(change, keep_as_learners))
-    }
-
-    async fn try_to_change(
-        &self,
-        change: Change,
-        keep_as_learners: bool,
-    ) -> Result<(), ProposeError> {
-        let inner = &self.group.inner;
-        let core = (inner.raft.instance.wake().await).ok_or(ProposeError::Closed)?;
-        loop {
-            inner.confirm_quorum().await?;
-            let in_term = Precondition::CommittedLeaderId {
-                committed_leader_id: CommittedLeaderId::new(self.term),
-            };
-            let changed = core.change_membership_if(change.clone(), keep_as_learners, [in_term]);
-            let Err(error) = changed.await else {
-                return Ok(());
-            };
-            debug!(group = %inner.id, %error, "membership not changed");
-            let forward = match error.api_error() {
-                Some(ClientWriteError::ForwardToLeader(forward)) => Some(forward.reason),
-                _ => None,
-            };
-            if forward != Some(ForwardReason::LeaseExpired) {
-                return Err(inner.not_leader());
-            }
-        }
     }
 }

@@ -194,7 +194,7 @@ fn a_transfer_that_names_no_entry_starts_an_election_at_once() {
 
 #[test]
 fn a_membership_change_is_refused_as_an_expired_lease_until_a_quorum_has_responded() {
-    relied_on_by("replica/leader_term.rs", "try_to_change", || {
+    relied_on_by("openraft/member_changes.rs", "try_to_change", || {
         let node = Node::elected(Store::of_three_voters(3));
         let change = ChangeMembers::AddNodes([(4, EmptyNode::new())].into());
         let refused = finish(node.raft.change_membership(change.clone(), false));
