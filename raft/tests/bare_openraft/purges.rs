@@ -114,3 +114,19 @@ fn a_conflicting_snapshot_truncates_the_log_exactly_to_the_saved_commit_index() 
         assert_eq!(node.store.state().truncations, [Some(id(1, 2))]);
     });
 }
+
+#[test]
+fn a_snapshot_whose_last_entry_is_in_the_log_truncates_nothing() {
+    relied_on_by("openraft/network/acknowledgements.rs", "is_lost", || {
+        let node = Node::start(Store::of_three_voters(5));
+        let mut meta = node.store.state().applied_meta();
+        meta.last_log_id = Some(id(1, 4));
+        let snapshot = Snapshot { meta, snapshot: "" };
+        let vote = Vote::new_committed(2, PEER);
+        finish(node.raft.install_full_snapshot(vote, snapshot)).unwrap();
+        assert_eq!(node.metrics().snapshot, Some(id(1, 4)));
+        assert_eq!(node.store.state().truncations, []);
+        let last = Some(id(1, 5));
+        assert_eq!(node.append(empty_append(2, last)), Ok(last));
+    });
+}
