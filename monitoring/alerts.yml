@@ -118,14 +118,14 @@ groups:
           summary: Partitions of {{ $labels.job }} have had a replica that is dead or out of sync for a quarter of an hour
           runbook_url: docs/RUNBOOKS.md#draveunderreplicated
 
-      # A lagging broker has a limit. It has no estimate if it never catches up.
+      # A lagging follower has a limit. It has no estimate if it never catches up.
       - alert: DraveCannotKeepUp
-        expr: max by (job, instance) (drave_replication_limit) == 1 unless on (job, instance) drave_replication_catch_up_seconds
+        expr: max by (job, instance, follower) (drave_replication_limit) unless on (job, instance, follower) drave_replication_catch_up_seconds
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} cannot keep up with its leaders, and will never catch up at this load"
+          summary: "Broker {{ $labels.follower }} cannot keep up with its leader {{ $labels.instance }}, and will never catch up at this load"
           runbook_url: docs/RUNBOOKS.md#dravecannotkeepup
 
       - alert: DraveBrokerRestarts

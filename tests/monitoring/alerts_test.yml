@@ -138,22 +138,23 @@ tests:
               summary: Partitions of drave have had a replica that is dead or out of sync for a quarter of an hour
               runbook_url: docs/RUNBOOKS.md#draveunderreplicated
 
-  - name: one broker never catches up while its limit changes, one catches up, and one is in sync
+  - name: a follower never catches up with one leader while its limit changes, and all others catch up
     interval: 1m
     input_series:
-      - { series: 'drave_replication_limit{job="drave", instance="a", limit="disk"}', values: 1x2 0x7 }
-      - { series: 'drave_replication_limit{job="drave", instance="a", limit="link"}', values: 0x2 1x7 }
-      - { series: 'drave_replication_limit{job="drave", instance="b", limit="disk"}', values: 1x10 }
-      - { series: 'drave_replication_catch_up_seconds{job="drave", instance="b"}', values: 900-60x10 }
-      - { series: 'drave_replication_limit{job="drave", instance="c", limit="disk"}', values: 0x10 }
+      - { series: 'drave_replication_limit{job="drave", instance="a", follower="3", limit="disk"}', values: 1x2 stale }
+      - { series: 'drave_replication_limit{job="drave", instance="a", follower="3", limit="link"}', values: _x3 1x7 }
+      - { series: 'drave_replication_limit{job="drave", instance="a", follower="2", limit="disk"}', values: 1x10 }
+      - { series: 'drave_replication_catch_up_seconds{job="drave", instance="a", follower="2"}', values: 900-60x10 }
+      - { series: 'drave_replication_limit{job="drave", instance="b", follower="3", limit="link"}', values: 1x10 }
+      - { series: 'drave_replication_catch_up_seconds{job="drave", instance="b", follower="3"}', values: 900-60x10 }
     alert_rule_test:
       - { alertname: DraveCannotKeepUp, eval_time: 4m, exp_alerts: [] }
       - alertname: DraveCannotKeepUp
         eval_time: 6m
         exp_alerts:
-          - exp_labels: { severity: warning, job: drave, instance: a }
+          - exp_labels: { severity: warning, job: drave, instance: a, follower: "3" }
             exp_annotations:
-              summary: a cannot keep up with its leaders, and will never catch up at this load
+              summary: Broker 3 cannot keep up with its leader a, and will never catch up at this load
               runbook_url: docs/RUNBOOKS.md#dravecannotkeepup
 
   - name: a disk that fills up, 100 bytes an hour of 1000

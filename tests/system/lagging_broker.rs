@@ -1,5 +1,5 @@
-//! Broker 3 cannot keep up with the producers. Health, the doctor and its metrics name the limit,
-//! and the remedy that they print lets it catch up.
+//! Broker 3 cannot keep up with the producers. Health, the doctor and the metrics of its leaders
+//! name the limit, and the remedy that they print lets it catch up.
 
 use std::fs;
 use std::sync::Arc;
@@ -102,17 +102,26 @@ fn wait_for_output(cluster: &Cluster, command: &str, words: &str) -> String {
     })
 }
 
-/// Waits for the first verdict, checks its limit, and returns the command of its remedy.
-fn wait_for_remedy(cluster: &Cluster, limit: &str) -> String {
-    let health = wait_for_output(cluster, "cluster health", NEVER);
+/// Waits for the first verdict of `leader`, checks its limit, and returns the command of its remedy.
+fn wait_for_remedy(cluster: &Cluster, leader: i32, limit: &str) -> String {
+    let partition = format!("behind broker {leader} in {TOPIC}-{},", leader - 1);
+    let health = wait_for_output(cluster, "cluster health", &partition);
     println!("{health}");
     assert!(health.starts_with("degraded"), "{health}");
-    assert_eq!(health.matches("cannot keep up").count(), 1, "{health}");
-    assert!(health.contains(&format!("{NEVER} {limit}")), "{health}");
-    assert!(health.contains("events-0, events-1"), "{health}");
-    let (_, command) = health.split_once("`drave ").expect("a command");
+    let line = health.lines().find(|line| line.contains(&partition));
+    let line = line.expect("the verdict");
+    assert!(line.contains(&format!("{NEVER} {limit};")), "{health}");
+    let (_, command) = line.split_once("`drave ").expect("a command");
     let (command, _) = command.split_once('`').expect("its end");
     command.to_owned()
+}
+
+/// A link with half of the [`CAPACITY`].
+fn slow_link() -> Link {
+    Link {
+        bytes_per_second: Some(CAPACITY / 2),
+        ..Link::default()
+    }
 }
 
 fn run(cluster: &Cluster, command: &str) {
@@ -128,24 +137,21 @@ fn a_slow_link_is_named_and_the_suggested_quota_lets_the_broker_catch_up() {
     };
     let cluster = Cluster::start_in(&network, 3, &[]);
     create_topic(&cluster, &[3]);
-    let slow = Link {
-        bytes_per_second: Some(CAPACITY / 2),
-        ..Link::default()
-    };
-    network.set(1, 3, slow);
-    network.set(2, 3, slow);
+    network.set(1, 3, slow_link());
+    network.set(2, 3, slow_link());
     let _producers = Producers::start(&cluster);
-    let quota = wait_for_remedy(&cluster, "its link from brokers 1, 2;");
-    wait_for_output(&cluster, "doctor", &format!("{NEVER} its link"));
+    let quota = wait_for_remedy(&cluster, 1, "the link from broker 1 to broker 3");
+    wait_for_remedy(&cluster, 2, "the link from broker 2 to broker 3");
+    wait_for_output(&cluster, "doctor", &format!("{NEVER} the link"));
 
     run(&cluster, &quota.replace("NAME", "ANONYMOUS"));
-    let health = wait_for_output(
-        &cluster,
-        "cluster health",
-        "broker 3 will catch up in about",
-    );
+    let health = eventually("an estimate of both leaders", || {
+        let health = wait_for_output(&cluster, "cluster health", "degraded");
+        let estimates = health.matches("broker 3 will catch up in about");
+        (estimates.count() == 2).then_some(health)
+    });
     println!("{health}");
-    assert!(health.contains("the limit is its link"), "{health}");
+    assert!(health.contains("the limit is the link"), "{health}");
     assert!(!health.contains("cannot keep up"), "{health}");
 }
 
@@ -170,23 +176,22 @@ fn a_slow_disk_is_named_until_the_broker_has_caught_up() {
         backlog_max: Duration::from_millis(100),
     }));
     let _producers = Producers::start(&cluster);
-    wait_for_remedy(&cluster, "its disk;");
-    let broker = cluster.node(3);
-    let is_limit = r#"drave_replication_limit{limit="disk"}"#;
-    assert_eq!(broker.metric(is_limit), 1.0);
-    assert!(broker.metric("drave_replication_backlog_bytes") > CAPACITY.into());
-    let has_estimate = broker
-        .metrics()
-        .contains("\ndrave_replication_catch_up_seconds ");
-    assert!(!has_estimate);
-    let log = fs::read_to_string(broker.log()).expect("the broker's log");
-    assert!(log.contains("this broker cannot keep up"));
+    wait_for_remedy(&cluster, 1, "its disk");
+    let leader = cluster.node(1);
+    let limit = r#"drave_replication_limit{follower="3",limit="disk"}"#;
+    assert_eq!(leader.metric(limit), 1.0);
+    let backlog = r#"drave_replication_backlog_bytes{follower="3"}"#;
+    assert!(leader.metric(backlog) > CAPACITY.into());
+    let estimate = "\ndrave_replication_catch_up_seconds{";
+    assert!(!leader.metrics().contains(estimate));
+    let log = fs::read_to_string(leader.log()).expect("the broker's log");
+    assert!(log.contains("a follower cannot keep up with this broker"));
 
     disk.set_rate(None);
     eventually("the end of the report", || {
-        (broker.metric(is_limit) == 0.0).then_some(())
+        let metrics = leader.metrics();
+        (!metrics.contains(limit) && !metrics.contains(backlog)).then_some(())
     });
-    assert_eq!(broker.metric("drave_replication_backlog_bytes"), 0.0);
 }
 
 #[test]
@@ -197,7 +202,7 @@ fn a_throttle_is_named_and_the_suggested_rate_finishes_the_reassignment() {
     let _producers = Producers::start(&cluster);
     eventually("a backlog", || (kafka.end(TOPIC, 0) > 5).then_some(()));
     assign(&kafka, &[3]);
-    let raise = wait_for_remedy(&cluster, "the replication throttle;");
+    let raise = wait_for_remedy(&cluster, 1, "the replication throttle");
     for broker in ["1", "2", "3"] {
         run(&cluster, &raise.replace("ID", broker));
     }

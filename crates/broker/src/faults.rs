@@ -16,7 +16,7 @@ pub(crate) struct Problems {
     /// Why producers are refused.
     pub(crate) refusals: Vec<String>,
     pub(crate) single_points_of_failure: Vec<String>,
-    /// Replicas that do not catch up unaided: stalled followers, or this broker's own replicas.
+    /// Replicas that do not catch up unaided: followers that are stalled or cannot keep up.
     pub(crate) stalled_replicas: Vec<String>,
     /// Problems that leave the cluster healthy, so that they block no rolling restart.
     pub(crate) warnings: Vec<String>,
@@ -28,8 +28,12 @@ impl Problems {
     pub(crate) fn of(broker: &Broker) -> Problems {
         let mut stalled_replicas = broker.metadata.stalled_replicas();
         let mut catching_up = Vec::new();
-        if let Some(estimate) = broker.metadata.catch_up_estimate() {
-            let line = estimate.describe(broker.config.node_id, &broker.metadata.image());
+        let image = broker.metadata.image();
+        for follower in broker.metadata.lagging_followers() {
+            let Some(estimate) = follower.estimate else {
+                continue;
+            };
+            let line = estimate.describe(broker.config.node_id, follower.broker, &image);
             if estimate.cannot_keep_up() {
                 stalled_replicas.push(line);
             } else {

@@ -24,12 +24,12 @@ pub struct Health {
     pub brokers_alive: Vec<u32>,
     /// Brokers that this broker considers dead.
     pub brokers_dead: Vec<u32>,
-    /// Single points of failure, stalled replicas in the groups that this broker leads, and why
-    /// this broker cannot keep up. None of them affects `ready`.
+    /// Single points of failure, and the followers of this broker that are stalled or cannot keep
+    /// up. None of them affects `ready`.
     pub degraded: Vec<String>,
     /// Reasons why producers are refused, such as a full disk. They do not affect `ready`.
     pub refuses_records: Vec<String>,
-    /// The time until this broker has caught up, nearly full state budgets, a growing cleaner
+    /// The time until a follower has caught up, nearly full state budgets, a growing cleaner
     /// backlog and stopped mirrors. They do not affect `ready`.
     pub warnings: Vec<String>,
     /// Why the broker is not ready.

@@ -142,7 +142,7 @@ pub struct Metadata {
     catch_ups: broker::confirmation::CatchUps,
     in_sync: broker::in_sync::InSync,
     stalls: broker::stalls::Stalls,
-    backlog: broker::catch_up::OwnBacklog,
+    lagging_followers: broker::catch_up::LaggingFollowers,
     stopping: broker::stopping::Stopping,
     tasks: Mutex<Vec<JoinHandle<()>>>,
 }
@@ -182,7 +182,7 @@ impl Metadata {
             catch_ups: broker::confirmation::CatchUps::default(),
             in_sync: broker::in_sync::InSync::default(),
             stalls: broker::stalls::Stalls::default(),
-            backlog: broker::catch_up::OwnBacklog::default(),
+            lagging_followers: broker::catch_up::LaggingFollowers::default(),
             stopping: broker::stopping::Stopping::default(),
             tasks: Mutex::default(),
         });
@@ -193,7 +193,6 @@ impl Metadata {
         broker::broker_discovery::serve(&metadata);
         broker::redundancy::serve(&metadata);
         broker::in_sync::serve(&metadata);
-        broker::catch_up::serve(&metadata);
         broker::lost_topics::serve(&metadata, &store);
         broker::recovered_groups::serve(&metadata);
         let never_blocks = store.never_blocks();

@@ -47,8 +47,6 @@ pub enum Service {
     InSync = 12,
     /// Like `InSync`, but with the adding replicas that have caught up.
     InSyncAdding = 95,
-    /// Tells a broker how far its replicas are behind the sender.
-    CatchUp = 96,
     /// Forwards a Kafka request on behalf of a principal.
     Envelope = 13,
     /// Reads records for HTTP consume.

@@ -7,6 +7,7 @@ use drave_api::partitions::CleaningStatus;
 use drave_auth::quotas::ThrottledUser;
 use drave_groups::rebalances::Count;
 use drave_kafka_server::request_metrics::ApiRequestMetrics;
+use drave_metadata::broker::catch_up::LaggingFollower;
 use drave_protocol::api_versions;
 
 use crate::aggregation::label;
@@ -41,6 +42,33 @@ pub(crate) fn per_reason(counts: &[Count]) -> Vec<Sample<'static>> {
 
 pub(crate) fn per_peer(values: &[(u32, usize)]) -> Vec<Sample<'static>> {
     per_label(values.iter().copied(), |it| Value::Gauge(it as i64))
+}
+
+/// Omits the lagging followers without a value.
+pub(crate) fn per_follower(
+    now: &Snapshot,
+    value: fn(&LaggingFollower) -> Option<u64>,
+) -> Vec<Sample<'static>> {
+    let followers = now.lagging_followers.iter();
+    let values = followers.filter_map(|it| Some((it.broker, value(it)?)));
+    per_label(values, |it| {
+        Value::Gauge(i64::try_from(it).unwrap_or(i64::MAX))
+    })
+}
+
+/// One sample for each lagging follower that has an estimate.
+pub(crate) fn follower_limits(now: &Snapshot) -> Vec<Sample<'_>> {
+    let samples = now.lagging_followers.iter().filter_map(|follower| {
+        let limit = follower.estimate.as_ref()?.bottleneck.name();
+        Some(Sample {
+            labels: vec![
+                Cow::Owned(follower.broker.to_string()),
+                Cow::Borrowed(limit),
+            ],
+            value: Value::Gauge(1),
+        })
+    });
+    samples.collect()
 }
 
 pub(crate) fn whole(value: Option<u64>) -> Vec<Sample<'static>> {

@@ -15,7 +15,7 @@ use drave_config::memory::Memory;
 use drave_groups::rebalances::Count;
 use drave_kafka_server::refused_clients::RefusedClient;
 use drave_kafka_server::request_metrics::ApiRequestMetrics;
-use drave_metadata::broker::catch_up::Estimate;
+use drave_metadata::broker::catch_up::LaggingFollower;
 use drave_metadata::broker::progress;
 use drave_metadata::broker::view::PartitionInfo;
 use drave_metadata::state::image::{Image, METADATA_GROUP, PARTITION_GROUP_MIN};
@@ -83,8 +83,7 @@ pub(crate) struct Snapshot {
     pub process: Process,
     /// Replicas on this broker that are still being rebuilt; `None` until the broker is registered.
     pub replicas_catching_up: Option<u32>,
-    pub replication_backlog_bytes: u64,
-    pub catch_up: Option<Estimate>,
+    pub lagging_followers: Vec<LaggingFollower>,
     /// Raft groups that this broker leads: metadata, coordinator and partition.
     pub groups_led: BTreeMap<&'static str, usize>,
     pub store: StoreActivity,
@@ -228,8 +227,7 @@ impl Snapshot {
             denials: broker.authorizer.denied(),
             audit: broker.audit.counts(),
             groups_led: groups_led(broker),
-            replication_backlog_bytes: broker.metadata.replication_backlog_bytes(),
-            catch_up: broker.metadata.catch_up_estimate(),
+            lagging_followers: broker.metadata.lagging_followers(),
             replicas_running_bytes: broker.raft.running_replica_bytes(),
             store,
             cleaned: broker.partitions.cleaning.cleaned(),

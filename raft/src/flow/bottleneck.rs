@@ -6,8 +6,6 @@
 
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
 use super::Flow;
 use super::disk::DiskTimes;
 use super::peer::Class;
@@ -15,8 +13,8 @@ use super::peer::Class;
 /// Faster appends have not queued anywhere. Every window allows a longer queue.
 const QUEUED_LATENCY: Duration = Duration::from_millis(5);
 
-/// What limits the replication to a follower. Sent between brokers: never reorder the variants.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// What limits the replication to a follower.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bottleneck {
     /// The follower's disk.
     Disk,

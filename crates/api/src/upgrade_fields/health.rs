@@ -35,7 +35,7 @@ pub struct BrokerHealth {
     pub refusals: Vec<String>,
     /// Whether one of these reasons is a full disk.
     pub is_disk_full: bool,
-    /// The stalled replicas of the groups that the broker leads, and why it cannot keep up itself.
+    /// The replicas that are stalled or cannot keep up, in the groups that the broker leads.
     pub stalled_replicas: Vec<String>,
     /// Disk faults and stuck tasks.
     pub faults: Vec<String>,

@@ -1,9 +1,8 @@
 //! The metrics of replication and the other brokers.
 
-use drave_metadata::broker::catch_up::Bottleneck;
 use prometheus_client::metrics::MetricType;
 
-use crate::samples::{one, per_label, per_peer, real, whole};
+use crate::samples::{follower_limits, one, per_follower, per_label, per_peer, real, whole};
 use crate::types::{Series, Value, counter, gauge};
 
 pub(super) const SERIES: &[Series] = &[
@@ -57,30 +56,28 @@ pub(super) const SERIES: &[Series] = &[
          leader.",
         |now| whole(now.replicas_catching_up.map(u64::from)),
     ),
-    gauge(
-        "replication_backlog_bytes",
-        "Bytes that this broker's out-of-sync replicas lack, as their leaders report.",
-        |now| whole(Some(now.replication_backlog_bytes)),
-    ),
-    gauge(
-        "replication_catch_up_seconds",
-        "Estimated time until this lagging broker has caught up; absent if it does not lag, or \
-         never will catch up at this load.",
-        |now| {
-            let remaining = now.catch_up.as_ref().and_then(|it| it.remaining);
-            whole(remaining.map(|it| it.as_secs()))
-        },
-    ),
+    Series {
+        name: "replication_backlog_bytes",
+        kind: MetricType::Gauge,
+        labels: &["follower"],
+        help: "Bytes that a live follower's out-of-sync replicas lack, in the partitions that this \
+               broker leads.",
+        samples: |now| per_follower(now, |it| Some(it.backlog_bytes)),
+    },
+    Series {
+        name: "replication_catch_up_seconds",
+        kind: MetricType::Gauge,
+        labels: &["follower"],
+        help: "Estimated time until a lagging follower has caught up with this broker; absent if \
+               it never will at this load.",
+        samples: |now| per_follower(now, |it| Some(it.estimate.as_ref()?.remaining?.as_secs())),
+    },
     Series {
         name: "replication_limit",
         kind: MetricType::Gauge,
-        labels: &["limit"],
-        help: "1 for what limits this broker while it lags: disk, link, throttle or leader.",
-        samples: |now| {
-            let current = now.catch_up.as_ref().map(|it| it.bottleneck);
-            let limits = Bottleneck::ALL.map(|it| (it.name(), current == Some(it)));
-            per_label(limits, |is_current| Value::Gauge(is_current.into()))
-        },
+        labels: &["follower", "limit"],
+        help: "1 for what limits a lagging follower of this broker: disk, link, throttle or leader.",
+        samples: follower_limits,
     },
     Series {
         name: "groups_led",

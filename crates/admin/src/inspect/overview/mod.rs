@@ -64,8 +64,8 @@ pub struct Overview {
     pub coordinators_under_replicated: u32,
     /// Single points of failure, each with its remedy; `None` if unknown.
     pub weak_points: Option<Vec<String>>,
-    /// Replicas that make no progress, as their leaders report them: one sentence for each pair of
-    /// leader and follower brokers. Also one sentence for each broker that cannot keep up.
+    /// Replicas that make no progress or cannot keep up, as their leaders report them: one sentence
+    /// for each pair of leader and follower brokers.
     pub stalled_replicas: Vec<String>,
     /// Disk faults and background tasks that keep failing, one sentence each.
     pub faults: Vec<String>,

@@ -6,6 +6,7 @@ use super::lab::{Bottleneck, Lab, NODES, SETUP_MS_MAX, SLOW_BYTES_PER_SECOND};
 use super::load::{Load, Profile, SATURATING, Topic};
 use crate::trace::now_ms;
 
+const LEADERS: [usize; 2] = [0, 1];
 const SLOW: usize = 2;
 /// The orders of replicas in which the slow broker leads nothing.
 const ORDERS: &[&[usize]] = &[&[0, 1, SLOW], &[1, 0, SLOW]];
@@ -49,10 +50,14 @@ pub(super) fn saturating_load(lab: &mut Lab, bottleneck: Bottleneck) -> Result<(
     let report = match bottleneck {
         Bottleneck::Disk => "never catch up at this load: the limit is its disk",
         Bottleneck::Link | Bottleneck::Interface => {
-            "never catch up at this load: the limit is its link"
+            "never catch up at this load: the limit is the link"
         }
     };
-    lab.wait_for(report, 15_000, |lab| lab.health_mentions(SLOW, report))?;
+    lab.wait_for(report, 15_000, |lab| {
+        LEADERS
+            .iter()
+            .any(|leader| lab.health_mentions(*leader, report))
+    })?;
     check_isr(lab, topic, &[load])
 }
 

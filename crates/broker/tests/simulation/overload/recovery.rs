@@ -187,7 +187,7 @@ fn outrun_replica(lab: &mut Lab, topic: Topic) -> Result<()> {
             bytes <= LOG_BYTES_MAX,
             "the leader's log has {bytes} bytes despite retention"
         );
-        is_reported |= lab.health_mentions(LAGGING, "keep up");
+        is_reported |= lab.health_mentions(LEADER, "keep up");
         Ok(())
     })?;
     let written = load.acknowledged_bytes() as u64;

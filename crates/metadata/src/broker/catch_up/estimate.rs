@@ -1,14 +1,14 @@
-//! [`Estimate`]: how far a broker is behind and why, and the sentence that health prints for it.
+//! [`Estimate`]: how far a follower is behind and why, and the sentence that health prints for it.
 
 use std::time::Duration;
 
 use drave_raft::{Bottleneck, GroupId};
 
-use crate::broker::outage::name_brokers;
 use crate::broker::stalls::names;
 use crate::state::image::Image;
 
-/// The state and the trend of a broker's out-of-sync replicas. Rates are in bytes per second.
+/// The state and the trend of the out-of-sync replicas that one leader has on one broker. Rates are
+/// in bytes per second.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Estimate {
     /// The time until the replicas have caught up; `None` if they never will at this load.
@@ -18,8 +18,6 @@ pub struct Estimate {
     pub(super) replicas: usize,
     /// The groups of some of the replicas.
     pub(super) groups: Vec<GroupId>,
-    /// The brokers that lead these replicas. Never empty.
-    pub(super) leaders: Vec<u32>,
     pub(super) backlog_bytes: u64,
     pub(super) copy_rate: u64,
     pub(super) write_rate: u64,
@@ -32,18 +30,20 @@ impl Estimate {
         self.remaining.is_none()
     }
 
-    /// Describes the estimate of `broker` in one line, with the remedy if it needs one.
-    pub fn describe(&self, broker: u32, image: &Image) -> String {
+    /// Describes the estimate in one line, with the remedy if it needs one. `leader` and `follower`
+    /// are broker ids.
+    pub fn describe(&self, leader: u32, follower: u32, image: &Image) -> String {
         let outlook = match self.remaining {
             Some(remaining) => format!("will catch up in about {}", rounded_time(remaining)),
             None => "cannot keep up, and will never catch up at this load".to_owned(),
         };
         let mut parts = vec![format!(
-            "broker {broker} {outlook}: the limit is {}",
-            self.limit()
+            "broker {follower} {outlook}: the limit is {}",
+            self.limit(leader, follower)
         )];
         parts.push(format!(
-            "it is {} behind in {}, and copies {}/s while producers write {}/s",
+            "broker {follower} is {} behind broker {leader} in {}, and copies {}/s while producers \
+             write {}/s",
             size(self.backlog_bytes),
             names(image, &self.groups, self.replicas),
             size(self.copy_rate),
@@ -53,40 +53,41 @@ impl Estimate {
             parts.push("retention deletes records before they are copied".to_owned());
         }
         if self.cannot_keep_up() {
-            parts.push(self.remedy());
+            parts.push(self.remedy(leader, follower));
         }
         parts.join("; ")
     }
 
-    fn limit(&self) -> String {
-        let leaders = name_brokers(&self.leaders);
+    fn limit(&self, leader: u32, follower: u32) -> String {
         match self.bottleneck {
             Bottleneck::Disk => "its disk".to_owned(),
-            Bottleneck::Link => format!("its link from {leaders}"),
+            // The leader cannot tell which end of the link is slow.
+            Bottleneck::Link => format!("the link from broker {leader} to broker {follower}"),
             Bottleneck::Throttle => "the replication throttle".to_owned(),
-            Bottleneck::Leader => format!("the CPU or the disk reads of {leaders}"),
+            Bottleneck::Leader => format!("the CPU or the disk reads of broker {leader}"),
         }
     }
 
-    fn remedy(&self) -> String {
+    fn remedy(&self, leader: u32, follower: u32) -> String {
         let repair = match self.bottleneck {
-            Bottleneck::Disk => "give the broker a faster disk",
-            Bottleneck::Link => "give the broker a faster link",
-            Bottleneck::Leader => "reduce the other load on the leaders",
+            Bottleneck::Disk => format!("give broker {follower} a faster disk"),
+            Bottleneck::Link => {
+                format!("check the network of both broker {leader} and broker {follower}")
+            }
+            Bottleneck::Leader => format!("reduce the other load on broker {leader}"),
             Bottleneck::Throttle => {
                 let rate = rounded_rate(self.write_rate.max(self.copy_rate).saturating_mul(2));
-                let leaders = name_brokers(&self.leaders);
                 // Kafka's tool sets the rates of each broker, which override the cluster's.
                 return format!(
-                    "raise the throttle of this broker and of {leaders} with `drave cluster config \
-                     --broker ID --config leader.replication.throttled.rate={rate} --config \
-                     follower.replication.throttled.rate={rate}`"
+                    "raise the throttle of broker {leader} and broker {follower} with `drave \
+                     cluster config --broker ID --config leader.replication.throttled.rate={rate} \
+                     --config follower.replication.throttled.rate={rate}`"
                 );
             }
         };
         // Each leader enforces the quota separately. Half of the rate is left for the backlog.
-        match rounded_rate(self.copy_rate / 2 / self.leaders.len() as u64) {
-            0 => repair.to_owned(),
+        match rounded_rate(self.copy_rate / 2) {
+            0 => repair,
             quota => format!(
                 "limit these producers with `drave quota set user:NAME \
                  producer_byte_rate={quota}`, or {repair}"
@@ -128,26 +129,29 @@ mod tests {
             bottleneck,
             replicas: 7,
             groups: vec![GroupId(1_000)],
-            leaders: vec![1, 2],
             backlog_bytes: 2_500_000_000,
             copy_rate,
             write_rate: 4_030_000,
             is_overtaken: false,
         };
-        estimate.describe(3, &Image::default())
+        estimate.describe(1, 3, &Image::default())
     }
 
     #[test]
-    fn the_quotas_of_all_leaders_add_up_to_half_of_the_copy_rate() {
+    fn a_slow_link_is_blamed_on_neither_end_and_the_quota_is_half_of_the_copy_rate() {
         let line = describe(Bottleneck::Link, None, 512_345);
         let start = "broker 3 cannot keep up, and will never catch up at this load: the limit is \
-                     its link from brokers 1, 2; it is 2.5 GB behind in ";
+                     the link from broker 1 to broker 3; broker 3 is 2.5 GB behind broker 1 in ";
         let end = ", and 6 more, and copies 512 kB/s while producers write 4.0 MB/s; limit these \
-                   producers with `drave quota set user:NAME producer_byte_rate=120000`, or give \
-                   the broker a faster link";
+                   producers with `drave quota set user:NAME producer_byte_rate=250000`, or check \
+                   the network of both broker 1 and broker 3";
         assert!(line.starts_with(start) && line.ends_with(end), "{line}");
+    }
+
+    #[test]
+    fn a_follower_that_copies_nothing_gets_no_quota() {
         let line = describe(Bottleneck::Disk, None, 0);
-        assert!(line.ends_with("; give the broker a faster disk"), "{line}");
+        assert!(line.ends_with("; give broker 3 a faster disk"), "{line}");
     }
 
     #[test]

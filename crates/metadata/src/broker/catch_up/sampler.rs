@@ -1,5 +1,5 @@
-//! The leader's task: measures the out-of-sync replicas on live brokers, and sends each of these
-//! brokers a sample.
+//! The leader's task: measures the out-of-sync replicas on live brokers, and publishes an estimate
+//! for each of these brokers.
 //!
 //! The measurement can wait for the disk, so it is not part of the task that maintains the ISR.
 
@@ -7,15 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use drave_raft::{Backlog, Bottleneck, FollowerPosition, RaftNode, Replica, blocking};
-use futures_util::future::join_all;
+use drave_raft::{Backlog, Bottleneck, FollowerPosition, GroupId, RaftNode, Replica, blocking};
 use tokio::time::{Instant, sleep_until};
-use tracing::debug;
 
-use super::Sample;
-use crate::broker::stalls::{Follower, NAMES_MAX};
+use super::LaggingFollower;
+use super::estimator::{Estimator, Sample};
+use crate::Metadata;
+use crate::broker::stalls::Follower;
 use crate::state::image::PARTITION_GROUP_MIN;
-use crate::{Metadata, peer_calls};
 
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// With many out-of-sync replicas, the interval grows, so that the cost per second is bounded.
@@ -44,22 +43,19 @@ struct Totals {
     /// The part of the backlog that waits for a replication throttle.
     throttled_bytes: u64,
     /// The groups whose replicas are still out of sync.
-    groups: Vec<u64>,
+    groups: Vec<GroupId>,
     behind_for: Duration,
     is_overtaken: bool,
 }
 
 impl Totals {
     /// `unthrottled` is the bottleneck of the replicas that wait for no throttle.
-    fn into_sample(self, elapsed: Duration, interval: Duration, unthrottled: Bottleneck) -> Sample {
+    fn into_sample(self, elapsed: Duration, unthrottled: Bottleneck) -> Sample {
         let is_throttled = self.throttled_bytes > self.backlog.bytes / 2;
         Sample {
-            interval,
-            replicas: self.groups.len() as u32,
-            groups: self.groups.into_iter().take(NAMES_MAX).collect(),
-            backlog_bytes: self.backlog.bytes,
-            copy_rate: (self.backlog.copied_bytes as f64 / elapsed.as_secs_f64()) as u64,
-            write_rate: (self.backlog.written_bytes as f64 / elapsed.as_secs_f64()) as u64,
+            elapsed,
+            groups: self.groups,
+            backlog: self.backlog,
             behind_for: self.behind_for,
             is_overtaken: self.is_overtaken,
             bottleneck: if is_throttled {
@@ -71,9 +67,10 @@ impl Totals {
     }
 }
 
-/// Measures and sends samples until the task is aborted.
+/// Measures and publishes estimates until the task is aborted.
 pub async fn run(metadata: Arc<Metadata>) {
     let mut observed = BTreeMap::<Follower, Observed>::new();
+    let mut estimators = BTreeMap::<u32, Estimator>::new();
     let mut measured_at = Instant::now();
     let mut interval = INTERVAL_MIN;
     loop {
@@ -85,16 +82,20 @@ pub async fn run(metadata: Arc<Metadata>) {
         let mut out_of_sync = metadata.in_sync.live_out_of_sync();
         out_of_sync.retain(|(group, _)| group.0 >= PARTITION_GROUP_MIN);
         interval = INTERVAL_MIN.max(INTERVAL_PER_REPLICA * out_of_sync.len() as u32);
-        let totals = measure(&metadata.raft, &out_of_sync, &mut observed, now).await;
-        let raft = &metadata.raft;
-        let calls = totals.into_iter().map(|(broker, totals)| async move {
-            let sample = totals.into_sample(elapsed, interval, raft.bottleneck(broker));
-            // The next sample replaces a lost one. The previous release lacks this service.
-            if let Err(error) = peer_calls::notify(raft, broker, &sample, INTERVAL_MIN).await {
-                debug!(broker, %error, "failed to send a broker its backlog");
-            }
-        });
-        join_all(calls).await;
+        let mut totals = measure(&metadata.raft, &out_of_sync, &mut observed, now).await;
+        totals.retain(|_, it| !it.groups.is_empty());
+        estimators.retain(|broker, _| totals.contains_key(broker));
+
+        let mut followers = Vec::new();
+        for (broker, totals) in totals {
+            let sample = totals.into_sample(elapsed, metadata.raft.bottleneck(broker));
+            followers.push(LaggingFollower {
+                broker,
+                backlog_bytes: sample.backlog.bytes,
+                estimate: estimators.entry(broker).or_default().update(&sample),
+            });
+        }
+        metadata.lagging_followers.publish(followers);
     }
 }
 
@@ -127,7 +128,7 @@ async fn measure(
                 behind_since,
             };
             observed.insert(follower, state);
-            totals.groups.push(group.0);
+            totals.groups.push(group);
             totals.behind_for = totals.behind_for.max(now - behind_since);
             totals.is_overtaken |= leader.overtaken_followers().contains(&replica);
         }
