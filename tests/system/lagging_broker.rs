@@ -156,6 +156,37 @@ fn a_slow_link_is_named_and_the_suggested_quota_lets_the_broker_catch_up() {
 }
 
 #[test]
+fn a_partition_whose_majority_needs_the_lagging_broker_is_not_available() {
+    let network = match Network::new(3, 0) {
+        Ok(network) => network,
+        Err(why) => return skipped("a slow link", &why.to_string()),
+    };
+    let mut cluster = Cluster::start_in(&network, 3, &[]);
+    let kafka = create_topic(&cluster, &[3]);
+    network.set(1, 3, slow_link());
+    let batch = Batch::of(&[("k", &noise(1, BATCH_BYTES))]).encode();
+    // The link needs almost a minute for these batches.
+    for _ in 0..40 {
+        assert_eq!(kafka.produce(TOPIC, 0, batch.clone()).error_code, 0);
+    }
+    let mut leader = kafka.leader(TOPIC, 0).expect("a leader");
+    assert!(cluster.node_mut(2).terminate().success());
+    let waiting = thread::spawn(move || {
+        crate::cluster::kafka::produce(&mut leader, TOPIC, 0, batch).map(drop)
+    });
+    let blocked = "accept no writes until their replicas on broker 3 have caught up";
+    let health = wait_for_output(&cluster, "cluster health", blocked);
+    assert!(health.starts_with("not available"), "{health}");
+    assert!(health.contains("is down: events-0\n"), "{health}");
+
+    network.set(1, 3, Link::default());
+    wait_for_output(&cluster, "cluster health", "degraded");
+    // The request may have timed out, but its batch is committed.
+    drop(waiting.join().expect("the producer"));
+    assert_eq!(kafka.end(TOPIC, 0), 41);
+}
+
+#[test]
 fn a_slow_disk_is_named_until_the_broker_has_caught_up() {
     let dir = tempfile::tempdir().expect("a folder");
     let [backing, mounted] = ["backing", "mounted"].map(|name| dir.path().join(name));

@@ -13,7 +13,7 @@ use crate::broker::Broker;
 /// that a new field reaches every view of the health.
 pub(crate) struct Problems {
     pub(crate) disk_stall: Option<String>,
-    /// Why producers are refused.
+    /// Why producers are refused, or get no acknowledgements.
     pub(crate) refusals: Vec<String>,
     pub(crate) single_points_of_failure: Vec<String>,
     /// Replicas that do not catch up unaided: followers that are stalled or cannot keep up.
@@ -40,9 +40,11 @@ impl Problems {
                 catching_up.push(line);
             }
         }
+        let mut refusals = broker.partitions.refusal_reasons();
+        refusals.extend(broker.metadata.blocked_writes());
         Problems {
             disk_stall: disk_stall(broker),
-            refusals: broker.partitions.refusal_reasons(),
+            refusals,
             single_points_of_failure: broker.metadata.single_points_of_failure(),
             stalled_replicas,
             warnings: [

@@ -25,6 +25,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::time::{Instant, sleep_until};
 
 use crate::Metadata;
+use crate::broker::blocked_writes::{BlockDetector, Waiting};
 use crate::broker::in_sync::{Findings, IsrPublisher};
 use crate::broker::stalls::{Follower, StallDetector};
 use crate::state::image::{Image, METADATA_GROUP};
@@ -135,6 +136,7 @@ pub async fn run(metadata: Arc<Metadata>, lag_max: Duration) {
     let mut groups_won = metadata.raft.groups_won();
     let mut followers = Followers::default();
     let mut stalls = StallDetector::new(lag_max);
+    let mut blocks = BlockDetector::default();
     let mut publisher = IsrPublisher::default();
     let (mut next, mut earliest) = (Instant::now(), Instant::now());
     let mut checked_all: Option<(Instant, Arc<Image>)> = None;
@@ -177,6 +179,7 @@ pub async fn run(metadata: Arc<Metadata>, lag_max: Duration) {
         groups.add(won);
         let checked = followers.check(&metadata, &image, nodes, groups, lag_max);
         stalls.check(&metadata, checked.incomplete);
+        blocks.check(&metadata, checked.waiting);
         let nodes = &followers.nodes;
         let is_catching_up = |(_, replica): &(u64, ReplicaId)| process_of(nodes, replica).is_some();
         next = Instant::now()
@@ -225,6 +228,8 @@ struct Checked {
     out_of_sync: BTreeSet<(u64, ReplicaId)>,
     /// Live followers that lack entries, with the ends of their logs.
     incomplete: Vec<(Follower, u64)>,
+    /// Groups that cannot commit until a follower has caught up.
+    waiting: Vec<Waiting>,
 }
 
 /// Followers of the groups that this broker leads, as of the last check.
@@ -268,6 +273,8 @@ impl Followers {
             };
             led.insert(id);
             let status = group.status();
+            let waiting = Waiting::of(id, &status, |voter| process_of(&nodes, voter).is_some());
+            checked.waiting.extend(waiting);
             let holders = placement.into_iter().flat_map(|it| it.holders());
             let new_voters = holders.filter(|it| !status.voters.contains(it));
             checked.lagging.extend(new_voters.map(|it| (id.0, *it)));

@@ -1,6 +1,7 @@
 //! The metadata tasks of every broker: joining the cluster, applying the image, and reporting the
 //! broker's state.
 
+pub(crate) mod blocked_writes;
 pub(crate) mod bootstrap;
 pub(crate) mod broker_discovery;
 pub mod catch_up;
