@@ -10,7 +10,7 @@ use crate::erasure::ErasureStatus;
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Status;
 
-/// The facts about a broker that do not affect the cluster's health.
+/// The facts about a broker that the rating of the cluster's health does not need.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct BrokerStatus {
     /// The broker's time, in milliseconds since 1970.
@@ -21,6 +21,8 @@ pub struct BrokerStatus {
     pub erasure: ErasureStatus,
     /// The clients that have sent an unsupported request version in the last day.
     pub refused_clients: Vec<RefusedClient>,
+    /// The brokers that this broker refuses, because their data directories are stale.
+    pub stale_brokers: Vec<u32>,
 }
 
 /// A client that has sent an unsupported request version.

@@ -113,6 +113,10 @@ fn a_follower_that_lost_entries_keeps_its_data_if_it_has_the_only_copy_of_a_part
     let (text, _) = health(&cluster, leader);
     let reason = format!("broker {follower} is refused, because {CAUSE}");
     assert!(text.contains(&reason), "{text}");
+    let doctor = cluster.cli(leader, "doctor");
+    let advice = String::from_utf8_lossy(&doctor.stdout);
+    assert!(advice.contains("`drave recover restore`"), "{advice}");
+    assert!(!advice.contains("with the existing data"), "{advice}");
     check(&kafka, 3 * EACH);
 }
 

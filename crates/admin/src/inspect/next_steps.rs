@@ -10,19 +10,16 @@ const DISK_FREE_MIN: f64 = 0.15;
 
 /// Returns the recommended actions, if any.
 pub fn of(overview: &Overview) -> Vec<String> {
-    let brokers = |is_expected_broker: &dyn Fn(&BrokerLine) -> bool| {
-        let meant = overview.brokers.iter().filter(|it| is_expected_broker(it));
-        let ids: Vec<u32> = meant.filter_map(|it| it.id.try_into().ok()).collect();
-        (!ids.is_empty()).then(|| name_brokers(&ids))
-    };
-    let down = brokers(&|it| it.state == State::Down);
+    let down = names_of(overview, |it| it.state == State::Down);
     let lacks_majority = overview.controller_id.is_none()
         || overview.without_leader + overview.coordinators_without_leader as usize > 0;
     let is_behind = overview.under_replicated + overview.catching_up() > 0
         || overview.coordinators_under_replicated > 0
         || !overview.stalled_replicas.is_empty();
     let mut steps = Vec::new();
+    let stale_step = stale_directories(overview, lacks_majority);
     match &down {
+        _ if stale_step.is_some() => steps.extend(stale_step),
         Some(down) if lacks_majority => steps.push(format!(
             "Restart {down} with the existing data. Use `drave recover` to continue from the \
              surviving replicas only if the disks are permanently lost."
@@ -53,12 +50,14 @@ pub fn of(overview: &Overview) -> Vec<String> {
     if !overview.faults.is_empty() {
         steps.push("Check the log and the disk of each broker that reports a fault.".to_owned());
     }
-    if let Some(silent) = brokers(&|it| it.state == State::NoAnswer) {
+    if let Some(silent) = names_of(overview, |it| {
+        it.state == State::NoAnswer && !it.has_stale_directory
+    }) {
         steps.push(format!(
             "Run `drave doctor` to find out why there is no response from {silent}."
         ));
     }
-    if let Some(full) = brokers(&is_nearly_full) {
+    if let Some(full) = names_of(overview, is_nearly_full) {
         steps.push(format!(
             "Free disk space on {full}: lower `retention.ms` or `retention.bytes` of the largest \
              topics, check `drave topic holds`, expand the disk, or add a broker."
@@ -82,14 +81,46 @@ pub fn of(overview: &Overview) -> Vec<String> {
             .any(|id| i64::from(*id) == i64::from(it.id))
     };
     let could_share = overview.brokers.iter().any(|it| it.replicas > 1);
-    let empty =
-        brokers(&|it| it.state == State::Up && it.replicas == 0 && is_open(it) && !it.emptied);
+    let empty = names_of(overview, |it| {
+        it.state == State::Up && it.replicas == 0 && is_open(it) && !it.emptied
+    });
     if let Some(empty) = empty.filter(|_| could_share) {
         steps.push(format!(
             "There are no partitions on {empty} yet: run `drave cluster balance` to rebalance now."
         ));
     }
     steps
+}
+
+/// Names the brokers that meet the condition, if there are any.
+fn names_of(overview: &Overview, condition: impl Fn(&BrokerLine) -> bool) -> Option<String> {
+    let matching = overview.brokers.iter().filter(|it| condition(it));
+    let ids: Vec<u32> = matching.filter_map(|it| it.id.try_into().ok()).collect();
+    (!ids.is_empty()).then(|| name_brokers(&ids))
+}
+
+/// The action for brokers that are refused as stale. Such a broker replaces its data directory only
+/// while each of its partitions has a majority without it.
+fn stale_directories(overview: &Overview, lacks_majority: bool) -> Option<String> {
+    let stale = names_of(overview, |it| it.has_stale_directory)?;
+    let missing = names_of(overview, |it| {
+        it.state != State::Up && !it.has_stale_directory
+    });
+    let action = match missing {
+        Some(missing) => format!("Restart {missing} first, and then {stale}."),
+        None if lacks_majority => format!(
+            "Some partitions have no majority without {stale}, so a restart does not help. Stop \
+             all brokers, and run `drave recover restore` on their current directories."
+        ),
+        None => format!(
+            "Restart {stale} to quarantine that data and rebuild the replicas. Do not stop another \
+             broker in the meantime."
+        ),
+    };
+    Some(format!(
+        "The data on {stale} is stale: do not delete it, and read docs/DURABILITY.md#stale-disks. \
+         {action}"
+    ))
 }
 
 fn is_nearly_full(broker: &BrokerLine) -> bool {
@@ -149,5 +180,39 @@ mod tests {
         }
         let drained = |it: &mut Overview| (it.brokers[2].replicas, it.cordoned) = (0, vec![3]);
         assert_eq!(step(drained), "");
+    }
+
+    /// The actions for a cluster whose broker 3 is refused as stale.
+    fn steps_beside_a_stale_broker(second: State, without_leader: usize) -> String {
+        let brokers = [(1, State::Up), (2, second), (3, State::Down)];
+        let brokers = brokers.map(|(id, state)| BrokerLine {
+            id,
+            state,
+            has_stale_directory: id == 3,
+            ..BrokerLine::default()
+        });
+        let overview = Overview {
+            controller_id: Some(1),
+            without_leader,
+            brokers: brokers.into(),
+            ..Overview::default()
+        };
+        of(&overview).join(" | ")
+    }
+
+    #[test]
+    fn a_stale_broker_is_restarted_only_when_the_others_have_a_majority_without_it() {
+        for (second, without_leader, expected) in [
+            (State::Up, 0, "Restart broker 3 to quarantine"),
+            (State::Up, 1, "run `drave recover restore`"),
+            (State::Down, 1, "Restart broker 2 first, and then broker 3."),
+        ] {
+            let steps = steps_beside_a_stale_broker(second, without_leader);
+            assert!(
+                steps.starts_with("The data on broker 3 is stale"),
+                "{steps}"
+            );
+            assert!(steps.contains(expected) && !steps.contains('|'), "{steps}");
+        }
     }
 }

@@ -412,7 +412,10 @@ async fn examine_health(cluster: &Cluster, found: &mut Examination) -> Vec<Broke
     }
     let (_, reasons) = health_of(&overview);
     // Append a next step only if a broker is down. The other reasons already include a fix.
-    let is_missing = overview.brokers.iter().any(|it| it.state == State::Down);
+    let is_missing = overview
+        .brokers
+        .iter()
+        .any(|it| it.state == State::Down || it.has_stale_directory);
     let step = next_steps::of(&overview)
         .into_iter()
         .next()

@@ -73,6 +73,9 @@ pub struct BrokerLine {
     /// Whether the broker receives no metadata changes, as with a hung disk.
     #[serde(skip)]
     pub is_stale: bool,
+    /// Whether another broker refuses this one, because its data directory is stale.
+    #[serde(skip)]
+    pub has_stale_directory: bool,
     /// Why the broker has reported only its health.
     #[serde(skip)]
     pub status_error: Option<String>,

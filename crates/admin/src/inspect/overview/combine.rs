@@ -83,6 +83,7 @@ pub async fn visible_overview(cluster: &Cluster) -> anyhow::Result<Overview> {
         if broker.state == State::NoAnswer {
             broker.no_answer_because = failures.remove(id);
         }
+        broker.has_stale_directory = responses.values().any(|it| it.refuses_as_stale(*id));
         if let Some(response) = response {
             broker.add_report(response, best.controller().is_some());
         }

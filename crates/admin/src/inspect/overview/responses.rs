@@ -64,6 +64,14 @@ impl BrokerResponses {
         Hidden::of(self.described.as_ref()?)
     }
 
+    /// Whether the responding broker refuses broker `id`, because its data directory is stale.
+    pub(super) fn refuses_as_stale(&self, id: i32) -> bool {
+        match (&self.status, u32::try_from(id)) {
+            (Some(Ok(status)), Ok(id)) => status.stale_brokers.contains(&id),
+            _ => false,
+        }
+    }
+
     /// All brokers in the responses, including fenced ones.
     pub(super) fn brokers(&self) -> BTreeMap<i32, BrokerLine> {
         let mut brokers = BTreeMap::new();

@@ -34,6 +34,7 @@ pub(super) async fn status(
         open_files_max: getrlimit(Nofile).current.unwrap_or(u64::MAX),
         erasure: broker.partitions.erasure_status(is_visible),
         refused_clients: refused_clients(broker),
+        stale_brokers: broker.raft.outdated_peers(),
     })
 }
 
