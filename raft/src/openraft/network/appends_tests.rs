@@ -1,6 +1,7 @@
 //! Tests a real leader against a scripted follower.
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
@@ -23,6 +24,8 @@ pub(super) struct Follower {
     /// If set, the responses to appends wait here, each with a flag for whether its append had
     /// entries.
     pub(super) held: Mutex<Option<VecDeque<(bool, Message, ReplySender)>>>,
+    /// If set, each append that names a previous entry gets a conflict instead.
+    has_lost_entries: AtomicBool,
     /// The payload of the heartbeats.
     pub(super) report: Mutex<Bytes>,
 }
@@ -44,7 +47,13 @@ impl Inbound for Follower {
             let stored = last
                 .or(append.prev_log_id)
                 .map(|id| messages::id_record(&id));
-            message.header = codec::encode_message(&AppendReply::Stored(stored));
+            let response = match append.prev_log_id {
+                Some(id) if self.has_lost_entries.load(Ordering::Relaxed) => {
+                    AppendReply::Conflict(messages::id_record(&id))
+                }
+                _ => AppendReply::Stored(stored),
+            };
+            message.header = codec::encode_message(&response);
             message.payload.clear();
             match &mut *self.held.lock().unpoisoned() {
                 Some(held) => held.push_back((last.is_some(), message, reply)),
@@ -134,5 +143,22 @@ async fn a_read_of_concurrently_purged_entries_returns_nothing() {
         let entries = log.limited_get_log_entries(from, last.index + 1).await;
         assert_eq!(entries.unwrap().len(), count, "from {from}");
     }
+    node.shutdown().await;
+}
+
+/// A broker with a stale disk gets consent to discard it only if a majority of the other voters
+/// confirms the leader's last entry. A second stale disk must not be part of that majority.
+#[tokio::test]
+async fn a_second_stale_disk_does_not_confirm_an_entry_that_it_has_acknowledged() {
+    let follower = Arc::new(Follower::default());
+    let (_transport, node, group) = start(follower.clone()).await;
+    let last = group.propose(Payload(Bytes::new()), SOON).await.unwrap();
+    let acknowledged = (replica(1), Some(last.index));
+    until(|| group.status().matched.contains(&acknowledged)).await;
+    assert!(group.is_stored_on(replica(1), last.index, SOON).await);
+
+    follower.has_lost_entries.store(true, Ordering::Relaxed);
+    assert!(!group.is_stored_on(replica(1), last.index, SOON).await);
+    assert!(group.status().matched.contains(&acknowledged));
     node.shutdown().await;
 }
