@@ -53,7 +53,7 @@ impl Estimate {
             parts.push("retention deletes records before they are copied".to_owned());
         }
         if self.cannot_keep_up() {
-            parts.push(self.remedy(leader, follower));
+            parts.push(self.remedy(leader, follower, image.brokers.len()));
         }
         parts.join("; ")
     }
@@ -68,7 +68,7 @@ impl Estimate {
         }
     }
 
-    fn remedy(&self, leader: u32, follower: u32) -> String {
+    fn remedy(&self, leader: u32, follower: u32, broker_count: usize) -> String {
         let repair = match self.bottleneck {
             Bottleneck::Disk => format!("give broker {follower} a faster disk"),
             Bottleneck::Link => {
@@ -77,11 +77,14 @@ impl Estimate {
             Bottleneck::Leader => format!("reduce the other load on broker {leader}"),
             Bottleneck::Throttle => {
                 let rate = rounded_rate(self.write_rate.max(self.copy_rate).saturating_mul(2));
+                // Every other broker may get an equal share of the follower's rate.
+                let shares = broker_count.max(2) as u64 - 1;
+                let follower_rate = rate.saturating_mul(shares);
                 // Kafka's tool sets the rates of each broker, which override the cluster's.
                 return format!(
                     "raise the throttle of broker {leader} and broker {follower} with `drave \
                      cluster config --broker ID --config leader.replication.throttled.rate={rate} \
-                     --config follower.replication.throttled.rate={rate}`"
+                     --config follower.replication.throttled.rate={follower_rate}`"
                 );
             }
         };
