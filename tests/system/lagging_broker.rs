@@ -102,7 +102,7 @@ fn wait_for_output(cluster: &Cluster, command: &str, words: &str) -> String {
     })
 }
 
-/// Waits for the first verdict of `leader`, checks its limit, and returns the command of its remedy.
+/// Waits for the verdict of `leader`, checks its limit, and returns the command of its remedy.
 fn wait_for_remedy(cluster: &Cluster, leader: i32, limit: &str) -> String {
     let partition = format!("behind broker {leader} in {TOPIC}-{},", leader - 1);
     let health = wait_for_output(cluster, "cluster health", &partition);

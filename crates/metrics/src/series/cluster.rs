@@ -76,7 +76,8 @@ pub(super) const SERIES: &[Series] = &[
         name: "replication_limit",
         kind: MetricType::Gauge,
         labels: &["follower", "limit"],
-        help: "1 for what limits a lagging follower of this broker: disk, link, throttle or leader.",
+        help: "1 for what limits a lagging follower of this broker: disk, link, throttle or \
+               leader.",
         samples: follower_limits,
     },
     Series {

@@ -1,9 +1,9 @@
 //! Explains why a follower's replicas are out of sync, and estimates when they will have caught up.
 //!
 //! A leader measures its out-of-sync followers about once a second ([`sampler`]), and derives one
-//! [`Estimate`] for each of their brokers (`estimator`). It reports the estimates in its own health,
-//! log and metrics. The estimates of several leaders are not added up, because each leader has its
-//! own link to the follower. Nothing is measured while all replicas are in sync.
+//! [`Estimate`] for each of their brokers (`estimator`). It reports the estimates in its own
+//! health, log and metrics. The estimates of several leaders are not added up, because each leader
+//! has its own link to the follower. Nothing is measured while all replicas are in sync.
 
 mod estimate;
 mod estimator;
