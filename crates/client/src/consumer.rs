@@ -68,6 +68,8 @@ impl Default for ConsumerConfig {
 pub struct Fetched {
     /// Partition index.
     pub partition: i32,
+    /// The broker that responded.
+    pub broker: i32,
     /// Requested offset. The first batch may begin before it.
     pub from_offset: i64,
     /// End of the readable records: the high watermark, or the last stable offset with
@@ -376,7 +378,7 @@ impl Shared {
                     let log_start = self
                         .log_start(index, partition.log_start_offset, error)
                         .await?;
-                    fetched.extend(self.jump(index, from_offset, log_start));
+                    fetched.extend(self.jump(broker, index, from_offset, log_start));
                     continue;
                 }
                 Err(error) if self.retries(&error) => {
@@ -416,6 +418,7 @@ impl Shared {
             }
             fetched.push(Fetched {
                 partition: index,
+                broker,
                 from_offset,
                 high_watermark: end,
                 bytes: size,
@@ -450,10 +453,17 @@ impl Shared {
     }
 
     /// Continues at the log start offset: at once, or when the returned jump is delivered.
-    fn jump(&self, partition: i32, from_offset: i64, log_start: i64) -> Option<Fetched> {
+    fn jump(
+        &self,
+        broker: i32,
+        partition: i32,
+        from_offset: i64,
+        log_start: i64,
+    ) -> Option<Fetched> {
         if self.config.reports_jumps {
             return Some(Fetched {
                 partition,
+                broker,
                 from_offset,
                 high_watermark: i64::MAX,
                 bytes: 0,

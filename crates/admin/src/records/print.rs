@@ -214,6 +214,7 @@ mod tests {
         };
         let fetched = Fetched {
             partition: 0,
+            broker: 1,
             from_offset: 1,
             high_watermark: 9,
             bytes: 0,

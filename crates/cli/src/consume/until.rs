@@ -167,6 +167,7 @@ mod tests {
         ] {
             let fetched = Fetched {
                 partition,
+                broker: 1,
                 from_offset: offsets.start,
                 high_watermark: 7,
                 bytes: 0,

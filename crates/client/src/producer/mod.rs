@@ -104,6 +104,8 @@ pub struct NewRecord<'a> {
 pub struct BatchReport {
     /// Partition index.
     pub partition: i32,
+    /// The broker to which the batch was last sent.
+    pub broker: i32,
     /// Number of records sent to the partition before this batch's first record. Batches may be
     /// reported out of order.
     pub first: u64,

@@ -335,7 +335,7 @@ impl Sender {
                 accumulator.known_to_leader = true;
                 drop(state);
                 self.stalled.remove(&batch.partition);
-                return self.report(batch, Ok(offset));
+                return self.report(batch, responder, Ok(offset));
             }
             Err(error) => error,
         };
@@ -363,13 +363,13 @@ impl Sender {
         drop(state);
         // Later batches would leave a gap in the sequence, so the whole producer fails.
         self.fail(error.clone());
-        self.report(batch, Err(error));
+        self.report(batch, responder, Err(error));
     }
 
     /// Reports the result before it frees buffer space, so that `flush` waits for every report.
-    fn report(&self, batch: Batch, outcome: Result<i64, ClientError>) {
+    fn report(&self, batch: Batch, broker: i32, outcome: Result<i64, ClientError>) {
         let buffered = batch.buffered;
-        (self.report)(into_report(batch, outcome));
+        (self.report)(into_report(batch, broker, outcome));
         self.shared.state.lock().unpoisoned().buffered -= buffered;
         self.shared.progress.notify_waiters();
     }
@@ -414,9 +414,10 @@ fn show_stalled(
     }
 }
 
-fn into_report(batch: Batch, outcome: Result<i64, ClientError>) -> BatchReport {
+fn into_report(batch: Batch, broker: i32, outcome: Result<i64, ClientError>) -> BatchReport {
     BatchReport {
         partition: batch.partition as i32,
+        broker,
         first: batch.order,
         bytes: batch.bytes.len(),
         appended_at: batch.appended_at,

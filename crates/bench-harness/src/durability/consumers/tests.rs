@@ -8,6 +8,7 @@ fn has_backlog(mut responses: impl Iterator<Item = (i64, i64, i64)>) -> bool {
     responses.any(|(second, next_offset, high_watermark)| {
         let fetched = Fetched {
             partition: 0,
+            broker: 1,
             from_offset: 0,
             high_watermark,
             bytes: 0,
