@@ -202,7 +202,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("bench consume", &["drave bench consume load"]),
     ("bench share", &["drave bench share load --members 6"]),
     ("bench latency", &["drave bench latency probe --records 5000"]),
-    ("bench durability", &["drave bench durability", "drave bench durability --bootstrap kafka-1:9092 --driver ssh --dry-run"]),
+    ("bench durability", &["drave bench durability", "drave bench durability --driver up --scenario kill-leader", "drave bench durability --duration 1h", "drave bench durability --bootstrap kafka-1:9092 --driver ssh --dry-run"]),
     ("bench check", &["drave bench check histories/drave.jsonl"]),
     ("bench chaos", &["drave bench chaos", "drave bench chaos --seconds 30 --seed 7"]),
     ("version", &["drave version"]),

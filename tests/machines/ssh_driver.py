@@ -8,14 +8,14 @@ from lab import Machine, expect, on_each, run, say, wait_for
 from load import Load
 
 SCRIPT = Path(__file__).resolve().parents[2] / "crates/bench-harness/drivers/ssh.sh"
-DEFAULT_SCENARIOS = {"calm", "kill-leader", "kill-follower", "kill-rolling", "pause-leader", "rolling-restart", "isolate-leader", "compaction"}
+DEFAULT_SCENARIOS = {"calm", "kill-leader", "kill-follower", "kill-rolling", "pause-leader", "rolling-restart", "isolate-leader", "bridge", "one-way-loss", "compaction"}
 # As in many Kafka units, the main process is a wrapper, and systemd does not restart it.
 WRAPPED_UNIT = b"[Service]\nExecStart=/bin/sh -c 'busybox httpd -f -p 9192 -h /mnt; exit 1'\n"
 
 
 def traces(machine: Machine) -> str:
     """The driver's timers and IP filters."""
-    return machine.ssh("sudo find /run/systemd -name 'drave-durability-*.timer' -o -name '*IPAddress*'")
+    return machine.ssh("sudo find /run/systemd -name 'drave-durability-*.timer' -o -name '*IPAddress*'; sudo nft list tables")
 
 
 def expect_no_traces(machine: Machine) -> None:

@@ -202,6 +202,22 @@ fn neither_a_lossy_nor_a_slow_network_loses_a_record() {
 }
 
 #[test]
+fn chaos_is_a_preset_that_kills_brokers_under_a_consumer_group() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let output = Command::new(cluster::drave())
+        .args(["bench", "chaos", "--seconds=1", "--rate=100", "--seed=7"])
+        .current_dir(folder.path())
+        .output()
+        .expect("the built binary");
+    assert!(succeeds(&output).contains("verdict: passed"));
+    let report = std::fs::read(folder.path().join("durability-report/report.json"));
+    let report: Value = serde_json::from_slice(&report.expect("the report")).expect("JSON");
+    let scenario = &report["targets"][0]["scenarios"][0];
+    assert_eq!(scenario["faults"].as_array().map(Vec::len), Some(3));
+    assert!(scenario["verdict"]["counts"]["transactions_committed"].as_u64() > Some(0));
+}
+
+#[test]
 fn sigint_stops_all_processes_of_the_benchmark() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut process = command(folder.path(), &["--scenario=calm"])
@@ -229,5 +245,5 @@ fn a_named_scenario_that_is_skipped_fails_the_command() {
     let report = report(folder.path(), &output);
     assert!(report["targets"][0]["scenarios"][0]["skipped"].is_string());
     assert_eq!(output.status.code(), Some(3));
-    assert!(output.stderr.starts_with(br#"{"not tested":"#));
+    assert!(output.stderr.starts_with(br#"{"plan":"#));
 }

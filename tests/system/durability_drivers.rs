@@ -59,10 +59,11 @@ fn nothing_happens_without_a_plan_a_confirmation_and_a_healthy_cluster() {
         obey,
     );
     assert_eq!((plan.status, plan.calls.len()), (Some(0), 0));
-    assert!(
-        plan.errors
-            .starts_with("not tested: a crash of all brokers, network partitions")
-    );
+    let [.., skipped, untested] = Vec::from_iter(plan.errors.lines())[..] else {
+        panic!("{}", plan.errors);
+    };
+    assert!(untested.starts_with("not tested: a crash of all brokers, an isolated broker"));
+    assert!(skipped.starts_with("skipped: ") && plan.errors.matches("skipped").count() == 1);
     for line in [
         "one missing broker stops these topics: pair, strict\n",
         "is unit-2 on me@127.0.0.1\n",
@@ -95,6 +96,12 @@ fn nothing_happens_without_a_plan_a_confirmation_and_a_healthy_cluster() {
             "no scenario with a fault",
         ),
         (&["--driver=shh"], "unknown driver"),
+        (&["--driver=up"], "no cluster of `drave up`"),
+        (&["--duration=1h"], "it needs --driver"),
+        (
+            &[DRIVER, "--duration=1h", "--scenario=move"],
+            "cannot repeat `move`",
+        ),
     ] {
         assert_refused(run(&mut cluster, flags, obey), reason);
     }
@@ -214,7 +221,11 @@ mod faults {
         for fact in [
             "rack one",
             "drave 0.",
-            "mean sync time",
+            "Mean sync time under load",
+            "Topic on drave at 127.0.0.1:",
+            "min.insync.replicas=",
+            "unclean.leader.election.enable=false",
+            "crashes and pauses its own",
             "ms to broker 3",
             "Not tested",
         ] {
@@ -274,6 +285,84 @@ mod faults {
             run.scenario(0)["verdict"]["violations"][0]["kind"],
             "acknowledged-and-lost"
         );
+        let events = run.scenario(0)["verdict"]["proofs"][0]["events"].as_array();
+        let event = |words: &str| {
+            let mut events = events.unwrap().iter();
+            events.find(|it| it["text"].as_str().unwrap().contains(words))
+        };
+        assert!(event("is acknowledged").unwrap()["broker"].is_u64());
+        assert!(event("fault 1 begins: kill -9").is_some() && event("is missing").is_some());
+    }
+
+    #[test]
+    fn resets_of_one_machine_at_a_time_are_no_power_cut_of_all() {
+        let mut cluster = Cluster::start();
+        let flags = [DRIVER, "--scenario=power-cut-all"];
+        let run = run(&mut cluster, &flags, |mut call| {
+            call.obey();
+            if call.verb == "reset" {
+                // The benchmark polls each broker every 250 ms, and does not report its polls.
+                std::thread::sleep(Duration::from_secs(1));
+                call.cluster.node_mut(call.id).start();
+                wait_healthy(call.cluster);
+            }
+            0
+        });
+        assert_eq!(run.status, Some(3), "{}", run.errors);
+        assert!(run.errors.contains("did not stop all its brokers at once"));
+    }
+
+    #[test]
+    fn a_machine_that_boots_slowly_passes_or_is_inconclusive() {
+        let mut cluster = Cluster::start();
+        let mut unreachable_for = 2;
+        let booted = run(
+            &mut cluster,
+            &[DRIVER, "--scenario=power-cut"],
+            |mut call| {
+                if call.verb == "start" && unreachable_for > 0 {
+                    unreachable_for -= 1;
+                    return 255;
+                }
+                call.obey()
+            },
+        );
+        assert_eq!(booted.status, Some(0), "{}", booted.errors);
+        assert_eq!(booted.verbs(), ["reset", "start", "start", "start"]);
+
+        // The power is on, but the broker stays away.
+        let flags = [DRIVER, "--scenario=power-cut", "--recovery-timeout=25"];
+        let absent = run(&mut cluster, &flags, |mut call| match call.verb {
+            "start" => 0,
+            _ => call.obey(),
+        });
+        assert_eq!(absent.status, Some(3), "{}", absent.errors);
+        for message in [
+            "  waiting for ",
+            "has not recovered after 25 s",
+            "check again: drave bench check ./histories/given-power-cut.json.zst\n",
+        ] {
+            assert!(absent.errors.contains(message), "{}", absent.errors);
+        }
+    }
+
+    #[test]
+    fn overlapping_faults_hit_one_broker_at_a_time_for_the_duration() {
+        let mut cluster = Cluster::start();
+        let began = Instant::now();
+        let mut victim = None;
+        let flags = [DRIVER, "--duration=20", "--seed=1"];
+        let run = run(&mut cluster, &flags, |mut call| {
+            match call.verb {
+                "start" | "resume" => assert_eq!(victim.take(), Some(call.id)),
+                _ => assert_eq!(victim.replace(call.id), None),
+            }
+            call.obey()
+        });
+        assert_eq!(run.status, Some(0), "{}", run.errors);
+        assert!(began.elapsed() > Duration::from_secs(20) && run.calls.len() >= 2);
+        assert_eq!(run.scenario(0)["name"], "overlap-1");
+        assert_clean(&cluster);
     }
 
     #[test]
@@ -331,7 +420,8 @@ mod faults {
         assert_eq!(real.scenario(0)["name"], "given");
         assert_eq!(real.scenario(0)["faults"][0]["victims"], json!([1]));
         // Like an ssh whose connection breaks.
-        let failed = run(&mut cluster, &[ON_FAULT], |mut call| {
+        let with_password = format!("{ON_FAULT} secret");
+        let failed = run(&mut cluster, &[&with_password], |mut call| {
             call.obey() + if call.verb == "begin" { 255 } else { 0 }
         });
         assert_eq!(
@@ -339,6 +429,7 @@ mod faults {
             (Some(3), vec!["begin", "end"])
         );
         assert!(failed.scenario(0)["verdict"]["counts"]["read_back"].as_u64() > Some(0));
+        assert!(!failed.report.to_string().contains("secret"));
         assert_clean(&cluster);
     }
 

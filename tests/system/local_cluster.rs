@@ -247,8 +247,6 @@ fn ctrl_c_or_killing_the_supervisor_stops_every_broker() {
 fn a_killed_broker_is_restarted() {
     let local = Local::new();
     let mut supervisor = supervised(&local);
-    // A broker that exits right after its start is not restarted, so the test waits.
-    std::thread::sleep(Duration::from_secs(10));
     let before = local.pids();
     local.kill(2);
     wait_until("another process", || local.pids()[1] != before[1]);
@@ -288,8 +286,8 @@ fn up_makes_a_running_supervisor_restart_a_dead_broker() {
     let local = Local::new();
     let mut supervisor = supervised(&local);
     let before = local.pids();
-    // A broker that dies this soon after its start is not restarted automatically.
-    local.kill(2);
+    // A broker that fails this soon after its start is not restarted automatically.
+    signal(before[1], Signal::ALARM);
     wait_until("the broker's end", || !is_alive(before[1]));
     succeeds(&drave(&["up", "--data", &local.data()], ""));
     let now = local.pids();
@@ -297,6 +295,79 @@ fn up_makes_a_running_supervisor_restart_a_dead_broker() {
     signal(supervisor.id() as i32, Signal::TERM);
     assert_eq!(supervisor.wait().unwrap().code(), Some(0));
     wait_until("the brokers' end", || !now.iter().any(|pid| is_alive(*pid)));
+}
+
+/// Runs the README's third step at a low rate, with the cluster's own ports and directory.
+fn test_durability(local: &Local, flags: &[&str]) -> Output {
+    let data = local.data();
+    let report = format!("--report={data}/report");
+    let command = ["bench", "durability", "--driver=up", "--data", &data];
+    let load = [
+        "--rate=100",
+        "--share-consumers=0",
+        "--transformers=0",
+        &report,
+    ];
+    local.client(&[&command[..], &load, flags].concat(), "")
+}
+
+#[test]
+fn the_driver_of_a_supervised_cluster_kills_a_broker_and_ends_with_a_plain_verdict() {
+    let local = Local::new();
+    let mut supervisor = supervised(&local);
+    succeeds(&local.client(&["topic", "create", "orders"], ""));
+    let before = local.pids();
+    let output = test_durability(&local, &["--scenario=kill-leader"]);
+    let printed = succeeds(&output);
+    let starts = [
+        "drave at 127.0.0.1:",
+        "  written  ",
+        "  faults   kill -9 of broker ",
+        "  lost     no acknowledged record",
+        "  paused   ",
+        "verdict: passed",
+        "report: ",
+    ];
+    let lines = Vec::from_iter(printed.lines().filter(|it| !it.is_empty()));
+    assert_eq!(lines.len(), starts.len(), "{printed}");
+    for (line, start) in lines.iter().zip(starts) {
+        assert!(line.starts_with(start), "{printed}");
+    }
+    let messages = String::from_utf8_lossy(&output.stderr);
+    assert!(messages.starts_with("plan: run kill-leader"), "{messages}");
+    let last = messages.lines().last().unwrap();
+    assert!(last.starts_with("not tested: a crash of all"), "{messages}");
+    let after = local.pids();
+    assert_eq!(after.iter().filter(|it| before.contains(it)).count(), 2);
+    signal(supervisor.id() as i32, Signal::TERM);
+    assert_eq!(supervisor.wait().unwrap().code(), Some(0));
+}
+
+mod faults {
+    use super::*;
+
+    #[test]
+    fn the_driver_restarts_detached_brokers_and_touches_no_other_cluster() {
+        let local = Local::new();
+        local.up();
+        let other = cluster::Cluster::start_with(1, &[]);
+        let flags = ["--driver=up", "--dry-run", "--data", &local.data()];
+        let report = format!("--report={}/report", local.data());
+        let target = ["--bootstrap", &other.address(1), &report];
+        let refused = drave(
+            &[&["bench", "durability"][..], &flags, &target].concat(),
+            "",
+        );
+        let errors = String::from_utf8_lossy(&refused.stderr);
+        assert!(
+            errors.contains("does not belong to the cluster"),
+            "{errors}"
+        );
+        let before = local.pids();
+        succeeds(&test_durability(&local, &["--scenario=kill-all"]));
+        let after = local.pids();
+        assert!(after.iter().all(|it| is_alive(*it) && !before.contains(it)));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -61,7 +61,8 @@ check() {
   [ "${data%% *}" != 1 ] || { no_pause="the broker is process 1 of pod $name, which ignores this signal: set shareProcessNamespace" && no_kill=$no_pause; }
   [ -n "$no_stop" ] || state=replace:${state#*:}
   printf '%s\n' "name=$name" "state=$state" "kill${no_kill:+: $no_kill}" "stop${no_stop:+: $no_stop}" "pause${no_pause:+: $no_pause}" \
-    "isolate: a NetworkPolicy does not reliably interrupt open connections" "reset: a pod shares the page cache of its node"
+    "reset: a pod shares the page cache of its node"
+  printf '%s: a NetworkPolicy does not reliably interrupt open connections\n' isolate cut mute
 }
 
 # Kubernetes restarts a killed broker at once, but delays later restarts by 10 to 300 s

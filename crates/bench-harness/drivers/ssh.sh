@@ -18,7 +18,8 @@ fail() { echo "$*" >&2; exit 1; }
 properties=$(systemctl show "${unit%.service}.service")
 property() { printf '%s\n' "$properties" | sed -En "s/^($1)=(.)/\2/p"; }
 unit=$(property Id) group=$(property ControlGroup)
-export unit
+table=drave_durability_$(printf %s "$unit" | tr -c A-Za-z0-9 _)
+export unit table
 # The main process can be a wrapper, so faults apply to the whole control group.
 pids() { [ -z "$group" ] || find "/sys/fs/cgroup$group" "/sys/fs/cgroup/systemd$group" -name cgroup.procs -exec cat {} + 2>/dev/null || :; }
 # The unit's rows of /proc/net/tcp: the local address and port, the remote ones, and the state.
@@ -35,16 +36,20 @@ dialed_addresses() {
       if [ "$b" ]; then printf '%d.%d.%d.%d\n' "$a" "$b" "$c" "$d"; else echo "$a" | sed -E 's/(..)(..)(..)(..)/\4\3:\2\1:/g; s/:$//'; fi
     done
 }
+unit_user() { id -u "$(property User)" 2>/dev/null || echo 0; }
 # Prints why a fault is unsupported, or nothing.
 obstacle() {
   case $1 in
   kill | stop)
     if [ "$(property Transient)" = yes ]; then echo "$unit is transient, so it cannot be started again"
     elif property 'RequiredBy|BoundBy|ConsistsOf' | xargs -r systemctl is-active -- | grep -qx active; then echo "other units would stop with $unit"; fi ;;
-  isolate)
+  isolate | cut)
     if ! grep -q cgroup2 /proc/mounts; then echo "systemd's IP filter needs cgroup v2"
     elif [ "$(property 'IPAddressAllow|IPAddressDeny')" ]; then echo "$unit already has an IP filter"
     elif [ "$(property NeedDaemonReload)" = yes ]; then echo "$unit has changed on disk: run systemctl daemon-reload"; fi ;;
+  mute)
+    if ! nft list tables >/dev/null 2>&1; then echo "the machine lacks nftables"
+    elif [ "$(unit_user)" = 0 ]; then echo "$unit has no static user other than root"; fi ;;
   reset)
     if [ "$(cat /proc/sys/kernel/random/boot_id)" = "$benchmark_boot" ]; then echo "the benchmark runs on this machine"
     elif systemd-detect-virt -qc || [ ! -w /proc/sysrq-trigger ]; then echo "the machine is a container, or has no /proc/sysrq-trigger"
@@ -61,7 +66,7 @@ check)
   echo "$listeners" | grep -qx "$hex" || { [ "$name" ] && [ "$listeners" ] && ! grep -q ":$hex 0*:0000 0A" /proc/net/tcp*; } ||
     fail "$unit does not listen on port $port: name the broker's machine with --driver-host, and its unit with --driver-name"
   echo "name=$unit"
-  for fault in kill stop pause isolate reset; do reason=$(obstacle $fault) && echo "$fault${reason:+: $reason}"; done
+  for fault in kill stop pause isolate cut mute reset; do reason=$(obstacle $fault) && echo "$fault${reason:+: $reason}"; done
   exit ;;
 # With RemainAfterExit, a unit stays active without processes.
 kill | stop | reset | start) timer=start repair='
@@ -70,7 +75,8 @@ kill | stop | reset | start) timer=start repair='
 pause | resume) timer=resume repair='systemctl kill -s CONT "$unit" || systemctl --no-block start "$unit"' ;;
 # The reserved address 192.0.2.99 marks the driver's filter. The filter is opened first, because
 # removing its settings may leave it attached.
-isolate | heal) timer=heal repair='folder="/run/systemd/system.control/$unit.d"
+isolate | cut | mute | heal) timer=heal repair='folder="/run/systemd/system.control/$unit.d"
+  ! nft list table inet "$table" >/dev/null 2>&1 || nft delete table inet "$table"
   grep -qsF =192.0.2.99/32 "$folder/50-IPAddressDeny.conf" || exit 0
   systemctl set-property --runtime "$unit" IPAddressAllow=any
   rm "$folder/50-IPAddressAllow.conf" "$folder/50-IPAddressDeny.conf"
@@ -80,12 +86,12 @@ isolate | heal) timer=heal repair='folder="/run/systemd/system.control/$unit.d"
 esac
 timer=drave-durability-$timer-$(echo "${unit%.service}" | tr @ _)
 disarm() { [ ! -e "/run/systemd/transient/$timer.timer" ] || systemctl stop "$timer.timer"; }
-arm() { disarm; systemd-run -q --collect --unit="$timer.service" --description="$timer" --on-active="$1" --timer-property=AccuracySec=10ms --setenv=unit="$unit" sh -ec "$2"; }
+arm() { disarm; systemd-run -q --collect --unit="$timer.service" --description="$timer" --on-active="$1" ${3:+"$3"} --timer-property=AccuracySec=10ms --setenv=unit="$unit" --setenv=table="$table" sh -ec "$2"; }
 # An interrupted ssh leaves its command running, and the repair must not overtake it.
 exec 9>/run/drave-durability.lock && flock 9
 reason=$(obstacle "$verb")
 [ -z "$reason" ] || fail "$reason"
-case $verb in kill | stop | pause | isolate) arm "$seconds" "$repair" ;; esac
+case $verb in kill | stop | pause | isolate | cut | mute) arm "$seconds" "$repair" ;; esac
 case $verb in
 kill)
   victims=$(pids)
@@ -97,10 +103,19 @@ stop) systemctl stop "$unit" ;;
 pause) systemctl kill -s STOP "$unit" ;;
 # The filter applies only to the unit's sockets, so ssh and the firewall are unaffected.
 isolate) systemctl set-property --runtime "$unit" "IPAddressDeny=192.0.2.99 $({ peer_addresses; dialed_addresses; } | xargs)" ;;
-# The delay lets ssh return, and lets several machines reset at the same moment.
+cut) systemctl set-property --runtime "$unit" "IPAddressDeny=192.0.2.99 $(peer_addresses | xargs)" ;;
+# systemd's filter has no direction. This table applies only to the sockets of the unit's user.
+mute)
+  user=$(unit_user)
+  { echo "table inet $table { chain out { type filter hook output priority 0;"
+    for address in $(peer_addresses); do
+      case $address in *:*) echo "meta skuid $user ip6 daddr $address drop" ;; *) echo "meta skuid $user ip daddr $address drop" ;; esac
+    done
+    printf '}\n}\n'; } | nft -f - ;;
+# The delay lets ssh return. Several machines reset at the same moment, or after 15 s if a clock is wrong.
 reset)
-  ms=$(((began + 10) * 1000 - $(date +%s%3N)))
-  arm $((ms < 1000 ? 1000 : ms > 15000 ? 15000 : ms))ms 'echo b >/proc/sysrq-trigger' ;;
+  reset='echo b >/proc/sysrq-trigger'
+  if [ "$began" = 0 ]; then arm 1s "$reset"; else arm 15s "$reset" "--on-calendar=@$((began + 10))"; fi ;;
 *) sh -ec "$repair"; disarm ;;
 esac
 REMOTE

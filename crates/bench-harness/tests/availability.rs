@@ -5,7 +5,7 @@ use drave_bench::availability::{
     Latency, OUTAGE_US_DEFAULT, Spread, measure,
 };
 use drave_bench::checker::{FindingKind, check_history};
-use drave_bench::history::{Bound, Fault, History, Outcome, ProducerKind, Timing, Write};
+use drave_bench::history::{Bound, Fault, History, Outcome, ProducerKind, System, Timing, Write};
 use drave_bench::record::RecordId;
 use proptest::prelude::*;
 
@@ -514,4 +514,21 @@ fn a_short_gap_is_noise_unless_the_fault_hit_the_leader() {
         .iter()
         .map(|it| it.interrupted);
     assert_eq!(Vec::from_iter(interrupted), [true, false, true]);
+}
+
+#[test]
+fn only_the_users_own_limit_applies_to_kafka() {
+    let mut history = run(1, 10_000);
+    history.system = System::Kafka;
+    steady(&mut history, 0, &[(1_000, 6_000)]);
+    let of_scenario = Bound::Writable {
+        during_us: 0..9_000 * MS,
+        limit_us: 3_000 * MS,
+    };
+    let of_user = Bound::MaxOutage {
+        during_us: 0..9_000 * MS,
+        limit_us: 3_000 * MS,
+    };
+    assert!(!judged(&history, of_scenario, FindingKind::Unavailable).1);
+    assert!(judged(&history, of_user, FindingKind::Unavailable).1);
 }

@@ -109,6 +109,7 @@ fn a_failed_record_may_or_may_not_be_in_the_log() {
         let verdict = check_history(&history);
         let expected = Verdict {
             violations: Vec::new(),
+            proofs: Vec::new(),
             tolerated: Vec::new(),
             inconclusive: Vec::new(),
             bounds: Vec::new(),

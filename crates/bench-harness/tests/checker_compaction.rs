@@ -114,3 +114,15 @@ fn a_consumer_must_receive_each_tombstone_within_its_retention() {
     assert_eq!((read[3].0, read[3].1.offset), (51_000, 5));
     assert_eq!(found(&missed), []);
 }
+
+#[test]
+fn a_history_without_a_compacted_record_is_inconclusive() {
+    let all: Vec<i64> = (0..8).collect();
+    let verdict = check_history(&history([&all, &all]));
+    assert_eq!(verdict.inconclusive, ["no record was compacted"]);
+    assert!(
+        check_history(&history([&[7], &[7]]))
+            .inconclusive
+            .is_empty()
+    );
+}

@@ -3,7 +3,7 @@
 
 mod histories;
 
-use drave_bench::checker::{Verdict, check_history};
+use drave_bench::checker::{FindingKind, Verdict, check_history};
 use drave_bench::history::{Ending, History, Outcome};
 use histories::defects::Defect;
 use histories::{Fate, Planned, Settled, TRANSACTION, clean};
@@ -126,5 +126,12 @@ proptest! {
         let planted: Vec<_> = defect.kinds().into_iter().map(|kind| (kind, 1)).collect();
         prop_assert_eq!(kinds, planted, "{:?}", verdict.violations);
         prop_assert!(verdict.tolerated.is_empty(), "{:?}", verdict.tolerated);
+        for finding in &verdict.violations {
+            let is_about_records = !matches!(
+                (finding.kind, defect),
+                (FindingKind::BrokenHistory | FindingKind::Unreadable, _) | (_, Defect::NeverSent)
+            );
+            prop_assert!(!is_about_records || verdict.proof(finding.kind, 0).is_some(), "{finding:?}");
+        }
     }
 }

@@ -1,5 +1,5 @@
 //! Results of a run: one [`Report`], which can be written as JSON, as an HTML page
-//! ([`html`]) and as rows for a terminal ([`table`]).
+//! ([`html`]), and for a terminal as rows ([`table`]) or as a few lines ([`outline`]).
 //!
 //! The page is one file without external resources; its script only shows the values under the
 //! pointer. All text in a report is treated as untrusted and escaped.
@@ -7,6 +7,7 @@
 mod axis;
 mod lanes;
 mod mark;
+mod outline;
 mod page;
 mod plot;
 mod scenario;
@@ -22,8 +23,9 @@ use drave_bench::checker::Verdict;
 use drave_bench::file::{self, ReadError};
 use drave_bench::history::Fault;
 
+pub use outline::outline;
 pub use page::html;
-pub use summary::{RunResult, ScenarioResult};
+pub use summary::{RunResult, ScenarioResult, skipped_line};
 pub use table::{TABLE_HEADER, table};
 
 /// Version of the JSON format; other versions are refused.
@@ -62,7 +64,7 @@ pub struct Report {
 pub struct TargetReport {
     /// Name, version and important settings, such as `Kafka 4.3.1, fsync`.
     pub name: String,
-    /// Settings that differ from the defaults.
+    /// The settings that decide the result, and others that differ from the defaults.
     pub settings: String,
     /// Scenarios in the order in which they ran. The page compares scenarios of the same name.
     pub scenarios: Vec<ScenarioReport>,

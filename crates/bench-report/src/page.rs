@@ -1,5 +1,6 @@
 //! Renders the report as an HTML page, which is also well-formed XML, so that tests can parse it.
 
+use drave_bench::units;
 use maud::{Html, html};
 
 use super::mark::{class, sign, verdict};
@@ -16,8 +17,8 @@ const SCRIPT: &str = include_str!("page.js");
 
 /// Renders the report as a single HTML file without external resources.
 pub fn html(report: &Report) -> String {
-    let mut rows = summary::rows(report);
-    rows.sort_by_key(|row| row.runs.iter().flatten().all(|it| it.skipped.is_some()));
+    let is_skipped = |row: &Row<'_>| row.runs.iter().flatten().all(|it| it.skipped.is_some());
+    let (skipped, rows): (Vec<_>, Vec<_>) = summary::rows(report).into_iter().partition(is_skipped);
     let page = html! {
         (Html::from_already_escaped_const("<!DOCTYPE html>\n"))
         html lang="en" {
@@ -33,7 +34,7 @@ pub fn html(report: &Report) -> String {
                     (facts(report))
                 }
                 main {
-                    (overview(report, &rows))
+                    (overview(report, &rows, &skipped))
                     @for (number, row) in (1..).zip(&rows) {
                         (scenario::section(report, row, &id(number)))
                     }
@@ -90,8 +91,11 @@ fn facts(report: &Report) -> Html {
     }
 }
 
-/// Table of all scenarios and targets.
-fn overview(report: &Report, rows: &[Row<'_>]) -> Html {
+/// Table of all scenarios and targets, and one line for the scenarios that all targets skipped.
+fn overview(report: &Report, rows: &[Row<'_>], skipped: &[Row<'_>]) -> Html {
+    let runs = skipped.iter().flat_map(|row| row.runs.iter().flatten());
+    let reasons = runs.filter_map(|run| Some((run.name.as_str(), run.skipped.as_deref()?)));
+    let skipped_line = summary::skipped_line(reasons);
     html! {
         section aria-labelledby="overview" {
             h2 id="overview" { "Scenarios" }
@@ -120,6 +124,12 @@ fn overview(report: &Report, rows: &[Row<'_>]) -> Html {
                             }
                         }
                     }
+                }
+            }
+            @if !skipped.is_empty() {
+                details {
+                    summary { (units::counted(skipped.len() as u64, "skipped scenario")) }
+                    p class="quiet" { (skipped_line) }
                 }
             }
             (legend())

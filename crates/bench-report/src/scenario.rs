@@ -4,10 +4,10 @@ use maud::{Html, html};
 
 use super::axis::{LEFT, RIGHT, WIDTH};
 use super::plot::{self, Scale};
-use super::summary::Row;
+use super::summary::{self, Row};
 use super::{Report, ScenarioReport, lanes, mark};
 use drave_bench::availability::{Availability, ErrorCount, FaultImpact, Latency};
-use drave_bench::checker::Finding;
+use drave_bench::checker::{Finding, Proof};
 use drave_bench::units;
 
 /// Maximum number of characters shown of an error or a sample.
@@ -136,13 +136,13 @@ fn findings(run: &ScenarioReport) -> Html {
         @if !run.verdict.violations.is_empty() {
             h4 { "Violations" }
             @for found in &run.verdict.violations {
-                (finding(found, "violated"))
+                (finding(found, "violated", |sample| run.verdict.proof(found.kind, sample)))
             }
         }
         @if !run.verdict.tolerated.is_empty() {
-            h4 { "Tolerated anomalies (no guarantee violated)" }
+            h4 { "Observations (this system does not promise otherwise)" }
             @for found in &run.verdict.tolerated {
-                (finding(found, "quiet"))
+                (finding(found, "quiet", |_| None))
             }
         }
     }
@@ -161,7 +161,12 @@ fn bounds(run: &ScenarioReport) -> Html {
     }
 }
 
-fn finding(found: &Finding, class: &str) -> Html {
+/// `proof_of` returns the proof of a sample, given by its position.
+fn finding<'a>(
+    found: &Finding,
+    class: &str,
+    proof_of: impl Fn(usize) -> Option<&'a Proof>,
+) -> Html {
     let shown = found.samples.len() as u64;
     html! {
         p {
@@ -171,8 +176,38 @@ fn finding(found: &Finding, class: &str) -> Html {
         }
         @if shown > 0 {
             ul class="samples" {
-                @for sample in &found.samples {
-                    li { code { (units::cut(sample, CHARACTERS_MAX)) } }
+                @for (position, sample) in found.samples.iter().enumerate() {
+                    li {
+                        code { (units::cut(sample, CHARACTERS_MAX)) }
+                        @if let Some(found) = proof_of(position) { (proof(found)) }
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Only the proof of the first sample is open.
+fn proof(proof: &Proof) -> Html {
+    html! {
+        details open=[(proof.sample == 0).then_some("open")] {
+            summary { "Operations and faults" }
+            table {
+                thead {
+                    tr {
+                        th class="number" scope="col" { "time" }
+                        th scope="col" { "event" }
+                        th class="number" scope="col" { "answered by" }
+                    }
+                }
+                tbody {
+                    @for event in &proof.events {
+                        tr class=[event.is_fault.then_some("quiet")] {
+                            td class="number" { (summary::event_time(event)) }
+                            td { (units::cut(&event.text, CHARACTERS_MAX)) }
+                            td class="number" { @if let Some(id) = event.broker { "broker " (id) } }
+                        }
+                    }
                 }
             }
         }
@@ -327,6 +362,10 @@ fn errors(availability: &Availability) -> Html {
     html! {
         (counted("Errors returned to producers", "records", &availability.errors))
         (counted("Errors that clients retried automatically", "batches", &availability.repeated))
+        p class="quiet" {
+            "The benchmark crashes, pauses and fences its own clients. Failed records, errors such "
+            "as INVALID_PRODUCER_EPOCH, and redeliveries therefore also occur without a fault."
+        }
     }
 }
 

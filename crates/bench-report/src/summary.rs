@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Report, ScenarioReport, TargetReport};
 use drave_bench::availability::{Gap, Spread};
-use drave_bench::checker::FindingKind;
+use drave_bench::checker::{Event, FindingKind};
 use drave_bench::units;
 
 /// The verdict on a run. The values are exit statuses.
@@ -215,9 +215,31 @@ pub(super) fn failover(run: &ScenarioReport) -> String {
 }
 
 /// Formats a gap's duration, as a lower bound if the producers stopped before the gap ended.
-fn length(gap: Gap) -> String {
+pub(super) fn length(gap: Gap) -> String {
     let over = if gap.recovered { "" } else { "over " };
     format!("{over}{}", units::duration(gap.length_us()))
+}
+
+/// The time of an event since its scenario began.
+pub(super) fn event_time(event: &Event) -> String {
+    match event.at_us {
+        Some(at_us) => format!("{:.3} s", at_us as f64 / 1e6),
+        None => "at the end".to_owned(),
+    }
+}
+
+/// Lists skipped scenarios in one line, grouped by their reasons. Each is a name and a reason.
+pub fn skipped_line<'a>(skipped: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
+    let mut by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (name, reason) in skipped {
+        let names = by_reason.entry(reason).or_default();
+        if !names.contains(&name) {
+            names.push(name);
+        }
+    }
+    let groups = by_reason.iter();
+    let groups = groups.map(|(reason, names)| format!("{}: {reason}", names.join(", ")));
+    Vec::from_iter(groups).join("; ")
 }
 
 /// One sentence about a target, without its name.

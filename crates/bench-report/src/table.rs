@@ -33,6 +33,6 @@ pub fn table(report: &Report) -> Vec<Vec<String>> {
 }
 
 /// Removes control characters, which could move the cursor or change colours.
-fn plain(text: &str) -> String {
+pub(super) fn plain(text: &str) -> String {
     text.replace(char::is_control, " ")
 }

@@ -6,6 +6,7 @@
 mod temporary;
 
 use std::io::{IsTerminal, Write};
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::Child;
 use std::time::{Duration, Instant};
@@ -15,6 +16,7 @@ use clap::Args;
 use drave_admin::inspect::controller::coordinators;
 use drave_admin::inspect::overview::{BrokerLine, visible_overview};
 use drave_client::Cluster;
+use rustix::process::Signal;
 
 use super::cancellation::Signals;
 use super::local_bucket;
@@ -28,7 +30,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(120);
 const COORDINATORS_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time limit for the brokers to transfer leadership and stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
-/// A broker that exits within this time after its start is not restarted.
+/// A broker that fails within this time after its start is not restarted.
 const HEALTHY_AFTER: Duration = Duration::from_secs(10);
 const RESTART_AFTER: Duration = Duration::from_secs(5);
 const REFRESH: Duration = Duration::from_secs(1);
@@ -192,6 +194,22 @@ pub async fn up(args: UpArgs) -> anyhow::Result<()> {
         bail!("nodes {killed:?} did not stop in time and were killed")
     }
     Ok(())
+}
+
+/// Starts the brokers of a detached cluster that have exited.
+pub(crate) async fn restart_detached(data: &Path, base_port: u16) -> anyhow::Result<()> {
+    let args = UpArgs {
+        nodes: None,
+        data: data.to_owned(),
+        base_port,
+        secure: false,
+        remote: None,
+        detach: true,
+        temporary: false,
+        owner: None,
+        owners: None,
+    };
+    up(args).await
 }
 
 /// Starts the missing brokers of a running cluster.
@@ -396,7 +414,8 @@ fn supervise(plan: &Plan, nodes: &mut [Node]) -> anyhow::Result<bool> {
         has_printed = true;
         let id = node.process.node;
         let log = plan.directory.log(id);
-        if node.started.elapsed() < HEALTHY_AFTER {
+        let was_stopped = status.success() || status.signal() == Some(Signal::KILL.as_raw());
+        if node.started.elapsed() < HEALTHY_AFTER && !was_stopped {
             node.state = State::Ended(None);
             let why = last_line(&log);
             eprintln!("node {id} exited with {status} and will not be restarted: {why}");

@@ -5,7 +5,8 @@ use std::ops::Range;
 
 use super::Checker;
 use super::kinds::FindingKind;
-use crate::history::{Bound, Outcome, Timing, Write};
+use super::sample::{Sample, Subject};
+use crate::history::{Bound, Outcome, System, Timing, Write};
 
 impl Checker<'_> {
     /// Measures each bound, and reports those that were exceeded. Latency and throughput depend on
@@ -13,11 +14,20 @@ impl Checker<'_> {
     pub(super) fn check_bounds(&mut self) -> Vec<Timing> {
         let mut timings = Vec::new();
         for bound in &self.history.bounds {
+            let mut longest_gap = None;
             let (kind, timing) = match bound {
                 Bound::Writable {
                     during_us,
                     limit_us,
-                } => (FindingKind::Unavailable, self.outage(during_us, *limit_us)),
+                }
+                | Bound::MaxOutage {
+                    during_us,
+                    limit_us,
+                } => {
+                    let (timing, gap) = self.outage(during_us, *limit_us);
+                    longest_gap = gap;
+                    (FindingKind::Unavailable, timing)
+                }
                 Bound::Latency {
                     baseline_us,
                     during_us,
@@ -32,15 +42,20 @@ impl Checker<'_> {
             };
             let is_target = matches!(bound, Bound::Latency { .. } | Bound::Transfer(_));
             if timing.timed_out || !(is_target || timing.is_within_limit()) {
-                self.findings.violation(kind, || timing.to_string());
+                let is_promised = self.history.system == System::Drave
+                    || matches!(bound, Bound::MaxOutage { .. });
+                self.findings.add(kind, is_promised, || {
+                    Sample::about(longest_gap, timing.to_string())
+                });
             }
             timings.push(timing);
         }
         timings
     }
 
-    /// The longest time within `during_us` in which a partition acknowledged no record.
-    fn outage(&self, during_us: &Range<u64>, limit_us: u64) -> Timing {
+    /// The longest time within `during_us` in which a partition acknowledged no record, and that
+    /// gap.
+    fn outage(&self, during_us: &Range<u64>, limit_us: u64) -> (Timing, Option<Subject>) {
         let mut partitions = vec![Vec::new(); self.history.partitions as usize];
         for write in self.replicated_writes() {
             if matches!(write.outcome, Outcome::Acknowledged { .. })
@@ -50,24 +65,32 @@ impl Checker<'_> {
                 times.push(write.answered_us);
             }
         }
-        let (mut took_us, mut timed_out) = (0, false);
-        for mut times in partitions {
-            times.sort_unstable();
-            let mut last_us = during_us.start;
-            for time_us in times {
-                took_us = took_us.max(time_us - last_us);
-                last_us = time_us;
-            }
-            let open_us = during_us.end.saturating_sub(last_us);
-            took_us = took_us.max(open_us);
-            timed_out |= open_us > limit_us;
-        }
-        Timing {
+        let mut timing = Timing {
             name: "outage".to_owned(),
-            took_us,
-            timed_out,
+            took_us: 0,
+            timed_out: false,
             limit_us,
+        };
+        let mut longest_gap = None;
+        for (partition, mut times) in (0..).zip(partitions) {
+            times.sort_unstable();
+            let last_us = times.last().copied().unwrap_or(during_us.start);
+            timing.timed_out |= during_us.end.saturating_sub(last_us) > limit_us;
+            let mut from_us = during_us.start;
+            for until_us in times.into_iter().chain([during_us.end]) {
+                let gap_us = until_us.saturating_sub(from_us);
+                if gap_us > timing.took_us {
+                    timing.took_us = gap_us;
+                    longest_gap = Some(Subject::Gap {
+                        partition,
+                        from_us,
+                        until_us,
+                    });
+                }
+                from_us = until_us;
+            }
         }
+        (timing, longest_gap)
     }
 
     fn latency(&self, baseline_us: &Range<u64>, during_us: &Range<u64>, factor: u64) -> Timing {

@@ -9,6 +9,7 @@ use super::Checker;
 use super::index::describe_record;
 use super::kinds::FindingKind;
 use super::log::Log;
+use super::sample::{Sample, Subject};
 use crate::history::{Compaction, Key, LiveRead, Outcome, Write};
 use crate::record::RecordId;
 
@@ -67,7 +68,9 @@ impl Checker<'_> {
                         format!("{} has {newest}", log.from)
                     });
                     let all: Vec<_> = all.collect();
-                    format!("partition {partition}, a key: {}", all.join(", "))
+                    let text = format!("partition {partition}, a key: {}", all.join(", "));
+                    let ids = newest.iter().flatten().copied().chain([key.deletion()]);
+                    Sample::about(ids.map(Subject::Record), text)
                 };
                 if newest.iter().flatten().any(|id| self.is_deleted(*id)) {
                     self.findings
@@ -119,13 +122,19 @@ impl Checker<'_> {
             {
                 if self.has_missed(live, write, offset, compaction) {
                     self.findings.violation(FindingKind::DeletionMissed, || {
-                        format!(
+                        let text = format!(
                             "partition {} offset {offset}: consumer {} did not receive the \
                              tombstone {}",
                             write.partition,
                             live.consumer,
                             describe_record(write.id),
-                        )
+                        );
+                        let position = Subject::Position {
+                            consumer: live.consumer,
+                            partition: live.partition,
+                            read: live.seen.partition_point(|(_, seen)| seen.offset < offset),
+                        };
+                        Sample::about([Subject::Record(write.id), position], text)
                     });
                 }
             }

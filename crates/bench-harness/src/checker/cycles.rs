@@ -6,6 +6,7 @@ use drave_primitives::CollectTree;
 
 use super::Checker;
 use super::kinds::FindingKind;
+use super::sample::{Sample, Subject};
 use crate::history::Ending;
 
 /// Maximum number of transactions in a sample.
@@ -21,7 +22,9 @@ impl Checker<'_> {
             self.findings.violation(FindingKind::CircularRead, || {
                 let listed = component.iter().take(LISTED_MAX).map(u32::to_string);
                 let listed = listed.collect::<Vec<_>>().join(", ");
-                format!("{} transactions, among them {listed}", component.len())
+                let text = format!("{} transactions, among them {listed}", component.len());
+                let numbers = component.iter().take(LISTED_MAX).copied();
+                Sample::about(numbers.map(Subject::Transaction), text)
             });
         }
     }

@@ -1,6 +1,7 @@
 //! Formats operations for the samples that illustrate a finding.
 
 use super::models::RecordedCall;
+use super::sample::{Sample, Subject};
 use crate::linearizable::Stuck;
 use crate::operation::{Object, Operation, OperationKind, OperationResult};
 
@@ -67,7 +68,7 @@ pub(super) fn stuck<T: State, S>(
     object: &Object,
     stuck: &Stuck<T>,
     calls: &[RecordedCall<'_, S>],
-) -> String {
+) -> Sample {
     let (blocked, _) = &calls[stuck.blocked];
     let mut text = format!(
         "{}: {} is not linearizable",
@@ -96,7 +97,9 @@ pub(super) fn stuck<T: State, S>(
     if !beside.is_empty() {
         text += &format!("; concurrent: {}", beside.join(", "));
     }
-    text
+    let numbers = stuck.order[skipped..].iter().chain([&stuck.blocked]);
+    let subjects = numbers.map(|number| Subject::Operation(calls[*number].0.clone()));
+    Sample::about(subjects, text)
 }
 
 pub(super) fn stale<T: State, S>(

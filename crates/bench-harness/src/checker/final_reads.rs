@@ -4,6 +4,7 @@ use super::Checker;
 use super::index::{SentRecord, describe_record};
 use super::kinds::FindingKind;
 use super::log::{Log, describe_all};
+use super::sample::{Sample, Subject};
 use crate::history::Outcome;
 use crate::record::RecordId;
 
@@ -71,7 +72,10 @@ impl<'a> Checker<'a> {
                     state.duplicated = true;
                     self.findings
                         .add(FindingKind::Duplicated, kind.idempotent, || {
-                            describe_duplicate(write.id, partition, log)
+                            Sample::of_record(
+                                write.id,
+                                describe_duplicate(write.id, partition, log),
+                            )
                         });
                 }
                 continue;
@@ -83,13 +87,15 @@ impl<'a> Checker<'a> {
                         state.reordered = true;
                         self.findings
                             .add(FindingKind::Reordered, kind.idempotent, || {
-                                format!(
+                                let text = format!(
                                     "{} is in partition {partition} at offset {}, after sequence \
                                      {sequence} at offset {offset}, according to {}",
                                     describe_record(write.id),
                                     seen.offset,
                                     log.from,
-                                )
+                                );
+                                let earlier = RecordId::new(write.id.producer, sequence);
+                                Sample::about([write.id, earlier].map(Subject::Record), text)
                             });
                     }
                 }
@@ -121,7 +127,8 @@ impl<'a> Checker<'a> {
                 if sound.any(|it| Some(it) != first) {
                     self.findings.violation(FindingKind::ReplicasDisagree, || {
                         let all = describe_all(logs, offset);
-                        format!("partition {partition} offset {offset}: {all}")
+                        let text = format!("partition {partition} offset {offset}: {all}");
+                        Sample::of_offset(partition as u32, offset, text)
                     });
                 }
                 for (log, position) in logs.iter().zip(&mut positions) {

@@ -4,6 +4,7 @@ use super::Checker;
 use super::index::describe_record;
 use super::kinds::FindingKind;
 use super::log::{Log, describe_all, is_same};
+use super::sample::{Sample, Subject};
 use super::verdict::Findings;
 use crate::history::{LiveRead, Seen};
 
@@ -26,8 +27,8 @@ impl<'a> Checker<'a> {
 
     fn check_live_read(&mut self, live: &'a LiveRead, logs: &[Log<'_>]) {
         let mut cursor = Cursor::default();
-        for (seen_us, seen) in &live.seen {
-            cursor.step(live, seen, logs, &mut self.findings);
+        for (read, (seen_us, seen)) in live.seen.iter().enumerate() {
+            cursor.step(live, read, logs, &mut self.findings);
             let reader = || format!("consumer {}", live.consumer);
             let held = cursor.is_in_log(logs, seen);
             self.check_seen(live.partition, *seen_us, seen, reader, (logs, held));
@@ -55,14 +56,15 @@ impl<'a> Checker<'a> {
         let (logs, held) = in_the_end;
         if !held && !self.may_be_cleaned(*id) && self.dirty.insert((partition, seen.offset, *id)) {
             self.findings.violation(FindingKind::DirtyRead, || {
-                format!(
+                let text = format!(
                     "partition {partition} offset {}: {} received {} at {seen_us} µs; in the \
                      final read, {}",
                     seen.offset,
                     reader(),
                     describe_record(*id),
                     describe_all(logs, seen.offset),
-                )
+                );
+                Sample::of_record(*id, text)
             });
         }
     }
@@ -80,16 +82,23 @@ struct Cursor {
 }
 
 impl Cursor {
-    /// Checks the offset of the next record: it must not go backwards nor skip records.
-    fn step(&mut self, live: &LiveRead, seen: &Seen, logs: &[Log<'_>], findings: &mut Findings) {
-        let (consumer, partition) = (live.consumer, live.partition);
-        let offset = seen.offset;
+    /// Checks the offset of the next read: it must not go backwards nor skip records.
+    fn step(&mut self, live: &LiveRead, read: usize, logs: &[Log<'_>], findings: &mut Findings) {
+        let consumer = live.consumer;
+        let partition = live.partition;
+        let offset = live.seen[read].1.offset;
+        let position = Subject::Position {
+            consumer,
+            partition,
+            read,
+        };
         if let Some(last) = self.last.filter(|last| offset <= *last) {
             findings.violation(FindingKind::OffsetsBackwards, || {
-                format!(
+                let text = format!(
                     "partition {partition}: consumer {consumer} received offset {offset} after \
                      {last}"
-                )
+                );
+                Sample::about([position.clone()], text)
             });
         }
         if let (Some(highest), Some((first, others))) = (self.highest, logs.split_first())
@@ -107,10 +116,16 @@ impl Cursor {
             {
                 if others.iter().all(|log| log.at(missed.offset).is_some()) {
                     findings.violation(FindingKind::RecordsSkipped, || {
-                        format!(
-                            "partition {partition} offset {}: consumer {consumer} went from {highest} to {offset}; {}",
+                        let text = format!(
+                            "partition {partition} offset {}: consumer {consumer} went from \
+                             {highest} to {offset}; {}",
                             missed.offset,
                             first.describe(missed.offset),
+                        );
+                        let offset = missed.offset;
+                        Sample::about(
+                            [position.clone(), Subject::Offset { partition, offset }],
+                            text,
                         )
                     });
                 }

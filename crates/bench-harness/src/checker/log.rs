@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use super::index::describe_record;
 use super::kinds::FindingKind;
+use super::sample::Sample;
 use super::verdict::Findings;
 use crate::history::Seen;
 
@@ -29,7 +30,10 @@ impl<'a> Log<'a> {
             if after <= before {
                 ascending = false;
                 findings.violation(FindingKind::OffsetsBackwards, || {
-                    format!("partition {partition}: {from} returned offset {after} after {before}")
+                    let text = format!(
+                        "partition {partition}: {from} returned offset {after} after {before}"
+                    );
+                    Sample::of_offset(partition, after, text)
                 });
             }
         }

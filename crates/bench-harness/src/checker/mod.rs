@@ -54,7 +54,8 @@
 //!   the other records that they retain.
 //!
 //! Consumers can read an acknowledged record within [`READABLE_US_MAX`], measured again from the
-//! end of each fault. The availability bounds of the scenario, [`History::bounds`], hold.
+//! end of each fault. The availability bounds of the scenario, [`History::bounds`], hold. Kafka
+//! promises no such times, so only a limit that the user has set applies to it.
 //!
 //! Operations are checked separately for each topic name and each committed offset:
 //!
@@ -62,7 +63,7 @@
 //!   some sequential order in which an operation that ended before another began comes first. An
 //!   operation without a result may take effect once, at any later time, or never.
 //! - Metadata responses may be stale. They are tolerated if they are the only obstacle to such an
-//!   order.
+//!   order. For Kafka, the same holds for all reads during a fault.
 //! - The search for an order is bounded. An undecided search is inconclusive, because it may hide a
 //!   violation.
 //!
@@ -91,7 +92,9 @@ mod models;
 mod operations;
 mod ownership;
 mod polls;
+mod proof;
 mod queues;
+mod sample;
 mod shares;
 mod transactions;
 mod transforms;
@@ -105,11 +108,12 @@ use crate::operation::OperationResult;
 use crate::record::RecordId;
 use index::{Index, SentRecord, describe_record};
 use log::{Log, describe_all};
+use sample::Sample;
 use transactions::{Presence, Transactions};
 
 pub use kinds::FindingKind;
 pub(crate) use verdict::Findings;
-pub use verdict::{Counts, Finding, SAMPLES_MAX, Verdict};
+pub use verdict::{Counts, Event, Finding, Proof, SAMPLES_MAX, Verdict};
 pub use visibility::READABLE_US_MAX;
 
 /// Checks a history for violated guarantees.
@@ -150,8 +154,21 @@ pub fn check_history(history: &History) -> Verdict {
     case.report_corrupted();
     case.check_operations();
     let counts = case.counts();
+    let bounds = case.check_bounds();
+    for doubt in &history.doubts {
+        if doubt.explains != Explains::Nothing {
+            case.findings.excuse(FindingKind::ReadableTooLate);
+        }
+        if doubt.explains == Explains::FailedReads {
+            case.findings.excuse(FindingKind::Unreadable);
+        }
+    }
+    let proofs = case
+        .findings
+        .proofs(|subjects| proof::events(history, subjects));
     let mut verdict = Verdict {
-        bounds: case.check_bounds(),
+        bounds,
+        proofs,
         ..case.findings.verdict(counts)
     };
     let undecided = verdict
@@ -160,13 +177,11 @@ pub fn check_history(history: &History) -> Verdict {
     verdict.inconclusive.extend(
         undecided.map(|it| format!("linearizability is undecided: {}", it.samples.join(", "))),
     );
-    for doubt in &history.doubts {
-        verdict.violations.retain(|it| match it.kind {
-            FindingKind::ReadableTooLate => doubt.explains == Explains::Nothing,
-            FindingKind::Unreadable => doubt.explains != Explains::FailedReads,
-            _ => true,
-        });
-        verdict.inconclusive.push(doubt.reason.clone());
+    let doubts = history.doubts.iter().map(|it| it.reason.clone());
+    verdict.inconclusive.extend(doubts);
+    if history.compaction.is_some() && counts.absent_cleaned == 0 {
+        let reason = "no record was compacted";
+        verdict.inconclusive.push(reason.to_owned());
     }
     verdict
 }
@@ -254,12 +269,13 @@ impl Checker<'_> {
                     Some(sent_to) => format!("to partition {sent_to}"),
                     None => "by no producer".to_owned(),
                 };
-                format!(
+                let text = format!(
                     "{} is in partition {partition} at offset {offset} according to {}, but was \
                      sent {sent}",
                     describe_record(id),
                     reader(),
-                )
+                );
+                Sample::of_record(id, text)
             });
         }
         None
@@ -308,14 +324,18 @@ impl Checker<'_> {
                     && !self.may_be_cleaned(write.id)
                 {
                     let kind = FindingKind::AcknowledgedAndLost;
-                    (self.findings).add(kind, promised, || describe_lost(write, offset, logs));
+                    self.findings.add(kind, promised, || {
+                        Sample::of_record(write.id, describe_lost(write, offset, logs))
+                    });
                 }
             } else if presence != Presence::NotThere
                 && let Some(offset) = offset
                 && !state.at_acknowledged_offset
             {
                 let kind = FindingKind::AcknowledgedAtAnotherOffset;
-                (self.findings).add(kind, promised, || describe_moved(write, offset, logs));
+                self.findings.add(kind, promised, || {
+                    Sample::of_record(write.id, describe_moved(write, offset, logs))
+                });
             }
         }
     }
@@ -331,9 +351,10 @@ impl Checker<'_> {
                     None => "where no missing record was acknowledged".to_owned(),
                 };
                 let Corrupted { reader, why, .. } = it;
-                format!(
+                let text = format!(
                     "partition {partition} offset {offset}: {reader} received {why}, {expected}"
-                )
+                );
+                Sample::of_offset(partition, offset, text)
             });
         }
     }

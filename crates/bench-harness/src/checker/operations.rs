@@ -9,8 +9,9 @@ use super::models::{
 };
 use super::verdict::Findings;
 use super::{Checker, describe};
+use crate::history::{History, System};
 use crate::linearizable::{Call, CheckResult, Model, Stuck, check};
-use crate::operation::{Object, Operation, OperationKind};
+use crate::operation::{Object, Operation, OperationKind, OperationResult};
 
 /// Maximum steps of a search. A correct history of a thousand operations takes a few thousand
 /// steps.
@@ -39,23 +40,44 @@ impl Checker<'_> {
         }
         for (object, operations) in objects {
             match object {
-                Object::Topic(_) => {
-                    if let Some(calls) = self.calls(&operations, topic_call) {
-                        check_topic(&mut self.findings, object, &calls);
-                    }
-                }
-                Object::CommittedOffset { .. } => {
-                    if let Some(offset) = committed_twice(operations.iter().copied()) {
-                        self.findings.violation(FindingKind::BrokenHistory, || {
-                            format!("{}: {offset} is committed twice", describe::object(object))
-                        });
-                    } else if let Some(mut calls) = self.calls(&operations, offset_call) {
-                        simplify_commits(&mut calls);
-                        check_offset(&mut self.findings, object, &calls);
-                    }
-                }
+                Object::Topic(_) => self.check_topic_operations(object, &operations),
+                Object::CommittedOffset { .. } => self.check_offset_operations(object, &operations),
             }
         }
+    }
+
+    fn check_topic_operations(&mut self, object: &Object, operations: &[&Operation]) {
+        let Some(calls) = self.calls(operations, topic_call) else {
+            return;
+        };
+        let is_promised = self.history.system == System::Drave || {
+            let mut binding = binding_calls(self.history, &calls);
+            binding.retain(|it| !is_metadata(it));
+            !matches!(
+                search(&TopicName, &binding, STEPS_MAX),
+                CheckResult::Linearizable(_)
+            )
+        };
+        check_topic(&mut self.findings, object, &calls, is_promised);
+    }
+
+    fn check_offset_operations(&mut self, object: &Object, operations: &[&Operation]) {
+        if let Some(offset) = committed_twice(operations.iter().copied()) {
+            self.findings.violation(FindingKind::BrokenHistory, || {
+                format!("{}: {offset} is committed twice", describe::object(object))
+            });
+            return;
+        }
+        let Some(mut calls) = self.calls(operations, offset_call) else {
+            return;
+        };
+        let is_promised = self.history.system == System::Drave || {
+            let mut binding = binding_calls(self.history, &calls);
+            simplify_commits(&mut binding);
+            !matches!(search_foreseen(&binding), CheckResult::Linearizable(_))
+        };
+        simplify_commits(&mut calls);
+        check_offset(&mut self.findings, object, &calls, is_promised);
     }
 
     /// Converts operations to calls of the model. If a result is impossible for its operation type,
@@ -80,13 +102,44 @@ impl Checker<'_> {
     }
 }
 
+/// The calls that Kafka's guarantees cover. A broker that has lost its role can answer reads from
+/// its cache during a fault, but it never invents an offset.
+fn binding_calls<'a, S: Clone>(
+    history: &History,
+    calls: &[RecordedCall<'a, S>],
+) -> Vec<RecordedCall<'a, S>> {
+    let mut binding = calls.to_vec();
+    binding.retain(|(operation, _)| {
+        let may_be_stale = match operation.answer {
+            OperationResult::Offset(Some(offset)) => calls.iter().any(|(commit, _)| {
+                commit.asked == OperationKind::CommitOffset(offset)
+                    && commit.called_us <= operation.answered_us
+            }),
+            OperationResult::Offset(None)
+            | OperationResult::AlreadyExists
+            | OperationResult::UnknownTopic => true,
+            _ => false,
+        };
+        let mut faults = history.faults.iter();
+        !(may_be_stale && faults.any(|it| it.overlaps(operation.called_us, operation.answered_us)))
+    });
+    binding
+}
+
+fn is_metadata(call: &RecordedCall<'_, TopicStep>) -> bool {
+    matches!(call.0.asked, OperationKind::TopicExists { .. })
+}
+
 /// Checks creations and deletions first. Metadata responses are only checked if these are
 /// linearizable.
-fn check_topic(findings: &mut Findings, object: &Object, all: &[RecordedCall<'_, TopicStep>]) {
-    let is_read =
-        |it: &RecordedCall<'_, TopicStep>| matches!(it.0.asked, OperationKind::TopicExists { .. });
-    let (reads, mut commands): (Vec<_>, Vec<_>) = all.iter().cloned().partition(is_read);
-    if !check_commands(findings, object, &commands) {
+fn check_topic(
+    findings: &mut Findings,
+    object: &Object,
+    all: &[RecordedCall<'_, TopicStep>],
+    is_promised: bool,
+) {
+    let (reads, mut commands): (Vec<_>, Vec<_>) = all.iter().cloned().partition(is_metadata);
+    if !check_commands(findings, object, &commands, is_promised) {
         return;
     }
     let joint = match search(&TopicName, all, STEPS_MAX) {
@@ -122,15 +175,19 @@ fn check_topic(findings: &mut Findings, object: &Object, all: &[RecordedCall<'_,
 
 /// Checks linearizability with [`ForeseenOffset`], which can't locate a violation. To describe a
 /// violation, searches again with [`CommittedOffset`] for a limited number of steps.
-fn check_offset(findings: &mut Findings, object: &Object, calls: &[RecordedCall<'_, OffsetStep>]) {
-    let foreseen = ForeseenOffset::new(calls.iter().map(|(_, call)| &call.step));
-    match search(&foreseen, calls, STEPS_MAX) {
+fn check_offset(
+    findings: &mut Findings,
+    object: &Object,
+    calls: &[RecordedCall<'_, OffsetStep>],
+    is_promised: bool,
+) {
+    match search_foreseen(calls) {
         CheckResult::Linearizable(_) => {}
-        CheckResult::Undecided => findings.violation(FindingKind::Undecided, || {
+        CheckResult::Undecided => findings.add(FindingKind::Undecided, is_promised, || {
             describe::undecided(object, calls.len())
         }),
         CheckResult::NotLinearizable(foreseen) => {
-            findings.violation(FindingKind::NotLinearizable, || {
+            findings.add(FindingKind::NotLinearizable, is_promised, || {
                 match search(&CommittedOffset, calls, EXPLAIN_STEPS_MAX) {
                     CheckResult::NotLinearizable(stuck) => describe::stuck(object, &stuck, calls),
                     _ => {
@@ -147,19 +204,26 @@ fn check_offset(findings: &mut Findings, object: &Object, calls: &[RecordedCall<
     }
 }
 
-/// Returns whether the operations are linearizable; reports a violation if not.
+fn search_foreseen(calls: &[RecordedCall<'_, OffsetStep>]) -> CheckResult<(Option<i64>, u32)> {
+    let foreseen = ForeseenOffset::new(calls.iter().map(|(_, call)| &call.step));
+    search(&foreseen, calls, STEPS_MAX)
+}
+
+/// Returns whether the operations are linearizable; reports a finding if not.
 fn check_commands(
     findings: &mut Findings,
     object: &Object,
     calls: &[RecordedCall<'_, TopicStep>],
+    is_promised: bool,
 ) -> bool {
     match search(&TopicName, calls, STEPS_MAX) {
         CheckResult::Linearizable(_) => return true,
-        CheckResult::NotLinearizable(stuck) => findings
-            .violation(FindingKind::NotLinearizable, || {
+        CheckResult::NotLinearizable(stuck) => {
+            findings.add(FindingKind::NotLinearizable, is_promised, || {
                 describe::stuck(object, &stuck, calls)
-            }),
-        CheckResult::Undecided => findings.violation(FindingKind::Undecided, || {
+            })
+        }
+        CheckResult::Undecided => findings.add(FindingKind::Undecided, is_promised, || {
             describe::undecided(object, calls.len())
         }),
     }

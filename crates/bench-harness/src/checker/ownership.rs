@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use super::Checker;
 use super::index::describe_record;
 use super::kinds::FindingKind;
+use super::sample::{Sample, Subject};
 use super::transactions::fenced;
 use crate::history::{Ending, Outcome};
 
@@ -26,7 +27,11 @@ impl Checker<'_> {
                 let owner = *owners.entry((generation, *partition)).or_insert(member);
                 if owner != member {
                     self.findings.violation(FindingKind::TwoOwners, || {
-                        format!("partition {partition}: members {owner} and {member} in generation {generation}")
+                        let text = format!(
+                            "partition {partition}: members {owner} and {member} in generation \
+                             {generation}"
+                        );
+                        Sample::about([Subject::Generation(generation)], text)
                     });
                 }
             }
@@ -51,10 +56,13 @@ impl Checker<'_> {
             if current > commit.generation {
                 self.findings
                     .violation(FindingKind::OffsetAfterRevocation, || {
-                        format!(
-                            "transaction {}: offsets of generation {} were accepted, sent at {} µs; generation {current} had a member since {joined_us} µs",
+                        let text = format!(
+                            "transaction {}: offsets of generation {} were accepted, sent at {} µs; \
+                             generation {current} had a member since {joined_us} µs",
                             commit.transaction, commit.generation, commit.sent_us,
-                        )
+                        );
+let transaction = Subject::Transaction(commit.transaction);
+Sample::about([transaction, Subject::Generation(current)], text)
                     });
             }
         }
@@ -71,7 +79,12 @@ impl Checker<'_> {
                 self.findings.violation(FindingKind::ZombieAccepted, || {
                     let record = describe_record(write.id);
                     let sent_us = write.sent_us;
-                    format!("{record} was sent at {sent_us} µs and acknowledged; its producer was replaced at {at_us} µs")
+                    let text = format!(
+                        "{record} was sent at {sent_us} µs and acknowledged; its producer was \
+                         replaced at {at_us} µs"
+                    );
+                    let fencing = Subject::Fencing(write.id.producer);
+                    Sample::about([fencing, Subject::Record(write.id)], text)
                 });
             }
         }
@@ -82,10 +95,12 @@ impl Checker<'_> {
             {
                 self.findings.violation(FindingKind::ZombieAccepted, || {
                     let number = transaction.number;
-                    format!(
+                    let text = format!(
                         "transaction {number} was committed by a request at {asked_us} µs; its \
                          producer was replaced at {at_us} µs"
-                    )
+                    );
+                    let fencing = Subject::Fencing(transaction.producer);
+                    Sample::about([fencing, Subject::Transaction(number)], text)
                 });
             }
         }

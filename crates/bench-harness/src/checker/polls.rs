@@ -7,6 +7,7 @@ use std::ops::Range;
 use super::Checker;
 use super::kinds::FindingKind;
 use super::log::{Log, held_by_all};
+use super::sample::{Sample, Subject};
 use crate::history::{Ending, Poll};
 
 /// Offsets that a group may have committed for one partition.
@@ -115,11 +116,12 @@ impl Checker<'_> {
             self.check_seen(poll.partition, poll.polled_us, seen, reader, (logs, held));
             if seen.offset <= last {
                 self.findings.violation(FindingKind::NonMonotonicPoll, || {
-                    format!(
+                    let text = format!(
                         "{}: offset {} came after {last}",
                         describe(poll),
                         seen.offset
-                    )
+                    );
+                    Sample::about([Subject::Transaction(poll.transaction)], text)
                 });
             }
             last = seen.offset;
@@ -128,10 +130,11 @@ impl Checker<'_> {
         let mut all = held_by_all(logs, poll.from_offset..poll.next_offset);
         if let Some(missed) = all.find(|offset| !polled.contains(offset)) {
             self.findings.violation(FindingKind::PollSkip, || {
-                format!(
+                let text = format!(
                     "{}: offset {missed} is not among its records",
                     describe(poll)
-                )
+                );
+                Sample::about([Subject::Transaction(poll.transaction)], text)
             });
         }
     }
@@ -145,15 +148,17 @@ impl Checker<'_> {
         committed: Range<i64>,
         aborted: &HashSet<i64>,
     ) {
+        let polls = &self.history.transforms.polls;
         let from = poll.from_offset;
         let (again, skipped) = (from..committed.start, committed.end..from);
         if held_by_all(logs, again).next().is_some() {
             self.findings.violation(FindingKind::NonMonotonicPoll, || {
                 let before = committed.start;
-                format!(
+                let text = format!(
                     "{}: the group had committed offset {before}",
                     describe(poll)
-                )
+                );
+                Sample::about(with_predecessor(polls, poll), text)
             });
         }
         if held_by_all(logs, skipped).next().is_some() {
@@ -167,10 +172,19 @@ impl Checker<'_> {
             };
             self.findings.violation(kind, || {
                 let end = committed.end;
-                format!("{}: {why}; the group had committed {end}", describe(poll))
+                let text = format!("{}: {why}; the group had committed {end}", describe(poll));
+                Sample::about(with_predecessor(polls, poll), text)
             });
         }
     }
+}
+
+/// The transactions of a poll and of the previous poll of its partition.
+fn with_predecessor(polls: &[Poll], poll: &Poll) -> impl Iterator<Item = Subject> + use<> {
+    let is_earlier = |it: &&Poll| it.partition == poll.partition && it.polled_us < poll.polled_us;
+    let previous = polls.iter().rfind(is_earlier).map(|it| it.transaction);
+    let numbers = previous.into_iter().chain([poll.transaction]);
+    numbers.map(Subject::Transaction)
 }
 
 fn describe(poll: &Poll) -> String {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use super::Checker;
 use super::index::describe_record;
 use super::kinds::FindingKind;
+use super::sample::Sample;
 use crate::history::{
     Acknowledged, Acknowledgement, Delivery, DeliveryAction, History, SharedRecord,
 };
@@ -186,7 +187,8 @@ impl<'a> Checker<'a> {
             if let Some(other) = other {
                 self.findings.violation(FindingKind::TwoHolders, || {
                     let (one, two) = (other.describe(), later.describe());
-                    format!("{}: {one}, {two}", describe(at))
+                    let text = format!("{}: {one}, {two}", describe(at));
+                    Sample::of_record(at.2, text)
                 });
             }
         }
@@ -204,7 +206,8 @@ impl<'a> Checker<'a> {
             self.findings
                 .violation(FindingKind::DeliveredAfterAcceptance, || {
                     let (before, after) = (settled.describe(), again.describe());
-                    format!("{}: {before}, and again {after}", describe(at))
+                    let text = format!("{}: {before}, and again {after}", describe(at));
+                    Sample::of_record(at.2, text)
                 });
         }
     }
@@ -248,7 +251,10 @@ impl<'a> Checker<'a> {
                 self.findings
                     .add(FindingKind::WrongDeliveryCount, is_promised, || {
                         let (record, it) = (describe(at), it.describe());
-                        format!("{record}: {it}; expected a delivery count from {least} to {most}")
+                        let text = format!(
+                            "{record}: {it}; expected a delivery count from {least} to {most}"
+                        );
+                        Sample::of_record(at.2, text)
                     });
             }
         }
@@ -270,13 +276,15 @@ impl<'a> Checker<'a> {
         }
         match given.last() {
             None => self.findings.violation(FindingKind::NeverDelivered, || {
-                format!(
+                let text = format!(
                     "{} is in the log, but no share consumer received it",
                     describe(at)
-                )
+                );
+                Sample::of_record(at.2, text)
             }),
             Some(last) => self.findings.violation(FindingKind::NeverSettled, || {
-                format!("{}: last delivered to {}", describe(at), last.describe())
+                let text = format!("{}: last delivered to {}", describe(at), last.describe());
+                Sample::of_record(at.2, text)
             }),
         }
     }

@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use super::Checker;
 use super::index::describe_record;
 use super::kinds::FindingKind;
+use super::sample::{Sample, Subject};
 use super::verdict::Findings;
 use crate::history::{Ending, History, Outcome, Transaction, Write};
 
@@ -162,13 +163,14 @@ impl Checker<'_> {
                     Some(asked) => format!("whose commit was first requested at {asked} µs"),
                     None => "which was never committed".to_owned(),
                 };
-                format!(
+                let text = format!(
                     "partition {}: {} received {} {when}, from transaction {}, {ending}",
                     write.partition,
                     reader(),
                     describe_record(write.id),
                     transaction.number,
-                )
+                );
+                Sample::of_record(write.id, text)
             });
         }
         true
@@ -201,7 +203,7 @@ impl Checker<'_> {
                             write.partition
                         )
                     };
-                    format!(
+                    let text = format!(
                         "transaction {}, {ending}: records present: {} (first: {}); records \
                          missing: {} (first: {})",
                         transaction.number,
@@ -209,7 +211,9 @@ impl Checker<'_> {
                         record(there),
                         found.missing,
                         record(missing),
-                    )
+                    );
+                    let ids = [there, missing].map(|position| self.history.writes[position].id);
+                    Sample::about(ids.map(Subject::Record), text)
                 });
             }
         }

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 
 use super::index::describe_record;
 use super::kinds::FindingKind;
+use super::sample::{Sample, Subject};
 use super::transactions::Presence;
 use super::{Checker, WriteState};
 use crate::history::{Derived, Seen, is_transformed};
@@ -64,7 +65,10 @@ impl<'a> Checker<'a> {
             let derived = there.iter().map(|it| describe_record(it.id));
             let derived = derived.collect::<Vec<_>>().join(", ");
             let offset = seen.offset;
-            format!("{record} in partition {partition} at offset {offset}: {why}: {derived}")
+            let text =
+                format!("{record} in partition {partition} at offset {offset}: {why}: {derived}");
+            let ids = there.iter().map(|it| it.id).chain([*id]);
+            Sample::about(ids.map(Subject::Record), text)
         });
     }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::kinds::FindingKind;
+use super::sample::{Sample, Subject};
 use crate::history::Timing;
 
 /// Maximum number of samples in a finding.
@@ -15,6 +16,9 @@ pub const SAMPLES_MAX: usize = 5;
 pub struct Verdict {
     /// Violated guarantees, one finding for each kind.
     pub violations: Vec<Finding>,
+    /// The operations behind the samples of the violations, where the checker knows them.
+    #[serde(default)]
+    pub proofs: Vec<Proof>,
     /// Anomalies that violate no guarantee.
     pub tolerated: Vec<Finding>,
     /// Reasons why the absence of violations proves too little.
@@ -31,6 +35,12 @@ impl Verdict {
     /// Whether there are no violations.
     pub fn is_clean(&self) -> bool {
         self.violations.is_empty()
+    }
+
+    /// The proof of a violation's sample, given by its position.
+    pub fn proof(&self, kind: FindingKind, sample: usize) -> Option<&Proof> {
+        let mut proofs = self.proofs.iter();
+        proofs.find(|it| it.kind == kind && it.sample == sample)
     }
 }
 
@@ -95,44 +105,112 @@ pub struct Finding {
     pub samples: Vec<String>,
 }
 
+/// The few operations that prove one occurrence of a violation, and the faults around them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Proof {
+    /// Kind of the violation.
+    pub kind: FindingKind,
+    /// Position of the occurrence in [`Finding::samples`].
+    pub sample: usize,
+    /// In order of time.
+    pub events: Vec<Event>,
+}
+
+/// A step of a [`Proof`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Event {
+    /// `None` for a final read, which follows all other events.
+    pub at_us: Option<u64>,
+    /// What happened.
+    pub text: String,
+    /// The broker that responded, if the history has it.
+    pub broker: Option<i32>,
+    /// Whether this is the start or the end of a fault.
+    pub is_fault: bool,
+}
+
+/// Whether the tested system promises that an anomaly does not occur.
+type IsPromised = bool;
+
 #[derive(Debug, Default)]
-pub(crate) struct Findings(BTreeMap<(bool, FindingKind), Finding>);
+pub(crate) struct Findings(BTreeMap<(IsPromised, FindingKind), Occurrences>);
+
+#[derive(Debug, Default)]
+struct Occurrences {
+    count: u64,
+    samples: Vec<Sample>,
+}
 
 impl Findings {
     /// Counts a violation; `sample` is only called for the first [`SAMPLES_MAX`].
-    pub(crate) fn violation(&mut self, kind: FindingKind, sample: impl FnOnce() -> String) {
+    pub(crate) fn violation<S: Into<Sample>>(
+        &mut self,
+        kind: FindingKind,
+        sample: impl FnOnce() -> S,
+    ) {
         self.add(kind, true, sample);
     }
 
     /// Counts an anomaly as a violation if the cluster `promised` to prevent it, and otherwise as
     /// tolerated.
-    pub(super) fn add(
+    pub(super) fn add<S: Into<Sample>>(
         &mut self,
         kind: FindingKind,
-        promised: bool,
-        sample: impl FnOnce() -> String,
+        promised: IsPromised,
+        sample: impl FnOnce() -> S,
     ) {
-        let finding = self.0.entry((promised, kind)).or_insert(Finding {
-            kind,
-            count: 0,
-            samples: Vec::new(),
-        });
-        finding.count += 1;
-        if finding.samples.len() < SAMPLES_MAX {
-            finding.samples.push(sample());
+        let occurrences = self.0.entry((promised, kind)).or_default();
+        occurrences.count += 1;
+        if occurrences.samples.len() < SAMPLES_MAX {
+            occurrences.samples.push(sample().into());
         }
+    }
+
+    /// Forgets the violations of this kind.
+    pub(super) fn excuse(&mut self, kind: FindingKind) {
+        self.0.remove(&(true, kind));
+    }
+
+    /// Returns a proof for each sample of a violation for which `events_of` finds any events.
+    pub(super) fn proofs(&self, events_of: impl Fn(&[Subject]) -> Vec<Event>) -> Vec<Proof> {
+        let mut proofs = Vec::new();
+        for (&(is_promised, kind), occurrences) in &self.0 {
+            if !is_promised {
+                continue;
+            }
+            for (sample, occurrence) in occurrences.samples.iter().enumerate() {
+                let events = events_of(&occurrence.subjects);
+                if !events.is_empty() {
+                    proofs.push(Proof {
+                        kind,
+                        sample,
+                        events,
+                    });
+                }
+            }
+        }
+        proofs
     }
 
     /// Returns the findings in the order of [`FindingKind`].
     pub(crate) fn verdict(self, counts: Counts) -> Verdict {
-        let (violations, tolerated): (Vec<_>, Vec<_>) =
-            (self.0.into_iter()).partition(|((promised, _), _)| *promised);
-        let findings = |pairs: Vec<(_, Finding)>| pairs.into_iter().map(|(_, it)| it).collect();
-        Verdict {
-            violations: findings(violations),
-            tolerated: findings(tolerated),
+        let mut verdict = Verdict {
             counts,
             ..Verdict::default()
+        };
+        for ((is_promised, kind), occurrences) in self.0 {
+            let samples = occurrences.samples.into_iter().map(|it| it.text);
+            let finding = Finding {
+                kind,
+                count: occurrences.count,
+                samples: samples.collect(),
+            };
+            if is_promised {
+                verdict.violations.push(finding);
+            } else {
+                verdict.tolerated.push(finding);
+            }
         }
+        verdict
     }
 }

@@ -5,7 +5,8 @@ use std::collections::HashMap;
 use super::Checker;
 use super::index::describe_record;
 use super::kinds::FindingKind;
-use crate::history::{Outcome, Write};
+use super::sample::Sample;
+use crate::history::{Outcome, System, Write};
 use crate::visibility::visible;
 
 /// How long after its acknowledgement a record may be unreadable, not counting faults. It exceeds
@@ -34,16 +35,20 @@ impl Checker<'_> {
                 }
             };
             if late {
-                self.findings.violation(FindingKind::ReadableTooLate, || {
-                    let (record, partition) = (describe_record(it.write.id), it.write.partition);
-                    let seen = it
-                        .seen_us
-                        .map_or("never read".to_owned(), |at| format!("read at {at} µs"));
-                    format!(
-                        "{record} in partition {partition} was written at {} µs and {seen}",
-                        it.written_us
-                    )
-                });
+                let is_promised = history.system == System::Drave;
+                self.findings
+                    .add(FindingKind::ReadableTooLate, is_promised, || {
+                        let (record, partition) =
+                            (describe_record(it.write.id), it.write.partition);
+                        let seen = it
+                            .seen_us
+                            .map_or("never read".to_owned(), |at| format!("read at {at} µs"));
+                        let text = format!(
+                            "{record} in partition {partition} was written at {} µs and {seen}",
+                            it.written_us
+                        );
+                        Sample::of_record(it.write.id, text)
+                    });
             }
         }
     }
@@ -66,7 +71,7 @@ impl Checker<'_> {
     fn due_us(&self, written_us: u64) -> u64 {
         let mut due_us = written_us + READABLE_US_MAX;
         for fault in &self.history.faults {
-            if fault.from_us <= due_us && fault.until_us >= written_us {
+            if fault.overlaps(written_us, due_us) {
                 due_us = due_us.max(fault.until_us + READABLE_US_MAX);
             }
         }

@@ -144,9 +144,11 @@ fn is_unknown(code: i16) -> bool {
         || code == ResponseError::UnknownTopicId.code()
 }
 
-/// Deletes a scenario's topic.
+/// Deletes a scenario's topic, and the topics that its admin clients have left.
 pub(super) async fn remove(cluster: &Cluster, topic: &str) -> Result<(), ClientError> {
-    let request = deletion(&[topic.to_owned()]);
+    let mut all = names(topic);
+    all.push(topic.to_owned());
+    let request = deletion(&all);
     let attempt = || async {
         let answer = cluster.call(&request).await?;
         for gone in answer.responses {

@@ -147,7 +147,7 @@ impl Brokers {
         for id in brokers.ids() {
             brokers.start_process(id)?;
         }
-        brokers.wait_ready().await?;
+        brokers.wait_started().await?;
         Ok(brokers)
     }
 
@@ -205,6 +205,10 @@ impl Brokers {
         self.disks
             .get(id as usize - 1)
             .context("this scenario runs without simulated disks")
+    }
+
+    pub(super) fn has_clocks(&self) -> bool {
+        self.clocks
     }
 
     /// Sets a broker's wall clock this far ahead of the true time.
@@ -363,35 +367,46 @@ impl Brokers {
         Ok(Some(String::from_utf8_lossy(&outputs).into_owned()))
     }
 
-    /// Waits until every broker is running and lists all brokers.
-    pub(super) async fn wait_ready(&mut self) -> anyhow::Result<()> {
-        let seconds = self.implementation.start_seconds();
-        let deadline = Instant::now() + Duration::from_secs(seconds);
+    /// Fails if a broker has exited on its own.
+    pub(super) fn ensure_none_exited(&mut self) -> anyhow::Result<()> {
+        for id in self.ids() {
+            if let Some(why) = self.exit_reason(id) {
+                bail!("broker {id} exited unexpectedly, {why}");
+            }
+        }
+        Ok(())
+    }
+
+    /// Describes the first broker that does not list all brokers yet. Fails if a broker has exited.
+    pub(super) async fn unready(&mut self) -> anyhow::Result<Option<String>> {
+        self.ensure_none_exited()?;
         let count = self.configs.len();
         for id in self.ids() {
             let cluster = Cluster::new(&self.config(id).client, "drave-bench");
-            loop {
-                let asked = cluster.metadata(Some(&[]), false);
-                let answer = tokio::time::timeout(Duration::from_secs(2), asked).await;
-                let shown = answer.map(|answer| answer.map_or(0, |found| found.brokers.len()));
-                if shown.is_ok_and(|shown| shown == count) {
-                    break;
-                }
-                for id in self.ids() {
-                    if let Some(why) = self.exit_reason(id) {
-                        bail!("broker {id} exited unexpectedly, {why}");
-                    }
-                }
-                if Instant::now() >= deadline {
-                    let line = |id| format!("broker {id}: {}", self.last_log_line(id));
-                    bail!(
-                        "the metadata of broker {id} does not list all {count} brokers after \
-                         {seconds} s; the last log lines are: {}",
-                        Vec::from_iter(self.ids().map(line)).join("; ")
-                    );
-                }
-                sleep(Duration::from_millis(50)).await;
+            let asked = cluster.metadata(Some(&[]), false);
+            let answer = tokio::time::timeout(Duration::from_secs(2), asked).await;
+            if !matches!(answer, Ok(Ok(metadata)) if metadata.brokers.len() == count) {
+                return Ok(Some(format!(
+                    "broker {id} does not list all {count} brokers"
+                )));
             }
+        }
+        Ok(None)
+    }
+
+    /// Waits for brokers that have little data to recover.
+    pub(super) async fn wait_started(&mut self) -> anyhow::Result<()> {
+        let seconds = self.implementation.start_seconds();
+        let deadline = Instant::now() + Duration::from_secs(seconds);
+        while let Some(unready) = self.unready().await? {
+            if Instant::now() >= deadline {
+                let line = |id| format!("broker {id}: {}", self.last_log_line(id));
+                bail!(
+                    "{unready} after {seconds} s; the last log lines are: {}",
+                    Vec::from_iter(self.ids().map(line)).join("; ")
+                );
+            }
+            sleep(Duration::from_millis(50)).await;
         }
         Ok(())
     }

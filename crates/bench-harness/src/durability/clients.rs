@@ -276,7 +276,8 @@ impl Clients {
         }
         for client in (0..ADMINS + COMMITTERS).filter(|it| has_admins || *it >= ADMINS) {
             let stop = clients.stop_producers.subscribe();
-            let caller = OperationClient::new(client, cluster(), clock, load.rate, stop);
+            let caller =
+                OperationClient::new(client, cluster(), clock, counters.clone(), load.rate, stop);
             let topic = topic.to_owned();
             if client < ADMINS {
                 clients.callers.spawn(admins::administer(caller, topic));
@@ -309,7 +310,6 @@ impl Clients {
         clock: Clock,
         is_complete: bool,
         history: &mut History,
-        notes: &mut Vec<String>,
     ) -> anyhow::Result<()> {
         while let Some(ended) = self.producers.join_next().await {
             let produced = ended.context("a producer task failed")?;
@@ -331,7 +331,10 @@ impl Clients {
             let partitions = history.partitions;
             match transformers::committed(&self.admin, &self.topic, partitions).await {
                 Ok(committed) => history.transforms.committed = Some(committed),
-                Err(error) => notes.push(format!("committed offsets can't be read: {error}")),
+                Err(error) => {
+                    let reason = format!("the group's committed offsets cannot be read: {error}");
+                    history.doubts.push(Doubt::new(&reason, Explains::Nothing));
+                }
             }
         }
         while let Some(ended) = self.callers.join_next().await {

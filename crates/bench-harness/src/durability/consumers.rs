@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::checker::READABLE_US_MAX;
-use crate::history::{self, LiveRead, Seen};
+use crate::history::{self, Client, LiveRead, Seen};
 use crate::record;
 use drave_primitives::CollectTree;
 use tokio::sync::watch;
@@ -89,6 +89,9 @@ pub(super) async fn consume(
                 if backlogs[fetched.partition as usize].is_long(&fetched, now_us) {
                     counters.had_backlog.store(true, Ordering::Relaxed);
                 }
+                let client = Client::Consumer(consumer);
+                counters.responded(client, fetched.partition as u32, fetched.broker, now_us);
+                counters.last_read_us.fetch_max(now_us, Ordering::Relaxed);
                 let position = positions.entry(fetched.partition).or_default();
                 let read = &mut reads[fetched.partition as usize];
                 collect(&fetched, position, |seen| read.seen.push((now_us, seen)));

@@ -6,6 +6,9 @@ use rustix::process::Signal;
 use super::brokers::Brokers;
 use super::deployment::Deployment;
 use super::verb::Verb;
+use super::waiting::Patience;
+use crate::history::System;
+use crate::network::Link;
 
 /// The brokers of one scenario.
 pub(super) enum Driver<'a> {
@@ -13,7 +16,14 @@ pub(super) enum Driver<'a> {
     Deployed(&'a Deployment),
 }
 
-impl Driver<'_> {
+impl<'a> Driver<'a> {
+    pub(super) fn deployment(&self) -> Option<&'a Deployment> {
+        match *self {
+            Driver::Local(_) => None,
+            Driver::Deployed(deployment) => Some(deployment),
+        }
+    }
+
     /// The id and the client address of each broker.
     pub(super) fn addresses(&self) -> Vec<(u32, String)> {
         match self {
@@ -21,6 +31,26 @@ impl Driver<'_> {
                 Vec::from_iter(brokers.ids().map(|id| (id, brokers.address(id).to_owned())))
             }
             Driver::Deployed(deployment) => deployment.brokers.clone(),
+        }
+    }
+
+    pub(super) fn system(&self) -> System {
+        match self {
+            Driver::Local(brokers) => brokers.implementation.system(),
+            Driver::Deployed(deployment) => deployment.system,
+        }
+    }
+
+    /// Whether the fault can be injected into every broker.
+    pub(super) fn supports(&self, verb: Verb) -> bool {
+        let brokers = match self {
+            Driver::Local(brokers) => brokers,
+            Driver::Deployed(deployment) => return deployment.refusal(verb).is_none(),
+        };
+        match verb {
+            Verb::Kill | Verb::Stop | Verb::Pause => true,
+            Verb::Isolate | Verb::Cut { .. } | Verb::Mute => brokers.network().is_ok(),
+            Verb::Reset => !brokers.disks().is_empty(),
         }
     }
 
@@ -42,12 +72,23 @@ impl Driver<'_> {
             Driver::Local(brokers) => brokers,
             Driver::Deployed(deployment) => return deployment.inject(verb, ids).await,
         };
+        // The fault and its repair would hide an earlier crash.
+        brokers.ensure_none_exited()?;
         for &id in ids {
             match verb {
                 Verb::Kill | Verb::Reset => brokers.kill(id),
                 Verb::Stop => brokers.stop(id).await?,
                 Verb::Pause => brokers.signal(id, Signal::STOP)?,
                 Verb::Isolate => brokers.network()?.cut(id),
+                Verb::Cut { peer } => {
+                    brokers.network()?.set(id, peer, Link::CUT);
+                    brokers.network()?.set(peer, id, Link::CUT);
+                }
+                Verb::Mute => {
+                    for peer in brokers.ids().filter(|peer| *peer != id) {
+                        brokers.network()?.set(id, peer, Link::CUT);
+                    }
+                }
             }
         }
         // All processes end before the disks lose power, so that nothing is synced in between.
@@ -61,10 +102,15 @@ impl Driver<'_> {
         Ok(())
     }
 
-    pub(super) async fn repair(&mut self, verb: Verb, ids: &[u32]) -> anyhow::Result<()> {
+    pub(super) async fn repair(
+        &mut self,
+        verb: Verb,
+        ids: &[u32],
+        patience: Patience<'_>,
+    ) -> anyhow::Result<()> {
         let brokers = match self {
             Driver::Local(brokers) => brokers,
-            Driver::Deployed(deployment) => return deployment.repair(verb, ids).await,
+            Driver::Deployed(deployment) => return deployment.repair(verb, ids, patience).await,
         };
         for &id in ids {
             if verb == Verb::Reset {
@@ -73,7 +119,7 @@ impl Driver<'_> {
             match verb {
                 Verb::Kill | Verb::Stop | Verb::Reset => brokers.start_process(id)?,
                 Verb::Pause => brokers.signal(id, Signal::CONT)?,
-                Verb::Isolate => brokers.network()?.heal(id),
+                Verb::Isolate | Verb::Cut { .. } | Verb::Mute => brokers.network()?.heal(id),
             }
         }
         Ok(())

@@ -52,6 +52,7 @@ pub(super) async fn read_back(
         // The reads may have failed because of an outage that the benchmark did not cause.
         if testbed.deployment().is_some() {
             testbed.wait_ready().await?;
+            testbed.ensure_no_bystander()?;
         }
         anyhow::Ok(())
     };
@@ -66,22 +67,14 @@ pub(super) async fn read_back(
         }));
         return Err(error);
     }
-    // A broker that does not respond may still be booting, or the client's network may be down.
-    let is_excused = (testbed.deployment())
-        .is_some_and(|it| !(it.has_failed_to_recover() && testbed.observer.all_respond()));
     if history.finals.is_empty() {
         history.finals = read(testbed, history, "what is left of the cluster", None).await;
     }
     (history.unread_replicas).push("the followers, because the scenario was aborted".to_owned());
-    let explains = if is_excused {
-        Explains::FailedReads
-    } else {
-        Explains::Nothing
-    };
-    history
-        .doubts
-        .push(Doubt::new("the scenario was aborted", explains));
-    history.shares.had_time &= !is_excused;
+    // A broker may still be recovering, or the client's network may be down.
+    let doubt = Doubt::new("the scenario was aborted", Explains::FailedReads);
+    history.doubts.push(doubt);
+    history.shares.had_time = false;
     Err(error)
 }
 

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 
+use crate::history::System;
+
 /// Java heap of a Kafka broker.
 const HEAP: &str = "1g";
 /// `log.cleaner.backoff.ms` for scenarios with a compacted topic.
@@ -34,7 +36,7 @@ pub enum Implementation {
         /// The binary of the brokers; `None`: this executable.
         program: Option<PathBuf>,
     },
-    /// Apache Kafka 4 in KRaft mode; every node is broker and controller.
+    /// Apache Kafka in KRaft mode; every node is broker and controller.
     Kafka {
         /// Folder with Kafka's jars.
         libs: PathBuf,
@@ -86,6 +88,13 @@ impl Implementation {
                 let fsync = if *fsync { ", fsync" } else { "" };
                 format!("Kafka {version}{fsync}")
             }
+        }
+    }
+
+    pub(super) fn system(&self) -> System {
+        match self {
+            Implementation::Drave { .. } => System::Drave,
+            Implementation::Kafka { .. } => System::Kafka,
         }
     }
 

@@ -3,23 +3,25 @@
 //!
 //! Each [`Scenario`] injects its faults through a `driver`, and the `observer` confirms them. The
 //! cluster is a [`Deployment`], or consists of new drave or Apache Kafka processes (`brokers`) with
-//! simulated networks, disks and clocks. [`Ageing`] has its own load and checker.
+//! simulated networks, disks and clocks. [`Ageing`] has its own load and checker. [`Periods`]
+//! repeats a scenario on one cluster for a given time.
 //!
 //! The clients record what they write and read: `producers`, `transactions`,
 //! `transformers` (consume-transform-produce), `share_consumers` and `consumers`. `admins` contend
 //! for topics, and `committers` for committed offsets.
 
+mod activity;
 mod admins;
 mod ageing;
 mod brokers;
 mod bulk;
-mod chaos;
 mod clients;
 mod clock;
 mod committers;
 mod consumers;
 mod deployment;
 mod driver;
+mod failure;
 mod final_reads;
 mod flipped_bits;
 mod implementation;
@@ -28,6 +30,7 @@ pub mod memory;
 mod observer;
 mod operation_client;
 mod outcome;
+mod periods;
 mod ports;
 mod producers;
 mod progress;
@@ -39,14 +42,16 @@ mod topics;
 mod transactions;
 mod transformers;
 mod verb;
+mod waiting;
 mod wall_clock;
 
 pub use ageing::Ageing;
-pub use chaos::{Application, Chaos, ChaosOutcome};
 pub use clients::Load;
-pub use deployment::{Deployment, Faults, HealthCheck, Program, shell_word};
+pub use deployment::{Deployment, Faults, HealthCheck, Program, SyncProbe, SyncTotals, shell_word};
+pub use failure::Failure;
 pub use implementation::Implementation;
 pub use outcome::ScenarioOutcome;
+pub use periods::Periods;
 pub use progress::Progress;
 pub use runner::{LocalCluster, Runner};
 pub use scenario::Scenario;

@@ -2,8 +2,11 @@
 //!
 //! It never retries: the result of a second attempt would hide the result of the first.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use crate::history::Client;
 use crate::operation::{Object, Operation, OperationKind, OperationResult};
 use kafka_protocol::ResponseError;
 use kafka_protocol::protocol::Request;
@@ -14,6 +17,7 @@ use tokio::sync::watch;
 use tokio::time::{Interval, MissedTickBehavior, interval, sleep};
 
 use super::clock::Clock;
+use super::producers::Counters;
 use drave_client::{ClientError, Cluster, Connection};
 
 /// Time limit for a response.
@@ -29,6 +33,9 @@ pub(super) struct OperationClient {
     client: u32,
     cluster: Cluster,
     clock: Clock,
+    counters: Arc<Counters>,
+    /// The broker of the latest connection, which gets the next request.
+    connected: i32,
     /// Broker ids, from the first metadata response.
     brokers: Vec<i32>,
     operations: Vec<Operation>,
@@ -43,6 +50,7 @@ impl OperationClient {
         client: u32,
         cluster: Cluster,
         clock: Clock,
+        counters: Arc<Counters>,
         rate: u32,
         stop: watch::Receiver<bool>,
     ) -> OperationClient {
@@ -52,6 +60,8 @@ impl OperationClient {
             client,
             cluster,
             clock,
+            counters,
+            connected: -1,
             brokers: Vec::new(),
             operations: Vec::new(),
             ticks,
@@ -96,7 +106,8 @@ impl OperationClient {
     }
 
     /// Connects to a broker. Returns `None` if it is unreachable.
-    pub(super) async fn broker(&self, id: i32) -> Option<Connection> {
+    pub(super) async fn broker(&mut self, id: i32) -> Option<Connection> {
+        self.connected = id;
         let connected = self.cluster.broker(id).await;
         if connected.is_err() {
             sleep(PAUSE).await;
@@ -120,6 +131,13 @@ impl OperationClient {
         let answer = answer
             .and_then(interpret)
             .unwrap_or_else(|error| result_of_error(&error));
+        let client = Client::Caller(self.client);
+        self.counters
+            .responded(client, 0, self.connected, answered_us);
+        if matches!(asked, OperationKind::CommitOffset(_)) && answer == OperationResult::Done {
+            let last_us = &self.counters.last_offset_commit_us;
+            last_us.fetch_max(answered_us, Ordering::Relaxed);
+        }
         self.operations.push(Operation {
             client: self.client,
             object: object.clone(),

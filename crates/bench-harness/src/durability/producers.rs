@@ -7,7 +7,9 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::history::{Key, Outcome, ProducerKind, Transaction, Transforms, Write};
+use crate::history::{
+    Client, Key, Outcome, ProducerKind, Responder, Responders, Transaction, Transforms, Write,
+};
 use crate::poison::Unpoisoned;
 use crate::record::{self, RecordId};
 use tokio::sync::watch;
@@ -45,6 +47,15 @@ pub(super) struct Counters {
     pub(super) last_shared_us: AtomicU64,
     /// When a share consumer last received records, in microseconds.
     pub(super) last_delivery_us: AtomicU64,
+    /// When a consumer last read a record, in microseconds.
+    pub(super) last_read_us: AtomicU64,
+    /// When a transactional producer last committed, in microseconds.
+    pub(super) last_transaction_us: AtomicU64,
+    /// When a member of the consumer group last committed a transaction, in microseconds.
+    pub(super) last_transform_us: AtomicU64,
+    /// When an OffsetCommit last succeeded, in microseconds.
+    pub(super) last_offset_commit_us: AtomicU64,
+    pub(super) responders: Mutex<Responders>,
     /// Whether a consumer was far behind the readable records, although it kept receiving some.
     pub(super) had_backlog: AtomicBool,
     pub(super) http_requests: Mutex<Requests>,
@@ -59,6 +70,16 @@ impl Counters {
             read_to: (0..partitions).map(|_| AtomicI64::new(0)).collect(),
             ..Counters::default()
         }
+    }
+
+    /// Records that a client has received a response for a partition from this broker.
+    pub(super) fn responded(&self, client: Client, partition: u32, broker: i32, now_us: u64) {
+        self.responders.lock().unpoisoned().record(Responder {
+            client,
+            partition,
+            from_us: now_us,
+            broker,
+        });
     }
 
     pub(super) fn count(&self, partition: usize, records: usize, now_us: u64) {
@@ -202,7 +223,7 @@ async fn run_producer(
         delivery_timeout: DELIVERY_TIMEOUT,
         ..ProducerConfig::default()
     };
-    let report = reporter(task, recorded);
+    let report = reporter(task, kind, recorded);
     let started = Producer::new(task.cluster.clone(), &task.topic, config, report);
     let producer = tokio::select! {
         started = started => match started {
@@ -329,6 +350,7 @@ pub(super) fn send_record(
 /// Records the result of each batch.
 pub(super) fn reporter(
     task: &ProducerTask,
+    kind: ProducerKind,
     recorded: &Arc<Mutex<RecordedWrites>>,
 ) -> impl Fn(BatchReport) + Send + Sync + 'static {
     let (clock, recorded, counters) = (task.clock, recorded.clone(), task.counters.clone());
@@ -337,6 +359,8 @@ pub(super) fn reporter(
         let (partition, records) = (report.partition as usize, report.appended_at.len());
         if report.outcome.is_ok() {
             counters.count(partition, records, now_us);
+            let client = Client::Producer(kind.producer);
+            counters.responded(client, partition as u32, report.broker, now_us);
         }
         let mut recorded = recorded.lock().unpoisoned();
         for n in 0..records {

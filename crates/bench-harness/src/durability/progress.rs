@@ -27,15 +27,24 @@ struct Now {
     scenario: String,
     fault: String,
     counters: Option<Arc<Counters>>,
-    /// When the current wait began, or was last reported.
-    waiting_since: Option<Instant>,
+    /// When a wait was last reported.
+    reminded_at: Option<Instant>,
 }
 
 impl Progress {
     /// Shows progress through this many scenarios.
     pub fn new(scenarios: usize) -> Progress {
         let bar = ProgressBar::new(scenarios as u64);
-        let style = ProgressStyle::with_template("{bar:20} {pos}/{len} {elapsed} {wide_msg}");
+        Progress::with_bar(bar, "{bar:20} {pos}/{len} {elapsed} {wide_msg}")
+    }
+
+    /// Shows the time of a run whose number of scenarios is unknown.
+    pub fn timed() -> Progress {
+        Progress::with_bar(ProgressBar::no_length(), "{elapsed_precise} {wide_msg}")
+    }
+
+    fn with_bar(bar: ProgressBar, template: &str) -> Progress {
+        let style = ProgressStyle::with_template(template);
         bar.set_style(style.expect("the progress template is valid"));
         Progress {
             bar,
@@ -63,26 +72,27 @@ impl Progress {
             ..Now::default()
         };
         if self.bar.is_hidden() {
-            let (done, all) = (self.bar.position(), self.bar.length().unwrap_or(0));
-            self.print(&format!("[{}/{all}] {name}", done + 1));
+            match self.bar.length() {
+                Some(all) => self.print(&format!("[{}/{all}] {name}", self.bar.position() + 1)),
+                None => self.print(&format!("[{} s] {name}", self.bar.elapsed().as_secs())),
+            }
         }
     }
 
     /// Shows the current fault; an empty name means no fault.
     pub(super) fn fault(&self, name: &str) {
-        let mut now = self.now.lock().unpoisoned();
-        (now.fault, now.waiting_since) = (name.to_owned(), None);
+        self.now.lock().unpoisoned().fault = name.to_owned();
         if self.bar.is_hidden() && !name.is_empty() {
             self.print(&format!("  {name}"));
         }
     }
 
-    /// Prints the reason for a long wait at intervals.
-    pub(super) fn waiting(&self, reason: &str) {
-        let since = &mut self.now.lock().unpoisoned().waiting_since;
-        if since.get_or_insert_with(Instant::now).elapsed() > REMINDER {
-            *since = None;
-            self.print(&format!("  waiting for a healthy cluster: {reason}"));
+    /// Prints the reason for a wait at intervals, once the wait is long.
+    pub(super) fn waiting(&self, reason: &str, waited: Duration) {
+        let reminded_at = &mut self.now.lock().unpoisoned().reminded_at;
+        if waited > REMINDER && reminded_at.is_none_or(|it| it.elapsed() > REMINDER) {
+            *reminded_at = Some(Instant::now());
+            self.print(&format!("  waiting for {} s: {reason}", waited.as_secs()));
         }
     }
 

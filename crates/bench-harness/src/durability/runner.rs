@@ -9,26 +9,27 @@ use drave_client::{Cluster, ProducerConfig};
 use futures_util::future::LocalBoxFuture;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::ageing::Ageing;
 use super::brokers::{BROKERS, Brokers, FaultInjection};
 use super::clients::{Clients, Load};
 use super::clock::Clock;
-use super::deployment::{Deployment, Faults, Stalled};
+use super::deployment::{Deployment, Stalled};
 use super::driver::Driver;
 use super::implementation::Implementation;
 use super::job_queue::JobQueue;
 use super::outcome::ScenarioOutcome;
 use super::producers::Counters;
 use super::progress::Progress;
-use super::scenario::Scenario;
+use super::scenario::{Scenario, cleaner};
 use super::share_consumers::ShareGroup;
 use super::testbed::Testbed;
-use super::topics::create_topic;
-use super::{admins, committers, final_reads, memory};
+use super::topics::{create_topic, durability_settings};
+use super::waiting::Patience;
+use super::{activity, admins, committers, final_reads, memory};
 use crate::disk::{NamesPolicy, Options, Torn};
-use crate::history::{Bound, History};
+use crate::history::{Bound, History, System};
 use crate::load::{self, ProduceLoad};
 use crate::poison::Unpoisoned;
 
@@ -47,6 +48,24 @@ pub struct Runner {
     pub seed: u64,
     /// A longer time without acknowledgements in a partition is a violation, except in `ageing`.
     pub outage_max: Option<Duration>,
+    /// How long the cluster may take to recover from a fault. The scenario is then aborted.
+    pub recovery_timeout: Duration,
+}
+
+/// One run of a scenario, with its own topic and history.
+pub(super) struct Attempt {
+    pub(super) scenario: Scenario,
+    pub(super) name: String,
+    pub(super) seed: u64,
+    pub(super) repetition: Repetition,
+}
+
+/// How often a scenario injects its faults.
+#[derive(Clone, Copy)]
+pub(super) enum Repetition {
+    Rounds(u32),
+    /// Rounds begin until this time has passed.
+    Time(Duration),
 }
 
 /// The cluster that is started on this machine for each scenario.
@@ -71,21 +90,14 @@ impl Runner {
         progress: &'a Progress,
     ) -> LocalBoxFuture<'a, anyhow::Result<ScenarioOutcome>> {
         Box::pin(async move {
-            let folder = folder.join(scenario.name());
-            let seed = self.seed ^ scenario as u64;
-            let (torn, names) = (local.torn, local.names);
-            let mut fault_injection = scenario.fault_injection(Options { seed, torn, names });
             if scenario == Scenario::Ageing {
-                return (self.run_ageing(local, fault_injection, seed, &folder, progress)).await;
+                return self.run_ageing(local, folder, progress).await;
             }
-            fault_injection.cleaning = self.load_of(scenario).compacted;
-            // The records of HTTP producers have no keys.
-            fault_injection.rest &= !fault_injection.cleaning;
-            let mut brokers =
-                Brokers::start(&local.implementation, &folder, fault_injection).await?;
+            let mut brokers = self.start_brokers(scenario, local, folder).await?;
             let cluster = Cluster::new(&brokers.bootstrap(), "drave-bench");
             let driver = Driver::Local(&mut brokers);
-            self.run(scenario, driver, cluster, TOPIC, progress).await
+            let attempt = self.attempt(scenario);
+            self.run(&attempt, driver, &cluster, TOPIC, progress).await
         })
     }
 
@@ -98,22 +110,81 @@ impl Runner {
         progress: &'a Progress,
     ) -> LocalBoxFuture<'a, anyhow::Result<ScenarioOutcome>> {
         Box::pin(async move {
-            let (cluster, topic) = (
-                deployment.cluster.with_own_connections(),
-                deployment.new_topic(),
-            );
-            let driver = Driver::Deployed(deployment);
-            let outcome = self
-                .run(scenario, driver, cluster, &topic, progress)
-                .await?;
-            if outcome.broken_off.is_none() {
-                // This frees the space early. The cleanup reports a failure.
-                admins::remove(&deployment.cluster.with_own_connections(), &topic)
-                    .await
-                    .ok();
-            }
-            Ok(outcome)
+            let attempt = self.attempt(scenario);
+            self.run_on(deployment, &attempt, progress).await
         })
+    }
+
+    pub(super) async fn run_on(
+        &self,
+        deployment: &Deployment,
+        attempt: &Attempt,
+        progress: &Progress,
+    ) -> anyhow::Result<ScenarioOutcome> {
+        let cluster = deployment.cluster.with_own_connections();
+        let topic = deployment.new_topic();
+        let driver = Driver::Deployed(deployment);
+        let outcome = self
+            .run(attempt, driver, &cluster, &topic, progress)
+            .await?;
+        if outcome.broken_off.is_none() {
+            // This frees the space early. The cleanup reports a failure.
+            admins::remove(&cluster.with_own_connections(), &topic)
+                .await
+                .ok();
+        }
+        Ok(outcome)
+    }
+
+    fn attempt(&self, scenario: Scenario) -> Attempt {
+        Attempt {
+            scenario,
+            name: scenario.name(),
+            seed: self.seed_of(scenario),
+            repetition: Repetition::Rounds(self.rounds),
+        }
+    }
+
+    fn seed_of(&self, scenario: Scenario) -> u64 {
+        self.seed ^ scenario as u64
+    }
+
+    fn patience<'a>(&self, progress: &'a Progress) -> Patience<'a> {
+        Patience {
+            limit: self.recovery_timeout,
+            progress,
+        }
+    }
+
+    fn fault_injection(&self, scenario: Scenario, local: &LocalCluster) -> FaultInjection {
+        scenario.fault_injection(Options {
+            seed: self.seed_of(scenario),
+            torn: local.torn,
+            names: local.names,
+        })
+    }
+
+    /// Starts and warms up the brokers for a scenario, below `folder`.
+    pub(super) async fn start_brokers(
+        &self,
+        scenario: Scenario,
+        local: &LocalCluster,
+        folder: &Path,
+    ) -> anyhow::Result<Brokers> {
+        let mut fault_injection = self.fault_injection(scenario, local);
+        fault_injection.cleaning = self.load_of(scenario).compacted;
+        if fault_injection.cleaning {
+            // The records of HTTP producers have no keys.
+            fault_injection.rest = false;
+            // With clock jumps, the checker could not require that tombstones are retained.
+            fault_injection.clocks &= scenario != Scenario::Overlap;
+        }
+        let folder = folder.join(scenario.name());
+        let brokers = Brokers::start(&local.implementation, &folder, fault_injection).await?;
+        let cluster = Cluster::new(&brokers.bootstrap(), "drave-bench");
+        self.warm_up(&cluster, local.implementation.warm_up())
+            .await?;
+        Ok(brokers)
     }
 
     fn load_of(&self, scenario: Scenario) -> Load {
@@ -132,52 +203,43 @@ impl Runner {
         }
     }
 
-    async fn run(
+    pub(super) async fn run(
         &self,
-        scenario: Scenario,
+        attempt: &Attempt,
         mut driver: Driver<'_>,
-        admin: Cluster,
+        admin: &Cluster,
         topic: &str,
         progress: &Progress,
     ) -> anyhow::Result<ScenarioOutcome> {
-        let (seed, load) = (self.seed ^ scenario as u64, self.load_of(scenario));
+        let Attempt { scenario, seed, .. } = *attempt;
+        let system = driver.system();
+        let load = self.load_of(scenario);
         let counters = Arc::new(Counters::new(load.partitions));
-        progress.scenario(&scenario.name(), &counters);
+        progress.scenario(&attempt.name, &counters);
         let cluster = || admin.with_own_connections();
-        let brokers = driver.addresses().len();
-        let replicas = scenario.replicas().min(brokers as u32);
-        let mut configs = load.topic_configs().to_vec();
-        if replicas < BROKERS {
-            configs.push(("min.insync.replicas", "1"));
-        }
-        if load.compacted {
-            // The cleaner of a deployed Kafka runs rarely, and each segment is an open file.
-            configs.push((
-                "segment.ms",
-                if driver.local().is_ok() {
-                    "100"
-                } else {
-                    "2000"
-                },
-            ));
-        }
-        create_topic(&admin, topic, load.partitions, replicas, &configs).await?;
-        let (load, note) = load.prepare(topic, &cluster()).await?;
+        let settings = create_scenario_topic(scenario, &load, &driver, admin, topic).await?;
+        let (mut load, note) = load.prepare(topic, &cluster()).await?;
         let mut notes: Vec<String> = note.into_iter().collect();
         if load.rate != self.load.rate {
             notes.push(format!("the load was reduced to {} records/s", load.rate));
         }
         let share_group =
             ShareGroup::prepare(&cluster(), topic, load.share_consumers, &mut notes).await?;
+        load.share_consumers = share_group.members;
         committers::prepare(&cluster(), topic).await?;
-        let (mut is_local_drave, mut rest_addresses) = (false, Vec::new());
+        let mut history = load.history();
+        history.system = system;
+        let mut rest_addresses = Vec::new();
         if let Ok(local) = driver.local() {
-            self.warm_up(&cluster(), local.implementation.warm_up())
-                .await?;
             local.sync_disks()?;
-            is_local_drave = matches!(local.implementation, Implementation::Drave { .. });
             rest_addresses = local.rest_addresses();
+            if let Some(compaction) = &mut history.compaction
+                && local.has_clocks()
+            {
+                compaction.delete_retention_ms = 0;
+            }
         }
+        let is_local_drave = system == System::Drave && driver.local().is_ok();
         let job_queue = match scenario {
             Scenario::JobQueue if is_local_drave => Some(JobQueue::start(&cluster(), seed).await?),
             Scenario::JobQueue => {
@@ -187,7 +249,8 @@ impl Runner {
             _ => None,
         };
         // In a deployed cluster, the admin clients' short-lived topics would raise alerts.
-        let has_admins = driver.local().is_ok();
+        let deployment = driver.deployment();
+        let has_admins = deployment.is_none();
         let clock = Clock::start();
         let mut clients = Clients::start(
             &load,
@@ -200,15 +263,20 @@ impl Runner {
         );
         clients.start_http(&load, &rest_addresses, clock);
         let rng = StdRng::seed_from_u64(seed);
-        let mut testbed = Testbed::new(driver, cluster(), topic, clock, rng, progress, &counters);
+        let patience = self.patience(progress);
+        let mut testbed = Testbed::new(driver, cluster(), topic, clock, rng, patience, &counters);
         testbed.notes = notes;
-        let mut history = load.history();
-        let completed = self
-            .inject(scenario, &mut testbed, &clients, &mut history)
+        let mut sync_times = None;
+        let work = async {
+            sync_times = settle(&testbed, &load).await;
+            inject(attempt, &mut testbed, &load).await
+        };
+        let completed = self.unless_aborted(deployment, &counters, work).await;
+        clients.stop_producing();
+        self.end_faults(&mut testbed, &mut history, &completed)
             .await;
         progress.fault("waiting for the consumers");
-        let mut stopped =
-            (clients.stop(clock, completed.is_ok(), &mut history, &mut testbed.notes)).await;
+        let mut stopped = clients.stop(clock, completed.is_ok(), &mut history).await;
         if let Some(job_queue) = job_queue {
             stopped = stopped.and(job_queue.stop().await.map(|it| history.queues.push(it)));
         }
@@ -219,7 +287,8 @@ impl Runner {
                 ..ScenarioOutcome::default()
             });
         }
-        history.shares.has_approximate_counts = !is_local_drave;
+        history.shares.has_approximate_counts = system != System::Drave;
+        history.responders = std::mem::take(&mut counters.responders.lock().unpoisoned().changes);
         progress.fault("reading all records back");
         let mut read =
             final_reads::read_back(&mut testbed, &mut history, completed, is_local_drave).await;
@@ -234,44 +303,44 @@ impl Runner {
         }
         testbed.note_flipped_bits()?;
         progress.fault("");
+        testbed.failures.extend(scenario.failure());
         Ok(ScenarioOutcome {
             history,
             verdict: None,
+            failures: testbed.failures,
+            settings,
+            sync_times,
             notes: testbed.notes,
             broken_off: read.err().map(|error| format!("{error:#}")),
         })
     }
 
-    /// Injects the faults, adds them to the history, and stops the producers. A deployed cluster
-    /// is repaired at once if the scenario ends early.
-    async fn inject(
+    /// Ends the work early if a deployed cluster must be left alone.
+    async fn unless_aborted(
         &self,
-        scenario: Scenario,
-        testbed: &mut Testbed<'_>,
-        clients: &Clients,
-        history: &mut History,
+        deployment: Option<&Deployment>,
+        counters: &Counters,
+        work: impl Future<Output = anyhow::Result<()>>,
     ) -> anyhow::Result<()> {
-        let (deployment, counters) = (testbed.deployment(), testbed.counters);
         let aborted = async { Some(deployment?.aborted(counters, self.load.value_bytes).await) };
-        let faults = async {
-            sleep(TIME_WITHOUT_FAULTS).await;
-            scenario.run(testbed, self.rounds).await?;
-            sleep(TIME_WITHOUT_FAULTS).await;
-            let is_by_hand = deployment.is_some_and(|it| matches!(it.faults, Faults::ByHand));
-            if scenario != Scenario::Given || !is_by_hand {
-                testbed.ensure_no_bystander()?;
-            }
-            Ok(())
-        };
-        let completed = tokio::select! {
+        tokio::select! {
             biased;
             Some(error) = aborted => Err(error),
-            completed = faults => completed,
-        };
-        clients.stop_producing();
+            completed = work => completed,
+        }
+    }
+
+    /// Adds the faults to the history, once the producers are stopped. A deployed cluster is
+    /// repaired at once if the scenario has ended early.
+    async fn end_faults(
+        &self,
+        testbed: &mut Testbed<'_>,
+        history: &mut History,
+        completed: &anyhow::Result<()>,
+    ) {
         history.stopped_us = testbed.clock.now_us();
         testbed.close_fault();
-        if let Some(deployment) = deployment {
+        if let Some(deployment) = testbed.deployment() {
             deployment.open_faults.repair_all().await;
         }
         history.faults = std::mem::take(&mut testbed.faults);
@@ -279,30 +348,24 @@ impl Runner {
         history.rollback = testbed.rollback;
         history.bounds = std::mem::take(&mut testbed.bounds);
         let has_stalled = completed.as_ref().is_err_and(|it| it.is::<Stalled>());
-        let outage_max = self.outage_max.filter(|_| !has_stalled);
-        // The clients connect during the first seconds.
-        history
-            .bounds
-            .extend(outage_max.map(|limit| Bound::Writable {
+        if let Some(limit) = self.outage_max
+            && !has_stalled
+        {
+            // The clients connect during the first seconds.
+            history.bounds.push(Bound::MaxOutage {
                 during_us: TIME_WITHOUT_FAULTS.as_micros() as u64..history.stopped_us,
                 limit_us: limit.as_micros() as u64,
-            }));
-        if let Some(compaction) = &mut history.compaction
-            && scenario.fault_injection(Options::default()).clocks
-        {
-            compaction.delete_retention_ms = 0;
+            });
         }
-        completed
     }
 
     async fn run_ageing(
         &self,
         local: &LocalCluster,
-        mut fault_injection: FaultInjection,
-        seed: u64,
         folder: &Path,
         progress: &Progress,
     ) -> anyhow::Result<ScenarioOutcome> {
+        let mut fault_injection = self.fault_injection(Scenario::Ageing, local);
         fault_injection.cleaning = true;
         let mut ageing = local.ageing;
         // Kafka needs a plugin for remote storage.
@@ -310,8 +373,12 @@ impl Runner {
         fault_injection.remote_storage = ageing.remote_storage;
         fault_injection.disk_bytes = Some(ageing.disk_bytes);
         fault_injection.without_holes = self.seed.is_multiple_of(3).then_some(BROKERS);
-        let mut brokers = Brokers::start(&local.implementation, folder, fault_injection).await?;
-        let mut aged = ageing.run(&mut brokers, seed, progress).await?;
+        let folder = folder.join(Scenario::Ageing.name());
+        let mut brokers = Brokers::start(&local.implementation, &folder, fault_injection).await?;
+        let seed = self.seed_of(Scenario::Ageing);
+        let mut aged = ageing
+            .run(&mut brokers, seed, self.patience(progress))
+            .await?;
         let note = |id| format!("the disk of broker {id} does not support hole punching");
         aged.notes.extend(fault_injection.without_holes.map(note));
         Ok(aged)
@@ -337,4 +404,74 @@ impl Runner {
         let warmed = load::produce(cluster, &load, &mut |_| {}).await;
         warmed.map(|_| ()).context("the warm-up failed")
     }
+}
+
+/// Creates the topic. Returns its settings, unless the scenario changes its replicas.
+async fn create_scenario_topic(
+    scenario: Scenario,
+    load: &Load,
+    driver: &Driver<'_>,
+    admin: &Cluster,
+    topic: &str,
+) -> anyhow::Result<Option<String>> {
+    let replicas = scenario.replicas().min(driver.addresses().len() as u32);
+    let mut configs = load.topic_configs().to_vec();
+    if replicas < BROKERS {
+        configs.push(("min.insync.replicas", "1"));
+    }
+    if load.compacted {
+        // The cleaner of a deployed Kafka runs rarely, and each segment is an open file.
+        let segment_ms = driver.deployment().map_or("100", |_| "2000");
+        configs.push(("segment.ms", segment_ms));
+    }
+    create_topic(admin, topic, load.partitions, replicas, &configs).await?;
+    if scenario.replicas() < BROKERS {
+        return Ok(None);
+    }
+    let settings = match durability_settings(admin, topic, driver.system()).await {
+        Ok(settings) => settings.join(", "),
+        Err(error) => format!("unknown configs ({error})"),
+    };
+    Ok(Some(format!("replication factor {replicas}, {settings}")))
+}
+
+/// Runs the load before the first fault. Returns the sync times of a deployed cluster.
+async fn settle(testbed: &Testbed<'_>, load: &Load) -> Option<String> {
+    let calm = async {
+        sleep(TIME_WITHOUT_FAULTS).await;
+        if load.compacted {
+            cleaner::wait_for_compaction(testbed).await;
+        }
+    };
+    match testbed.deployment() {
+        Some(deployment) => deployment.measure_syncs(calm).await,
+        None => {
+            calm.await;
+            None
+        }
+    }
+}
+
+/// Injects and repairs the faults, and waits until all clients work again.
+async fn inject(attempt: &Attempt, testbed: &mut Testbed<'_>, load: &Load) -> anyhow::Result<()> {
+    let scenario = attempt.scenario;
+    let (rounds, time) = match attempt.repetition {
+        Repetition::Rounds(rounds) => (rounds, Duration::ZERO),
+        Repetition::Time(time) => (1, time),
+    };
+    let until = Instant::now() + time;
+    loop {
+        scenario.run(testbed, rounds).await?;
+        if Instant::now() >= until {
+            break;
+        }
+    }
+    let recovered_us = testbed.faults.last().map_or(0, |it| it.until_us);
+    sleep(TIME_WITHOUT_FAULTS).await;
+    let progress = testbed.patience.progress;
+    let idle = activity::wait_for_clients(load, testbed.counters, recovered_us, progress).await;
+    testbed.doubts.extend(idle);
+    let unobserved = scenario.doubt(testbed);
+    testbed.doubts.extend(unobserved);
+    testbed.ensure_no_bystander()
 }

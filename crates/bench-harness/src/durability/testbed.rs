@@ -1,7 +1,7 @@
 //! The interface between a scenario and the cluster under test: the brokers, the faults so far, and
 //! methods to inject new faults.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -17,18 +17,16 @@ use super::brokers::Brokers;
 use super::clock::Clock;
 use super::deployment::Deployment;
 use super::driver::Driver;
-use super::observer::Observer;
+use super::failure::Failure;
+use super::observer::{Observer, Targets};
 use super::producers::Counters;
-use super::progress::Progress;
 use super::verb::Verb;
+use super::waiting::Patience;
 use drave_client::Cluster;
 
-/// Time limit for the replicas to catch up after a fault.
-const SYNC_TIMEOUT: Duration = Duration::from_secs(180);
-/// Time limit for the election of a leader.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
-/// Time limit for the effect of a fault. Kafka removes a replica from the ISR within 45 s.
-const EFFECT_TIMEOUT: Duration = Duration::from_secs(45);
+/// Time limit for the effect of a fault. Kafka removes a replica from the ISR within 45 s. Drivers
+/// end a fault by themselves after 120 s.
+const EFFECT_TIMEOUT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// A cluster under load, in which a scenario injects faults.
@@ -41,13 +39,15 @@ pub(super) struct Testbed<'a> {
     pub(super) clock: Clock,
     /// Chooses brokers and pauses.
     pub(super) rng: StdRng,
-    pub(super) progress: &'a Progress,
+    pub(super) patience: Patience<'a>,
     pub(super) counters: &'a Counters,
     pub(super) faults: Vec<Fault>,
+    /// The kinds of failure that a random schedule has injected.
+    pub(super) failures: BTreeSet<Failure>,
     /// Whether the last fault has not ended.
     is_in_fault: bool,
-    /// The brokers that the driver's last fault is meant to hit.
-    pub(super) targets: Vec<u32>,
+    /// The brokers that the driver's last fault is meant to affect.
+    pub(super) targets: Targets,
     pub(super) doubts: Vec<Doubt>,
     /// Availability that the checker will require.
     pub(super) bounds: Vec<Bound>,
@@ -76,7 +76,7 @@ impl<'a> Testbed<'a> {
         topic: &'a str,
         clock: Clock,
         rng: StdRng,
-        progress: &'a Progress,
+        patience: Patience<'a>,
         counters: &'a Counters,
     ) -> Testbed<'a> {
         Testbed {
@@ -86,11 +86,12 @@ impl<'a> Testbed<'a> {
             topic,
             clock,
             rng,
-            progress,
+            patience,
             counters,
             faults: Vec::new(),
+            failures: BTreeSet::new(),
             is_in_fault: false,
-            targets: Vec::new(),
+            targets: Targets::default(),
             doubts: Vec::new(),
             bounds: Vec::new(),
             notes: Vec::new(),
@@ -105,18 +106,33 @@ impl<'a> Testbed<'a> {
     }
 
     pub(super) fn deployment(&self) -> Option<&'a Deployment> {
-        match self.driver {
-            Driver::Local(_) => None,
-            Driver::Deployed(deployment) => Some(deployment),
-        }
+        self.driver.deployment()
     }
 
     /// Waits until all local brokers run, or until the whole deployed cluster is healthy.
     pub(super) async fn wait_ready(&mut self) -> anyhow::Result<()> {
-        match &mut self.driver {
-            Driver::Local(brokers) => brokers.wait_ready().await,
-            Driver::Deployed(it) => it.wait_healthy(SYNC_TIMEOUT, self.progress).await,
+        let brokers = match &mut self.driver {
+            Driver::Local(brokers) => brokers,
+            Driver::Deployed(deployment) => return deployment.wait_healthy(self.patience).await,
+        };
+        let wait = self.patience.begin(PAUSE);
+        while let Some(unready) = brokers.unready().await? {
+            wait.pause(&unready).await?;
         }
+        Ok(())
+    }
+
+    /// Waits for a new response of each of these brokers to the observer. An older poll could still
+    /// fail because of a fault that has ended.
+    pub(super) async fn wait_responding(&self, ids: &[u32]) -> anyhow::Result<()> {
+        let since = Instant::now();
+        let wait = self.patience.begin(PAUSE);
+        for &id in ids {
+            while !self.observer.has_responded(id, since) {
+                wait.pause(&format!("broker {id} does not respond")).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Waits until the cluster can tolerate a fault, and the observer would notice it.
@@ -124,14 +140,18 @@ impl<'a> Testbed<'a> {
         if let Some(deployment) = self.deployment() {
             deployment.ensure_alone().await?;
         }
-        let deadline = Instant::now() + SYNC_TIMEOUT;
-        self.wait_ready().await?;
-        while !self.observer.all_respond() {
-            ensure!(Instant::now() < deadline, "a broker does not respond");
-            sleep(5 * PAUSE).await;
+        let wait = self.patience.begin(5 * PAUSE);
+        loop {
             self.wait_ready().await?;
+            match self
+                .ids()
+                .into_iter()
+                .find(|id| !self.observer.responds(*id))
+            {
+                Some(id) => wait.pause(&format!("broker {id} does not respond")).await?,
+                None => return Ok(()),
+            }
         }
-        Ok(())
     }
 
     /// Begins a fault of these brokers, once that is safe.
@@ -144,44 +164,65 @@ impl<'a> Testbed<'a> {
         self.wait_until_safe().await?;
         self.ensure_no_bystander()?;
         self.begin_fault(name);
-        self.targets = ids.to_vec();
+        match verb {
+            Verb::Cut { peer } => self.targets.disconnected = [ids, &[peer]].concat(),
+            _ => self.targets.hit = ids.to_vec(),
+        }
         self.driver.inject(verb, ids, &mut self.notes).await
     }
 
     /// A platform restarts a broker that has crashed, which would hide the crash.
     pub(super) fn ensure_no_bystander(&self) -> anyhow::Result<()> {
-        let failure = self.observer.other_failure(&self.targets);
-        match self.deployment().and(failure) {
-            Some(failure) => bail!("{failure} without a fault of its own"),
-            None => Ok(()),
+        if self.deployment().is_some()
+            && let Some(failure) = self.observer.other_failure(&self.targets)
+        {
+            bail!("{failure} without a fault of its own");
         }
+        Ok(())
     }
 
-    /// Waits until the fault has had an effect on each of these brokers.
+    /// Waits until the fault has had an effect on each of these brokers, and on all at once.
     pub(super) async fn confirm(&self, verb: Verb, ids: &[u32]) -> anyhow::Result<()> {
-        let observer = &self.observer;
+        let [name, _] = verb.names();
         for &id in ids {
-            let is_hit = || match verb {
-                Verb::Isolate => observer.is_isolated(id),
-                _ => observer.was_lost(id),
-            };
             // The driver may have hit another broker.
-            let is_missed = || self.ensure_no_bystander().is_err();
-            holds_within(EFFECT_TIMEOUT, || is_hit() || is_missed()).await;
+            let is_decided = || self.has_effect(verb, id) || self.ensure_no_bystander().is_err();
+            holds_within(EFFECT_TIMEOUT, is_decided).await;
             ensure!(
-                is_hit(),
-                "`{}` had no observed effect on broker {id}",
-                verb.names()[0]
+                self.has_effect(verb, id),
+                "`{name}` had no observed effect on broker {id}"
+            );
+        }
+        if ids.len() > 1 {
+            let observer = &self.observer;
+            let has_returned = || ids.iter().any(|id| observer.responds(*id));
+            let is_decided = || observer.were_down_together(ids) || has_returned();
+            holds_within(EFFECT_TIMEOUT, is_decided).await;
+            ensure!(
+                observer.were_down_together(ids),
+                "`{name}` did not stop all its brokers at once: one returned before the last was down"
             );
         }
         Ok(())
+    }
+
+    fn has_effect(&self, verb: Verb, id: u32) -> bool {
+        match verb {
+            Verb::Kill | Verb::Stop | Verb::Pause | Verb::Reset => self.observer.was_lost(id),
+            Verb::Isolate | Verb::Mute => self.observer.is_isolated(id),
+            // The simulated network needs no evidence, so it can also cut two followers apart.
+            Verb::Cut { peer } => {
+                let victims = self.observer.victims();
+                self.deployment().is_none() || victims.contains(&id) || victims.contains(&peer)
+            }
+        }
     }
 
     /// Repairs the fault of [`Testbed::inject`] once it has had an effect, and ends it.
     pub(super) async fn repair(&mut self, verb: Verb, ids: &[u32]) -> anyhow::Result<()> {
         self.confirm(verb, ids).await?;
         self.observer.mark_injected();
-        self.driver.repair(verb, ids).await?;
+        self.driver.repair(verb, ids, self.patience).await?;
         self.recover().await?;
         self.pause(500, 1_500).await;
         Ok(())
@@ -190,13 +231,13 @@ impl<'a> Testbed<'a> {
     /// Records the beginning of a fault, which lasts until [`Testbed::end_fault`].
     pub(super) fn begin_fault(&mut self, name: String) {
         self.observer.reset();
-        self.targets.clear();
+        self.targets = Targets::default();
         self.record_fault(name, self.clock.now_us());
     }
 
     /// Records a fault that began earlier.
     pub(super) fn record_fault(&mut self, name: String, from_us: u64) {
-        self.progress.fault(&name);
+        self.patience.progress.fault(&name);
         self.is_in_fault = true;
         self.faults.push(Fault {
             name,
@@ -219,7 +260,7 @@ impl<'a> Testbed<'a> {
             self.faults.last_mut(),
         ) {
             fault.until_us = self.clock.now_us();
-            self.observer.describe(fault, &self.targets);
+            self.observer.describe(fault, &self.targets.all());
         }
     }
 
@@ -227,14 +268,17 @@ impl<'a> Testbed<'a> {
     pub(super) async fn end_fault(&mut self) -> anyhow::Result<()> {
         self.wait_in_sync().await?;
         self.close_fault();
-        (self.targets.drain(..)).for_each(|id| self.observer.forget(id));
-        self.progress.fault("");
+        for id in std::mem::take(&mut self.targets).all() {
+            self.observer.forget(id);
+        }
+        self.patience.progress.fault("");
         Ok(())
     }
 
     /// Like [`Testbed::end_fault`], after [`Testbed::wait_ready`].
     pub(super) async fn recover(&mut self) -> anyhow::Result<()> {
         self.wait_ready().await?;
+        self.wait_responding(&self.targets.hit).await?;
         self.end_fault().await
     }
 
@@ -252,17 +296,16 @@ impl<'a> Testbed<'a> {
     async fn leader_of(&self, choose: fn(&[i32]) -> Option<&i32>) -> anyhow::Result<u32> {
         // Leaderships move while the next fault waits for a healthy cluster.
         if let Some(deployment) = self.deployment().filter(|_| !self.is_in_fault) {
-            deployment.wait_healthy(SYNC_TIMEOUT, self.progress).await?;
+            deployment.wait_healthy(self.patience).await?;
         }
-        let deadline = Instant::now() + LEADER_TIMEOUT;
+        let wait = self.patience.begin(PAUSE);
         loop {
             if let Ok(leaders) = self.cluster.leaders(self.topic, false).await
                 && let Some(leader) = choose(&leaders).filter(|leader| **leader >= 0)
             {
                 return Ok(*leader as u32);
             }
-            ensure!(Instant::now() < deadline, "a partition has no leader");
-            sleep(PAUSE).await;
+            wait.pause("a partition has no leader").await?;
         }
     }
 
@@ -293,15 +336,14 @@ impl<'a> Testbed<'a> {
 
     /// Returns the controller; waits for one if necessary.
     pub(super) async fn controller(&self) -> anyhow::Result<u32> {
-        let deadline = Instant::now() + LEADER_TIMEOUT;
+        let wait = self.patience.begin(PAUSE);
         loop {
             if let Ok(metadata) = self.cluster.metadata(None, false).await
                 && let Ok(controller) = u32::try_from(metadata.controller_id.0)
             {
                 return Ok(controller);
             }
-            ensure!(Instant::now() < deadline, "there is no controller");
-            sleep(PAUSE).await;
+            wait.pause("there is no controller").await?;
         }
     }
 
@@ -316,9 +358,13 @@ impl<'a> Testbed<'a> {
             .context("the cluster has no other broker")
     }
 
+    fn ids(&self) -> Vec<u32> {
+        self.driver.addresses().iter().map(|it| it.0).collect()
+    }
+
     /// All brokers in random order.
     pub(super) fn shuffled(&mut self) -> Vec<u32> {
-        let mut all = Vec::from_iter(self.driver.addresses().iter().map(|it| it.0));
+        let mut all = self.ids();
         all.shuffle(&mut self.rng);
         all
     }
@@ -329,9 +375,35 @@ impl<'a> Testbed<'a> {
         sleep(Duration::from_millis(pause)).await;
     }
 
-    /// Waits until every partition has a leader and all replicas are in sync.
-    pub(super) async fn wait_in_sync(&self) -> anyhow::Result<()> {
-        wait_in_sync(&self.cluster, self.topic).await
+    /// Waits until all partitions of the scenario's topic and of the internal topics have a leader
+    /// and a full ISR.
+    pub(super) async fn wait_in_sync(&mut self) -> anyhow::Result<()> {
+        let topic = self.topic;
+        self.wait_topics_in_sync(|name| name == topic).await
+    }
+
+    /// Like [`Testbed::wait_in_sync`], for all topics whose names `is_wanted` accepts.
+    pub(super) async fn wait_topics_in_sync(
+        &mut self,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> anyhow::Result<()> {
+        let wait = self.patience.begin(PAUSE);
+        loop {
+            let behind = match self.cluster.metadata(None, false).await {
+                Ok(metadata) => {
+                    let mut topics = metadata.topics.iter();
+                    topics.find_map(|topic| first_behind(topic, &is_wanted))
+                }
+                Err(error) => Some(error.to_string()),
+            };
+            let Some(behind) = behind else {
+                return Ok(());
+            };
+            if let Driver::Local(brokers) = &mut self.driver {
+                brokers.ensure_none_exited()?;
+            }
+            wait.pause(&behind).await?;
+        }
     }
 }
 
@@ -344,39 +416,13 @@ pub(super) async fn holds_within(limit: Duration, condition: impl Fn() -> bool) 
     condition()
 }
 
-/// Waits until all partitions of `topic` and the internal topics have a leader and a full ISR.
-pub(super) async fn wait_in_sync(cluster: &Cluster, topic: &str) -> anyhow::Result<()> {
-    wait_topics_in_sync(cluster, |name| name == topic).await
-}
-
-/// Waits until all topics whose names `is_wanted` accepts have leaders and are in sync.
-pub(super) async fn wait_topics_in_sync(
-    cluster: &Cluster,
-    is_wanted: impl Fn(&str) -> bool,
-) -> anyhow::Result<()> {
-    let deadline = Instant::now() + SYNC_TIMEOUT;
-    let first_behind = |topic: &MetadataResponseTopic| {
-        let name = topic.name.as_ref()?.as_str();
-        let behind = topic.partitions.iter().find(|partition| {
-            *partition.leader_id < 0 || partition.isr_nodes.len() < partition.replica_nodes.len()
-        })?;
-        let in_sync: Vec<i32> = behind.isr_nodes.iter().map(|id| id.0).collect();
-        (topic.is_internal || is_wanted(name))
-            .then(|| format!("{name}-{} has the ISR {in_sync:?}", behind.partition_index))
-    };
-    loop {
-        let behind = match cluster.metadata(None, false).await {
-            Ok(metadata) => metadata.topics.iter().find_map(first_behind),
-            Err(error) => Some(error.to_string()),
-        };
-        let Some(behind) = behind else {
-            return Ok(());
-        };
-        ensure!(
-            Instant::now() < deadline,
-            "replicas are not in sync after {} s: {behind}",
-            SYNC_TIMEOUT.as_secs()
-        );
-        sleep(PAUSE).await;
-    }
+/// Describes the first partition of an internal or wanted topic that is not fully replicated.
+fn first_behind(topic: &MetadataResponseTopic, is_wanted: impl Fn(&str) -> bool) -> Option<String> {
+    let name = topic.name.as_ref()?.as_str();
+    let behind = topic.partitions.iter().find(|partition| {
+        *partition.leader_id < 0 || partition.isr_nodes.len() < partition.replica_nodes.len()
+    })?;
+    let in_sync: Vec<i32> = behind.isr_nodes.iter().map(|id| id.0).collect();
+    (topic.is_internal || is_wanted(name))
+        .then(|| format!("{name}-{} has the ISR {in_sync:?}", behind.partition_index))
 }

@@ -1,17 +1,21 @@
-//! Creates the topics of a scenario.
+//! Creates the topics of a scenario, and describes their settings.
 
 use std::time::Duration;
 
 use anyhow::bail;
-use drave_client::{Cluster, check, str_bytes, topic_name};
+use drave_client::{ClientError, Cluster, check, str_bytes, topic_name};
 use kafka_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
-use kafka_protocol::messages::{BrokerId, CreateTopicsRequest};
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::{BrokerId, CreateTopicsRequest, DescribeConfigsRequest};
 use tokio::time::{Instant, sleep};
+
+use crate::history::System;
 
 /// Time limit for creating a topic and electing its leaders.
 const TOPIC_TIMEOUT: Duration = Duration::from_secs(60);
+const TOPIC_RESOURCE: i8 = 2;
 
 /// Creates a topic and waits until all partitions have leaders.
 pub(super) async fn create_topic(
@@ -91,4 +95,45 @@ async fn create(
         }
         sleep(Duration::from_millis(50)).await;
     }
+}
+
+/// The settings of a topic that decide whether it loses records.
+pub(super) async fn durability_settings(
+    cluster: &Cluster,
+    topic: &str,
+    system: System,
+) -> Result<Vec<String>, ClientError> {
+    let mut names = vec!["min.insync.replicas", "unclean.leader.election.enable"];
+    // drave ignores these configs.
+    if system == System::Kafka {
+        names.extend(["flush.messages", "flush.ms"]);
+    }
+    let resource = DescribeConfigsResource::default()
+        .with_resource_type(TOPIC_RESOURCE)
+        .with_resource_name(str_bytes(topic))
+        .with_configuration_keys(Some(names.iter().map(|it| str_bytes(it)).collect()));
+    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+    let attempt = || async {
+        let mut configs = Vec::new();
+        for result in cluster.call(&request).await?.results {
+            check(result.error_code, || format!("topic {topic}"), None)?;
+            configs.extend(result.configs);
+        }
+        Ok(configs)
+    };
+    let configs = cluster.retry(TOPIC_TIMEOUT, attempt).await?;
+    let mut settings = Vec::new();
+    for name in names {
+        let config = configs.iter().find(|it| it.name.as_str() == name);
+        let value = match config.and_then(|it| it.value.as_deref()) {
+            Some(value) if value.parse() == Ok(i64::MAX) => "never",
+            Some(value) => value,
+            None => "unknown",
+        };
+        settings.push(format!("{name}={value}"));
+    }
+    if system == System::Drave {
+        settings.push("a flush before each acknowledgement".to_owned());
+    }
+    Ok(settings)
 }

@@ -76,7 +76,7 @@ pub(super) async fn start_producer(
         delivery_timeout: DELIVERY_TIMEOUT,
         ..ProducerConfig::default()
     };
-    let report = reporter(task, recorded);
+    let report = reporter(task, kind, recorded);
     Producer::new(task.cluster.clone(), &task.topic, config, report).await
 }
 
@@ -185,6 +185,8 @@ async fn write(
         transactions[position].ending = Ending::Unknown { asked_us };
         manager.end(true, END_TIMEOUT).await.map_err(text)?;
         transactions[position].ending = Ending::Committed { asked_us };
+        let last_us = &task.counters.last_transaction_us;
+        last_us.fetch_max(task.clock.now_us(), Ordering::Relaxed);
     }
     Ok(())
 }

@@ -6,7 +6,14 @@ pub(super) enum Verb {
     Kill,
     Stop,
     Pause,
+    /// The broker is cut off from all its peers.
     Isolate,
+    /// The broker is cut off from one peer.
+    Cut {
+        peer: u32,
+    },
+    /// The broker's packets to its peers are lost, but their packets arrive.
+    Mute,
     /// A loss of power.
     Reset,
 }
@@ -19,6 +26,8 @@ impl Verb {
             Verb::Stop => ["stop", "start"],
             Verb::Pause => ["pause", "resume"],
             Verb::Isolate => ["isolate", "heal"],
+            Verb::Cut { .. } => ["cut", "heal"],
+            Verb::Mute => ["mute", "heal"],
             Verb::Reset => ["reset", "start"],
         }
     }

@@ -15,6 +15,13 @@ pub enum Bound {
         /// Longest permitted time without an acknowledgement.
         limit_us: u64,
     },
+    /// Like [`Bound::Writable`], but the user has set the limit, so it applies to every system.
+    MaxOutage {
+        /// When the load ran.
+        during_us: Range<u64>,
+        /// Longest permitted time without an acknowledgement.
+        limit_us: u64,
+    },
     /// Records are answered. Their p99 latency is reported beside a multiple of its baseline.
     Latency {
         /// When the records of the baseline were sent.

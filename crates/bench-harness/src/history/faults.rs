@@ -21,6 +21,11 @@ pub struct Fault {
 }
 
 impl Fault {
+    /// Whether the fault was in effect at any time of this interval.
+    pub fn overlaps(&self, from_us: u64, until_us: u64) -> bool {
+        self.from_us <= until_us && from_us <= self.until_us
+    }
+
     /// Whether the fault can have caused a failover of this partition.
     pub fn hit_leader_of(&self, partition: u32) -> bool {
         self.led.as_ref().is_none_or(|led| led.contains(&partition))

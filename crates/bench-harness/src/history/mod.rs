@@ -6,6 +6,7 @@
 mod bounds;
 mod faults;
 mod keys;
+mod responders;
 mod rollback;
 mod shares;
 mod transforms;
@@ -21,6 +22,8 @@ use crate::record::RecordId;
 pub use bounds::{Bound, Timing};
 pub use faults::{Doubt, Explains, Fault};
 pub use keys::{Key, decode};
+pub(crate) use responders::Responders;
+pub use responders::{Client, Responder};
 pub use rollback::Rollback;
 pub use shares::{
     Acknowledged, Acknowledgement, Delivery, DeliveryAction, LostFetch, SharedRecord, Shares,
@@ -30,6 +33,9 @@ pub use transforms::{Assignment, Derived, Fenced, OffsetCommit, Poll, Transforms
 /// Input of the checker.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct History {
+    /// The tested system, which determines the guarantees.
+    #[serde(default)]
+    pub system: System,
     /// Number of partitions of the topic.
     pub partitions: u32,
     /// The compaction settings, if the topic is compacted. Its records then have a [`Key`], and all
@@ -64,6 +70,9 @@ pub struct History {
     /// Partitions of other topics that share groups read as job queues.
     #[serde(default)]
     pub queues: Vec<QueueHistory>,
+    /// The brokers that responded, in order of time for each client and partition.
+    #[serde(default)]
+    pub responders: Vec<Responder>,
     /// Injected faults, in order.
     pub faults: Vec<Fault>,
     /// Reasons why the scenario cannot pass.
@@ -81,6 +90,18 @@ pub struct History {
     /// When the consumers stopped, after they had time to read the last records.
     #[serde(default)]
     pub read_until_us: u64,
+}
+
+/// The kind of a tested system.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum System {
+    /// drave, which gives all guarantees that the checker knows.
+    #[default]
+    Drave,
+    /// Apache Kafka, or another implementation of its protocol. It promises no time limits, and
+    /// may return stale offsets and topics during a fault.
+    Kafka,
 }
 
 /// Settings of a compacted topic.

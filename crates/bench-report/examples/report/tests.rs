@@ -7,7 +7,7 @@ use drave_bench::checker::{Finding, FindingKind};
 use drave_bench::file::ReadError;
 use drave_bench::history::Fault;
 use drave_bench_report::{
-    FORMAT_VERSION, Report, ScenarioReport, ScenarioResult, TABLE_HEADER, html, table,
+    FORMAT_VERSION, Report, ScenarioReport, ScenarioResult, TABLE_HEADER, html, outline, table,
 };
 use roxmltree::{Document, Node, ParsingOptions};
 
@@ -114,11 +114,15 @@ fn the_page_shows_all_results() {
     }
     assert!(codes.contains(&report.command));
     let (mut findings, mut operations) = (0, 0);
+    let mut events = 0;
     for target in &report.targets {
         assert!(all.contains(&target.name));
         for scenario in &target.scenarios {
-            assert!(headings.contains(&scenario.name), "{}", scenario.name);
-            assert!(all.contains(&scenario.description));
+            assert!(all.contains(&scenario.name), "{}", scenario.name);
+            if scenario.skipped.is_none() {
+                assert!(headings.contains(&scenario.name), "{}", scenario.name);
+                assert!(all.contains(&scenario.description));
+            }
             let rendered = scenario.notes.iter().chain(&scenario.skipped);
             for words in rendered.chain(scenario.faults.iter().map(|fault| &fault.name)) {
                 assert!(all.contains(words.as_str()), "{words}");
@@ -137,12 +141,17 @@ fn the_page_shows_all_results() {
                     assert!(codes.contains(sample), "{sample}");
                 }
             }
+            for event in verdict.proofs.iter().flat_map(|proof| &proof.events) {
+                events += 1;
+                assert!(all.contains(&event.text), "{}", event.text);
+            }
             for error in &scenario.availability.errors {
                 assert!(codes.contains(&error.error), "{}", error.error);
             }
         }
     }
     assert!(findings > 0, "nothing was found, so nothing was shown");
+    assert!(events > 0, "nothing was proved, so nothing was shown");
     assert!(operations > 0, "nothing was called, so nothing was shown");
     // Three plots for every scenario that was run.
     let scenarios = report.targets.iter().flat_map(|target| &target.scenarios);
@@ -228,6 +237,39 @@ fn the_overview_shows_each_scenario_with_its_result() {
 }
 
 #[test]
+fn scenarios_that_every_target_skips_share_one_line() {
+    let mut report = synthetic::report();
+    report.targets.truncate(1);
+    let scenarios = &mut report.targets[0].scenarios;
+    for scenario in &mut scenarios[1..] {
+        scenario.skipped = Some("it needs root".to_owned());
+    }
+    let line = format!("{} skipped scenarios", scenarios.len() - 1);
+    let page = html(&report);
+    let page = parsed(&page);
+    assert!(texts(&page, "summary").contains(&line));
+    assert_eq!(texts(&page, "h2").len(), 2, "the overview and one scenario");
+}
+
+#[test]
+fn the_outline_of_a_loss_has_its_count_and_its_proof() {
+    let report = synthetic::report();
+    let passed = outline(&report.targets[0]).join("\n");
+    assert!(
+        passed.contains("lost     no acknowledged record"),
+        "{passed}"
+    );
+    let violated = outline(&report.targets[1]).join("\n");
+    for words in [
+        " acknowledged records\n  paused",
+        " is missing",
+        "fault 1 begins",
+    ] {
+        assert!(violated.contains(words), "{violated}");
+    }
+}
+
+#[test]
 fn all_text_is_escaped() {
     let evil = |what: &str| {
         format!(
@@ -288,7 +330,7 @@ fn all_text_is_escaped() {
         let shown = evil(what).replace(['\u{1b}', '\0'], "\u{fffd}");
         assert!(all.contains(&shown), "{what}");
     }
-    for cell in table(&report).concat() {
+    for cell in [table(&report).concat(), outline(&report.targets[0])].concat() {
         assert!(!cell.contains(char::is_control), "{cell:?}");
     }
 }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use clap::{Args, ValueEnum};
 use drave_base::units::Unit;
 use drave_bench::disk::{NamesPolicy, Torn};
@@ -12,6 +12,9 @@ use drave_bench::durability::{Ageing, Implementation, Load, LocalCluster, Runner
 use crate::connect::{Connect, seconds};
 use crate::output::OutputArgs;
 use crate::units;
+
+/// The report of a run grows with its duration, and is kept in memory.
+const DURATION_MAX: Duration = Duration::from_hours(24);
 
 /// Arguments of `drave bench durability`.
 #[derive(Args)]
@@ -35,10 +38,11 @@ pub struct DurabilityArgs {
     kafka_libs: PathBuf,
     /// The scenarios to run; may be repeated [default: all that are supported and safe]
     #[arg(long, value_enum)]
-    pub(super) scenario: Vec<Scenario>,
+    scenario: Vec<Scenario>,
     #[command(flatten)]
     pub(super) connect: Connect,
-    /// Injects the faults into a deployed cluster: ssh, docker, kubectl, or the path of a program
+    /// Injects the faults into a deployed cluster: up (the cluster of `drave up`), ssh, docker,
+    /// kubectl, or the path of a program
     #[arg(long)]
     pub(super) driver: Option<String>,
     /// The driver's host for all brokers or for one; {id} and {host} are replaced; may be repeated
@@ -61,6 +65,12 @@ pub struct DurabilityArgs {
     /// Report a violation if a partition acknowledges no record for longer, except in `ageing`
     #[arg(long, value_name = "SECONDS", value_parser = seconds)]
     max_outage: Option<Duration>,
+    /// Keep injecting faults for this time, such as 1h, with one scenario [default: overlap]
+    #[arg(long, value_name = "SECONDS", value_parser = seconds, conflicts_with_all = ["rounds", "on_fault"])]
+    pub(super) duration: Option<Duration>,
+    /// How long the cluster may take to recover from a fault. The run is then inconclusive
+    #[arg(long, value_name = "SECONDS", default_value = "20m", value_parser = seconds)]
+    recovery_timeout: Duration,
     /// Number of rounds in the scenarios that repeat their fault [default: 3, or 1 with --driver]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: Option<u32>,
@@ -122,10 +132,11 @@ pub struct DurabilityArgs {
     /// Directory for the report
     #[arg(long, value_name = "DIR", default_value = "durability-report")]
     pub(super) report: PathBuf,
-    /// Save the history of each scenario except ageing next to the report, for `drave bench check`
+    /// Also save the histories of the scenarios that pass, for `drave bench check`
     #[arg(long)]
     pub(super) histories: bool,
-    /// Keep the brokers' data and logs in this directory [default: a temporary directory]
+    /// Keep the brokers' data and logs in this directory [default: a temporary directory]. With
+    /// `--driver up`, the directory of that cluster [default: data]
     #[arg(long, value_name = "DIR")]
     pub(super) data: Option<PathBuf>,
     #[command(flatten)]
@@ -175,6 +186,18 @@ impl DurabilityArgs {
             "--target, --binary, --torn and --lose-directory-changes do not apply to a deployed \
              cluster"
         );
+        if let Some(duration) = self.duration {
+            ensure!(duration <= DURATION_MAX, "--duration must be at most 24h");
+            let [scenario] = self.scenarios() else {
+                bail!("--duration repeats only one --scenario");
+            };
+            ensure!(
+                scenario.can_last(),
+                "--duration cannot repeat `{}`: choose overlap, mix, or a scenario that a driver \
+                 can run",
+                scenario.name()
+            );
+        }
         // Each producer writes to the partitions in turn.
         let pace =
             f64::from(load.partitions) * f64::from(load.all_producers()) / f64::from(load.rate);
@@ -217,6 +240,7 @@ impl DurabilityArgs {
                 .unwrap_or(if self.driver.is_some() { 1 } else { 3 }),
             seed,
             outage_max: self.max_outage,
+            recovery_timeout: self.recovery_timeout,
         }
     }
 
@@ -254,9 +278,20 @@ impl DurabilityArgs {
         }
     }
 
-    /// Returns the selected scenarios, or all scenarios if none was selected.
+    /// Whether the user has chosen the scenarios, so that none may be skipped.
+    pub(super) fn has_named_scenarios(&self) -> bool {
+        !self.scenario.is_empty() || self.duration.is_some()
+    }
+
+    /// Whether the driver is that of `drave up`.
+    pub(super) fn drives_local_cluster(&self) -> bool {
+        self.driver.as_deref() == Some("up")
+    }
+
+    /// Returns the selected scenarios, or the default ones if none was selected.
     pub(super) fn scenarios(&self) -> &[Scenario] {
         match self.scenario.as_slice() {
+            [] if self.duration.is_some() => &[Scenario::Overlap],
             [] if self.is_deployed() && self.driver.is_none() => &[Scenario::Given],
             [] => Scenario::all(),
             chosen => chosen,

@@ -1,15 +1,21 @@
-//! `drave bench chaos`: checks exactly-once processing while brokers and applications are killed.
+//! `drave bench chaos`: a preset of `drave bench durability` that checks exactly-once processing
+//! while brokers are killed and the members of a consumer group crash.
 
-use std::ffi::OsString;
-use std::time::Duration;
-
-use anyhow::ensure;
-use clap::Args;
+use clap::{Args, Command, FromArgMatches};
 use drave_base::units::Unit;
-use drave_bench::durability::{Application, Chaos};
 
-use crate::output::print_line;
+use super::arguments::DurabilityArgs;
 use crate::units;
+
+/// One producer writes the input of the consumer group.
+const PRESET: [&str; 6] = [
+    "--scenario=kill-rolling",
+    "--producers=1",
+    "--plain-producers=0",
+    "--transactional-producers=0",
+    "--transformers=2",
+    "--share-consumers=0",
+];
 
 /// Arguments of `drave bench chaos`.
 #[derive(Args)]
@@ -25,63 +31,14 @@ pub struct ChaosArgs {
     seed: Option<u64>,
 }
 
-/// Arguments of an instance of the application, which `drave bench chaos` starts.
-#[derive(Args)]
-pub struct CopyArgs {
-    bootstrap: String,
-    from: String,
-    to: String,
-    number: u32,
-}
-
-pub(super) async fn run(args: &ChaosArgs) -> anyhow::Result<()> {
-    let folder = tempfile::Builder::new().prefix("drave-chaos-").tempdir()?;
-    let seed = args.seed.unwrap_or_else(rand::random);
-    let chaos = Chaos {
-        time: Duration::from_secs(args.seconds),
-        rate: args.rate,
-        seed,
-    };
-    let program = std::env::current_exe()?;
-    let command = |application: Application| {
-        let mut words: Vec<OsString> = vec![program.clone().into(), "bench".into(), "copy".into()];
-        let Application {
-            bootstrap,
-            from,
-            to,
-            number,
-        } = application;
-        words.extend([bootstrap, from, to, number.to_string()].map(OsString::from));
-        words
-    };
-    let found = chaos.run(folder.path(), &command).await?;
-    print_line(&format!(
-        "seed {seed}: {} broker kills, {} application kills; \
-         input: {} records, {} acknowledged, {} lost; \
-         output: {} missing, {} duplicated, {} unknown",
-        found.brokers_killed,
-        found.applications_killed,
-        found.input,
-        found.acknowledged,
-        found.lost,
-        found.missing,
-        found.repeated,
-        found.unknown,
-    ))?;
-    ensure!(
-        found.is_exactly_once(),
-        "exactly-once check failed: the output does not contain each record exactly once"
-    );
-    Ok(())
-}
-
-pub(super) async fn copy(args: CopyArgs) -> anyhow::Result<()> {
-    let application = Application {
-        bootstrap: args.bootstrap,
-        from: args.from,
-        to: args.to,
-        number: args.number,
-    };
-    application.run().await;
-    Ok(())
+impl ChaosArgs {
+    pub(super) fn preset(&self) -> anyhow::Result<DurabilityArgs> {
+        let mut words = Vec::from_iter(PRESET.map(str::to_owned));
+        words.push(format!("--duration={}", self.seconds));
+        words.push(format!("--rate={}", self.rate));
+        words.extend(self.seed.map(|seed| format!("--seed={seed}")));
+        let command = DurabilityArgs::augment_args(Command::new("durability"));
+        let matches = command.no_binary_name(true).try_get_matches_from(words)?;
+        Ok(DurabilityArgs::from_arg_matches(&matches)?)
+    }
 }

@@ -8,7 +8,7 @@ use clap::Args;
 use drave_bench::durability::ScenarioOutcome;
 use drave_bench::history_file::Saved;
 use drave_bench_report::{FORMAT_VERSION, Report, RunResult};
-use drave_bench_report::{TABLE_HEADER, TargetReport, table as rows};
+use drave_bench_report::{TABLE_HEADER, TargetReport, outline, table as rows};
 
 use super::scenario_report::checked_report;
 use crate::output::{Output, OutputArgs, print_json, print_line, table};
@@ -16,7 +16,7 @@ use crate::output::{Output, OutputArgs, print_json, print_line, table};
 /// Arguments of `drave bench check`.
 #[derive(Args)]
 pub struct CheckHistoryArgs {
-    /// History files written by `drave bench durability --histories`
+    /// History files that `drave bench durability` has saved
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
     #[command(flatten)]
@@ -37,7 +37,7 @@ pub(super) fn run(args: &CheckHistoryArgs) -> anyhow::Result<RunResult> {
             history: saved.history,
             ..ScenarioOutcome::default()
         };
-        let scenario = checked_report(&saved.scenario, "", outcome);
+        let scenario = checked_report(&saved.scenario, "", &outcome);
         let known = report.targets.iter_mut().find(|it| it.name == saved.target);
         match known {
             Some(target) => target.scenarios.push(scenario),
@@ -51,7 +51,12 @@ pub(super) fn run(args: &CheckHistoryArgs) -> anyhow::Result<RunResult> {
     report.result = report.conclude(true);
     match args.output.output {
         Output::Json => print_json(&report)?,
-        Output::Table => print_line(&table(&TABLE_HEADER, rows(&report)).trim_fmt())?,
+        Output::Table => {
+            print_line(&table(&TABLE_HEADER, rows(&report)).trim_fmt())?;
+            for target in &report.targets {
+                print_line(&format!("\n{}", outline(target).join("\n")))?;
+            }
+        }
     }
     Ok(report.result)
 }

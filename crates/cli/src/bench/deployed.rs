@@ -2,6 +2,7 @@
 //! topics that a fault would stop.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -9,9 +10,11 @@ use anyhow::{Context, ensure};
 use drave_admin::inspect::health::health_of;
 use drave_admin::inspect::overview::{BrokerLine, Overview, load_free_disk_space, overview};
 use drave_admin::inspect::plural::count;
-use drave_bench::durability::{Deployment, Faults, HealthCheck, Program};
+use drave_bench::durability::{Deployment, Faults, HealthCheck, Program, SyncProbe, SyncTotals};
+use drave_bench::history::System;
 use drave_bench_report::Environment;
 use drave_client::{Cluster, check, str_bytes, topic_name};
+use drave_primitives::CollectTree;
 use futures_util::future::join_all;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
@@ -19,6 +22,7 @@ use kafka_protocol::messages::{DescribeConfigsRequest, DescribeQuorumRequest};
 use tokio::time::{Instant, sleep};
 
 use super::arguments::DurabilityArgs;
+use super::up_driver;
 use crate::doctor::bundle::fetch_report;
 use crate::features;
 
@@ -49,7 +53,7 @@ impl Deployed {
         });
         let (cluster, first) = first.await?;
         let deadline = Instant::now() + args.connect.timeout;
-        let mut overview = loop {
+        let (mut overview, voters) = loop {
             match healthy_overview(&cluster, &first).await {
                 Err(_) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
                 result => break result.context("the cluster is not healthy")?,
@@ -57,7 +61,6 @@ impl Deployed {
         };
         load_free_disk_space(&cluster, &mut overview.brokers).await;
         let overview = Rc::new(overview);
-        let voters = voters(&cluster, &overview).await?;
         // The faults do not affect dedicated controllers.
         let has_voter = overview.brokers.iter().any(|it| voters.contains(&it.id));
         let voters =
@@ -76,8 +79,14 @@ impl Deployed {
         let faults = match (&args.driver, &args.on_fault) {
             (Some(driver), _) => {
                 let overrides = [&args.driver_host[..], &args.driver_name];
-                let program = Program::check(driver, &args.report, &brokers, overrides).await?;
-                for (id, address) in &brokers {
+                let command = if args.drives_local_cluster() {
+                    up_driver::command(args.data.as_deref().unwrap_or(Path::new("data")))?
+                } else {
+                    Program::command(driver, &args.report)?
+                };
+                let program = Program::check(command, &brokers, overrides).await?;
+                // The targets of `up` need no check by the user.
+                for (id, address) in brokers.iter().filter(|_| !args.drives_local_cluster()) {
                     plan.push(format!(
                         "broker {id} at {address} is {}",
                         program.target(*id)
@@ -112,7 +121,21 @@ impl Deployed {
         plan.extend(overview.weak_points.iter().flatten().cloned());
         let health = health_check(cluster.with_own_connections(), overview.clone());
         let free = free.unwrap_or(u64::MAX);
-        let deployment = Deployment::new(cluster.clone(), brokers, faults, health, free);
+        let syncs = sync_probe(cluster.with_own_connections(), overview.clone());
+        let system = if is_drave(&overview) {
+            System::Drave
+        } else {
+            System::Kafka
+        };
+        let deployment = Deployment::new(
+            system,
+            cluster.clone(),
+            brokers,
+            faults,
+            health,
+            syncs,
+            free,
+        );
         deployment.ensure_alone().await?;
         Ok(Deployed {
             deployment,
@@ -121,6 +144,20 @@ impl Deployed {
             plan,
             cluster,
         })
+    }
+
+    /// The name of the system. The Kafka protocol does not reveal it, but only Apache Kafka has the
+    /// feature `metadata.version`.
+    pub(super) async fn system_name(&self) -> &'static str {
+        if is_drave(&self.overview) {
+            return "drave";
+        }
+        let features = features::of(&self.cluster).await.unwrap_or_default();
+        if features.iter().any(|it| it.name == "metadata.version") {
+            "Apache Kafka"
+        } else {
+            "Kafka or a compatible system"
+        }
     }
 
     /// The cluster and each broker, for the report.
@@ -165,7 +202,11 @@ fn health_check(cluster: Cluster, first: Rc<Overview>) -> HealthCheck {
 
 /// Applies the rule of `drave cluster health`, but tolerates the single points of failure of the
 /// `first` overview. All its brokers must be present, because Kafka omits those that are down.
-async fn healthy_overview(cluster: &Cluster, first: &Overview) -> anyhow::Result<Overview> {
+/// Also returns the [`voters`].
+async fn healthy_overview(
+    cluster: &Cluster,
+    first: &Overview,
+) -> anyhow::Result<(Overview, Vec<i32>)> {
     let now = overview(cluster).await?;
     let (_, mut reasons) = health_of(&now);
     reasons.retain(|reason| !first.weak_points.iter().flatten().any(|it| it == reason));
@@ -178,8 +219,8 @@ async fn healthy_overview(cluster: &Cluster, first: &Overview) -> anyhow::Result
             "broker {id} is starting"
         );
     }
-    voters(cluster, &now).await?;
-    Ok(now)
+    let voters = voters(cluster, &now).await?;
+    Ok((now, voters))
 }
 
 /// The voters of the metadata quorum, if the cluster reveals them. Fails if one of Kafka's lags.
@@ -250,27 +291,42 @@ async fn fragile_topics(cluster: &Cluster, needs_majority: bool) -> anyhow::Resu
     Ok(fragile)
 }
 
-/// The version, the sync time and the round trips of a drave broker.
+/// The version and the round trips of a drave broker.
 async fn measurements(cluster: &Cluster, broker: &BrokerLine) -> Vec<String> {
     let files = match fetch_report(cluster, broker).await {
         Ok(files) => files,
         Err(error) => return vec![format!("{error:#}")],
     };
     let lines = |name: &str| files.get(name).into_iter().flat_map(|it| it.lines());
-    let sync = |suffix: &str| -> Option<f64> {
-        let name = format!("drave_storage_sync_duration_seconds_{suffix} ");
-        lines("metrics.txt").find_map(|it| it.strip_prefix(&name)?.parse().ok())
-    };
-    let syncs = sync("sum")
-        .zip(sync("count"))
-        .filter(|(_, count)| *count > 0.0);
-    let syncs = syncs.map(|(sum, count)| {
-        format!(
-            "mean sync time {:.2} ms in {count} syncs",
-            1e3 * sum / count
-        )
-    });
     let version = lines("version.txt").map(|it| format!("drave {it}"));
     let round_trips = lines("round-trips.txt").map(|it| format!("round trip {it}"));
-    version.chain(syncs).chain(round_trips).collect()
+    version.chain(round_trips).collect()
+}
+
+/// Only drave reports its syncs through the Kafka protocol.
+fn sync_probe(cluster: Cluster, overview: Rc<Overview>) -> SyncProbe {
+    Box::new(move || {
+        let cluster = cluster.clone();
+        let overview = overview.clone();
+        Box::pin(async move {
+            let brokers = overview.brokers.iter().filter(|_| is_drave(&overview));
+            let totals = join_all(brokers.map(|broker| sync_totals(&cluster, broker))).await;
+            totals.into_iter().flatten().collect_tree()
+        })
+    })
+}
+
+async fn sync_totals(cluster: &Cluster, broker: &BrokerLine) -> Option<(u32, SyncTotals)> {
+    let files = fetch_report(cluster, broker).await.ok()?;
+    let metrics = files.get("metrics.txt")?;
+    let totals = SyncTotals {
+        count: metric(metrics, "drave_storage_sync_duration_seconds_count")?,
+        seconds: metric(metrics, "drave_storage_sync_duration_seconds_sum")?,
+    };
+    Some((broker.id as u32, totals))
+}
+
+fn metric(metrics: &str, name: &str) -> Option<f64> {
+    let mut lines = metrics.lines();
+    lines.find_map(|line| line.strip_prefix(name)?.trim().parse().ok())
 }

@@ -47,9 +47,13 @@ pub(super) fn sentence(load: &Load) -> String {
     let producers: Vec<String> = producers
         .map(|(count, kind)| format!("{count} {kind}"))
         .collect();
+    let crashes = match load.transformers + load.share_consumers {
+        0 => "",
+        _ => ". The benchmark crashes and pauses its own transformers and share consumers",
+    };
     format!(
         "{} records/s of {} bytes to {} partitions; producers: {}; transformers: {}; \
-         share consumers: {}; consumers: {}",
+         share consumers: {}; consumers: {}{crashes}",
         load.rate,
         load.value_bytes,
         load.partitions,
@@ -89,7 +93,8 @@ mod tests {
             of("Load"),
             "2000 records/s of 512 bytes to 6 partitions; \
              producers: 2 idempotent, 1 transactional; transformers: 2; \
-             share consumers: 3; consumers: 2"
+             share consumers: 3; consumers: 2. The benchmark crashes and pauses its own \
+             transformers and share consumers"
         );
     }
 }

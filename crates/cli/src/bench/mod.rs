@@ -1,6 +1,7 @@
 //! `drave bench`: measures performance and durability.
 
 mod arguments;
+mod benchmark;
 mod chaos;
 mod check;
 mod deployed;
@@ -10,23 +11,20 @@ mod load;
 mod plan;
 mod report_files;
 mod scenario_report;
+mod up_driver;
 
 use std::process::ExitCode;
 
-use anyhow::bail;
 use clap::Subcommand;
 use drave_bench_report::RunResult;
-use tokio::runtime::Runtime;
 
 use self::arguments::DurabilityArgs;
-use self::chaos::{ChaosArgs, CopyArgs};
+use self::chaos::ChaosArgs;
 use self::check::CheckHistoryArgs;
 use self::load::{ConsumeBenchArgs, LatencyBenchArgs, ProduceBenchArgs, ShareBenchArgs};
-use super::cancellation::Signals;
+use self::up_driver::UpDriverArgs;
 use super::client;
 use super::output::{causes, print_message};
-
-const INTERRUPTED: &str = "interrupted; all processes of the benchmark were stopped";
 
 /// Subcommands of `drave bench`.
 #[derive(Subcommand)]
@@ -41,11 +39,11 @@ pub enum BenchCommand {
     Latency(LatencyBenchArgs),
     /// Inject faults into a cluster under load, and check that no acknowledged record is lost
     Durability(Box<DurabilityArgs>),
-    /// Kill brokers and applications in turn, and check that each record is processed exactly once
+    /// Kill brokers and crash applications, and check that each record is processed exactly once
     Chaos(ChaosArgs),
-    /// One instance of the application that `chaos` kills
+    /// The program behind `durability --driver up`
     #[command(hide = true)]
-    Copy(CopyArgs),
+    UpDriver(UpDriverArgs),
     /// Run the checker again on saved histories
     Check(CheckHistoryArgs),
 }
@@ -58,11 +56,13 @@ pub fn run(command: BenchCommand) -> anyhow::Result<ExitCode> {
         BenchCommand::Consume(args) => client(load::consume(args)),
         BenchCommand::Share(args) => client(load::share(args)),
         BenchCommand::Latency(args) => client(load::latency(args)),
-        BenchCommand::Copy(args) => client(chaos::copy(args)),
-        BenchCommand::Chaos(args) => until_signal(chaos::run(&args)),
-        BenchCommand::Durability(args) => {
-            return Ok(exit_status(runtime()?.block_on(durability::run(&args))));
+        BenchCommand::UpDriver(args) => client(up_driver::run(args)),
+        BenchCommand::Chaos(args) => {
+            return Ok(exit_status(
+                args.preset().and_then(|it| run_durability(&it)),
+            ));
         }
+        BenchCommand::Durability(args) => return Ok(exit_status(run_durability(&args))),
         BenchCommand::Check(args) => return Ok(exit_status(check::run(&args))),
     };
     done.map(|()| ExitCode::SUCCESS)
@@ -74,22 +74,11 @@ fn exit_status(result: anyhow::Result<RunResult>) -> ExitCode {
     ExitCode::from(result.unwrap_or(RunResult::Inconclusive) as u8)
 }
 
-/// Two threads, so that work of the fault injection does not delay the load.
-fn runtime() -> std::io::Result<Runtime> {
-    tokio::runtime::Builder::new_multi_thread()
+/// Uses two threads, so that work of the fault injection does not delay the load.
+fn run_durability(args: &DurabilityArgs) -> anyhow::Result<RunResult> {
+    let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
-        .build()
-}
-
-/// Runs a benchmark that starts processes, until it ends or a signal arrives.
-fn until_signal<T>(run: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
-    runtime()?.block_on(async {
-        let mut signals = Signals::for_supervisor()?;
-        // Dropping the future stops all processes and removes the simulated disks and networks.
-        tokio::select! {
-            outcome = run => outcome,
-            _ = signals.any() => bail!(INTERRUPTED),
-        }
-    })
+        .build()?;
+    runtime.block_on(durability::run(args))
 }

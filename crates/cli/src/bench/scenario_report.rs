@@ -12,7 +12,7 @@ const OUTAGE_US: u64 = 500_000;
 pub(super) fn skipped(name: &str, description: &str, why: String) -> ScenarioReport {
     ScenarioReport {
         skipped: Some(why),
-        ..checked_report(name, description, ScenarioOutcome::default())
+        ..checked_report(name, description, &ScenarioOutcome::default())
     }
 }
 
@@ -20,7 +20,7 @@ pub(super) fn skipped(name: &str, description: &str, why: String) -> ScenarioRep
 pub(super) fn not_started(name: &str, description: &str, why: String) -> ScenarioReport {
     ScenarioReport {
         not_started: Some(why),
-        ..checked_report(name, description, ScenarioOutcome::default())
+        ..checked_report(name, description, &ScenarioOutcome::default())
     }
 }
 
@@ -28,20 +28,21 @@ pub(super) fn not_started(name: &str, description: &str, why: String) -> Scenari
 pub(super) fn checked_report(
     name: &str,
     description: &str,
-    outcome: ScenarioOutcome,
+    outcome: &ScenarioOutcome,
 ) -> ScenarioReport {
-    let history = outcome.history;
+    let history = &outcome.history;
+    let own_verdict = outcome.verdict.clone();
     ScenarioReport {
         name: name.to_owned(),
         description: description.to_owned(),
-        verdict: outcome.verdict.unwrap_or_else(|| check_history(&history)),
-        availability: measure(&history, OUTAGE_US),
-        faults: history.faults,
-        unread_replicas: history.unread_replicas,
-        notes: outcome.notes,
+        verdict: own_verdict.unwrap_or_else(|| check_history(history)),
+        availability: measure(history, OUTAGE_US),
+        faults: history.faults.clone(),
+        unread_replicas: history.unread_replicas.clone(),
+        notes: outcome.notes.clone(),
         skipped: None,
         not_started: None,
-        broken_off: outcome.broken_off,
+        broken_off: outcome.broken_off.clone(),
     }
 }
 
@@ -97,7 +98,7 @@ mod tests {
             report.result(),
             drave_bench_report::ScenarioResult::NotStarted
         );
-        let silent = checked_report("kill", "", ScenarioOutcome::default());
+        let silent = checked_report("kill", "", &ScenarioOutcome::default());
         assert!(summary("Kafka", &silent).contains("inconclusive"));
     }
 }

@@ -37,9 +37,9 @@ use super::clock::Clock;
 use super::driver::Driver;
 use super::outcome::ScenarioOutcome;
 use super::producers::Counters;
-use super::progress::Progress;
 use super::scenario::Scenario;
-use super::testbed::{Testbed, wait_topics_in_sync};
+use super::testbed::Testbed;
+use super::waiting::Patience;
 use crate::checker::FindingKind;
 use crate::history::History;
 use crate::poison::Unpoisoned;
@@ -67,8 +67,9 @@ impl Ageing {
         &self,
         brokers: &mut Brokers,
         seed: u64,
-        progress: &Progress,
+        patience: Patience<'_>,
     ) -> anyhow::Result<ScenarioOutcome> {
+        let progress = patience.progress;
         let cluster = Cluster::with_retry_timeout(&brokers.bootstrap(), "drave-bench", STALL_LIMIT);
         let state = Arc::new(State {
             clock: Clock::start(),
@@ -84,7 +85,7 @@ impl Ageing {
         brokers.sync_disks()?;
         progress.scenario(&Scenario::Ageing.name(), &state.counters);
         let (driver, clock, counters) = (Driver::Local(brokers), state.clock, &state.counters);
-        let mut testbed = Testbed::new(driver, cluster, STEADY, clock, rng, progress, counters);
+        let mut testbed = Testbed::new(driver, cluster, STEADY, clock, rng, patience, counters);
         let (writers, stopped_us) = self.age(&mut testbed, &state, writers).await?;
         progress.fault("reading every replica");
         if let Err(error) = verify(&mut testbed, &state, writers).await {
@@ -193,7 +194,7 @@ impl Ageing {
             history,
             verdict: Some(results.findings.verdict(counts)),
             notes,
-            broken_off: None,
+            ..ScenarioOutcome::default()
         })
     }
 }
@@ -204,7 +205,7 @@ async fn inject_fault(testbed: &mut Testbed<'_>, state: &State) -> anyhow::Resul
         testbed.wait_ready().await?;
     }
     Scenario::Ageing.run(testbed, 1).await?;
-    wait_topics_in_sync(&testbed.cluster, |_| true).await
+    testbed.wait_topics_in_sync(|_| true).await
 }
 
 /// Restarts all brokers, reads every replica, and writes to every partition once more.

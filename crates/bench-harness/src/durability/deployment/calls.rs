@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 use crate::poison::Unpoisoned;
 
 const REPAIR_ATTEMPTS: u32 = 3;
-const RETRY_PAUSE: Duration = Duration::from_secs(3);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(3);
 /// Only this much of the end of a command's output is read.
 const OUTPUT_BYTES_MAX: u64 = 1 << 20;
 const ERRORS_BYTES_MAX: u64 = 2 << 10;

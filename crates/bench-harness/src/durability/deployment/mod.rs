@@ -5,6 +5,7 @@ mod calls;
 mod program;
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -15,12 +16,14 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 pub use self::calls::shell_word;
-use self::calls::{Call, OpenFaults};
+use self::calls::{Call, OpenFaults, RETRY_PAUSE};
 pub use self::program::Program;
 use super::producers::Counters;
 use super::progress::Progress;
 use super::verb::Verb;
+use super::waiting::Patience;
 use super::{admins, committers, share_consumers, transformers};
+use crate::history::System;
 
 /// The prefix of the benchmark's topics, groups and transactional ids.
 const PREFIX: &str = "drave-durability-";
@@ -28,7 +31,7 @@ const PREFIX: &str = "drave-durability-";
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Time limit for the recovery after a scenario was aborted.
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time limit for deleting a group. The session of a crashed member lasts 45 s by default.
 const GROUP_TIMEOUT: Duration = Duration::from_secs(50);
 /// A scenario may write one in this many of the free bytes of the fullest disk.
@@ -60,14 +63,29 @@ pub enum Faults {
 /// Fails with the reasons unless the whole cluster is healthy.
 pub type HealthCheck = Box<dyn Fn() -> LocalBoxFuture<'static, anyhow::Result<()>>>;
 
+/// The syncs of a broker since it started.
+#[derive(Clone, Copy, Debug)]
+pub struct SyncTotals {
+    /// Number of syncs.
+    pub count: f64,
+    /// Their total duration.
+    pub seconds: f64,
+}
+
+/// Returns the totals of the brokers that report them, by broker id.
+pub type SyncProbe = Box<dyn Fn() -> LocalBoxFuture<'static, BTreeMap<u32, SyncTotals>>>;
+
 /// A deployed cluster of any implementation.
 pub struct Deployment {
+    pub(super) system: System,
     pub(super) cluster: Cluster,
     /// The id and the advertised address of each broker.
     pub(super) brokers: Vec<(u32, String)>,
     pub(super) faults: Faults,
     pub(super) open_faults: OpenFaults,
     health: HealthCheck,
+    /// `None` once the sync times are measured.
+    sync_probe: RefCell<Option<SyncProbe>>,
     /// The free space of the fullest disk before the run.
     free_bytes: u64,
     /// The prefix of this run's names.
@@ -80,18 +98,22 @@ pub struct Deployment {
 impl Deployment {
     /// Describes a cluster. Changes nothing.
     pub fn new(
+        system: System,
         cluster: Cluster,
         brokers: Vec<(u32, String)>,
         faults: Faults,
         health: HealthCheck,
+        sync_probe: SyncProbe,
         free_bytes: u64,
     ) -> Deployment {
         Deployment {
+            system,
             cluster,
             brokers,
             faults,
             open_faults: OpenFaults::default(),
             health,
+            sync_probe: RefCell::new(Some(sync_probe)),
             free_bytes,
             prefix: prefix(rand::random()),
             topics: RefCell::default(),
@@ -128,27 +150,45 @@ impl Deployment {
         topic
     }
 
-    pub(super) async fn wait_healthy(
-        &self,
-        within: Duration,
-        progress: &Progress,
-    ) -> anyhow::Result<()> {
-        let deadline = Instant::now() + within;
+    /// Describes the brokers' sync times during `load`. Only the first call measures them.
+    pub(super) async fn measure_syncs(&self, load: impl Future<Output = ()>) -> Option<String> {
+        let Some(probe) = self.sync_probe.take() else {
+            load.await;
+            return None;
+        };
+        let before = probe().await;
+        load.await;
+        let mut times = Vec::new();
+        for (id, after) in probe().await {
+            if let Some(before) = before.get(&id)
+                && after.count > before.count
+            {
+                let count = after.count - before.count;
+                let mean_ms = 1e3 * (after.seconds - before.seconds) / count;
+                times.push(format!("broker {id}: {mean_ms:.2} ms in {count} syncs"));
+            }
+        }
+        (!times.is_empty()).then(|| times.join("; "))
+    }
+
+    pub(super) async fn wait_healthy(&self, patience: Patience<'_>) -> anyhow::Result<()> {
+        let wait = patience.begin(POLL_INTERVAL);
         while let Err(error) = (self.health)().await {
             if is_other_cluster(error.downcast_ref()) && self.is_replaced().await {
                 bail!(Replaced);
             }
-            if Instant::now() > deadline {
-                bail!(
-                    "the cluster is not healthy after {} s: {error:#}",
-                    within.as_secs()
-                );
-            }
-            progress.waiting(&format!("{error:#}"));
-            sleep(POLL_INTERVAL).await;
+            wait.pause(&format!("{error:#}")).await?;
         }
         self.open_faults.recovered();
         Ok(())
+    }
+
+    /// The reason why this fault cannot be injected into every broker, if any.
+    pub(super) fn refusal(&self, verb: Verb) -> Option<String> {
+        match &self.faults {
+            Faults::Driver(program) => program.refusal(verb),
+            Faults::Command(_) | Faults::ByHand => Some("it needs --driver".to_owned()),
+        }
     }
 
     async fn is_replaced(&self) -> bool {
@@ -175,21 +215,34 @@ impl Deployment {
         try_join_all(calls).await.map(drop)
     }
 
-    pub(super) async fn repair(&self, verb: Verb, ids: &[u32]) -> anyhow::Result<()> {
+    /// Repeats a failed repair, because a machine that is booting is unreachable.
+    pub(super) async fn repair(
+        &self,
+        verb: Verb,
+        ids: &[u32],
+        patience: Patience<'_>,
+    ) -> anyhow::Result<()> {
+        let [_, name] = verb.names();
         let calls = ids.iter().map(async |id| {
             let [_, repair] = self.calls(verb, *id)?;
-            let result = self.open_faults.run(repair).await;
-            result.with_context(|| format!("the driver could not {} broker {id}", verb.names()[1]))
+            let wait = patience.begin(RETRY_PAUSE);
+            let running = format!("the driver's `{name}` of broker {id} has not returned");
+            while let Err(error) = wait
+                .show(&running, self.open_faults.run(repair.clone()))
+                .await
+            {
+                let failure = format!("the driver could not {name} broker {id}: {error:#}");
+                wait.pause(&failure).await?;
+            }
+            anyhow::Ok(())
         });
         try_join_all(calls).await.map(drop)
     }
 
     fn calls(&self, verb: Verb, id: u32) -> anyhow::Result<[Call; 2]> {
         match &self.faults {
-            Faults::Driver(program) if self.brokers.iter().any(|it| it.0 == id) => {
-                Ok(verb.names().map(|verb| program.call(verb, id)))
-            }
-            _ => bail!("broker {id} has joined the cluster during the run"),
+            Faults::Driver(program) => program.calls(verb, id),
+            Faults::Command(_) | Faults::ByHand => bail!("there is no driver"),
         }
     }
 
@@ -212,10 +265,11 @@ impl Deployment {
             timeout: COMMAND_TIMEOUT,
         };
         let begun = self.open_faults.inject(["begin", "end"].map(call)).await;
-        begun.with_context(|| format!("`{command}` could not begin the fault"))?;
+        // The errors enter the report, and the command can contain a password.
+        begun.context("the command of --on-fault could not begin the fault")?;
         meanwhile.await;
         let ended = self.open_faults.run(call("end")).await;
-        ended.with_context(|| format!("`{command}` could not end the fault"))
+        ended.context("the command of --on-fault could not end the fault")
     }
 
     /// Makes the current scenario repair its fault and end.
@@ -245,19 +299,16 @@ impl Deployment {
         anyhow!("the load has used a tenth of the free space of a disk: lower --rate")
     }
 
-    /// Whether the cluster has failed to recover although a driver has repaired all faults.
-    pub(super) fn has_failed_to_recover(&self) -> bool {
-        let repairs = self.open_faults.repairs();
-        let are_done = !repairs.is_empty() && repairs.iter().all(|(_, is_done)| *is_done);
-        are_done && matches!(self.faults, Faults::Driver(_)) && !*self.interrupted.borrow()
-    }
-
     /// Repairs the open faults, and deletes the benchmark's topics and groups.
     pub async fn clean_up(&self, progress: &Progress) {
         progress.fault("cleaning up");
         self.open_faults.repair_all().await;
         // A failure is among the leftovers.
-        let recovered = self.wait_healthy(RECOVERY_TIMEOUT, progress).await;
+        let patience = Patience {
+            limit: CLEANUP_TIMEOUT,
+            progress,
+        };
+        let recovered = self.wait_healthy(patience).await;
         if recovered.is_err_and(|it| it.is::<Replaced>()) {
             self.open_faults.recovered();
             self.topics.borrow_mut().clear();

@@ -16,7 +16,7 @@ const SHIPPED: [(&str, &str); 3] = [
     ("docker", include_str!("../../../drivers/docker.sh")),
     ("kubectl", include_str!("../../../drivers/kubectl.sh")),
 ];
-/// Time limit for a call, which can include the boot of a machine.
+/// Time limit for a call. A repair that exceeds it is repeated.
 const TIMEOUT: Duration = Duration::from_secs(300);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(60);
 /// A driver should end a fault by itself after this time. No scenario holds a fault as long.
@@ -50,31 +50,29 @@ impl Broker {
 }
 
 impl Program {
-    /// Calls `check` for each broker, which is given by id and address. `hosts` and `names` have
-    /// the form `[ID=]TEMPLATE`. A shipped driver is written to `folder`, so that the user can
-    /// read it and repeat a repair.
+    /// The command of a shipped driver or of the user's program. A shipped driver is written to
+    /// `folder`, so that the user can read it and repeat a repair.
+    pub fn command(driver: &str, folder: &Path) -> anyhow::Result<Vec<String>> {
+        let text = |path: &Path| anyhow::Ok(absolute(path)?.display().to_string());
+        if let Some((name, script)) = SHIPPED.iter().find(|(name, _)| *name == driver) {
+            let path = text(&folder.join(format!("{name}-driver.sh")))?;
+            std::fs::write(&path, script).with_context(|| path.clone())?;
+            return Ok(vec!["sh".to_owned(), path]);
+        }
+        ensure!(
+            Path::new(driver).is_file(),
+            "unknown driver `{driver}`: expected up, ssh, docker, kubectl, or the path of a program"
+        );
+        Ok(vec![text(Path::new(driver))?])
+    }
+
+    /// Calls `check` for each broker, which is given by id and address. `words` are the driver's
+    /// command. `hosts` and `names` have the form `[ID=]TEMPLATE`.
     pub async fn check(
-        driver: &str,
-        folder: &Path,
+        words: Vec<String>,
         addresses: &[(u32, String)],
         [hosts, names]: [&[String]; 2],
     ) -> anyhow::Result<Program> {
-        let text = |path: &Path| anyhow::Ok(absolute(path)?.display().to_string());
-        let words = match SHIPPED.iter().find(|(name, _)| *name == driver) {
-            Some((name, script)) => {
-                let path = text(&folder.join(format!("{name}-driver.sh")))?;
-                std::fs::write(&path, script).with_context(|| path.clone())?;
-                vec!["sh".to_owned(), path]
-            }
-            None => {
-                ensure!(
-                    Path::new(driver).is_file(),
-                    "unknown driver `{driver}`: expected ssh, docker, kubectl, or the path of a \
-                     program"
-                );
-                vec![text(Path::new(driver))?]
-            }
-        };
         let mut brokers = BTreeMap::new();
         for (id, address) in addresses {
             let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
@@ -98,7 +96,7 @@ impl Program {
         }
         let mut program = Program { words, brokers };
         let checks = program.brokers.keys().map(async |id| {
-            let checked = program.call("check", *id).run().await;
+            let checked = program.call("check", *id, None).run().await;
             checked.with_context(|| format!("the driver has no access to broker {id}"))
         });
         let outputs = try_join_all(checks).await?;
@@ -140,10 +138,31 @@ impl Program {
         Some(format!("the driver cannot {verb} broker {id}: {reason}"))
     }
 
-    pub(super) fn call(&self, verb: &str, id: u32) -> Call {
+    /// The calls that inject and repair a fault.
+    pub(super) fn calls(&self, verb: Verb, id: u32) -> anyhow::Result<[Call; 2]> {
+        let only_peer = match verb {
+            Verb::Cut { peer } => Some(peer),
+            _ => None,
+        };
+        for id in only_peer.into_iter().chain([id]) {
+            ensure!(
+                self.brokers.contains_key(&id),
+                "broker {id} has joined the cluster during the run"
+            );
+        }
+        Ok(verb.names().map(|name| self.call(name, id, only_peer)))
+    }
+
+    fn call(&self, verb: &str, id: u32, only_peer: Option<u32>) -> Call {
         let broker = &self.brokers[&id];
-        let peers = self.brokers.iter().filter(|(other, _)| **other != id);
-        let peers = Vec::from_iter(peers.map(|(_, peer)| peer.advertised_host.as_str()));
+        let mut peer_hosts = Vec::new();
+        let mut peer_ids = Vec::new();
+        for (&other, peer) in &self.brokers {
+            if other != id && only_peer.is_none_or(|it| it == other) {
+                peer_hosts.push(peer.advertised_host.as_str());
+                peer_ids.push(other.to_string());
+            }
+        }
         let arguments = [verb.to_owned(), id.to_string(), broker.host.clone()];
         Call {
             variables: vec![
@@ -153,7 +172,8 @@ impl Program {
                     broker.reported("state=").unwrap_or("").to_owned(),
                 ),
                 ("DRIVER_PORT", broker.port.clone()),
-                ("DRIVER_PEERS", peers.join(" ")),
+                ("DRIVER_PEERS", peer_hosts.join(" ")),
+                ("DRIVER_PEER_IDS", peer_ids.join(" ")),
                 ("DRIVER_SECONDS", FAULT_SECONDS_MAX.to_string()),
             ],
             words: [&self.words[..], &arguments].concat(),

@@ -27,7 +27,7 @@ const CUT_OFF_AFTER: Duration = Duration::from_secs(3);
 /// Polls the brokers until it is dropped.
 pub(super) struct Observer {
     state: Arc<Mutex<State>>,
-    tasks: JoinSet<()>,
+    _tasks: JoinSet<()>,
 }
 
 #[derive(Default)]
@@ -36,6 +36,10 @@ struct State {
     views: BTreeMap<u32, MetadataResponse>,
     /// The brokers that have stopped responding since the last reset.
     lost: BTreeSet<u32>,
+    /// For each lost broker, the time in which it was last known to be down.
+    outages: BTreeMap<u32, Outage>,
+    /// When the request was sent to which each broker has last responded.
+    polled_at: BTreeMap<u32, Instant>,
     /// Whether the fault is fully injected, so that it explains no second loss of a broker.
     is_injected: bool,
     /// The lost brokers that have returned, and have been lost again since the fault was injected.
@@ -51,6 +55,29 @@ struct State {
     cut_off: BTreeSet<[u32; 2]>,
 }
 
+/// The start times of the first and the last of a broker's consecutive failed polls. The broker has
+/// responded to nothing in between, whenever its failure and its return are noticed.
+#[derive(Clone, Copy)]
+struct Outage {
+    first: Instant,
+    last: Instant,
+}
+
+/// The brokers that the current fault is meant to affect.
+#[derive(Default)]
+pub(super) struct Targets {
+    /// The brokers that may stop responding.
+    pub(super) hit: Vec<u32>,
+    /// Other brokers that may lose contact with a peer.
+    pub(super) disconnected: Vec<u32>,
+}
+
+impl Targets {
+    pub(super) fn all(&self) -> Vec<u32> {
+        [&self.hit[..], &self.disconnected].concat()
+    }
+}
+
 impl Observer {
     pub(super) fn start(cluster: &Cluster, topic: &str, brokers: Vec<(u32, String)>) -> Observer {
         let topic = MetadataRequestTopic::default().with_name(Some(topic_name(topic)));
@@ -63,25 +90,37 @@ impl Observer {
             tasks.spawn(async move {
                 loop {
                     let cluster = cluster.with_own_connections();
+                    let mut polled_at = Instant::now();
                     while let Ok(connection) = cluster.connection(&address).await
                         && let Ok(view) = connection.call(&request, SILENCE).await
                     {
-                        state.lock().unpoisoned().responded(id, view);
+                        state.lock().unpoisoned().polled(id, view, polled_at);
                         sleep(POLL_INTERVAL).await;
+                        polled_at = Instant::now();
                         if connection.is_lost() {
                             break;
                         }
                     }
-                    state.lock().unpoisoned().failed(id);
+                    state.lock().unpoisoned().failed(id, polled_at);
                     sleep(POLL_INTERVAL).await;
                 }
             });
         }
-        Observer { state, tasks }
+        Observer {
+            state,
+            _tasks: tasks,
+        }
     }
 
-    pub(super) fn all_respond(&self) -> bool {
-        self.state.lock().unpoisoned().views.len() == self.tasks.len()
+    /// Whether the broker responds, and has done so to a poll that began at `since` or later.
+    pub(super) fn has_responded(&self, id: u32, since: Instant) -> bool {
+        let state = self.state.lock().unpoisoned();
+        let polled_at = state.polled_at.get(&id);
+        state.views.contains_key(&id) && polled_at.is_some_and(|it| *it >= since)
+    }
+
+    pub(super) fn responds(&self, id: u32) -> bool {
+        self.state.lock().unpoisoned().views.contains_key(&id)
     }
 
     /// Forgets the effects so far.
@@ -108,7 +147,7 @@ impl Observer {
     }
 
     /// Describes a second failure of one of the `targets`, or a failure of other brokers.
-    pub(super) fn other_failure(&self, targets: &[u32]) -> Option<String> {
+    pub(super) fn other_failure(&self, targets: &Targets) -> Option<String> {
         self.state.lock().unpoisoned().other_failure(targets)
     }
 
@@ -118,6 +157,11 @@ impl Observer {
 
     pub(super) fn was_lost(&self, id: u32) -> bool {
         self.state.lock().unpoisoned().lost.contains(&id)
+    }
+
+    /// Whether all these brokers have been down at one moment.
+    pub(super) fn were_down_together(&self, ids: &[u32]) -> bool {
+        self.state.lock().unpoisoned().were_down_together(ids)
     }
 
     pub(super) fn victims(&self) -> BTreeSet<u32> {
@@ -144,18 +188,39 @@ impl Observer {
 impl State {
     fn forget(&mut self, id: u32) {
         self.lost.remove(&id);
+        self.outages.remove(&id);
         self.omitted.retain(|pair, _| !pair.contains(&id));
         self.cut_off.retain(|pair| !pair.contains(&id));
     }
 
-    fn failed(&mut self, id: u32) {
+    fn failed(&mut self, id: u32, polled_at: Instant) {
         if self.views.remove(&id).is_none() {
+            if let Some(outage) = self.outages.get_mut(&id) {
+                outage.last = polled_at;
+            }
             return;
         }
+        let outage = Outage {
+            first: polled_at,
+            last: polled_at,
+        };
+        self.outages.insert(id, outage);
         let is_first = self.lost.insert(id);
         if self.is_injected && !is_first {
             self.lost_again.insert(id);
         }
+    }
+
+    fn were_down_together(&self, ids: &[u32]) -> bool {
+        let outages: Option<Vec<&Outage>> = ids.iter().map(|id| self.outages.get(id)).collect();
+        outages.is_some_and(|outages| {
+            outages.iter().map(|it| it.first).max() <= outages.iter().map(|it| it.last).min()
+        })
+    }
+
+    fn polled(&mut self, id: u32, view: MetadataResponse, polled_at: Instant) {
+        self.polled_at.insert(id, polled_at);
+        self.responded(id, view);
     }
 
     fn responded(&mut self, id: u32, view: MetadataResponse) {
@@ -198,14 +263,15 @@ impl State {
         }
     }
 
-    fn other_failure(&self, targets: &[u32]) -> Option<String> {
+    fn other_failure(&self, targets: &Targets) -> Option<String> {
         if let Some(failure) = self.repeated_failure() {
             return Some(failure);
         }
-        let is_other = |id: &u32| !targets.contains(id);
-        if let Some(id) = self.lost.iter().find(|id| is_other(id)) {
+        if let Some(id) = self.lost.iter().find(|id| !targets.hit.contains(id)) {
             return Some(format!("broker {id} stopped responding"));
         }
+        let affected = targets.all();
+        let is_other = |id: &u32| !affected.contains(id);
         let [id, other] = self.cut_off.iter().find(|it| it.iter().all(is_other))?;
         Some(format!("broker {id} lost contact with broker {other}"))
     }

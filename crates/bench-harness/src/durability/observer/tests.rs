@@ -13,6 +13,13 @@ fn view(leader: i32, isr: &[i32]) -> MetadataResponse {
     MetadataResponse::default().with_topics(vec![topic])
 }
 
+fn hit(ids: &[u32]) -> Targets {
+    Targets {
+        hit: ids.to_vec(),
+        disconnected: Vec::new(),
+    }
+}
+
 fn report(state: &mut State, reporters: &[u32], leader: i32, isr: &[i32]) {
     for id in reporters {
         state.responded(*id, view(leader, isr));
@@ -22,11 +29,11 @@ fn report(state: &mut State, reporters: &[u32], leader: i32, isr: &[i32]) {
 #[test]
 fn the_recovery_from_an_earlier_fault_is_no_effect() {
     let mut state = State::default();
-    state.failed(0);
+    state.failed(0, Instant::now());
     report(&mut state, &[0, 1, 2], 1, &[1, 2]);
     report(&mut state, &[0, 1, 2], 0, &[0, 1, 2]);
     assert_eq!(state.victims(), BTreeSet::new());
-    state.failed(0);
+    state.failed(0, Instant::now());
     assert_eq!(state.victims(), [0].into());
 }
 
@@ -62,7 +69,7 @@ fn a_lasting_cut_between_other_brokers_than_the_target_is_a_failure() {
             }
             (state.omitted.values_mut()).for_each(|since| *since -= Duration::from_secs(1));
         }
-        state.other_failure(&[0]).is_some()
+        state.other_failure(&hit(&[0])).is_some()
     };
     for (seconds, listed, has_failed) in [
         (9, [&[0][..], &[1, 2], &[1, 2]], false),
@@ -86,30 +93,62 @@ fn offline_replicas_reveal_a_cut_while_the_list_of_brokers_is_frozen() {
         }
         (state.omitted.values_mut()).for_each(|since| *since -= Duration::from_secs(1));
     }
-    assert!(state.other_failure(&[0]).is_some());
+    assert!(state.other_failure(&hit(&[0])).is_some());
 }
 
 #[test]
 fn a_recovered_target_can_fail_again() {
     let mut state = State::default();
     report(&mut state, &[0, 1, 2], 0, &[0, 1, 2]);
-    state.failed(0);
+    state.failed(0, Instant::now());
     report(&mut state, &[0], 1, &[0, 1, 2]);
     state.forget(0);
-    assert_eq!(state.other_failure(&[]), None);
-    state.failed(0);
-    assert!(state.other_failure(&[]).is_some());
+    assert_eq!(state.other_failure(&hit(&[])), None);
+    state.failed(0, Instant::now());
+    assert!(state.other_failure(&hit(&[])).is_some());
 }
 
 #[test]
 fn a_target_that_is_lost_again_after_the_injection_has_failed() {
     let mut state = State::default();
     for is_injected in [false, false, true] {
-        assert_eq!(state.other_failure(&[0]), None);
+        assert_eq!(state.other_failure(&hit(&[0])), None);
         state.is_injected = is_injected;
         report(&mut state, &[0, 1, 2], 0, &[0, 1, 2]);
-        state.failed(0);
+        state.failed(0, Instant::now());
     }
     state.forget(0);
-    assert!(state.other_failure(&[0]).is_some());
+    assert!(state.other_failure(&hit(&[0])).is_some());
+}
+
+#[test]
+fn brokers_were_down_together_only_if_their_outages_overlap() {
+    let began = Instant::now();
+    let at = |seconds| began + Duration::from_secs(seconds);
+    for (second_outage, are_together) in [([4, 9], true), ([6, 9], false)] {
+        let mut state = State::default();
+        report(&mut state, &[0, 1, 2], 0, &[0, 1, 2]);
+        state.failed(0, at(1));
+        state.failed(0, at(5));
+        assert!(state.were_down_together(&[0]) && !state.were_down_together(&[0, 1]));
+        // The return of broker 0 is not noticed yet.
+        for seconds in second_outage {
+            state.failed(1, at(seconds));
+        }
+        assert_eq!(state.were_down_together(&[0, 1]), are_together);
+    }
+}
+
+#[test]
+fn a_broker_whose_link_is_cut_must_keep_responding() {
+    let targets = Targets {
+        hit: Vec::new(),
+        disconnected: vec![0, 1],
+    };
+    let mut state = State::default();
+    report(&mut state, &[0, 1, 2], 0, &[0, 1, 2]);
+    state.cut_off.insert([2, 1]);
+    assert_eq!(state.other_failure(&targets), None);
+    state.failed(1, Instant::now());
+    assert!(state.other_failure(&targets).is_some());
 }

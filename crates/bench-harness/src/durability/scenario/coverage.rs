@@ -2,41 +2,41 @@
 
 use super::Scenario;
 use crate::durability::brokers::BROKERS;
-use crate::durability::deployment::{Deployment, Faults};
+use crate::durability::deployment::Deployment;
+use crate::durability::failure::Failure;
 use crate::durability::verb::Verb;
 
 impl Scenario {
-    /// The kinds of failure that none of these scenarios tests.
-    pub fn untested(tested: &[Scenario]) -> Vec<&'static str> {
-        let mut kinds = Vec::new();
-        for kind in Scenario::all().iter().filter_map(|it| it.failure()) {
-            if !kinds.contains(&kind) && !tested.iter().any(|it| it.failure() == Some(kind)) {
-                kinds.push(kind);
-            }
-        }
-        kinds
-    }
-
-    /// `None` if the scenario's faults are random or unknown.
-    fn failure(self) -> Option<&'static str> {
+    /// The kind of failure that the scenario tests. A random schedule reports its further kinds.
+    pub fn failure(self) -> Option<Failure> {
         use Scenario::*;
         Some(match self {
-            Calm | Mix | Ageing | Given => return None,
-            KillLeader | KillFollower | KillRolling | Compaction | JobQueue => "a broker's crash",
-            KillAll => "a crash of all brokers",
-            PauseLeader => "a paused broker",
-            RollingRestart => "graceful restarts",
-            IsolateLeader | Bridge | OneWayLoss | OldLeaderReturns => "network partitions",
-            LossyNetwork | SlowNetwork | StalledConnection | DistantRebuild => "degraded networks",
-            WipedDisk | RestoredDisk | FlippedBits | Snapshots => "lost or corrupt disks",
-            PowerCut => "power loss of one machine",
-            PowerCutAll => "power loss of all machines",
-            SlowSync | SaturatedKill | HungDisk | SlowDisk => "slow disks",
-            FailingSync | FullDisk => "failing or full disks",
-            ClockJump => "clock jumps",
-            ClientRequests => "repeated requests",
-            Move | MoveAndKill => "faults during reassignments",
+            Calm | Ageing | Given => return None,
+            KillLeader | KillFollower | KillRolling | Compaction | JobQueue => Failure::Crash,
+            KillAll => Failure::CrashOfAll,
+            PauseLeader => Failure::Pause,
+            RollingRestart => Failure::Restart,
+            IsolateLeader | OldLeaderReturns => Failure::Isolation,
+            Bridge => Failure::PartialPartition,
+            OneWayLoss => Failure::OneWayPartition,
+            LossyNetwork | SlowNetwork | StalledConnection | DistantRebuild => {
+                Failure::DegradedNetwork
+            }
+            WipedDisk | RestoredDisk | FlippedBits | Snapshots => Failure::LostDisk,
+            PowerCut => Failure::PowerLoss,
+            PowerCutAll => Failure::PowerLossOfAll,
+            SlowSync | SaturatedKill | HungDisk | SlowDisk => Failure::SlowDisk,
+            FailingSync | FullDisk => Failure::FailingDisk,
+            ClockJump => Failure::ClockJump,
+            ClientRequests => Failure::RepeatedRequests,
+            Move | MoveAndKill => Failure::Reassignment,
+            Mix | Overlap => Failure::Overlap,
         })
+    }
+
+    /// Whether the scenario can be repeated on one cluster for `--duration`.
+    pub fn can_last(self) -> bool {
+        self == Scenario::Mix || self != Scenario::Given && self.verbs().is_ok()
     }
 
     /// The reason why the scenario is skipped on a deployed cluster, if any.
@@ -51,12 +51,9 @@ impl Scenario {
             Ok(verbs) => verbs,
             Err(reason) => return Some(reason.to_owned()),
         };
-        let Faults::Driver(program) = &deployment.faults else {
-            return Some("it needs --driver".to_owned());
-        };
         let harm = self.harm(voters).filter(|_| !is_named);
         let harm = harm.map(|harm| format!("it {harm}, so it runs only if --scenario names it"));
-        verbs.iter().find_map(|it| program.refusal(*it)).or(harm)
+        verbs.iter().find_map(|it| deployment.refusal(*it)).or(harm)
     }
 
     /// The faults that a driver must support, or why the scenario needs local brokers.
@@ -64,10 +61,15 @@ impl Scenario {
         use Scenario::*;
         match self {
             Calm | Given => Ok(&[]),
-            KillLeader | KillFollower | KillAll | KillRolling | Compaction => Ok(&[Verb::Kill]),
+            KillLeader | KillFollower | KillAll | KillRolling | Compaction | Overlap => {
+                Ok(&[Verb::Kill])
+            }
             PauseLeader => Ok(&[Verb::Pause]),
             RollingRestart => Ok(&[Verb::Stop]),
             IsolateLeader => Ok(&[Verb::Isolate]),
+            // A driver supports a cut for every peer or for none.
+            Bridge => Ok(&[Verb::Cut { peer: 0 }]),
+            OneWayLoss => Ok(&[Verb::Mute]),
             OldLeaderReturns => Ok(&[Verb::Isolate, Verb::Kill]),
             PowerCut | PowerCutAll => Ok(&[Verb::Reset]),
             WipedDisk | RestoredDisk | FlippedBits | Snapshots | FullDisk | Ageing => {
@@ -87,7 +89,9 @@ impl Scenario {
             PowerCut => Some("resets a machine"),
             PowerCutAll => Some("resets all machines"),
             KillAll | OldLeaderReturns => Some(majority),
-            _ => (voters < BROKERS as usize).then_some(majority),
+            _ if voters < BROKERS as usize => Some(majority),
+            Overlap => Some("hits a broker again while it recovers"),
+            _ => None,
         }
     }
 }

@@ -95,7 +95,7 @@ pub(super) async fn flipped_bits(testbed: &mut Testbed<'_>) -> anyhow::Result<()
 
 /// Waits until all brokers run. If broker `id` refuses to start, it gets an empty disk.
 async fn start_or_wipe(testbed: &mut Testbed<'_>, id: u32) -> anyhow::Result<()> {
-    if let Err(error) = testbed.wait_ready().await {
+    if let Err(error) = testbed.local()?.wait_started().await {
         testbed
             .notes
             .push(format!("{error:#}; the broker's disk was wiped"));

@@ -57,7 +57,8 @@ async fn by_hand(
 ) -> anyhow::Result<()> {
     let mut from_us = 0;
     for round in 1..=rounds {
-        (testbed.progress).fault(&format!("round {round} of {rounds}: inject a fault now"));
+        let prompt = format!("round {round} of {rounds}: inject a fault now");
+        testbed.patience.progress.fault(&prompt);
         let began_us = testbed.clock.now_us();
         if holds_within(ROUND, || !testbed.observer.victims().is_disjoint(replicas)).await {
             testbed.record_fault(format!("fault {}", testbed.faults.len() + 1), from_us);
@@ -69,6 +70,8 @@ async fn by_hand(
             from_us = began_us;
         }
     }
+    // The user may still hit any broker.
+    testbed.targets.hit = testbed.shuffled();
     if testbed.faults.is_empty() {
         let reason = "no fault was observed; inject one, or pass --driver or `--scenario calm`";
         testbed.doubts.push(Doubt::new(reason, Explains::Nothing));

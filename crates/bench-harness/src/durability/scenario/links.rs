@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use crate::network::Link;
+use anyhow::ensure;
 use tokio::time::sleep;
 
 use super::processes::join_ids;
-use crate::durability::brokers::BROKERS;
 use crate::durability::testbed::Testbed;
 use crate::durability::verb::Verb;
 
@@ -50,15 +50,17 @@ pub(super) async fn old_leader_returns(testbed: &mut Testbed<'_>) -> anyhow::Res
         "kill -9 of brokers {}, which then rejoin broker {old} one at a time",
         join_ids(&others)
     ));
-    testbed.targets = [&others[..], &[old]].concat();
-    (testbed
-        .driver
-        .inject(Verb::Kill, &others, &mut testbed.notes))
-    .await?;
+    testbed.targets.hit = [&others[..], &[old]].concat();
+    let patience = testbed.patience;
+    let notes = &mut testbed.notes;
+    testbed.driver.inject(Verb::Kill, &others, notes).await?;
     testbed.confirm(Verb::Kill, &others).await?;
-    testbed.driver.repair(Verb::Isolate, &[old]).await?;
+    testbed
+        .driver
+        .repair(Verb::Isolate, &[old], patience)
+        .await?;
     for id in others {
-        testbed.driver.repair(Verb::Kill, &[id]).await?;
+        testbed.driver.repair(Verb::Kill, &[id], patience).await?;
         testbed.pause(8_000, 12_000).await;
     }
     testbed.recover().await
@@ -66,8 +68,17 @@ pub(super) async fn old_leader_returns(testbed: &mut Testbed<'_>) -> anyhow::Res
 
 /// Cuts the link between two brokers, so that each still reaches a majority, but not the same one.
 /// Three cases: the controller and a partition leader, the controller and another broker, and two
-/// brokers other than the controller.
+/// brokers other than the controller. In a deployed cluster, only a cut between a leader and its
+/// follower has an observable effect.
 pub(super) async fn bridge(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
+    if testbed.deployment().is_some() {
+        let peer = testbed.follower().await?;
+        let leader = testbed.leader().await?;
+        ensure!(leader != peer, "the leader changed without a fault");
+        let name =
+            format!("brokers {leader} (leader) and {peer} (follower) can't reach each other");
+        return partition(testbed, name, Verb::Cut { peer }, leader).await;
+    }
     let controller = testbed.controller().await?;
     let mut others = testbed.shuffled();
     others.retain(|id| *id != controller);
@@ -88,17 +99,15 @@ pub(super) async fn bridge(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
         };
         let (first, second) = (role(one), role(other));
         let name = format!("brokers {one} ({first}) and {other} ({second}) can't reach each other");
-        cut(testbed, name, &both_ways(one, other)).await?;
+        partition(testbed, name, Verb::Cut { peer: other }, one).await?;
     }
     Ok(())
 }
 
 pub(super) async fn one_way_loss(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
     let leader = testbed.leader().await?;
-    let others = (1..=BROKERS).filter(|id| *id != leader);
-    let lost: Vec<_> = others.map(|id| (leader, id)).collect();
     let name = format!("packets from broker {leader}, the leader, to its peers are dropped");
-    cut(testbed, name, &lost).await
+    partition(testbed, name, Verb::Mute, leader).await
 }
 
 /// Drops 10% of the packets between all brokers.
@@ -130,24 +139,14 @@ async fn degrade(testbed: &mut Testbed<'_>, name: String, link: Link) -> anyhow:
     testbed.end_fault().await
 }
 
-/// Cuts the links in these (from, to) directions for a few seconds.
-async fn cut(testbed: &mut Testbed<'_>, name: String, lost: &[(u32, u32)]) -> anyhow::Result<()> {
-    testbed.begin_fault(name);
-    set(testbed, lost, Link::CUT)?;
+/// Holds a network fault of a broker for a few seconds, or until it has had an effect.
+async fn partition(
+    testbed: &mut Testbed<'_>,
+    name: String,
+    verb: Verb,
+    id: u32,
+) -> anyhow::Result<()> {
+    testbed.inject(name, verb, &[id]).await?;
     testbed.pause(8_000, 12_000).await;
-    set(testbed, lost, Link::default())?;
-    testbed.end_fault().await
-}
-
-fn both_ways(one: u32, other: u32) -> [(u32, u32); 2] {
-    [(one, other), (other, one)]
-}
-
-/// Changes the links in these (from, to) directions.
-fn set(testbed: &mut Testbed<'_>, pairs: &[(u32, u32)], link: Link) -> anyhow::Result<()> {
-    let network = testbed.local()?.network()?;
-    for (from, to) in pairs {
-        network.set(*from, *to, link);
-    }
-    Ok(())
+    testbed.repair(verb, &[id]).await
 }

@@ -1,6 +1,8 @@
-//! Scenarios of the durability benchmark: each has one kind of fault, except `mix` and `ageing`.
+//! Scenarios of the durability benchmark: each has one kind of fault, except `overlap`, `mix` and
+//! `ageing`.
 
 mod ageing;
+pub(super) mod cleaner;
 mod clocks;
 mod coverage;
 mod degraded;
@@ -8,11 +10,12 @@ mod disks;
 mod given;
 mod links;
 mod mix;
-mod plan;
+mod overlap;
 mod processes;
 mod reassignments;
 mod rebuild;
 mod requests;
+mod schedule;
 mod single_replica;
 mod snapshots;
 mod stopwatch;
@@ -20,6 +23,7 @@ mod stopwatch;
 use std::time::Duration;
 
 use crate::disk::Options;
+use crate::history::Doubt;
 use crate::network::{Link, Network};
 use clap::ValueEnum;
 use tokio::time::sleep;
@@ -87,7 +91,7 @@ pub enum Scenario {
     MoveAndKill,
     /// All machines are lost and restored from snapshots that were taken at different times
     Snapshots,
-    /// Random overlapping faults of all kinds
+    /// Random overlapping faults of all kinds, which can stop a majority
     Mix,
     /// Small disks are overwritten many times under retention, compaction and deletion, with kills, pauses and power cuts
     Ageing,
@@ -108,6 +112,8 @@ pub enum Scenario {
     /// The scenario of a deployed cluster without a driver.
     #[value(skip)]
     Given,
+    /// Random faults that overlap and strike during recoveries, but never take a majority
+    Overlap,
 }
 
 impl Scenario {
@@ -134,6 +140,9 @@ impl Scenario {
 
     /// Returns the simulated components that the scenario needs.
     pub(super) fn fault_injection(self, disk: Options) -> FaultInjection {
+        if self == Scenario::Overlap {
+            return available_fault_injection(disk);
+        }
         let links = matches!(
             self,
             Scenario::IsolateLeader
@@ -259,6 +268,7 @@ impl Scenario {
                 }
                 Scenario::Snapshots => snapshots::restore_all(testbed).await?,
                 Scenario::Mix => mix::mix(testbed).await?,
+                Scenario::Overlap => overlap::round(testbed).await?,
                 Scenario::Ageing => ageing::random_fault(testbed).await?,
                 Scenario::SaturatedKill => degraded::saturated_kill(testbed).await?,
                 Scenario::HungDisk => degraded::hung_disk(testbed).await?,
@@ -270,6 +280,14 @@ impl Scenario {
             }
         }
         Ok(())
+    }
+
+    /// The reason why the faults so far prove nothing, if any.
+    pub(super) fn doubt(self, testbed: &Testbed<'_>) -> Option<Doubt> {
+        match self {
+            Scenario::Overlap => overlap::doubt(testbed),
+            _ => None,
+        }
     }
 
     /// Whether the result depends on the timing of the fault, so that repeated runs can find more
@@ -285,7 +303,21 @@ impl Scenario {
                 | Scenario::PowerCutAll
                 | Scenario::MoveAndKill
                 | Scenario::Mix
+                | Scenario::Overlap
         )
+    }
+}
+
+/// All simulated components that this machine supports. Without root, it supports few.
+fn available_fault_injection(disk: Options) -> FaultInjection {
+    FaultInjection {
+        links: Network::new(BROKERS, disk.seed)
+            .is_ok()
+            .then_some(disk.seed),
+        disks: check_disk_support().is_ok().then_some(disk),
+        clocks: wall_clock::library().is_ok(),
+        requests: Some(disk.seed),
+        ..FaultInjection::default()
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::ensure;
 use tokio::time::sleep;
 
 use crate::durability::testbed::Testbed;
@@ -55,6 +56,11 @@ pub(super) async fn inject(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
         testbed.local()?.set_requests(RequestFaults::default());
         testbed.end_fault().await?;
     }
+    let affected = testbed.local()?.affected_requests();
+    ensure!(
+        affected.delayed > 0 && affected.lost > 0 && affected.twice > 0,
+        "a kind of fault has affected no request: raise --rate"
+    );
     note(testbed)
 }
 

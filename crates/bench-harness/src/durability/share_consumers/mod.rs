@@ -23,7 +23,8 @@ use super::clock::Clock;
 use super::consumers;
 use super::producers::{Counters, PAUSE};
 use crate::history::{
-    Acknowledged, Acknowledgement, Delivery, DeliveryAction, LostFetch, SharedRecord, Shares,
+    Acknowledged, Acknowledgement, Client, Delivery, DeliveryAction, LostFetch, SharedRecord,
+    Shares,
 };
 use drave_client::{
     AcknowledgeType, Acknowledgements, Acquired, ClientError, Cluster, HEARTBEAT_INTERVAL,
@@ -158,7 +159,7 @@ impl ShareConsumer {
             Some(open) => open,
             None => self.open(broker, partitions).await?,
         };
-        if let Some(given) = self.fetch(&mut open, partitions).await? {
+        if let Some(given) = self.fetch(broker, &mut open, partitions).await? {
             let has_stopped = *self.task.has_stopped.borrow();
             match self.chance.next(has_stopped) {
                 Action::Works(time) => sleep(time).await,
@@ -205,6 +206,7 @@ impl ShareConsumer {
     /// Fetches records and adds them to the history. Returns `None` if there were no records.
     async fn fetch(
         &mut self,
+        broker: i32,
         open: &mut OpenSession,
         partitions: &BTreeSet<i32>,
     ) -> Result<Option<AcquiredRecords>, ClientError> {
@@ -244,6 +246,10 @@ impl ShareConsumer {
             let Ok(acquired) = acquired else { continue };
             let (records, acknowledgements) = self.treat(&acquired);
             given.acknowledgements.insert(partition, acknowledgements);
+            let client = Client::ShareConsumer(self.number);
+            self.task
+                .counters
+                .responded(client, partition as u32, broker, arrived_us);
             let epoch = before.get(&partition).copied();
             self.shares.deliveries.push(Delivery {
                 member: self.number,

@@ -198,7 +198,7 @@ impl Transformer {
                     Err(_) => continue,
                 },
             };
-            let polls = current.poll(&self.task).await;
+            let polls = current.poll(&self.task, self.kind.producer).await;
             if polls.is_empty() {
                 // The consumer may have stopped after an error.
                 source = source.filter(|source| !source.failed);
@@ -340,7 +340,10 @@ impl Transformer {
             .commits
             .last_mut()
             .expect("the transaction has offsets");
-        commit.committed_us = Some(self.task.clock.now_us());
+        let now_us = self.task.clock.now_us();
+        commit.committed_us = Some(now_us);
+        let last_us = &self.task.counters.last_transform_us;
+        last_us.fetch_max(now_us, Ordering::Relaxed);
         Ok(())
     }
 

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::group;
 use crate::durability::consumers;
 use crate::durability::producers::{PAUSE, ProducerTask};
-use crate::history::Poll;
+use crate::history::{Client, Poll};
 use drave_client::{ClientError, Cluster, Consumer, stable_offsets};
 
 /// How long records are polled for one transaction.
@@ -39,7 +39,7 @@ impl Source {
     }
 
     /// Polls for [`POLL`]. The caller adds member, generation and transaction.
-    pub(super) async fn poll(&mut self, task: &ProducerTask) -> Vec<Poll> {
+    pub(super) async fn poll(&mut self, task: &ProducerTask, member: u32) -> Vec<Poll> {
         let mut polls: BTreeMap<i32, Poll> = BTreeMap::new();
         let until = Instant::now() + POLL;
         while let Ok(next) = timeout_at(until, self.consumer.next()).await {
@@ -60,7 +60,11 @@ impl Source {
                 seen: Vec::new(),
             });
             consumers::collect(&fetched, position, |seen| poll.seen.push(seen));
-            (poll.next_offset, poll.polled_us) = (*position, task.clock.now_us());
+            poll.next_offset = *position;
+            poll.polled_us = task.clock.now_us();
+            let client = Client::Member(member);
+            task.counters
+                .responded(client, poll.partition, fetched.broker, poll.polled_us);
         }
         polls.into_values().collect()
     }
