@@ -37,6 +37,8 @@ dialed_addresses() {
     done
 }
 unit_user() { id -u "$(property User)" 2>/dev/null || echo 0; }
+user_pids() { grep -ls "^Uid:.$(unit_user)[^0-9]" /proc/[0-9]*/status | cut -d / -f 3; }
+is_benchmark_machine() { [ "$(cat /proc/sys/kernel/random/boot_id)" = "$benchmark_boot" ]; }
 # Prints why a fault is unsupported, or nothing.
 obstacle() {
   case $1 in
@@ -44,14 +46,16 @@ obstacle() {
     if [ "$(property Transient)" = yes ]; then echo "$unit is transient, so it cannot be started again"
     elif property 'RequiredBy|BoundBy|ConsistsOf' | xargs -r systemctl is-active -- | grep -qx active; then echo "other units would stop with $unit"; fi ;;
   isolate | cut)
-    if ! grep -q cgroup2 /proc/mounts; then echo "systemd's IP filter needs cgroup v2"
+    if [ "$1" = cut ] && is_benchmark_machine; then echo "the benchmark runs on this machine, and would be cut off too"
+    elif ! grep -q cgroup2 /proc/mounts; then echo "systemd's IP filter needs cgroup v2"
     elif [ "$(property 'IPAddressAllow|IPAddressDeny')" ]; then echo "$unit already has an IP filter"
     elif [ "$(property NeedDaemonReload)" = yes ]; then echo "$unit has changed on disk: run systemctl daemon-reload"; fi ;;
   mute)
     if ! nft list tables >/dev/null 2>&1; then echo "the machine lacks nftables"
-    elif [ "$(unit_user)" = 0 ]; then echo "$unit has no static user other than root"; fi ;;
+    elif [ "$(unit_user)" = 0 ]; then echo "$unit has no static user other than root"
+    elif user_pids | grep -qvxF "$(pids)"; then echo "other processes run as the user of $unit"; fi ;;
   reset)
-    if [ "$(cat /proc/sys/kernel/random/boot_id)" = "$benchmark_boot" ]; then echo "the benchmark runs on this machine"
+    if is_benchmark_machine; then echo "the benchmark runs on this machine"
     elif systemd-detect-virt -qc || [ ! -w /proc/sysrq-trigger ]; then echo "the machine is a container, or has no /proc/sysrq-trigger"
     elif peer_addresses | grep -qxF "$(hostname -I | tr ' ' '\n')"; then echo "another broker runs on this machine"
     elif [ "$(property UnitFileState)" != enabled ]; then echo "$unit would not start at boot: run systemctl enable $unit"; fi ;;
@@ -107,7 +111,7 @@ cut) systemctl set-property --runtime "$unit" "IPAddressDeny=192.0.2.99 $(peer_a
 # systemd's filter has no direction. This table applies only to the sockets of the unit's user.
 mute)
   user=$(unit_user)
-  { echo "table inet $table { chain out { type filter hook output priority 0;"
+  { echo "table inet $table { chain output { type filter hook output priority 0;"
     for address in $(peer_addresses); do
       case $address in *:*) echo "meta skuid $user ip6 daddr $address drop" ;; *) echo "meta skuid $user ip daddr $address drop" ;; esac
     done

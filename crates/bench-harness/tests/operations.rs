@@ -658,6 +658,51 @@ fn only_kafka_may_return_a_stale_offset_and_only_during_a_fault() {
 }
 
 #[test]
+fn an_old_offset_from_kafkas_coordinator_is_a_lost_commit() {
+    let operations = [
+        (
+            0,
+            OperationKind::CommitOffset(1),
+            0,
+            1,
+            OperationResult::Done,
+        ),
+        (
+            0,
+            OperationKind::FetchOffset,
+            20,
+            21,
+            OperationResult::Offset(None),
+        ),
+        (
+            1,
+            OperationKind::CommitOffset(2),
+            22,
+            23,
+            OperationResult::Done,
+        ),
+    ];
+    for (coordinator, is_clean) in [(2, true), (3, false)] {
+        let responder = |client, broker| Responder {
+            client: Client::Caller(client),
+            partition: 0,
+            from_us: 20 * MS,
+            broker,
+        };
+        let verdict = check_history(&History {
+            system: System::Kafka,
+            faults: vec![Fault {
+                until_us: 30 * MS,
+                ..Fault::default()
+            }],
+            responders: vec![responder(0, 3), responder(1, coordinator)],
+            ..about(&offset(), &operations)
+        });
+        assert_eq!(verdict.is_clean(), is_clean);
+    }
+}
+
+#[test]
 fn the_proof_of_a_stale_offset_names_its_broker_and_the_fault() {
     let verdict = fetch_on(System::Drave, 1, 30);
     let proof = verdict.proof(FindingKind::NotLinearizable, 0).unwrap();

@@ -9,7 +9,7 @@ use super::models::{
 };
 use super::verdict::Findings;
 use super::{Checker, describe};
-use crate::history::{History, System};
+use crate::history::{Client, History, System};
 use crate::linearizable::{Call, CheckResult, Model, Stuck, check};
 use crate::operation::{Object, Operation, OperationKind, OperationResult};
 
@@ -102,28 +102,41 @@ impl Checker<'_> {
     }
 }
 
-/// The calls that Kafka's guarantees cover. A broker that has lost its role can answer reads from
-/// its cache during a fault, but it never invents an offset.
+/// The calls that Kafka's guarantees cover. During a fault, a broker that has lost its role can
+/// answer reads from its cache.
 fn binding_calls<'a, S: Clone>(
     history: &History,
     calls: &[RecordedCall<'a, S>],
 ) -> Vec<RecordedCall<'a, S>> {
+    let operations = Vec::from_iter(calls.iter().map(|(operation, _)| *operation));
     let mut binding = calls.to_vec();
     binding.retain(|(operation, _)| {
-        let may_be_stale = match operation.answer {
-            OperationResult::Offset(Some(offset)) => calls.iter().any(|(commit, _)| {
-                commit.asked == OperationKind::CommitOffset(offset)
-                    && commit.called_us <= operation.answered_us
-            }),
-            OperationResult::Offset(None)
-            | OperationResult::AlreadyExists
-            | OperationResult::UnknownTopic => true,
-            _ => false,
-        };
         let mut faults = history.faults.iter();
-        !(may_be_stale && faults.any(|it| it.overlaps(operation.called_us, operation.answered_us)))
+        let is_in_fault = faults.any(|it| it.overlaps(operation.called_us, operation.answered_us));
+        !(is_in_fault && may_be_stale(history, operation, &operations))
     });
     binding
+}
+
+/// `all` are the operations on the same object.
+fn may_be_stale(history: &History, operation: &Operation, all: &[&Operation]) -> bool {
+    let offset = match operation.answer {
+        OperationResult::AlreadyExists | OperationResult::UnknownTopic => return true,
+        OperationResult::Offset(offset) => offset,
+        _ => return false,
+    };
+    let was_committed = offset.is_none_or(|offset| {
+        let commit = OperationKind::CommitOffset(offset);
+        all.iter()
+            .any(|it| it.asked == commit && it.called_us <= operation.answered_us)
+    });
+    // A broker that accepts the next commit is the coordinator, so its old offset is a loss.
+    let next_commit = all
+        .iter()
+        .find(|it| it.answer == OperationResult::Done && it.called_us >= operation.answered_us);
+    let responder =
+        |it: &Operation| history.responder(Client::Caller(it.client), 0, it.answered_us);
+    was_committed && next_commit.is_none_or(|commit| responder(commit) != responder(operation))
 }
 
 fn is_metadata(call: &RecordedCall<'_, TopicStep>) -> bool {

@@ -54,16 +54,16 @@ impl Checker<'_> {
                 continue;
             };
             if current > commit.generation {
-                self.findings
-                    .violation(FindingKind::OffsetAfterRevocation, || {
-                        let text = format!(
-                            "transaction {}: offsets of generation {} were accepted, sent at {} µs; \
-                             generation {current} had a member since {joined_us} µs",
-                            commit.transaction, commit.generation, commit.sent_us,
-                        );
-let transaction = Subject::Transaction(commit.transaction);
-Sample::about([transaction, Subject::Generation(current)], text)
-                    });
+                let kind = FindingKind::OffsetAfterRevocation;
+                self.findings.violation(kind, || {
+                    let text = format!(
+                        "transaction {}: offsets of generation {} were accepted, sent at {} µs; \
+                         generation {current} had a member since {joined_us} µs",
+                        commit.transaction, commit.generation, commit.sent_us,
+                    );
+                    let transaction = Subject::Transaction(commit.transaction);
+                    Sample::about([transaction, Subject::Generation(current)], text)
+                });
             }
         }
     }

@@ -86,13 +86,10 @@ impl Collector<'_> {
     }
 
     fn add_response(&mut self, at_us: u64, client: Client, partition: u32, text: String) {
-        let mut responders = self.history.responders.iter();
-        let responder = responders
-            .rfind(|it| it.client == client && it.partition == partition && it.from_us <= at_us);
         self.add(Event {
             at_us: Some(at_us),
             text,
-            broker: responder.map(|it| it.broker),
+            broker: self.history.responder(client, partition, at_us),
             is_fault: false,
         });
     }

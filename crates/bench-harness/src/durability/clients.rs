@@ -29,8 +29,9 @@ const RETAINED: [(&str, &str); 3] = [
     ("retention.bytes", "-1"),
 ];
 /// Configs of a topic that is compacted as soon as it has new records.
-const COMPACTED: [(&str, &str); 3] = [
+const COMPACTED: [(&str, &str); 4] = [
     ("cleanup.policy", "compact"),
+    ("min.compaction.lag.ms", "0"),
     ("min.cleanable.dirty.ratio", "0.01"),
     ("delete.retention.ms", "3000"),
 ];

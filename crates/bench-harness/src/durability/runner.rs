@@ -29,12 +29,14 @@ use super::topics::{create_topic, durability_settings};
 use super::waiting::Patience;
 use super::{activity, admins, committers, final_reads, memory};
 use crate::disk::{NamesPolicy, Options, Torn};
-use crate::history::{Bound, History, System};
+use crate::history::{Bound, Doubt, Explains, History, System};
 use crate::load::{self, ProduceLoad};
 use crate::poison::Unpoisoned;
 
 /// Time without faults before the first fault and after the last.
 pub(super) const TIME_WITHOUT_FAULTS: Duration = Duration::from_secs(3);
+/// A scenario whose random faults have had no effect gets up to this many more rounds.
+const EXTRA_ROUNDS_MAX: u32 = 5;
 const TOPIC: &str = "durability";
 const WARM_UP_TOPIC: &str = "warm-up";
 
@@ -301,6 +303,11 @@ impl Runner {
             let requests = counters.http_requests.lock().unpoisoned();
             read = read.and(requests.check(scenario == Scenario::KillRolling, &mut testbed.notes));
         }
+        if let (Err(error), []) = (&read, &history.doubts[..]) {
+            // A later check of the history must not pass either.
+            let doubt = Doubt::new(&format!("{error:#}"), Explains::Nothing);
+            history.doubts.push(doubt);
+        }
         testbed.note_flipped_bits()?;
         progress.fault("");
         testbed.failures.extend(scenario.failure());
@@ -464,6 +471,11 @@ async fn inject(attempt: &Attempt, testbed: &mut Testbed<'_>, load: &Load) -> an
         scenario.run(testbed, rounds).await?;
         if Instant::now() >= until {
             break;
+        }
+    }
+    for _ in 0..EXTRA_ROUNDS_MAX {
+        if scenario.doubt(testbed).is_some() {
+            scenario.run(testbed, 1).await?;
         }
     }
     let recovered_us = testbed.faults.last().map_or(0, |it| it.until_us);

@@ -200,7 +200,8 @@ impl<'a> Testbed<'a> {
             holds_within(EFFECT_TIMEOUT, is_decided).await;
             ensure!(
                 observer.were_down_together(ids),
-                "`{name}` did not stop all its brokers at once: one returned before the last was down"
+                "`{name}` did not stop all its brokers at once: one returned before the last was \
+                 down"
             );
         }
         Ok(())
@@ -268,9 +269,7 @@ impl<'a> Testbed<'a> {
     pub(super) async fn end_fault(&mut self) -> anyhow::Result<()> {
         self.wait_in_sync().await?;
         self.close_fault();
-        for id in std::mem::take(&mut self.targets).all() {
-            self.observer.forget(id);
-        }
+        self.observer.forget(&std::mem::take(&mut self.targets));
         self.patience.progress.fault("");
         Ok(())
     }

@@ -7,6 +7,8 @@ use std::collections::HashMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::History;
+
 /// A client of the benchmark, with its number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -34,6 +36,16 @@ pub struct Responder {
     pub from_us: u64,
     /// Broker id.
     pub broker: i32,
+}
+
+impl History {
+    /// The broker whose response for a partition reached the client at this time, if it is known.
+    pub(crate) fn responder(&self, client: Client, partition: u32, at_us: u64) -> Option<i32> {
+        let mut responders = self.responders.iter();
+        let responder = responders
+            .rfind(|it| it.client == client && it.partition == partition && it.from_us <= at_us);
+        responder.map(|it| it.broker)
+    }
 }
 
 /// Collects the [`Responder`]s of a scenario.

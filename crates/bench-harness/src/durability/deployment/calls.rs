@@ -97,7 +97,8 @@ fn end_of(mut file: File, bytes_max: u64) -> anyhow::Result<String> {
 /// The faults from which the cluster is not known to have recovered.
 #[derive(Clone, Default)]
 pub(in crate::durability) struct OpenFaults {
-    /// The repair of each fault with its number of failures; `None` once it has succeeded.
+    /// The repair of each fault with its failures in [`OpenFaults::repair_all`]; `None` once it has
+    /// succeeded.
     repairs: Arc<Mutex<BTreeMap<Call, Option<u32>>>>,
     /// Each running command holds a read lock.
     running: Arc<RwLock<()>>,
@@ -120,7 +121,7 @@ impl OpenFaults {
         let task = tokio::spawn(async move {
             let result = call.run().await;
             if let Some(failures) = repairs.lock().unpoisoned().get_mut(&call) {
-                *failures = result.is_err().then(|| failures.unwrap_or(0) + 1);
+                *failures = result.is_err().then(|| failures.unwrap_or(0));
             }
             drop(running);
             result.map(drop)
@@ -138,6 +139,8 @@ impl OpenFaults {
                 if self.run(call.clone()).await.is_ok() {
                     break;
                 }
+                let mut repairs = self.repairs.lock().unpoisoned();
+                repairs.insert(call.clone(), Some(attempt + 1));
             }
         }))
         .await;

@@ -42,6 +42,8 @@ struct State {
     polled_at: BTreeMap<u32, Instant>,
     /// Whether the fault is fully injected, so that it explains no second loss of a broker.
     is_injected: bool,
+    /// The victims that have responded after their repair.
+    returned: BTreeSet<u32>,
     /// The lost brokers that have returned, and have been lost again since the fault was injected.
     lost_again: BTreeSet<u32>,
     /// The brokers that have left the cluster, an ISR or a preferred leadership, each with the
@@ -131,9 +133,14 @@ impl Observer {
         }
     }
 
-    /// Forgets the effects on a broker that has recovered, so that its next failure is noticed.
-    pub(super) fn forget(&self, id: u32) {
-        self.state.lock().unpoisoned().forget(id);
+    /// Forgets the expected effects of a fault that has ended, so that the next failure is noticed.
+    pub(super) fn forget(&self, targets: &Targets) {
+        self.state.lock().unpoisoned().forget(targets);
+    }
+
+    /// From now until the next reset, a loss of this victim is a failure of its own.
+    pub(super) fn mark_returned(&self, id: u32) {
+        self.state.lock().unpoisoned().returned.insert(id);
     }
 
     /// From now until the next reset, a victim that returns and is lost again has failed by itself.
@@ -186,11 +193,15 @@ impl Observer {
 }
 
 impl State {
-    fn forget(&mut self, id: u32) {
-        self.lost.remove(&id);
-        self.outages.remove(&id);
-        self.omitted.retain(|pair, _| !pair.contains(&id));
-        self.cut_off.retain(|pair| !pair.contains(&id));
+    fn forget(&mut self, targets: &Targets) {
+        for id in &targets.hit {
+            self.lost.remove(id);
+            self.outages.remove(id);
+        }
+        for id in targets.all() {
+            self.omitted.retain(|pair, _| !pair.contains(&id));
+            self.cut_off.retain(|pair| !pair.contains(&id));
+        }
     }
 
     fn failed(&mut self, id: u32, polled_at: Instant) {
@@ -206,7 +217,7 @@ impl State {
         };
         self.outages.insert(id, outage);
         let is_first = self.lost.insert(id);
-        if self.is_injected && !is_first {
+        if self.is_injected && !is_first || self.returned.contains(&id) {
             self.lost_again.insert(id);
         }
     }

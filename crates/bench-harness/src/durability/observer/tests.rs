@@ -102,7 +102,7 @@ fn a_recovered_target_can_fail_again() {
     report(&mut state, &[0, 1, 2], 0, &[0, 1, 2]);
     state.failed(0, Instant::now());
     report(&mut state, &[0], 1, &[0, 1, 2]);
-    state.forget(0);
+    state.forget(&hit(&[0]));
     assert_eq!(state.other_failure(&hit(&[])), None);
     state.failed(0, Instant::now());
     assert!(state.other_failure(&hit(&[])).is_some());
@@ -117,7 +117,7 @@ fn a_target_that_is_lost_again_after_the_injection_has_failed() {
         report(&mut state, &[0, 1, 2], 0, &[0, 1, 2]);
         state.failed(0, Instant::now());
     }
-    state.forget(0);
+    state.forget(&hit(&[0]));
     assert!(state.other_failure(&hit(&[0])).is_some());
 }
 
@@ -150,5 +150,15 @@ fn a_broker_whose_link_is_cut_must_keep_responding() {
     state.cut_off.insert([2, 1]);
     assert_eq!(state.other_failure(&targets), None);
     state.failed(1, Instant::now());
-    assert!(state.other_failure(&targets).is_some());
+    state.forget(&targets);
+    assert!(state.other_failure(&hit(&[])).is_some());
+}
+
+#[test]
+fn a_victim_that_has_returned_must_keep_responding() {
+    let mut state = State::default();
+    report(&mut state, &[0, 1, 2], 0, &[0, 1, 2]);
+    state.returned.insert(0);
+    state.failed(0, Instant::now());
+    assert!(state.other_failure(&hit(&[0])).is_some());
 }

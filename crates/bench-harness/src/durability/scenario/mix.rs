@@ -1,4 +1,5 @@
-//! The scenario `mix`: random faults that can stop a majority. A schedule depends only on its seed, not on the cluster.
+//! The scenario `mix`: random faults that can stop a majority. A schedule depends only on its seed,
+//! not on the cluster.
 //!
 //! Each broker process, link, clock and disk has at most one fault at a time. All other faults may
 //! overlap.

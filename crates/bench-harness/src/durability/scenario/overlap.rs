@@ -39,6 +39,9 @@ struct Choices {
     links: Vec<Fault>,
     processes: Vec<Fault>,
     background: Vec<Fault>,
+    /// Whether the victim may start while its links are cut. A container would fail without its
+    /// network.
+    starts_cut_off: bool,
 }
 
 pub(super) async fn round(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
@@ -51,11 +54,6 @@ pub(super) async fn round(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
     let choices = Choices::new(&testbed.driver, victim, peer, &mut testbed.rng);
     let has_cuts = testbed.driver.supports(Verb::Cut { peer: victim });
     for _ in 0..testbed.rng.random_range(WAVES) {
-        // A driver cannot hit a process that does not exist yet.
-        if testbed.deployment().is_some() {
-            testbed.wait_responding(&[victim]).await?;
-            testbed.ensure_no_bystander()?;
-        }
         let wave = choices.wave(&mut testbed.rng);
         testbed.next_fault(schedule::describe(&wave));
         testbed.targets = Targets {
@@ -63,12 +61,28 @@ pub(super) async fn round(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
             disconnected: peer.filter(|_| has_cuts).into_iter().collect(),
         };
         schedule::execute(testbed, &wave).await?;
-        if testbed.deployment().is_none() || !testbed.observer.victims().is_empty() {
+        if testbed.deployment().is_some() {
+            observe(testbed, victim, &wave).await?;
+        } else {
             let failures = wave.iter().map(|it| it.fault.failure());
             testbed.failures.extend(failures);
         }
     }
     testbed.recover().await
+}
+
+/// Records what a wave has tested in a deployed cluster. Also waits for the victim, because a
+/// driver cannot hit a process that does not exist yet.
+async fn observe(testbed: &mut Testbed<'_>, victim: u32, wave: &[Planned]) -> anyhow::Result<()> {
+    // The fault of the process comes last, and hides the effect of the other one.
+    if let Some(last) = wave.last()
+        && !testbed.observer.victims().is_empty()
+    {
+        testbed.failures.insert(last.fault.failure());
+    }
+    testbed.wait_responding(&[victim]).await?;
+    testbed.observer.mark_returned(victim);
+    testbed.ensure_no_bystander()
 }
 
 /// Short pauses and partitions can pass unnoticed, but a driver without any effect must not pass.
@@ -105,11 +119,12 @@ impl Choices {
             choices.background.push(Fault::Clock(id, ahead_seconds));
         }
         choices.background.push(Fault::Requests);
+        choices.starts_cut_off = true;
         choices
     }
 
-    /// The faults of a deployed cluster. It gets no resets, because a scenario that resets a machine
-    /// must be named.
+    /// The faults of a deployed cluster. It gets no resets, because a scenario that resets a
+    /// machine must be named.
     fn driven(victim: u32, peer: Option<u32>, is_supported: impl Fn(Verb) -> bool) -> Choices {
         let supported = |verbs: &[Verb]| {
             let verbs = verbs.iter().filter(|it| is_supported(**it));
@@ -122,6 +137,7 @@ impl Choices {
             links: supported(&links),
             processes: supported(&[Verb::Kill, Verb::Kill, Verb::Pause, Verb::Stop]),
             background: Vec::new(),
+            starts_cut_off: false,
         }
     }
 
@@ -135,14 +151,20 @@ impl Choices {
             (Some(_), _, 1) => (link, None),
             _ => (link, process),
         };
-        let mut wave = Vec::new();
+        let mut wave: Vec<Planned> = Vec::new();
         wave.extend(link.map(|fault| plan(fault, LINK_FROM_MS, LINK_MS, rng)));
         if let Some(fault) = process {
             let duration_ms = match fault {
                 Fault::Driven(Verb::Pause, _) => PAUSE_MS,
                 _ => DOWN_MS,
             };
-            wave.push(plan(fault, PROCESS_FROM_MS, duration_ms, rng));
+            let mut planned = plan(fault, PROCESS_FROM_MS, duration_ms, rng);
+            if let (Fault::Driven(Verb::Kill, _), Some(link)) = (fault, wave.first())
+                && !self.starts_cut_off
+            {
+                planned.until_ms = planned.until_ms.max(link.until_ms + 1);
+            }
+            wave.push(planned);
         }
         for &fault in &self.background {
             if rng.random_ratio(1, 4) {

@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use anyhow::ensure;
 use drave_client::{Cluster, check, topic_name};
 use kafka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
@@ -11,7 +10,6 @@ use kafka_protocol::messages::alter_partition_reassignments_request::{
 use kafka_protocol::messages::{
     AlterPartitionReassignmentsRequest, BrokerId, ListPartitionReassignmentsRequest,
 };
-use tokio::time::{Instant, sleep};
 
 use super::processes::{join_ids, restart};
 use crate::durability::testbed::Testbed;
@@ -23,8 +21,6 @@ pub(super) const MORE_BROKERS: u32 = 3;
 pub(super) const SIDES: [[u32; 3]; 2] = [[4, 5, 6], [1, 2, 3]];
 /// Time limit for a request and for its retries.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Time limit for a reassignment.
-const MOVE_TIMEOUT: Duration = Duration::from_secs(180);
 const POLL: Duration = Duration::from_millis(100);
 
 /// The broker to kill during a reassignment.
@@ -121,14 +117,9 @@ pub(super) async fn reassign(
 }
 
 pub(super) async fn wait_reassigned(testbed: &Testbed<'_>) -> anyhow::Result<()> {
-    let deadline = Instant::now() + MOVE_TIMEOUT;
+    let wait = testbed.patience.begin(POLL);
     while is_moving(&testbed.cluster).await != Some(false) {
-        let seconds = MOVE_TIMEOUT.as_secs();
-        ensure!(
-            Instant::now() < deadline,
-            "the reassignment did not complete within {seconds} s"
-        );
-        sleep(POLL).await;
+        wait.pause("a reassignment has not completed").await?;
     }
     Ok(())
 }
