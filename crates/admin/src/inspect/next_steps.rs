@@ -17,7 +17,7 @@ pub fn of(overview: &Overview) -> Vec<String> {
         || overview.coordinators_under_replicated > 0
         || !overview.stalled_replicas.is_empty();
     let mut steps = Vec::new();
-    let stale_step = stale_directories(overview, lacks_majority);
+    let stale_step = stale_directories(overview);
     match &down {
         _ if stale_step.is_some() => steps.extend(stale_step),
         Some(down) if lacks_majority => steps.push(format!(
@@ -101,8 +101,12 @@ fn names_of(overview: &Overview, condition: impl Fn(&BrokerLine) -> bool) -> Opt
 
 /// The action for brokers that are refused as stale. Such a broker replaces its data directory only
 /// while each of its partitions has a majority without it.
-fn stale_directories(overview: &Overview, lacks_majority: bool) -> Option<String> {
+fn stale_directories(overview: &Overview) -> Option<String> {
     let stale = names_of(overview, |it| it.has_stale_directory)?;
+    let mut brokers = overview.brokers.iter();
+    let lacks_majority = overview.controller_id.is_none()
+        || overview.coordinators_without_leader > 0
+        || brokers.any(|it| it.has_stale_directory && it.has_leaderless_replica);
     let missing = names_of(overview, |it| {
         it.state != State::Up && !it.has_stale_directory
     });
@@ -182,18 +186,20 @@ mod tests {
         assert_eq!(step(drained), "");
     }
 
-    /// The actions for a cluster whose broker 3 is refused as stale.
-    fn steps_beside_a_stale_broker(second: State, without_leader: usize) -> String {
+    /// The actions for a cluster whose broker 3 is refused as stale. The broker `leaderless` has a
+    /// partition without a leader.
+    fn steps_beside_a_stale_broker(second: State, leaderless: Option<i32>) -> String {
         let brokers = [(1, State::Up), (2, second), (3, State::Down)];
         let brokers = brokers.map(|(id, state)| BrokerLine {
             id,
             state,
             has_stale_directory: id == 3,
+            has_leaderless_replica: leaderless == Some(id),
             ..BrokerLine::default()
         });
         let overview = Overview {
             controller_id: Some(1),
-            without_leader,
+            without_leader: leaderless.iter().len(),
             brokers: brokers.into(),
             ..Overview::default()
         };
@@ -202,12 +208,17 @@ mod tests {
 
     #[test]
     fn a_stale_broker_is_restarted_only_when_the_others_have_a_majority_without_it() {
-        for (second, without_leader, expected) in [
-            (State::Up, 0, "Restart broker 3 to quarantine"),
-            (State::Up, 1, "run `drave recover restore`"),
-            (State::Down, 1, "Restart broker 2 first, and then broker 3."),
+        for (second, leaderless, expected) in [
+            (State::Up, None, "Restart broker 3 to quarantine"),
+            (State::Up, Some(2), "Restart broker 3 to quarantine"),
+            (State::Up, Some(3), "run `drave recover restore`"),
+            (
+                State::Down,
+                Some(3),
+                "Restart broker 2 first, and then broker 3.",
+            ),
         ] {
-            let steps = steps_beside_a_stale_broker(second, without_leader);
+            let steps = steps_beside_a_stale_broker(second, leaderless);
             assert!(
                 steps.starts_with("The data on broker 3 is stale"),
                 "{steps}"

@@ -76,6 +76,9 @@ pub struct BrokerLine {
     /// Whether another broker refuses this one, because its data directory is stale.
     #[serde(skip)]
     pub has_stale_directory: bool,
+    /// Whether the broker has a replica of a partition without a leader.
+    #[serde(skip)]
+    pub has_leaderless_replica: bool,
     /// Why the broker has reported only its health.
     #[serde(skip)]
     pub status_error: Option<String>,

@@ -196,7 +196,8 @@ fn count_partitions(
             let leader = *partition.leader_id;
             overview.partitions += 1;
             let is_elsewhere = partition.error_code == ResponseError::ListenerNotFound.code();
-            if leader < 0 && !is_elsewhere {
+            let is_leaderless = leader < 0 && !is_elsewhere;
+            if is_leaderless {
                 overview.without_leader += 1;
                 if overview.leaderless.len() < NAMES_MAX {
                     overview.leaderless.push(format!("{name}-{index}"));
@@ -218,6 +219,7 @@ fn count_partitions(
                     broker.no_answer_because = Some(NO_LISTENER.to_owned());
                 }
                 broker.replicas += 1;
+                broker.has_leaderless_replica |= is_leaderless;
                 broker.leads += usize::from(leader == id);
                 broker.behind += usize::from(!in_sync.contains(replica));
             }
