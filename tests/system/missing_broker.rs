@@ -20,13 +20,17 @@ use crate::security::{fails, run, succeeds};
 use crate::slow_dns::with_slow_dns;
 
 /// Sends AddOffsetsToTxn to a single broker, and returns the connection. `id` also names the group.
-fn add_offsets(cluster: &Cluster, id: &str, producer: &Producer<'_>) -> Wire {
+fn add_offsets(cluster: &Cluster, software: &str, id: &str, producer: &Producer<'_>) -> Wire {
     let request = AddOffsetsToTxnRequest::default()
         .with_transactional_id(TransactionalId(text(id)))
         .with_producer_id(producer.producer_id.into())
         .with_producer_epoch(producer.epoch)
         .with_group_id(GroupId(text(id)));
     let mut wire = Wire::connect(&cluster.address(1)).unwrap();
+    let hello = ApiVersionsRequest::default()
+        .with_client_software_name(text(software))
+        .with_client_software_version(text("2.17.0"));
+    assert_eq!(wire.call(3, &hello).unwrap().error_code, code::NONE);
     assert_eq!(wire.call(3, &request).unwrap().error_code, code::NONE);
     wire
 }
@@ -38,7 +42,7 @@ fn add_offsets_and(cluster: &Cluster, id: &str, next_step: fn(&mut Producer<'_>)
     let mut producer = Producer::start(&kafka, Protocol::One, id, 600_000);
     eventually("two requests within 1 s", || {
         let started = Instant::now();
-        let wire = add_offsets(cluster, id, &producer);
+        let wire = add_offsets(cluster, "librdkafka", id, &producer);
         assert_eq!(next_step(&mut producer), code::NONE);
         (started.elapsed() < Duration::from_secs(1)).then_some(wire)
     })
@@ -46,23 +50,25 @@ fn add_offsets_and(cluster: &Cluster, id: &str, next_step: fn(&mut Producer<'_>)
 
 /// librdkafka looks for a new group coordinator only when one of its connections closes or opens.
 #[test]
-fn only_a_producer_that_withholds_its_offsets_is_disconnected_and_it_keeps_its_transaction() {
+fn only_librdkafka_is_disconnected_for_withholding_its_offsets_and_it_keeps_its_transaction() {
     let cluster = Cluster::start_with(1, &[]);
     let kafka = cluster.kafka();
     kafka.create("orders", 1, &[]);
-    let prompt = [
+    let slow = Producer::start(&kafka, Protocol::One, "slow", 600_000);
+    let spared = [
+        add_offsets(&cluster, "apache-kafka-java", "slow", &slow),
         add_offsets_and(&cluster, "sends", |it| it.send_offset("sends", "orders", 3)),
         add_offsets_and(&cluster, "aborts", |it| it.end(false)),
     ];
 
     let mut producer = Producer::start(&kafka, Protocol::One, "hangs", 600_000);
-    let mut wire = add_offsets(&cluster, "hangs", &producer);
+    let mut wire = add_offsets(&cluster, "confluent-kafka-python", "hangs", &producer);
     assert_eq!(wire.read_frame().expect("a closed connection"), None);
     assert_eq!(producer.send_offset("hangs", "orders", 7), code::NONE);
     assert_eq!(producer.end(true), code::NONE);
     assert_eq!(committed(&kafka, "orders", "hangs").0, 7);
 
-    for mut wire in prompt {
+    for mut wire in spared {
         wire.call(0, &ApiVersionsRequest::default()).unwrap();
     }
 }

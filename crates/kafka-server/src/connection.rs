@@ -69,6 +69,8 @@ pub struct Connection {
     pub failed_batches: Arc<FailedBatches>,
     /// Whether the client has received incomplete metadata from a broker without a controller.
     pub has_stale_metadata: Arc<AtomicBool>,
+    /// Whether the client has named itself as librdkafka, or as a binding of it.
+    pub is_librdkafka: AtomicBool,
     /// Set once no further request is read, for example because the client has disconnected.
     pub is_closing: Arc<AtomicBool>,
     /// The listener that accepted the connection.
@@ -95,6 +97,7 @@ impl Connection {
             last_fetch: Arc::default(),
             failed_batches: Arc::default(),
             has_stale_metadata: Arc::default(),
+            is_librdkafka: AtomicBool::new(false),
             is_closing: Arc::default(),
             listener: Arc::default(),
             claimed: OnceLock::new(),

@@ -176,8 +176,8 @@ fn dispatch(
     let key = api(&request.header).key;
     match key {
         ApiKey::ApiVersions => {
-            let (peer, id) = (connection.peer, broker.config.node_id);
-            return api_versions::api_versions(request, peer, id, &broker.metadata.image());
+            let id = broker.config.node_id;
+            return api_versions::api_versions(request, connection, id, &broker.metadata.image());
         }
         ApiKey::SaslAuthenticate if connection.login.uses_raw_tokens() => {
             let session = Session::new(broker, connection);

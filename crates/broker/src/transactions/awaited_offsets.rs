@@ -1,4 +1,4 @@
-//! Wakes a producer that has sent AddOffsetsToTxn, but does not send its TxnOffsetCommit.
+//! Wakes a librdkafka producer that has sent AddOffsetsToTxn, but no TxnOffsetCommit.
 //!
 //! librdkafka caches the group coordinator. If a Metadata response omits that broker, the client
 //! stops connecting to it, but still waits for it, without a time limit (librdkafka's bug 5511). It
@@ -7,8 +7,11 @@
 //! The group coordinator verifies every TxnOffsetCommit with the transaction coordinator. If no
 //! verification follows an AddOffsetsToTxn, the transaction coordinator therefore closes the
 //! connection of that request. The transaction stays open, and a client that was only slow
-//! reconnects. Listing a stopped broker in Metadata responses would also prevent the hang, but admin
-//! clients would then wait for that broker.
+//! reconnects. Other clients keep their connection, because some of them, such as KafkaJS, would
+//! fail their transaction.
+//!
+//! Listing a stopped broker in Metadata responses would also prevent the hang, but admin clients
+//! would then wait for that broker.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -2,9 +2,10 @@
 
 use std::future::ready;
 use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
 
 use drave_base::log_message_rate;
-use drave_kafka_server::{Outcome, Pending};
+use drave_kafka_server::{Connection, Outcome, Pending};
 use drave_metadata::state::feature_level::{FEATURE, FeatureLevel, KNOWN};
 use drave_metadata::state::image::Image;
 use drave_metadata::state::names::kafka_uuid;
@@ -55,14 +56,19 @@ const SOFTWARE: i16 = 3;
 /// which every client can read.
 pub(crate) fn api_versions(
     request: Request,
-    client: SocketAddr,
+    connection: &Connection,
     broker: u32,
     image: &Image,
 ) -> Pending {
-    Box::pin(ready(handle_request(request, client, broker, image)))
+    Box::pin(ready(handle_request(request, connection, broker, image)))
 }
 
-fn handle_request(mut request: Request, client: SocketAddr, broker: u32, image: &Image) -> Outcome {
+fn handle_request(
+    mut request: Request,
+    connection: &Connection,
+    broker: u32,
+    image: &Image,
+) -> Outcome {
     let api = find(ApiKey::ApiVersions as i16).expect("ApiVersions is served");
     if !api.serves(request.header.api_version) {
         request.header.api_version = 0;
@@ -79,8 +85,11 @@ fn handle_request(mut request: Request, client: SocketAddr, broker: u32, image: 
             response.error_code = ResponseError::InvalidRequest.code();
             return encode::<ApiVersionsRequest>(&request.header, &response);
         }
+        if is_librdkafka(name) {
+            connection.is_librdkafka.store(true, Ordering::Relaxed);
+        }
     }
-    if !is_expected_broker(&body, client, broker, image) {
+    if !is_expected_broker(&body, connection.peer, broker, image) {
         response.error_code = REBOOTSTRAP_REQUIRED;
         return encode::<ApiVersionsRequest>(&request.header, &response);
     }
@@ -175,6 +184,12 @@ fn advertised(api: &Api) -> ApiVersion {
         .with_max_version(api.max)
 }
 
+/// librdkafka's bindings keep its software name, or set one such as `rdkafka-ruby` or
+/// `confluent-kafka-go`.
+fn is_librdkafka(software_name: &str) -> bool {
+    software_name.contains("rdkafka") || software_name.starts_with("confluent-kafka")
+}
+
 /// Kafka's rule: letters and digits, with dots and dashes between them.
 fn is_software_name(text: &str) -> bool {
     let is_inner = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'.' || byte == b'-';
@@ -205,7 +220,8 @@ mod tests {
             correlation_id: 7,
             client_id: None,
         };
-        let response = handle_request(Request { header, body }, CLIENT.parse().unwrap(), 1, image)
+        let connection = Connection::new(CLIENT.parse().unwrap());
+        let response = handle_request(Request { header, body }, &connection, 1, image)
             .unwrap()
             .unwrap();
         let mut reply = Bytes::from(response.chunks.concat());

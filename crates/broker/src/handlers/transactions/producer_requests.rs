@@ -4,6 +4,7 @@
 //! This module only translates between Kafka's messages and [`crate::transactions`].
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use drave_groups::transactions::{EndTransaction, Participants, Producer};
 use drave_kafka_server::Connection;
@@ -138,7 +139,7 @@ pub(crate) async fn add_offsets(
     );
     let group = Participants::of_group(&request.group_id);
     let added = transactions.add(&producer, &group).await;
-    if added.is_ok() {
+    if added.is_ok() && connection.is_librdkafka.load(Ordering::Relaxed) {
         transactions
             .awaited_offsets
             .watch(producer.producer_id, connection);
