@@ -224,6 +224,13 @@ fn join_entries(
 /// openraft's append request.
 pub(crate) type Append = AppendEntriesRequest<Types>;
 
+/// Removes the commit index if it is from a later term than the append. The follower would
+/// otherwise apply entries of the old term that the leader has since replaced.
+pub(crate) fn drop_foreign_commit(append: &mut Append) {
+    let term = append.vote.leader_id.term;
+    (append.leader_commit).take_if(|commit| commit.committed_leader_id().term > term);
+}
+
 /// Encodes an append without copying the payloads.
 pub(crate) fn encode_append(group: u64, to: ReplicaId, append: Append) -> Message {
     let (entries, payload) = split_entries(append.entries.iter().map(LogEntry::stored));

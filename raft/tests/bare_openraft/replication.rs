@@ -204,7 +204,7 @@ fn an_append_that_names_no_entry_checks_only_the_term() {
 
 #[test]
 fn a_commit_index_of_a_later_term_than_its_append_commits_nothing() {
-    relied_on_by("openraft/network/peer_requests.rs", "on_append", || {
+    relied_on_by("replication/messages.rs", "drop_foreign_commit", || {
         let node = Node::follower();
         // The leader of term 2 has replaced the entry at index 3.
         for commit in [id(1, 2), id(2, 3)] {

@@ -70,11 +70,13 @@ impl Receiver {
         message: &Message,
         reply: ReplySender,
     ) {
-        let append = match messages::decode_append(message) {
+        let mut append = match messages::decode_append(message) {
             Ok((to, append)) if to == group.replica.directory => append,
             Ok(_) => return debug!(%from, "append for another replica refused"),
             Err(reason) => return warn!(%from, group = %group.id, %reason, "append refused"),
         };
+        // A commit index from a later term would make this replica diverge.
+        messages::drop_foreign_commit(&mut append);
         if group.accepts_term_check(&append) {
             return reply.send(append_reply(Ok(None)));
         }
