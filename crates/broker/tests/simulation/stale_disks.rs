@@ -274,11 +274,12 @@ fn only_disks_that_ignore_syncs_are_rebuilt_and_never_a_majority() {
 #[test]
 #[cfg(feature = "planted-bugs")]
 fn the_scenario_finds_each_planted_bug() {
-    // Each planted bug, with a substring of the expected violation message.
+    // Each planted bug, with a substring of the failed seed's summary or violation.
     for (bug, violation) in [
         ("announce-unsynced-steps", "its disk is sound"),
         ("ignore-lost-entries", "not settled"),
-        ("take-no-steps", "has not recognized"),
+        // Either the scenario finds the broker unrecognized, or a client misses records before that.
+        ("take-no-steps", "LongLoss"),
     ] {
         let test = "only_disks_that_ignore_syncs";
         let is_found = crate::seeds::finds_bug(test, bug, violation, &[("SIM_SEEDS", "60")]);
