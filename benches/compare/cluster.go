@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -30,24 +29,57 @@ type cluster struct {
 	// The command line of each drave broker.
 	commands [][]string
 	env      []string
-	syncs    *syncControl
-	client   *kgo.Client
-	admin    *kadm.Client
+	cgroup   *cgroup
+	// If flushDelay is set, each broker has its own emulated disk.
+	flushDelay time.Duration
+	disks      []*slowDisk
+	client     *kgo.Client
+	admin      *kadm.Client
 	// Topics that are deleted at the end of the row.
 	topics []string
 	// The topic that consecutive replay rows share, if it exists.
 	replayed *topic
 }
 
-func (b *bench) newCluster(name string) (*cluster, error) {
-	dir, err := os.MkdirTemp(b.dir, name+"-")
-	if err != nil {
+// newCluster prepares the memory and the disks of a cluster.
+func (b *bench) newCluster(name string, memoryBytes int, flushDelay time.Duration) (c *cluster, err error) {
+	c = &cluster{env: append(os.Environ(), "DRAVE_CLUSTER_ID_FILE="), flushDelay: flushDelay}
+	if c.dir, err = os.MkdirTemp(b.dir, name+"-"); err != nil {
 		return nil, err
 	}
-	control := dir + ".syncs"
-	c := &cluster{dir: dir, env: append(os.Environ(), "LD_PRELOAD="+b.slowSync, "SLOW_SYNC_FILE="+control, "DRAVE_CLUSTER_ID_FILE=")}
-	c.syncs, err = mapSyncControl(control)
-	return c, err
+	if c.cgroup, err = newCgroup(memoryBytes); err != nil {
+		return nil, err
+	}
+	for i := 0; i < brokers && flushDelay > 0; i++ {
+		disk, err := mountSlowDisk(c.dataDir(i), flushDelay)
+		if err != nil {
+			c.stop()
+			return nil, err
+		}
+		c.disks = append(c.disks, disk)
+	}
+	return c, nil
+}
+
+func (c *cluster) dataDir(i int) string { return fmt.Sprintf("%s/data%d", c.dir, i+1) }
+
+// fileSystems returns a directory in each file system that has data of the brokers.
+func (c *cluster) fileSystems() (dirs []string) {
+	if c.disks == nil {
+		return []string{c.dir}
+	}
+	for i := range c.disks {
+		dirs = append(dirs, c.dataDir(i))
+	}
+	return dirs
+}
+
+// syncDisks writes all dirty pages of the brokers.
+func (c *cluster) syncDisks() (err error) {
+	for _, dir := range c.fileSystems() {
+		err = errors.Join(err, syncFileSystem(dir))
+	}
+	return err
 }
 
 // A setup describes how drave's brokers run.
@@ -58,11 +90,18 @@ type setup struct {
 	hasBucket bool
 	// Puts broker N in rack N, and enables follower fetch.
 	hasRacks bool
+	// Lets the brokers use the whole machine, with their default memory.max.bytes.
+	hasAllMemory bool
 }
 
 // startDrave starts a cluster from the binary of the system drave or before.
-func (b *bench) startDrave(ctx context.Context, system string, with setup) (*cluster, error) {
-	c, err := b.newCluster(system)
+func (b *bench) startDrave(ctx context.Context, system string, with setup, flushDelay time.Duration) (*cluster, error) {
+	memoryBytes := machineMemoryBytes()
+	if !with.hasAllMemory {
+		memoryBytes = clusterMemoryBytes
+		with.flags = append([]string{fmt.Sprint("--memory-max-bytes=", configuredMemoryBytes)}, with.flags...)
+	}
+	c, err := b.newCluster(system, memoryBytes, flushDelay)
 	if err != nil {
 		return nil, err
 	}
@@ -79,7 +118,7 @@ func (b *bench) startDrave(ctx context.Context, system string, with setup) (*clu
 	for i := range brokers {
 		c.commands = append(c.commands, append([]string{b.binary(system), "server",
 			fmt.Sprintf("--node-id=%d", i+1),
-			fmt.Sprintf("--data=%s/data%d", c.dir, i+1),
+			"--data=" + c.dataDir(i),
 			fmt.Sprintf("--listeners=PLAINTEXT://%s,SSL://%s", c.addresses[i], c.tlsAddresses[i]),
 			"--ssl-keystore-location=" + b.keystore(),
 			"--group-initial-rebalance-delay-ms=0",
@@ -96,12 +135,14 @@ func (b *bench) startDrave(ctx context.Context, system string, with setup) (*clu
 	}
 	if with.hasBucket {
 		if err := os.Mkdir(c.bucket(), 0o755); err != nil {
+			c.stop()
 			return nil, err
 		}
 	}
 	if with.underCallgrind {
-		vdso, err := compilePreload(c.dir, "vdso")
+		vdso, err := compileVDSO(c.dir)
 		if err != nil {
+			c.stop()
 			return nil, err
 		}
 		c.env = append(c.env, "LD_PRELOAD="+vdso)
@@ -123,7 +164,7 @@ func (c *cluster) startBroker(i int) error {
 		return err
 	}
 	defer log.Close()
-	command := exec.Command(c.commands[i][0], c.commands[i][1:]...)
+	command := c.cgroup.command(c.commands[i]...)
 	command.Env, command.Stdout, command.Stderr = c.env, log, log
 	command.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	if err := command.Start(); err != nil {
@@ -159,16 +200,17 @@ func (c *cluster) bucket() string {
 
 func (b *bench) kafkaScript() string { return filepath.Join(b.repository, "benches/kafka/cluster") }
 
-func (b *bench) startKafka(ctx context.Context) (*cluster, error) {
-	c, err := b.newCluster(kafka)
+func (b *bench) startKafka(ctx context.Context, flushDelay time.Duration) (*cluster, error) {
+	c, err := b.newCluster(kafka, clusterMemoryBytes, flushDelay)
 	if err != nil {
 		return nil, err
 	}
 	c.addresses = []string{"127.0.0.1:19092", "127.0.0.1:29092", "127.0.0.1:39092"}
 	c.tlsAddresses = []string{"127.0.0.1:19095", "127.0.0.1:29095", "127.0.0.1:39095"}
 	logf("  starting Kafka")
-	up := exec.Command(b.kafkaScript(), "up", c.dir)
-	up.Env, up.Stderr = append(c.env, "PEER_HOST="+b.peerHost, "KEYSTORE="+b.keystore(), "RETENTION_CHECK_MS=1000"), os.Stderr
+	up := c.cgroup.command(b.kafkaScript(), "up", c.dir)
+	up.Env = append(c.env, fmt.Sprint("HEAP=", configuredMemoryBytes), "PEER_HOST="+b.peerHost, "KEYSTORE="+b.keystore(), "RETENTION_CHECK_MS=1000")
+	up.Stderr = os.Stderr
 	up.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C must not end it before it has listed the brokers.
 	err = up.Run()
 	pids, _ := os.ReadFile(filepath.Join(c.dir, "pids"))
@@ -217,7 +259,15 @@ func (c *cluster) stop() {
 	}
 	for i := range c.pids {
 		c.killBroker(i)
-		_ = os.RemoveAll(fmt.Sprintf("%s/data%d", c.dir, i+1))
+	}
+	if err := c.cgroup.remove(); err != nil {
+		logf("  cannot remove %s: %v", c.cgroup.dir, err)
+	}
+	for _, disk := range c.disks {
+		disk.unmount()
+	}
+	for i := range brokers {
+		_ = os.RemoveAll(c.dataDir(i))
 	}
 	_ = os.RemoveAll(c.bucket())
 }

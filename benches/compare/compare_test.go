@@ -122,12 +122,6 @@ func TestTheOrderSwapsInEachRound(t *testing.T) {
 	}
 }
 
-func TestWarmUpContinuesWhileTheCostFalls(t *testing.T) {
-	if isSteady(always(5)[:7]) || isSteady([]float64{20, 18, 16, 15, 14, 13, 12, 11}) || !isSteady([]float64{50, 10, 11, 10, 9, 10, 30, 10, 9}) {
-		t.Fail()
-	}
-}
-
 func TestTheRateSearchBracketsTheLimit(t *testing.T) {
 	for _, limit := range []float64{50, 31_999, 32_000, 39_000, 2e6} {
 		probes := 0
@@ -186,7 +180,7 @@ func TestNumbers(t *testing.T) {
 }
 
 func TestAFailedSystemLeavesTheRowAndTheOthersContinue(t *testing.T) {
-	b := &bench{options: options{pairs: 3}, dir: "/proc"}
+	b := &bench{}
 	var calls []string
 	r := row{prepare: func(s *side) (round, error) {
 		return func() (sample, error) {
@@ -199,9 +193,9 @@ func TestAFailedSystemLeavesTheRowAndTheOthersContinue(t *testing.T) {
 	}}
 	var sides []*side
 	for _, system := range []string{drave, before} {
-		sides = append(sides, b.newSide(t.Context(), system, &cluster{syncs: &syncControl{}}))
+		sides = append(sides, b.newSide(t.Context(), system, &cluster{dir: "/proc"}))
 	}
-	b.alternate(t.Context(), r, sides)
+	b.alternate(r, sides, 3)
 	if wanted := []string{before, drave, drave, before, before, drave, drave}; !slices.Equal(calls, wanted) {
 		t.Error(calls)
 	}
@@ -273,7 +267,7 @@ func TestPagesShowLossesFailuresAndMissedTargets(t *testing.T) {
 	expect(t, pages[methodPage], true, "broker 2 has exited.")
 	// Half the throughput is left of the centre at 540, and 0.3 times the CPU time is right of it.
 	expect(t, pages[publishedChart], true, `<circle cx="493" cy="180" r="4" fill="#d1570f"/>`, `<circle cx="621" cy="100" r="4" fill="#0969da"/>`)
-	expect(t, pages["report"], true, "| 0.90× (0.90–0.90) | at least 1.1× Kafka | **missed** |", "| at most 0.55× Kafka | met |",
+	expect(t, pages["report"], true, "| 0.90× (0.90–0.90) | at least 1.1× Kafka | **missed** |", "| at most 0.65× Kafka | met |",
 		"| at most 270,000 | not measured |", "| 0.90× (0.90–1.10) | not behind Kafka | met (tie) |",
 		"| 0.90× (0.90–0.90) | not behind Kafka | **missed** |", "Kafka with fsync was not measured: broker 2 has exited.")
 }
@@ -411,7 +405,7 @@ func TestAPartialRunReplacesOnlyItsOwnRows(t *testing.T) {
 		r, id := newResults(), string(rune('a'+i))
 		r.Runs[id] = &run{Versions: map[string]string{drave: "commit " + id}, Machine: "machine " + id}
 		for _, name := range names {
-			r.Rows[name] = &rowResult{Run: id, Samples: map[string][]sample{drave: {{"mb_s": float64(i + 1)}}, kafka: {{"mb_s": 1}}}}
+			r.Rows[name] = &rowResult{Run: id, WarmUp: &warmUp{IsSteady: true}, Samples: map[string][]sample{drave: {{"mb_s": float64(i + 1)}}, kafka: {{"mb_s": 1}}}}
 		}
 		if err := r.publish(dir); err != nil {
 			t.Fatal(err)

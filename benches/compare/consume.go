@@ -33,16 +33,6 @@ func (s *side) filled(l load, bytes float64) (*producer, error) {
 	return p, p.fill(bytes)
 }
 
-// displaceCache writes more than the 64 MiB of recent records that drave keeps in its own memory.
-func (s *side) displaceCache() (err error) {
-	if s.displacer == nil {
-		if s.displacer, err = s.newProducer(largeBatches); err != nil {
-			return err
-		}
-	}
-	return s.displacer.fill(80 << 20)
-}
-
 // withData prepares a load whose rounds read one topic of large batches.
 func withData(bytes float64, measure func(*producer) (sample, error)) prepare {
 	return func(s *side) (round, error) {
@@ -77,10 +67,7 @@ func (p *producer) measureReads(read reader, consumers int) (sample, error) {
 }
 
 func (p *producer) readCold(consumers int) (sample, error) {
-	if err := evict(p.cluster.dir); err != nil {
-		return nil, err
-	}
-	return p.read(consumers)
+	return p.cold(func() (sample, error) { return p.read(consumers) })
 }
 
 // readAgain ends a round that has read the topic once. drave caches data at its second read, so
@@ -92,11 +79,21 @@ func (p *producer) readAgain() error {
 
 // drainBacklog reads the topic from disk, up to its present end, while its producer continues.
 func drainBacklog(p *producer) (sample, error) {
-	if err := evict(p.cluster.dir); err != nil {
+	measured, err := p.cold(p.drain)
+	if err != nil {
+		return nil, err
+	}
+	return measured, p.readAgain()
+}
+
+func (p *producer) drain() (sample, error) {
+	// The producer must be connected again, if the brokers have restarted.
+	if err := p.sendAll(1); err != nil {
 		return nil, err
 	}
 	var bytes float64
 	var duration time.Duration
+	backlogBytes, cpu, read := p.storedBytes(), p.cpuSeconds(), p.deviceReadBytes()
 	backlog, drained := p.records.Load(), make(chan error, 1)
 	time.AfterFunc(leadIn, func() {
 		c, err := p.newConsumer()
@@ -111,7 +108,9 @@ func drainBacklog(p *producer) (sample, error) {
 		return nil, err
 	}
 	s["mb_s"] = bytes / 1e6 / duration.Seconds()
-	return s, p.readAgain()
+	s[cpuPerGB.key] = (p.cpuSeconds() - cpu) / (bytes / 1e9)
+	s[deviceReads.key] = (p.deviceReadBytes() - read) / backlogBytes
+	return s, nil
 }
 
 // freshSmallBatches writes a new topic in each round, and reads it before drave has packed it.
@@ -124,7 +123,7 @@ func freshSmallBatches(s *side) (round, error) {
 		if err != nil {
 			return nil, err
 		}
-		return p.readCold(1)
+		return p.evicted(func() (sample, error) { return p.read(1) })
 	}, nil
 }
 
@@ -142,7 +141,7 @@ func settledSmallBatches(s *side) (round, error) {
 	if err = errors.Join(err, unknown); err != nil {
 		return nil, err
 	}
-	if err = p.fill(100e6); err == nil && s.system != kafka {
+	if err = p.fill(100e6); err == nil && !isKafka(s.system) {
 		err = sleep(s.ctx, s.settleTime)
 	}
 	after, unknown := written()

@@ -72,6 +72,7 @@ func (c endToEndClients) run(perSecond, seconds int) (sample, delays, timeline, 
 	}
 	maps.Copy(measured, d.between(0, len(d.sent)))
 	measured[offeredRate.key] = float64(perSecond)
+	measured[cpuPerItem.key] = 1e6 * measured[cores.key] / float64(perSecond)
 	measured["of_offered_rate"] = 100 * float64(seconds) / (float64(seconds) + d.consumed[len(d.consumed)-1]/1000)
 	for i, second := range line {
 		maps.Copy(second, d.between(i*perSecond, (i+1)*perSecond))
@@ -131,7 +132,7 @@ func endToEnd(s *side) (round, error) {
 			return measured, err
 		}
 		all = delays{append(all.sent, d.sent...), append(all.acknowledged, d.acknowledged...), append(all.consumed, d.consumed...)}
-		if line = line.then(seconds); s.roundNumber < s.pairs-1 {
+		if line = line.then(seconds); s.roundNumber < s.rounds-1 {
 			return measured, nil
 		}
 		// The median round hides rare stalls. These figures occur once, so they do not count as many pairs.

@@ -168,7 +168,7 @@ func fixedLoad(sh shape) prepare {
 			}
 			cpu, measured := m.cpuSeconds(), m.sample()
 			measured["cpu_ms_request"] = 1000 * cpu / float64(requests)
-			measured["syncs_request"] = measured["syncs"] / float64(requests)
+			measured[flushesPerRequest.key] = measured["flushes"] / float64(requests)
 			measured["response_ms"] = median(latencies)
 			return measured, p.checkEndOffsets()
 		}, err

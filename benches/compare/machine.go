@@ -21,8 +21,10 @@ func describeMachine() string {
 	model, _, _ = strings.Cut(model, "\n")
 	release, _ := os.ReadFile("/proc/sys/kernel/osrelease")
 	return fmt.Sprintf("%d cores (%s), %.0f GiB, Linux %s", runtime.NumCPU(), model,
-		numberAfter("/proc/meminfo", "MemTotal:")/(1<<20), strings.TrimSpace(string(release)))
+		float64(machineMemoryBytes())/(1<<30), strings.TrimSpace(string(release)))
 }
+
+func machineMemoryBytes() int { return 1024 * int(numberAfter("/proc/meminfo", "MemTotal:")) }
 
 // describeDisk measures the latency of small syncs and the rate of large synced writes.
 func describeDisk(dir string, bytes int) (string, error) {
@@ -60,12 +62,25 @@ func machineTicks() (busy, total float64) {
 // deviceWrittenBytes counts the writes of all processes to the device of dir. A process's own
 // counter omits the file system's journal, and adds the whole folio that a small write touches.
 func deviceWrittenBytes(dir string) (float64, error) {
-	var stat unix.Stat_t
-	if err := unix.Stat(dir, &stat); err != nil {
-		return 0, err
-	}
-	text, err := os.ReadFile(fmt.Sprintf("/sys/dev/block/%d:%d/stat", unix.Major(stat.Dev), unix.Minor(stat.Dev)))
+	text, err := os.ReadFile(deviceOf(dir) + "/stat")
 	return 512 * field(string(text), 6), err
+}
+
+// deviceFlushes returns the number and the total duration of the flushes of the disk of dir.
+func deviceFlushes(dir string) (count, ms float64) {
+	disk := deviceOf(dir)
+	if _, err := os.Stat(disk + "/partition"); err == nil {
+		disk += "/.." // Linux counts flushes only for whole disks.
+	}
+	text, _ := os.ReadFile(disk + "/stat")
+	return field(string(text), 15), field(string(text), 16)
+}
+
+// deviceOf returns the directory in /sys that describes the block device of dir, if it has one.
+func deviceOf(dir string) string {
+	var stat unix.Stat_t
+	_ = unix.Stat(dir, &stat)
+	return fmt.Sprintf("/sys/dev/block/%d:%d", unix.Major(stat.Dev), unix.Minor(stat.Dev))
 }
 
 // syncFileSystem writes all dirty pages of the file system that holds dir.

@@ -30,8 +30,8 @@ type options struct {
 
 type bench struct {
 	options
-	repository, dir, slowSync, peerHost string
-	nextPort                            int
+	repository, dir, peerHost string
+	nextPort                  int
 	// The rate that the row end-to-end has found for all systems so far, or 0.
 	searchedRate int
 	clusters     map[string]*cluster
@@ -50,8 +50,8 @@ func parseOptions() (o options) {
 	flag.IntVar(&o.endToEndRate, "end-to-end-rate", 0, "`records` per second in the row end-to-end (default: the highest rate that saturates no system)")
 	flag.DurationVar(&o.roundTime, "round", time.Second, "duration of a round")
 	flag.DurationVar(&o.settleTime, "settle", 50*time.Second, "idle time for background work, such as packing")
-	flag.DurationVar(&o.warmUpMin, "warm-up", 100*time.Second, "shortest warm-up of Kafka")
-	flag.DurationVar(&o.warmUpMax, "warm-up-max", 150*time.Second, "longest warm-up of Kafka, even if its CPU time per record is not steady")
+	flag.DurationVar(&o.warmUpMin, "warm-up", warmUpDefault, "shortest time for which Kafka runs the load of each row before it is measured")
+	flag.DurationVar(&o.warmUpMax, "warm-up-max", 15*time.Minute, "longest warm-up in each row; if Kafka is not steady by then, the row is measured but not published")
 	flag.DurationVar(&o.timeLimit, "time-limit", 24*time.Hour, "time after which the remaining rows are not measured")
 	flag.Float64Var(&o.scale, "scale", 1, "factor for data sizes and large partition counts, to test the benchmark itself")
 	flag.StringVar(&o.data, "data", os.TempDir(), "`directory` for the brokers' data; needs 50 GB on a disk")
@@ -65,7 +65,7 @@ func parseOptions() (o options) {
 		flag.PrintDefaults()
 		logf("\nRows (+ is one of the targets; * runs only when named, or with all):")
 		for _, r := range rows {
-			logf("  %-20s%s", r.name+map[bool]string{true: "+"}[r.hasTargets()]+map[bool]string{true: "*"}[r.isOptional], r.title)
+			logf("  %-27s%s", r.name+map[bool]string{true: "+"}[r.hasTargets()]+map[bool]string{true: "*"}[r.isOptional], r.title)
 		}
 	}
 	flag.Parse()
@@ -78,6 +78,8 @@ func main() {
 	var err error
 	if delay, unset := time.ParseDuration(os.Getenv(delayVariable)); unset == nil {
 		err = runDelayer(delay)
+	} else if delay, unset := time.ParseDuration(os.Getenv(flushDelayVariable)); unset == nil {
+		runSlowDisk(os.Args[1], delay)
 	} else {
 		b := bench{options: parseOptions(), repository: os.Getenv("REPOSITORY"), peerHost: "127.0.0.1",
 			nextPort: 27000, clusters: map[string]*cluster{}}
@@ -114,7 +116,7 @@ func (b *bench) systemsOf(r row) []string {
 		systems = append(systems, before)
 	}
 	return slices.DeleteFunc(systems, func(it string) bool {
-		return it == before && b.before == "" || (it == kafka || it == kafkaFsync) && b.withoutKafka
+		return it == before && b.before == "" || isKafka(it) && b.withoutKafka
 	})
 }
 
@@ -137,8 +139,11 @@ func (b *bench) binary(system string) string {
 }
 
 func (b *bench) run() error {
-	if b.resultsPath == "" {
-		b.resultsPath = filepath.Join(b.repository, map[bool]string{true: publishedResults, false: "target/bench.json"}[b.publish && b.render])
+	rendersPublished := b.publish && b.render && b.resultsPath == ""
+	if rendersPublished {
+		b.resultsPath = filepath.Join(b.repository, publishedResults)
+	} else if b.resultsPath == "" {
+		b.resultsPath = filepath.Join(b.repository, "target/bench.json")
 	}
 	if b.profiles == "" {
 		b.profiles = filepath.Join(b.repository, "target/profiles")
@@ -153,6 +158,8 @@ func (b *bench) run() error {
 		return errors.New("--pairs, --end-to-end-rate, --scale and --round must be positive")
 	case b.publish && b.scale != 1:
 		return errors.New("--publish needs --scale 1, because the pages state the sizes")
+	case b.publish && b.warmUpMin < warmUpDefault:
+		return fmt.Errorf("--publish needs a --warm-up of at least %v, because Kafka's cost can pause before it falls again", warmUpDefault)
 	case b.publish && b.perf:
 		return errors.New("--publish excludes --perf, which slows the brokers down")
 	case b.publish && b.withoutKafka:
@@ -162,9 +169,15 @@ func (b *bench) run() error {
 			fmt.Print(b.results.report())
 			err = b.save()
 		}
+		if err == nil && !rendersPublished {
+			err = b.checkWarm()
+		}
 		return err
 	case b.drave == "":
 		return errors.New("--drave is required")
+	}
+	if err := checkCgroups(); err != nil {
+		return err
 	}
 	if err := b.enterNetwork(selected); err != nil {
 		return err
@@ -183,13 +196,10 @@ func (b *bench) run() error {
 				c.stop()
 			}
 		}
-		if len(b.incomplete(selected)) == 0 || b.results == nil {
+		if b.results == nil || len(b.failed(selected)) == 0 {
 			_ = os.RemoveAll(b.dir)
 		}
 	}()
-	if b.slowSync, err = compilePreload(b.dir, "slow_sync"); err != nil {
-		return err
-	}
 	if err := b.createCertificates(); err != nil {
 		return err
 	}
@@ -200,7 +210,7 @@ func (b *bench) run() error {
 	debug.SetGCPercent(400)
 	start := time.Now()
 	for _, r := range selected {
-		if b.results.isComplete(r.name) {
+		if b.results.isComplete(r.name) && b.results.Rows[r.name].isWarm() {
 			continue
 		}
 		if ctx.Err() != nil {
@@ -223,19 +233,33 @@ func (b *bench) run() error {
 	}
 	fmt.Print(b.results.targets())
 	logf("%4.0f s: the raw results are in %s", time.Since(start).Seconds(), b.resultsPath)
-	if names := b.incomplete(selected); len(names) > 0 {
-		return fmt.Errorf("not measured: %s; the brokers' logs are in %s, and --resume repeats these rows", strings.Join(names, ", "), b.dir)
+	var failure error
+	if names := b.failed(selected); len(names) > 0 {
+		failure = fmt.Errorf("not measured: %s; the brokers' logs are in %s, and --resume repeats these rows", strings.Join(names, ", "), b.dir)
 	}
-	return nil
+	return errors.Join(failure, b.checkWarm())
 }
 
-func (b *bench) incomplete(selected []row) (names []string) {
+func (b *bench) failed(selected []row) (names []string) {
 	for _, r := range selected {
-		if b.results == nil || !b.results.isComplete(r.name) {
+		if !b.results.isComplete(r.name) {
 			names = append(names, r.name)
 		}
 	}
 	return names
+}
+
+// checkWarm names the rows whose Kafka was not steady. They are an error only with --publish.
+func (b *bench) checkWarm() error {
+	names := strings.Join(b.results.coldRows(), ", ")
+	switch {
+	case names == "":
+		return nil
+	case b.publish:
+		return fmt.Errorf("not published, because Kafka was not steady: %s; --resume repeats these rows", names)
+	}
+	logf("Kafka was not steady, so --publish would leave out: %s", names)
+	return nil
 }
 
 // enterNetwork installs Kafka while the network is reachable, and then leaves that network.
@@ -245,7 +269,7 @@ func (b *bench) enterNetwork(selected []row) error {
 		return setUpNetwork()
 	}
 	if slices.ContainsFunc(selected, func(r row) bool {
-		return r.usesKafkaTools || slices.Contains(b.systemsOf(r), kafka) || b.companionOf(r, drave) == kafka
+		return r.usesKafkaTools || slices.ContainsFunc(b.systemsOf(r), isKafka) || b.companionOf(r, drave) == kafka
 	}) {
 		install := exec.Command(b.kafkaScript(), "install")
 		install.Stderr = os.Stderr

@@ -142,7 +142,7 @@ func compaction(s *side) (round, error) {
 // expectPasses returns a check that each drave broker has finished one more compaction. Its replicas
 // shrink earlier, because they delete replaced records before they rewrite the remaining ones.
 func (s *side) expectPasses() (func() error, error) {
-	if s.system == kafka {
+	if isKafka(s.system) {
 		return func() error { return nil }, nil
 	}
 	const series = "drave_cleaner_rounds_total"

@@ -108,8 +108,8 @@ func (r *results) comparisons() (all []comparison) {
 			for _, other := range result.others() {
 				c := comparison{row: row.name, run: result.Run, load: result.load(row), kind: kind{row.activity, m.quantity()},
 					ours: result.value(drave, m), theirs: result.value(other, m), metric: m}
-				suffix, isKafka := map[string]string{kafka: "", kafkaFsync: ", Kafka with fsync"}[other]
-				if !isKafka || c.ours == "" || c.theirs == "" {
+				suffix := map[string]string{kafkaFsync: ", Kafka with fsync"}[other]
+				if !isKafka(other) || c.ours == "" || c.theirs == "" {
 					continue
 				}
 				// Kafka with fsync is featured only in the first metric of a row.

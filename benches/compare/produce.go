@@ -37,9 +37,9 @@ func withProducer(l load, measure func(*producer) (sample, error)) prepare {
 	}
 }
 
-// atFullSpeed prepares rounds of one producer, which take a share of --round. A fast machine would
-// fill its disk, so a topic of 1.5 GB is replaced between two rounds.
-func atFullSpeed(l load, share float64) prepare {
+// atFullSpeed prepares rounds of one producer. A fast machine would fill its disk, so a topic of
+// 1.5 GB is replaced between two rounds.
+func atFullSpeed(l load) prepare {
 	return func(s *side) (round, error) {
 		p, err := s.newProducer(l)
 		return func() (_ sample, err error) {
@@ -48,7 +48,7 @@ func atFullSpeed(l load, share float64) prepare {
 					return nil, err
 				}
 			}
-			return p.burst(time.Duration(share * float64(s.roundTime)))
+			return throughput(p)
 		}, err
 	}
 }
@@ -135,29 +135,20 @@ func atRetentionLimit(s *side) (round, error) {
 	}, p.sendAll(int(recordsMax))
 }
 
-// slowSyncs compares the throughput with and without a delay of each sync.
-func slowSyncs(delay time.Duration) func(*producer) (sample, error) {
-	return func(p *producer) (sample, error) {
-		var samples [2]sample
-		for _, i := range order(2, p.roundNumber/2) {
-			var err error
-			p.syncs.delayNs.Store(int64(i) * int64(delay))
-			if samples[i], err = throughput(p); err != nil {
-				return nil, err
-			}
+// slowFlushes compares the throughput on slow disks with that of the companion, which has none.
+func slowFlushes(s *side) (round, error) {
+	slow, err := atFullSpeed(kibRecords)(s)
+	if err != nil {
+		return nil, err
+	}
+	fast, err := atFullSpeed(kibRecords)(s.companion)
+	return func() (sample, error) {
+		measured, err := s.withAndWithout([]round{slow, fast})
+		if err == nil {
+			measured["of_fast_syncs"] = 100 * measured["mb_s"] / measured["without_mb_s"]
 		}
-		slow := samples[1]
-		slow["of_fast_syncs"] = 100 * slow["mb_s"] / samples[0]["mb_s"]
-		return slow, p.checkSyncs(slow)
-	}
-}
-
-// checkSyncs fails if a system that must sync has bypassed the preloaded library.
-func (s *side) checkSyncs(measured sample) error {
-	if syncs, ok := measured["syncs"]; ok && syncs == 0 && s.system != kafka {
-		return errors.New("the brokers did not call fsync or fdatasync, so no sync was delayed")
-	}
-	return nil
+		return measured, err
+	}, err
 }
 
 // windowUse compares the throughput with the limit of five batches in each round trip.
@@ -218,7 +209,9 @@ func (p *producer) pacedWhile(perSecond float64, more func(measured int) bool) (
 	s["of_offered_rate"] = 100 * float64(len(latencies)) / seconds / perSecond
 	records = p.records.Load() - records
 	s["batches_record"] = float64(p.batches.Load()-batches) / float64(records)
-	s["requests_record"] = float64(p.requests.Load()-requests) / float64(records)
+	requests = p.requests.Load() - requests
+	s["requests_record"] = float64(requests) / float64(records)
+	s[flushesPerRequest.key] = s["flushes"] / float64(requests)
 	return s, p.checkReplicated()
 }
 
@@ -248,11 +241,13 @@ func highestRate(l load, limitMs float64) prepare {
 		rate := s.scale * 32_000
 		return func() (sample, error) {
 			var err error
+			bytes, cpu := p.storedBytes(), s.cpuSeconds()
 			rate, err = searchRate(rate, func(rate float64) (bool, error) {
 				measured, err := p.paced(rate, s.roundTime*2/3)
 				return measured["p99_ms"] <= limitMs, errors.Join(err, syncFileSystem(s.cluster.dir))
 			})
-			return sample{"records_s": rate}, err
+			gb := (p.storedBytes() - bytes) / 1e9
+			return sample{"records_s": rate, cpuPerGB.key: (s.cpuSeconds() - cpu) / gb}, err
 		}, err
 	}
 }

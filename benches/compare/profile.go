@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	_ "embed"
 	"errors"
 	"fmt"
 	"os"
@@ -19,6 +20,20 @@ import (
 // One broker leads all partitions, so that each request writes to each of them. Even under
 // callgrind, the next write then arrives before the leader sends a separate commit notice.
 var countedShape = shape{leaders: 1, partitions: 4, batches: 4, requestsPerSecond: 20}
+
+//go:embed preload/vdso.c
+var vdsoSource string
+
+// compileVDSO builds the library that brokers need under valgrind, and returns its path.
+func compileVDSO(dir string) (string, error) {
+	library := filepath.Join(dir, "vdso.so")
+	cc := exec.Command("cc", "-O1", "-Wall", "-shared", "-fPIC", "-o", library, "-xc", "-")
+	cc.Stdin, cc.Stderr = strings.NewReader(vdsoSource), os.Stderr
+	if err := cc.Run(); err != nil {
+		return "", fmt.Errorf("compiling vdso.c: %w", err)
+	}
+	return library, nil
+}
 
 // callgrind returns the command that runs a broker. The broker starts without instrumentation.
 func callgrind(dir string, broker int) []string {

@@ -12,7 +12,7 @@ import (
 )
 
 // By default, the end of a log would wait 30 s for its upload, and 5 minutes for its eviction.
-var withBucket = &setup{hasBucket: true, flags: []string{memoryFlag, "--remote-log-manager-task-interval-ms=2000", "--log-retention-check-interval-ms=1000"}}
+var withBucket = &setup{hasBucket: true, flags: []string{"--remote-log-manager-task-interval-ms=2000", "--log-retention-check-interval-ms=1000"}}
 
 func tiered(l load, retention kmsg.CreateTopicsRequestTopicConfig) load {
 	l.configs = append(l.configs, retention, kmsg.CreateTopicsRequestTopicConfig{Name: "remote.storage.enable", Value: new("true")})
@@ -87,7 +87,7 @@ func remoteReads(s *side) (round, error) {
 		if err := eventually(s.ctx, p.checkOnlyRemote); err != nil {
 			return nil, err
 		}
-		measured, err := p.readCold(1)
+		measured, err := p.evicted(func() (sample, error) { return p.read(1) })
 		if err != nil {
 			return nil, err
 		}

@@ -113,29 +113,34 @@ func replay(client library, consumers int) prepare {
 	}
 }
 
+// replayAtOnce prepares rounds in which consumers start together, and each read the topic from disk.
+func replayAtOnce(consumers int) prepare {
+	return func(s *side) (round, error) {
+		p, err := s.replayedTopic()
+		return func() (sample, error) { return p.readCold(consumers) }, err
+	}
+}
+
 // readInTurn returns the figures of a cold read, those of a second read under keys that begin with
-// "again_", the rate of the last of any further consumers, and the device reads of all.
+// "again_", those of the last of any further reads under "last_", and the device reads of all.
 func (p *producer) readInTurn(read reader, consumers int) (sample, error) {
-	if err := evict(p.cluster.dir); err != nil {
+	next := func() (sample, error) { return p.measureReads(read, 1) }
+	s, err := p.cold(next)
+	if err != nil {
 		return nil, err
 	}
-	var s sample
-	for i := range consumers {
-		measured, err := p.measureReads(read, 1)
+	s["all_read_per_byte"] = s[deviceReads.key]
+	prefix := "again_"
+	for range consumers - 1 {
+		measured, err := next()
 		if err != nil {
 			return nil, err
 		}
-		switch i {
-		case 0:
-			s = measured
-		case 1:
-			for _, key := range []string{rate.key, cpuPerGB.key, deviceReads.key} {
-				s["again_"+key] = measured[key]
-			}
-		default:
-			s["last_mb_s"] = measured[rate.key]
+		for _, key := range []string{rate.key, cpuPerGB.key, deviceReads.key} {
+			s[prefix+key] = measured[key]
 		}
 		s["all_read_per_byte"] += measured[deviceReads.key]
+		prefix = "last_"
 	}
 	return s, nil
 }

@@ -137,11 +137,6 @@ func (r *results) environment() (text string) {
 	return text
 }
 
-func (w *warmUp) describe() string {
-	state := map[bool]string{true: "steady", false: "**not yet steady**"}[w.IsSteady]
-	return fmt.Sprintf("%.0f s; its CPU time per record was %s", w.Seconds, state)
-}
-
 func (r *rowResult) section(row row) string {
 	others, header := r.others(), []string{"Metric", "drave"}
 	for _, other := range others {
@@ -171,6 +166,9 @@ func (r *rowResult) section(row row) string {
 	}
 	if slices.ContainsFunc(row.metrics, func(m metric) bool { return m.key == serialShare.key }) {
 		text += threadShares(r.Samples[drave])
+	}
+	if r.WarmUp != nil {
+		text += paragraph("Kafka's warm-up: " + r.WarmUp.describe() + ".")
 	}
 	if failures := r.failures(); failures != "" {
 		text += paragraph(failures)
@@ -236,6 +234,9 @@ func (r *results) targets() string {
 					earlier, _ = result.assess(before, m, t)
 				}
 				figure, outcome := result.assess(drave, m, t)
+				if t.versus != "" && result.WarmUp != nil && !result.WarmUp.IsSteady {
+					outcome += " (Kafka was not steady)"
+				}
 				lines = append(lines, []string{row.title, m.label, earlier, figure, wanted, outcome})
 			}
 		}

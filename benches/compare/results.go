@@ -31,14 +31,8 @@ type run struct {
 	Machine  string            `json:"machine"`
 	Disk     string            `json:"disk"`
 	Command  string            `json:"command"`
-	WarmUp   *warmUp           `json:"kafka_warm_up,omitempty"`
-}
-
-type warmUp struct {
-	Seconds  float64 `json:"seconds"`
-	IsSteady bool    `json:"steady"`
-	// Kafka's CPU µs per record in each cycle, by load.
-	Costs map[string][]float64 `json:"cpu_us_record"`
+	// Only in runs that had one warm-up for all rows.
+	WarmUp *warmUp `json:"kafka_warm_up,omitempty"`
 }
 
 // A system is either in Samples, with all its rounds, or in Errors.
@@ -47,6 +41,21 @@ type rowResult struct {
 	Seconds float64             `json:"seconds"`
 	Samples map[string][]sample `json:"samples"`
 	Errors  map[string]string   `json:"errors,omitempty"`
+	WarmUp  *warmUp             `json:"kafka_warm_up,omitempty"`
+}
+
+// isWarm reports whether Kafka was steady, or has no part in the row.
+func (r *rowResult) isWarm() bool {
+	if r.WarmUp == nil {
+		return !slices.ContainsFunc(r.others(), isKafka)
+	}
+	return r.WarmUp.IsSteady
+}
+
+// coldRows returns the names of the rows that must not be published.
+func (r *results) coldRows() []string {
+	names := slices.Sorted(maps.Keys(r.Rows))
+	return slices.DeleteFunc(names, func(name string) bool { return r.Rows[name].isWarm() })
 }
 
 func (r *results) isComplete(row string) bool {
@@ -57,9 +66,13 @@ func newResults() *results {
 	return &results{Method: methodVersion, Runs: map[string]*run{}, Rows: map[string]*rowResult{}}
 }
 
-// merge takes the rows of newer results. The other rows keep their figures and their runs.
+// merge takes the warm rows of newer results. The other rows keep their figures and their runs.
 func (r *results) merge(newer *results) {
-	maps.Copy(r.Rows, newer.Rows)
+	for name, row := range newer.Rows {
+		if row.isWarm() {
+			r.Rows[name] = row
+		}
+	}
 	maps.Copy(r.Runs, newer.Runs)
 	used := map[string]*run{}
 	for _, row := range r.Rows {

@@ -1,4 +1,4 @@
-// Runs the alternating rounds of a row, and warms Kafka up.
+// Runs one pass of a row: its preparation, its alternating rounds, and the deletion of its topics.
 
 package main
 
@@ -7,26 +7,25 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"maps"
 	"math"
 	"slices"
 	"strings"
 	"time"
 )
 
-// The size of each Kafka broker's heap. The default would count the machine's memory three times.
-const memoryFlag = "--memory-max-bytes=1073741824"
-
-// A side is one system in one row. Its context ends with the row, or at its first failure.
+// A side is one system in one pass. Its context ends with the pass, or at its first failure.
 type side struct {
 	*bench
 	*cluster
-	system      string
-	ctx         context.Context
-	cancel      context.CancelCauseFunc
-	round       round
-	roundNumber int
-	samples     []sample
+	system              string
+	ctx                 context.Context
+	cancel              context.CancelCauseFunc
+	round               round
+	roundNumber, rounds int
+	samples             []sample
+	// The brokers' CPU time per unit of work in each round. A row with a single round sets a cost for
+	// each second itself.
+	costs []float64
 	// If set, producers and consumers use the TLS listeners.
 	tls       *tls.Config
 	displacer *producer
@@ -64,7 +63,7 @@ func (s *side) withAndWithout(loads []round) (sample, error) {
 	both := sample{}
 	for _, i := range order(2, s.roundNumber/2) {
 		measured, err := loads[i]()
-		if err = errors.Join(err, syncFileSystem(s.bench.dir)); err != nil {
+		if err = errors.Join(err, s.syncDisks(), syncFileSystem(s.bench.dir)); err != nil {
 			return nil, err
 		}
 		for key, value := range measured {
@@ -74,92 +73,62 @@ func (s *side) withAndWithout(loads []round) (sample, error) {
 	return both, nil
 }
 
-// clusterOf returns the long-running cluster of a system, and starts it when it is first needed.
-// A drave cluster in which a broker has exited is replaced.
-func (b *bench) clusterOf(ctx context.Context, system string) (c *cluster, err error) {
+// clusterOf returns the long-running cluster of a system, and starts it when it is first needed. It
+// replaces a cluster that has other disks, or in which a broker has exited.
+func (b *bench) clusterOf(ctx context.Context, system string, flushDelay time.Duration) (c *cluster, err error) {
 	if shared, ok := map[string]string{kafkaFsync: kafka, kcat: drave}[system]; ok {
 		system = shared
 	}
-	c, isKnown := b.clusters[system]
-	switch {
-	case system == kafka && isKnown && c == nil:
-		return nil, errors.New("Kafka did not start or warm up")
-	case c != nil && (system == kafka || c.checkAlive() == nil):
-		return c, nil
-	case c != nil:
+	if c = b.clusters[system]; c != nil {
+		if c.flushDelay == flushDelay && c.checkAlive() == nil {
+			return c, nil
+		}
 		c.stop()
 	}
-	if system != kafka {
-		c, err = b.startDrave(ctx, system, setup{flags: []string{memoryFlag}})
-	} else if c, err = b.startKafka(ctx); err == nil {
-		if err = b.warmUp(ctx, c); err != nil {
-			c.stop()
-			c = nil
-		}
+	if system == kafka {
+		c, err = b.startKafka(ctx, flushDelay)
+	} else {
+		c, err = b.startDrave(ctx, system, setup{}, flushDelay)
 	}
 	b.clusters[system] = c
 	return c, err
 }
 
-// warmUp cycles through loads until Kafka's CPU time per record is steady in all of them.
-func (b *bench) warmUp(ctx context.Context, c *cluster) error {
-	s := b.newSide(ctx, kafka, c)
-	result, start := warmUp{Costs: map[string][]float64{}}, time.Now()
-	s.attempt(b.warmUpMax+2*time.Minute, func() error {
-		loads := map[string]round{}
-		for name, prepare := range map[string]prepare{
-			"large batches":  atFullSpeed(kibRecords, 1.0/3),
-			"single records": fixedRate(noLinger, 2000, 1),
-			"100 partitions": fixedRate(keyed, 2000, 3),
-		} {
-			var err error
-			if loads[name], err = prepare(s); err != nil {
-				return err
-			}
-		}
-		for {
-			result.IsSteady = true
-			for _, name := range slices.Sorted(maps.Keys(loads)) {
-				measured, err := loads[name]()
-				if err != nil {
-					return err
-				}
-				result.Costs[name] = append(result.Costs[name], rounded(measured["cpu_us_record"]))
-				result.IsSteady = result.IsSteady && isSteady(result.Costs[name])
-			}
-			elapsed := time.Since(start)
-			if result.Seconds = math.Round(elapsed.Seconds()); elapsed >= b.warmUpMax || result.IsSteady && elapsed >= b.warmUpMin {
-				return nil
-			}
-		}
-	})
-	logf("  Kafka warmed up for %.0f s, steady: %t, CPU µs per record: %v", result.Seconds, result.IsSteady, result.Costs)
-	err := context.Cause(s.ctx)
-	if err == nil {
-		b.current.WarmUp = &result
-	}
-	b.cleanUp(ctx, []*side{s})
-	return err
+// A pass has the outcome of one execution of a row. A system is either in samples or in errors.
+type pass struct {
+	samples map[string][]sample
+	errors  map[string]string
+	// The costs of Kafka with and without fsync.
+	costs map[string][]float64
+	// Excludes the start of clusters, and the deletion of the topics.
+	duration time.Duration
 }
 
-// measure runs a row. A system that fails leaves the row, and the others continue.
-func (b *bench) measure(ctx context.Context, r row) *rowResult {
-	result := &rowResult{Run: b.started, Samples: map[string][]sample{}, Errors: map[string]string{}}
+func newPass() *pass {
+	return &pass{samples: map[string][]sample{}, errors: map[string]string{}, costs: map[string][]float64{}}
+}
+
+func (p *pass) result() *rowResult { return &rowResult{Samples: p.samples, Errors: p.errors} }
+
+// runPass runs a row once. A system that fails leaves the pass, and the others continue.
+func (b *bench) runPass(ctx context.Context, r row, systems []string, rounds int) *pass {
+	outcome := newPass()
+	b.searchedRate = 0
 	var sides, companions []*side
-	for _, system := range b.systemsOf(r) {
+	for _, system := range systems {
 		var c, second *cluster
 		var err error
 		if r.setup == nil {
-			c, err = b.clusterOf(ctx, system)
-		} else if c, err = b.startDrave(ctx, system, *r.setup); err == nil {
+			c, err = b.clusterOf(ctx, system, r.flushDelay)
+		} else if c, err = b.startDrave(ctx, system, *r.setup, r.flushDelay); err == nil {
 			defer c.stop()
 		}
 		companion := b.companionOf(r, system)
 		if err == nil && companion != "" {
-			second, err = b.clusterOf(ctx, companion)
+			second, err = b.clusterOf(ctx, companion, 0)
 		}
 		if err != nil {
-			result.Errors[system] = oneLine(err)
+			outcome.errors[system] = oneLine(err)
 			continue
 		}
 		s := b.newSide(ctx, system, c)
@@ -169,36 +138,39 @@ func (b *bench) measure(ctx context.Context, r row) *rowResult {
 		}
 	}
 	start := time.Now()
-	b.alternate(ctx, r, sides)
+	b.alternate(r, sides, rounds)
+	outcome.duration = time.Since(start)
 	for _, s := range sides {
 		if err := context.Cause(s.ctx); err != nil {
-			result.Errors[s.system] = oneLine(err)
+			outcome.errors[s.system] = oneLine(err)
 		} else {
-			result.Samples[s.system] = s.samples
+			outcome.samples[s.system] = s.samples
+			if isKafka(s.system) {
+				outcome.costs[s.system] = s.costs
+			}
 		}
 		if r.setup != nil {
 			s.topics = nil
 		}
 	}
 	b.cleanUp(ctx, append(sides, companions...))
-	result.Seconds = math.Round(time.Since(start).Seconds())
-	return result
+	return outcome
 }
 
-func (b *bench) alternate(ctx context.Context, r row, sides []*side) {
-	// Negative rounds are not measured: they open connections, and let the JVM compile this load's code.
-	first, end, limit := -1-int(b.scale*float64(r.extraWarmUps)), b.pairs, time.Minute+10*b.roundTime
-	if r.isSingle {
-		first, end, limit = 0, 1, 30*time.Minute
+func (b *bench) alternate(r row, sides []*side, rounds int) {
+	// Negative rounds are not measured: they open connections, and let a Java client compile its code.
+	first, limit := -1, time.Minute+10*b.roundTime
+	if r.usesKafkaTools {
+		first -= int(2 * b.scale)
 	}
-	// Kafka is first, so that the clients of the other systems are not idle during its warm-up.
+	if r.isSingle {
+		first, rounds, limit = 0, 1, 30*time.Minute
+	}
 	for _, s := range slices.Backward(sides) {
+		s.rounds = rounds
 		s.attempt(5*time.Minute+b.settleTime, func() (err error) {
 			s.round, err = r.prepare(s)
-			for start := time.Now(); err == nil && s.system == kafka && time.Since(start).Seconds() < b.scale*r.kafkaWarmUp.Seconds(); {
-				_, err = s.round()
-			}
-			return errors.Join(err, syncFileSystem(b.dir))
+			return errors.Join(err, s.syncDisks())
 		})
 	}
 	if r.roundTrip > 0 {
@@ -210,7 +182,7 @@ func (b *bench) alternate(ctx context.Context, r row, sides []*side) {
 			s.attempt(limit, func() error { return err })
 		}
 	}
-	for number := first; number < end; number++ {
+	for number := first; number < rounds; number++ {
 		for _, i := range order(len(sides), number) {
 			s := sides[i]
 			if b.perf && number == 0 && s.commands != nil {
@@ -218,29 +190,41 @@ func (b *bench) alternate(ctx context.Context, r row, sides []*side) {
 				defer stop()
 				s.attempt(limit, func() error { return err })
 			}
-			s.attempt(limit, func() error {
-				s.roundNumber = number
-				s.syncs.delayNs.Store(int64(r.syncDelay))
-				measured, err := s.round()
-				s.syncs.delayNs.Store(0)
-				if err == nil && r.syncDelay > 0 {
-					err = s.checkSyncs(measured)
-				}
-				for key, value := range measured {
-					if measured[key] = rounded(value); err == nil && (math.IsNaN(value) || math.IsInf(value, 0)) {
-						err = fmt.Errorf("%s is %v", key, value)
-					}
-				}
-				if number >= 0 {
-					s.samples = append(s.samples, measured)
-				}
-				// The next round must not pay for this one's dirty pages and background work.
-				err = errors.Join(err, syncFileSystem(b.dir))
-				s.waitUntilIdle(ctx, time.Second)
-				return err
-			})
+			s.attempt(limit, func() error { return s.runRound(r, number) })
 		}
 	}
+}
+
+// runRound runs a round, and keeps its figures unless its number is negative.
+func (s *side) runRound(r row, number int) error {
+	s.roundNumber = number
+	measured, err := s.round()
+	if err != nil {
+		return err
+	}
+	if r.flushDelay > 0 && s.system != kafka && measured["flushes"] == 0 {
+		return errors.New("the brokers' disks were not flushed, so nothing was delayed")
+	}
+	for key, value := range measured {
+		if math.IsNaN(value) || math.IsInf(value, 0) {
+			return fmt.Errorf("%s is %v", key, value)
+		}
+		measured[key] = rounded(value)
+	}
+	if number >= 0 {
+		s.samples = append(s.samples, measured)
+	}
+	if number >= 0 && isKafka(s.system) && !r.isSingle {
+		cost, err := costOf(measured)
+		if err != nil {
+			return err
+		}
+		s.costs = append(s.costs, cost)
+	}
+	// The next round must not pay for this one's dirty pages and background work.
+	err = s.syncDisks()
+	s.waitUntilIdle(s.ctx, time.Second)
+	return err
 }
 
 // cleanUp closes the clients, restores the settings, and deletes the topics.
@@ -270,11 +254,23 @@ func (b *bench) deleteTopics(ctx context.Context, sides []*side) {
 }
 
 func (b *bench) waitUntilFreed(ctx context.Context, sides []*side) {
+	dirs := map[string]string{}
+	for _, s := range sides {
+		for _, dir := range s.fileSystems() {
+			dirs[deviceOf(dir)] = dir
+		}
+	}
+	totalFree := func() (bytes float64) {
+		for _, dir := range dirs {
+			_ = syncFileSystem(dir)
+			bytes += freeBytes(dir)
+		}
+		return bytes
+	}
 	// Kafka deletes files after 1 s, and drave in steps.
-	for wait, free := 1500*time.Millisecond, freeBytes(b.dir); sleep(ctx, wait) == nil; wait = 500 * time.Millisecond {
-		_ = syncFileSystem(b.dir)
+	for wait, free := 1500*time.Millisecond, totalFree(); sleep(ctx, wait) == nil; wait = 500 * time.Millisecond {
 		previous := free
-		if free = freeBytes(b.dir); free < previous+32e6 {
+		if free = totalFree(); free < previous+32e6 {
 			break
 		}
 	}

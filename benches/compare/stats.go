@@ -118,9 +118,3 @@ func compare(m metric, ours, theirs []sample) (summary, verdict) {
 		return s, loss
 	}
 }
-
-// isSteady reports whether the median of the last four costs is within 10% of the four before.
-func isSteady(costs []float64) bool {
-	n := len(costs)
-	return n >= 8 && math.Abs(median(costs[n-4:])/median(costs[n-8:n-4])-1) <= 0.1
-}

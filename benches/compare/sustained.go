@@ -49,7 +49,7 @@ func (t *topic) backgroundWork() (sample, error) {
 	offsets, err := t.admin.ListStartOffsets(t.ctx, t.name)
 	work := sample{}
 	offsets.Each(func(it kadm.ListedOffset) { work["deleted_mb"] += float64(it.Offset) * 1024 / 1e6 })
-	if err = errors.Join(err, offsets.Error()); err != nil || t.system == kafka {
+	if err = errors.Join(err, offsets.Error()); err != nil || isKafka(t.system) {
 		return work, err
 	}
 	packed, err := t.counter(t.ctx, "drave_storage_packed_bytes_total")
@@ -158,7 +158,9 @@ func (t *topic) measureSustained(period int) (sample, error) {
 	left, err := t.remainingWork()
 	maps.Copy(measured, work)
 	maps.Copy(measured, left)
-	return measured, errors.Join(err, replaceFile(filepath.Join(t.profiles, t.system+"-sustained.csv"), []byte(line.then(last).csv())))
+	line = line.then(last)
+	t.costs = line.costs()
+	return measured, errors.Join(err, replaceFile(filepath.Join(t.profiles, t.system+"-sustained.csv"), []byte(line.csv())))
 }
 
 // measurePeriod observes producers that are already running.

@@ -21,17 +21,17 @@ func (t *topic) recordTimeline(seconds int) (line timeline) {
 	counters := func() sample {
 		stat, _ := os.ReadFile("/proc/stat")
 		written, _ := deviceWrittenBytes(s.cluster.dir)
-		return sample{"steal_ms": 10 * field(string(stat), 8), "written_mb": written / 1e6, "read_mb": s.deviceReadBytes() / 1e6,
+		_, flushMs := deviceFlushes(s.cluster.dir)
+		return sample{"flush_ms": flushMs, "steal_ms": 10 * field(string(stat), 8), "written_mb": written / 1e6, "read_mb": s.deviceReadBytes() / 1e6,
 			"brokers_cpu_ms": 1000 * s.cpuSeconds(), "acknowledged": float64(t.records.Load())}
 	}
 	start, last, threads := time.Now(), counters(), s.threads()
 	busy, total := machineTicks()
-	s.syncs.longestNs.Store(0)
 	for i := 0; i < seconds && sleep(s.ctx, time.Until(start.Add(time.Duration(i+1)*time.Second))) == nil; i++ {
 		now, threadsNow := counters(), s.threads()
 		busyNow, totalNow := machineTicks()
 		second := sample{"second": float64(i), "unix_time": float64(start.UnixMilli())/1000 + float64(i),
-			"sync_max_ms": float64(s.syncs.longestNs.Swap(0)) / 1e6, machineCPU.key: 100 * (busyNow - busy) / max(1, totalNow-total)}
+			machineCPU.key: 100 * (busyNow - busy) / max(1, totalNow-total)}
 		for key := range now {
 			second[key] = now[key] - last[key]
 		}
@@ -55,6 +55,15 @@ func (line timeline) then(later timeline) timeline {
 	return line
 }
 
+// costs returns the brokers' CPU µs per record in each second. A second without records counts as one
+// with a single record.
+func (line timeline) costs() (costs []float64) {
+	for _, second := range line {
+		costs = append(costs, rounded(1000*second["brokers_cpu_ms"]/max(1, second["acknowledged"])))
+	}
+	return costs
+}
+
 // slowest returns the seconds with the highest latencies.
 func (line timeline) slowest(count int) timeline {
 	sorted := slices.SortedFunc(slices.Values(line), func(a, b sample) int { return cmp.Compare(b["max_ms"], a["max_ms"]) })
@@ -62,7 +71,7 @@ func (line timeline) slowest(count int) timeline {
 }
 
 func (line timeline) csv() string {
-	keys, all := []string{"second", "max_ms", "produce_max_ms", "send_max_ms", "sync_max_ms"}, sample{}
+	keys, all := []string{"second", "max_ms", "produce_max_ms", "send_max_ms", "flush_ms"}, sample{}
 	for _, second := range line {
 		maps.Copy(all, second)
 	}

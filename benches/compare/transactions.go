@@ -64,7 +64,7 @@ func shortTransactions(s *side) (round, error) {
 		// The last markers are written after the response.
 		err = eventually(s.ctx, t.checkEndOffsets)
 		measured["transaction_ms"], measured["transactions_s"] = median(alone), count/seconds
-		measured["cpu_ms_transaction"] = 1000 * m.cpuSeconds() / count
+		measured[cpuPerTransaction.key] = 1000 * m.cpuSeconds() / count
 		return measured, err
 	}, err
 }

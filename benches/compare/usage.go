@@ -43,6 +43,15 @@ func (c *cluster) sum(file, label string) (sum float64) {
 func (c *cluster) residentBytes() float64   { return 1024 * c.sum("status", "VmRSS:") }
 func (c *cluster) deviceReadBytes() float64 { return c.sum("io", "read_bytes:") }
 
+// flushes counts the flushes of the brokers' disks, including those for other processes.
+func (c *cluster) flushes() (sum float64) {
+	for _, dir := range c.fileSystems() {
+		count, _ := deviceFlushes(dir)
+		sum += count
+	}
+	return sum
+}
+
 // counter adds up a series in the metrics of all brokers of a drave cluster.
 func (c *cluster) counter(ctx context.Context, series string) (sum float64, err error) {
 	for _, address := range c.httpAddresses {
@@ -145,14 +154,13 @@ func threadSeconds(before, after map[string]thread) (seconds map[string]float64,
 type meter struct {
 	c                        *cluster
 	start                    time.Time
-	cpu, read                float64
-	syncs                    int64
+	cpu, read, flushes       float64
 	machineBusy, machineTime float64
 	threads                  map[string]thread
 }
 
 func (c *cluster) meter() meter {
-	m := meter{c: c, syncs: c.syncs.syncs.Load(), read: c.deviceReadBytes(), threads: c.threads()}
+	m := meter{c: c, flushes: c.flushes(), read: c.deviceReadBytes(), threads: c.threads()}
 	for _, pid := range c.pids {
 		_ = os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte("5"), 0) // Resets VmHWM.
 	}
@@ -177,8 +185,8 @@ func (m meter) sample() sample {
 	s := sample{
 		"cores":       cpu / elapsed,
 		"machine_cpu": 100 * (busy - m.machineBusy) / max(1, total-m.machineTime),
-		"memory_gb":   1024 * m.c.sum("status", "VmHWM:") / 1e9,
-		"syncs":       float64(m.c.syncs.syncs.Load() - m.syncs),
+		"memory_gb":   (1024*m.c.sum("status", "VmHWM:") + m.c.cgroup.pageCacheBytes()) / 1e9,
+		"flushes":     m.c.flushes() - m.flushes,
 	}
 	if m.threads != nil {
 		seconds, busiest := threadSeconds(m.threads, m.c.threads())

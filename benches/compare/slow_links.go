@@ -1,64 +1,20 @@
-// Emulates slow syncs and slow links between brokers. Both can be switched on and off while the
-// brokers run, so that all rows share one warmed-up Kafka cluster.
+// Emulates slow links between brokers. The delay can be switched on and off while the brokers run.
 
 package main
 
 import (
 	"bufio"
-	"embed"
 	"errors"
 	"fmt"
 	"net"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"time"
-	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
-
-//go:embed preload/*.c
-var preloadSources embed.FS
-
-// syncControl is the memory that slow_sync.c shares with the benchmark.
-type syncControl struct{ delayNs, syncs, longestNs atomic.Int64 }
-
-// compilePreload builds a library from the directory preload, and returns its path.
-func compilePreload(dir, name string) (string, error) {
-	source, err := preloadSources.Open("preload/" + name + ".c")
-	if err != nil {
-		return "", err
-	}
-	defer source.Close()
-	library := filepath.Join(dir, name+".so")
-	cc := exec.Command("cc", "-O1", "-Wall", "-shared", "-fPIC", "-o", library, "-xc", "-")
-	cc.Stdin, cc.Stderr = source, os.Stderr
-	if err := cc.Run(); err != nil {
-		return "", fmt.Errorf("compiling %s.c: %w", name, err)
-	}
-	return library, nil
-}
-
-func mapSyncControl(path string) (*syncControl, error) {
-	const size = int(unsafe.Sizeof(syncControl{}))
-	if err := os.WriteFile(path, make([]byte, size), 0o600); err != nil {
-		return nil, err
-	}
-	file, err := os.OpenFile(path, os.O_RDWR, 0)
-	if err != nil {
-		return nil, err
-	}
-	defer file.Close()
-	memory, err := unix.Mmap(int(file.Fd()), 0, size, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
-	if err != nil {
-		return nil, err
-	}
-	return (*syncControl)(unsafe.Pointer(&memory[0])), nil
-}
 
 const (
 	// Brokers connect to each other at this address of the benchmark's own network namespace.
