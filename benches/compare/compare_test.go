@@ -457,6 +457,12 @@ func TestThePublishedPagesMatchThePublishedResults(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	saved := t.TempDir() + "/results.json"
+	if err := r.save(saved); err != nil {
+		t.Fatal(err)
+	}
+	text, _ := os.ReadFile(saved)
+	pages["../../"+publishedResults] = string(text)
 	for path, wanted := range pages {
 		if text, _ := os.ReadFile(path); string(text) != wanted {
 			t.Errorf("%s is outdated: run benches/compare/run --render --publish", path)

@@ -31,8 +31,13 @@ type run struct {
 	Machine  string            `json:"machine"`
 	Disk     string            `json:"disk"`
 	Command  string            `json:"command"`
-	// Only in runs that had one warm-up for all rows.
-	WarmUp *warmUp `json:"kafka_warm_up,omitempty"`
+	WarmUp   *sharedWarmUp     `json:"kafka_warm_up,omitempty"`
+}
+
+// A sharedWarmUp occurs only in saved runs that had one warm-up for all rows.
+type sharedWarmUp struct {
+	warmUp
+	CostsByLoad map[string][]float64 `json:"cpu_us_record"`
 }
 
 // A system is either in Samples, with all its rounds, or in Errors.
