@@ -6,7 +6,7 @@ from benchmark import POWER, benchmark, power_switch
 from deployment import DATA, HEALTH, Cluster, mount_disk
 from lab import Failure, Machine, expect, on_each, say, wait_for
 from load import Load, RecordsLost
-from ssh_driver import ssh_orphan, ssh_reset, ssh_run, ssh_verbs
+from ssh_driver import ssh_links, ssh_orphan, ssh_reset, ssh_reset_all, ssh_run, ssh_verbs
 
 
 def stall_flushes(machines: list[Machine]) -> None:
@@ -97,7 +97,7 @@ def no_disks(cluster: Cluster, load: Load) -> None:
 
 UNDER_LOAD = reboot, freeze, unmount, no_disks
 # The benchmark has its own clients, and the machines are too slow for both loads.
-WITH_BENCHMARK = cut_one, cut_all, ssh_run, ssh_reset, ssh_verbs, ssh_orphan
+WITH_BENCHMARK = cut_one, cut_all, ssh_run, ssh_reset, ssh_reset_all, ssh_verbs, ssh_links, ssh_orphan
 FAULTS = {it.__name__.replace("_", "-"): it for it in (*UNDER_LOAD, *WITH_BENCHMARK)}
 
 

@@ -44,7 +44,7 @@ def test(steps: list[str], folder: Path, logs: Path) -> None:
 
 
 def main() -> None:
-    steps = "steps:\n" + "".join(f"  {name:12}{it.__doc__}\n" for name, it in STEPS.items())
+    steps = "steps:\n" + "".join(f"  {name:15}{it.__doc__}\n" for name, it in STEPS.items())
     parser = argparse.ArgumentParser("tests/machines/run", description=__doc__, epilog=steps, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("steps", nargs="*", metavar="STEP", help="default: all")
     parser.add_argument("--logs", type=Path, metavar="FOLDER", help="default: a temporary folder, which is kept after a failure")

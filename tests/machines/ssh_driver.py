@@ -51,6 +51,15 @@ def ssh_reset(cluster: Cluster, _: Load) -> None:
     expect(b"reboot: Restarting system" not in booted[0].console.read_bytes()[boots[booted[0]] :], "the machine shut down gracefully")
 
 
+def ssh_reset_all(cluster: Cluster, _: Load) -> None:
+    """Has the benchmark reset all machines at the same moment through ssh."""
+    boots = {it: it.boot_offset for it in cluster.machines}
+    (scenario,) = benchmark(cluster, "ssh-reset-all", SSH, "power-cut-all")
+    numbers = [it.number for it in cluster.machines]
+    expect([sorted(it["victims"]) for it in scenario["faults"]] == [numbers], "the report's victims are not all machines")
+    expect(all(it.boot_offset != boots[it] for it in cluster.machines), "a machine has not booted")
+
+
 def ssh_orphan(cluster: Cluster, _: Load) -> None:
     """Kills the benchmark while a leader is isolated. The driver's timer must end the fault."""
     armed = "Started drave-durability-heal-drave.timer"
@@ -95,6 +104,7 @@ def ssh_verbs(cluster: Cluster, _: Load) -> None:
         wait_for(f"the timer's {repair}", lambda: has_state("S"), pause_seconds=3)
         drive(repair, machine, name="wrapped")
         say(f"the timer repaired a {fault}")
+    expect_text("has no static user other than root", drive("mute", machine, status=1, name="wrapped"))
     machine.ssh("sudo systemctl set-property --runtime wrapped IPAddressDeny=10.0.0.9")
     expect_text("already has an IP filter", drive("isolate", machine, status=1, name="wrapped"))
     drive("heal", machine, name="wrapped")
@@ -109,3 +119,20 @@ def ssh_verbs(cluster: Cluster, _: Load) -> None:
     for _attempt in range(2):
         drive("heal", machine)
         expect_no_traces(machine)
+
+
+def ssh_links(cluster: Cluster, _: Load) -> None:
+    """Calls the ssh driver directly: a cut between two brokers, and a one-way loss."""
+    machine, second, third = cluster.machines
+    drive("cut", machine, peers=second.host)
+    denied = machine.ssh("sudo systemctl show --value -p IPAddressDeny drave")
+    expect(set(denied.split()) == {f"{second.address}/32", "192.0.2.99/32"}, f"{machine.name} is cut off from `{denied}`")
+    drive("heal", machine)
+    expect_no_traces(machine)
+
+    cluster.wait_until("healthy")
+    drive("mute", machine, peers=f"{second.host} {third.host}", seconds=90)
+    wait_for("a degraded cluster", lambda: cluster.is_degraded_without(machine))
+    # The rules apply only to the broker, so other programs still reach its peers.
+    machine.ssh(f"busybox nc -w 30 {second.address} 22 </dev/null | grep -q SSH")
+    wait_for("the timer's repair", lambda: not traces(machine), pause_seconds=5)
