@@ -1,11 +1,11 @@
 //! [`Engine`], the [`LogStore`] on disk: one journal and one RocksDB for all groups of a node.
 //!
-//! An engine has five threads: the committer ([`crate::engine::committer`]), the indexer
-//! ([`crate::engine::indexer`]), the housekeeper ([`crate::background::housekeeping`]), the
-//! reclaimer ([`crate::background::reclaim`]) and the deleter ([`crate::background::deleter`]).
-//! They run step functions, which the simulation runs on one thread. Dropping the engine writes and
-//! syncs the queue, and then stops the threads. Under heavy load, the journal starts more threads
-//! for direct writes.
+//! An engine has six threads: the committer ([`crate::engine::committer`]), the indexer
+//! ([`crate::engine::indexer`]), the housekeeper ([`crate::background::housekeeping`]), the packer
+//! ([`crate::background::pack_thread`]), the reclaimer ([`crate::background::reclaim`]) and the
+//! deleter ([`crate::background::deleter`]). They run step functions, which the simulation runs on
+//! one thread. Dropping the engine writes and syncs the queue, and then stops the threads. Under
+//! heavy load, the journal starts more threads for direct writes.
 
 mod backlog;
 mod batch;
@@ -30,7 +30,7 @@ pub(crate) mod writer;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, RwLock, Weak, mpsc};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -39,6 +39,8 @@ use drave_primitives::Unpoisoned;
 
 use crate::background::failures::Failures;
 use crate::background::housekeeper::Housekeeper;
+use crate::background::pack_schedule::PackSchedule;
+use crate::background::pack_thread::{self, PackerLock};
 use crate::background::reclaim::Reclaimer;
 use crate::background::{deleter, housekeeping};
 use crate::engine::backlog::Backlog;
@@ -124,6 +126,7 @@ struct Threads {
     committer: JoinHandle<()>,
     indexer: JoinHandle<()>,
     housekeeper: JoinHandle<()>,
+    packer: JoinHandle<()>,
     reclaimer: JoinHandle<()>,
     deleter: JoinHandle<()>,
 }
@@ -210,7 +213,8 @@ impl Parts {
             .map_err(|error| io_error(&database, "reading the log end positions", error))?;
         let segments = index.segments.clone();
         let direct = DirectWrites::new(sizes.direct_threads(), sizes.direct_chunk_bytes());
-        let journal = Journal::new(segments, ballast.clone(), direct, end, sizes.segment_bytes);
+        let mut journal = Journal::new(segments, ballast.clone(), direct, end, sizes.segment_bytes);
+        journal.has_clock = !sizes.is_stepped;
         let shared = Arc::new(Shared {
             index,
             runs_options: families.runs,
@@ -219,13 +223,9 @@ impl Parts {
             unloaded_ends: Mutex::new(ends),
             moved_bytes: AtomicU64::new(0),
             packed_bytes: AtomicU64::new(0),
-            is_packing_paused: AtomicBool::new(false),
-            is_packer_awaited: AtomicBool::new(false),
-            packer_disk_reads: AtomicU64::new(0),
             failures: Failures::default(),
             corrupt: Mutex::default(),
             sizes,
-            tail_cache_bytes: options.tail_cache_bytes as u64,
             device,
             ballast,
             startup_reserve,
@@ -233,6 +233,8 @@ impl Parts {
             writer: Writer::new(options.queue_bytes_max),
             backlog: Backlog::new(options.queue_bytes_max),
             housekeeper,
+            pack_schedule: PackSchedule::new(options.tail_cache_bytes),
+            packer: PackerLock::default(),
         });
         shared.restore_ballast();
         let reserved = shared.startup_reserve.restore_part();
@@ -260,6 +262,7 @@ impl Parts {
                 Box::new(move |shared| indexer.run(shared, on_corruption)),
             )?,
             housekeeper: spawn("store-housekeep", Box::new(housekeeping::run))?,
+            packer: spawn("store-pack", Box::new(pack_thread::run))?,
             reclaimer: spawn("store-reclaim", Box::new(|shared| reclaimer.run(shared)))?,
             deleter: spawn("store-delete", Box::new(deleter::run))?,
         })
@@ -343,8 +346,10 @@ impl Threads {
                 tracing::error!("a storage thread panicked");
             }
         };
-        // The housekeeper may be writing to the journal.
+        // The packer and the housekeeper may be writing to the journal.
+        shared.pack_schedule.close();
         shared.housekeeper.close();
+        join(self.packer);
         join(self.housekeeper);
         join(self.reclaimer);
         join(self.deleter);
@@ -436,7 +441,7 @@ impl LogStore for Engine {
     }
 
     fn start_packing(&self, interval: Duration) {
-        self.shared.housekeeper.start_packing(interval);
+        self.shared.pack_schedule.start(interval);
     }
 
     fn erasures(&self) -> Option<&Erasures> {

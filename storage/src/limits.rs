@@ -47,8 +47,11 @@ pub(crate) const BALLAST_BYTES_MAX: u64 = 64 * MIB as u64;
 pub(crate) const ENTRY_DISK_OVERHEAD_BYTES: u64 = 96;
 /// Smaller payloads are stored in the database, which reads many of them at once.
 pub(crate) const PLACED_BYTES_MIN: usize = 512;
-/// The weight at which a pack is full.
-pub(crate) const PACK_BYTES_MAX: u64 = 128 * KIB as u64;
+/// Entries and packs of at least this weight are not packed.
+pub(crate) const SMALL_PIECE_BYTES_MAX: usize = 64 * KIB;
+/// The weight at which a pack is full. With its last piece, a pack still fits into a consumer's
+/// default fetch of 1 MiB, so that no pack is read twice.
+pub(crate) const PACK_BYTES_MAX: u64 = (MIB - SMALL_PIECE_BYTES_MAX) as u64;
 /// The lowest weight at which a pack is full, on a small disk.
 pub(crate) const PACK_BYTES_MIN: u64 = 8 * KIB as u64;
 /// Upper bound on a packed log's index bytes, per `small_piece_bytes` of its entries.

@@ -75,8 +75,11 @@ pub(crate) const PACK_INTO_OLD_SEGMENT: PlantedBug = PlantedBug::named("pack-int
 /// A flush forgets the groups of the pack segment that is still being written.
 pub(crate) const FORGET_OPEN_PACKS: PlantedBug = PlantedBug::named("forget-open-packs");
 
-/// A regular pass skips a log whose end an early pass has reached.
-pub(crate) const EARLY_PASS_FINISHES_LOG: PlantedBug = PlantedBug::named("early-pass-finishes-log");
+/// A pack segment is sealed while changes that refer to it are queued.
+pub(crate) const SEAL_BEFORE_INDEX: PlantedBug = PlantedBug::named("seal-before-index");
+
+/// The packer reports an entry as corrupt although it was deleted and freed during the read.
+pub(crate) const REPORT_DELETED_ENTRIES: PlantedBug = PlantedBug::named("report-deleted-entries");
 
 /// The packer does not verify the payloads that it takes from the tail cache.
 pub(crate) const PACK_UNVERIFIED_CACHE: PlantedBug = PlantedBug::named("pack-unverified-cache");

@@ -30,6 +30,8 @@ pub struct StoreActivity {
     pub gc_moved_bytes: u64,
     /// Bytes that were written as packs.
     pub packed_bytes: u64,
+    /// The time for which writes have waited, because packing was behind.
+    pub pack_wait: Duration,
 }
 
 /// Storage for many logs.
@@ -72,8 +74,8 @@ pub trait LogStore: Send + Sync + 'static {
         None
     }
 
-    /// Rewrites small entries as contiguous packs from now on, at most once per `interval`. The
-    /// first pack raises the format version, so that releases without packs refuse the store.
+    /// Rewrites small entries as contiguous packs from now on, within `interval` of their write.
+    /// The first pack raises the format version, so releases without packs refuse the store.
     fn start_packing(&self, _interval: Duration) {}
 
     /// The deletions whose bytes may still be in a file. `None` for a store without files.

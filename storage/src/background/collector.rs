@@ -21,8 +21,6 @@
 //! reference is below the watermark. After a crash at any step, a payload is readable at either its
 //! old or its new location.
 
-use std::sync::atomic::Ordering;
-
 use crate::background::evacuation::Evacuation;
 use crate::background::pack_segment::PackSegment;
 use crate::background::slices::Progress;
@@ -82,13 +80,17 @@ impl Collector {
         matches!(&self.task, Some((_, Task::Evacuate(it))) if it.has_chunk())
     }
 
+    pub(super) fn reads_chunk_next(&self) -> bool {
+        matches!(&self.task, Some((_, Task::Evacuate(it))) if it.reads_chunk_next())
+    }
+
     /// Whether a segment with garbage was sealed since the last call. If so, another garbage
     /// collection round is needed.
     pub(crate) fn take_sealed(&mut self) -> bool {
         std::mem::take(&mut self.has_sealed)
     }
 
-    /// Seals the segment of the moved payloads. No chunk may be queued.
+    /// Seals the segment of the moved payloads.
     pub(super) fn seal(&mut self, shared: &Shared) {
         self.survivors.seal(shared);
     }
@@ -147,8 +149,8 @@ impl Collector {
                     may_move,
                 }),
                 Outcome::AwaitsPacker => {
-                    if is_packing(shared) {
-                        shared.index.occupancy().defer(segment);
+                    if shared.pack_schedule.is_active() {
+                        shared.index.occupancy().defer(segment, survey.baseline);
                     }
                     None
                 }
@@ -175,7 +177,7 @@ impl Collector {
             Task::Evacuate(evacuation) if evacuation.is_outdated(pressure) => None,
             Task::Evacuate(mut evacuation) => {
                 let is_disk_low = pressure > Pressure::None;
-                let has_packs = shared.housekeeper.pack_interval().is_some();
+                let has_packs = shared.pack_schedule.is_started();
                 let survivors = Some(&mut self.survivors)
                     .filter(|it| has_packs && !is_disk_low && it.has_space(shared));
                 let progress = evacuation.step(shared, survivors, self.is_behind || is_disk_low)?;
@@ -224,7 +226,7 @@ impl Collector {
         let deleted = index.occupancy().deleted_in(segment);
         let mode = if pressure > Pressure::None {
             Mode::PunchHoles
-        } else if is_packing(shared)
+        } else if shared.pack_schedule.is_active()
             && !Victim::is_worth_moving(deleted, bytes_of(segment), pressure)
         {
             Mode::ListIfPacked
@@ -242,11 +244,6 @@ impl Collector {
         ));
         Ok(Progress::Worked)
     }
-}
-
-fn is_packing(shared: &Shared) -> bool {
-    shared.housekeeper.pack_interval().is_some()
-        && !shared.is_packing_paused.load(Ordering::Relaxed)
 }
 
 /// Decides how to free the dead bytes that a survey has found.

@@ -66,14 +66,15 @@ pub(crate) struct Eraser {
 
 impl Eraser {
     /// Runs the eraser for one slice. Returns the pause after which it continues, if it has work.
-    pub(super) fn run(
-        &mut self,
-        shared: &Shared,
-        packer: &mut Packer,
-        collector: &mut Collector,
-    ) -> Option<Duration> {
+    pub(super) fn run(&mut self, shared: &Shared, collector: &mut Collector) -> Option<Duration> {
         let outcome = repeat(SLICE, || {
-            let progress = self.step(shared, packer, collector)?;
+            let reads_chunk = self.evacuation().is_some_and(Evacuation::reads_chunk_next);
+            let stopped = reads_chunk.then(|| shared.stop_packer());
+            let mut progress = self.step(shared, collector)?;
+            if self.evacuation().is_some_and(Evacuation::has_chunk) {
+                progress = self.step(shared, collector)?;
+            }
+            drop(stopped);
             if let Progress::Waiting(ticket) = progress {
                 shared.writer.wait_written(ticket);
             }
@@ -88,11 +89,17 @@ impl Eraser {
         Some(if is_urgent { SLICE } else { PAUSE })
     }
 
+    fn evacuation(&self) -> Option<&Evacuation> {
+        match &self.pass.as_ref()?.task {
+            Some(Task::Move(evacuation)) => Some(evacuation),
+            _ => None,
+        }
+    }
+
     /// Returns [`Progress::Blocked`] while the pass waits for another job.
     pub(crate) fn step(
         &mut self,
         shared: &Shared,
-        packer: &mut Packer,
         collector: &mut Collector,
     ) -> Result<Progress, StorageError> {
         let (index, erasures) = (&shared.index, &shared.index.erasures);
@@ -100,11 +107,12 @@ impl Eraser {
             if !erasures.is_due() {
                 return Ok(Progress::Idle);
             }
+            let mut packer = shared.packer.lock();
             // A chunk that was read before a deletion must not reach a newer segment.
             if packer.has_chunk() || collector.has_chunk() {
                 return Ok(Progress::Blocked);
             }
-            self.pass = Some(Pass::begin(shared, packer, collector)?);
+            self.pass = Some(Pass::begin(shared, &mut packer, collector)?);
             return Ok(Progress::Worked);
         };
         if !pass.is_flushed {

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
+
 use crate::background::pack_segment::PackSegment;
 use crate::background::rewrite::Rewrite;
 use crate::background::slices::Progress;
@@ -84,6 +86,10 @@ impl Evacuation {
 
     pub(super) fn has_chunk(&self) -> bool {
         matches!(self.phase, Phase::Read(_))
+    }
+
+    pub(super) fn reads_chunk_next(&self) -> bool {
+        matches!(self.phase, Phase::Ready) && !self.live.is_empty()
     }
 
     pub(super) fn is_finished(&self) -> bool {
@@ -220,16 +226,16 @@ impl Evacuation {
         &mut self,
         shared: &Shared,
         mut batches: Vec<Batch>,
-        survivors: Option<&mut PackSegment>,
+        mut survivors: Option<&mut PackSegment>,
     ) -> Result<Progress, StorageError> {
         for Batch { rewrite, .. } in &mut batches {
             rewrite.moves.sort_unstable_by_key(|entry| entry.key.index);
         }
         let mut copy = None;
-        if let Some(survivors) = survivors {
+        if let Some(survivors) = &mut survivors {
             let groups: Vec<_> = batches.iter().map(|it| it.rewrite.group.id).collect();
             let moved: Vec<_> = batches.iter().flat_map(|it| it.rewrite.moved()).collect();
-            copy = survivors.append(shared, &groups, moved.concat())?;
+            copy = survivors.append(shared, &groups, &[&Bytes::from(moved.concat())])?;
         }
         let (mut ticket, unread) = (0, self.live.len());
         for Batch { mut rewrite, live } in batches {
@@ -245,6 +251,9 @@ impl Evacuation {
                 self.live_bytes += live.iter().map(Live::cost).sum::<u64>();
                 self.live.extend(live);
             }
+        }
+        if let Some(survivors) = survivors {
+            survivors.last_ticket = ticket;
         }
         if self.pressure > Pressure::None {
             self.live[unread..].sort_by_key(|live| live.offset);

@@ -31,8 +31,6 @@ struct Mailbox {
     /// Deletions that the reclaimer has not processed yet.
     garbage: Garbage,
     pressure: Pressure,
-    /// The time between two passes of the packer; `None` disables the packer.
-    pack_interval: Option<Duration>,
     is_upkeep_due: bool,
     /// The next round of upkeep begins without a pause.
     is_upkeep_urgent: bool,
@@ -136,14 +134,11 @@ impl Housekeeper {
         }
     }
 
-    pub(crate) fn start_packing(&self, interval: Duration) {
-        let mut mailbox = self.lock();
-        (mailbox.pack_interval, mailbox.is_upkeep_due) = (Some(interval), true);
-        self.wake.notify_all();
-    }
-
-    pub(crate) fn pack_interval(&self) -> Option<Duration> {
-        self.lock().pack_interval
+    /// Notes that garbage collection may have work, although nothing was written.
+    pub(super) fn request_upkeep(&self) {
+        if !std::mem::replace(&mut self.lock().is_upkeep_due, true) {
+            self.wake.notify_all();
+        }
     }
 
     pub(crate) fn close(&self) {

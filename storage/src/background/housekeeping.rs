@@ -1,6 +1,6 @@
 //! The housekeeping thread: writes the watermark, flushes the index, frees empty segments, and
-//! runs the packer ([`crate::background::packer`]), the eraser ([`crate::background::eraser`]) and
-//! garbage collection ([`crate::background::collector`]).
+//! runs the eraser ([`crate::background::eraser`]) and garbage collection
+//! ([`crate::background::collector`]).
 //!
 //! Each job is a step function that does not read a clock. [`run`] schedules the steps and limits
 //! their time.
@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 use crate::background::collector::Collector;
 use crate::background::eraser::Eraser;
 use crate::background::idle::Idle;
-use crate::background::pack_schedule::Packing;
 use crate::background::slices::{PAUSE, Progress, SLICE, repeat};
 use crate::engine::shared::Shared;
 use crate::error::StorageError;
@@ -105,7 +104,6 @@ pub(crate) fn run(shared: &Shared) {
     let _guard = AbortOnPanic;
     let (index, housekeeper) = (&shared.index, &shared.housekeeper);
     let mut collector = Collector::default();
-    let mut packing = Packing::default();
     let mut eraser = Eraser::default();
     let mut idle = Idle::new(Instant::now());
     let mut unpin_at = None;
@@ -128,20 +126,18 @@ pub(crate) fn run(shared: &Shared) {
                 "failed to flush the idle index; the next startup will replay more of the journal"
             );
         }
-        packing.schedule(shared, now, synced_bytes);
-        let packs_after = packing.run(shared);
-        let erases_after = eraser.run(shared, &mut packing.packer, &mut collector);
+        let erases_after = eraser.run(shared, &mut collector);
         let next = round(shared, &mut collector);
         if index.occupancy().has_pinned() {
             unpin_at.get_or_insert(now + PINNED);
         }
-        (deadline, pause) = match (next, packs_after.into_iter().chain(erases_after).min()) {
+        (deadline, pause) = match (next, erases_after) {
             (Next::After(pause) | Next::OnWork(pause), Some(after)) => {
                 (Some(now), pause.min(after))
             }
             (Next::After(pause), None) => (Some(now), pause),
             (Next::OnWork(pause), None) => {
-                let deadlines = [idle.due_at(), unpin_at, packing.due_at];
+                let deadlines = [idle.due_at(), unpin_at];
                 (deadlines.into_iter().flatten().min(), pause)
             }
         };
@@ -165,6 +161,10 @@ pub(crate) fn round(shared: &Shared, collector: &mut Collector) -> Next {
         measured.unwrap_or_else(|| shared.ledger.pressure())
     };
     let pressure = measure();
+    if pressure > Pressure::None && shared.pack_schedule.is_active() {
+        // The packer must seal its segment, even if it is idle.
+        shared.pack_schedule.request_step();
+    }
     let (estimating, pause) = match pressure {
         Pressure::None => (ESTIMATING, PAUSE),
         Pressure::Tight | Pressure::Critical => (SLICE, PAUSE_UNDER_PRESSURE),
@@ -189,10 +189,12 @@ pub(crate) fn round(shared: &Shared, collector: &mut Collector) -> Next {
     }
     let mut progress = Progress::Idle;
     let collects = repeat(SLICE, || {
+        let stopped = collector.reads_chunk_next().then(|| shared.stop_packer());
         progress = collector.step(shared, measure())?;
         if collector.has_chunk() {
             progress = collector.step(shared, measure())?;
         }
+        drop(stopped);
         if let Progress::Waiting(ticket) = progress {
             shared.writer.wait_written(ticket);
         }

@@ -1,7 +1,6 @@
 //! The packer's visit of one log: lists its pieces from the cursor on, and encodes the new packs.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
@@ -19,22 +18,13 @@ use crate::legacy::last_blob::{self, Search};
 use crate::limits::{ENTRY_DISK_OVERHEAD_BYTES, RECORD_OVERHEAD_BYTES};
 use crate::pack::plan::Plan;
 use crate::pack::{PackCursor, extent};
+use crate::planted_bugs::REPORT_DELETED_ENTRIES;
 
 /// The part of a chunk that belongs to one log.
 pub(super) struct Batch {
     pub(super) rewrite: Rewrite,
     /// The extents of the new packs in `rewrite`, in the same order.
     pub(super) extents: Vec<Bytes>,
-}
-
-/// How the packer handles the entries after a log's last full pack.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Pass {
-    /// The entries become a smaller pack.
-    #[default]
-    Regular,
-    /// The entries wait for a later pass.
-    Early,
 }
 
 /// Why the visit of a log ended.
@@ -56,7 +46,6 @@ pub(super) struct Visit {
 pub(super) fn visit_log(
     shared: &Shared,
     mut rewrite: Rewrite,
-    pass: Pass,
     limit: usize,
     searched: &mut HashMap<GroupId, u64>,
 ) -> Result<(Batch, Visit), StorageError> {
@@ -64,15 +53,15 @@ pub(super) fn visit_log(
     let (first, end) = (rewrite.state.first_index(), rewrite.state.next_index());
     let unsearched = first..searched.remove(&group).map_or(end, |index| index.min(end));
     if let Some(cursor) = reader.pack_cursor(group)? {
-        return read_log(shared, rewrite, pass, cursor.index.max(first), limit);
+        return read_log(shared, rewrite, cursor.index.max(first), limit);
     }
     if unsearched.is_empty() || blob_bytes(&shared.index.db) == 0 {
-        return read_log(shared, rewrite, pass, first, limit);
+        return read_log(shared, rewrite, first, limit);
     }
     match last_blob::search(&reader, group, unsearched, limit)? {
         Search::Found(cursor) => rewrite.packs.push(PackChange::Cursor(Some(cursor))),
         Search::NoneFrom(index) if index <= first => {
-            return read_log(shared, rewrite, pass, first, limit);
+            return read_log(shared, rewrite, first, limit);
         }
         Search::NoneFrom(index) => drop(searched.insert(group, index)),
     }
@@ -84,7 +73,6 @@ pub(super) fn visit_log(
 fn read_log(
     shared: &Shared,
     rewrite: Rewrite,
-    pass: Pass,
     from: u64,
     limit: usize,
 ) -> Result<(Batch, Visit), StorageError> {
@@ -122,17 +110,7 @@ fn read_log(
         iterator.next();
     }
     if !matches!(stop, Stop::Limit) {
-        match pass {
-            Pass::Regular => plan.end_of_log(),
-            // Garbage collection must leave the open run to the packer.
-            Pass::Early => next = plan.pieces.get(plan.settled).map_or(next, Piece::first),
-        }
-        let mut inner = rewrite.group.lock();
-        if let Some(last) = plan.pieces.last() {
-            inner.packer_end = last.end();
-        } else if matches!(stop, Stop::EndOfLog) {
-            inner.packer_end = inner.end;
-        }
+        plan.end_of_log();
     }
     let mut batch = Batch {
         rewrite,
@@ -170,11 +148,13 @@ impl Batch {
         let first = pieces[0].first().max(self.rewrite.state.first_index());
         let (mut out, mut corrupt) = (Collected::new(usize::MAX), None);
         let (on_disk, cached) = split_cached(&self.rewrite.group, pieces, first);
-        (shared.packer_disk_reads).fetch_add(on_disk.len() as u64, Ordering::Relaxed);
         match reader.read_pieces(on_disk, first..u64::MAX, &mut out) {
             Ok(()) => out.entries.extend(cached),
             Err(failure) => {
-                shared.report_corrupt(reader.entry_error(group, failure.index, failure.reason));
+                // Garbage collection may have freed an entry that was deleted since the listing.
+                if self.rewrite.is_current(failure.index) || REPORT_DELETED_ENTRIES.is_planted() {
+                    shared.report_corrupt(reader.entry_error(group, failure.index, failure.reason));
+                }
                 (corrupt, pieces) = (Some(&pieces[failure.at]), &pieces[..failure.at]);
             }
         }

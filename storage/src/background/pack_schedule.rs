@@ -1,124 +1,250 @@
-//! Decides when the packer begins a pass, and how much of the housekeeping thread's time it gets.
+//! Decides when the packer begins a pass, and when producers must wait for it.
+//!
+//! A pass begins after the pack interval, or when new small entries fill half of the tail cache. If
+//! the packer is slower than the producers, the committer waits for it. The packer therefore finds
+//! its entries in memory, and leaves little work when the load ends.
 
-use std::sync::atomic::Ordering;
+use std::sync::{Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use crate::background::packer::Packer;
-use crate::background::slices::{PAUSE, Progress, SLICE, repeat};
-use crate::engine::shared::Shared;
-use crate::space::ledger::Pressure;
+use drave_primitives::Unpoisoned;
 
-/// The packer's time in each round while producers need the disk's whole throughput.
-const SLICE_WRITE_BOUND: Duration = Duration::from_millis(10);
-/// Minimum bytes written to the journal before an early pass. With less data, few packs of a log
-/// would be adjacent.
-const EARLY_PASS_BYTES_MIN: u64 = 16 << 20;
+/// With a small tail cache, a pass still waits for this many bytes, or its packs would be tiny.
+const PASS_BYTES_MIN: u64 = 16 << 20;
+
+/// What the packer waits for before its next step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Wait {
+    /// The packer continues its pass after this pause.
+    InPass(Duration),
+    NextPass,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Wakeup {
+    BeginPass,
+    Step,
+    Close,
+}
 
 #[derive(Default)]
-pub(super) struct Packing {
-    pub(super) packer: Packer,
+struct State {
+    /// The longest time between a write and the next pass. `None` while packing is off.
+    interval: Option<Duration>,
     /// When the next pass begins. `None` while no log has changed.
-    pub(super) due_at: Option<Instant>,
-    /// The time after which the current pass counts as late. `None` before the first pass.
-    behind_at: Option<Instant>,
-    /// The bytes that were written to the journal since the last pass began.
-    written_bytes: u64,
-    /// Whether the packer waits for garbage collection.
+    due_at: Option<Instant>,
+    /// The weight of the small entries that were written since the last pass began.
+    new_bytes: u64,
+    /// The weight of the small entries that were written, minus the work of the packer.
+    unpacked_bytes: u64,
+    /// Whether the packer lacks disk space or has failed. Nothing waits for it meanwhile.
     is_paused: bool,
+    is_step_requested: bool,
+    is_closing: bool,
 }
 
-impl Packing {
-    /// Begins a pass if one is due. An early pass is due after writes of half the tail cache's
-    /// size. Small entries are then packed before a consumer has to read them from the journal.
-    pub(super) fn schedule(&mut self, shared: &Shared, now: Instant, written_bytes: u64) {
-        let Some(interval) = shared.housekeeper.pack_interval() else {
+pub(crate) struct PackSchedule {
+    state: Mutex<State>,
+    changed: Condvar,
+    /// A pass is due after this many new bytes.
+    pass_bytes: u64,
+}
+
+impl PackSchedule {
+    pub(crate) fn new(tail_cache_bytes: usize) -> PackSchedule {
+        PackSchedule {
+            state: Mutex::default(),
+            changed: Condvar::new(),
+            pass_bytes: (tail_cache_bytes as u64 / 2).max(PASS_BYTES_MIN),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unpoisoned()
+    }
+
+    /// Turns packing on. The first pass takes the entries that an earlier process has left.
+    pub(crate) fn start(&self, interval: Duration) {
+        self.lock().interval = Some(interval);
+        self.request_pass();
+    }
+
+    pub(crate) fn is_started(&self) -> bool {
+        self.lock().interval.is_some()
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
+        self.lock().is_paused
+    }
+
+    /// Whether the packer will visit new entries.
+    pub(crate) fn is_active(&self) -> bool {
+        let state = self.lock();
+        state.interval.is_some() && !state.is_paused
+    }
+
+    /// Whether the committer should wait for the packer. The limit is 3/4 of the tail cache, which
+    /// also has entries that are packed already.
+    pub(crate) fn is_behind(&self) -> bool {
+        self.lock().unpacked_bytes > self.pass_bytes + self.pass_bytes / 2
+    }
+
+    /// Counts a journal record whose small entries have a weight of `small_bytes`.
+    pub(crate) fn written(&self, small_bytes: u64) {
+        let mut state = self.lock();
+        let Some(interval) = state.interval else {
             return;
         };
-        self.written_bytes += written_bytes;
-        if self.due_at.take_if(|at| *at <= now).is_some() {
-            if !self.packer.is_in_pass() {
-                self.behind_at = Some(now + interval / 2);
-            }
-            self.packer.begin_pass(shared);
-            self.written_bytes = 0;
-        } else if self.written_bytes >= EARLY_PASS_BYTES_MIN.max(shared.tail_cache_bytes / 2) {
-            if self.packer.is_in_pass() {
-                self.behind_at = Some(now);
-            } else {
-                self.packer.begin_early_pass(shared);
-                (self.behind_at, self.written_bytes) = (Some(now + interval / 2), 0);
-            }
+        let before = state.new_bytes;
+        state.new_bytes += small_bytes;
+        if !state.is_paused {
+            state.unpacked_bytes += small_bytes;
         }
-        if written_bytes > 0
-            || self.behind_at.is_none()
-            || self.packer.is_in_pass()
-            || self.packer.needs_pass()
-        {
-            self.due_at.get_or_insert(now + interval);
+        let fills_pass = before < self.pass_bytes && state.new_bytes >= self.pass_bytes;
+        if fills_pass || state.due_at.is_none() {
+            state
+                .due_at
+                .get_or_insert_with(|| Instant::now() + interval);
+            self.changed.notify_one();
         }
     }
 
-    /// Runs the packer for one slice. Returns the pause after which it continues, if it has work.
-    pub(super) fn run(&mut self, shared: &Shared) -> Option<Duration> {
-        let is_write_bound = shared.index.segments.is_write_bound();
-        let is_urgent = !is_write_bound && self.behind_at.is_some_and(|at| at <= Instant::now());
-        let is_paused = self.packer.is_in_pass() && has_too_much_garbage(shared);
-        if is_paused && !self.is_paused {
-            tracing::warn!(
-                "packing is paused, because the journal has more dead bytes than the disk has free \
-                 ones; replaying new small batches is slower until disk space is freed"
-            );
+    /// Makes a pass begin within the interval, even if nothing is written.
+    pub(super) fn request_pass(&self) {
+        self.written(0);
+    }
+
+    /// Makes an idle packer run a step, in which it notices disk pressure.
+    pub(crate) fn request_step(&self) {
+        self.lock().is_step_requested = true;
+        self.changed.notify_one();
+    }
+
+    /// Counts the work of the packer. Work on old entries counts too, so that producers get a share
+    /// of the disk beside a large backlog.
+    pub(super) fn worked(&self, bytes: usize) {
+        let mut state = self.lock();
+        state.unpacked_bytes = state.unpacked_bytes.saturating_sub(bytes as u64);
+    }
+
+    /// Notes that the packer has visited all entries from before its pass.
+    pub(super) fn end_pass(&self) {
+        let mut state = self.lock();
+        state.unpacked_bytes = state.unpacked_bytes.min(state.new_bytes);
+    }
+
+    /// Returns whether the packer was paused before.
+    pub(super) fn set_paused(&self, is_paused: bool) -> bool {
+        let mut state = self.lock();
+        if is_paused {
+            state.unpacked_bytes = 0;
         }
-        self.is_paused = is_paused;
-        let least = if is_paused {
-            Pressure::Tight
-        } else {
-            Pressure::None
+        std::mem::replace(&mut state.is_paused, is_paused)
+    }
+
+    /// Ends the packer's thread.
+    pub(crate) fn close(&self) {
+        let mut state = self.lock();
+        state.is_closing = true;
+        state.interval = None;
+        state.unpacked_bytes = 0;
+        self.changed.notify_one();
+    }
+
+    /// Waits until the packer has work. A due pass extends a pass that is still running.
+    pub(super) fn wait(&self, wait: Wait) -> Wakeup {
+        let step_at = match wait {
+            Wait::InPass(pause) => Some(Instant::now() + pause),
+            Wait::NextPass => None,
         };
-        let disk_reads = || shared.packer_disk_reads.load(Ordering::Relaxed);
-        let (began, disk_reads_before, mut has_yielded) = (Instant::now(), disk_reads(), false);
-        let has_work = repeat(SLICE, || {
-            let pressure = shared.ledger.pressure().max(least);
-            let mut progress = self.packer.step(shared, pressure, is_urgent)?;
-            if self.packer.has_chunk() {
-                progress = self.packer.step(shared, pressure, is_urgent)?;
+        let mut state = self.lock();
+        while !state.is_closing {
+            let now = Instant::now();
+            let is_full = wait == Wait::NextPass && state.new_bytes >= self.pass_bytes;
+            if is_full || state.due_at.is_some_and(|at| at <= now) {
+                state.due_at = None;
+                state.new_bytes = 0;
+                return Wakeup::BeginPass;
             }
-            if let Progress::Waiting(ticket) = progress {
-                shared.writer.wait_written(ticket);
+            if std::mem::take(&mut state.is_step_requested) || step_at.is_some_and(|at| at <= now) {
+                return Wakeup::Step;
             }
-            let is_awaited = shared.is_packer_awaited.load(Ordering::Relaxed);
-            let slice = slice(
-                is_write_bound,
-                is_awaited && disk_reads() == disk_reads_before,
-            );
-            has_yielded = progress != Progress::Idle && began.elapsed() >= slice;
-            Ok(progress != Progress::Idle && !has_yielded)
-        });
-        let has_work = has_work.map(|has_work| has_work || has_yielded);
-        // A log that has failed waits for the next pass.
-        let is_complete = |_: &bool| !self.packer.has_failed_logs();
-        let has_work = shared.failures.check_part("packing", has_work, is_complete);
-        let has_work = has_work.unwrap_or(self.packer.is_in_pass());
-        has_work.then_some(if is_urgent { SLICE } else { PAUSE })
+            state = match step_at.into_iter().chain(state.due_at).min() {
+                Some(at) => self.changed.wait_timeout(state, at - now).unpoisoned().0,
+                None => self.changed.wait(state).unpoisoned(),
+            };
+        }
+        Wakeup::Close
     }
 }
 
-/// The packer's time in one round. It leaves a write-bound disk to producers, except while it packs
-/// only entries that the tail cache holds for it. It would have to read those from disk later.
-fn slice(is_write_bound: bool, packs_held_entries: bool) -> Duration {
-    if is_write_bound && !packs_held_entries {
-        SLICE_WRITE_BOUND
-    } else {
-        SLICE
-    }
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-/// Whether the journal's dead bytes exceed the free disk space. Packing adds dead bytes, and
-/// garbage collection does not free them while they are spread thinly over many segments.
-fn has_too_much_garbage(shared: &Shared) -> bool {
-    let (index, flushed) = (&shared.index, shared.index.flushed_segment());
-    let (_, dead) = index
-        .occupancy()
-        .dead_in_flushed(flushed, |number| index.bytes_of(number));
-    dead > shared.journal_space()
+    const PASS: u64 = 2 * PASS_BYTES_MIN;
+    const NOW: Wait = Wait::InPass(Duration::ZERO);
+
+    fn started(interval: Duration) -> PackSchedule {
+        let schedule = PackSchedule::new(2 * PASS as usize);
+        schedule.start(interval);
+        schedule
+    }
+
+    /// What an idle packer would do next, without waiting.
+    fn poll(schedule: &PackSchedule) -> Wakeup {
+        schedule.request_step();
+        schedule.wait(Wait::NextPass)
+    }
+
+    #[test]
+    fn a_pass_begins_after_the_interval_only_if_something_was_written() {
+        let schedule = started(Duration::ZERO);
+        assert_eq!(poll(&schedule), Wakeup::BeginPass);
+        assert_eq!(poll(&schedule), Wakeup::Step);
+        schedule.written(1);
+        assert_eq!(schedule.wait(NOW), Wakeup::BeginPass);
+    }
+
+    #[test]
+    fn half_a_cache_of_small_entries_begins_a_pass_once_the_previous_pass_has_ended() {
+        let schedule = started(Duration::from_hours(1));
+        schedule.written(PASS - 1);
+        assert_eq!(poll(&schedule), Wakeup::Step);
+        schedule.written(1);
+        assert_eq!(schedule.wait(NOW), Wakeup::Step);
+        assert_eq!(poll(&schedule), Wakeup::BeginPass);
+        assert_eq!(poll(&schedule), Wakeup::Step);
+    }
+
+    #[test]
+    fn producers_wait_only_for_a_packer_that_runs_and_has_work() {
+        let reliefs: [fn(&PackSchedule); 4] = [
+            |schedule| schedule.worked(1),
+            |schedule| {
+                assert_eq!(poll(schedule), Wakeup::BeginPass);
+                schedule.end_pass();
+            },
+            |schedule| {
+                schedule.set_paused(true);
+                schedule.written(9 * PASS);
+            },
+            |schedule| {
+                schedule.close();
+                schedule.written(9 * PASS);
+            },
+        ];
+        for relieve in reliefs {
+            let schedule = started(Duration::from_hours(1));
+            schedule.written(PASS + PASS / 2);
+            assert!(!schedule.is_behind());
+            schedule.written(1);
+            assert!(schedule.is_behind());
+            relieve(&schedule);
+            assert!(!schedule.is_behind());
+        }
+        let off = PackSchedule::new(0);
+        off.written(9 * PASS);
+        assert!(!off.is_behind());
+    }
 }

@@ -3,25 +3,34 @@
 
 use std::io;
 
+use bytes::Bytes;
+
 use crate::engine::shared::Shared;
 use crate::error::StorageError;
 use crate::group_id::GroupId;
 use crate::index::reader::io_error;
 use crate::journal::{PackWriter, Position};
-use crate::planted_bugs::PACK_INTO_OLD_SEGMENT;
+use crate::planted_bugs::{PACK_INTO_OLD_SEGMENT, SEAL_BEFORE_INDEX};
 use crate::space::ledger::{Pressure, Priority};
 
-/// The caller must not append or seal while a change that refers to the segment is queued.
 #[derive(Default)]
 pub(super) struct PackSegment {
     writer: Option<PackWriter>,
     has_format: bool,
+    /// The ticket of the last change that refers to the segment. The caller sets it.
+    pub(super) last_ticket: u64,
 }
 
 impl PackSegment {
     /// The number of the open segment.
     pub(super) fn number(&self) -> Option<u32> {
         self.writer.as_ref().map(PackWriter::segment)
+    }
+
+    /// The bytes that fit into the open segment, or into a new one if none is open.
+    pub(super) fn free_bytes(&self, shared: &Shared) -> usize {
+        let whole = shared.sizes.segment_bytes as usize;
+        self.writer.as_ref().map_or(whole, PackWriter::free_bytes)
     }
 
     /// Whether a segment is open, or a new segment can be opened without causing the disk pressure
@@ -36,6 +45,10 @@ impl PackSegment {
         let Some(writer) = self.writer.take() else {
             return false;
         };
+        // Until its changes are in the index, the segment's newest packs look like garbage.
+        if !SEAL_BEFORE_INDEX.is_planted() {
+            shared.writer.wait_written(self.last_ticket);
+        }
         shared.index.occupancy().seal_packs(writer.segment());
         true
     }
@@ -46,14 +59,14 @@ impl PackSegment {
         &mut self,
         shared: &Shared,
         groups: &[GroupId],
-        chunk: Vec<u8>,
+        chunk: &[&Bytes],
     ) -> Result<Option<Position>, StorageError> {
         if !self.has_format {
             (shared.index.require_format_with_packs())
                 .map_err(|it| io_error(shared.index.db.path(), "writing the format version", it))?;
             self.has_format = true;
         }
-        if chunk.is_empty() {
+        if chunk.iter().all(|part| part.is_empty()) {
             return Ok(None);
         }
         self.write(shared, groups, chunk)
@@ -70,16 +83,17 @@ impl PackSegment {
         &mut self,
         shared: &Shared,
         groups: &[GroupId],
-        chunk: Vec<u8>,
+        chunk: &[&Bytes],
     ) -> io::Result<Position> {
-        if !(shared.ledger).take(Priority::Replication, chunk.len() as u64) {
+        let bytes: usize = chunk.iter().map(|part| part.len()).sum();
+        if !shared.ledger.take(Priority::Replication, bytes as u64) {
             return Err(io::ErrorKind::StorageFull.into());
         }
         // The occupancy ignores a group in all segments that began before its deletion.
         let is_usable = |writer: &PackWriter| {
             let occupancy = shared.index.occupancy();
             let is_ignored = |group: &GroupId| occupancy.ignores(*group, writer.segment());
-            writer.has_capacity(chunk.len())
+            writer.has_capacity(bytes)
                 && (!groups.iter().any(is_ignored) || PACK_INTO_OLD_SEGMENT.is_planted())
         };
         if !self.writer.as_ref().is_some_and(is_usable) {

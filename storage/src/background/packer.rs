@@ -1,11 +1,11 @@
-//! The packer rewrites small entries as packs ([`crate::pack`]), on the housekeeping thread.
+//! The packer rewrites small entries as packs ([`crate::pack`]), on its own thread
+//! ([`crate::background::pack_thread`]).
 //!
-//! A *pass* visits every open log that has changed. The packer reads a chunk of entries, appends
-//! their packs to a pack segment, and syncs it. A journal record then replaces the keys of the
-//! entries. Garbage collection ([`crate::background::collector`]) later frees the old copies.
-//!
-//! Under heavy writes, an *early pass* runs between two regular passes. An early pass writes only
-//! full packs, so it causes no data to be packed twice.
+//! A *pass* visits every open log that has changed. The packer takes a chunk of entries from the
+//! tail cache, appends their packs to a pack segment, and syncs it. It then queues a change that
+//! replaces the keys of the entries, and continues with the next logs. Garbage collection
+//! ([`crate::background::collector`]) later frees the old copies. The packer reads the disk only
+//! for entries that have left the cache, as after a restart.
 //!
 //! Packs are stored in dedicated segments. Journal segments that hold only small entries therefore
 //! become entirely dead, and no payload needs to be moved. The packer pauses under disk pressure.
@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering;
 
 use drave_primitives::Unpoisoned;
 
-use crate::background::pack_batch::{Batch, Pass, Stop, visit_log};
+use crate::background::pack_batch::{Batch, Stop, visit_log};
 use crate::background::pack_segment::PackSegment;
 use crate::background::rewrite::Rewrite;
 use crate::background::slices::Progress;
@@ -26,15 +26,11 @@ use crate::error::StorageError;
 use crate::group_id::GroupId;
 use crate::index::change::PackChange;
 use crate::index::reader::io_error;
-use crate::planted_bugs::{EARLY_PASS_FINISHES_LOG, last_step};
+use crate::planted_bugs::last_step;
 use crate::space::ledger::Pressure;
 
-/// Full packs per chunk. A sync of the journal can wait for one chunk.
-const CHUNK_PACKS: usize = 2;
-/// Full packs per chunk while the packer is behind.
-const CHUNK_PACKS_URGENT: usize = 4;
-/// The packer switches to the next log after this many full packs.
-const TURN_PACKS: usize = 32;
+/// Full packs per chunk. A log gets one chunk in each round trip through the journal.
+const CHUNK_PACKS: usize = 4;
 /// The index is flushed after this many packs. Each adds a range tombstone to the memtable, and the
 /// next read sorts all of them again.
 const UNFLUSHED_PACKS_MAX: usize = 1_000;
@@ -49,24 +45,11 @@ fn version(group: &GroupLog) -> Version {
     (inner.state.next_index(), inner.truncations)
 }
 
-#[derive(Default)]
-enum Phase {
-    /// The next step reads a chunk.
-    #[default]
-    Ready,
-    Read(Vec<Batch>),
-    /// The chunk is queued with this ticket.
-    Queued(u64),
-}
-
 /// The state of the packer between its steps.
 #[derive(Default)]
 pub(crate) struct Packer {
     /// The logs that the pass has not visited yet.
     pending: VecDeque<Arc<GroupLog>>,
-    pass: Pass,
-    /// Bytes of work done on the first pending log in its current turn.
-    turn_bytes: usize,
     /// The version of each log at the time when the packer reached its end.
     finished: HashMap<GroupId, (Arc<GroupLog>, Version)>,
     /// Whether a log must be visited again even without further writes.
@@ -75,9 +58,26 @@ pub(crate) struct Packer {
     blob_searches: HashMap<GroupId, u64>,
     /// The logs whose last visit has ended with an error.
     failed: HashSet<GroupId>,
-    phase: Phase,
+    /// The chunk that the next step writes.
+    chunk: Vec<Batch>,
     segment: PackSegment,
     unflushed_packs: usize,
+}
+
+impl Shared {
+    /// Releases the producers and the segments that wait for the packer, until its next step.
+    pub(super) fn pause_packing(&self) {
+        if !self.pack_schedule.set_paused(true) {
+            self.writer.check_pause();
+            self.end_deferrals();
+        }
+    }
+
+    /// Lets garbage collection examine the segments that it has left to the packer.
+    fn end_deferrals(&self) {
+        self.index.occupancy().end_deferrals();
+        self.housekeeper.request_upkeep();
+    }
 }
 
 impl Packer {
@@ -95,25 +95,12 @@ impl Packer {
         groups.retain(|it| !pending.contains(&it.id) && !self.finished.contains_key(&it.id));
         groups.sort_unstable_by_key(|group| group.id);
         self.pending.extend(groups);
-        (self.pass, self.needs_pass) = (Pass::Regular, false);
+        self.needs_pass = false;
         // A pass that has fallen behind may never finish.
-        shared.index.occupancy().end_deferrals();
-    }
-
-    /// Begins a pass over the logs that have grown by at least the size of a pack. Does nothing
-    /// during another pass.
-    pub(crate) fn begin_early_pass(&mut self, shared: &Shared) {
-        if self.is_in_pass() {
-            return;
+        shared.end_deferrals();
+        if self.pending.is_empty() {
+            shared.pack_schedule.end_pass();
         }
-        let mut groups: Vec<_> = (shared.groups.read().unpoisoned().values().cloned()).collect();
-        groups.retain(|group| {
-            let inner = group.lock();
-            let grown = inner.end.saturating_sub(inner.packer_end);
-            grown >= shared.sizes.pack_bytes as u64 && !self.failed.contains(&group.id)
-        });
-        groups.sort_unstable_by_key(|group| group.id);
-        (self.pending, self.pass) = (groups.into(), Pass::Early);
     }
 
     pub(crate) fn is_in_pass(&self) -> bool {
@@ -122,10 +109,15 @@ impl Packer {
 
     /// Whether the next step writes a chunk, which another rewrite of its logs would invalidate.
     pub(crate) fn has_chunk(&self) -> bool {
-        matches!(self.phase, Phase::Read(_))
+        !self.chunk.is_empty()
     }
 
-    /// Seals the pack segment. No chunk may be queued.
+    /// The ticket of the last change that the packer has queued.
+    pub(super) fn last_ticket(&self) -> u64 {
+        self.segment.last_ticket
+    }
+
+    /// Seals the pack segment.
     pub(super) fn seal(&mut self, shared: &Shared) {
         self.segment.seal(shared);
     }
@@ -143,42 +135,38 @@ impl Packer {
         &mut self,
         shared: &Shared,
         pressure: Pressure,
-        is_urgent: bool,
     ) -> Result<Progress, StorageError> {
-        let is_paused = pressure > Pressure::None || !self.segment.has_space(shared);
-        if !shared.is_packing_paused.swap(is_paused, Ordering::Relaxed) && is_paused {
-            shared.index.occupancy().end_deferrals();
+        let chunk = std::mem::take(&mut self.chunk);
+        if pressure > Pressure::None || !self.segment.has_space(shared) {
+            shared.pause_packing();
+            chunk.iter().for_each(|it| self.retry(it.rewrite.group.id));
+            // Garbage collection may then free the dead parts of the segment.
+            if !self.segment.seal(shared) {
+                return Ok(Progress::Idle);
+            }
+            shared.housekeeper.request_upkeep();
+            return Ok(Progress::Worked);
         }
-        match std::mem::take(&mut self.phase) {
-            Phase::Queued(ticket) if !shared.writer.is_written(ticket) => {
-                self.phase = Phase::Queued(ticket);
-                Ok(Progress::Waiting(ticket))
-            }
-            Phase::Read(batches) if pressure == Pressure::None => self.write(shared, batches),
-            Phase::Read(batches) => {
-                batches
-                    .iter()
-                    .for_each(|it| self.retry(it.rewrite.group.id));
-                Ok(Progress::Worked)
-            }
-            _ if pressure > Pressure::None => {
-                // Garbage collection may then free the dead parts of the segment.
-                let was_open = self.segment.seal(shared);
-                Ok(if was_open {
-                    Progress::Worked
-                } else {
-                    Progress::Idle
-                })
-            }
-            _ if is_paused || self.pending.is_empty() => Ok(Progress::Idle),
-            _ if self.unflushed_packs >= UNFLUSHED_PACKS_MAX => {
-                self.unflushed_packs = 0;
-                (shared.index.flush())
-                    .map_err(|it| io_error(shared.index.db.path(), "writing tables", it))?;
-                Ok(Progress::Worked)
-            }
-            _ => self.read(shared, is_urgent),
+        shared.pack_schedule.set_paused(false);
+        if !chunk.is_empty() {
+            return self.write(shared, chunk);
         }
+        if self.pending.is_empty() {
+            return Ok(Progress::Idle);
+        }
+        if self.unflushed_packs >= UNFLUSHED_PACKS_MAX {
+            self.unflushed_packs = 0;
+            let flushed = shared.index.flush();
+            flushed.map_err(|it| io_error(shared.index.db.path(), "writing tables", it))?;
+            return Ok(Progress::Worked);
+        }
+        let read = self.read(shared);
+        if self.pending.is_empty() {
+            shared.pack_schedule.end_pass();
+            shared.end_deferrals();
+        }
+        shared.writer.check_pause();
+        read
     }
 
     /// Defers a log to the next pass.
@@ -187,13 +175,11 @@ impl Packer {
         self.needs_pass = true;
     }
 
-    fn read(&mut self, shared: &Shared, is_urgent: bool) -> Result<Progress, StorageError> {
-        let packs = if is_urgent {
-            CHUNK_PACKS_URGENT
-        } else {
-            CHUNK_PACKS
-        };
-        let limit = packs * shared.sizes.pack_bytes;
+    fn read(&mut self, shared: &Shared) -> Result<Progress, StorageError> {
+        // Chunks shrink towards the end of a segment, so that little of it stays unused.
+        let pack_bytes = shared.sizes.pack_bytes;
+        let limit =
+            (self.segment.free_bytes(shared) / 2).clamp(pack_bytes / 2, CHUNK_PACKS * pack_bytes);
         let (mut batches, mut work) = (Vec::new(), 0);
         while work < limit
             && let Some(group) = self.pending.front().cloned()
@@ -205,13 +191,7 @@ impl Packer {
                 Err(_) => break,
             };
             self.pending.pop_front();
-            let visited = visit_log(
-                shared,
-                rewrite,
-                self.pass,
-                limit - work,
-                &mut self.blob_searches,
-            );
+            let visited = visit_log(shared, rewrite, limit - work, &mut self.blob_searches);
             let (batch, visit) = match visited {
                 Ok(read) => read,
                 Err(error) => {
@@ -226,29 +206,18 @@ impl Packer {
             self.failed.remove(&group.id);
             batches.extend(Some(batch).filter(|batch| !batch.rewrite.packs.is_empty()));
             work += VISIT_BYTES + visit.work;
-            let turn_bytes = std::mem::take(&mut self.turn_bytes) + visit.work;
-            let is_early = self.pass == Pass::Early && !EARLY_PASS_FINISHES_LOG.is_planted();
             match visit.stop {
-                Stop::EndOfLog if is_early => self.retry(group.id),
                 Stop::EndOfLog => drop(self.finished.insert(group.id, (group, before))),
                 Stop::EndOfIndex => self.needs_pass = true,
+                // The other logs are packed while this log's change is queued.
                 Stop::Limit => {
-                    if turn_bytes < TURN_PACKS * shared.sizes.pack_bytes {
-                        self.turn_bytes = turn_bytes;
-                        self.pending.push_front(group);
-                    } else {
-                        self.pending.push_back(group);
-                    }
+                    self.pending.push_back(group);
                     break;
                 }
             }
         }
-        if self.pending.is_empty() {
-            shared.index.occupancy().end_deferrals();
-        }
-        if !batches.is_empty() {
-            self.phase = Phase::Read(batches);
-        }
+        shared.pack_schedule.worked(work);
+        self.chunk = batches;
         Ok(Progress::Worked)
     }
 
@@ -266,27 +235,24 @@ impl Packer {
                 .for_each(|it| self.retry(it.rewrite.group.id));
             return Err(error);
         }
-        let mut last_ticket = 0;
         for Batch { rewrite, extents } in batches {
             self.unflushed_packs += extents.len();
             let group = rewrite.group.id;
-            let is_queued;
-            (last_ticket, is_queued) = rewrite.queue(shared);
+            let (ticket, is_queued) = rewrite.queue(shared);
+            self.segment.last_ticket = ticket;
             if !is_queued {
                 self.retry(group);
             }
         }
-        self.phase = Phase::Queued(last_ticket);
-        Ok(Progress::Waiting(last_ticket))
+        Ok(Progress::Worked)
     }
 
     /// Writes and syncs the extents of a chunk, and sets the disk locations of its packs.
     fn append(&mut self, shared: &Shared, batches: &mut [Batch]) -> Result<(), StorageError> {
-        let extents = batches.iter().flat_map(|batch| &batch.extents);
-        let chunk = extents.map(|it| &it[..]).collect::<Vec<_>>().concat();
+        let extents: Vec<_> = batches.iter().flat_map(|batch| &batch.extents).collect();
         let groups: Vec<_> = batches.iter().map(|it| it.rewrite.group.id).collect();
-        let bytes = chunk.len() as u64;
-        let Some(mut at) = self.segment.append(shared, &groups, chunk)? else {
+        let bytes = extents.iter().map(|it| it.len() as u64).sum();
+        let Some(mut at) = self.segment.append(shared, &groups, &extents)? else {
             return Ok(());
         };
         last_step::PACKED.crash_here();

@@ -49,6 +49,12 @@ impl Rewrite {
         })
     }
 
+    /// Whether the entry at `index` is still stored where it was when the rewrite began.
+    pub(super) fn is_current(&self, index: u64) -> bool {
+        let inner = self.group.lock();
+        inner.rewrites == self.rewrites && index >= inner.state.first_index()
+    }
+
     /// Returns the bytes that the change counts against the queue's limit.
     pub(super) fn weight(&self) -> usize {
         let moves = self.moves.iter().map(|entry| entry.payload.len());

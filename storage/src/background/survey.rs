@@ -76,7 +76,7 @@ pub(super) enum Outcome {
 pub(super) struct Survey {
     pub(super) segment: u32,
     mode: Mode,
-    baseline: Baseline,
+    pub(super) baseline: Baseline,
     /// The ranges that are still to be read. `None` once all payloads are listed.
     unread: Option<VecDeque<(GroupId, Held)>>,
     /// The payloads that start in each window whose holes are still to be punched.

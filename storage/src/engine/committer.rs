@@ -16,6 +16,9 @@
 //! - The journal is ahead of the index by a bounded amount of changes, which a startup must have
 //!   the space to replay.
 //!
+//! While the packer is behind, the committer pauses before each record. Producers then see a slower
+//! disk, and their flow control keeps the queue short.
+//!
 //! The first failure aborts the process. A failed fsync may have dropped the dirty pages, so it is
 //! not safe to retry or to keep serving.
 
@@ -36,13 +39,16 @@ use crate::fatal::{AbortOnPanic, fatal};
 use crate::group_id::GroupId;
 use crate::index::change::Families;
 use crate::journal::{Content, Journal, Route};
-use crate::log::Write;
+use crate::log::{Entry, Write};
 use crate::planted_bugs::{self, COMPLETE_OUT_OF_ORDER, WRITE_BEFORE_TABLE, last_step};
 
 /// The journal may be ahead of the index by this fraction of the changes that cause a flush.
 const UNINDEXED_FRACTION: u64 = 4;
-/// A record is unsuitable for direct I/O if the packer will read more than this fraction of it.
+/// A record is unsuitable for direct I/O if more than this fraction of it is small payloads. They
+/// would be slow to read from the device until they are packed.
 const SMALL_PAYLOAD_FRACTION: usize = 4;
+/// The longest pause for the packer before one record. Votes wait in the same queue.
+const PACKER_PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// The only writer of journal records.
 pub(crate) struct Committer {
@@ -88,6 +94,12 @@ impl Committer {
         while !self.items.is_empty() || shared.writer.wait_for_items(None) {
             if planted_bugs::ACKNOWLEDGE_BEFORE_SYNC.is_planted() {
                 self.acknowledge_early(shared);
+            }
+            let is_behind = || shared.pack_schedule.is_behind();
+            if is_behind() {
+                shared
+                    .writer
+                    .pause(self.ticket, PACKER_PAUSE_MAX, is_behind);
             }
             match self.step(shared) {
                 Ok(true) => {}
@@ -147,6 +159,8 @@ impl Committer {
         // Report the sync before the index update, so that the watermark can cover any deletion
         // visible in the index.
         shared.housekeeper.synced(record.end, size.bytes);
+        let small_bytes = small_weight(&record.items, shared.sizes.small_piece_bytes());
+        shared.pack_schedule.written(small_bytes);
         (shared.backlog).push(record, has_deferred || self.barrier == self.ticket);
         Ok(true)
     }
@@ -238,4 +252,18 @@ impl Committer {
         last.is_some_and(|change| change.table.is_some() && !WRITE_BEFORE_TABLE.is_planted())
             || self.unindexed_bytes >= shared.sizes.unflushed_changes_max() / UNINDEXED_FRACTION
     }
+}
+
+/// The total weight of the appended entries that are below `small_bytes`.
+fn small_weight(items: &[Item], small_bytes: usize) -> u64 {
+    let appends = items
+        .iter()
+        .filter_map(|item| match &item.change.as_ref()?.write {
+            Write::Append(entries) => Some(entries),
+            _ => None,
+        });
+    let weights = appends.flatten().map(Entry::weight);
+    weights
+        .filter(|weight| *weight < small_bytes)
+        .sum::<usize>() as u64
 }

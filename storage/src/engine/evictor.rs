@@ -80,11 +80,6 @@ impl Evictor {
         self.evict_to(self.bytes_max, small_bytes);
     }
 
-    /// Whether many entries are held, and the packer can still reach them before they are evicted.
-    pub(crate) fn awaits_packer(&self) -> bool {
-        (self.bytes_max / 16..self.bytes_max / 2 * 7 / 8).contains(&self.held_bytes)
-    }
-
     /// Ends an [`IDLE_WINDOW`], and shrinks the cache if the store was idle.
     pub(crate) fn end_window(&mut self) {
         if std::mem::take(&mut self.window_bytes) < IDLE_BYTES {
@@ -236,14 +231,12 @@ mod tests {
         cache.append(0, 0..4, SMALL);
         cache.append(1, 0..20, LARGE);
         assert_eq!(cache.first_indexes(), [Some(0), Some(14)]);
-        assert!(cache.0.awaits_packer());
         cache.1[0].lock().packer_index = 3;
         cache.append(1, 20..40, LARGE);
         assert_eq!(cache.first_indexes(), [Some(3), Some(33)]);
         cache.1[0].lock().packer_index = 4;
         cache.append(1, 40..41, LARGE);
         assert_eq!(cache.first_indexes(), [None, Some(33)]);
-        assert!(!cache.0.awaits_packer());
     }
 
     #[test]
@@ -293,20 +286,10 @@ mod tests {
     }
 
     #[test]
-    fn a_few_held_bytes_do_not_hurry_the_packer() {
-        let mut cache = Cache::new();
-        cache.append(0, 0..1, SMALL - 1);
-        cache.append(1, 0..20, LARGE);
-        assert_eq!(cache.first_indexes()[0], Some(0));
-        assert!(!cache.0.awaits_packer());
-    }
-
-    #[test]
     fn held_entries_fill_at_most_half_of_the_cache_and_the_oldest_leave_first() {
         let mut cache = Cache::new();
         cache.append(0, 0..30, SMALL);
         assert_eq!(cache.first_indexes(), [Some(14), None]);
-        assert!(!cache.0.awaits_packer(), "the packer is too far behind");
         cache.append(1, 0..20, LARGE);
         assert_eq!(cache.first_indexes(), [Some(22), Some(16)]);
     }

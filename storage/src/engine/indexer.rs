@@ -5,7 +5,6 @@
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::Path;
-use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use crate::engine::evictor::{Evictor, IDLE_WINDOW};
@@ -88,11 +87,9 @@ impl Indexer {
     }
 
     fn evict(&mut self, shared: &Shared) {
-        let is_packing = shared.housekeeper.pack_interval().is_some()
-            && !shared.is_packing_paused.load(Ordering::Relaxed);
+        let is_packing = shared.pack_schedule.is_active();
         let small_bytes = shared.sizes.small_piece_bytes();
         self.evictor.evict(if is_packing { small_bytes } else { 0 });
-        (shared.is_packer_awaited).store(self.evictor.awaits_packer(), Ordering::Relaxed);
     }
 }
 

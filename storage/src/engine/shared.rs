@@ -6,7 +6,7 @@
 //! database.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 
 use bytes::Bytes;
@@ -15,6 +15,8 @@ use rocksdb::Options;
 
 use crate::background::failures::Failures;
 use crate::background::housekeeper::Housekeeper;
+use crate::background::pack_schedule::PackSchedule;
+use crate::background::pack_thread::PackerLock;
 use crate::engine::backlog::Backlog;
 use crate::engine::group_log::{GroupLog, Inner};
 use crate::engine::writer::Writer;
@@ -49,17 +51,10 @@ pub(crate) struct Shared {
     pub(crate) moved_bytes: AtomicU64,
     /// Bytes that the packer has written.
     pub(crate) packed_bytes: AtomicU64,
-    /// Pieces that the packer has not found in the tail cache.
-    pub(crate) packer_disk_reads: AtomicU64,
-    /// Whether the packer lacks disk space, so that garbage collection must not wait for it.
-    pub(crate) is_packing_paused: AtomicBool,
-    /// See [`crate::engine::evictor::Evictor::awaits_packer`].
-    pub(crate) is_packer_awaited: AtomicBool,
     pub(crate) failures: Failures,
     /// Corrupt entries that a background job has found, until the owner takes them.
     pub(crate) corrupt: Mutex<Vec<StorageError>>,
     pub(crate) sizes: Sizes,
-    pub(crate) tail_cache_bytes: u64,
     pub(crate) device: Arc<dyn Device>,
     pub(crate) ballast: Arc<Ballast>,
     /// A second ballast, which only a startup deletes.
@@ -68,6 +63,8 @@ pub(crate) struct Shared {
     pub(crate) writer: Writer,
     pub(crate) backlog: Backlog,
     pub(crate) housekeeper: Housekeeper,
+    pub(crate) pack_schedule: PackSchedule,
+    pub(crate) packer: PackerLock,
 }
 
 impl Shared {

@@ -43,6 +43,8 @@ struct Queue {
     /// The number of threads that wait for space. A notification costs a system call even without
     /// waiters.
     awaiting_space: usize,
+    /// The last ticket for which a thread has waited.
+    awaited_ticket: u64,
     closing: bool,
 }
 
@@ -58,6 +60,9 @@ pub(crate) struct Writer {
     queue: Mutex<Queue>,
     queue_work: Condvar,
     queue_space: Condvar,
+    /// Wakes the committer in [`Writer::pause`].
+    pause_check: Condvar,
+    paused_us: AtomicU64,
     queue_bytes_max: usize,
     written: Mutex<Written>,
     written_more: Condvar,
@@ -78,6 +83,8 @@ impl Writer {
             queue: Mutex::default(),
             queue_work: Condvar::new(),
             queue_space: Condvar::new(),
+            pause_check: Condvar::new(),
+            paused_us: AtomicU64::new(0),
             queue_bytes_max,
             written: Mutex::default(),
             written_more: Condvar::new(),
@@ -192,6 +199,9 @@ impl Writer {
             // A batch that has postponed its wake-up may be waiting for a lock that this thread
             // holds.
             self.wake();
+            let mut queue = self.queue.lock().unpoisoned();
+            queue.awaited_ticket = queue.awaited_ticket.max(ticket);
+            self.pause_check.notify_one();
         }
         let mut written = self.written.lock().unpoisoned();
         while written.ticket < ticket {
@@ -219,6 +229,7 @@ impl Writer {
             syncs: self.syncs.counts(),
             queued_bytes: self.queue.lock().unpoisoned().bytes,
             unsynced_bytes: self.unsynced_bytes.load(Ordering::Relaxed),
+            pack_wait: Duration::from_micros(self.paused_us.load(Ordering::Relaxed)),
             ..StoreActivity::default()
         }
     }
@@ -246,6 +257,26 @@ impl Writer {
         }
         queue.writer_sleeps = false;
         !queue.items.is_empty() || !queue.closing
+    }
+
+    /// Pauses the committer while `is_needed`, for at most `time_max`. The pause ends when a thread
+    /// waits for a ticket after `committed`, because the packer may depend on that thread.
+    pub(crate) fn pause(&self, committed: u64, time_max: Duration, is_needed: impl Fn() -> bool) {
+        let began = Instant::now();
+        let queue = self.queue.lock().unpoisoned();
+        let continues = |queue: &mut Queue| queue.awaited_ticket <= committed && is_needed();
+        let paused = self
+            .pause_check
+            .wait_timeout_while(queue, time_max, continues);
+        drop(paused.unpoisoned());
+        let paused_us = began.elapsed().as_micros() as u64;
+        self.paused_us.fetch_add(paused_us, Ordering::Relaxed);
+    }
+
+    /// Makes a paused committer check whether its pause is still needed.
+    pub(crate) fn check_pause(&self) {
+        let _queue = self.queue.lock().unpoisoned();
+        self.pause_check.notify_one();
     }
 
     /// Moves all queued items to the end of `items`.
@@ -288,5 +319,43 @@ impl Writer {
         if queue.awaiting_space > 0 {
             self.queue_space.notify_all();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::AtomicBool;
+
+    use super::*;
+
+    const FOREVER: Duration = Duration::from_secs(3_600);
+
+    #[test]
+    fn a_pause_ends_with_its_time_limit() {
+        let (writer, limit) = (Writer::new(0), Duration::from_millis(5));
+        writer.pause(0, limit, || true);
+        assert!(writer.activity().pack_wait >= limit);
+    }
+
+    #[test]
+    fn a_pause_ends_when_it_is_no_longer_needed() {
+        let (writer, is_needed) = (Writer::new(0), AtomicBool::new(true));
+        std::thread::scope(|scope| {
+            scope.spawn(|| writer.pause(0, FOREVER, || is_needed.load(Ordering::SeqCst)));
+            is_needed.store(false, Ordering::SeqCst);
+            writer.check_pause();
+        });
+        assert!(writer.activity().pack_wait < FOREVER);
+    }
+
+    #[test]
+    fn a_pause_ends_when_a_thread_waits_for_the_committer() {
+        let writer = Writer::new(0);
+        std::thread::scope(|scope| {
+            scope.spawn(|| writer.wait_written(writer.roll()));
+            writer.pause(0, FOREVER, || true);
+            writer.applied(1);
+        });
+        assert!(writer.activity().pack_wait < FOREVER);
     }
 }

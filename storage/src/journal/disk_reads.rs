@@ -20,8 +20,6 @@ use crate::limits::{
 
 /// Writes count as active if the last one was at most this long ago.
 const WRITES_PRESENT: Duration = Duration::from_millis(200);
-/// An average record size above this shows that writes are queuing up behind the device.
-const WRITE_BOUND_RECORD_BYTES: usize = 256 << 10;
 /// Reads resume after this time, however slow the disk is.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
@@ -54,8 +52,6 @@ struct State {
     busy_since: Option<Instant>,
     speed: ReadSpeed,
     depth: ReadDepth,
-    /// Moving average of the size of a journal record.
-    record_bytes: usize,
     /// The time of the last write.
     written: Option<Instant>,
     written_bytes: u64,
@@ -142,7 +138,6 @@ impl DiskReads {
         let mut state = self.state.lock().unpoisoned();
         state.written = Some(Instant::now());
         state.written_bytes += bytes as u64;
-        state.record_bytes = (15 * state.record_bytes + bytes) / 16;
         state.free_bytes = (state.free_bytes + 2 * bytes).min(DISK_READ_FREE_BYTES_MAX);
     }
 
@@ -159,12 +154,6 @@ impl DiskReads {
         let was_beside_reads = bytes > 0 || state.turns != turns;
         state.depth.synced(took, was_beside_reads);
         Ok(())
-    }
-
-    /// Whether the device's throughput limits the journal at present.
-    pub(super) fn is_write_bound(&self) -> bool {
-        let state = self.state.lock().unpoisoned();
-        state.has_writes(Instant::now()) && state.record_bytes > WRITE_BOUND_RECORD_BYTES
     }
 
     #[cfg(test)]

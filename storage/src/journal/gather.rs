@@ -194,7 +194,7 @@ mod tests {
             let segments =
                 Segments::open(device, folder.path(), 16 << 20, 8)?.with_read_buffers(slabs);
             let mut writer = PackWriter::begin(&segments, 0, 16 << 20)?;
-            let (start, segment) = (writer.append(content.clone())?, writer.segment());
+            let (start, segment) = (writer.append(&[&content.clone().into()])?, writer.segment());
             let around = [SMALL, LARGE].into_iter().flat_map(|it| it - 1..=it + 1);
             for bytes in around.chain([4_097, SLAB_BYTES as u32 + 1]) {
                 for gap in [0, 1, 4_095, 4_096, 4_097] {

@@ -39,7 +39,7 @@ impl Cold {
         let mut writer = PackWriter::begin(&segments, 0, 1 << 24).unwrap();
         let whole = Place {
             segment: writer.segment(),
-            offset: writer.append(content.clone()).unwrap(),
+            offset: writer.append(&[&content.clone().into()]).unwrap(),
             bytes: FILE_BYTES,
         };
         device.state().evict();

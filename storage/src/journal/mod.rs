@@ -69,15 +69,18 @@ pub(crate) mod simulated_device;
 mod tests;
 mod windows;
 mod wipe;
+mod zero_fill;
 
 use std::io::ErrorKind::{InvalidInput, Unsupported};
 use std::io::{self, IoSlice};
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
+use std::time::Instant;
 
 use device::DeviceFile;
 use direct_writes::cut;
 use segment::Segment;
+use zero_fill::ZeroFill;
 
 use crate::limits::{RECORD_BYTES_MAX, WRITE_BATCH_BYTES_MAX};
 use crate::planted_bugs::SKIP_HEADER_SYNC;
@@ -119,6 +122,9 @@ impl Position {
 
 /// The page size of the page cache.
 const PAGE_BYTES: usize = 4096;
+/// The longest padding of a record.
+static ZEROS: LazyLock<Vec<u8>> =
+    LazyLock::new(|| vec![0; PAGE_BYTES + zero_fill::STEP_BYTES as usize]);
 
 /// How the payloads of a record reach the device.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -143,6 +149,11 @@ pub(crate) struct Journal {
     end: Position,
     /// Bytes of a segment, unless a single record is larger.
     segment_bytes: u32,
+    zero_fill: ZeroFill,
+    /// The length of the current segment's file from its previous use. That part needs no zeros.
+    reused_bytes: u64,
+    /// A simulation must not depend on the clock.
+    pub(crate) has_clock: bool,
 }
 
 impl Journal {
@@ -162,6 +173,9 @@ impl Journal {
             direct_file: None,
             end,
             segment_bytes,
+            zero_fill: ZeroFill::default(),
+            reused_bytes: 0,
+            has_clock: true,
         }
     }
 
@@ -202,6 +216,8 @@ impl Journal {
             segment: segment.number,
             offset: RECORDS_START,
         };
+        self.zero_fill.begin_segment();
+        self.reused_bytes = segment.length();
         (self.current, self.direct_file) = (Some(segment), None);
         Ok(())
     }
@@ -221,11 +237,7 @@ impl Journal {
         let end = u32::try_from(self.end.offset as usize + bytes)
             .map_err(|_| io::Error::other("the journal record exceeds 4 GiB"))?;
         segment.allocate(end, self.segment_bytes)?;
-        // Writes whole pages, or the kernel would first read the last page's stale contents from
-        // disk.
-        let page_end = u64::from(end).next_multiple_of(PAGE_BYTES as u64);
-        let padding =
-            &[0; PAGE_BYTES][..(page_end.min(segment.length()) - u64::from(end)) as usize];
+        let padding = self.padding(&segment, bytes, end);
         let trailer = [&contents[..], changes, padding];
         let (start, payloads) = (self.end.offset, record.payloads());
         let payloads_start = start + header.len() as u32;
@@ -253,6 +265,20 @@ impl Journal {
         self.segments.reads.written(bytes);
         self.end.offset = end;
         Ok(direct.map_or(Route::Cached, |_| Route::Direct))
+    }
+
+    /// The zeros after a record of `bytes` that ends at `end`. They fill at least its last page, or
+    /// the kernel would first read that page's stale contents from disk.
+    fn padding(&mut self, segment: &Segment, bytes: usize, end: u32) -> &'static [u8] {
+        let (end, length) = (u64::from(end), segment.length());
+        let mut padded_end = end.next_multiple_of(PAGE_BYTES as u64).min(length);
+        if padded_end > self.reused_bytes {
+            let now = self.has_clock.then(Instant::now);
+            padded_end = self
+                .zero_fill
+                .after_record(bytes as u64, padded_end, length, now);
+        }
+        &ZEROS[..(padded_end - end) as usize]
     }
 
     /// Writes the pages that hold only payloads, which begin at `start`, with direct I/O. Returns

@@ -94,6 +94,7 @@ struct SegmentSummary {
 pub(crate) struct Baseline {
     estimate: Option<u64>,
     displaced: u64,
+    deferrals_ended: u64,
 }
 
 /// The result of looking up every payload of a segment in the index.
@@ -187,6 +188,8 @@ pub(crate) struct Occupancy {
     /// last such record.
     unflushed_packs: BTreeMap<u32, Position>,
     has_new_displaced: bool,
+    /// The number of calls of [`Occupancy::end_deferrals`].
+    deferrals_ended: u64,
     /// All records up to this position are counted here and applied to the database.
     position: Position,
 }
@@ -514,6 +517,7 @@ impl Occupancy {
         Baseline {
             estimate: known.live,
             displaced: known.displaced,
+            deferrals_ended: self.deferrals_ended,
         }
     }
 
@@ -530,14 +534,18 @@ impl Occupancy {
         }
     }
 
-    /// Leaves a segment to the packer until [`Occupancy::end_deferrals`] or a deletion in it.
-    pub(crate) fn defer(&mut self, segment: u32) {
-        if let Some(known) = self.segments.get_mut(&segment) {
+    /// Leaves a segment to the packer until [`Occupancy::end_deferrals`] or a deletion in it. Does
+    /// nothing if the packer may have finished since `baseline`.
+    pub(crate) fn defer(&mut self, segment: u32, baseline: Baseline) {
+        if baseline.deferrals_ended == self.deferrals_ended
+            && let Some(known) = self.segments.get_mut(&segment)
+        {
             (known.is_deferred, known.is_unpinned) = (true, false);
         }
     }
 
     pub(crate) fn end_deferrals(&mut self) {
+        self.deferrals_ended += 1;
         (self.segments.values_mut()).for_each(|known| known.is_deferred = false);
     }
 

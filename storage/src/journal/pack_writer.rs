@@ -6,10 +6,16 @@
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::device::DeviceFile;
+use super::direct_writes::cut;
 use super::segment::{RECORDS_START, Segment};
 use super::{PAGE_BYTES, Segments};
 use crate::planted_bugs::SKIP_PACK_SYNC;
+
+/// Bytes that are synced at a time. A sync of the journal can wait for that many bytes.
+const SYNC_BYTES: usize = 1 << 20;
 
 /// The writer at the end of a pack segment. It must be dropped after an error.
 pub(crate) struct PackWriter {
@@ -42,25 +48,35 @@ impl PackWriter {
         self.segment.number
     }
 
-    /// Whether `bytes` fit. An empty segment accepts any length.
-    pub(crate) fn has_capacity(&self, bytes: usize) -> bool {
-        self.end == RECORDS_START || self.end as usize + bytes <= self.segment_bytes as usize
+    pub(crate) fn free_bytes(&self) -> usize {
+        self.segment_bytes.saturating_sub(self.end) as usize
     }
 
-    /// Writes and syncs `bytes`. Returns their offset.
-    pub(crate) fn append(&mut self, bytes: Vec<u8>) -> io::Result<u32> {
+    /// Whether `bytes` fit. An empty segment accepts any length.
+    pub(crate) fn has_capacity(&self, bytes: usize) -> bool {
+        self.end == RECORDS_START || bytes <= self.free_bytes()
+    }
+
+    /// Writes and syncs the concatenation of `parts`. Returns its offset.
+    pub(crate) fn append(&mut self, parts: &[&Bytes]) -> io::Result<u32> {
         if self.end == RECORDS_START {
             // A file with data must have a valid header.
             self.file.sync()?;
         }
-        let length = bytes.len().next_multiple_of(PAGE_BYTES);
-        let padding = &[0; PAGE_BYTES][..length - bytes.len()];
+        let bytes: usize = parts.iter().map(|part| part.len()).sum();
+        let length = bytes.next_multiple_of(PAGE_BYTES);
+        let padding = Bytes::from_static(&[0; PAGE_BYTES][..length - bytes]);
+        let padded = [parts, &[&padding]].concat();
         let end = u32::try_from(self.end as usize + length).map_err(io::Error::other)?;
         self.segment.allocate(end, self.segment_bytes)?;
-        let mut slices = [&bytes[..], padding].map(IoSlice::new);
-        self.file.write(self.end.into(), &mut slices)?;
-        if !SKIP_PACK_SYNC.is_planted() {
-            self.file.sync()?;
+        for from in (0..length).step_by(SYNC_BYTES) {
+            let written = cut(&padded, from..from + SYNC_BYTES);
+            let mut slices: Vec<_> = written.iter().map(|part| IoSlice::new(part)).collect();
+            self.file
+                .write(u64::from(self.end) + from as u64, &mut slices)?;
+            if !SKIP_PACK_SYNC.is_planted() {
+                self.file.sync()?;
+            }
         }
         Ok(std::mem::replace(&mut self.end, end))
     }

@@ -234,11 +234,6 @@ impl Segments {
         Some(path)
     }
 
-    /// Whether the device's throughput limits the journal at present.
-    pub(crate) fn is_write_bound(&self) -> bool {
-        self.reads.is_write_bound()
-    }
-
     /// Whether large reads and writes may bypass the page cache.
     pub(crate) fn is_device_fast(&self) -> bool {
         self.reads.is_device_fast()

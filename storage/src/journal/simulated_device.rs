@@ -53,6 +53,8 @@ pub(crate) struct Inode {
     retained: BTreeSet<usize>,
     /// The pages whose next read needs the device.
     evicted: BTreeSet<usize>,
+    /// The pages that a sync has written at least once.
+    written: BTreeSet<usize>,
 }
 
 impl Inode {
@@ -121,6 +123,11 @@ pub(crate) struct State {
     /// File and offset of each record that was synced.
     pub(crate) records: Vec<(PathBuf, usize)>,
     pub(crate) reads: DeviceReads,
+    /// The syncs that have written a page for the first time. A file system with a journal of its
+    /// own flushes the disk twice for each.
+    pub(crate) double_flushes: usize,
+    /// Bytes of all writes.
+    pub(crate) written_bytes: usize,
     unsynced_record: Option<(PathBuf, usize)>,
     random: Random,
 }
@@ -325,6 +332,7 @@ impl DeviceFile for SimulatedFile {
             }
             state.direct_bytes += bytes.len();
         }
+        state.written_bytes += bytes.len();
         let fails = state.fails();
         if fails {
             bytes.truncate(state.random.below(bytes.len() as u64) as usize);
@@ -349,6 +357,8 @@ impl DeviceFile for SimulatedFile {
             .get_mut(&self.1)
             .ok_or(io::ErrorKind::NotFound)?;
         if !fails {
+            state.double_flushes += usize::from(!file.dirty.is_subset(&file.written));
+            file.written.extend(&file.dirty);
             file.write_back(|| true);
             state.records.extend(record);
             return Ok(());

@@ -476,3 +476,33 @@ fn the_failure_of_any_direct_write_fails_the_record() {
         journal.write(&record, &[0; 8], Route::Direct).unwrap_err();
     }
 }
+
+/// Syncs records with changes of `bytes` until they total 8 MiB. Returns the share of the syncs
+/// that flush twice, and the bytes that the device gets for each byte.
+fn cost_of_records(bytes: usize) -> (f64, f64) {
+    const SEGMENT_BYTES: u32 = 5 << 20;
+    let device = SimulatedDevice::new(0, 1 << 30);
+    let segments = Segments::open(Arc::new(device.clone()), Path::new("/"), SEGMENT_BYTES, 8);
+    let mut journal = journal_at(Arc::new(segments.unwrap()), START);
+    journal.segment_bytes = SEGMENT_BYTES;
+    journal.has_clock = false;
+    let (changes, count) = (vec![7; bytes], (8 << 20) / bytes);
+    for _ in 0..count {
+        let record = journal.record(bytes + PAGE_BYTES).unwrap();
+        journal.write(&record, &changes, Route::Cached).unwrap();
+        journal.sync().unwrap();
+    }
+    let state = device.state();
+    (
+        state.double_flushes as f64 / count as f64,
+        state.written_bytes as f64 / (count * bytes) as f64,
+    )
+}
+
+#[test]
+fn small_records_in_new_files_rarely_flush_twice_and_large_records_are_written_once() {
+    let (double_flushes, _) = cost_of_records(8_000);
+    assert!(double_flushes < 0.05, "{double_flushes}");
+    let (_, written) = cost_of_records(100_000);
+    assert!(written < 1.05, "{written}");
+}

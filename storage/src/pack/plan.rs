@@ -150,9 +150,10 @@ mod tests {
     }
 
     #[test]
-    fn a_pack_ends_when_it_is_full() {
-        let expected = vec![(0, 3), (4, 7), (8, 9)];
-        assert_eq!(planned(entries(&[32 * KIB; 10])), (expected, 10));
+    fn a_pack_ends_when_it_is_full_and_stays_below_one_mib() {
+        let expected = vec![(0, 29), (30, 59), (60, 61)];
+        assert_eq!(planned(entries(&[32 * KIB; 62])), (expected, 62));
+        assert_eq!(planned(entries(&[64 * KIB - 1; 17])), (vec![(0, 15)], 16));
     }
 
     #[test]

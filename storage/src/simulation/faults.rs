@@ -138,69 +138,6 @@ impl World {
         file.flip(place.offset as usize + offset as usize, 4);
     }
 
-    /// Submits writes between the steps of the packer, ahead of the committer.
-    pub(super) fn write_during_packing(&mut self, group: GroupId) -> Result<(), Violation> {
-        let process = self.process();
-        self.append(group)?;
-        process.drain()?;
-        process.begin_pass();
-        for _ in 0..1 + self.random.below(3) {
-            process.step(Job::Pack)?;
-        }
-        let state = self.oracle.log(group).state();
-        let last = state.next_index().checked_sub(2 + self.random.below(12));
-        if let Some(last) = last.filter(|last| *last >= state.first_index())
-            && self.random.one_in(2)
-        {
-            self.submit(group, Write::Truncate { last: Some(last) })?;
-        }
-        self.write(group)?;
-        process.step(Job::Pack)?;
-        Ok(())
-    }
-
-    /// Packs a group while one of its payloads is corrupt in the tail cache, but intact on disk.
-    pub(super) fn pack_from_a_corrupt_cache(&mut self, group: GroupId) -> Result<(), Violation> {
-        self.append(group)?;
-        let (process, next) = (self.process(), self.oracle.log(group).state().next_index());
-        let (log, index) = (
-            process.shared.group(group)?,
-            next.saturating_sub(1 + self.random.below(4)),
-        );
-        log.lock().tail.flip(index);
-        process.pack()?;
-        log.lock().tail.flip(index);
-        Ok(())
-    }
-
-    /// Drops a group while a pack segment is open, and packs its new entries.
-    pub(super) fn recreate_during_packing(&mut self, group: GroupId) -> Result<(), Violation> {
-        self.process().pack()?;
-        self.submit(group, Write::Drop)?;
-        self.append(group)?;
-        Ok(self.process().pack()?)
-    }
-
-    /// Fails a write or a sync of the packer, which continues. Then cuts the power.
-    pub(super) fn fail_in_pack(&mut self, group: GroupId) -> Result<(), Violation> {
-        self.append(group)?;
-        let process = self.process();
-        process.drain()?;
-        process.begin_pass();
-        process.step(Job::Pack)?;
-        process.drain()?;
-        self.device.state().fails_after = Some(self.random.below(3));
-        match process.step(Job::Pack) {
-            Ok(_) | Err(StorageError::Io { .. }) => {}
-            Err(error) => return Err(error.into()),
-        }
-        self.device.state().fails_after = None;
-        process.pack()?;
-        drop(process);
-        self.crash(true);
-        self.start()
-    }
-
     /// Repairs a group from the model, as another replica would.
     pub(super) fn repair(&mut self, group: GroupId) -> Result<(), Violation> {
         let model = self.oracle.log(group);

@@ -18,6 +18,7 @@ mod housekeeping_cases;
 mod oracle;
 mod pack_cache_cases;
 mod pack_cases;
+mod pack_faults;
 mod process;
 mod scale;
 mod workload;
@@ -112,7 +113,8 @@ planted! {
     finds_a_truncation_that_drops_a_pack: TRUNCATION_DROPS_PACK,
     finds_a_repair_that_drops_a_pack: REPAIR_DROPS_PACK,
     finds_an_unverified_block: SKIP_BLOCK_CHECKSUM,
-    finds_entries_that_an_early_pass_leaves_unpacked: EARLY_PASS_FINISHES_LOG,
+    finds_a_pack_segment_that_is_sealed_too_early: SEAL_BEFORE_INDEX,
+    finds_false_corruption_during_packing: REPORT_DELETED_ENTRIES,
     finds_a_pack_of_an_unverified_cached_payload: PACK_UNVERIFIED_CACHE,
     finds_an_unsynced_pack: SKIP_PACK_SYNC,
     finds_a_rewrite_of_outdated_entries: IGNORE_REWRITES,

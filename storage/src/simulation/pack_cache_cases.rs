@@ -1,7 +1,6 @@
 //! Fixed schedules for packing from the tail cache. Four entries fill a pack.
 
 use std::ops::Range;
-use std::sync::atomic::Ordering;
 
 use super::cases::entry;
 use super::oracle::GROUPS;
@@ -149,8 +148,7 @@ fn small_entries_stay_cached_behind_large_writes_only_while_the_packer_can_run()
         }
         append(&mut world, GROUPS[1], 0..10, 12_000);
         let is_held = is_enabled && has_space;
-        let is_awaited = process.shared.is_packer_awaited.load(Ordering::Relaxed);
-        assert_eq!((is_awaited, pack_cold(&world) == 0), (is_held, is_held));
+        assert_eq!(pack_cold(&world) == 0, is_held);
         assert_eq!(ranges(&world), [(0, 3), (4, 7)]);
         append(&mut world, GROUPS[1], 10..12, 12_000);
         assert_eq!(process.engine.log(GROUP).unwrap().read_tail(7, 8, 0), None);

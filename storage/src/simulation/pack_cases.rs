@@ -76,7 +76,7 @@ pub(super) fn check_thoroughly(mut world: World) {
 }
 
 #[test]
-fn interleaved_entries_become_contiguous_and_their_journal_is_freed_without_moves() {
+fn interleaved_entries_become_full_packs_and_their_journal_is_freed_without_moves() {
     for bytes in [150, 600] {
         let world = interleaved(400, bytes);
         let process = world.process();
@@ -86,13 +86,9 @@ fn interleaved_entries_become_contiguous_and_their_journal_is_freed_without_move
         assert_eq!(packs[0].first, 0);
         assert!(packs[packs.len() - 1].last >= 400 - 33, "{packs:?}");
         for pair in packs.windows(2) {
-            let [a, b] = [pair[0].place, pair[1].place];
             assert_eq!(pair[0].last + 1, pair[1].first);
-            let is_near = b
-                .offset
-                .checked_sub(a.offset + a.bytes)
-                .is_some_and(|it| it < 4_096);
-            assert!(is_near || a.segment != b.segment, "{pair:?}");
+            let weight = pair[0].estimated_weight(pair[0].first);
+            assert!(weight >= world.sizes.pack_bytes, "{pair:?}");
         }
         let (payloads, activity) = (3 * 400 * bytes as u64, process.engine.activity());
         assert!(activity.packed_bytes < payloads * 14 / 10, "{activity:?}");
@@ -105,40 +101,8 @@ fn interleaved_entries_become_contiguous_and_their_journal_is_freed_without_move
     }
 }
 
-/// Runs a whole early pass.
-fn pack_early(world: &World) {
-    world.process().begin_early_pass();
-    world.settle().unwrap();
-}
-
 #[test]
-fn an_early_pass_writes_only_full_packs() {
-    let unpacked = |range: std::ops::Range<u64>| range.map(|index| (index, index));
-    for count in [3, 4, 5, 7, 8] {
-        let world = interleaved(count, 2_048);
-        pack_early(&world);
-        let full = (0..count / 4).map(|pack| (4 * pack, 4 * pack + 3));
-        let expected: Vec<_> = full.chain(unpacked(count / 4 * 4..count)).collect();
-        assert_eq!(ranges(&world), expected);
-        check_thoroughly(world);
-    }
-}
-
-#[test]
-fn early_passes_visit_an_idle_log_only_once_after_a_restart() {
-    let mut world = interleaved(8, 2_048);
-    pack_early(&world);
-    assert_eq!(ranges(&world), [(0, 3), (4, 7)]);
-    world.crash(false);
-    world.start().unwrap();
-    world.check_all().unwrap();
-    pack_early(&world);
-    world.process().begin_early_pass();
-    assert!(!world.process().step(Job::Pack).unwrap());
-}
-
-#[test]
-fn early_passes_write_each_byte_once_and_need_no_garbage_collection_moves() {
+fn frequent_passes_write_each_byte_once_and_need_no_garbage_collection_moves() {
     let mut world = World::new(0, 1 << 30).unwrap();
     for index in 0..300 {
         for group in GROUPS {
@@ -147,7 +111,8 @@ fn early_passes_write_each_byte_once_and_need_no_garbage_collection_moves() {
         }
         world.process().drain().unwrap();
         if index % 20 == 19 {
-            pack_early(&world);
+            world.process().begin_pass();
+            world.settle().unwrap();
         }
     }
     let activity = world.process().engine.activity();
@@ -156,11 +121,22 @@ fn early_passes_write_each_byte_once_and_need_no_garbage_collection_moves() {
         .map(|it| u64::from(it.place.bytes))
         .sum();
     assert_eq!(activity.packed_bytes, GROUPS.len() as u64 * packed);
-    assert!(packed > 280 * 600);
+    assert!(packed > 300 * 600);
     assert_eq!(activity.gc_moved_bytes, 0);
-    // A regular pass packs the remaining entries, although the logs have not grown.
-    world.process().pack().unwrap();
-    assert!(packs(&world).last().unwrap().last >= 296);
+    check_thoroughly(world);
+}
+
+#[test]
+fn the_packer_continues_with_other_logs_while_its_changes_are_queued() {
+    let world = interleaved(4, 2_000);
+    let process = world.process();
+    process.begin_pass();
+    while process.step(Job::Pack).unwrap() {}
+    assert!(process.engine.activity().packed_bytes > GROUPS.len() as u64 * 8_000);
+    assert_eq!(packs(&world), []);
+    process.drain().unwrap();
+    assert_eq!(ranges(&world), [(0, 3)]);
+    drop(process);
     check_thoroughly(world);
 }
 

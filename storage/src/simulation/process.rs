@@ -8,7 +8,6 @@ use drave_primitives::Unpoisoned;
 
 use crate::background::collector::Collector;
 use crate::background::eraser::Eraser;
-use crate::background::packer::Packer;
 use crate::background::reclaim::Reclaimer;
 use crate::background::slices::Progress;
 use crate::background::table_eraser::TableEraser;
@@ -63,7 +62,6 @@ pub(super) struct Process {
     committer: Arc<Mutex<Committer>>,
     indexer: Arc<Mutex<Indexer>>,
     collector: Mutex<Collector>,
-    packer: Mutex<Packer>,
     reclaimer: Mutex<Reclaimer>,
     eraser: Mutex<Eraser>,
     table_eraser: Mutex<TableEraser>,
@@ -95,7 +93,6 @@ impl Process {
             committer: Arc::new(Mutex::new(parts.committer)),
             indexer: Arc::new(Mutex::new(parts.indexer)),
             collector: Mutex::default(),
-            packer: Mutex::default(),
             reclaimer: Mutex::new(parts.reclaimer),
             eraser: Mutex::default(),
             table_eraser: Mutex::default(),
@@ -143,8 +140,7 @@ impl Process {
 
     /// Whether the packer or the collector has read a chunk that it has not written yet.
     pub(super) fn has_chunk(&self) -> bool {
-        self.packer.lock().unpoisoned().has_chunk()
-            || self.collector.lock().unpoisoned().has_chunk()
+        self.shared.packer.lock().has_chunk() || self.collector.lock().unpoisoned().has_chunk()
     }
 
     /// Runs one step of a job. Returns whether the job had work.
@@ -171,17 +167,12 @@ impl Process {
                     .step(shared, self.pressure())?;
                 matches!(progress, Progress::Worked | Progress::Waiting(_))
             }
-            Job::Pack => {
-                let progress =
-                    (self.packer.lock().unpoisoned()).step(shared, self.pressure(), false)?;
-                progress != Progress::Idle
-            }
+            Job::Pack => shared.packer.lock().step(shared, self.pressure())? != Progress::Idle,
             Job::Erase => {
                 self.pressure();
-                let mut packer = self.packer.lock().unpoisoned();
                 let mut collector = self.collector.lock().unpoisoned();
                 let mut eraser = self.eraser.lock().unpoisoned();
-                eraser.step(shared, &mut packer, &mut collector)? != Progress::Idle
+                eraser.step(shared, &mut collector)? != Progress::Idle
             }
             Job::EraseTables => loop {
                 self.count_tables();
@@ -200,17 +191,8 @@ impl Process {
 
     /// Begins a pass of the packer, which is otherwise idle.
     pub(super) fn begin_pass(&self) {
-        self.shared.housekeeper.start_packing(Duration::ZERO);
-        self.packer.lock().unpoisoned().begin_pass(&self.shared);
-    }
-
-    /// Like [`Process::begin_pass`], but the pass writes only full packs.
-    pub(super) fn begin_early_pass(&self) {
-        self.shared.housekeeper.start_packing(Duration::ZERO);
-        self.packer
-            .lock()
-            .unpoisoned()
-            .begin_early_pass(&self.shared);
+        self.shared.pack_schedule.start(Duration::ZERO);
+        self.shared.packer.lock().begin_pass(&self.shared);
     }
 
     /// Runs a whole pass of the packer.
@@ -230,7 +212,7 @@ impl Process {
 
     /// Whether a log has entries that the packer must visit, but no packer pass is running or due.
     pub(super) fn packer_overlooks_entries(&self) -> bool {
-        let packer = self.packer.lock().unpoisoned();
+        let packer = self.shared.packer.lock();
         if packer.is_in_pass() || packer.needs_pass() {
             return false;
         }

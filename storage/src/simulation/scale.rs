@@ -141,7 +141,7 @@ fn measure(terabytes: u64) -> Longest {
     longest.time("add a checkpoint", || commit(&mut parts, KEPT, write));
     commit(&mut parts, DROPPED, Write::Drop);
     while longest.time("estimate", || shared.index.estimate_next().unwrap()) {}
-    shared.housekeeper.start_packing(Duration::ZERO);
+    shared.pack_schedule.start(Duration::ZERO);
     for pressure in [[Pressure::None; 300], [Pressure::Critical; 300]].concat() {
         longest.time("collect", || collector.step(&shared, pressure).unwrap());
         drain(&mut parts);

@@ -168,8 +168,9 @@ impl World {
             198 => return self.restart(),
             199 => return self.restart_with_corruption(),
             200..205 => self.process().begin_pass(),
-            205..207 => self.process().begin_early_pass(),
-            207 => self.pack_after_an_early_pass()?,
+            205 => self.pack_ahead_of_the_index()?,
+            206 => self.delete_during_packing(group)?,
+            207 => self.pack_completely()?,
             208 => self.recreate_during_packing(group)?,
             209..230 => drop(self.process().step(Job::Pack)?),
             230..233 if self.tail_cache_bytes > 0 => self.pack_from_a_corrupt_cache(group)?,
@@ -221,12 +222,9 @@ impl World {
         self.submit(group, write)
     }
 
-    /// A regular pass must visit the entries that an early pass has left.
-    fn pack_after_an_early_pass(&self) -> Result<(), Violation> {
+    /// A pass must visit all entries, or request another pass.
+    fn pack_completely(&self) -> Result<(), Violation> {
         let process = self.process();
-        process.drain()?;
-        process.begin_early_pass();
-        process.finish_pass()?;
         process.pack()?;
         ensure(!process.packer_overlooks_entries(), || {
             "the packer overlooks the end of a log".to_owned()

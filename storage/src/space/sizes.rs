@@ -4,7 +4,8 @@
 
 use crate::limits::{
     BALLAST_BYTES_MAX, DIRECT_WRITE_BYTES_MAX, PACK_BYTES_MAX, PACK_BYTES_MIN, RUN_TABLE_BYTES_MIN,
-    SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, SEGMENTS_OF_A_DISK, TABLE_BYTES_MAX, UNFLUSHED_BYTES_MAX,
+    SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, SEGMENTS_OF_A_DISK, SMALL_PIECE_BYTES_MAX,
+    TABLE_BYTES_MAX, UNFLUSHED_BYTES_MAX,
 };
 
 /// A disk holds at least this many segments.
@@ -62,12 +63,12 @@ impl Sizes {
 
     /// The packer rewrites entries and packs below this weight.
     pub(crate) fn small_piece_bytes(&self) -> usize {
-        self.pack_bytes / 2
+        (self.pack_bytes / 2).min(SMALL_PIECE_BYTES_MAX)
     }
 
     /// A record needs this many bytes of payloads to be written with direct I/O.
     pub(crate) fn direct_record_bytes(&self) -> usize {
-        2 * self.pack_bytes
+        4 * self.small_piece_bytes()
     }
 
     /// Bytes of one direct write.

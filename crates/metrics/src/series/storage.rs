@@ -81,6 +81,11 @@ pub(super) const SERIES: &[Series] = &[
         "Bytes of small batches that were rewritten as packs.",
         |now| one(Value::Counter(now.store.packed_bytes)),
     ),
+    counter(
+        "storage_pack_wait_seconds",
+        "Time for which writes have waited, because packing was behind.",
+        |now| one(Value::Seconds(now.store.pack_wait.as_secs_f64())),
+    ),
     gauge(
         "erasure_oldest_seconds",
         "Age of the oldest deletion that is not erased yet, or 0.",
