@@ -13,6 +13,7 @@
 mod activity;
 mod admins;
 mod ageing;
+mod attempt;
 mod brokers;
 mod bulk;
 mod clients;

@@ -1,42 +1,28 @@
-//! Runs one scenario, from a new topic to the recorded history.
+//! Runs scenarios on a deployed cluster, or on brokers that it starts.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
 use drave_client::{Cluster, ProducerConfig};
 use futures_util::future::LocalBoxFuture;
-use rand::SeedableRng;
-use rand::rngs::StdRng;
-use tokio::time::{Instant, sleep};
 
+use super::admins;
 use super::ageing::Ageing;
+use super::attempt::{Attempt, Repetition};
 use super::brokers::{BROKERS, Brokers, FaultInjection};
-use super::clients::{Clients, Load};
-use super::clock::Clock;
-use super::deployment::{Deployment, Stalled};
+use super::clients::Load;
+use super::deployment::Deployment;
 use super::driver::Driver;
 use super::implementation::Implementation;
-use super::job_queue::JobQueue;
 use super::outcome::ScenarioOutcome;
-use super::producers::Counters;
 use super::progress::Progress;
-use super::scenario::{Scenario, cleaner};
-use super::share_consumers::ShareGroup;
-use super::testbed::Testbed;
-use super::topics::{create_topic, durability_settings};
+use super::scenario::Scenario;
+use super::topics::create_topic;
 use super::waiting::Patience;
-use super::{activity, admins, committers, final_reads, memory};
 use crate::disk::{NamesPolicy, Options, Torn};
-use crate::history::{Bound, Doubt, Explains, History, System};
 use crate::load::{self, ProduceLoad};
-use crate::poison::Unpoisoned;
 
-/// Time without faults before the first fault and after the last.
-pub(super) const TIME_WITHOUT_FAULTS: Duration = Duration::from_secs(3);
-/// A scenario whose random faults have had no effect gets up to this many more rounds.
-const EXTRA_ROUNDS_MAX: u32 = 5;
 const TOPIC: &str = "durability";
 const WARM_UP_TOPIC: &str = "warm-up";
 
@@ -52,22 +38,6 @@ pub struct Runner {
     pub outage_max: Option<Duration>,
     /// How long the cluster may take to recover from a fault. The scenario is then aborted.
     pub recovery_timeout: Duration,
-}
-
-/// One run of a scenario, with its own topic and history.
-pub(super) struct Attempt {
-    pub(super) scenario: Scenario,
-    pub(super) name: String,
-    pub(super) seed: u64,
-    pub(super) repetition: Repetition,
-}
-
-/// How often a scenario injects its faults.
-#[derive(Clone, Copy)]
-pub(super) enum Repetition {
-    Rounds(u32),
-    /// Rounds begin until this time has passed.
-    Time(Duration),
 }
 
 /// The cluster that is started on this machine for each scenario.
@@ -151,7 +121,7 @@ impl Runner {
         self.seed ^ scenario as u64
     }
 
-    fn patience<'a>(&self, progress: &'a Progress) -> Patience<'a> {
+    pub(super) fn patience<'a>(&self, progress: &'a Progress) -> Patience<'a> {
         Patience {
             limit: self.recovery_timeout,
             progress,
@@ -189,7 +159,7 @@ impl Runner {
         Ok(brokers)
     }
 
-    fn load_of(&self, scenario: Scenario) -> Load {
+    pub(super) fn load_of(&self, scenario: Scenario) -> Load {
         match scenario {
             Scenario::Compaction => self.load.compacted(),
             Scenario::Snapshots | Scenario::JobQueue => self.load.without_groups(),
@@ -202,167 +172,6 @@ impl Runner {
                 ..self.load.clone()
             },
             _ => self.load.clone(),
-        }
-    }
-
-    pub(super) async fn run(
-        &self,
-        attempt: &Attempt,
-        mut driver: Driver<'_>,
-        admin: &Cluster,
-        topic: &str,
-        progress: &Progress,
-    ) -> anyhow::Result<ScenarioOutcome> {
-        let Attempt { scenario, seed, .. } = *attempt;
-        let system = driver.system();
-        let load = self.load_of(scenario);
-        let counters = Arc::new(Counters::new(load.partitions));
-        progress.scenario(&attempt.name, &counters);
-        let cluster = || admin.with_own_connections();
-        let settings = create_scenario_topic(scenario, &load, &driver, admin, topic).await?;
-        let (mut load, note) = load.prepare(topic, &cluster()).await?;
-        let mut notes: Vec<String> = note.into_iter().collect();
-        if load.rate != self.load.rate {
-            notes.push(format!("the load was reduced to {} records/s", load.rate));
-        }
-        let share_group =
-            ShareGroup::prepare(&cluster(), topic, load.share_consumers, &mut notes).await?;
-        load.share_consumers = share_group.members;
-        committers::prepare(&cluster(), topic).await?;
-        let mut history = load.history();
-        history.system = system;
-        let mut rest_addresses = Vec::new();
-        if let Ok(local) = driver.local() {
-            local.sync_disks()?;
-            rest_addresses = local.rest_addresses();
-            if let Some(compaction) = &mut history.compaction
-                && local.has_clocks()
-            {
-                compaction.delete_retention_ms = 0;
-            }
-        }
-        let is_local_drave = system == System::Drave && driver.local().is_ok();
-        let job_queue = match scenario {
-            Scenario::JobQueue if is_local_drave => Some(JobQueue::start(&cluster(), seed).await?),
-            Scenario::JobQueue => {
-                notes.push("no job queue was run: the target lacks its group configs".to_owned());
-                None
-            }
-            _ => None,
-        };
-        // In a deployed cluster, the admin clients' short-lived topics would raise alerts.
-        let deployment = driver.deployment();
-        let has_admins = deployment.is_none();
-        let clock = Clock::start();
-        let mut clients = Clients::start(
-            &load,
-            share_group,
-            topic,
-            has_admins,
-            &cluster,
-            clock,
-            &counters,
-        );
-        clients.start_http(&load, &rest_addresses, clock);
-        let rng = StdRng::seed_from_u64(seed);
-        let patience = self.patience(progress);
-        let mut testbed = Testbed::new(driver, cluster(), topic, clock, rng, patience, &counters);
-        testbed.notes = notes;
-        let mut sync_times = None;
-        let work = async {
-            sync_times = settle(&testbed, &load).await;
-            inject(attempt, &mut testbed, &load).await
-        };
-        let completed = self.unless_aborted(deployment, &counters, work).await;
-        clients.stop_producing();
-        self.end_faults(&mut testbed, &mut history, &completed)
-            .await;
-        progress.fault("waiting for the consumers");
-        let mut stopped = clients.stop(clock, completed.is_ok(), &mut history).await;
-        if let Some(job_queue) = job_queue {
-            stopped = stopped.and(job_queue.stop().await.map(|it| history.queues.push(it)));
-        }
-        if let Err(error) = stopped {
-            // The records of the failed client are lost, so the history can't be checked.
-            return Ok(ScenarioOutcome {
-                broken_off: Some(format!("a load client failed: {error:#}")),
-                ..ScenarioOutcome::default()
-            });
-        }
-        history.shares.has_approximate_counts = system != System::Drave;
-        history.responders = std::mem::take(&mut counters.responders.lock().unpoisoned().changes);
-        progress.fault("reading all records back");
-        let mut read =
-            final_reads::read_back(&mut testbed, &mut history, completed, is_local_drave).await;
-        if scenario.is_overload() && is_local_drave {
-            let peak_bytes = testbed.local()?.peak_bytes();
-            let replicas = load.partitions.into();
-            read = read.and(memory::check(peak_bytes, replicas, &mut testbed.notes));
-        }
-        if !rest_addresses.is_empty() {
-            let requests = counters.http_requests.lock().unpoisoned();
-            read = read.and(requests.check(scenario == Scenario::KillRolling, &mut testbed.notes));
-        }
-        if let (Err(error), []) = (&read, &history.doubts[..]) {
-            // A later check of the history must not pass either.
-            let doubt = Doubt::new(&format!("{error:#}"), Explains::Nothing);
-            history.doubts.push(doubt);
-        }
-        testbed.note_flipped_bits()?;
-        progress.fault("");
-        testbed.failures.extend(scenario.failure());
-        Ok(ScenarioOutcome {
-            history,
-            verdict: None,
-            failures: testbed.failures,
-            settings,
-            sync_times,
-            notes: testbed.notes,
-            broken_off: read.err().map(|error| format!("{error:#}")),
-        })
-    }
-
-    /// Ends the work early if a deployed cluster must be left alone.
-    async fn unless_aborted(
-        &self,
-        deployment: Option<&Deployment>,
-        counters: &Counters,
-        work: impl Future<Output = anyhow::Result<()>>,
-    ) -> anyhow::Result<()> {
-        let aborted = async { Some(deployment?.aborted(counters, self.load.value_bytes).await) };
-        tokio::select! {
-            biased;
-            Some(error) = aborted => Err(error),
-            completed = work => completed,
-        }
-    }
-
-    /// Adds the faults to the history, once the producers are stopped. A deployed cluster is
-    /// repaired at once if the scenario has ended early.
-    async fn end_faults(
-        &self,
-        testbed: &mut Testbed<'_>,
-        history: &mut History,
-        completed: &anyhow::Result<()>,
-    ) {
-        history.stopped_us = testbed.clock.now_us();
-        testbed.close_fault();
-        if let Some(deployment) = testbed.deployment() {
-            deployment.open_faults.repair_all().await;
-        }
-        history.faults = std::mem::take(&mut testbed.faults);
-        history.doubts = std::mem::take(&mut testbed.doubts);
-        history.rollback = testbed.rollback;
-        history.bounds = std::mem::take(&mut testbed.bounds);
-        let has_stalled = completed.as_ref().is_err_and(|it| it.is::<Stalled>());
-        if let Some(limit) = self.outage_max
-            && !has_stalled
-        {
-            // The clients connect during the first seconds.
-            history.bounds.push(Bound::MaxOutage {
-                during_us: TIME_WITHOUT_FAULTS.as_micros() as u64..history.stopped_us,
-                limit_us: limit.as_micros() as u64,
-            });
         }
     }
 
@@ -411,79 +220,4 @@ impl Runner {
         let warmed = load::produce(cluster, &load, &mut |_| {}).await;
         warmed.map(|_| ()).context("the warm-up failed")
     }
-}
-
-/// Creates the topic. Returns its settings, unless the scenario changes its replicas.
-async fn create_scenario_topic(
-    scenario: Scenario,
-    load: &Load,
-    driver: &Driver<'_>,
-    admin: &Cluster,
-    topic: &str,
-) -> anyhow::Result<Option<String>> {
-    let replicas = scenario.replicas().min(driver.addresses().len() as u32);
-    let mut configs = load.topic_configs().to_vec();
-    if replicas < BROKERS {
-        configs.push(("min.insync.replicas", "1"));
-    }
-    if load.compacted {
-        // The cleaner of a deployed Kafka runs rarely, and each segment is an open file.
-        let segment_ms = driver.deployment().map_or("100", |_| "2000");
-        configs.push(("segment.ms", segment_ms));
-    }
-    create_topic(admin, topic, load.partitions, replicas, &configs).await?;
-    if scenario.replicas() < BROKERS {
-        return Ok(None);
-    }
-    let settings = match durability_settings(admin, topic, driver.system()).await {
-        Ok(settings) => settings.join(", "),
-        Err(error) => format!("unknown configs ({error})"),
-    };
-    Ok(Some(format!("replication factor {replicas}, {settings}")))
-}
-
-/// Runs the load before the first fault. Returns the sync times of a deployed cluster.
-async fn settle(testbed: &Testbed<'_>, load: &Load) -> Option<String> {
-    let calm = async {
-        sleep(TIME_WITHOUT_FAULTS).await;
-        if load.compacted {
-            cleaner::wait_for_compaction(testbed).await;
-        }
-    };
-    match testbed.deployment() {
-        Some(deployment) => deployment.measure_syncs(calm).await,
-        None => {
-            calm.await;
-            None
-        }
-    }
-}
-
-/// Injects and repairs the faults, and waits until all clients work again.
-async fn inject(attempt: &Attempt, testbed: &mut Testbed<'_>, load: &Load) -> anyhow::Result<()> {
-    let scenario = attempt.scenario;
-    let (rounds, time) = match attempt.repetition {
-        Repetition::Rounds(rounds) => (rounds, Duration::ZERO),
-        Repetition::Time(time) => (1, time),
-    };
-    let until = Instant::now() + time;
-    loop {
-        scenario.run(testbed, rounds).await?;
-        if Instant::now() >= until {
-            break;
-        }
-    }
-    for _ in 0..EXTRA_ROUNDS_MAX {
-        if scenario.doubt(testbed).is_some() {
-            scenario.run(testbed, 1).await?;
-        }
-    }
-    let recovered_us = testbed.faults.last().map_or(0, |it| it.until_us);
-    sleep(TIME_WITHOUT_FAULTS).await;
-    let progress = testbed.patience.progress;
-    let idle = activity::wait_for_clients(load, testbed.counters, recovered_us, progress).await;
-    testbed.doubts.extend(idle);
-    let unobserved = scenario.doubt(testbed);
-    testbed.doubts.extend(unobserved);
-    testbed.ensure_no_bystander()
 }

@@ -133,7 +133,7 @@ pub(super) async fn durability_settings(
         settings.push(format!("{name}={value}"));
     }
     if system == System::Drave {
-        settings.push("a flush before each acknowledgement".to_owned());
+        settings.push("a flush on a majority before each acknowledgement".to_owned());
     }
     Ok(settings)
 }

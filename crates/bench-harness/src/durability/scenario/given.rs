@@ -6,9 +6,9 @@ use std::time::Duration;
 use anyhow::bail;
 use tokio::time::sleep;
 
+use crate::durability::attempt::TIME_WITHOUT_FAULTS;
 use crate::durability::deployment::Faults;
 use crate::durability::driver::Driver;
-use crate::durability::runner::TIME_WITHOUT_FAULTS;
 use crate::durability::testbed::{Testbed, holds_within};
 use crate::history::{Doubt, Explains};
 
