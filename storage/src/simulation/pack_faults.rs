@@ -95,9 +95,13 @@ impl World {
     pub(super) fn delete_during_packing(&mut self, group: GroupId) -> Result<(), Violation> {
         let process = self.process();
         process.pack()?;
-        self.append(group)?;
-        process.shared.writer.roll();
-        process.drain()?;
+        // The packer holds the segment that it reads first, but not the next one.
+        for _ in 0..2 {
+            self.append(group)?;
+            process.drain()?;
+            process.shared.writer.roll();
+            process.drain()?;
+        }
         let Some((index, term)) = self.oracle.log(group).state().last else {
             return Ok(());
         };
