@@ -16,6 +16,8 @@ pub(crate) mod evictor;
 pub(crate) mod group_log;
 pub(crate) mod indexer;
 mod log;
+#[cfg(test)]
+mod pack_tests;
 mod preread;
 mod record_size;
 pub(crate) mod recovery;

@@ -8,7 +8,6 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use common::*;
@@ -113,34 +112,6 @@ fn heavy_writes_are_packed_before_the_interval_ends() {
     append(&engine, 0..3_000);
     wait_packed(&engine, 12_000_000);
     assert!(engine.activity().packed_bytes >= 12_000_000);
-}
-
-#[test]
-fn a_producer_at_full_speed_never_gets_far_ahead_of_the_packer() {
-    const ENTRY_BYTES: usize = 16_000;
-    let store = tempfile::tempdir().unwrap();
-    let options = EngineOptions {
-        tail_cache_bytes: 32 << 20,
-        ..EngineOptions::default()
-    };
-    let engine = Engine::open(store.path(), options).unwrap();
-    engine.start_packing(Duration::from_secs(3_600));
-    let mut entry = entry(0, 1, ENTRY_BYTES);
-    let mut written = 0;
-    for index in 0..300 {
-        entry.index = index;
-        for group in (1..=32).map(GroupId) {
-            engine.submit(group, Write::Append(vec![entry.clone()]), None);
-            written += ENTRY_BYTES as u64;
-        }
-        let (sender, synced) = mpsc::channel();
-        let completion = Box::new(move |result| sender.send(result).unwrap());
-        engine.submit(G, Write::Vote("vote".into()), Some(completion));
-        synced.recv().unwrap().unwrap();
-    }
-    // The committer pauses at 24 MiB, but only briefly, so a busy machine can exceed that.
-    let unpacked = written - engine.activity().packed_bytes;
-    assert!(unpacked < written / 2, "{unpacked} of {written} bytes");
 }
 
 /// The bytes that this thread has read from devices.

@@ -236,7 +236,7 @@ settings! {
     /// Handling of a corrupt or outdated data directory: replace (quarantine and rebuild it, if the
     /// other brokers have all its data) or stop.
     "on.corruption" on_corruption: OnCorruption = OnCorruption::Replace;
-    /// Longest time before small batches are rewritten as packs. 0 disables it.
+    /// Interval at which small batches are rewritten as packs. 0 disables it.
     "pack.interval.ms" pack_interval_ms: u64 = 30_000, min 0, max 86_400_000;
     /// Time in which the scrubber verifies all stored data once. 0 disables it.
     "scrub.interval.ms" scrub_interval_ms: u64 = 604_800_000;

@@ -111,6 +111,8 @@ fn read_log(
     }
     if !matches!(stop, Stop::Limit) {
         plan.end_of_log();
+        let mut inner = rewrite.group.lock();
+        inner.packer_end = inner.end;
     }
     let mut batch = Batch {
         rewrite,

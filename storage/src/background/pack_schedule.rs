@@ -1,8 +1,12 @@
 //! Decides when the packer begins a pass, and when producers must wait for it.
 //!
-//! A pass begins after the pack interval, or when new small entries fill half of the tail cache. If
-//! the packer is slower than the producers, the committer waits for it. The packer therefore finds
-//! its entries in memory, and leaves little work when the load ends.
+//! A pass over all logs begins after the pack interval. When new small entries fill half of the tail
+//! cache, a pass over the *busy* logs begins earlier. If the packer is slower than the producers,
+//! the committer waits for it. The packer therefore finds most entries in memory, and leaves little
+//! work when the load ends.
+//!
+//! Nothing waits for a packer that has to read the device, as for the backlog of a long pause. That
+//! can be slow, and can last for hours.
 
 use std::sync::{Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
@@ -20,9 +24,18 @@ pub(super) enum Wait {
     NextPass,
 }
 
+/// The logs of a pass.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Logs {
+    /// All logs that have changed.
+    Changed,
+    /// The logs that have grown enough for a pack that is never merged with another one.
+    Busy,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Wakeup {
-    BeginPass,
+    BeginPass(Logs),
     Step,
     Close,
 }
@@ -31,7 +44,7 @@ pub(super) enum Wakeup {
 struct State {
     /// The longest time between a write and the next pass. `None` while packing is off.
     interval: Option<Duration>,
-    /// When the next pass begins. `None` while no log has changed.
+    /// When the next pass over all logs begins. `None` while no log has changed.
     due_at: Option<Instant>,
     /// The weight of the small entries that were written since the last pass began.
     new_bytes: u64,
@@ -120,11 +133,15 @@ impl PackSchedule {
         self.changed.notify_one();
     }
 
-    /// Counts the work of the packer. Work on old entries counts too, so that producers get a share
-    /// of the disk beside a large backlog.
+    /// Counts work that the packer has done from memory.
     pub(super) fn worked(&self, bytes: usize) {
         let mut state = self.lock();
         state.unpacked_bytes = state.unpacked_bytes.saturating_sub(bytes as u64);
+    }
+
+    /// Notes that the packer has read the device.
+    pub(super) fn forget_backlog(&self) {
+        self.lock().unpacked_bytes = 0;
     }
 
     /// Notes that the packer has visited all entries from before its pass.
@@ -160,11 +177,13 @@ impl PackSchedule {
         let mut state = self.lock();
         while !state.is_closing {
             let now = Instant::now();
-            let is_full = wait == Wait::NextPass && state.new_bytes >= self.pass_bytes;
-            if is_full || state.due_at.is_some_and(|at| at <= now) {
-                state.due_at = None;
+            if state.due_at.take_if(|at| *at <= now).is_some() {
                 state.new_bytes = 0;
-                return Wakeup::BeginPass;
+                return Wakeup::BeginPass(Logs::Changed);
+            }
+            if wait == Wait::NextPass && state.new_bytes >= self.pass_bytes {
+                state.new_bytes = 0;
+                return Wakeup::BeginPass(Logs::Busy);
             }
             if std::mem::take(&mut state.is_step_requested) || step_at.is_some_and(|at| at <= now) {
                 return Wakeup::Step;
@@ -200,10 +219,10 @@ mod tests {
     #[test]
     fn a_pass_begins_after_the_interval_only_if_something_was_written() {
         let schedule = started(Duration::ZERO);
-        assert_eq!(poll(&schedule), Wakeup::BeginPass);
+        assert_eq!(poll(&schedule), Wakeup::BeginPass(Logs::Changed));
         assert_eq!(poll(&schedule), Wakeup::Step);
         schedule.written(1);
-        assert_eq!(schedule.wait(NOW), Wakeup::BeginPass);
+        assert_eq!(schedule.wait(NOW), Wakeup::BeginPass(Logs::Changed));
     }
 
     #[test]
@@ -213,16 +232,17 @@ mod tests {
         assert_eq!(poll(&schedule), Wakeup::Step);
         schedule.written(1);
         assert_eq!(schedule.wait(NOW), Wakeup::Step);
-        assert_eq!(poll(&schedule), Wakeup::BeginPass);
+        assert_eq!(poll(&schedule), Wakeup::BeginPass(Logs::Busy));
         assert_eq!(poll(&schedule), Wakeup::Step);
     }
 
     #[test]
     fn producers_wait_only_for_a_packer_that_runs_and_has_work() {
-        let reliefs: [fn(&PackSchedule); 4] = [
+        let reliefs: [fn(&PackSchedule); 5] = [
+            PackSchedule::forget_backlog,
             |schedule| schedule.worked(1),
             |schedule| {
-                assert_eq!(poll(schedule), Wakeup::BeginPass);
+                assert_eq!(poll(schedule), Wakeup::BeginPass(Logs::Busy));
                 schedule.end_pass();
             },
             |schedule| {

@@ -44,7 +44,7 @@ pub(crate) fn run(shared: &Shared) {
     let mut wait = Wait::NextPass;
     loop {
         match shared.pack_schedule.wait(wait) {
-            Wakeup::BeginPass => shared.packer.lock().begin_pass(shared),
+            Wakeup::BeginPass(logs) => shared.packer.lock().begin_pass(shared, logs),
             Wakeup::Step => {}
             Wakeup::Close => return,
         }
@@ -90,6 +90,7 @@ fn read_and_write(shared: &Shared, packer: &mut Packer) -> Result<Progress, Stor
         pressure = pressure.max(Pressure::Tight);
     }
     let progress = packer.step(shared, pressure)?;
+    shared.writer.check_pause();
     if packer.has_chunk() {
         return packer.step(shared, pressure);
     }

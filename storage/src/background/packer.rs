@@ -17,6 +17,7 @@ use std::sync::atomic::Ordering;
 use drave_primitives::Unpoisoned;
 
 use crate::background::pack_batch::{Batch, Stop, visit_log};
+use crate::background::pack_schedule::Logs;
 use crate::background::pack_segment::PackSegment;
 use crate::background::rewrite::Rewrite;
 use crate::background::slices::Progress;
@@ -26,6 +27,7 @@ use crate::error::StorageError;
 use crate::group_id::GroupId;
 use crate::index::change::PackChange;
 use crate::index::reader::io_error;
+use crate::journal::disk_reads::observe_device_reads;
 use crate::planted_bugs::last_step;
 use crate::space::ledger::Pressure;
 
@@ -45,6 +47,12 @@ fn version(group: &GroupLog) -> Version {
     (inner.state.next_index(), inner.truncations)
 }
 
+/// The payload bytes that were appended since the packer last reached the end of a log.
+fn grown_bytes(group: &GroupLog) -> u64 {
+    let inner = group.lock();
+    inner.end.saturating_sub(inner.packer_end)
+}
+
 /// The state of the packer between its steps.
 #[derive(Default)]
 pub(crate) struct Packer {
@@ -60,6 +68,8 @@ pub(crate) struct Packer {
     failed: HashSet<GroupId>,
     /// The chunk that the next step writes.
     chunk: Vec<Batch>,
+    /// Whether the last chunk was read from the device.
+    is_cold: bool,
     segment: PackSegment,
     unflushed_packs: usize,
 }
@@ -81,8 +91,8 @@ impl Shared {
 }
 
 impl Packer {
-    /// Adds the logs that have changed to the current pass.
-    pub(crate) fn begin_pass(&mut self, shared: &Shared) {
+    /// Adds logs to the current pass.
+    pub(crate) fn begin_pass(&mut self, shared: &Shared, logs: Logs) {
         let mut groups: Vec<_> = (shared.groups.read().unpoisoned().values().cloned()).collect();
         (self.finished).retain(|_, (group, at)| !group.lock().dropped && version(group) == *at);
         self.pending.retain(|group| !group.lock().dropped);
@@ -93,9 +103,13 @@ impl Packer {
             .filter(|id| self.failed.contains(id))
             .collect();
         groups.retain(|it| !pending.contains(&it.id) && !self.finished.contains_key(&it.id));
+        let changed = groups.len();
+        if logs == Logs::Busy {
+            groups.retain(|group| grown_bytes(group) >= shared.sizes.small_piece_bytes() as u64);
+        }
+        self.needs_pass = groups.len() < changed;
         groups.sort_unstable_by_key(|group| group.id);
         self.pending.extend(groups);
-        self.needs_pass = false;
         // A pass that has fallen behind may never finish.
         shared.end_deferrals();
         if self.pending.is_empty() {
@@ -160,12 +174,15 @@ impl Packer {
             flushed.map_err(|it| io_error(shared.index.db.path(), "writing tables", it))?;
             return Ok(Progress::Worked);
         }
-        let read = self.read(shared);
+        let (read, is_cold) = observe_device_reads(|| self.read(shared));
+        self.is_cold = is_cold;
+        if is_cold {
+            shared.pack_schedule.forget_backlog();
+        }
         if self.pending.is_empty() {
             shared.pack_schedule.end_pass();
             shared.end_deferrals();
         }
-        shared.writer.check_pause();
         read
     }
 
@@ -175,11 +192,20 @@ impl Packer {
         self.needs_pass = true;
     }
 
-    fn read(&mut self, shared: &Shared) -> Result<Progress, StorageError> {
+    /// The work after which a chunk ends with its current pack.
+    fn chunk_bytes(&self, shared: &Shared) -> usize {
+        let bytes_min = shared.sizes.small_piece_bytes();
+        // Reads from the device are slow, and other jobs may be waiting for the packer's lock.
+        if self.is_cold {
+            return bytes_min;
+        }
         // Chunks shrink towards the end of a segment, so that little of it stays unused.
-        let pack_bytes = shared.sizes.pack_bytes;
-        let limit =
-            (self.segment.free_bytes(shared) / 2).clamp(pack_bytes / 2, CHUNK_PACKS * pack_bytes);
+        let bytes = self.segment.free_bytes(shared) / 2;
+        bytes.clamp(bytes_min, CHUNK_PACKS * shared.sizes.pack_bytes)
+    }
+
+    fn read(&mut self, shared: &Shared) -> Result<Progress, StorageError> {
+        let limit = self.chunk_bytes(shared);
         let (mut batches, mut work) = (Vec::new(), 0);
         while work < limit
             && let Some(group) = self.pending.front().cloned()

@@ -47,8 +47,9 @@ const UNINDEXED_FRACTION: u64 = 4;
 /// A record is unsuitable for direct I/O if more than this fraction of it is small payloads. They
 /// would be slow to read from the device until they are packed.
 const SMALL_PAYLOAD_FRACTION: usize = 4;
-/// The longest pause for the packer before one record. Votes wait in the same queue.
-const PACKER_PAUSE_MAX: Duration = Duration::from_millis(50);
+/// The longest pause for the packer before one record. Votes wait in the same queue. It exceeds the
+/// latency that flow control aims for, so that producers cannot outrun the packer.
+const PACKER_PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// The only writer of journal records.
 pub(crate) struct Committer {

@@ -43,6 +43,8 @@ pub(crate) struct Inner {
     pub(crate) settled_runs_start: Option<u64>,
     /// The packer has visited the entries before this index since the group was opened.
     pub(crate) packer_index: u64,
+    /// The value of `end` when the packer last reached the end of the log.
+    pub(crate) packer_end: u64,
     /// Written with the next change that is not an append.
     pub(crate) marker_corrections: Option<Box<Corrections>>,
     /// The group was dropped. Opening it again creates another [`GroupLog`].

@@ -110,6 +110,7 @@ impl Writer {
         let mut queue = self.queue.lock().unpoisoned();
         while queue.bytes > 0 && queue.bytes + bytes > self.queue_bytes_max {
             self.queue_work.notify_one();
+            self.pause_check.notify_one();
             queue.awaiting_space += 1;
             queue = self.queue_space.wait(queue).unpoisoned();
             queue.awaiting_space -= 1;
@@ -260,11 +261,14 @@ impl Writer {
     }
 
     /// Pauses the committer while `is_needed`, for at most `time_max`. The pause ends when a thread
-    /// waits for a ticket after `committed`, because the packer may depend on that thread.
+    /// waits for space or for a ticket after `committed`, because the packer may depend on that
+    /// thread.
     pub(crate) fn pause(&self, committed: u64, time_max: Duration, is_needed: impl Fn() -> bool) {
         let began = Instant::now();
         let queue = self.queue.lock().unpoisoned();
-        let continues = |queue: &mut Queue| queue.awaited_ticket <= committed && is_needed();
+        let continues = |queue: &mut Queue| {
+            queue.awaited_ticket <= committed && queue.awaiting_space == 0 && is_needed()
+        };
         let paused = self
             .pause_check
             .wait_timeout_while(queue, time_max, continues);
@@ -325,10 +329,11 @@ impl Writer {
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::AtomicBool;
+    use std::sync::mpsc;
 
     use super::*;
 
-    const FOREVER: Duration = Duration::from_secs(3_600);
+    const LONG: Duration = Duration::from_secs(60);
 
     #[test]
     fn a_pause_ends_with_its_time_limit() {
@@ -337,25 +342,40 @@ mod tests {
         assert!(writer.activity().pack_wait >= limit);
     }
 
+    /// Runs `end` during a pause, which must then end long before its time limit.
+    fn assert_ends_pause(end: impl FnOnce(&Writer, &AtomicBool) + Send) {
+        let writer = Writer::new(1);
+        let is_needed = AtomicBool::new(true);
+        let (checked, has_begun) = mpsc::channel();
+        writer.reserve(1);
+        std::thread::scope(|scope| {
+            let (writer, is_needed) = (&writer, &is_needed);
+            scope.spawn(move || {
+                has_begun.recv().expect("a pause");
+                end(writer, is_needed);
+            });
+            writer.pause(0, LONG, || {
+                let is_needed = is_needed.load(Ordering::SeqCst);
+                checked.send(()).ok();
+                is_needed
+            });
+            writer.applied(1);
+            writer.release(1);
+        });
+        assert!(writer.activity().pack_wait < LONG);
+    }
+
     #[test]
     fn a_pause_ends_when_it_is_no_longer_needed() {
-        let (writer, is_needed) = (Writer::new(0), AtomicBool::new(true));
-        std::thread::scope(|scope| {
-            scope.spawn(|| writer.pause(0, FOREVER, || is_needed.load(Ordering::SeqCst)));
+        assert_ends_pause(|writer, is_needed| {
             is_needed.store(false, Ordering::SeqCst);
             writer.check_pause();
         });
-        assert!(writer.activity().pack_wait < FOREVER);
     }
 
     #[test]
     fn a_pause_ends_when_a_thread_waits_for_the_committer() {
-        let writer = Writer::new(0);
-        std::thread::scope(|scope| {
-            scope.spawn(|| writer.wait_written(writer.roll()));
-            writer.pause(0, FOREVER, || true);
-            writer.applied(1);
-        });
-        assert!(writer.activity().pack_wait < FOREVER);
+        assert_ends_pause(|writer, _| writer.wait_written(writer.roll()));
+        assert_ends_pause(|writer, _| writer.reserve(1));
     }
 }

@@ -24,6 +24,14 @@ const WRITES_PRESENT: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 thread_local!(static PAUSES: Cell<bool> = const { Cell::new(true) });
+thread_local!(static HAS_READ: Cell<bool> = const { Cell::new(false) });
+
+/// Runs `work`, and also returns whether it has read from the device.
+pub(crate) fn observe_device_reads<T>(work: impl FnOnce() -> T) -> (T, bool) {
+    HAS_READ.set(false);
+    let result = work();
+    (result, HAS_READ.get())
+}
 
 /// Exempts this thread's reads from the pauses, but not from the bound on the bytes being read. It
 /// is for the log cleaner, which runs at full speed unless the operator sets its rate limit.
@@ -105,6 +113,7 @@ impl DiskReads {
 
     /// Waits for a permit to read from the device. The permit may cover fewer bytes than `wanted`.
     pub(super) fn take(&self, wanted: usize) -> Turn<'_> {
+        HAS_READ.set(true);
         let _next = self.next.lock().unpoisoned();
         let mut state = self.state.lock().unpoisoned();
         let bytes = loop {

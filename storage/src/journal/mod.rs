@@ -272,7 +272,8 @@ impl Journal {
     fn padding(&mut self, segment: &Segment, bytes: usize, end: u32) -> &'static [u8] {
         let (end, length) = (u64::from(end), segment.length());
         let mut padded_end = end.next_multiple_of(PAGE_BYTES as u64).min(length);
-        if padded_end > self.reused_bytes {
+        // A copy-on-write file system overwrites no block, so zeros would only take space.
+        if padded_end > self.reused_bytes && self.segments.freeing == Freeing::Immediate {
             let now = self.has_clock.then(Instant::now);
             padded_end = self
                 .zero_fill

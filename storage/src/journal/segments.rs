@@ -42,7 +42,7 @@ pub(crate) struct Segments {
     /// The highest segment number assigned so far. The committer and the packer both take numbers.
     last_number: AtomicU32,
     spare: Mutex<Spare>,
-    freeing: Freeing,
+    pub(super) freeing: Freeing,
     /// Whether pages were freed since the last [`Segments::commit_frees`].
     has_freed: AtomicBool,
     /// Files without a valid header, or with a duplicate segment number. They are never modified.

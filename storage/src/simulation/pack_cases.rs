@@ -6,6 +6,7 @@ use super::cases::entry;
 use super::oracle::{GROUPS, starts_with};
 use super::process::Job;
 use super::world::World;
+use crate::background::pack_schedule::Logs;
 use crate::error::StorageError;
 use crate::group_id::GroupId;
 use crate::index::piece::Piece;
@@ -124,6 +125,35 @@ fn frequent_passes_write_each_byte_once_and_need_no_garbage_collection_moves() {
     assert!(packed > 300 * 600);
     assert_eq!(activity.gc_moved_bytes, 0);
     check_thoroughly(world);
+}
+
+#[test]
+fn a_pass_over_the_busy_logs_writes_no_pack_that_would_be_merged_later() {
+    for (count, is_busy) in [(6, false), (7, true)] {
+        let world = interleaved(count, 600);
+        let process = world.process();
+        process.begin_pass_over(Logs::Busy);
+        process.finish_pass().unwrap();
+        assert_eq!(packs(&world).len(), usize::from(is_busy));
+        assert_eq!(process.shared.packer.lock().needs_pass(), !is_busy);
+        process.pack().unwrap();
+        assert_eq!(ranges(&world), [(0, count - 1)]);
+    }
+}
+
+#[test]
+fn producers_do_not_wait_for_a_packer_that_reads_the_device() {
+    for is_cold in [false, true] {
+        let world = interleaved(8, 2_000);
+        let process = world.process();
+        process.begin_pass();
+        process.shared.pack_schedule.written(1 << 30);
+        if is_cold {
+            world.device.state().evict();
+        }
+        process.step(Job::Pack).unwrap();
+        assert_eq!(process.shared.pack_schedule.is_behind(), !is_cold);
+    }
 }
 
 #[test]

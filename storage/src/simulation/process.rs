@@ -8,6 +8,7 @@ use drave_primitives::Unpoisoned;
 
 use crate::background::collector::Collector;
 use crate::background::eraser::Eraser;
+use crate::background::pack_schedule::Logs;
 use crate::background::reclaim::Reclaimer;
 use crate::background::slices::Progress;
 use crate::background::table_eraser::TableEraser;
@@ -191,8 +192,12 @@ impl Process {
 
     /// Begins a pass of the packer, which is otherwise idle.
     pub(super) fn begin_pass(&self) {
+        self.begin_pass_over(Logs::Changed);
+    }
+
+    pub(super) fn begin_pass_over(&self, logs: Logs) {
         self.shared.pack_schedule.start(Duration::ZERO);
-        self.shared.packer.lock().begin_pass(&self.shared);
+        self.shared.packer.lock().begin_pass(&self.shared, logs);
     }
 
     /// Runs a whole pass of the packer.

@@ -8,6 +8,7 @@ use tempfile::TempDir;
 use super::oracle::{GROUPS, Oracle, Violation, ensure};
 use super::process::{Job, Process};
 use super::workload::Workload;
+use crate::background::pack_schedule::Logs;
 use crate::group_id::GroupId;
 use crate::index::{families, flush_files};
 use crate::journal::Device;
@@ -222,9 +223,12 @@ impl World {
         self.submit(group, write)
     }
 
-    /// A pass must visit all entries, or request another pass.
+    /// A pass over all logs must visit the entries that a pass over the busy logs has left.
     fn pack_completely(&self) -> Result<(), Violation> {
         let process = self.process();
+        process.drain()?;
+        process.begin_pass_over(Logs::Busy);
+        process.finish_pass()?;
         process.pack()?;
         ensure(!process.packer_overlooks_entries(), || {
             "the packer overlooks the end of a log".to_owned()
