@@ -2,11 +2,21 @@
 //! violation without the bug. Requires the feature `planted-bugs`, which is never shipped.
 
 mod compaction_crashes;
+mod overlap;
 
 use std::process::{Command, Stdio};
 
 use drave_test_support as cluster;
 use serde_json::Value;
+
+/// The possible effects of a lost transaction marker.
+const LOST_MARKER: [&str; 5] = [
+    "aborted-read",
+    "acknowledged-and-lost",
+    "torn-transaction",
+    "readable-too-late",
+    "unreadable",
+];
 
 /// Runs a scenario with the named bug and expects one of `findings`. Then runs it without the bug
 /// and expects no finding.
@@ -58,7 +68,9 @@ fn run(bug: Option<&str>, scenario: &str, load: &[&str]) -> Option<(Option<i32>,
     let report: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|error| {
         panic!("{error}: {}", String::from_utf8_lossy(&output.stderr));
     });
-    let played = &report["targets"][0]["scenarios"][0];
+    // With `--duration`, the period that does not pass is the last one.
+    let all = report["targets"][0]["scenarios"].as_array();
+    let played = all.and_then(|it| it.last()).expect("a scenario");
     if let Some(why) = played["skipped"].as_str() {
         cluster::skipped(scenario, why);
         return None;
@@ -159,14 +171,12 @@ fn acknowledging_markers_without_a_quorum_tears_transactions_at_a_failover() {
         "--rate=500",
         "--transactional-producers=8",
     ];
-    let found = [
-        "aborted-read",
-        "acknowledged-and-lost",
-        "torn-transaction",
-        "readable-too-late",
-        "unreadable",
-    ];
-    assert_found("acknowledge-marker-early", "kill-leader", &load, &found);
+    assert_found(
+        "acknowledge-marker-early",
+        "kill-leader",
+        &load,
+        &LOST_MARKER,
+    );
 }
 
 #[test]
