@@ -206,11 +206,14 @@ fn chaos_is_a_preset_that_kills_brokers_under_a_consumer_group() {
     let folder = tempfile::tempdir().expect("a folder");
     let output = Command::new(cluster::drave())
         .args(["bench", "chaos", "--seconds=1", "--rate=100", "--seed=7"])
-        .current_dir(folder.path())
+        .env("TMPDIR", folder.path())
+        .current_dir("/proc")
         .output()
         .expect("the built binary");
-    assert!(succeeds(&output).contains("verdict: passed"));
-    let report = std::fs::read(folder.path().join("durability-report/report.json"));
+    let printed = succeeds(&output);
+    assert!(printed.contains("verdict: passed"));
+    let (_, path) = printed.trim_end().rsplit_once(", ").expect("a path");
+    let report = std::fs::read(path);
     let report: Value = serde_json::from_slice(&report.expect("the report")).expect("JSON");
     let scenario = &report["targets"][0]["scenarios"][0];
     assert_eq!(scenario["faults"].as_array().map(Vec::len), Some(3));

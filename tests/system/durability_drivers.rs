@@ -459,6 +459,26 @@ mod faults {
     }
 
     #[test]
+    fn a_paused_victim_that_crashes_instead_of_resuming_ends_the_run() {
+        let mut cluster = Cluster::start();
+        let flags = [DRIVER, "--scenario=pause-leader"];
+        let run = run(&mut cluster, &flags, |mut call| {
+            if call.verb != "resume" {
+                return call.obey();
+            }
+            call.cluster.node_mut(call.id).kill();
+            call.cluster.node_mut(call.id).start();
+            0
+        });
+        assert_eq!(run.status, Some(3), "{}", run.errors);
+        assert!(
+            run.errors.contains("has probably crashed"),
+            "{}",
+            run.errors
+        );
+    }
+
+    #[test]
     fn a_second_crash_of_a_drivers_victim_ends_the_run() {
         let mut cluster = Cluster::start();
         let run = run(&mut cluster, &[DRIVER, "--scenario=kill-leader"], |call| {

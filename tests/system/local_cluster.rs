@@ -347,7 +347,7 @@ mod faults {
     use super::*;
 
     #[test]
-    fn the_driver_restarts_detached_brokers_and_touches_no_other_cluster() {
+    fn the_driver_kills_no_detached_broker_and_touches_no_other_cluster() {
         let local = Local::new();
         local.up();
         let other = cluster::Cluster::start_with(1, &[]);
@@ -364,9 +364,26 @@ mod faults {
             "{errors}"
         );
         let before = local.pids();
+        let refused = test_durability(&local, &["--scenario=kill-leader"]);
+        let errors = String::from_utf8_lossy(&refused.stderr);
+        assert!(errors.contains("without --detach"), "{errors}");
+        assert_eq!((refused.status.code(), local.pids()), (Some(3), before));
+    }
+
+    #[test]
+    fn the_driver_asks_before_it_stops_a_topic_and_restarts_all_brokers() {
+        let local = Local::new();
+        let mut supervisor = supervised(&local);
+        let before = local.pids();
         succeeds(&test_durability(&local, &["--scenario=kill-all"]));
         let after = local.pids();
         assert!(after.iter().all(|it| is_alive(*it) && !before.contains(it)));
+        succeeds(&local.client(&["topic", "create", "single", "-r", "1"], ""));
+        let refused = test_durability(&local, &["--scenario=kill-leader"]);
+        let errors = String::from_utf8_lossy(&refused.stderr);
+        assert!(errors.contains("pass --yes"), "{errors}");
+        signal(supervisor.id() as i32, Signal::TERM);
+        assert_eq!(supervisor.wait().unwrap().code(), Some(0));
     }
 }
 

@@ -73,7 +73,7 @@ check() {
   case $(inspect '{{.HostConfig.NetworkMode}}') in
     host | none | *:* | slirp4netns | pasta) no_isolate="container $name has no network that can be disconnected" ;;
   esac
-  printf '%s\n' "name=$name" "state=$state" "kill${no_restart:+: $no_restart}" "stop${no_restart:+: $no_restart}" pause \
+  printf '%s\n' "name=$name" "state=$state" isolates-clients "kill${no_restart:+: $no_restart}" "stop${no_restart:+: $no_restart}" pause \
     "isolate${no_isolate:+: $no_isolate}" "cut: a container is disconnected from all its peers or from none" \
     "mute: a container is disconnected in both directions" "reset: a container shares the page cache of its host"
 }

@@ -1,7 +1,7 @@
 //! Describes the run of one target in a few lines for a terminal: what was written, which faults
 //! were injected, what was lost, and for how long writes paused.
 
-use drave_bench::checker::{Event, Finding, FindingKind};
+use drave_bench::checker::{Event, Finding, FindingKind, Verdict};
 use drave_bench::units;
 
 use super::table::plain;
@@ -12,9 +12,10 @@ const FAULTS_NAMED_MAX: usize = 3;
 /// Longer samples and events are cut. The page has them in full.
 const CHARACTERS_MAX: usize = 300;
 
-/// Returns no line if the target ran no scenario.
+/// Returns no line if no history of the target was checked, as after an early interruption.
 pub fn outline(target: &TargetReport) -> Vec<String> {
-    let runs = Vec::from_iter(target.scenarios.iter().filter(|it| it.was_run()));
+    let is_checked = |it: &&ScenarioReport| it.was_run() && it.verdict != Verdict::default();
+    let runs = Vec::from_iter(target.scenarios.iter().filter(is_checked));
     if runs.is_empty() {
         return Vec::new();
     }

@@ -196,22 +196,6 @@ pub async fn up(args: UpArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Starts the brokers of a detached cluster that have exited.
-pub(crate) async fn restart_detached(data: &Path, base_port: u16) -> anyhow::Result<()> {
-    let args = UpArgs {
-        nodes: None,
-        data: data.to_owned(),
-        base_port,
-        secure: false,
-        remote: None,
-        detach: true,
-        temporary: false,
-        owner: None,
-        owners: None,
-    };
-    up(args).await
-}
-
 /// Starts the missing brokers of a running cluster.
 async fn complete(mut plan: Plan, partial: Partial, data: &Path) -> anyhow::Result<()> {
     let Partial {

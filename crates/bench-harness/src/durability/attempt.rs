@@ -153,7 +153,9 @@ impl Runner {
         }
         testbed.note_flipped_bits()?;
         progress.fault("");
-        testbed.failures.extend(scenario.failure());
+        if scenario != Scenario::Overlap {
+            testbed.failures.extend(scenario.failure());
+        }
         Ok(ScenarioOutcome {
             history,
             verdict: None,
@@ -191,6 +193,12 @@ impl Runner {
         history.stopped_us = testbed.clock.now_us();
         testbed.close_fault();
         if let Some(deployment) = testbed.deployment() {
+            if completed.is_err() {
+                testbed
+                    .patience
+                    .progress
+                    .fault("waiting for the repair of the faults");
+            }
             deployment.open_faults.repair_all().await;
         }
         history.faults = std::mem::take(&mut testbed.faults);

@@ -37,6 +37,7 @@ mod producers;
 mod progress;
 mod runner;
 mod scenario;
+mod sentinels;
 mod share_consumers;
 mod testbed;
 mod topics;

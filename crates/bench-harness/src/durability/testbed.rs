@@ -20,6 +20,7 @@ use super::driver::Driver;
 use super::failure::Failure;
 use super::observer::{Observer, Targets};
 use super::producers::Counters;
+use super::sentinels::Sentinels;
 use super::verb::Verb;
 use super::waiting::Patience;
 use drave_client::Cluster;
@@ -33,6 +34,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 pub(super) struct Testbed<'a> {
     pub(super) driver: Driver<'a>,
     pub(super) observer: Observer,
+    sentinels: Sentinels,
     /// A client whose connections are not shared with other clients.
     pub(super) cluster: Cluster,
     pub(super) topic: &'a str,
@@ -81,6 +83,7 @@ impl<'a> Testbed<'a> {
     ) -> Testbed<'a> {
         Testbed {
             observer: Observer::start(&cluster, topic, driver.addresses()),
+            sentinels: Sentinels::default(),
             driver,
             cluster,
             topic,
@@ -168,7 +171,23 @@ impl<'a> Testbed<'a> {
             Verb::Cut { peer } => self.targets.disconnected = [ids, &[peer]].concat(),
             _ => self.targets.hit = ids.to_vec(),
         }
+        self.hit(verb, ids).await
+    }
+
+    /// Injects a part of the current fault.
+    pub(super) async fn hit(&mut self, verb: Verb, ids: &[u32]) -> anyhow::Result<()> {
+        if let Some(deployment) = self.deployment() {
+            for &id in ids {
+                self.sentinels.watch(deployment, verb, id).await?;
+            }
+        }
         self.driver.inject(verb, ids, &mut self.notes).await
+    }
+
+    /// Waits until the repaired victims in a deployed cluster respond. Fails if one has crashed.
+    pub(super) async fn wait_returned(&mut self, ids: &[u32]) -> anyhow::Result<()> {
+        self.wait_responding(ids).await?;
+        self.sentinels.finish()
     }
 
     /// A platform restarts a broker that has crashed, which would hide the crash.
@@ -224,6 +243,12 @@ impl<'a> Testbed<'a> {
         self.confirm(verb, ids).await?;
         self.observer.mark_injected();
         self.driver.repair(verb, ids, self.patience).await?;
+        if self
+            .deployment()
+            .is_some_and(|it| !it.closes_connections(verb))
+        {
+            self.wait_returned(ids).await?;
+        }
         self.recover().await?;
         self.pause(500, 1_500).await;
         Ok(())
@@ -270,6 +295,7 @@ impl<'a> Testbed<'a> {
         self.wait_in_sync().await?;
         self.close_fault();
         self.observer.forget(&std::mem::take(&mut self.targets));
+        self.sentinels = Sentinels::default();
         self.patience.progress.fault("");
         Ok(())
     }

@@ -14,7 +14,7 @@ use crate::output::OutputArgs;
 use crate::units;
 
 /// The report of a run grows with its duration, and is kept in memory.
-const DURATION_MAX: Duration = Duration::from_hours(24);
+pub(super) const DURATION_MAX: Duration = Duration::from_hours(24);
 
 /// Arguments of `drave bench durability`.
 #[derive(Args)]

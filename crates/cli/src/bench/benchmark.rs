@@ -13,7 +13,7 @@ use futures_util::FutureExt;
 
 use super::arguments::{DurabilityArgs, Target};
 use super::plan::Plan;
-use super::report_files::{write_history, write_report};
+use super::report_files::{history_path, write_history, write_report};
 use super::scenario_report::{checked_report, not_started, skipped, summary};
 use crate::output::causes;
 
@@ -175,14 +175,13 @@ impl Benchmark<'_> {
             }
         }
         self.report.result = self.report.conclude(false);
-        write_report(&self.report, &self.args.report)?;
         // `drave bench check` does not support a scenario with its own checker.
         if let Ok(outcome) = outcome
             && outcome.verdict.is_none()
             && (self.args.histories || result != ScenarioResult::Held)
         {
-            let file = format!("histories/{prefix}-{name}.json.zst");
-            let path = self.args.report.join(file);
+            let replaces = self.args.histories;
+            let path = history_path(&self.args.report, &format!("{prefix}-{name}"), replaces);
             let saved = Saved {
                 version: history_file::FORMAT_VERSION,
                 target,
@@ -194,6 +193,7 @@ impl Benchmark<'_> {
                 self.failed_histories.push(path);
             }
         }
+        write_report(&self.report, &self.args.report)?;
         Ok(result)
     }
 

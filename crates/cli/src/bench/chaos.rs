@@ -4,7 +4,7 @@
 use clap::{Args, Command, FromArgMatches};
 use drave_base::units::Unit;
 
-use super::arguments::DurabilityArgs;
+use super::arguments::{DURATION_MAX, DurabilityArgs};
 use crate::units;
 
 /// One producer writes the input of the consumer group.
@@ -21,7 +21,7 @@ const PRESET: [&str; 6] = [
 #[derive(Args)]
 pub struct ChaosArgs {
     /// Duration of fault injection in seconds
-    #[arg(long, value_name = "N", default_value_t = 300, value_parser = units::any::<u64>(Unit::SECOND))]
+    #[arg(long, value_name = "N", default_value_t = 300, value_parser = units::within::<u64>(Unit::SECOND, 1..=DURATION_MAX.as_secs()))]
     seconds: u64,
     /// Records per second
     #[arg(long, value_name = "N", default_value_t = 500)]
@@ -37,6 +37,9 @@ impl ChaosArgs {
         words.push(format!("--duration={}", self.seconds));
         words.push(format!("--rate={}", self.rate));
         words.extend(self.seed.map(|seed| format!("--seed={seed}")));
+        // The working directory may be read-only.
+        let report = tempfile::Builder::new().prefix("drave-chaos-").tempdir()?;
+        words.push(format!("--report={}", report.keep().display()));
         let command = DurabilityArgs::augment_args(Command::new("durability"));
         let matches = command.no_binary_name(true).try_get_matches_from(words)?;
         Ok(DurabilityArgs::from_arg_matches(&matches)?)

@@ -39,6 +39,8 @@ pub(super) struct Deployed {
     pub(super) overview: Rc<Overview>,
     /// The number of brokers, or of metadata voters if that is lower.
     pub(super) voters: usize,
+    /// Whether one missing broker stops a topic.
+    pub(super) has_fragile_topics: bool,
     /// The lines of the plan about the brokers and the other topics.
     pub(super) plan: Vec<String>,
     cluster: Cluster,
@@ -141,6 +143,7 @@ impl Deployed {
             deployment,
             overview,
             voters,
+            has_fragile_topics: !stopped.is_empty(),
             plan,
             cluster,
         })

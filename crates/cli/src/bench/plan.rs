@@ -117,8 +117,9 @@ impl Plan {
     /// `drave up` needs none for the loss of one broker that it tolerates.
     pub(super) fn confirm(&self, args: &DurabilityArgs, deployed: &Deployed) -> anyhow::Result<()> {
         let mut scenarios = self.runnable().into_iter();
-        let is_harmless =
-            args.drives_local_cluster() && scenarios.all(|it| it.harm(deployed.voters).is_none());
+        let is_harmless = args.drives_local_cluster()
+            && !deployed.has_fragile_topics
+            && scenarios.all(|it| it.harm(deployed.voters).is_none());
         if args.yes || is_harmless || args.driver.is_none() || deployed.overview.topics == 0 {
             return Ok(());
         }

@@ -1,7 +1,6 @@
 //! The driver for the cluster of `drave up`. It is a hidden subcommand with the interface of every
 //! driver (`docs/ACCEPTANCE.md`), so a repair that the benchmark prints can be run by hand.
 
-use std::fs::File;
 use std::path::{Path, PathBuf, absolute};
 use std::time::{Duration, Instant};
 
@@ -12,14 +11,13 @@ use tokio::time::sleep;
 
 use crate::local_cluster::{Directory, PORTS_PER_NODE, Process, Running, stop};
 use crate::output::print_line;
-use crate::up;
 
 /// Time limit for a broker to exit, and for its supervisor to start it.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Only the supervisor can restart a broker with its original user and environment.
+const DETACHED: &str = "nothing would restart it; run `drave up` without --detach";
 const CAPABILITIES: &str = "\
-kill
-stop
 pause
 isolate: its brokers share one network
 cut: its brokers share one network
@@ -73,7 +71,14 @@ pub(super) async fn run(args: UpDriverArgs) -> anyhow::Result<()> {
     );
     let process = live_process(&running, id).with_context(|| format!("broker {id} is not running"));
     match args.verb {
-        Verb::Check => print_line(&format!("name=node {}\n{CAPABILITIES}", process?.node))?,
+        Verb::Check => {
+            print_line(&format!("name=node {}\n{CAPABILITIES}", process?.node))?;
+            if running.is_supervised() {
+                print_line("kill\nstop")?;
+            } else {
+                print_line(&format!("kill: {DETACHED}\nstop: {DETACHED}"))?;
+            }
+        }
         Verb::Kill => {
             let process = process?;
             process.signal(Signal::KILL);
@@ -106,18 +111,8 @@ fn live_process(running: &Running, id: u32) -> Option<Process> {
     processes.find(|it| it.node == id && it.is_alive()).cloned()
 }
 
-/// Starts all brokers that have exited, as a second `drave up` does.
+/// Makes the supervisor start all brokers that have exited.
 async fn start(args: &UpDriverArgs) -> anyhow::Result<()> {
-    // The benchmark starts several brokers at once.
-    let directory = File::open(&args.data)?;
-    directory.lock()?;
-    let running = args.running()?;
-    if live_process(&running, args.id).is_some() {
-        return Ok(());
-    }
-    if !running.is_supervised() {
-        return up::restart_detached(&args.data, running.base_port).await;
-    }
     let is_started = || {
         if live_process(&args.running()?, args.id).is_some() {
             return Ok(true);

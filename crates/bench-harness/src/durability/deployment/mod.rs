@@ -198,6 +198,15 @@ impl Deployment {
             .all(|it| is_other_cluster(it.as_ref().err()))
     }
 
+    /// Whether a fault may close the connections of the broker's clients.
+    pub(super) fn closes_connections(&self, verb: Verb) -> bool {
+        match verb {
+            Verb::Kill | Verb::Stop | Verb::Reset => true,
+            Verb::Isolate => matches!(&self.faults, Faults::Driver(it) if it.isolates_clients()),
+            Verb::Pause | Verb::Cut { .. } | Verb::Mute => false,
+        }
+    }
+
     pub(super) async fn inject(&self, verb: Verb, ids: &[u32]) -> anyhow::Result<()> {
         #[expect(
             clippy::disallowed_methods,

@@ -138,6 +138,12 @@ impl Program {
         Some(format!("the driver cannot {verb} broker {id}: {reason}"))
     }
 
+    /// Whether the driver's `isolate` also cuts a broker off from its clients.
+    pub(super) fn isolates_clients(&self) -> bool {
+        let mut brokers = self.brokers.values();
+        brokers.any(|it| it.reported("isolates-clients").is_some())
+    }
+
     /// The calls that inject and repair a fault.
     pub(super) fn calls(&self, verb: Verb, id: u32) -> anyhow::Result<[Call; 2]> {
         let only_peer = match verb {

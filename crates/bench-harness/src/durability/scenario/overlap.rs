@@ -17,6 +17,7 @@ use rand::seq::{IndexedRandom, SliceRandom};
 use super::mix::JUMP_MAX;
 use super::schedule::{self, Fault, Planned};
 use crate::durability::driver::Driver;
+use crate::durability::failure::Failure;
 use crate::durability::observer::Targets;
 use crate::durability::testbed::Testbed;
 use crate::durability::verb::Verb;
@@ -66,9 +67,16 @@ pub(super) async fn round(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
         } else {
             let failures = wave.iter().map(|it| it.fault.failure());
             testbed.failures.extend(failures);
+            testbed.failures.extend(overlap(&wave));
         }
     }
     testbed.recover().await
+}
+
+/// A wave tests overlapping faults only if one begins during another.
+fn overlap(wave: &[Planned]) -> Option<Failure> {
+    let overlaps = wave.windows(2).any(|it| it[1].from_ms < it[0].until_ms);
+    overlaps.then_some(Failure::Overlap)
 }
 
 /// Records what a wave has tested in a deployed cluster. Also waits for the victim, because a
@@ -79,8 +87,9 @@ async fn observe(testbed: &mut Testbed<'_>, victim: u32, wave: &[Planned]) -> an
         && !testbed.observer.victims().is_empty()
     {
         testbed.failures.insert(last.fault.failure());
+        testbed.failures.extend(overlap(wave));
     }
-    testbed.wait_responding(&[victim]).await?;
+    testbed.wait_returned(&[victim]).await?;
     testbed.observer.mark_returned(victim);
     testbed.ensure_no_bystander()
 }
@@ -192,7 +201,6 @@ mod tests {
     use rand::SeedableRng;
 
     use super::*;
-    use crate::durability::failure::Failure;
 
     fn waves(is_supported: fn(Verb) -> bool) -> Vec<Vec<Planned>> {
         let choices = Choices::driven(2, Some(3), is_supported);
@@ -220,13 +228,14 @@ mod tests {
         assert_eq!(failures, expected.into());
         let pairs = Vec::from_iter(all.iter().filter(|wave| wave.len() == 2));
         assert!(pairs.len() > 50);
-        assert!(pairs.iter().all(|it| it[1].from_ms < it[0].until_ms));
+        assert!(pairs.iter().all(|wave| overlap(wave).is_some()));
     }
 
     #[test]
     fn a_driver_with_one_verb_gets_it_in_every_wave() {
         for all in [waves(|it| it == Verb::Kill), waves(|it| it == Verb::Mute)] {
             assert!(all.iter().all(|wave| wave.len() == 1));
+            assert!(all.iter().all(|wave| overlap(wave).is_none()));
         }
     }
 }

@@ -80,7 +80,10 @@ impl Fault {
             Fault::Lossy => "10% packet loss".to_owned(),
             Fault::Slow => "packets are delayed by 30 to 70 ms".to_owned(),
             Fault::SlowSync(id) => format!("syncs of broker {id} are slow"),
-            Fault::Clock(id, ahead) => format!("the clock of broker {id} is {ahead} s ahead"),
+            Fault::Clock(id, ahead) => {
+                let direction = if ahead < 0 { "behind" } else { "ahead" };
+                format!("the clock of broker {id} is {} s {direction}", ahead.abs())
+            }
             Fault::Requests => "faults are injected into client requests".to_owned(),
         }
     }
@@ -121,8 +124,7 @@ async fn begin(testbed: &mut Testbed<'_>, fault: Fault) -> anyhow::Result<()> {
     match fault {
         Fault::Driven(verb, id) => {
             testbed.ensure_no_bystander()?;
-            let notes = &mut testbed.notes;
-            testbed.driver.inject(verb, &[id], notes).await?;
+            testbed.hit(verb, &[id]).await?;
         }
         Fault::Unreachable(from, to) => testbed.local()?.network()?.set(from, to, Link::CUT),
         Fault::Lossy => testbed.local()?.network()?.set_all(LOSSY),
