@@ -31,8 +31,7 @@ fn forgotten_producers() {
 
 #[test]
 fn markers_without_a_quorum() {
-    let load = ["--partitions=24", "--transactional-producers=8"];
-    let load = [load, RECORDS_ONLY].concat();
+    let load = [&["--transactional-producers=8"][..], &RECORDS_ONLY].concat();
     assert_found("acknowledge-marker-early", &load, &super::LOST_MARKER);
 }
 
@@ -61,9 +60,10 @@ fn early_removal_of_tombstones() {
 
 #[test]
 fn share_acknowledgements_without_a_quorum() {
+    // Each victim leads one partition.
     let load = [
         "--share-consumers=48",
-        "--partitions=1",
+        "--partitions=3",
         "--transactional-producers=0",
         "--transformers=0",
     ];
