@@ -34,7 +34,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 pub(super) struct Testbed<'a> {
     pub(super) driver: Driver<'a>,
     pub(super) observer: Observer,
-    sentinels: Sentinels,
+    pub(super) sentinels: Sentinels,
     /// A client whose connections are not shared with other clients.
     pub(super) cluster: Cluster,
     pub(super) topic: &'a str,
@@ -184,12 +184,6 @@ impl<'a> Testbed<'a> {
         self.driver.inject(verb, ids, &mut self.notes).await
     }
 
-    /// Waits until the repaired victims in a deployed cluster respond. Fails if one has crashed.
-    pub(super) async fn wait_returned(&mut self, ids: &[u32]) -> anyhow::Result<()> {
-        self.wait_responding(ids).await?;
-        self.sentinels.finish()
-    }
-
     /// A platform restarts a broker that has crashed, which would hide the crash.
     pub(super) fn ensure_no_bystander(&self) -> anyhow::Result<()> {
         if self.deployment().is_some()
@@ -243,12 +237,6 @@ impl<'a> Testbed<'a> {
         self.confirm(verb, ids).await?;
         self.observer.mark_injected();
         self.driver.repair(verb, ids, self.patience).await?;
-        if self
-            .deployment()
-            .is_some_and(|it| !it.closes_connections(verb))
-        {
-            self.wait_returned(ids).await?;
-        }
         self.recover().await?;
         self.pause(500, 1_500).await;
         Ok(())
@@ -295,7 +283,7 @@ impl<'a> Testbed<'a> {
         self.wait_in_sync().await?;
         self.close_fault();
         self.observer.forget(&std::mem::take(&mut self.targets));
-        self.sentinels = Sentinels::default();
+        self.sentinels.finish()?;
         self.patience.progress.fault("");
         Ok(())
     }

@@ -148,7 +148,7 @@ impl Observer {
         self.state.lock().unpoisoned().is_injected = true;
     }
 
-    /// Describes a second failure of a broker, or the loss of several.
+    /// Describes a second failure of a broker, or the failure of several.
     pub(super) fn second_failure(&self) -> Option<String> {
         self.state.lock().unpoisoned().second_failure()
     }
@@ -270,7 +270,11 @@ impl State {
     fn second_failure(&self) -> Option<String> {
         match Vec::from_iter(&self.lost)[..] {
             [one, other, ..] => Some(format!("brokers {one} and {other} stopped responding")),
-            _ => self.repeated_failure(),
+            [victim] => self.other_failure(&Targets {
+                hit: vec![*victim],
+                disconnected: Vec::new(),
+            }),
+            [] => self.repeated_failure(),
         }
     }
 

@@ -162,3 +162,14 @@ fn a_victim_that_has_returned_must_keep_responding() {
     state.failed(0, Instant::now());
     assert!(state.other_failure(&hit(&[0])).is_some());
 }
+
+#[test]
+fn a_crash_beside_a_partition_of_other_brokers_is_a_second_failure() {
+    let mut state = State::default();
+    report(&mut state, &[0, 1, 2], 0, &[0, 1, 2]);
+    state.failed(2, Instant::now());
+    state.cut_off.insert([0, 2]);
+    assert_eq!(state.second_failure(), None);
+    state.cut_off.insert([0, 1]);
+    assert!(state.second_failure().is_some());
+}

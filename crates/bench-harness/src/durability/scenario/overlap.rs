@@ -89,7 +89,8 @@ async fn observe(testbed: &mut Testbed<'_>, victim: u32, wave: &[Planned]) -> an
         testbed.failures.insert(last.fault.failure());
         testbed.failures.extend(overlap(wave));
     }
-    testbed.wait_returned(&[victim]).await?;
+    testbed.wait_responding(&[victim]).await?;
+    testbed.sentinels.mark_returned();
     testbed.observer.mark_returned(victim);
     testbed.ensure_no_bystander()
 }
