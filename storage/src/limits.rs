@@ -77,6 +77,10 @@ pub(crate) const DIRECT_WRITE_BYTES_MAX: usize = MIB;
 /// Large records bypass the page cache above this many bytes in 250 ms. Copying them would take
 /// about 1% of a CPU.
 pub(crate) const CACHED_WRITE_BYTES_MAX: usize = 4 * MIB;
+/// The zeros that follow one small record. They take 2 ms on a disk with 125 MB/s.
+pub(crate) const ZERO_FILL_BYTES: u64 = 256 * KIB as u64;
+/// Larger records would overwrite the zeros too soon to repay them.
+pub(crate) const ZERO_FILLED_RECORD_BYTES_MAX: u64 = ZERO_FILL_BYTES / 8;
 /// Size of one sequential read from disk.
 pub(crate) const READ_AHEAD_BYTES: usize = MIB;
 /// Lower bound of the adaptive limit on the bytes that are being read from the device.

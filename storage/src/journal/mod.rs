@@ -82,7 +82,7 @@ use direct_writes::cut;
 use segment::Segment;
 use zero_fill::ZeroFill;
 
-use crate::limits::{RECORD_BYTES_MAX, WRITE_BATCH_BYTES_MAX};
+use crate::limits::{RECORD_BYTES_MAX, WRITE_BATCH_BYTES_MAX, ZERO_FILL_BYTES};
 use crate::planted_bugs::SKIP_HEADER_SYNC;
 
 pub(crate) use ballast::Ballast;
@@ -123,8 +123,7 @@ impl Position {
 /// The page size of the page cache.
 const PAGE_BYTES: usize = 4096;
 /// The longest padding of a record.
-static ZEROS: LazyLock<Vec<u8>> =
-    LazyLock::new(|| vec![0; PAGE_BYTES + zero_fill::STEP_BYTES as usize]);
+static ZEROS: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; PAGE_BYTES + ZERO_FILL_BYTES as usize]);
 
 /// How the payloads of a record reach the device.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

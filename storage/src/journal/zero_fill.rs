@@ -6,10 +6,8 @@
 
 use std::time::Instant;
 
-/// The zeros after one record. They take 2 ms on a disk with 125 MB/s.
-pub(super) const STEP_BYTES: u64 = 256 << 10;
-/// Larger records would fill a step too soon to repay it.
-const RECORD_BYTES_MAX: u64 = STEP_BYTES / 8;
+use crate::limits::{ZERO_FILL_BYTES, ZERO_FILLED_RECORD_BYTES_MAX};
+
 /// A journal that grows faster is busy.
 const BYTES_PER_SECOND_MAX: f64 = 50e6;
 
@@ -47,9 +45,9 @@ impl ZeroFill {
         let elapsed = now.zip(self.began).map(|(now, began)| now - began);
         let is_busy =
             elapsed.is_some_and(|it| self.bytes as f64 > BYTES_PER_SECOND_MAX * it.as_secs_f64());
-        let has_small_records = self.bytes <= self.records * RECORD_BYTES_MAX;
+        let has_small_records = self.bytes <= self.records * ZERO_FILLED_RECORD_BYTES_MAX;
         *self = ZeroFill {
-            step_end: (end + STEP_BYTES).min(length),
+            step_end: (end + ZERO_FILL_BYTES).min(length),
             began: now,
             ..ZeroFill::default()
         };
@@ -91,7 +89,7 @@ mod tests {
 
     #[test]
     fn a_busy_journal_and_large_records_get_hardly_any_zeros() {
-        for (bytes, interval_us) in [(8_000, 100), (RECORD_BYTES_MAX + 1, 1_000_000)] {
+        for (bytes, interval_us) in [(8_000, 100), (ZERO_FILLED_RECORD_BYTES_MAX + 1, 1_000_000)] {
             let (zeros, _) = write(bytes, Duration::from_micros(interval_us));
             assert!(zeros < 0.05, "{bytes}: {zeros}");
         }

@@ -17,7 +17,7 @@ use super::job_queue::JobQueue;
 use super::outcome::ScenarioOutcome;
 use super::producers::Counters;
 use super::progress::Progress;
-use super::runner::Runner;
+use super::runner::{Attempt, Repetition, Runner};
 use super::scenario::{Scenario, cleaner};
 use super::share_consumers::ShareGroup;
 use super::testbed::Testbed;
@@ -30,22 +30,6 @@ use crate::poison::Unpoisoned;
 pub(super) const TIME_WITHOUT_FAULTS: Duration = Duration::from_secs(3);
 /// A scenario whose random faults have had no effect gets up to this many more rounds.
 const EXTRA_ROUNDS_MAX: u32 = 5;
-
-/// One run of a scenario, with its own topic and history.
-pub(super) struct Attempt {
-    pub(super) scenario: Scenario,
-    pub(super) name: String,
-    pub(super) seed: u64,
-    pub(super) repetition: Repetition,
-}
-
-/// How often a scenario injects its faults.
-#[derive(Clone, Copy)]
-pub(super) enum Repetition {
-    Rounds(u32),
-    /// Rounds begin until this time has passed.
-    Time(Duration),
-}
 
 impl Runner {
     pub(super) async fn run(

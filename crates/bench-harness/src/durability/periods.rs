@@ -14,13 +14,12 @@ use rand::{RngExt, SeedableRng};
 use tokio::time::Instant;
 
 use super::admins;
-use super::attempt::{Attempt, Repetition};
 use super::brokers::Brokers;
 use super::deployment::Deployment;
 use super::driver::Driver;
 use super::outcome::ScenarioOutcome;
 use super::progress::Progress;
-use super::runner::{LocalCluster, Runner};
+use super::runner::{Attempt, LocalCluster, Repetition, Runner};
 use super::scenario::Scenario;
 
 /// The time of the faults in a period. Its last round is completed, and the final reads follow.

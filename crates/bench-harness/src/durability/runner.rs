@@ -9,7 +9,6 @@ use futures_util::future::LocalBoxFuture;
 
 use super::admins;
 use super::ageing::Ageing;
-use super::attempt::{Attempt, Repetition};
 use super::brokers::{BROKERS, Brokers, FaultInjection};
 use super::clients::Load;
 use super::deployment::Deployment;
@@ -38,6 +37,22 @@ pub struct Runner {
     pub outage_max: Option<Duration>,
     /// How long the cluster may take to recover from a fault. The scenario is then aborted.
     pub recovery_timeout: Duration,
+}
+
+/// One run of a scenario, with its own topic and history.
+pub(super) struct Attempt {
+    pub(super) scenario: Scenario,
+    pub(super) name: String,
+    pub(super) seed: u64,
+    pub(super) repetition: Repetition,
+}
+
+/// How often a scenario injects its faults.
+#[derive(Clone, Copy)]
+pub(super) enum Repetition {
+    Rounds(u32),
+    /// Rounds begin until this time has passed.
+    Time(Duration),
 }
 
 /// The cluster that is started on this machine for each scenario.
