@@ -139,6 +139,7 @@ pub(crate) struct Parts {
     pub(crate) committer: Committer,
     pub(crate) indexer: Indexer,
     pub(crate) reclaimer: Reclaimer,
+    pub(crate) packer: Arc<PackerLock>,
 }
 
 impl Parts {
@@ -236,7 +237,6 @@ impl Parts {
             backlog: Backlog::new(options.queue_bytes_max),
             housekeeper,
             pack_schedule: PackSchedule::new(options.tail_cache_bytes),
-            packer: PackerLock::default(),
         });
         shared.restore_ballast();
         let reserved = shared.startup_reserve.restore_part();
@@ -244,6 +244,7 @@ impl Parts {
         shared.measure_space().map_err(io("measuring disk space"))?;
         Ok(Parts {
             reclaimer: Reclaimer::new(compacts),
+            packer: Arc::default(),
             committer: Committer::new(journal),
             indexer: Indexer::new(options.tail_cache_bytes),
             shared,
@@ -257,14 +258,17 @@ impl Parts {
             thread.spawn(move || body(&shared))
         };
         let (committer, indexer, reclaimer) = (self.committer, self.indexer, self.reclaimer);
+        let packer = self.packer.clone();
+        let keep_house = move |shared: &Shared| housekeeping::run(shared, &packer);
+        let pack = move |shared: &Shared| pack_thread::run(shared, &self.packer);
         Ok(Threads {
             committer: spawn("store-writer", Box::new(|shared| committer.run(shared)))?,
             indexer: spawn(
                 "store-indexer",
                 Box::new(move |shared| indexer.run(shared, on_corruption)),
             )?,
-            housekeeper: spawn("store-housekeep", Box::new(housekeeping::run))?,
-            packer: spawn("store-pack", Box::new(pack_thread::run))?,
+            housekeeper: spawn("store-housekeep", Box::new(keep_house))?,
+            packer: spawn("store-pack", Box::new(pack))?,
             reclaimer: spawn("store-reclaim", Box::new(|shared| reclaimer.run(shared)))?,
             deleter: spawn("store-delete", Box::new(deleter::run))?,
         })

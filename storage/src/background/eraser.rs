@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use crate::background::collector::Collector;
 use crate::background::evacuation::Evacuation;
+use crate::background::pack_thread::PackerLock;
 use crate::background::packer::Packer;
 use crate::background::slices::{PAUSE, Progress, SLICE, repeat};
 use crate::background::survey::{Live, Mode, Outcome, Survey};
@@ -66,13 +67,18 @@ pub(crate) struct Eraser {
 
 impl Eraser {
     /// Runs the eraser for one slice. Returns the pause after which it continues, if it has work.
-    pub(super) fn run(&mut self, shared: &Shared, collector: &mut Collector) -> Option<Duration> {
+    pub(super) fn run(
+        &mut self,
+        shared: &Shared,
+        packer: &PackerLock,
+        collector: &mut Collector,
+    ) -> Option<Duration> {
         let outcome = repeat(SLICE, || {
             let reads_chunk = self.evacuation().is_some_and(Evacuation::reads_chunk_next);
-            let stopped = reads_chunk.then(|| shared.stop_packer());
-            let mut progress = self.step(shared, collector)?;
+            let stopped = reads_chunk.then(|| packer.stop(shared));
+            let mut progress = self.step(shared, packer, collector)?;
             if self.evacuation().is_some_and(Evacuation::has_chunk) {
-                progress = self.step(shared, collector)?;
+                progress = self.step(shared, packer, collector)?;
             }
             drop(stopped);
             if let Progress::Waiting(ticket) = progress {
@@ -100,6 +106,7 @@ impl Eraser {
     pub(crate) fn step(
         &mut self,
         shared: &Shared,
+        packer: &PackerLock,
         collector: &mut Collector,
     ) -> Result<Progress, StorageError> {
         let (index, erasures) = (&shared.index, &shared.index.erasures);
@@ -107,7 +114,7 @@ impl Eraser {
             if !erasures.is_due() {
                 return Ok(Progress::Idle);
             }
-            let mut packer = shared.packer.lock();
+            let mut packer = packer.lock();
             // A chunk that was read before a deletion must not reach a newer segment.
             if packer.has_chunk() || collector.has_chunk() {
                 return Ok(Progress::Blocked);

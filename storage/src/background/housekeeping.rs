@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use crate::background::collector::Collector;
 use crate::background::eraser::Eraser;
 use crate::background::idle::Idle;
+use crate::background::pack_thread::PackerLock;
 use crate::background::slices::{PAUSE, Progress, SLICE, repeat};
 use crate::engine::shared::Shared;
 use crate::error::StorageError;
@@ -100,7 +101,7 @@ fn io(operation: &'static str) -> impl FnOnce(io::Error) -> StorageError {
     move |source| StorageError::Io { operation, source }
 }
 
-pub(crate) fn run(shared: &Shared) {
+pub(crate) fn run(shared: &Shared, packer: &PackerLock) {
     let _guard = AbortOnPanic;
     let (index, housekeeper) = (&shared.index, &shared.housekeeper);
     let mut collector = Collector::default();
@@ -126,8 +127,8 @@ pub(crate) fn run(shared: &Shared) {
                 "failed to flush the idle index; the next startup will replay more of the journal"
             );
         }
-        let erases_after = eraser.run(shared, &mut collector);
-        let next = round(shared, &mut collector);
+        let erases_after = eraser.run(shared, packer, &mut collector);
+        let next = round(shared, packer, &mut collector);
         if index.occupancy().has_pinned() {
             unpin_at.get_or_insert(now + PINNED);
         }
@@ -152,7 +153,7 @@ pub(crate) enum Next {
 }
 
 /// Gives each job a time slice. A failing job does not keep other jobs from freeing space.
-pub(crate) fn round(shared: &Shared, collector: &mut Collector) -> Next {
+pub(crate) fn round(shared: &Shared, packer: &PackerLock, collector: &mut Collector) -> Next {
     let (index, failures) = (&shared.index, &shared.failures);
     let attempt =
         |job, result: Result<bool, StorageError>| failures.check(job, result) == Some(true);
@@ -189,7 +190,7 @@ pub(crate) fn round(shared: &Shared, collector: &mut Collector) -> Next {
     }
     let mut progress = Progress::Idle;
     let collects = repeat(SLICE, || {
-        let stopped = collector.reads_chunk_next().then(|| shared.stop_packer());
+        let stopped = collector.reads_chunk_next().then(|| packer.stop(shared));
         progress = collector.step(shared, measure())?;
         if collector.has_chunk() {
             progress = collector.step(shared, measure())?;

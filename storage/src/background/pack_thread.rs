@@ -27,34 +27,32 @@ impl PackerLock {
         let _next = self.next.lock().unpoisoned();
         self.packer.lock().unpoisoned()
     }
-}
 
-impl Shared {
     /// Stops the packer until the result is dropped, and waits until the index has its packs. Another
     /// job can then move payloads, and neither job invalidates a chunk of the other.
-    pub(super) fn stop_packer(&self) -> MutexGuard<'_, Packer> {
-        let packer = self.packer.lock();
-        self.writer.wait_written(packer.last_ticket());
+    pub(super) fn stop(&self, shared: &Shared) -> MutexGuard<'_, Packer> {
+        let packer = self.lock();
+        shared.writer.wait_written(packer.last_ticket());
         packer
     }
 }
 
-pub(crate) fn run(shared: &Shared) {
+pub(crate) fn run(shared: &Shared, packer: &PackerLock) {
     let _guard = AbortOnPanic;
     let mut wait = Wait::NextPass;
     loop {
         match shared.pack_schedule.wait(wait) {
-            Wakeup::BeginPass(logs) => shared.packer.lock().begin_pass(shared, logs),
+            Wakeup::BeginPass(logs) => packer.lock().begin_pass(shared, logs),
             Wakeup::Step => {}
             Wakeup::Close => return,
         }
-        wait = work(shared);
+        wait = work(shared, packer);
     }
 }
 
 /// Packs one chunk.
-fn work(shared: &Shared) -> Wait {
-    let mut packer = shared.packer.lock();
+fn work(shared: &Shared, packer: &PackerLock) -> Wait {
+    let mut packer = packer.lock();
     let progress = read_and_write(shared, &mut packer);
     // A log that has failed waits for the next pass.
     let is_complete = |_: &Progress| !packer.has_failed_logs();

@@ -366,6 +366,7 @@ mod tests {
             mut committer,
             mut indexer,
             mut reclaimer,
+            ..
         } = Parts::open(directory.path(), device, sizes, &options).unwrap();
         let group = shared.group(GroupId(1)).unwrap();
         let mut commit = |write: Write| {

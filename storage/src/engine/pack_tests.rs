@@ -2,11 +2,14 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::{Engine, EngineOptions};
+use super::{Engine, EngineOptions, Parts};
 use crate::group_id::GroupId;
+use crate::journal::FileSystem;
 use crate::log::{Entry, Write};
+use crate::space::sizes::Sizes;
 use crate::store::LogStore;
 
 const ENTRY_BYTES: usize = 50_000;
@@ -29,8 +32,13 @@ fn writes_wait_while_the_packer_is_behind_and_complete_even_if_it_is_stuck() {
         tail_cache_bytes: 32 << 20,
         ..EngineOptions::default()
     };
-    let engine = Engine::open(store.path(), options).unwrap();
-    let stopped = engine.shared.packer.lock();
+    let device = Arc::new(FileSystem(store.path().to_owned()));
+    let sizes = Sizes::of(64 << 30, options.write_buffer_bytes);
+    let parts = Parts::open(store.path(), device, sizes, &options).unwrap();
+    let (shared, packer) = (parts.shared.clone(), parts.packer.clone());
+    let threads = parts.spawn(options.on_corruption).unwrap();
+    let engine = Engine::new(shared, options.on_corruption, Some(threads));
+    let stopped = packer.lock();
     engine.start_packing(Duration::from_hours(1));
     append(&engine, 400);
     append(&engine, 1);

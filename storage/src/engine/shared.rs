@@ -16,7 +16,6 @@ use rocksdb::Options;
 use crate::background::failures::Failures;
 use crate::background::housekeeper::Housekeeper;
 use crate::background::pack_schedule::PackSchedule;
-use crate::background::pack_thread::PackerLock;
 use crate::engine::backlog::Backlog;
 use crate::engine::group_log::{GroupLog, Inner};
 use crate::engine::writer::Writer;
@@ -64,7 +63,6 @@ pub(crate) struct Shared {
     pub(crate) backlog: Backlog,
     pub(crate) housekeeper: Housekeeper,
     pub(crate) pack_schedule: PackSchedule,
-    pub(crate) packer: PackerLock,
 }
 
 impl Shared {

@@ -344,14 +344,14 @@ fn a_failing_job_is_reported_until_it_succeeds() {
     let mut collector = Collector::default();
     world.device.state().fails_after = Some(0);
     while world.device.state().fails_after.is_some() {
-        housekeeping::round(&process.shared, &mut collector);
+        housekeeping::round(&process.shared, &Default::default(), &mut collector);
     }
-    housekeeping::round(&process.shared, &mut collector);
+    housekeeping::round(&process.shared, &Default::default(), &mut collector);
     let failure = process.engine.housekeeping_failure().unwrap();
     assert!(failure.starts_with("garbage collection: "), "{failure}");
     process.shared.index.occupancy().unpin_all();
     while place(&world, 0) == before || process.engine.housekeeping_failure().is_some() {
-        housekeeping::round(&process.shared, &mut collector);
+        housekeeping::round(&process.shared, &Default::default(), &mut collector);
     }
     world.check_all().unwrap();
 }

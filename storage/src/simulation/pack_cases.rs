@@ -135,7 +135,7 @@ fn a_pass_over_the_busy_logs_writes_no_pack_that_would_be_merged_later() {
         process.begin_pass_over(Logs::Busy);
         process.finish_pass().unwrap();
         assert_eq!(packs(&world).len(), usize::from(is_busy));
-        assert_eq!(process.shared.packer.lock().needs_pass(), !is_busy);
+        assert_eq!(process.packer.lock().needs_pass(), !is_busy);
         process.pack().unwrap();
         assert_eq!(ranges(&world), [(0, count - 1)]);
     }

@@ -9,6 +9,7 @@ use drave_primitives::Unpoisoned;
 use crate::background::collector::Collector;
 use crate::background::eraser::Eraser;
 use crate::background::pack_schedule::Logs;
+use crate::background::pack_thread::PackerLock;
 use crate::background::reclaim::Reclaimer;
 use crate::background::slices::Progress;
 use crate::background::table_eraser::TableEraser;
@@ -63,6 +64,7 @@ pub(super) struct Process {
     committer: Arc<Mutex<Committer>>,
     indexer: Arc<Mutex<Indexer>>,
     collector: Mutex<Collector>,
+    pub(super) packer: Arc<PackerLock>,
     reclaimer: Mutex<Reclaimer>,
     eraser: Mutex<Eraser>,
     table_eraser: Mutex<TableEraser>,
@@ -94,6 +96,7 @@ impl Process {
             committer: Arc::new(Mutex::new(parts.committer)),
             indexer: Arc::new(Mutex::new(parts.indexer)),
             collector: Mutex::default(),
+            packer: parts.packer,
             reclaimer: Mutex::new(parts.reclaimer),
             eraser: Mutex::default(),
             table_eraser: Mutex::default(),
@@ -141,7 +144,7 @@ impl Process {
 
     /// Whether the packer or the collector has read a chunk that it has not written yet.
     pub(super) fn has_chunk(&self) -> bool {
-        self.shared.packer.lock().has_chunk() || self.collector.lock().unpoisoned().has_chunk()
+        self.packer.lock().has_chunk() || self.collector.lock().unpoisoned().has_chunk()
     }
 
     /// Runs one step of a job. Returns whether the job had work.
@@ -168,12 +171,12 @@ impl Process {
                     .step(shared, self.pressure())?;
                 matches!(progress, Progress::Worked | Progress::Waiting(_))
             }
-            Job::Pack => shared.packer.lock().step(shared, self.pressure())? != Progress::Idle,
+            Job::Pack => self.packer.lock().step(shared, self.pressure())? != Progress::Idle,
             Job::Erase => {
                 self.pressure();
                 let mut collector = self.collector.lock().unpoisoned();
                 let mut eraser = self.eraser.lock().unpoisoned();
-                eraser.step(shared, &mut collector)? != Progress::Idle
+                eraser.step(shared, &self.packer, &mut collector)? != Progress::Idle
             }
             Job::EraseTables => loop {
                 self.count_tables();
@@ -197,7 +200,7 @@ impl Process {
 
     pub(super) fn begin_pass_over(&self, logs: Logs) {
         self.shared.pack_schedule.start(Duration::ZERO);
-        self.shared.packer.lock().begin_pass(&self.shared, logs);
+        self.packer.lock().begin_pass(&self.shared, logs);
     }
 
     /// Runs a whole pass of the packer.
@@ -217,7 +220,7 @@ impl Process {
 
     /// Whether a log has entries that the packer must visit, but no packer pass is running or due.
     pub(super) fn packer_overlooks_entries(&self) -> bool {
-        let packer = self.shared.packer.lock();
+        let packer = self.packer.lock();
         if packer.is_in_pass() || packer.needs_pass() {
             return false;
         }
