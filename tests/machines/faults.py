@@ -6,7 +6,14 @@ from benchmark import POWER, benchmark, power_switch
 from deployment import DATA, HEALTH, Cluster, mount_disk
 from lab import Failure, Machine, expect, on_each, say, wait_for
 from load import Load, RecordsLost
-from ssh_driver import ssh_links, ssh_orphan, ssh_reset, ssh_reset_all, ssh_run, ssh_verbs
+from ssh_driver import (
+    ssh_links,
+    ssh_orphan,
+    ssh_reset,
+    ssh_reset_all,
+    ssh_run,
+    ssh_verbs,
+)
 
 
 def stall_flushes(machines: list[Machine]) -> None:
